@@ -173,10 +173,10 @@ pub(crate) enum Command {
     /// The cluster: info, health, quorum, recover, restore, secret
     #[command(subcommand, alias = "clusters")]
     Cluster(ClusterCommand),
-    /// Partitions: list, move, rebalance, elect, moves, cancel
+    /// Partitions: list, move, rebalance, elect, moves, cancel, unpin
     #[command(subcommand, alias = "partitions")]
     Partition(PartitionCommand),
-    /// Brokers: apis, drain, remove
+    /// Brokers: list, may-stop, drain, resume, remove, apis
     #[command(subcommand, alias = "brokers")]
     Broker(BrokerCommand),
     /// Logs on disk, without a broker: dump, stat, verify, find, export
@@ -300,6 +300,7 @@ pub(crate) fn is_read_only(name: &str) -> bool {
         "get",
         "info",
         "health",
+        "may-stop",
         "quorum",
         "moves",
         "apis",

@@ -4,6 +4,7 @@
 //! `cluster secret` writes a file.
 //! Invariant: pure functions compute the health status from the brokers' responses.
 
+mod health_report;
 mod quorum;
 mod recover;
 mod replication;
@@ -22,23 +23,24 @@ use ottla_client::outage::Outage;
 use ottla_client::quorum::{Quorum, ReplicaStatus};
 use ottla_client::{Client, quorum as voters};
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
+use self::health_report::HealthArgs;
 use self::quorum::QuorumArgs;
 use self::recover::RecoverArgs;
 use self::restore::RestoreArgs;
 use self::secret::SecretArgs;
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::output::{Column, Format, Report, TableStyle};
-use crate::{rows, store_status};
+use crate::output::{Column, Report};
+use crate::{balancer, rows, store_status};
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum ClusterCommand {
     /// Show the cluster's id, brokers and sizes
     Info,
-    /// Check the cluster's health and list the problems; exit code 3 when it is unhealthy
-    Health,
+    /// List problems, risks with their fixes, and moves; exit code 3 when the cluster is unhealthy
+    Health(HealthArgs),
     /// Show the metadata quorum and each node's lag; exit code 3 unless a majority is caught up
     Quorum(QuorumArgs),
     /// On a stopped node: continue from its data after most controllers are lost for good
@@ -85,7 +87,7 @@ impl ClusterCommand {
     pub(crate) const fn name(&self) -> &'static str {
         match self {
             Self::Info => "cluster info",
-            Self::Health => "cluster health",
+            Self::Health(_) => "cluster health",
             Self::Quorum(args) => args.name(),
             Self::Recover(_) => recover::NAME,
             Self::Restore(_) => "cluster restore",
@@ -96,7 +98,7 @@ impl ClusterCommand {
     pub(crate) const fn columns(&self) -> &'static [Column] {
         match self {
             Self::Info => CLUSTER_COLUMNS,
-            Self::Health => FINDING_COLUMNS,
+            Self::Health(_) => FINDING_COLUMNS,
             Self::Quorum(_) => quorum::COLUMNS,
             Self::Recover(_) => recover::COLUMNS,
             Self::Restore(_) => restore::COLUMNS,
@@ -107,7 +109,7 @@ impl ClusterCommand {
     pub(crate) async fn run(&self, context: &Context) -> Result<Report, Failure> {
         match self {
             Self::Info => info(context).await,
-            Self::Health => health(context).await,
+            Self::Health(args) => health(context, *args).await,
             Self::Quorum(args) => args.run(context).await,
             Self::Recover(args) => recover::run(context, args).await,
             Self::Restore(args) => restore::run(context, args).await,
@@ -170,18 +172,28 @@ impl Finding {
     }
 }
 
-async fn health(context: &Context) -> Result<Report, Failure> {
+async fn health(context: &Context, args: HealthArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
     let view = client.metadata(None).await?;
     let controller = controller(&client, &view).await?;
-    let mut found = replication_findings(&view);
-    found.extend(resilience::check_racks(&view));
+    let mut found = Vec::new();
+    let cluster = balancer::report(&client).await.unwrap_or_else(|failure| {
+        let finding = format!("some risks were not checked: {}", failure.message);
+        found.push(Finding { severity: "warning", subject: "cluster".to_owned(), finding });
+        None
+    });
+    if cluster.is_none() {
+        found.extend(replication_findings(&view));
+        found.extend(resilience::check_racks(&view));
+    }
     found.extend(resilience::check_free_space(&client, &view).await);
     match voters::describe(&client).await {
         Ok(quorum) => {
             found.extend(voter_findings(&quorum));
             let voters = quorum.partition.current_voters.iter().map(|state| state.replica_id.0);
-            found.extend(resilience::check_voters(&view, &voters.collect::<Vec<_>>()));
+            if cluster.is_none() {
+                found.extend(resilience::check_voters(&view, &voters.collect::<Vec<_>>()));
+            }
         }
         // A ZooKeeper-based cluster has no metadata quorum.
         Err(ClientError::Unsupported { .. }) => {}
@@ -204,26 +216,7 @@ async fn health(context: &Context) -> Result<Report, Failure> {
     // The checks above wait for a broker that is restarting. The first metadata may predate that restart,
     // and still list its replicas as in sync.
     found.splice(..0, metadata_findings(&client.metadata(None).await?, controller));
-    Ok(health_report(&found))
-}
-
-fn health_report(found: &[Finding]) -> Report {
-    let unhealthy = found.iter().any(|finding| finding.severity == "error");
-    let item = json!({ "healthy": !unhealthy, "findings": found });
-    let mut report = Report::table("cluster health", FINDING_COLUMNS, rows::from_items(found));
-    report.items = vec![item];
-    report.condition_failed = unhealthy;
-    // With warnings the result is still "healthy", which scripts look for.
-    if !unhealthy {
-        let warnings =
-            (!found.is_empty()).then(|| report.render(Format::Table, TableStyle::default()));
-        report.text = Some(format!("{}healthy\n", warnings.unwrap_or_default()));
-        if let Some(view) = report.views.first_mut() {
-            let row = json!({ "severity": "ok", "subject": Value::Null, "finding": "healthy" });
-            view.rows.insert(0, row);
-        }
-    }
-    report
+    Ok(health_report::build(found, cluster.as_ref(), args, context.style))
 }
 
 /// Findings about the metadata voters. A silent or lagging voter reduces fault tolerance, even if it holds no
@@ -351,8 +344,7 @@ mod tests {
         assert_eq!(leaderless, "no leader for partitions 0-1; brokers 1, 2, 3 are down");
         assert!(stuck.starts_with("no majority of replicas for partitions 4: "), "{stuck}");
         assert_eq!(behind, "replicas behind in partitions 2");
-        assert!(health_report(&found).condition_failed);
-        assert!(!health_report(&[]).condition_failed);
+        assert!(found.iter().all(|finding| finding.severity == "error"));
         assert_eq!(metadata_findings(&ClusterView::default(), -1).len(), 1);
         assert_eq!(format_ranges(&[0, 1, 2, 5, 7, 8]), "0-2,5,7-8");
     }

@@ -5,6 +5,8 @@
 
 mod common_options;
 mod examples;
+#[cfg(test)]
+mod suggested_commands;
 
 use std::ffi::OsString;
 

@@ -6,6 +6,7 @@
 
 mod acl;
 mod args;
+mod balancer;
 mod bench;
 mod broker;
 mod cert;

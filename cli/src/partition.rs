@@ -1,8 +1,11 @@
 //! `ottla partition`: lists partitions, reassigns replicas and elects leaders.
 //!
-//! Reassignments are planned in `partition/plan.rs`. Every change can be previewed before it is made.
+//! The cluster plans a rebalance if it can, and `partition/plan.rs` otherwise. Every reassignment can be
+//! previewed before it is made.
 
 pub(crate) mod plan;
+mod rebalance;
+mod unpin;
 
 use clap::{Args, Subcommand};
 use ottla_client::configs::{self, Resource};
@@ -10,21 +13,22 @@ use ottla_client::metadata::{ClusterView, PartitionView};
 use ottla_client::offsets::Partition;
 use ottla_client::replicas::{self, ElectionType, PartitionOutcome};
 use ottla_client::{Client, admin};
+use ottla_protocol::error_code::ErrorCode;
 use serde::Serialize;
 
-use crate::context::{ConfirmArgs, Confirmation, Context, DryRun, Wait};
+use crate::context::{ConfirmArgs, Confirmation, Context, DryRun, Wait, warn};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{CellKind, Column, Report};
 use crate::select::PartitionSelector;
-use crate::{rows, select, units};
+use crate::{balancer, rows, select, units};
 use plan::{PartitionSizes, Reassignment};
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum PartitionCommand {
     /// List partitions with their leaders and replicas
     List(ListArgs),
-    /// Reassign partitions to the given brokers; the first one is the preferred leader
+    /// Reassign partitions to the given brokers and pin them; the first one is the preferred leader
     Move(MoveArgs),
     /// Balance replicas and preferred leaders across brokers; only shows the plan without --apply
     Rebalance(RebalanceArgs),
@@ -34,6 +38,8 @@ pub(crate) enum PartitionCommand {
     Moves,
     /// Cancel ongoing reassignments
     Cancel(CancelArgs),
+    /// Let automatic balancing move partitions that were placed by hand
+    Unpin(unpin::UnpinArgs),
 }
 
 const LIST_COLUMNS: &[Column] = &[
@@ -108,7 +114,10 @@ pub(crate) struct RebalanceArgs {
     /// Reassign at most this many partitions
     #[arg(long, value_name = "N")]
     max_moves: Option<usize>,
-    /// Execute the plan
+    /// Do not move partitions that were placed by hand
+    #[arg(long)]
+    skip_pinned: bool,
+    /// Execute the plan, and end the maintenance of running brokers
     #[arg(long)]
     apply: bool,
     /// Wait until the reassignments are complete
@@ -179,6 +188,7 @@ impl PartitionCommand {
             Self::Elect(_) => "partition elect",
             Self::Moves => "partition moves",
             Self::Cancel(_) => "partition cancel",
+            Self::Unpin(_) => "partition unpin",
         }
     }
 
@@ -189,6 +199,7 @@ impl PartitionCommand {
             Self::Elect(args) if args.unclean => UNCLEAN_COLUMNS,
             Self::Elect(_) => ELECT_COLUMNS,
             Self::Moves | Self::Cancel(_) => MOVE_COLUMNS,
+            Self::Unpin(_) => unpin::COLUMNS,
         }
     }
 
@@ -209,6 +220,7 @@ impl PartitionCommand {
                 .await
             }
             Self::Cancel(args) => cancel(context, args).await,
+            Self::Unpin(args) => unpin::run(context, args).await,
         }
     }
 }
@@ -372,6 +384,14 @@ async fn cordoned_brokers(client: &Client, view: &ClusterView) -> Vec<i32> {
 
 async fn rebalance(context: &Context, args: &RebalanceArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
+    if let Some(report) = Box::pin(rebalance::run(context, &client, args)).await? {
+        return Ok(report);
+    }
+    if args.skip_pinned {
+        return Err(Failure::usage(
+            "--skip-pinned needs a balancer, which this cluster does not offer",
+        ));
+    }
     let view = client.metadata(None).await?;
     let max_moves = args.max_moves.unwrap_or(usize::MAX);
     let sizes = admin::replica_sizes(&client, &view).await.partition_sizes(&view);
@@ -413,9 +433,17 @@ async fn rebalance(context: &Context, args: &RebalanceArgs) -> Result<Report, Fa
 async fn elect(context: &Context, args: &ElectArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
     let (found, mut failures) = select_partitions(&client, &args.topics).await?;
+    let cluster = balancer::report(&client).await.ok().flatten().unwrap_or_default();
+    let drained = balancer::in_maintenance(&cluster);
+    for id in &drained {
+        warn(&format!(
+            "broker {id} is in maintenance, and is skipped until `ottla broker resume {id}`"
+        ));
+    }
     let wanted: Vec<Partition> = found
         .into_iter()
         .filter(|(_, info)| info.replicas.first() != Some(&info.leader))
+        .filter(|(_, info)| info.replicas.first().is_none_or(|id| !drained.contains(id)))
         .map(|(partition, _)| partition)
         .collect();
     if wanted.is_empty() {
@@ -430,7 +458,9 @@ async fn elect(context: &Context, args: &ElectArgs) -> Result<Report, Failure> {
         report.dry_run = true;
         return Ok(report.with_errors(failures));
     }
-    let results = replicas::elect(&client, ElectionType::Preferred, &wanted).await?;
+    let mut results = replicas::elect(&client, ElectionType::Preferred, &wanted).await?;
+    // The cluster may have transferred a leadership meanwhile.
+    results.retain(|result| result.code != ErrorCode::ElectionNotNeeded);
     let done = results.iter().filter(|result| result.code.is_none());
     let done = partition_rows(done.map(|result| &result.partition));
     failures.extend(collect_failures(results));

@@ -4,6 +4,7 @@
 
 use clap::{Args, Subcommand};
 use kafka_protocol::messages::describe_quorum_response::ReplicaState;
+use ottla_balancer::{BrokerState, Mode};
 use ottla_client::Client;
 use ottla_client::error::ClientError;
 use ottla_client::quorum::{self, Quorum, ReplicaStatus};
@@ -11,6 +12,7 @@ use ottla_client::replicas::{self, Voter};
 use ottla_protocol::model::{Uuid, kafka_uuid_text};
 use serde_json::json;
 
+use crate::balancer;
 use crate::context::{ConfirmArgs, Confirmation, Context};
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -142,6 +144,15 @@ fn voter(state: &ReplicaState) -> Voter {
 }
 
 async fn add(client: &Client, quorum: &Quorum, args: &AddArgs) -> Result<Report, Failure> {
+    // Scripts run this after starting a node, which the balancer may have made a voter already.
+    if let Some(state) = quorum.voter(args.node)
+        && quorum.partition.observers.iter().all(|one| one.replica_id.0 != args.node)
+        && let Ok(Some(cluster)) = balancer::report(client).await
+        && cluster.mode != Mode::Off
+    {
+        let note = "the node is already a voter; nothing to do";
+        return Ok(change_report("cluster quorum add", "voter", state).note(note));
+    }
     let partition = &quorum.partition;
     let found = partition.observers.iter().find(|state| state.replica_id.0 == args.node);
     let Some(state) = found else {
@@ -192,6 +203,17 @@ async fn remove(
 ) -> Result<Report, Failure> {
     let target = format!("node {}", args.node);
     let Some(state) = quorum.voter(args.node) else {
+        // Scripts run this after `broker remove`, which may have taken the vote already.
+        if let Ok(Some(cluster)) = balancer::report(client).await
+            && cluster
+                .brokers
+                .iter()
+                .all(|one| one.id != args.node || one.state == BrokerState::Leaving)
+        {
+            let note =
+                format!("{target} has no vote, and is leaving or not registered; nothing to do");
+            return Ok(Report::table("cluster quorum remove", COLUMNS, Vec::new()).note(note));
+        }
         return Err(Failure::item(target, "VOTER_NOT_FOUND", "the node is not a voter"));
     };
     let voters = quorum.partition.current_voters.iter();

@@ -1,5 +1,5 @@
 //! Plans reassignments that balance replicas and preferred leaders, for `partition rebalance` and `broker
-//! remove`.
+//! remove` on clusters without a balancer.
 //!
 //! This module neither contacts a broker nor executes a plan.
 //! Invariant: a plan keeps every partition's replication factor, and gives no broker two replicas of a
@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use ottla_balancer::{Action, Step};
 use ottla_client::metadata::{BrokerView, ClusterView, TopicView};
 use ottla_client::offsets::Partition;
 
@@ -16,6 +17,19 @@ pub(crate) struct Reassignment {
     pub(crate) partition: Partition,
     pub(crate) from: Vec<i32>,
     pub(crate) to: Vec<i32>,
+}
+
+impl Reassignment {
+    /// `None` for a step of the balancer that changes no assignment.
+    pub(crate) fn from_step(step: &Step) -> Option<Self> {
+        match step.action.clone() {
+            Action::Move { topic, partition, from, to, .. }
+            | Action::Reorder { topic, partition, from, to } => {
+                Some(Self { partition: (topic, partition), from, to })
+            }
+            _ => None,
+        }
+    }
 }
 
 /// Partition sizes in bytes, where known.

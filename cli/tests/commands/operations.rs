@@ -2,6 +2,8 @@
 //!
 //! Complete outputs are compared in the `snapshots` tests, not here.
 
+mod balancing;
+
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
@@ -83,7 +85,8 @@ fn a_silent_voter_is_reported_even_without_partitions() {
     cluster.kill(3);
     // Other findings come and go until there is a controller and it has fenced the broker.
     let unhealthy = run_until(&cluster, "cluster health --format tsv", |output| {
-        output.out == "error\tnode 3\tvotes on the metadata, and is silent\n"
+        let errors = output.out.lines().filter(|row| row.starts_with("error"));
+        errors.eq(["error\tnode 3\tvotes on the metadata, and is silent"])
     });
     assert_eq!(unhealthy.code, 3);
 }
@@ -106,8 +109,8 @@ fn an_offline_partition_is_named_and_the_rest_is_shown() {
     const CAUSE: &str = "no leader: broker 3 is down";
     let mut cluster = with_unreplicated_topic();
     let health = await_success(&cluster, "cluster health").out;
-    assert!(health.contains("`ottla partition move t --to 1,2,3 --wait`"), "{health}");
-    assert!(health.ends_with("\nhealthy\n"), "{health}");
+    assert!(health.contains("`ottla partition move --to 1,2,3 t`"), "{health}");
+    assert!(health.contains("\nhealthy, with "), "{health}");
     cluster.kill(3);
     run_until(&cluster, "cluster health", |output| {
         output.out.contains("partitions 2; broker 3 is down")
@@ -138,9 +141,10 @@ fn an_offline_partition_is_named_and_the_rest_is_shown() {
 
 #[test]
 fn a_broker_that_is_stopped_can_be_removed() {
-    let mut cluster = three_brokers().start_blocking().unwrap();
+    let mut cluster =
+        three_brokers().config("ottla.balance.interval.ms", "200").start_blocking().unwrap();
     await_success(&cluster, "topic create t:3:2");
-    let moved = await_success(&cluster, "broker remove 3 --yes --wait");
+    let moved = await_success(&cluster, "broker remove 3 --yes --wait --timeout 60s");
     assert!(moved.err.contains("repeat this") || moved.err.contains("stop it"), "{}", moved.err);
     let stop = run_until(&cluster, "broker remove 3 --yes --wait", |output| {
         output.err.contains("stop it")
@@ -152,13 +156,12 @@ fn a_broker_that_is_stopped_can_be_removed() {
     let removed = run_until(&cluster, "broker remove 3 --yes", |output| {
         output.err.contains("was removed from")
     });
-    assert!(removed.err.contains("`ottla cluster quorum remove 3`"), "{}", removed.err);
     assert_eq!(removed.code, 0);
     await_success(&cluster, "cluster quorum remove 3 --yes");
     assert_eq!(await_success(&cluster, "cluster quorum --format tsv").out.lines().count(), 2);
     await_success(&cluster, "cluster health");
     let again = ottla(&cluster, "broker remove 3 --yes");
-    assert_eq!(again.code, 1, "it is gone: {}", again.err);
+    assert_eq!(again.code, 0, "it is repeatable: {}", again.err);
 }
 
 #[test]

@@ -481,3 +481,19 @@ fn health_reports_a_failure_that_happens_while_it_checks_the_brokers() {
     let (code, out, err) = run(&mock, "cluster health");
     assert!(code != 0 && out.contains("no leader for partitions 0"), "{code} {out} {err}");
 }
+
+#[test]
+fn without_a_balancer_commands_use_metadata_and_may_stop_never_says_yes() {
+    let mock = MockCluster::start(2, |_, _| None);
+    let (code, out, err) = run(&mock, "broker list --format tsv");
+    assert_eq!((code, out.lines().count()), (0, 2), "{err}");
+    for (line, expected, message) in [
+        ("broker drain 1 --dry-run", 0, "dry run"),
+        ("broker resume 1", 0, "no broker states"),
+        ("broker may-stop 1", 1, "UNSUPPORTED"),
+        ("broker remove 1 2 --yes", 2, "one broker at a time"),
+    ] {
+        let (code, _, err) = run(&mock, line);
+        assert!(code == expected && err.contains(message), "{line}: {code} {err}");
+    }
+}

@@ -179,8 +179,9 @@ fn settings() {
 #[test]
 fn cluster() {
     let mut session = Session::start("cluster");
-    session.run("cluster health");
-    session.run("cluster health --format json");
+    // The report has disk use and traffic, which differ between runs.
+    session.run_until("cluster health", "healthy");
+    session.run_until("cluster health --format json", "\"healthy\": true");
     session.run("doctor");
     session.run("broker apis --broker 77");
     session.run("broker apis --columns");
@@ -276,12 +277,10 @@ fn replicas() {
     session.run_until("partition move snap-r:0 --to 1 --wait", "exit 0");
     session.run("partition move snap-r:0 --to 2 --wait --format json");
     session.run_until("partition list snap-r --format tsv", "snap-r\t0\t2\t");
-    session.run("partition rebalance --exclude-broker 2 --format tsv");
-    session.run("partition rebalance --exclude-broker 2 --max-moves 1");
-    session.run("partition rebalance --exclude-broker 2 --apply --wait --format tsv");
-    // The new leader of snap-r may reach the metadata after the reassignment has ended.
-    session.run_until("cluster health", "exit 0");
-    session.run("cluster health");
+    // Either of the other brokers may get the replica.
+    session.run_until("partition rebalance --exclude-broker 2 --format tsv", "snap-r\t0\t2\t");
+    session.run_until("partition rebalance --exclude-broker 2 --apply --wait", "is being removed");
+    session.run_until("cluster health", "healthy, with ");
     session.run("cluster quorum --columns");
     session.run("cluster info --columns");
     session.run("broker drain 9");

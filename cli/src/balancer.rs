@@ -1,0 +1,144 @@
+//! Sends requests to the cluster's balancer, and waits for the work that they start.
+//!
+//! Invariant: `None` means that the cluster does not know the request and has changed nothing, so the command
+//! may do the work with Kafka's APIs instead.
+
+use std::io::Write;
+use std::time::{Duration, Instant};
+
+use kafka_protocol::messages::DescribeClusterRequest;
+use ottla_balancer::admin::{Request, Response, TAG};
+use ottla_balancer::{Blocker, BrokerState, Report as ClusterReport};
+use ottla_client::Client;
+use ottla_client::error::ClientError;
+use ottla_protocol::error_code::ErrorCode;
+
+use crate::context::Wait;
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::{output, units};
+
+/// Polls slow down, because the controller asks every broker for each report.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const FIRST_PROGRESS: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Sends a request to any broker, and repeats it while a controller is being elected.
+pub(crate) async fn send(client: &Client, request: &Request) -> Result<Option<Response>, Failure> {
+    let body = serde_json::to_vec(request).map_err(|error| Failure::usage(error.to_string()))?;
+    let request = DescribeClusterRequest::default().with_unknown_tagged_field(TAG, body.into());
+    let mut deadline = client.deadline();
+    loop {
+        let sent = Box::pin(client.send_any::<DescribeClusterRequest>(|_| request.clone()));
+        let response = match sent.await {
+            Err(ClientError::Unsupported { .. }) => return Ok(None),
+            result => result?,
+        };
+        let Some(body) = response.unknown_tagged_fields.get(&TAG) else { return Ok(None) };
+        let (code, message) = match serde_json::from_slice(body).map_err(|_| bad_response())? {
+            Response::Unsupported => return Ok(None),
+            Response::Refused { code, message } => (ErrorCode::from_code(code), message),
+            response => return Ok(Some(response)),
+        };
+        if !matches!(code, ErrorCode::NotController | ErrorCode::RequestTimedOut) {
+            return Err(Failure::rejected("", code, Some(&message)));
+        }
+        if !deadline.pause().await {
+            return Err(Failure::new(code.name(), message, Exit::Unreachable));
+        }
+    }
+}
+
+pub(crate) fn bad_response() -> Failure {
+    Failure::new("BAD_RESPONSE", "cannot read the balancer's response", Exit::ItemFailed)
+        .fix("use the `ottla` binary of the brokers' release")
+}
+
+/// The brokers, risks and moves. Also `None` for a user who may not describe the cluster.
+pub(crate) async fn report(client: &Client) -> Result<Option<ClusterReport>, Failure> {
+    match send(client, &Request::Report).await {
+        Ok(Some(Response::Report(report))) => Ok(Some(report)),
+        Ok(Some(_)) => Err(bad_response()),
+        Err(failure) if failure.code != ErrorCode::ClusterAuthorizationFailed.name() => {
+            Err(failure)
+        }
+        Ok(None) | Err(_) => Ok(None),
+    }
+}
+
+/// The report, for a command that waits for work that the balancer has accepted.
+pub(crate) async fn progress(client: &Client) -> Result<ClusterReport, Failure> {
+    report(client).await?.ok_or_else(|| {
+        Failure::new("UNSUPPORTED", "the broker no longer reports the progress", Exit::ItemFailed)
+            .fix("the work continues; repeat the command with an upgraded broker in -b")
+    })
+}
+
+pub(crate) fn in_maintenance(report: &ClusterReport) -> Vec<i32> {
+    let drained = report.brokers.iter().filter(|broker| broker.state == BrokerState::Maintenance);
+    drained.map(|broker| broker.id).collect()
+}
+
+/// Paces a wait, prints what it waits for, and ends it at `--timeout`.
+#[derive(Debug)]
+pub(crate) struct Poller {
+    deadline: Option<Instant>,
+    interval: Duration,
+    next_progress: Instant,
+}
+
+impl Poller {
+    /// `None` if the command does not wait.
+    pub(crate) fn new(wait: Wait) -> Option<Self> {
+        let Wait::Until(deadline) = wait else { return None };
+        let next_progress = Instant::now() + FIRST_PROGRESS;
+        Some(Self { deadline, interval: MIN_POLL_INTERVAL, next_progress })
+    }
+
+    /// Sleeps until the next poll, or fails with `pending` at the deadline.
+    pub(crate) async fn pause(&mut self, pending: &[String]) -> Result<(), Failure> {
+        let (now, text) = (Instant::now(), pending.join("\n  "));
+        if self.deadline.is_some_and(|deadline| now >= deadline) {
+            return Err(Failure::new("TIMED_OUT", text, Exit::ConditionNotMet)
+                .fix("only the wait has ended; `ottla cluster health` shows the progress"));
+        }
+        if now >= self.next_progress {
+            self.next_progress = now + PROGRESS_INTERVAL;
+            writeln!(std::io::stderr(), "{}", output::escape_multiline(&text)).ok();
+        }
+        tokio::time::sleep(self.interval).await;
+        self.interval = (self.interval * 2).min(MAX_POLL_INTERVAL);
+        Ok(())
+    }
+}
+
+pub(crate) fn count(number: u64, noun: &str) -> String {
+    units::count(usize::try_from(number).unwrap_or(usize::MAX), noun)
+}
+
+fn time_left(millis: Option<u64>) -> String {
+    let span = millis.map(|millis| Duration::from_secs(millis.div_ceil(1_000).max(1)));
+    span.map(|span| format!(" (about {} left)", units::duration(span))).unwrap_or_default()
+}
+
+pub(crate) fn blocker_line(blocker: &Blocker) -> String {
+    let state = if blocker.kind.needs_operator() { "blocked" } else { "waiting" };
+    format!("{state}: {}{}", blocker.message, time_left(blocker.remaining_ms))
+}
+
+/// A line that sums up the moves, one for the first stalled move, and one for each blocker.
+pub(crate) fn progress_lines(report: &ClusterReport) -> Vec<String> {
+    let moving = (report.moves_total > 0).then(|| {
+        format!(
+            "moving {}, {} to copy{}",
+            count(report.moves_total, "partition"),
+            units::bytes(i64::try_from(report.bytes_left).unwrap_or(i64::MAX)),
+            time_left(report.time_left_ms)
+        )
+    });
+    let stalled = report.moves.iter().find_map(|one| {
+        Some(format!("stalled: {}-{}: {}", one.topic, one.partition, one.stalled.as_ref()?))
+    });
+    moving.into_iter().chain(stalled).chain(report.blockers.iter().map(blocker_line)).collect()
+}

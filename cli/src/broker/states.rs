@@ -1,0 +1,234 @@
+//! `ottla broker drain`, `resume` and `remove`: sets a broker's state and waits for its effect.
+//!
+//! The state is in the metadata, so the work continues if the command ends. Clusters without broker states
+//! are served by `client_side`.
+
+use ottla_balancer::admin::{Request, Response};
+use ottla_balancer::{BrokerReport, BrokerState, Liveness};
+use ottla_client::Client;
+use ottla_client::metadata::PartitionView;
+use ottla_protocol::error_code::ErrorCode;
+use serde_json::json;
+
+use super::{DrainArgs, RemoveArgs, client_side, moves_report, no_such_broker};
+use crate::balancer::{self, Poller};
+use crate::context::{Confirmation, Context, Wait};
+use crate::failure::Failure;
+use crate::output::{Column, Report};
+use crate::partition::plan::Reassignment;
+use crate::units;
+
+pub(super) const STATE_COLUMNS: &[Column] =
+    &[Column::number("BROKER", "broker"), Column::text("STATE", "state")];
+
+/// During a failover a report may predate the command, so one with another state proves no cancellation.
+const MAX_STALE_REPORTS: u32 = 8;
+
+/// Returns whether the cluster knows the request.
+async fn set_state(client: &Client, id: i32, request: &Request) -> Result<bool, Failure> {
+    match balancer::send(client, request).await {
+        Err(failure) if failure.code == ErrorCode::BrokerIdNotRegistered.name() => {
+            Err(no_such_broker(id))
+        }
+        result => Ok(result?.is_some()),
+    }
+}
+
+/// The wanted partitions, with their assignments unchanged.
+async fn assignments(
+    client: &Client,
+    is_wanted: impl Fn(&PartitionView) -> bool,
+) -> Result<Vec<Reassignment>, Failure> {
+    let mut found = Vec::new();
+    for topic in client.metadata(None).await?.topics {
+        found.extend(topic.partitions.iter().filter(|one| is_wanted(one)).map(|one| {
+            Reassignment {
+                partition: (topic.name.clone(), one.index),
+                from: one.replicas.clone(),
+                to: one.replicas.clone(),
+            }
+        }));
+    }
+    Ok(found)
+}
+
+pub(super) async fn drain(context: &Context, args: &DrainArgs) -> Result<Report, Failure> {
+    let (client, id) = (context.client().await?, args.id);
+    let Some(cluster) = balancer::report(&client).await? else {
+        return client_side::drain(context, args).await;
+    };
+    if !cluster.brokers.iter().any(|broker| broker.id == id) {
+        return Err(no_such_broker(id));
+    }
+    let led = assignments(&client, |one| one.leader == id && one.replicas.len() > 1).await?;
+    // An empty preview only asks whether every node knows broker states.
+    let request = if args.dry_run.dry_run {
+        Request::PreviewRemoval { brokers: Vec::new() }
+    } else {
+        Request::Drain { broker: id }
+    };
+    if !set_state(&client, id, &request).await? {
+        return client_side::drain(context, args).await;
+    }
+    let mut report = moves_report("broker drain", &led);
+    let count = units::count(led.len(), "partition");
+    report.text = Some(format!("broker {id} enters maintenance and stops leading {count}\n"));
+    for other in balancer::in_maintenance(&cluster).into_iter().filter(|other| *other != id) {
+        report = report.note(format!(
+            "warning: broker {other} is in maintenance too, and takes no leadership"
+        ));
+    }
+    if args.dry_run.dry_run {
+        return Ok(Report { dry_run: true, ..report });
+    }
+    Ok(match wait_for(&client, context.wait(args.wait), &[id], BrokerState::Maintenance).await {
+        Ok(()) => report.note(format!(
+            "check `ottla broker may-stop {id}` before you stop it; `ottla broker resume {id}` \
+             ends the maintenance"
+        )),
+        Err(failure) => report.with_errors(vec![failure]),
+    })
+}
+
+pub(super) async fn resume(context: &Context, id: i32) -> Result<Report, Failure> {
+    let client = context.client().await?;
+    let item = json!({ "broker": id, "state": "active" });
+    let report = Report::table("broker resume", STATE_COLUMNS, vec![item]);
+    if set_state(&client, id, &Request::Resume { broker: id }).await? {
+        return Ok(report);
+    }
+    client.address(id).map_err(|_| no_such_broker(id))?;
+    Ok(Report::table("broker resume", STATE_COLUMNS, Vec::new()).note(format!(
+        "nothing was changed, because this cluster has no broker states; undo a drain with `ottla \
+         partition rebalance --apply` and `ottla partition elect`, and a removal with `ottla \
+         config unset --broker {id} cordoned.log.dirs`"
+    )))
+}
+
+pub(super) async fn remove(context: &Context, args: &RemoveArgs) -> Result<Report, Failure> {
+    let (client, ids) = (context.client().await?, &args.ids);
+    let plan =
+        match balancer::send(&client, &Request::PreviewRemoval { brokers: ids.clone() }).await {
+            Ok(Some(Response::Plan { plan, .. })) => plan,
+            Ok(Some(_)) => return Err(balancer::bad_response()),
+            Ok(None) => return client_side::remove(context, args).await,
+            Err(failure) => return Err(explain_refusal(&client, ids, failure).await?),
+        };
+    let steps: Vec<_> = plan.steps.iter().filter_map(Reassignment::from_step).collect();
+    let mut report = moves_report("broker remove", &steps);
+    let names: Vec<String> = ids.iter().map(|id| format!("broker {id}")).collect();
+    let prompt = format!("Remove {} from the cluster", names.join(", "));
+    if let Confirmation::Stop(result) = context.confirm(report.clone(), args.danger, &prompt) {
+        return Ok(*result);
+    }
+    let unknown = match balancer::send(&client, &Request::Remove { brokers: ids.clone() }).await? {
+        Some(Response::Removing { not_registered }) => not_registered,
+        Some(_) => return Err(balancer::bad_response()),
+        None => return client_side::remove(context, args).await,
+    };
+    let wait = context.wait(!args.no_wait);
+    if let Err(failure) = wait_for(&client, wait, ids, BrokerState::Leaving).await {
+        return Ok(report.with_errors(vec![failure]));
+    }
+    let cluster = balancer::progress(&client).await?;
+    for id in ids {
+        let outcome = match cluster.brokers.iter().find(|broker| broker.id == *id) {
+            _ if unknown.contains(id) => "was removed from the cluster earlier, or never joined",
+            None => "was removed from the cluster",
+            Some(_) if args.no_wait => "is leaving; repeat this without --no-wait to wait for it",
+            Some(_) => "has no replicas and no vote; stop it, and the cluster unregisters it",
+        };
+        report = report.note(format!("broker {id} {outcome}"));
+    }
+    Ok(report)
+}
+
+/// Gives a refused removal the error codes that it has on every cluster, `NO_COPY` and `NO_ROOM`.
+async fn explain_refusal(
+    client: &Client,
+    ids: &[i32],
+    failure: Failure,
+) -> Result<Failure, Failure> {
+    if failure.code != ErrorCode::InvalidRequest.name() {
+        return Ok(failure);
+    }
+    let view = client.metadata(Some(&[])).await?;
+    for id in ids {
+        let held = assignments(client, |one| one.replicas.contains(id)).await?;
+        if let Some(lost) = client_side::check_live_replicas(&view, *id, &held) {
+            return Ok(lost);
+        }
+    }
+    Ok(Failure { code: "NO_ROOM".to_owned(), ..failure })
+}
+
+/// What remains until a broker has reached `state`.
+fn pending(broker: &BrokerReport, state: BrokerState) -> Option<String> {
+    let remains = if broker.state != state {
+        "does not show its new state".to_owned()
+    } else if state == BrokerState::Maintenance {
+        let leaders = Some(broker.transferable_leaders).filter(|leaders| *leaders > 0)?;
+        format!(
+            "still leads {}; each needs another in-sync replica",
+            balancer::count(leaders, "partition")
+        )
+    } else if broker.replicas > 0 {
+        format!("still has {}", balancer::count(broker.replicas, "replica"))
+    } else if broker.voter {
+        "is still a metadata voter".to_owned()
+    } else if broker.liveness == Liveness::Down {
+        "is stopped, and is unregistered when its session ends".to_owned()
+    } else {
+        return None;
+    };
+    Some(format!("broker {} {remains}", broker.id))
+}
+
+async fn wait_for(
+    client: &Client,
+    wait: Wait,
+    ids: &[i32],
+    state: BrokerState,
+) -> Result<(), Failure> {
+    let Some(mut poller) = Poller::new(wait) else { return Ok(()) };
+    let mut stale_reports = 0;
+    loop {
+        let cluster = balancer::progress(client).await?;
+        let brokers = || cluster.brokers.iter().filter(|broker| ids.contains(&broker.id));
+        match brokers().find(|broker| broker.state != state) {
+            Some(broker) if stale_reports >= MAX_STALE_REPORTS => {
+                let message = "another command has changed its state";
+                return Err(Failure::item(format!("broker {}", broker.id), "CANCELLED", message)
+                    .fix("see `ottla broker list` before you stop it"));
+            }
+            Some(_) => stale_reports += 1,
+            None => stale_reports = 0,
+        }
+        let mut lines: Vec<String> =
+            brokers().filter_map(|broker| pending(broker, state)).collect();
+        if lines.is_empty() {
+            return Ok(());
+        }
+        lines.extend(balancer::progress_lines(&cluster));
+        poller.pause(&lines).await?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_removal_waits_for_replicas_the_vote_and_unregistration() {
+        let empty = || BrokerReport { state: BrokerState::Leaving, ..BrokerReport::default() };
+        assert_eq!(pending(&empty(), BrokerState::Leaving), None);
+        for broker in [
+            BrokerReport { replicas: 1, ..empty() },
+            BrokerReport { voter: true, ..empty() },
+            BrokerReport { liveness: Liveness::Down, ..empty() },
+            BrokerReport { state: BrokerState::Active, ..empty() },
+        ] {
+            assert!(pending(&broker, BrokerState::Leaving).is_some(), "{broker:?}");
+        }
+    }
+}

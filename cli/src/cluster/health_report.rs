@@ -1,0 +1,144 @@
+//! Combines the findings of `cluster health` with the balancer's risks, moves and blockers.
+//!
+//! Invariants: only the client's own checks make a cluster unhealthy, so the exit code means the same on
+//! every cluster. The last line is a bare "healthy" only if no risk is listed.
+
+use clap::Args;
+use ottla_balancer::{Report as ClusterReport, Risk, RiskKind, Severity};
+use serde_json::{Value, json};
+
+use super::{FINDING_COLUMNS, Finding};
+use crate::output::{CellKind, Column, Format, Report, TableStyle};
+use crate::{balancer, rows, units};
+
+const MOVE_COLUMNS: &[Column] = &[
+    Column::text("TOPIC", "topic"),
+    Column::number("PARTITION", "partition"),
+    Column::text("FROM", "from"),
+    Column::text("TO", "to"),
+    Column::new("COPIED", "copied_bytes", CellKind::Bytes),
+    Column::new("OF", "size_bytes", CellKind::Bytes),
+    Column::new("LEFT", "time_left_ms", CellKind::Millis),
+    Column::text("REASON", "reason"),
+    Column::text("STALLED", "stalled"),
+];
+
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub(crate) struct HealthArgs {
+    /// Exit with code 3 on any risk too, such as a topic with one replica
+    #[arg(long)]
+    strict: bool,
+}
+
+fn add_risk(found: &mut Vec<Finding>, risk: &Risk) {
+    let fix = match (risk.advice.as_str(), &risk.command) {
+        (advice, Some(command)) => format!("; {advice}: `{command}`"),
+        ("", None) => String::new(),
+        (advice, None) => format!("; {advice}"),
+    };
+    // The client has usually seen these two itself, with the partitions' numbers.
+    let same =
+        found.iter_mut().filter(|one| one.subject == risk.subject).find(|one| match risk.kind {
+            RiskKind::Offline => one.finding.starts_with("no leader"),
+            RiskKind::UnderReplicated => one.finding.starts_with("replicas behind"),
+            _ => false,
+        });
+    match same {
+        Some(same) => same.finding.push_str(&fix),
+        None => found.push(Finding {
+            severity: if risk.severity == Severity::Info { "info" } else { "warning" },
+            subject: risk.subject.clone(),
+            finding: format!("{}{fix}", risk.message),
+        }),
+    }
+}
+
+pub(super) fn build(
+    mut found: Vec<Finding>,
+    cluster: Option<&ClusterReport>,
+    args: HealthArgs,
+    style: TableStyle,
+) -> Report {
+    for risk in cluster.iter().flat_map(|cluster| &cluster.risks) {
+        add_risk(&mut found, risk);
+    }
+    let healthy = found.iter().all(|finding| finding.severity != "error");
+    let mut text = details(&found, cluster, style);
+    if found.is_empty() {
+        text.push_str("healthy\n");
+    } else if healthy {
+        text.push_str(&format!("healthy, with {}\n", units::count(found.len(), "risk")));
+    }
+    let condition_failed = !healthy || args.strict && !found.is_empty();
+    // Scripts know two severities in `findings`. The informational risks are in `risks`.
+    found.retain(|finding| finding.severity != "info");
+    let mut item = json!({ "healthy": healthy, "findings": found });
+    if let (Some(fields), Value::Object(more)) = (item.as_object_mut(), rows::from_item(&cluster)) {
+        fields.extend(more);
+    }
+    let verdict =
+        healthy.then(|| json!({ "severity": "ok", "subject": null, "finding": "healthy" }));
+    let table = verdict.into_iter().chain(rows::from_items(&found)).collect();
+    let report = Report::table("cluster health", FINDING_COLUMNS, table);
+    Report { items: vec![item], text: Some(text), condition_failed, ..report }
+}
+
+fn details(found: &[Finding], cluster: Option<&ClusterReport>, style: TableStyle) -> String {
+    let mut tables = Report::default();
+    if !found.is_empty() {
+        tables = Report::table("cluster health", FINDING_COLUMNS, rows::from_items(found));
+    }
+    let Some(cluster) = cluster else { return tables.render(Format::Table, style) };
+    let tables = tables.with_view("Moves", MOVE_COLUMNS, rows::from_items(&cluster.moves));
+    let mut text = tables.render(Format::Table, style);
+    for id in balancer::in_maintenance(cluster) {
+        text.push_str(&format!("broker {id} is in maintenance until `ottla broker resume {id}`\n"));
+    }
+    text.extend(balancer::progress_lines(cluster).into_iter().map(|line| line + "\n"));
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_balancer::{Blocker, BlockerKind, MoveReport};
+
+    use super::*;
+
+    fn health(found: Vec<Finding>, cluster: &ClusterReport, args: HealthArgs) -> Report {
+        build(found, Some(cluster), args, TableStyle::default())
+    }
+
+    #[test]
+    fn a_risk_is_shown_but_fails_only_the_strict_check() {
+        let (mut cluster, strict) = (ClusterReport::default(), HealthArgs { strict: true });
+        let clean = health(Vec::new(), &cluster, strict);
+        assert_eq!((clean.text.as_deref(), clean.condition_failed), (Some("healthy\n"), false));
+        for severity in [Severity::Info, Severity::Warning, Severity::Error] {
+            cluster.risks = vec![Risk { severity, command: Some("fix".into()), ..Risk::default() }];
+            let report = health(Vec::new(), &cluster, HealthArgs::default());
+            assert!(!report.condition_failed);
+            assert_eq!(report.items[0]["healthy"], true);
+            assert_eq!(report.items[0]["risks"][0]["command"], "fix");
+            assert!(report.text.unwrap().ends_with("`fix`\nhealthy, with 1 risk\n"));
+            assert!(health(Vec::new(), &cluster, strict).condition_failed);
+        }
+    }
+
+    #[test]
+    fn an_error_fails_and_moves_and_blockers_are_listed() {
+        let moving = MoveReport {
+            reason: "uneven".into(),
+            time_left_ms: Some(90_000),
+            ..MoveReport::default()
+        };
+        let full =
+            Blocker { kind: BlockerKind::NoRoom, message: "full".into(), ..Blocker::default() };
+        let cluster =
+            ClusterReport { moves: vec![moving], blockers: vec![full], ..ClusterReport::default() };
+        let report =
+            health(vec![Finding::error("node 1", "down")], &cluster, HealthArgs::default());
+        assert!(report.condition_failed);
+        let text = report.text.unwrap();
+        assert!(text.contains("1m30s  uneven") && text.ends_with("blocked: full\n"), "{text}");
+    }
+}

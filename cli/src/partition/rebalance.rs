@@ -1,0 +1,121 @@
+//! `ottla partition rebalance` on a cluster with a balancer: shows or starts its plan, with the reasons.
+//!
+//! `--apply` undoes `broker drain` on every cluster, so here it ends the maintenance of running brokers.
+
+use std::collections::BTreeSet;
+
+use ottla_balancer::admin::{Rebalance, Request, Response};
+use ottla_balancer::{Action, Liveness, Mode, Plan, Step};
+use ottla_client::{Client, replicas};
+use serde_json::{Value, json};
+
+use super::plan::Reassignment;
+use super::{PLAN_COLUMNS, RebalanceArgs, join_ids};
+use crate::balancer::{self, Poller};
+use crate::context::{Context, Wait};
+use crate::failure::Failure;
+use crate::output::{CellKind, Column, Format, Report};
+use crate::units;
+
+const COLUMNS: &[Column] = &[
+    Column::text("TOPIC", "topic"),
+    Column::number("PARTITION", "partition"),
+    Column::text("FROM", "from"),
+    Column::text("TO", "to"),
+    Column::new("COPIES", "bytes", CellKind::Bytes),
+    Column::text("REASON", "reason"),
+];
+
+/// Returns `None` if the cluster cannot plan.
+pub(super) async fn run(
+    context: &Context,
+    client: &Client,
+    args: &RebalanceArgs,
+) -> Result<Option<Report>, Failure> {
+    let Some(cluster) = balancer::report(client).await? else { return Ok(None) };
+    let drained = balancer::in_maintenance(&cluster);
+    let mut scope = Rebalance {
+        include_pinned: !args.skip_pinned,
+        max_moves: args.max_moves,
+        ..Rebalance::default()
+    };
+    let mut notes = Vec::new();
+    for broker in &cluster.brokers {
+        if args.exclude_broker.contains(&broker.id) {
+            scope.exclude_brokers.push(broker.id);
+        } else if drained.contains(&broker.id) && broker.liveness == Liveness::Up {
+            scope.resumed_brokers.push(broker.id);
+            notes.push(format!("--apply ends the maintenance of broker {}", broker.id));
+            if args.apply {
+                balancer::send(client, &Request::Resume { broker: broker.id }).await?;
+            }
+        }
+    }
+    if cluster.mode == Mode::On && !scope.exclude_brokers.is_empty() {
+        notes.push("warning: balancing refills excluded brokers; see `ottla broker remove`".into());
+    }
+    let request = if args.apply { Request::Apply(scope) } else { Request::Preview(scope) };
+    let (plan, hidden) = match balancer::send(client, &request).await? {
+        Some(Response::Plan { plan, hidden }) => (plan, hidden),
+        Some(_) => return Err(balancer::bad_response()),
+        None => return Ok(None),
+    };
+    // Scripts read TSV by position, so it has the same columns on every cluster.
+    let columns = if context.format == Format::Tsv { PLAN_COLUMNS } else { COLUMNS };
+    let items = plan.steps.iter().filter_map(item).collect();
+    let mut report = Report { notes, ..Report::table("partition rebalance", columns, items) };
+    report.notes.extend(plan.blockers.iter().map(balancer::blocker_line));
+    if hidden > 0 {
+        let count = units::count(hidden, "partition");
+        report = report.note(format!("the plan has {count} of topics that you may not describe"));
+    }
+    if plan.steps.is_empty() && hidden == 0 {
+        if plan.blockers.is_empty() && cluster.moves_total == 0 && args.max_moves != Some(0) {
+            let note = "replicas and preferred leaders are already balanced; nothing to do";
+            return Ok(Some(report.note(note)));
+        }
+        report = report.note("no further move can start now; see `ottla cluster health`");
+    } else if !args.apply {
+        report.dry_run = true;
+        report = report.note("add --apply to execute this plan");
+    } else if cluster.mode != Mode::On {
+        report = report.note("after the moves, `ottla partition elect` elects the new leaders");
+    }
+    report.errors.extend(wait_for_moves(client, context.wait(args.wait), &plan).await.err());
+    Ok(Some(report))
+}
+
+fn item(step: &Step) -> Option<Value> {
+    let Reassignment { partition: (topic, partition), from, to } = Reassignment::from_step(step)?;
+    let size = if let Action::Move { bytes, .. } = step.action { bytes } else { 0 };
+    let added = to.iter().filter(|id| !from.contains(id)).count() as u64;
+    Some(json!({
+        "topic": topic,
+        "partition": partition,
+        "from": join_ids(&from),
+        "to": join_ids(&to),
+        "bytes": size.saturating_mul(added),
+        "reason": step.reason.to_string(),
+    }))
+}
+
+/// Waits for the balancer's moves, but not for manual reassignments, which may never end. They may be more
+/// than the plan has: a request that was repeated after a failover finds its moves already running.
+async fn wait_for_moves(client: &Client, wait: Wait, plan: &Plan) -> Result<(), Failure> {
+    let Some(mut poller) = Poller::new(wait) else { return Ok(()) };
+    let planned: BTreeSet<_> =
+        plan.steps.iter().filter_map(Reassignment::from_step).map(|step| step.partition).collect();
+    loop {
+        let cluster = balancer::progress(client).await?;
+        if cluster.moves.iter().all(|one| one.kind.is_none()) {
+            // The report lists only the first moves.
+            let ongoing = replicas::list_reassignments(client).await?;
+            if !ongoing.iter().any(|one| planned.contains(&one.partition)) {
+                return Ok(());
+            }
+        }
+        let mut lines = vec!["replicas are still moving".to_owned()];
+        lines.extend(balancer::progress_lines(&cluster));
+        poller.pause(&lines).await?;
+    }
+}

@@ -1,0 +1,92 @@
+//! Tests of the commands that use the balancer: broker states, the may-stop check, plans and risks.
+
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
+
+use ottla_harness::blocking::TestCluster;
+use serde_json::Value;
+
+use super::{await_success, ottla, run_until, three_brokers};
+
+fn items(cluster: &TestCluster, line: &str) -> Vec<Value> {
+    let output = await_success(cluster, &format!("{line} --format json"));
+    serde_json::from_str::<Value>(&output.out).unwrap()["items"].as_array().unwrap().clone()
+}
+
+#[test]
+fn a_single_broker_is_healthy_but_fails_the_strict_check() {
+    let cluster = TestCluster::builder().start_blocking().unwrap();
+    await_success(&cluster, "topic create t");
+    let health = await_success(&cluster, "cluster health").out;
+    assert!(health.contains("one replica") && health.contains("\nhealthy, with "), "{health}");
+    assert_eq!(items(&cluster, "cluster health")[0]["healthy"], true);
+    assert_eq!(ottla(&cluster, "cluster health --strict").code, 3);
+}
+
+#[test]
+fn maintenance_lasts_until_resume_and_only_one_broker_may_stop() {
+    let mut cluster = three_brokers().start_blocking().unwrap();
+    await_success(&cluster, "topic create t:3:3");
+    await_success(&cluster, "broker drain 1 --dry-run");
+    assert_eq!(items(&cluster, "broker list")[0]["state"], "active");
+    await_success(&cluster, "broker drain 1 --wait --timeout 60s");
+    assert!(await_success(&cluster, "partition elect").err.contains("broker resume 1"));
+    assert!(await_success(&cluster, "partition rebalance").err.contains("ends the maintenance"));
+    assert_eq!(items(&cluster, "broker list")[0]["state"], "maintenance");
+    await_success(&cluster, "broker resume 1");
+    assert_eq!(items(&cluster, "broker list")[0]["state"], "active");
+    assert_eq!(ottla(&cluster, "broker resume 9").code, 1);
+    await_success(&cluster, "broker may-stop 3 --wait --timeout 60s");
+    cluster.kill(3);
+    let refused = run_until(&cluster, "broker may-stop 2", |output| output.code == 3);
+    assert!(refused.out.starts_with("broker 2 must not stop\n  "), "{}", refused.out);
+}
+
+#[test]
+fn a_plan_has_reasons_and_can_skip_pinned_partitions() {
+    let cluster = three_brokers().start_blocking().unwrap();
+    await_success(&cluster, "topic create t --assignment 1:1:1");
+    run_until(&cluster, "partition rebalance", |output| output.out.contains("more replicas"));
+    assert_eq!(items(&cluster, "partition rebalance --max-moves 1").len(), 1);
+    assert!(items(&cluster, "partition rebalance --skip-pinned").is_empty());
+    assert_eq!(items(&cluster, "partition unpin t")[0]["unpinned"], 3);
+    await_success(&cluster, "partition rebalance --skip-pinned --apply --wait --timeout 60s");
+    assert!(items(&cluster, "broker list").iter().all(|broker| broker["replicas"] == 1));
+}
+
+#[test]
+fn a_waiting_removal_survives_the_loss_of_the_controller_that_it_connected_to() {
+    let builder = three_brokers().brokers(5).config("ottla.balance.interval.ms", "200");
+    let mut cluster = builder.start_blocking().unwrap();
+    await_success(&cluster, "cluster health");
+    let controller = items(&cluster, "cluster info")[0]["controller"].as_i64().unwrap();
+    let controller = i32::try_from(controller).unwrap();
+    let leaving = if controller == 5 { 4 } else { 5 };
+    await_success(&cluster, &format!("topic create t --assignment {leaving}"));
+    let value = vec![b'x'; 500_000];
+    for _ in 0..8 {
+        cluster.produce("t", 0, &[(b"k", &value)]).unwrap();
+    }
+    // The move is slow, and does not go to the broker that will be killed.
+    for setting in [
+        format!("--broker {controller} cordoned.log.dirs=*"),
+        format!("--broker {leaving} leader.replication.throttled.rate=1000"),
+        "--topic t leader.replication.throttled.replicas=*".to_owned(),
+    ] {
+        await_success(&cluster, &format!("config set {setting}"));
+    }
+    let brokers = items(&cluster, "broker list");
+    let address = &brokers.iter().find(|broker| broker["id"] == controller).unwrap()["address"];
+    let line =
+        format!("broker remove {leaving} --yes --timeout 90s -b {}", address.as_str().unwrap());
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    command.args(line.split(' ')).env_clear().stdout(Stdio::null()).stderr(Stdio::piped());
+    let mut removal = command.spawn().unwrap();
+    let mut progress = BufReader::new(removal.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let was_moving = progress.any(|line| line.contains("moving 1 partition"));
+    cluster.kill(controller);
+    await_success(&cluster, "config unset --topic t leader.replication.throttled.replicas");
+    let rest: Vec<String> = progress.collect();
+    assert!(removal.wait().unwrap().success() && was_moving, "{rest:?}");
+    assert!(rest.last().unwrap().contains("no replicas and no vote"), "{rest:?}");
+}
