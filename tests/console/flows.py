@@ -17,6 +17,7 @@ from urllib.request import Request, urlopen
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition, murmur2
 from playwright.sync_api import Page, expect
 
+from health_flows import HEALTH_FLOWS
 from labels import LabelledProducer, label
 from many import commit_for
 from record_flows import RECORD_FLOWS
@@ -639,5 +640,5 @@ def every_page(stage: Stage) -> None:
 
 FLOWS: list[Callable[[Stage], None]] = [
     first_ten_seconds, records, odd_records, stuck_consumer, standstill, transactions, users, access, read_only, strangers, prefix, over_tls, cluster, follower, many_groups, seven_tabs, every_page,
-    *RECORD_FLOWS, *SIGN_IN_FLOWS,
+    *HEALTH_FLOWS, *RECORD_FLOWS, *SIGN_IN_FLOWS,
 ]

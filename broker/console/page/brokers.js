@@ -1,6 +1,8 @@
 // Brokers: leaders, replicas that are behind, moves and disks.
 import { useAnswer } from './ask.js';
-import { html, State, to, Trouble } from './view.js';
+import { Moves, Risks, useHealth } from './health.js';
+import { Load } from './load.js';
+import { html, State, Trouble } from './view.js';
 import { bytes, number } from './words.js';
 
 /** @param {{disk: any}} props */
@@ -10,13 +12,13 @@ const Disk = ({ disk }) => html`<div class="disk"><code>${disk.path}</code> ${di
 
 export function Brokers() {
   const { answer, problem } = useAnswer('brokers');
+  const { report, problem: reportProblem } = useHealth();
   if (!answer) return html`<h1>Brokers</h1><${Trouble} problem=${problem} />`;
-  return html`<h1>Brokers</h1><${Trouble} problem=${problem} />
+  return html`<h1>Brokers</h1><${Trouble} problem=${problem ?? reportProblem} />
     <table><thead><tr><th scope="col" class="right">Id</th><th scope="col">Address</th><th scope="col" class="right more">Leads</th><th scope="col" class="right more">Replicas</th><th scope="col">Behind</th><th scope="col">Disks</th></tr></thead>
       <tbody>${answer.rows.map((/** @type {any} */ of) => html`<tr key=${of.id}><th scope="row" class="right">${of.id}</th><td><code>${of.address}</code>${of.rack && html` <span class="tag">${of.rack}</span>`}${of.controls && html` <span class="tag">controller</span>`}</td>
         <td class="right more">${number(of.leads)}</td><td class="right more">${number(of.replicas)}</td><td>${of.behind ? html`<${State} kind="warn">${number(of.behind)}</${State}>` : html`<${State} kind="good">none</${State}>`}</td>
         <td>${of.disks.length ? of.disks.map((/** @type {any} */ disk) => html`<${Disk} disk=${disk} />`) : html`<span class="dim">you may not see them</span>`}</td></tr>`)}</tbody></table>
     ${answer.quorum && answer.quorum.voters.length > 1 && html`<h2>Who decides</h2><p>Broker ${answer.quorum.leader} leads the metadata. Voters: ${answer.quorum.voters.map((/** @type {any} */ of) => `${of.id}${of.behind ? ` (${number(of.behind)} entries behind)` : ''}`).join(', ')}.</p>`}
-    ${answer.moves?.length > 0 && html`<h2>Moves</h2><table><thead><tr><th scope="col">Topic</th><th scope="col" class="right">Partition</th><th scope="col">To</th><th scope="col">From</th></tr></thead>
-      <tbody>${answer.moves.map((/** @type {any} */ of) => html`<tr><th scope="row"><a href=${to(['topics', of.topic], { tab: 'partitions' })}>${of.topic}</a></th><td class="right">${of.partition}</td><td>${of.adding.join(', ')}</td><td>${of.removing.join(', ')}</td></tr>`)}</tbody></table>`}`;
+    ${report && html`<${Risks} report=${report} /><${Moves} report=${report} /><${Load} brokers=${report.brokers} />`}`;
 }

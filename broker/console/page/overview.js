@@ -1,6 +1,7 @@
 // Is all well, what comes in, who is behind; and the first record of a new broker.
 import { useAnswer } from './ask.js';
 import { Command, Copy, GroupState, html, isLate, Lag, State, to, Trouble } from './view.js';
+import { headline, HealthLink, useHealth } from './health.js';
 import { Send } from './send.js';
 import { bytes, count, number, short, span } from './words.js';
 
@@ -27,16 +28,17 @@ function disk(brokers) {
   return disks.length ? { used, free } : null;
 }
 
-/** @param {{answer: any, session: any}} props */
-function Health({ answer, session }) {
+/** @param {{answer: any, session: any, health: import('./health.js').Health}} props */
+function Health({ answer, session, health }) {
+  const reported = headline(health);
   const offline = answer.ailing.reduce((/** @type {number} */ sum, /** @type {any} */ of) => sum + of.partitions, 0);
   const full = (disk(answer.brokers)?.free ?? 1) < 0.1;
   const failed = answer.brokers.some((/** @type {any} */ broker) => broker.disks.some((/** @type {any} */ of) => of.error));
   const [kind, says] = failed ? ['bad', 'A log directory has failed']
-    : offline ? ['warn', `${count(offline, 'partition')} without all replicas`]
-      : full ? ['warn', 'A disk is nearly full'] : ['good', 'Ready'];
+    : reported[0] === 'bad' ? reported : offline ? ['warn', `${count(offline, 'partition')} without all replicas`]
+      : full ? ['warn', 'A disk is nearly full'] : reported;
   return html`<div class="hero"><h1><${State} kind=${kind}>${says}</${State}></h1>
-    <div class="address"><span class="dim">Clients connect to</span> <code>${session.bootstrap}</code><${Copy} text=${session.bootstrap} /></div></div>
+    <div class="address"><span class="dim">Clients connect to</span> <code>${session.bootstrap}</code><${Copy} text=${session.bootstrap} /></div><${HealthLink} report=${health.report} /></div>
     ${offline > 0 && html`<p>Replicas are missing for ${answer.ailing.map((/** @type {any} */ of, /** @type {number} */ at) => html`${at > 0 && ', '}<a href=${to(['topics', of.name], { tab: 'partitions' })}>${of.name}</a>`)}. <a href=${to(['brokers'])}>See the brokers</a></p>`}`;
 }
 
@@ -62,18 +64,19 @@ function Figures({ answer }) {
 /** @param {{session: any}} props */
 export function Overview({ session }) {
   const { answer, problem, again } = useAnswer('overview');
+  const health = useHealth();
   if (!answer) return html`<${Trouble} problem=${problem} />`;
   const port = session.bootstrap === 'localhost:9092' || session.bootstrap === '127.0.0.1:9092' ? '' : ` -b ${session.bootstrap}`;
   // Where somebody reads, what was stored is gone: that is worth a look.
   if (!answer.topic_count && !answer.group_count) {
-    return html`<${Trouble} problem=${problem} /><${Health} answer=${answer} session=${session} />
+    return html`<${Trouble} problem=${problem} /><${Health} health=${health} answer=${answer} session=${session} />
       <section class="first"><h2>Nothing is stored yet</h2>
         ${session.may_change && html`<p>Send a first record. The topic is made for it.</p><${Send} topic="" done=${again} short=${true} />`}
         <p>Or use any Kafka client with the address above. From a terminal:</p>
         <${Command} text=${`seq 3 | ottla produce hello${port}`} />
         <p class="dim">What arrives shows up here by itself.</p></section>`;
   }
-  return html`<${Trouble} problem=${problem} /><${Health} answer=${answer} session=${session} /><${Late} groups=${answer.groups.filter(isLate)} /><${Figures} answer=${answer} />
+  return html`<${Trouble} problem=${problem} /><${Health} health=${health} answer=${answer} session=${session} /><${Late} groups=${answer.groups.filter(isLate)} /><${Figures} answer=${answer} />
     <div class="halves">
       <section><h2>Groups <span class="dim">${answer.group_count > 0 && (answer.behind_count ? `${number(answer.behind_count)} with lag` : 'none has lag')}</span></h2>
         ${answer.groups.length ? html`<table><thead><tr><th scope="col">Group</th><th scope="col">State</th><th scope="col" class="more">Kind</th><th scope="col" class="right">Lag</th></tr></thead>

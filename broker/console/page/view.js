@@ -7,7 +7,7 @@ import { number, span, visible } from './words.js';
 /** @param {any} child @returns {any} */
 const escaped = (child) => (typeof child === 'string' ? visible(child) : Array.isArray(child) ? child.map(escaped) : child);
 
-/** Every text node passes through here, so no name or key can reverse what stands beside it. */
+/** Every text node passes through here, so no name or key can reverse what stands beside it. @type {(strings: TemplateStringsArray, ...values: any[]) => any} */
 export const html = htm.bind((/** @type {any} */ type, /** @type {any} */ props, /** @type {any[]} */ ...children) => h(type, props, ...children.map(escaped)));
 
 /** The address within the page: a path and its parameters. @param {string[]} path @param {Record<string, string>} params @returns {string} */

@@ -32,6 +32,7 @@ mod filter;
 mod frame;
 mod group_status;
 mod groups;
+mod health;
 mod history;
 mod host;
 mod live;

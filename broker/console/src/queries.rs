@@ -15,14 +15,15 @@ use crate::context::QueryContext;
 use crate::error::ConsoleError;
 use crate::response_cache::QueryResult;
 use crate::{
-    access, acls, brokers, groups, overview, position, produce, quotas, records, reset, topics,
-    transactions, users,
+    access, acls, brokers, groups, health, overview, position, produce, quotas, records, reset,
+    topics, transactions, users,
 };
 
 /// Queries for the current state. Their response is cached until the next cluster sample, and a page can
 /// subscribe to updates.
-const LIVE_QUERIES: [&str; 9] = [
+const LIVE_QUERIES: [&str; 10] = [
     "overview",
+    "health",
     "topics",
     "topic",
     "groups",
@@ -53,6 +54,7 @@ async fn dispatch(context: &QueryContext, name: &str, body: &str) -> Result<Valu
     let body = body.as_bytes();
     match name {
         "overview" => overview::show(context).await,
+        "health" => health::show(context).await,
         "topics" => topics::list(context, parse_args(body)?).await,
         "topic" => topics::describe(context, parse_args(body)?).await,
         "position" => position::find(context, parse_args(body)?).await,

@@ -1,0 +1,62 @@
+// The cluster's risks, moves and broker states, as `ottla cluster health` reports them.
+import { useAnswer } from './ask.js';
+import { record } from './load.js';
+import { Command, html, State, to } from './view.js';
+import { bytes, count, span } from './words.js';
+
+/** @typedef {{severity: string, subject: string, message: string, advice: string, command: string | null}} Risk */
+/** @typedef {{topic: string, partition: number, from: number[], to: number[], reason: string, size_bytes: number | null, copied_bytes: number, time_left_ms: number | null, stalled: string | null}} Move */
+/** @typedef {{mode: string, brokers: import('./load.js').Broker[], risks: Risk[], moves: Move[], moves_total: number, bytes_left: number, time_left_ms: number | null, blockers: {message: string, remaining_ms: number | null}[]}} Report */
+/** @typedef {{report?: Report | null, problem?: import('./ask.js').Problem}} Health */
+
+/** The controller asks every broker for each report. */
+const INTERVAL_MS = 3000;
+
+/** The latest report, which also extends the graphs. @returns {Health} */
+export function useHealth() {
+  const { answer, problem } = useAnswer('health', {}, INTERVAL_MS);
+  if (answer?.report) record(answer.time, answer.report.brokers);
+  return { report: answer?.report, problem };
+}
+
+/** @param {Risk} risk */
+const kindOf = ({ severity }) => (severity === 'error' ? 'bad' : severity === 'info' ? 'idle' : 'warn');
+/** @param {string} text */
+const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+/** @param {number | null} ms */
+const timeLeft = (ms) => (ms ? ` (about ${span(ms)} left)` : '');
+
+/** The mark and the words of the overview's heading. @param {Health} health @returns {[string, string]} */
+export function headline({ report, problem }) {
+  if (problem) return ['warn', 'Ready, but the risks are unknown'];
+  const [worst] = report?.risks ?? [];
+  if (!report || !worst || worst.severity === 'info') return ['good', 'Ready'];
+  if (worst.severity === 'error') return ['bad', `${capitalized(worst.subject)}: ${worst.message}`];
+  return ['warn', `Ready, with ${count(report.risks.length, 'risk')}`];
+}
+
+/** The overview's link to the details. @param {Health} props */
+export function HealthLink({ report }) {
+  const parts = [report?.risks.length && count(report.risks.length, 'risk'), report?.moves_total && count(report.moves_total, 'move')].filter(Boolean);
+  return parts.length > 0 && html`<a href=${to(['brokers'])}>See ${parts.join(' and ')}</a>`;
+}
+
+/** @param {{report: Report}} props */
+export const Risks = ({ report }) => html`<section aria-label="Risks"><h2>Risks</h2>
+  ${report.risks.length ? html`<ul class="why">${report.risks.map((risk) => html`<li>
+    <${State} kind=${kindOf(risk)}>${capitalized(risk.subject)}: ${risk.message}</${State}>
+    ${risk.advice && html`<p>${capitalized(risk.advice)}.</p>`}${risk.command && html`<${Command} text=${risk.command} />`}</li>`)}</ul>`
+    : html`<p><${State} kind="good">None found</${State}></p>`}</section>`;
+
+/** @param {{move: Move}} props */
+const MoveRow = ({ move }) => html`<tr><th scope="row"><a href=${to(['topics', move.topic], { tab: 'partitions' })}>${move.topic}-${move.partition}</a></th>
+  <td>${move.from.join(', ')} → ${move.to.join(', ')}</td><td>${move.reason}</td>
+  <td>${move.stalled ? html`<${State} kind="warn">Stalled: ${move.stalled}</${State}>`
+    : `${bytes(move.copied_bytes)}${move.size_bytes == null ? '' : ` of ${bytes(move.size_bytes)}`}${timeLeft(move.time_left_ms)}`}</td></tr>`;
+
+/** @param {{report: Report}} props */
+export const Moves = ({ report }) => report.brokers.length > 1 && html`<section aria-label="Moves"><h2>Moves <span class="tag">ottla.balance=${report.mode}</span></h2>
+  <p>${report.moves_total ? `Moving ${count(report.moves_total, 'partition')}, ${bytes(report.bytes_left)} to copy${timeLeft(report.time_left_ms)}.` : 'Nothing is moving.'}</p>
+  ${report.blockers.map((blocker) => html`<p><${State} kind="idle">${capitalized(blocker.message)}${timeLeft(blocker.remaining_ms)}</${State}></p>`)}
+  ${report.moves.length > 0 && html`<table><thead><tr>${['Partition', 'Replicas', 'Reason', 'Progress'].map((name) => html`<th scope="col">${name}</th>`)}</tr></thead>
+    <tbody>${report.moves.map((move) => html`<${MoveRow} key=${`${move.topic}-${move.partition}`} move=${move} />`)}</tbody></table>`}</section>`;

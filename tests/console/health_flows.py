@@ -1,0 +1,42 @@
+"""The cluster's risks, moves, broker states and graphs."""
+from __future__ import annotations
+
+import re
+import shlex
+
+from playwright.sync_api import expect
+from stage import Stage, until
+
+
+def cluster_health(stage: Stage) -> None:
+    """The overview leads to a risk, its command starts a move, and the page follows states and traffic."""
+    broker = stage.broker(brokers=3)
+    stage.run(broker, "topic", "create", "fragile", "--assignment", "1")
+    page = stage.page(broker.link)
+    expect(page.get_by_role("heading", name=re.compile(r"Ready, with \d+ risk"))).to_be_visible()
+    page.get_by_role("link", name=re.compile(r"See \d+ risk")).click()
+    risk = page.get_by_role("region", name="Risks").get_by_role("listitem").filter(has_text="fragile: 1 partition with one replica")
+    fix = shlex.split(risk.locator("code").inner_text())[1:]
+
+    traffic = page.get_by_role("img", name=re.compile(r"Broker 1, In: [1-9]"))
+
+    def shows_traffic() -> bool:
+        stage.run(broker, "produce", "fragile", stdin="x" * 10_000 + "\n")
+        return traffic.locator("polyline[points*=' ']").count() > 0
+
+    until("a line in the traffic graph", shows_traffic)
+
+    # The throttle keeps the move running.
+    stage.run(broker, "produce", "fragile", stdin=("x" * 500_000 + "\n") * 6)
+    stage.run(broker, "config", "set", "--broker", "3", "follower.replication.throttled.rate=1000")
+    stage.run(broker, "config", "set", "--topic", "fragile", "follower.replication.throttled.replicas=*")
+    stage.run(broker, *fix)
+    stage.run(broker, "broker", "drain", "2")
+    expect(page.get_by_role("region", name="Moves")).to_contain_text("manual reassignment")
+    expect(page.locator(".load").filter(has_text="Broker 2")).to_contain_text("maintenance")
+    stage.accessible(page)
+    stage.run(broker, "config", "unset", "--topic", "fragile", "follower.replication.throttled.replicas")
+    expect(risk).to_have_count(0)
+
+
+HEALTH_FLOWS = [cluster_health]
