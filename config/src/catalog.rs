@@ -4,7 +4,8 @@
 //! that supply their defaults. It holds no configured values.
 //!
 //! Invariants: names are unique within a scope. The keys are exactly Apache Kafka 4.4's, plus those under
-//! [`OTTLA_PREFIX`] and in `group_defaults`; a test compares them with a real Kafka broker's responses.
+//! [`OTTLA_PREFIX`] and in `group_defaults` and `schema_validation`; a test compares them with a real
+//! Kafka broker's responses.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -25,6 +26,7 @@ mod quotas;
 pub(crate) mod reason;
 mod replication;
 mod sasl;
+mod schema_validation;
 mod security;
 mod share;
 mod streams;
@@ -34,6 +36,7 @@ mod topic;
 mod transactions;
 
 pub(crate) use group_defaults::ottla_group_default;
+pub use schema_validation::is_schema_validation_key;
 pub use synonyms::{broker_default_of_group_key, broker_default_of_topic_key, synonyms};
 
 /// The prefix of Ottla-specific keys.
@@ -59,6 +62,7 @@ const AREAS: &[(&str, &[ConfigKey])] = &[
     ("Security", security::KEYS),
     ("SASL", sasl::KEYS),
     ("Topic keys", topic::KEYS),
+    ("Topic keys for schema validation", schema_validation::KEYS),
     ("Group keys", group::KEYS),
     ("Client metrics keys", client_metrics::KEYS),
 ];

@@ -5,6 +5,7 @@
 //!
 //! Invariant: a `TopicConfig` is built only from validated values.
 
+mod schema_validation;
 mod tiered_storage;
 
 use std::time::Duration;
@@ -17,6 +18,7 @@ use crate::typed::{TypedValues, millis_limit};
 use crate::units::ByteSize;
 use crate::value::Value;
 
+pub use schema_validation::{SchemaRule, SchemaValidation, SubjectStrategy, ValidationLevel};
 pub(crate) use tiered_storage::check_defaults;
 pub use tiered_storage::{
     ENABLE as REMOTE_STORAGE_ENABLE, TierConfig, check_disabling, is_enabled as uses_tiered_storage,
@@ -53,6 +55,8 @@ pub struct TopicConfig {
     pub durability: Durability,
     /// `None` if the topic does not use tiered storage.
     pub tier: Option<TierConfig>,
+    /// `None` if neither keys nor values are validated.
+    pub schema_validation: Option<SchemaValidation>,
 }
 
 /// How old segments are cleaned up. With neither flag set, they are kept forever.
@@ -141,6 +145,7 @@ impl TopicConfig {
             segment_time: typed.millis("segment.ms")?,
             durability: Durability::from_name(&typed.text("ottla.durability")?),
             tier: TierConfig::from_typed(typed)?,
+            schema_validation: SchemaValidation::from_typed(typed)?,
         })
     }
 

@@ -13,8 +13,10 @@
 //! A request passes through each stage once. Rejected records skip to the response:
 //!
 //! ```text
-//!   precheck ─> transactions ─> append ─> response
+//!   precheck ─> transactions ─> schemas ─> append ─> response
 //! ```
+
+use std::task::{Context, Poll, Waker};
 
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 use ottla_replication::workers;
@@ -29,6 +31,7 @@ mod precheck;
 mod rejection;
 mod rejection_log;
 mod response;
+mod schemas;
 mod state;
 mod transactions;
 
@@ -61,6 +64,37 @@ impl ApiHandler for Produce {
 
 fn schedule_append(ctx: &RequestContext, request: ProduceState) -> Reply<ProduceResponse> {
     let cost = ValidationCost::for_request(&request, ctx.version);
+    if cost.has_schemas {
+        return check_schemas_and_append(ctx, request, cost);
+    }
+    queue_append(ctx, request, cost)
+}
+
+#[inline(never)]
+fn check_schemas_and_append(
+    ctx: &RequestContext,
+    mut request: ProduceState,
+    cost: ValidationCost,
+) -> Reply<ProduceResponse> {
+    let mut ctx = ctx.clone();
+    let mut checking = Box::pin(async move {
+        schemas::check_all(&mut ctx, &mut request, cost).await;
+        queue_append(&ctx, request, cost)
+    });
+    // Usually the schemas are in memory, and the connection's later requests need not be held.
+    let polled = checking.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+    match polled {
+        Poll::Ready(reply) => reply,
+        Poll::Pending => Reply::Held(checking),
+    }
+}
+
+#[inline]
+fn queue_append(
+    ctx: &RequestContext,
+    request: ProduceState,
+    cost: ValidationCost,
+) -> Reply<ProduceResponse> {
     let Some(topic) = cost.queue() else { return append_and_reply(ctx, request, cost) };
     let mut ctx = ctx.clone();
     Reply::Held(Box::pin(async move {

@@ -13,6 +13,11 @@ pub(super) fn encode(out: &mut Exposition, services: &Services) {
     for ((operation, status), count) in registry.response_counts() {
         requests.series(&Labels::new(&[("operation", &operation), ("status", &status)]), count);
     }
+    let help = "Batches that schema validation refused: invalid, or the registry was unavailable";
+    let mut refused = out.family("ottla_schema_validation_refusals", MetricType::Counter, help);
+    for (reason, count) in registry.refused_batches() {
+        refused.series(&Labels::new(&[("reason", &reason)]), count);
+    }
     let help = "Open connections to the schema registry's listener";
     out.gauge("ottla_schema_registry_connections", help, registry.open_connections());
     let snapshot = registry.changes().borrow().clone();

@@ -57,11 +57,12 @@ fn key_names_are_kafkas_plus_ottlas() {
         let here: BTreeSet<String> = keys(scope)
             .map(|key| key.name.to_owned())
             .filter(|name| !name.starts_with(OTTLA_PREFIX) && ottla_group_default(name).is_none())
+            .filter(|name| !is_schema_validation_key(name))
             .collect();
         assert_eq!(here, kafka, "{scope:?}");
     }
     assert_eq!(keys(Scope::Broker).count(), 381 + 24 + group_defaults::KEYS.len());
-    assert_eq!(keys(Scope::Topic).count(), 38 + 2);
+    assert_eq!(keys(Scope::Topic).count(), 38 + 2 + schema_validation::KEYS.len());
 }
 
 #[test]

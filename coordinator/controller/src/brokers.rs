@@ -17,6 +17,7 @@ use super::features::{self, SUPPORTED_FEATURES, TIERING_FEATURE};
 use super::identity_records::{self, INCARNATION};
 use super::image::{BrokerImage, ConfigResource, MetadataImage};
 use super::record::{BrokerRecord, Endpoint, MetadataRecord, PartitionChange, ResourceType};
+use super::schema_validation;
 
 /// KIP-1066; `*` keeps new replicas off a broker.
 pub(super) const CORDONED: &str = "cordoned.log.dirs";
@@ -90,12 +91,18 @@ impl Command for RegisterBroker {
         if let Err(error) = features::check_broker_support(image, &self.features) {
             return Decision::reply_only(Err(error));
         }
+        if let Err(error) = schema_validation::check_registration(image, &self.features) {
+            return Decision::reply_only(Err(error));
+        }
         let epoch = image.end().0;
         let kafka_features = SUPPORTED_FEATURES
             .iter()
             .map(|feature| (feature.name.to_owned(), (feature.min_level, feature.max_level)));
         let own = self.features.into_iter().filter(|(name, _)| {
-            name == TIERING_FEATURE || name == features::SCHEMA_REGISTRY_FEATURE || is_limit(name)
+            name == TIERING_FEATURE
+                || name == features::SCHEMA_REGISTRY_FEATURE
+                || name == features::SCHEMA_VALIDATION_FEATURE
+                || is_limit(name)
         });
         let features = kafka_features.chain(own).collect();
         let registration = BrokerRecord {

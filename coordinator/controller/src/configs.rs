@@ -17,6 +17,7 @@ use super::decide::{Command, DecideContext, Decision, Validation};
 use super::error::ControllerError;
 use super::image::{ConfigResource, MetadataImage};
 use super::record::{MetadataRecord, ResourceType};
+use super::schema_validation;
 use super::{features, topic_name};
 
 /// Changes single keys (IncrementalAlterConfigs).
@@ -255,6 +256,7 @@ fn decide(
     let mut records = Vec::new();
     if resource.kind == ResourceType::Topic {
         config_rules::check_tiering_disable(before, after)?;
+        schema_validation::check_change(image, before, after)?;
         records.extend(features::require_tiering(image, after)?);
     }
     records.extend(difference(resource, before, after));

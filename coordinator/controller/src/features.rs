@@ -64,6 +64,9 @@ pub const TIERING_FEATURE: &str = "ottla.tiers";
 /// In the registration of a broker that has a schema registry listener. It is never finalized.
 pub const SCHEMA_REGISTRY_FEATURE: &str = "ottla.schema.registry";
 
+/// In the registration of a broker that knows the topic keys of schema validation. It is never finalized.
+pub(super) const SCHEMA_VALIDATION_FEATURE: &str = "ottla.schema.validation";
+
 /// The level of [`TIERING_FEATURE`] once a topic uses tiered storage. It is permanent, because the logs then
 /// refer to tiered storage.
 const TIERING_IN_USE: i16 = 1;
@@ -71,7 +74,11 @@ const TIERING_IN_USE: i16 = 1;
 /// The features that this release supports besides Kafka's, as sent in a broker registration.
 #[must_use]
 pub fn ottla_features() -> BTreeMap<String, (i16, i16)> {
-    [(TIERING_FEATURE.to_owned(), (0, TIERING_IN_USE))].into()
+    [
+        (TIERING_FEATURE.to_owned(), (0, TIERING_IN_USE)),
+        (SCHEMA_VALIDATION_FEATURE.to_owned(), (0, 1)),
+    ]
+    .into()
 }
 
 /// The kind of level change that an update allows.

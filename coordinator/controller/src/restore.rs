@@ -21,6 +21,7 @@ use super::image::{ConfigMap, ConfigResource, MetadataImage};
 use super::producer_ids;
 use super::record::{MetadataRecord, ResourceType};
 use super::restore_point::RestorePoint;
+use super::schema_validation;
 use super::topic_name;
 
 /// Restores a lost cluster's metadata.
@@ -77,6 +78,11 @@ impl Command for RestoreCluster {
         context: &mut DecideContext<'_>,
     ) -> Decision<Self::Reply> {
         if let Some(error) = self.topics.iter().find_map(|topic| topic_conflict(image, topic)) {
+            return Decision::reply_only(Err(error));
+        }
+        // The registry may still be off: the topics keep their settings, and take records once it is on.
+        let check = |topic: &LostTopic| schema_validation::check_support(image, &topic.configs);
+        if let Err(error) = self.topics.iter().try_for_each(check) {
             return Decision::reply_only(Err(error));
         }
         let tiered = self.topics.iter().find(|topic| uses_tiered_storage(&topic.configs));

@@ -16,6 +16,7 @@ use super::error::ControllerError;
 use super::image::MetadataImage;
 use super::new_topic::NewTopic;
 use super::record::{MetadataRecord, ResourceType};
+use super::schema_validation;
 use super::{features, topic_name};
 
 /// Creates topics, for a CreateTopics request or for the broker itself.
@@ -177,6 +178,7 @@ fn create(
     records: &mut Vec<MetadataRecord>,
 ) -> Result<CreatedTopic, ControllerError> {
     let configs = checked_configs(image, context, topic)?;
+    schema_validation::check_new_topic(image, &configs)?;
     let tier = features::require_tiering(image, &configs)?;
     let replicas = if topic.assignments.is_empty() {
         place_replicas(image, context, topic)?

@@ -190,6 +190,47 @@ pub fn validate(
     if source != Codec::None && !checked.consecutive {
         return Err(ValidationError::OffsetDeltas);
     }
+    Ok(with_max_timestamp(header, payload, &checked, rules, now))
+}
+
+/// Like [`validate`], but also returns the uncompressed records, for [`RecordIter`]. It decompresses them
+/// once, unless the topic requires another codec.
+///
+/// # Errors
+/// Those of [`validate`].
+pub fn validate_and_decompress(
+    records: &Bytes,
+    rules: &ValidationRules,
+    now: Timestamp,
+) -> Result<(ValidatedBatch, Bytes), ValidationError> {
+    let size = single_batch_size(records)?;
+    let batch = records.slice(..size);
+    let header = BatchHeader::parse(&batch).map_err(|_| ValidationError::TooShort(size))?;
+    let payload = batch.slice(HEADER..);
+    let Some(codec) = header.attributes.codec().filter(|codec| *codec != Codec::None) else {
+        return Ok((validate(records, rules, now)?, payload));
+    };
+    check_header(&header, &batch, rules)?;
+    let plain = super::decompress::decompress(codec, &payload, rules.decompressed_bytes_max)?;
+    if matches!(rules.compression, TopicCompression::Fixed(target) if target.codec() != codec) {
+        return Ok((rebuild(&header, &payload, rules, now)?, plain.into()));
+    }
+    check_record_sizes(&plain, rules)?;
+    let checked = check_uncompressed(&header, &plain, rules, now)?;
+    if !checked.consecutive {
+        return Err(ValidationError::OffsetDeltas);
+    }
+    Ok((with_max_timestamp(header, payload, &checked, rules, now), plain.into()))
+}
+
+#[inline]
+fn with_max_timestamp(
+    header: BatchHeader,
+    payload: Bytes,
+    checked: &CheckedRecords,
+    rules: &ValidationRules,
+    now: Timestamp,
+) -> ValidatedBatch {
     let mut stored = header;
     let max_timestamp = match rules.timestamp_type {
         TimestampType::CreateTime => checked.max_timestamp,
@@ -198,10 +239,11 @@ pub fn validate(
     stored.set_max_timestamp(rules.timestamp_type, max_timestamp, &payload);
     let changed =
         if stored == header { BatchRewrite::Unchanged } else { BatchRewrite::HeaderChanged };
-    Ok(ValidatedBatch { header: stored, payload, rewrite: changed })
+    ValidatedBatch { header: stored, payload, rewrite: changed }
 }
 
 /// Checks that the records hold exactly one batch, as Produce requires per partition, and returns its size.
+#[inline]
 fn single_batch_size(records: &[u8]) -> Result<usize, ValidationError> {
     let size = first_batch_size(records)?.ok_or(ValidationError::NoBatch)?;
     let magic = records.get(LOG_OVERHEAD + 4).map(|&magic| magic as i8);
@@ -237,6 +279,7 @@ fn first_batch_size(bytes: &[u8]) -> Result<Option<usize>, ValidationError> {
     Ok((size <= bytes.len()).then_some(size))
 }
 
+#[inline]
 fn check_header(
     header: &BatchHeader,
     batch: &[u8],
@@ -372,6 +415,7 @@ impl<'r> RecordChecker<'r> {
     }
 }
 
+#[inline]
 fn check_uncompressed(
     header: &BatchHeader,
     payload: &[u8],

@@ -22,6 +22,7 @@ mod message;
 mod parts;
 mod registry;
 mod topic;
+mod validation;
 mod writer;
 
 pub use cache::Parsed;
@@ -31,3 +32,4 @@ pub use message::{Caller, RestRequest, RestResponse};
 pub use parts::{AuditSink, RegistryParts};
 pub use registry::Registry;
 pub use topic::registration_feature;
+pub use validation::{BatchRefusal, Validator};

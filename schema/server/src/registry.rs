@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_config::schema_registry::Takeover;
+use ottla_protocol::model::MonoTime;
 use ottla_registry::{Record, Request, RequestKind, SchemaRef, State, TOPIC};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -45,6 +46,10 @@ pub struct Registry {
     parser: BlockingPool,
     responses: Mutex<BTreeMap<(&'static str, u16), u64>>,
     pub(crate) connections: AtomicUsize,
+    /// Validation does not ask the leader about an unknown id before this time.
+    pub(crate) next_lookup: Mutex<MonoTime>,
+    pub(crate) invalid_batches: AtomicU64,
+    pub(crate) unchecked_batches: AtomicU64,
 }
 
 impl Registry {
@@ -59,6 +64,9 @@ impl Registry {
             parser: BlockingPool::new(&parts.host, 1),
             responses: Mutex::default(),
             connections: AtomicUsize::new(0),
+            next_lookup: Mutex::default(),
+            invalid_batches: AtomicU64::new(0),
+            unchecked_batches: AtomicU64::new(0),
             follower,
             parts,
         }
@@ -115,10 +123,21 @@ impl Registry {
     /// # Errors
     /// The registry is off, or this broker cannot catch up in time.
     pub async fn current_state(&self) -> Result<Arc<State>, RegistryError> {
+        self.current_state_within(REQUEST_TIMEOUT).await
+    }
+
+    /// Like [`Self::current_state`], with another timeout.
+    ///
+    /// # Errors
+    /// The registry is off, or this broker cannot catch up in time.
+    pub async fn current_state_within(
+        &self,
+        timeout: Duration,
+    ) -> Result<Arc<State>, RegistryError> {
         if !self.is_enabled() {
             return Err(RegistryError::Disabled);
         }
-        Ok(self.parts.retry(REQUEST_TIMEOUT, || self.follower.catch_up()).await?.state)
+        Ok(self.parts.retry(timeout, || self.follower.catch_up()).await?.state)
     }
 
     /// Notifies of every change of the local state.
@@ -301,6 +320,13 @@ impl Registry {
     #[must_use]
     pub fn response_counts(&self) -> BTreeMap<(&'static str, u16), u64> {
         self.responses.lock().clone()
+    }
+
+    /// The number of batches that schema validation refused, by reason.
+    #[must_use]
+    pub fn refused_batches(&self) -> [(&'static str, u64); 2] {
+        [("invalid", &self.invalid_batches), ("unavailable", &self.unchecked_batches)]
+            .map(|(reason, count)| (reason, count.load(Ordering::Relaxed)))
     }
 
     #[must_use]

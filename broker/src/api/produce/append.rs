@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_protocol::records::ValidatedBatch;
 use ottla_replication::partition::{AckLevel, Partition, SubmittedBatch};
 use ottla_replication::wait::Countdown;
 use ottla_storage::flush::DeferredFlush;
@@ -38,8 +39,15 @@ pub(super) fn append_all(
     for topic in &mut request.topics {
         let Some(entry) = &topic.entry else { continue };
         for write in &mut topic.partitions {
-            let Stage::Checked { partition, records, origin } = &write.stage else { continue };
-            match appender.append(entry, write.index, (partition, records, *origin)) {
+            let Stage::Checked { partition, records, origin, validated } = &write.stage else {
+                continue;
+            };
+            match appender.append(
+                entry,
+                write.index,
+                (partition, records, *origin),
+                validated.as_deref(),
+            ) {
                 Ok(stage) => write.stage = stage,
                 Err(rejection) => {
                     let target = (&topic.wire_topic, Some(&**entry));
@@ -78,6 +86,7 @@ impl Appender<'_> {
         topic: &TopicEntry,
         index: i32,
         (partition, records, origin): (&Arc<Partition>, &Bytes, AppendOrigin),
+        validated: Option<&ValidatedBatch>,
     ) -> Result<Stage, Rejection> {
         let (ctx, acks_all) = (self.ctx, self.acks == Acks::All);
         if acks_all && topic.config.min_insync_replicas > 1 {
@@ -88,10 +97,13 @@ impl Appender<'_> {
         partition
             .admit_produce(records.len())
             .map_err(|error| Rejection::from_log_error(&error, log_start()))?;
-        let batch = self
-            .cost
-            .validate(records, topic.rules_for(ctx.version), ctx.now.wall)
-            .map_err(|error| Rejection::from_batch_error(&error, log_start()))?;
+        let batch = match validated {
+            Some(batch) => batch.clone(),
+            None => self
+                .cost
+                .validate(records, topic.rules_for(ctx.version), ctx.now.wall)
+                .map_err(|error| Rejection::from_batch_error(&error, log_start()))?,
+        };
         let count = u64::try_from(batch.records_count()).unwrap_or(0);
         let (batch, frame_bytes) = (LeaderBatch::from(batch), ctx.frame_bytes);
         let stage = if let Some(group) = partition.group() {

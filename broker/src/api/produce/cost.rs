@@ -23,6 +23,8 @@ pub(super) struct ValidationCost {
     estimate: usize,
     /// The most expensive recompression, and its topic.
     recompression: Option<(usize, Uuid)>,
+    /// Whether a topic of the request has schema validation.
+    pub(super) has_schemas: bool,
 }
 
 impl ValidationCost {
@@ -30,6 +32,7 @@ impl ValidationCost {
         let mut cost = Self::default();
         for topic in &request.topics {
             let Some(entry) = &topic.entry else { continue };
+            cost.has_schemas |= entry.config.schema_validation.is_some();
             for records in topic.partitions.iter().filter_map(|write| write.pending_records()) {
                 cost.add(records, entry.rules_for(version), entry.id);
             }

@@ -99,7 +99,7 @@ fn check_partition(
         let records = records.ok_or_else(|| {
             Rejection::new(ErrorCode::InvalidRecord, "the records field is null".to_owned())
         })?;
-        Ok(Stage::Checked { partition, records, origin: AppendOrigin::Client })
+        Ok(Stage::Checked { partition, records, origin: AppendOrigin::Client, validated: None })
     };
     match check() {
         Ok(stage) => PartitionWrite { index, sequence, stage },

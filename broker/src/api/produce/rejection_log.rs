@@ -1,7 +1,7 @@
 //! Logs and counts batches that are rejected as invalid, because many clients hide the error message.
 //!
-//! The log line is rate limited. Errors that clients retry automatically are not logged. Other modules decide
-//! to reject.
+//! The log line is rate limited. [`report`] skips errors that clients retry automatically. Other modules
+//! decide to reject.
 
 use ottla_protocol::error_code::ErrorCode;
 
@@ -20,6 +20,11 @@ pub(super) fn report(
         return;
     }
     ctx.services.metrics.count_rejected_batch(rejection.code);
+    log(ctx, topic, partition, rejection);
+}
+
+/// Logs a rejection if the rate limit allows.
+pub(super) fn log(ctx: &RequestContext, topic: &TopicEntry, partition: i32, rejection: &Rejection) {
     let Some(untold) =
         ctx.services.rejected_batches.record(&topic.name, rejection.code, ctx.now.mono)
     else {

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::TransactionalId;
 use kafka_protocol::messages::produce_request::TopicProduceData;
 use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::records::ValidatedBatch;
 use ottla_replication::partition::{Appended, Partition, Submission};
 use ottla_storage::{AppendOrigin, VerificationGuard};
 
@@ -56,6 +57,8 @@ pub(super) enum Stage {
         partition: Arc<Partition>,
         records: Bytes,
         origin: AppendOrigin,
+        /// Set by schema validation, which checks all other rules too.
+        validated: Option<Box<ValidatedBatch>>,
     },
     /// In the log of a partition with one replica.
     Appended(Arc<Partition>, Appended),

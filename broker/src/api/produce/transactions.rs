@@ -129,7 +129,9 @@ fn acquire_guards(
     let mut changed = false;
     for TopicWrite { wire_topic, entry, partitions } in &mut request.topics {
         for write in partitions {
-            let Stage::Checked { partition, records, origin } = &mut write.stage else { continue };
+            let Stage::Checked { partition, records, origin, .. } = &mut write.stage else {
+                continue;
+            };
             let batch = transactional_header(records).filter(BatchHeader::has_producer_id);
             let Some(batch) = batch else { continue };
             let now = ctx.now.wall;

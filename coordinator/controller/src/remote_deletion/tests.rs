@@ -77,6 +77,23 @@ fn tiered_storage_requires_support_from_every_broker() {
 }
 
 #[test]
+fn schema_validation_requires_support_from_every_broker_and_a_registry() {
+    let validated = [("ottla.value.schema.validation", "id")];
+    let mut cluster = Cluster::with_settings(2, &ENABLED);
+    assert!(create(&mut cluster, &validated).1.contains("ottla.schema.registry.listener"));
+    cluster.run(older_registration(&cluster, 1)).unwrap();
+    assert_eq!(create(&mut cluster, &[]).0, ErrorCode::None);
+    assert!(alter(&mut cluster, &validated).1.starts_with("Broker 1 runs a release without"));
+
+    let mut features = ottla_features();
+    features.insert(crate::SCHEMA_REGISTRY_FEATURE.to_owned(), (0, 2));
+    cluster.run(RegisterBroker { features, ..older_registration(&cluster, 1) }).unwrap();
+    assert_eq!(alter(&mut cluster, &validated).0, ErrorCode::None);
+    let refused = cluster.run(older_registration(&cluster, 1)).unwrap_err();
+    assert_eq!(refused.code(), ErrorCode::UnsupportedVersion);
+}
+
+#[test]
 fn disabling_tiered_storage_requires_deleting_the_objects() {
     let mut cluster = Cluster::with_settings(1, &ENABLED);
     assert_eq!(create(&mut cluster, &[("remote.storage.enable", "true")]).0, ErrorCode::None);
