@@ -271,6 +271,7 @@ impl Layers {
         Some(Restorer::new(backup::RestorerParts {
             store,
             address,
+            registry: Arc::clone(&self.registry),
             me: self.base.node_id,
             metadata: Arc::clone(&self.metadata),
             requests: Arc::clone(&self.requests),
@@ -293,6 +294,7 @@ impl Layers {
             metadata: Arc::clone(&self.metadata),
             groups: Arc::clone(&self.groups),
             topics: Arc::clone(&self.topics),
+            registry: Arc::clone(&self.registry),
             tiering: Arc::clone(&served.tiering),
             clock: Arc::clone(&self.base.clock),
             host: self.base.host.clone(),

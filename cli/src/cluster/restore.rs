@@ -177,6 +177,9 @@ fn notes(restored: &RestoreReport) -> Vec<String> {
         count(restored.quotas, "quota"),
         count(restored.settings, "setting"),
     ));
+    if let Some(schemas) = restored.schemas {
+        notes.push(format!("the schema registry with {}", count(schemas, "schema")));
+    }
     let lost: i64 = restored.topics.iter().map(|topic| topic.gone).sum();
     if lost > 0 {
         notes.push(format!(

@@ -37,7 +37,10 @@ impl ClusterObjects {
             BackupObject::Heartbeat | BackupObject::NumberedHeartbeat(_) => {
                 self.last_heartbeat = self.last_heartbeat.max(Some(object.written))
             }
-            BackupObject::Successor | BackupObject::Probe(_) | BackupObject::Marker(_) => {}
+            BackupObject::Schemas(_)
+            | BackupObject::Successor
+            | BackupObject::Probe(_)
+            | BackupObject::Marker(_) => {}
         }
     }
 

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   lease renewer ─> backup-TIME   topics, configs, users, ACLs, quotas
+//!   schema writer ─> schemas-TIME  the schema registry
 //!   each broker ───> node-ID       group offsets, partition start and end offsets
 //!                       │ ottla/cluster/CLUSTERID_INCARNATION/
 //!   ottla cluster restore ─> active controller: discovery ─> segments ─> plan ─> offsets ─> topics
@@ -29,6 +30,8 @@ mod probe;
 mod remote_partition;
 mod renewal;
 mod restorer;
+mod schema_backup;
+mod schema_restore;
 pub mod status;
 mod store_marker;
 mod succession;

@@ -93,6 +93,9 @@ pub struct RestoreReport {
     pub acls: usize,
     pub quotas: usize,
     pub settings: usize,
+    /// The number of schema ids; `None` if the backup has no schema registry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schemas: Option<usize>,
     /// The items that could not be restored, each with the reason.
     pub refused: Vec<(String, String)>,
     /// Further notes for the operator.

@@ -12,6 +12,7 @@ use ottla_protocol::model::{NodeId, Timestamp};
 pub(crate) const CLUSTERS_PREFIX: &str = "ottla/cluster/";
 
 const BACKUP: &str = "backup-";
+const SCHEMAS: &str = "schemas-";
 const NODE: &str = "node-";
 const ALIVE: &str = "alive";
 const SUCCESSOR: &str = "successor";
@@ -26,6 +27,8 @@ const CHECK: &str = "check-";
 pub(crate) enum BackupObject {
     /// Topics, configs, users, ACLs and quotas as of a time. The last name in order is the newest.
     Backup(Timestamp),
+    /// The schema registry as of a time. The last name in order is the newest.
+    Schemas(Timestamp),
     /// One broker's latest group offsets and partition positions.
     Node(NodeId),
     /// A timestamped node backup, for a bucket that rejects overwrites.
@@ -90,6 +93,7 @@ pub(crate) fn name(cluster: &str, kind: BackupObject) -> String {
     let dir = cluster_dir(cluster);
     match kind {
         BackupObject::Backup(taken) => format!("{dir}{BACKUP}{:020}", taken.0.max(0)),
+        BackupObject::Schemas(taken) => format!("{dir}{SCHEMAS}{:020}", taken.0.max(0)),
         BackupObject::Node(node) => format!("{dir}{NODE}{node}"),
         BackupObject::NumberedNode(node, at) => format!("{dir}{NODE}{node}-{:020}", at.0.max(0)),
         BackupObject::NumberedHeartbeat(number) => format!("{dir}{NUMBERED_ALIVE}{number:020}"),
@@ -110,6 +114,7 @@ pub(crate) fn parse(text: &str) -> Option<(String, BackupObject)> {
         SUCCESSOR => BackupObject::Successor,
         _ => match file.split_at_checked(file.find('-')? + 1)? {
             (BACKUP, taken) => BackupObject::Backup(Timestamp(taken.parse().ok()?)),
+            (SCHEMAS, taken) => BackupObject::Schemas(Timestamp(taken.parse().ok()?)),
             (NODE, node) => match node.split_once('-') {
                 Some((node, at)) => BackupObject::NumberedNode(
                     NodeId(node.parse().ok()?),
@@ -149,6 +154,7 @@ mod tests {
         for cluster in ["MkU3OEVBNTcwNTJENDM2Qg", "mine", "a/b c%ü", "."] {
             let all = [
                 BackupObject::Backup(Timestamp(1_766_382_000_000)),
+                BackupObject::Schemas(Timestamp(7)),
                 BackupObject::Node(NodeId(3)),
                 BackupObject::NumberedNode(NodeId(3), Timestamp(7)),
                 BackupObject::Heartbeat,

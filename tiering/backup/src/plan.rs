@@ -27,6 +27,8 @@ pub(crate) struct LostCluster {
     pub taken: Option<Timestamp>,
     pub image: MetadataImage,
     pub node_backup: NodeBackup,
+    /// The number of schema ids, if the backup has a schema registry.
+    pub schemas: Option<usize>,
     /// How many offsets are skipped beyond the recorded ends.
     pub gap: OffsetGap,
     /// How each tiered partition continues.
@@ -70,18 +72,31 @@ pub(crate) fn is_tiered(image: &MetadataImage, topic: &TopicImage) -> bool {
     image.topic_configs(&topic.name).is_some_and(|configs| uses_tiered_storage(configs))
 }
 
+/// Whether the plan creates this topic. A registry with restored `schemas` creates its own.
+pub(crate) fn is_recreated(topic: &TopicImage, schemas: Option<usize>) -> bool {
+    let is_registry = schemas.is_some() && *topic.name == *ottla_registry::TOPIC;
+    !is_registry && !topic_name::is_internal(&topic.name)
+}
+
 /// Decides what is restored.
 #[must_use]
 pub(crate) fn plan(lost: LostCluster, stored: &StoredPartitions, now: Timestamp) -> RestorePlan {
-    let LostCluster { cluster, taken, image, node_backup, boundaries, notes, .. } = lost;
+    let LostCluster { cluster, taken, image, node_backup, boundaries, notes, schemas, .. } = lost;
     let offset_gap = boundaries.values().map(|boundary| boundary.gap).max().unwrap_or(0);
     // A Kafka bucket does not record replication factors.
     let knows_factor = cluster.is_some();
     let (taken, aborted) = (taken.map(|taken| taken.0), aborted(&image, &boundaries));
-    let mut report =
-        RestoreReport { cluster, taken, offset_gap, aborted, notes, ..RestoreReport::default() };
+    let mut report = RestoreReport {
+        cluster,
+        taken,
+        offset_gap,
+        aborted,
+        notes,
+        schemas,
+        ..RestoreReport::default()
+    };
     let (mut topics, mut restored, empty) = (Vec::new(), BTreeMap::new(), Boundary::default());
-    for topic in image.topics().filter(|topic| !topic_name::is_internal(&topic.name)) {
+    for topic in image.topics().filter(|topic| is_recreated(topic, schemas)) {
         let tiered = is_tiered(&image, topic);
         let mut row = TopicReport {
             topic: topic.name.to_string(),

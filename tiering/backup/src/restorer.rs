@@ -4,11 +4,11 @@
 //! alter the cluster.
 //!
 //! ```text
-//!   choose cluster ─> is it lost? ─> read backup ─> scan segments ─> group offsets ─> all metadata
+//!   choose cluster ─> is it lost? ─> read backup ─> scan segments ─> schemas ─> group offsets ─> all metadata
 //! ```
 //!
-//! Invariants: no topic is visible before the last step, which creates all of them at once; an interrupted
-//! restore can be repeated from the start.
+//! Invariants: no topic but `_schemas` is visible before the last step, which creates all of them at once; an
+//! interrupted restore can be repeated from the start.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +24,7 @@ use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
 use ottla_platform::random::RandomSource;
 use ottla_protocol::model::{MonoTime, NodeId, PartitionId, Timestamp, Uuid};
+use ottla_registry_server::Registry;
 
 use crate::boundary::{Boundary, OFFSET_GAP, OffsetGap};
 use crate::discovery::{self, ClusterObjects};
@@ -37,6 +38,7 @@ use crate::offsets::OffsetRestorer;
 use crate::plan::{self, LostCluster, RestorePlan, StoredPartitions};
 use crate::probe::StoreTime;
 use crate::remote_partition::RemotePartition;
+use crate::schema_restore::SchemaRestorer;
 use crate::{compression, kafka, paths, store_marker, succession};
 
 /// The number of partitions scanned concurrently.
@@ -57,6 +59,7 @@ pub struct RestorerParts {
     pub requests: Arc<BrokerClient>,
     pub leaders: Arc<Leaders>,
     pub groups: Arc<GroupService>,
+    pub registry: Arc<Registry>,
     pub clock: Clock,
     pub host: Host,
     pub random: Arc<RandomSource>,
@@ -150,7 +153,7 @@ impl Restorer {
     }
 
     async fn run(&self, request: &RestoreRequest) -> Result<RestoreReport, RestoreError> {
-        let RestorerParts { store, clock, metadata, .. } = &self.parts;
+        let RestorerParts { store, clock, metadata, registry, host, .. } = &self.parts;
         let image = metadata.image();
         let (me, as_of) = (&*paths::backup_name(&image), request.as_of.map(Timestamp));
         self.begin_step("looks for backups", 0);
@@ -171,8 +174,10 @@ impl Restorer {
                 LostCluster { image, notes, ..LostCluster::default() }
             }
         };
-        check_name_conflicts(&image, &lost.image)?;
         let lineage = (chosen.as_deref().unwrap_or(kafka::ID), me);
+        let schema_restorer = SchemaRestorer { store: &**store, registry, host, lineage };
+        let schemas = schema_restorer.read(&mut lost).await?;
+        check_name_conflicts(&image, &lost)?;
         if request.dry_run {
             // The cluster may have a successor that is scanning the store right now.
             let last = succession::last_successor(&**store, lineage.0).await?;
@@ -187,6 +192,10 @@ impl Restorer {
         let stored = self.scan_partitions(&mut lost, request).await?;
         let now = clock.now().wall;
         let plan = self.run_blocking(move || plan::plan(lost, &stored, now)).await?;
+        if let Some(schemas) = schemas.filter(|_| !request.dry_run) {
+            self.begin_step("restores the schema registry", 0);
+            Box::pin(schema_restorer.restore(schemas, now)).await?;
+        }
         let report = self.apply_plan(plan, lineage, request.dry_run).await?;
         Ok(RestoreReport { backup: chosen, ..report })
     }
@@ -383,10 +392,11 @@ fn has_topics(image: &MetadataImage) -> bool {
 }
 
 /// Fails if a topic to restore already exists.
-fn check_name_conflicts(image: &MetadataImage, lost: &MetadataImage) -> Result<(), RestoreError> {
+fn check_name_conflicts(image: &MetadataImage, lost: &LostCluster) -> Result<(), RestoreError> {
     let mut names: Vec<&str> = lost
+        .image
         .topics()
-        .filter(|topic| !topic_name::is_internal(&topic.name))
+        .filter(|topic| plan::is_recreated(topic, lost.schemas))
         .filter(|topic| image.topic(&topic.name).is_some())
         .map(|topic| &*topic.name)
         .collect();

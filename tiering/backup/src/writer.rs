@@ -4,6 +4,8 @@
 //! groups and partitions. The task blocks no other work, and retries while the store is unavailable.
 //! Invariant: a cluster that has been replaced by a successor writes nothing more.
 
+mod schemas;
+
 use std::collections::BTreeSet;
 use std::collections::hash_map::DefaultHasher;
 use std::hash::{Hash as _, Hasher as _};
@@ -23,6 +25,7 @@ use ottla_platform::host::Host;
 use ottla_platform::random::RandomSource;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::{MonoTime, NodeId, Now, Offset, PartitionId, Uuid};
+use ottla_registry_server::Registry;
 use ottla_tiering::Tiering;
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -62,6 +65,7 @@ pub struct BackupWriter {
     pub metadata: Arc<MetadataService>,
     pub groups: Arc<GroupService>,
     pub topics: Arc<Topics>,
+    pub registry: Arc<Registry>,
     /// Paused until it is certain that this cluster owns the objects.
     pub tiering: Arc<Tiering>,
     pub clock: Clock,
@@ -86,6 +90,7 @@ struct State {
     metadata_saved: MonoTime,
     /// When the store last had this broker's current offsets.
     offsets_saved: MonoTime,
+    schemas: schemas::SchemaProgress,
 }
 
 impl BackupState {
@@ -186,6 +191,7 @@ impl BackupWriter {
                 break;
             }
         }
+        self.save_schemas_at_shutdown().await;
         if !self.backup_state.is_failing()
             && let Ok(Err(error)) =
                 timeout(SHUTDOWN_TIMEOUT, self.write_final_backup(&mut progress)).await
@@ -199,9 +205,10 @@ impl BackupWriter {
     pub fn status(&self) -> BackupStatus {
         let (now, has_lease) = (self.clock.now().mono, self.store.lease().is_ok());
         let state = self.backup_state.state.lock();
-        let failure = state.failure.as_ref();
+        let failure = state.failure.as_ref().or(state.schemas.failure.as_ref());
+        let saved = state.metadata_saved.min(state.offsets_saved).min(state.schemas.saved);
         BackupStatus {
-            backup_age_seconds: now.since(state.metadata_saved.min(state.offsets_saved)).as_secs(),
+            backup_age_seconds: now.since(saved).as_secs(),
             has_lease,
             replaced_by: state.replaced_by.clone(),
             failure: failure.map(|error| (error.cause.clone(), error.hint.clone())),
@@ -213,11 +220,13 @@ impl BackupWriter {
     fn mark_saved(&self, now: MonoTime) {
         let mut state = self.backup_state.state.lock();
         (state.metadata_saved, state.offsets_saved) = (now, now);
+        state.schemas.saved = now;
     }
 
     /// Backs up this broker's offsets before it transfers leadership of its groups. If too few brokers remain
     /// to take over, none can back them up later.
     pub async fn save_before_transfer(&self) {
+        self.save_schemas_at_shutdown().await;
         let (image, now, mut progress) =
             (self.metadata.image(), self.clock.now(), WriterProgress::default());
         let may_write = self.store.lease().is_ok() && !self.backup_state.is_failing();
@@ -337,7 +346,7 @@ impl BackupWriter {
             };
             self.write_node_backup(&image, now, progress, before).await?;
         }
-        Ok(())
+        Box::pin(self.save_schemas()).await
     }
 
     /// Renews the lease, also where there is no topic yet: the cluster may be about to restore some.
