@@ -8,7 +8,7 @@ use std::io::{self, Read as _, Write as _};
 use bytes::Bytes;
 
 /// A million partitions with a thousand groups fit.
-const TEXT_BYTES_MAX: u64 = 1 << 30;
+pub(crate) const TEXT_BYTES_MAX: u64 = 1 << 30;
 
 /// # Errors
 /// The encoder fails, which does not happen when writing to memory.

@@ -4,7 +4,7 @@
 //! alter the cluster.
 //!
 //! ```text
-//!   choose cluster ─> is it lost? ─> read backup ─> scan segments ─> schemas ─> group offsets ─> all metadata
+//!   choose cluster ─> is it lost? ─> read backup ─> scan segments ─> schemas ─> offsets ─> all metadata
 //! ```
 //!
 //! Invariants: no topic but `_schemas` is visible before the last step, which creates all of them at once; an

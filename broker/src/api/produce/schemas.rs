@@ -28,7 +28,8 @@ pub(super) async fn check_all(
             let Stage::Checked { partition, records, validated, .. } = &mut write.stage else {
                 continue;
             };
-            match validator.validate(entry, rules, records).await {
+            let result = validator.validate(entry, rules, records).await;
+            match result {
                 Ok(batch) => *validated = Some(Box::new(batch)),
                 Err(refusal) => {
                     let start = log_start(partition);
