@@ -1,5 +1,6 @@
 //! Tests of restoring a cluster from the object store after all brokers and their disks are lost.
 
+mod schemas;
 mod store_safety;
 
 use std::fs::{self, File};

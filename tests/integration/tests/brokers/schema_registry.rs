@@ -5,6 +5,7 @@
 mod access;
 mod cluster;
 mod listener;
+mod validation;
 
 use std::time::{Duration, Instant};
 
