@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest, TopicName, TransactionalId};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{ProducerEpoch, ProducerId};
@@ -285,7 +286,7 @@ impl Sender {
                 partition: (name.clone(), result.index),
                 code: ErrorCode::from_code(result.error_code),
                 base_offset: result.base_offset,
-                message: result.error_message.map(|message| message.to_string()),
+                message: error_message(&result),
             })
         });
         Ok(responses.collect())
@@ -415,6 +416,20 @@ pub(super) async fn init_producer_id(
         if !code.retriable() || !deadline.pause().await {
             return Err(ClientError::rejected("a producer id", code));
         }
+    }
+}
+
+/// The broker's message, with the first refused record's own if that says more.
+fn error_message(response: &PartitionProduceResponse) -> Option<String> {
+    let summary = response.error_message.as_deref();
+    let detail = response.record_errors.first().and_then(|error| {
+        let message = error.batch_index_error_message.as_deref()?;
+        let is_new = summary.is_none_or(|summary| !summary.contains(message));
+        is_new.then(|| format!("record {} of the batch: {message}", error.batch_index))
+    });
+    match (summary, detail) {
+        (Some(summary), Some(detail)) => Some(format!("{summary} ({detail})")),
+        (summary, detail) => summary.map(str::to_owned).or(detail),
     }
 }
 
