@@ -26,6 +26,7 @@ use crate::output::{Column, Format, Report};
 use crate::partition::PartitionCommand;
 use crate::produce::ProduceArgs;
 use crate::quota::QuotaCommand;
+use crate::schema::SchemaCommand;
 use crate::server::{DevArgs, ServeArgs};
 use crate::topic::TopicCommand;
 use crate::txn::TxnCommand;
@@ -158,6 +159,9 @@ pub(crate) enum Command {
     Produce(ProduceArgs),
     /// Print the records of topics: `ottla consume orders -o start`
     Consume(ConsumeArgs),
+    /// Schemas: list, show, register, check, diff, delete, compatibility, mode, import
+    #[command(subcommand, alias = "schemas")]
+    Schema(SchemaCommand),
     /// Benchmark a cluster: produce, consume, e2e, transactions
     #[command(subcommand)]
     Bench(BenchCommand),
@@ -220,6 +224,7 @@ impl Command {
             Self::Produce(_) => "produce",
             Self::Consume(_) => "consume",
             Self::Bench(command) => command.name(),
+            Self::Schema(command) => command.name(),
             Self::Group(command) => command.name(),
             Self::Txn(command) => command.name(),
             Self::Config(command) => command.name(),
@@ -244,6 +249,7 @@ impl Command {
             Self::Produce(_) => produce::COLUMNS,
             Self::Consume(_) => consume::COLUMNS,
             Self::Bench(_) => bench::COLUMNS,
+            Self::Schema(command) => command.columns(),
             Self::Group(command) => command.columns(),
             Self::Txn(command) => command.columns(),
             Self::Config(command) => command.columns(),
@@ -271,6 +277,7 @@ impl Command {
             Self::Produce(args) => produce::run(context, args).await,
             Self::Consume(args) => consume::run(context, args).await,
             Self::Bench(command) => command.run(context).await,
+            Self::Schema(command) => command.run(context).await,
             Self::Group(command) => command.run(context).await,
             Self::Txn(command) => command.run(context).await,
             Self::Config(command) => command.run(context).await,

@@ -15,6 +15,7 @@ use ottla_config::key::Scope;
 
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::registry::Registry;
 use crate::settings::{SettingSources, Settings};
 use candidates::{Candidate, Completion, NameKind};
 
@@ -155,6 +156,7 @@ async fn fetch_names(kind: NameKind, settings: &Settings) -> Result<Vec<String>,
         NameKind::Transactions => {
             transactions::list(&client, &[]).await?.into_iter().map(|of| of.id).collect()
         }
+        NameKind::Subjects => Registry::of(client).get::<Vec<String>>("/subjects").await?,
         NameKind::Keys | NameKind::Settings => Vec::new(),
     })
 }

@@ -4,6 +4,7 @@
 //! `consume/sink.rs` formats the records, and `consume/group_consumer.rs` handles group membership.
 //! Invariant: a record is written once, and its offset is committed only after it was written.
 
+mod decoder;
 mod group_consumer;
 mod sink;
 mod spans;
@@ -23,10 +24,12 @@ use crate::output::{Column, Report};
 use crate::position::{self, Bounds, Position};
 use crate::record::filter::RecordFilter;
 use crate::record::format;
+use crate::registry::RegistryArgs;
 use crate::select::{self, PartitionSelector};
 use crate::settings::Settings;
 use crate::signals::shutdown_signal;
 use crate::values::parsers;
+use decoder::Decoder;
 use sink::{Flow, Sink, Writer};
 use spans::UnavailablePartitions;
 
@@ -68,6 +71,8 @@ pub(crate) struct ConsumeArgs {
     header: Vec<String>,
     #[arg(long, value_parser = parsers::isolation_parser())]
     isolation: Option<Isolation>,
+    #[command(flatten)]
+    connection: RegistryArgs,
 }
 
 impl ConsumeArgs {
@@ -95,6 +100,10 @@ pub(crate) async fn run(context: &Context, args: &ConsumeArgs) -> Result<Report,
     let mut writer = Writer::open(context, args)?;
     let wanted = PartitionSelector::parse_all(&args.topics)?;
     let client = context.client().await?;
+    if !context.style.raw {
+        let registry = args.connection.open(context, &client)?;
+        writer.enable_decoding(Decoder::new(registry, tokio::runtime::Handle::current()));
+    }
     let names: Vec<String> = wanted.iter().map(|wanted| wanted.topic.clone()).collect();
     let selection = select::topics(&client, &names).await?;
     if let Some(failure) = selection.failures.into_iter().next() {

@@ -3,8 +3,8 @@
 //! Invariants: a file is either complete or absent; an owner-only file is never readable by other users, even
 //! briefly.
 
-use std::fs::{DirBuilder, OpenOptions};
-use std::io::{ErrorKind, Write as _};
+use std::fs::{DirBuilder, File, OpenOptions};
+use std::io::{ErrorKind, Read, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
@@ -25,6 +25,38 @@ pub(crate) fn read(path: &Path) -> Result<Option<String>, Failure> {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(io_failure(path, &error)),
     }
+}
+
+/// Reads a file that a person saved, or stdin for `-`. It may have a byte order mark and CRLF line endings,
+/// and may be UTF-16, as PowerShell writes it.
+pub(crate) fn read_input(path: &Path, bytes_max: usize) -> Result<String, Failure> {
+    let invalid = |cause: String| Failure::usage(cause).with_target(path.display().to_string());
+    let input: Box<dyn Read> = if path == Path::new("-") {
+        Box::new(std::io::stdin())
+    } else {
+        Box::new(File::open(path).map_err(|error| invalid(error.to_string()))?)
+    };
+    let mut bytes = Vec::new();
+    input
+        .take(bytes_max as u64 + 1)
+        .read_to_end(&mut bytes)
+        .map_err(|error| invalid(error.to_string()))?;
+    if bytes.len() > bytes_max {
+        return Err(invalid(format!("the file exceeds the limit of {bytes_max} bytes")));
+    }
+    let utf16 = |unit: fn([u8; 2]) -> u16| {
+        let (pairs, rest) = bytes.as_chunks::<2>();
+        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
+        String::from_utf16(&units).ok().filter(|_| rest.is_empty())
+    };
+    let text = match bytes.as_slice() {
+        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
+        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
+        other => std::str::from_utf8(other).ok().map(str::to_owned),
+    };
+    let text =
+        text.ok_or_else(|| invalid("unknown encoding: save the file as UTF-8".to_owned()))?;
+    Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n"))
 }
 
 pub(crate) fn create_dir(path: &Path) -> Result<(), Failure> {

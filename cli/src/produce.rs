@@ -3,6 +3,7 @@
 //! This file parses the input and handles interruption. The client's producer does the batching and retries.
 //! Invariants: lines are produced in order; the report counts the acknowledged records, also after a failure.
 
+mod encoder;
 mod input;
 mod json_input;
 mod retention;
@@ -31,9 +32,11 @@ use crate::failure::Failure;
 use crate::output::{CellKind, Column, Format, Report};
 use crate::progress::Progress;
 use crate::record::parse::{JsonRecord, parse};
+use crate::registry::RegistryArgs;
 use crate::settings::Settings;
 use crate::signals::shutdown_signal;
 use crate::{rows, select, units};
+use encoder::{Encoder, SchemaArgs};
 use input::{Chunk, LineEnding};
 use json_input::JsonInput;
 use retention::RetentionCheck;
@@ -91,11 +94,15 @@ pub(crate) struct ProduceArgs {
     /// Commit after every COUNT records instead of once at the end
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     commit_every: Option<u64>,
+    #[command(flatten)]
+    schemas: SchemaArgs,
+    #[command(flatten)]
+    connection: RegistryArgs,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 enum InputFormat {
-    /// One record per line, ending in LF or CRLF
+    /// One record per line, ending in LF or CRLF; JSON if the topic has a schema
     Lines,
     /// One record per line, byte for byte up to the line feed
     Raw,
@@ -121,6 +128,7 @@ pub(crate) async fn run(context: &Context, args: &ProduceArgs) -> Result<Report,
     }
     let lines = LineReader::new(args, context.format)?;
     let client = context.client().await?;
+    let [keys, values] = args.schemas.encoders(&args.connection.open(context, &client)?);
     let topic = match &lines.topic {
         Some(name) => Some(existing_topic(&client, name).await?),
         None => None,
@@ -133,6 +141,8 @@ pub(crate) async fn run(context: &Context, args: &ProduceArgs) -> Result<Report,
         until_commit,
         commit_every,
         retention: RetentionCheck::default(),
+        keys,
+        values,
     };
     if let Some(topic) = &topic {
         writer.add_topic(topic).await?;
@@ -195,6 +205,8 @@ struct Writer {
     until_commit: Option<u64>,
     commit_every: Option<u64>,
     retention: RetentionCheck,
+    keys: Encoder,
+    values: Encoder,
 }
 
 impl Writer {
@@ -424,6 +436,9 @@ impl LineReader {
             return Err(Failure::usage("--key-separator cannot be empty"));
         }
         let input = args.input.unwrap_or(implied);
+        if input == InputFormat::Raw && args.schemas.is_given() {
+            return Err(Failure::usage("--input raw sends bytes as they are, and takes no schema"));
+        }
         if args.topic.is_none() && input != InputFormat::Json {
             return Err(Failure::usage("name a topic: it is optional only for JSON records"));
         }
@@ -447,10 +462,15 @@ impl LineReader {
             check_first_line(line)?;
         }
         let (key, value) = self.split(line, number)?;
+        let topic = self.topic.as_deref().unwrap_or_default();
+        let is_text = self.input == InputFormat::Lines;
+        let encoded_key = writer.keys.encode(topic, key.filter(|_| is_text), number).await?;
+        let encoded_value = writer.values.encode(topic, value.filter(|_| is_text), number).await?;
+        let (key, value) = (encoded_key.as_deref().or(key), encoded_value.as_deref().or(value));
         let headers: Vec<(&str, Option<&[u8]>)> = self.extra_headers().collect();
         let target = self.partition.map_or(Target::Any, Target::Partition);
         let record = NewRecord { timestamp: now, key, value, headers: &headers };
-        writer.push(self.topic.as_deref().unwrap_or_default(), target, record).await
+        writer.push(topic, target, record).await
     }
 
     const fn line_ending(&self) -> LineEnding {
@@ -493,11 +513,17 @@ impl LineReader {
         let target = self.partition.or(original).map_or(Target::Any, Target::Partition);
         let timestamp = record.timestamp.filter(|time| *time >= 0).map_or(now, Timestamp);
         let key = record.key.as_deref().or(self.key.as_deref());
-        let new = NewRecord { timestamp, key, value: record.value.as_deref(), headers: &headers };
+        let value = record.value.as_deref();
         let topic = self.topic.as_deref().or(record.topic.as_deref()).ok_or_else(|| {
             Failure::usage(format!("line {number} of stdin names no topic"))
                 .fix("name a topic for all records: `ottla produce TOPIC`")
         })?;
+        let key_text = key.filter(|_| record.is_key_document || record.key.is_none());
+        let value_text = value.filter(|_| record.is_value_document);
+        let encoded_key = writer.keys.encode(topic, key_text, number).await?;
+        let encoded_value = writer.values.encode(topic, value_text, number).await?;
+        let (key, value) = (encoded_key.as_deref().or(key), encoded_value.as_deref().or(value));
+        let new = NewRecord { timestamp, key, value, headers: &headers };
         writer.retention.warn_if_expired(&writer.client, topic, timestamp.0, now.0).await;
         writer.push(topic, target, new).await
     }

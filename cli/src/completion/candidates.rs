@@ -17,6 +17,7 @@ pub(super) enum NameKind {
     Topics,
     Groups,
     Transactions,
+    Subjects,
     /// Topic config keys.
     Keys,
     /// Topic config keys followed by `=`.
@@ -128,6 +129,9 @@ fn name_kind(path: &[&str], id: &str) -> Option<NameKind> {
         (["topic", "unset"] | ["config", ..], "keys" | "key") => Some(NameKind::Keys),
         (["config", "set"], "settings") => Some(NameKind::Settings),
         (["group", ..], "names") | (_, "group" | "groups") => Some(NameKind::Groups),
+        (["schema", ..], "subject" | "subjects") | (_, "key_schema" | "value_schema") => {
+            Some(NameKind::Subjects)
+        }
         (["txn", ..], "ids") => Some(NameKind::Transactions),
         _ => None,
     }
@@ -182,6 +186,8 @@ mod tests {
             ("ottla group seek g --topic ", Some(NameKind::Topics)),
             ("ottla txn abort ", Some(NameKind::Transactions)),
             ("ottla txn producers ", Some(NameKind::Topics)),
+            ("ottla schema show ", Some(NameKind::Subjects)),
+            ("ottla schema register s ", None),
             ("ottla log dump ", None),
             ("ottla topic list --command-config ", None),
         ] {

@@ -19,6 +19,7 @@ use ottla_client::records::{Chunk, RecordView, Step};
 use tokio::sync::{mpsc, oneshot};
 
 use super::ConsumeArgs;
+use super::decoder::{Decoded, Decoder};
 use crate::context::{Context, warn};
 use crate::escape;
 use crate::exit::Exit;
@@ -213,6 +214,7 @@ impl Sink {
 pub(super) struct Writer {
     out: File,
     output_format: OutputFormat,
+    decoder: Option<Decoder>,
     filter: RecordFilter,
     remaining: Option<u64>,
     last_records: Option<LastRecords>,
@@ -249,6 +251,7 @@ impl Writer {
         Ok(Self {
             out: out.into(),
             output_format,
+            decoder: None,
             filter: args.filter()?,
             remaining: args.num,
             last_records: args.last.map(|last| LastRecords {
@@ -269,6 +272,10 @@ impl Writer {
     /// Makes each write atomic, for a group member, which commits the records that stdout has accepted.
     pub(super) fn with_atomic_writes(self) -> Self {
         Self { max_write_bytes: ATOMIC_WRITE_BYTES, ..self }
+    }
+
+    pub(super) fn enable_decoding(&mut self, decoder: Decoder) {
+        self.decoder = Some(decoder);
     }
 
     /// Enables the progress line, unless stdout is a terminal.
@@ -315,8 +322,10 @@ impl Writer {
                 return Step::Stop;
             }
             records += 1;
-            if self.filter.accepts(record)
-                && let Err(error) = self.append(record, &partition, position)
+            let decoded = self.decoder.as_mut().and_then(|decoder| decoder.decode(record));
+            let view = decoded.as_ref().map(|decoded| decoded.view(record));
+            if self.filter.accepts(view.as_ref().unwrap_or(record))
+                && let Err(error) = self.append(record, decoded.as_ref(), &partition, position)
             {
                 failed = Some(error);
                 return Step::Stop;
@@ -356,6 +365,7 @@ impl Writer {
     fn append(
         &mut self,
         record: &RecordView<'_>,
+        decoded: Option<&Decoded>,
         partition: &Partition,
         before: FetchPosition,
     ) -> io::Result<()> {
@@ -363,7 +373,7 @@ impl Writer {
             *remaining -= 1;
         }
         self.record.clear();
-        render(&self.output_format, record, &mut self.record)?;
+        render(&self.output_format, record, decoded, &mut self.record)?;
         if let Some(buffered) = &mut self.last_records {
             let position = (record.timestamp, record.partition, record.offset);
             buffered.records.push((position.0, position.1, position.2, self.record.clone()));
@@ -416,13 +426,24 @@ fn stdout_failure(error: &io::Error) -> Failure {
 fn render(
     output_format: &OutputFormat,
     record: &RecordView<'_>,
+    decoded: Option<&Decoded>,
     out: &mut impl Write,
 ) -> io::Result<()> {
+    let view = decoded.map(|decoded| decoded.view(record));
+    let shown = view.as_ref().unwrap_or(record);
     match output_format {
-        OutputFormat::Text(format) => format.write(record, out),
-        OutputFormat::JsonLines { is_terminal: false } => writeln!(out, "{}", json::line(record)),
-        OutputFormat::JsonLines { is_terminal: true } => {
-            writeln!(out, "{}", escape::json(&json::line(record)))
+        OutputFormat::Text(format) if format.is_binary() => format.write(record, out),
+        OutputFormat::Text(format) => format.write(shown, out),
+        OutputFormat::JsonLines { is_terminal } => {
+            let mut line = json::line(record);
+            if let Some(decoded) = decoded {
+                decoded.append_to(&mut line);
+            }
+            if *is_terminal {
+                writeln!(out, "{}", escape::json(&line))
+            } else {
+                writeln!(out, "{line}")
+            }
         }
         OutputFormat::Tsv { is_terminal } => {
             write!(
@@ -430,9 +451,9 @@ fn render(
                 "{}\t{}\t{}\t{}\t",
                 record.topic, record.partition, record.offset, record.timestamp
             )?;
-            write_tsv_cell(record.key, *is_terminal, out)?;
+            write_tsv_cell(shown.key, *is_terminal, out)?;
             out.write_all(b"\t")?;
-            write_tsv_cell(record.value, *is_terminal, out)?;
+            write_tsv_cell(shown.value, *is_terminal, out)?;
             out.write_all(b"\n")
         }
     }

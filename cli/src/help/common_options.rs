@@ -23,6 +23,9 @@ pub(super) fn restrict(command: Command, name: &str) -> Command {
         if name == "dev" && id.as_str() == "bootstrap_server" {
             return as_broker_count(option);
         }
+        if name == "consume" && id.as_str() == "raw" {
+            return option.help("Print the stored bytes of records that have a schema").hide(false);
+        }
         let is_shown = shown_below.contains(id) || (is_runnable && applies(id.as_str(), name));
         option.hide(!is_shown)
     })

@@ -104,6 +104,16 @@ impl RecordFormat {
         Self(tokens.collect())
     }
 
+    /// Whether the format has a size or a binary encoding, and so is about the stored bytes.
+    pub(crate) fn is_binary(&self) -> bool {
+        self.0.iter().any(|token| match token {
+            Token::Key(encoding) | Token::Value(encoding) => {
+                matches!(encoding, Encoding::Hex | Encoding::Base64)
+            }
+            other => matches!(other, Token::KeySize | Token::ValueSize),
+        })
+    }
+
     pub(crate) fn write(&self, record: &RecordView<'_>, out: &mut impl Write) -> io::Result<()> {
         for token in &self.0 {
             match token {

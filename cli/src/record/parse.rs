@@ -31,6 +31,9 @@ pub(crate) struct JsonRecord {
     pub(crate) key: Option<Vec<u8>>,
     pub(crate) value: Option<Vec<u8>>,
     pub(crate) headers: Vec<Header>,
+    /// Whether the key and the value were JSON documents, which a schema can encode, and not exact bytes.
+    pub(crate) is_key_document: bool,
+    pub(crate) is_value_document: bool,
     /// Whether the record has an offset, which means that a consumer exported it.
     pub(crate) is_exported: bool,
     /// How the record may differ from what its writer meant.
@@ -155,8 +158,11 @@ impl Reader {
             let invalid = || format!("\"{timestamp}\" must be epoch milliseconds");
             record.timestamp = Some(read(time).ok_or_else(invalid)?);
         }
-        record.key = self.bytes("key", fields.take("key"))?;
-        record.value = self.bytes(value, fields.take(value))?;
+        let (key_json, value_json) = (fields.take("key"), fields.take(value));
+        record.key = self.bytes("key", key_json)?;
+        record.value = self.bytes(value, value_json)?;
+        record.is_key_document = key_json.is_some_and(|json| self.is_document(json));
+        record.is_value_document = value_json.is_some_and(|json| self.is_document(json));
         if let Some(headers) = fields.take("headers") {
             record.headers = self.headers(headers)?;
         }
@@ -171,6 +177,13 @@ impl Reader {
             Some((other, _)) => Err(self.dialect.unknown_field_error(other)),
             None => Ok(JsonRecord { warning: self.warning, ..record }),
         }
+    }
+
+    fn is_document(&self, json: &RawValue) -> bool {
+        let is_base64 = |fields: Fields<'_>| fields.names() == ["base64"];
+        self.dialect != Dialect::Console
+            && !json.get().starts_with('"')
+            && !serde_json::from_str::<Fields<'_>>(json.get()).is_ok_and(is_base64)
     }
 
     /// Parses headers: a list of key-value objects, an object of values, or a dialect's own list.

@@ -71,7 +71,7 @@ pub(crate) fn client_security(settings: &Settings) -> Result<Option<ClientSecuri
     }))
 }
 
-fn tls_client(settings: &Settings) -> Result<TlsClient, Failure> {
+pub(crate) fn tls_client(settings: &Settings) -> Result<TlsClient, Failure> {
     let config = TlsConfig {
         key_store: key_store(settings)?,
         key_password: settings.get("ssl.key.password").map(Secret::new),

@@ -16,6 +16,7 @@ mod offline;
 mod operations;
 mod records;
 mod restore;
+mod schemas;
 mod security;
 mod shutdown;
 mod terminal;

@@ -36,6 +36,8 @@ fn reading_is_the_inverse_of_writing() {
             headers: vec![(b"a", value), (b"a", None)],
         };
         let expected = JsonRecord {
+            is_key_document: false,
+            is_value_document: false,
             topic: Some("t".to_owned()),
             partition: Some(3),
             timestamp: Some(7),

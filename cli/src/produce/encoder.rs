@@ -1,0 +1,135 @@
+//! Encodes JSON keys and values with their topic's schemas, in the wire format of Confluent's serializers.
+//!
+//! Invariant: text is sent unencoded only if the topic is known to have no schema for it.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use ottla_schema::{Json, Schema, wire};
+
+use crate::failure::Failure;
+use crate::registry::version::{LATEST, parse_key};
+use crate::registry::{NO_REGISTRY, NOT_FOUND, Registry};
+
+const RAW_HINT: &str = "--input raw sends lines without a schema";
+
+#[derive(Args, Debug)]
+pub(super) struct SchemaArgs {
+    /// Encode JSON values with this schema [default: TOPIC-value, if it exists]
+    #[arg(long, value_name = "SUBJECT[@N]")]
+    value_schema: Option<String>,
+    /// Encode JSON keys with this schema [default: TOPIC-key, if it exists]
+    #[arg(long, value_name = "SUBJECT[@N]")]
+    key_schema: Option<String>,
+    /// The full name of the values' Protobuf message [default: the first]
+    #[arg(long, value_name = "NAME")]
+    value_message: Option<String>,
+    /// The full name of the keys' Protobuf message [default: the first]
+    #[arg(long, value_name = "NAME")]
+    key_message: Option<String>,
+}
+
+impl SchemaArgs {
+    pub(super) fn is_given(&self) -> bool {
+        [&self.key_schema, &self.value_schema, &self.key_message, &self.value_message]
+            .iter()
+            .any(|option| option.is_some())
+    }
+
+    /// The encoders of keys and of values.
+    pub(super) fn encoders(&self, registry: &Registry) -> [Encoder; 2] {
+        let parts = [
+            ("key", &self.key_schema, &self.key_message),
+            ("value", &self.value_schema, &self.value_message),
+        ];
+        parts.map(|(part, subject, message)| Encoder {
+            registry: registry.clone(),
+            part,
+            subject: subject.clone(),
+            message: message.clone(),
+            topics: BTreeMap::new(),
+        })
+    }
+}
+
+/// Encodes either keys or values. It looks up a topic's schema once, for the first record that needs it.
+pub(super) struct Encoder {
+    registry: Registry,
+    part: &'static str,
+    subject: Option<String>,
+    message: Option<String>,
+    topics: BTreeMap<String, Option<TopicSchema>>,
+}
+
+struct TopicSchema {
+    label: String,
+    id: i32,
+    schema: Schema,
+    message: Vec<u32>,
+}
+
+impl Encoder {
+    /// Returns `None` for null, and if the topic has no schema.
+    pub(super) async fn encode(
+        &mut self,
+        topic: &str,
+        text: Option<&[u8]>,
+        line: u64,
+    ) -> Result<Option<Vec<u8>>, Failure> {
+        let Some(text) = text else { return Ok(None) };
+        if !self.topics.contains_key(topic) {
+            let found = Box::pin(self.look_up(topic)).await?;
+            self.topics.insert(topic.to_owned(), found);
+        }
+        let Some(Some(found)) = self.topics.get(topic) else { return Ok(None) };
+        found.encode(text).map(Some).map_err(|cause| {
+            let message = format!("the {} does not match {}: {cause}", self.part, found.label);
+            Failure::item(format!("line {line} of stdin"), "INVALID_RECORD", message)
+                .fix(format!("`ottla schema show` prints the schema; {RAW_HINT}"))
+        })
+    }
+
+    async fn look_up(&self, topic: &str) -> Result<Option<TopicSchema>, Failure> {
+        let default = || (format!("{topic}-{}", self.part), LATEST);
+        let (subject, number) = self.subject.as_deref().map_or_else(default, parse_key);
+        let version = match self.registry.version(&subject, number).await {
+            Ok(version) => version,
+            Err(failure) if self.subject.is_some() || self.message.is_some() => {
+                return Err(failure);
+            }
+            Err(failure) => {
+                let is_absent = [NOT_FOUND, NO_REGISTRY].contains(&failure.code.as_str())
+                    || self.registry.is_unused().await;
+                return if is_absent { Ok(None) } else { Err(failure.fix(RAW_HINT)) };
+            }
+        };
+        let (label, schema) = (version.label(), self.registry.parse(&version).await?);
+        let mut message = wire::FIRST_MESSAGE.to_vec();
+        if let Some(wanted) = &self.message {
+            let mut messages: BTreeMap<_, _> = schema.messages().into_iter().collect();
+            message = messages.remove(wanted).ok_or_else(|| {
+                Failure::usage(format!(
+                    "{label} has no message {wanted}, only {:?}",
+                    messages.keys()
+                ))
+            })?;
+        }
+        Ok(Some(TopicSchema { label, id: version.id, schema, message }))
+    }
+}
+
+impl TopicSchema {
+    fn encode(&self, text: &[u8]) -> Result<Vec<u8>, String> {
+        let text = std::str::from_utf8(text).map_err(|_| "it is not UTF-8")?;
+        let encode = |json: Json| {
+            self.schema.encode(&self.message, &json).map_err(|error| error.to_string())
+        };
+        let mut payload = Json::parse(text).map_err(|error| error.to_string()).and_then(encode);
+        // A string needs no quotes, unless it looks like JSON or like data that is already encoded.
+        if !text.trim_start().starts_with(['{', '[', '"', '\0', '\x01']) {
+            payload =
+                payload.or_else(|cause| encode(Json::String(text.to_owned())).map_err(|_| cause));
+        }
+        Ok(wire::frame(self.id, self.schema.format(), &self.message, &payload?))
+    }
+}

@@ -1,0 +1,116 @@
+//! `ottla schema list` and `ottla schema show`.
+
+use clap::Args;
+use serde_json::{Value, json};
+
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::glob::Glob;
+use crate::output::{Column, Report};
+use crate::registry::version::{LATEST, Version, parse_number};
+use crate::registry::{NOT_FOUND, Registry, RegistryArgs, encode};
+
+pub(super) const LIST_COLUMNS: &[Column] = &[
+    Column::text("SUBJECT", "subject"),
+    Column::number("VERSION", "version"),
+    Column::number("ID", "id"),
+    Column::text("TYPE", "type"),
+    Column::text("STATE", "state"),
+];
+
+pub(super) const SHOW_COLUMNS: &[Column] = &[
+    Column::text("SUBJECT", "subject"),
+    Column::number("VERSION", "version"),
+    Column::number("ID", "id"),
+    Column::text("TYPE", "type"),
+    Column::text("SCHEMA", "schema"),
+];
+
+#[derive(Args, Debug)]
+pub(crate) struct ListArgs {
+    /// Names or patterns with * and ?
+    subjects: Vec<String>,
+    /// List every version, including the soft-deleted ones
+    #[arg(long, short)]
+    all: bool,
+    #[command(flatten)]
+    connection: RegistryArgs,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct ShowArgs {
+    /// The subject, such as orders-value; with --id it selects the context
+    #[arg(required_unless_present = "id")]
+    subject: Option<String>,
+    /// The version [default: latest]
+    #[arg(long, value_parser = parse_number)]
+    version: Option<i32>,
+    /// The schema id that records carry
+    #[arg(long, conflicts_with = "version")]
+    id: Option<i32>,
+    #[command(flatten)]
+    connection: RegistryArgs,
+}
+
+pub(super) async fn list(context: &Context, args: &ListArgs) -> Result<Report, Failure> {
+    let registry = args.connection.connect(context).await?;
+    let mut names: Vec<String> = registry.get(&format!("/subjects?deleted={}", args.all)).await?;
+    let globs: Vec<Glob> = args.subjects.iter().map(|pattern| Glob::new(pattern)).collect();
+    names.retain(|name| globs.is_empty() || globs.iter().any(|glob| glob.matches(name.as_bytes())));
+    names.sort();
+    let mut items = Vec::new();
+    for name in &names {
+        match subject_items(&registry, name, args).await {
+            // The subject was deleted after it was listed.
+            Err(failure) if failure.code == NOT_FOUND => {}
+            other => items.extend(other?),
+        }
+    }
+    Ok(Report::table("schema list", LIST_COLUMNS, items))
+}
+
+async fn subject_items(
+    registry: &Registry,
+    name: &str,
+    args: &ListArgs,
+) -> Result<Vec<Value>, Failure> {
+    let numbers = if args.all { registry.numbers(name).await? } else { vec![(LATEST, false)] };
+    let mut items = Vec::new();
+    for (number, deleted) in numbers {
+        items.push(item(&Version { deleted, ..registry.version(name, number).await? }));
+    }
+    Ok(items)
+}
+
+pub(super) async fn show(context: &Context, args: &ShowArgs) -> Result<Report, Failure> {
+    let registry = args.connection.connect(context).await?;
+    let subject = args.subject.as_deref().unwrap_or_default();
+    let version = if let Some(id) = args.id {
+        let target = format!("/schemas/ids/{id}?subject={}", encode(subject));
+        Version { id, ..registry.get::<Version>(&target).await? }
+    } else {
+        let found = registry.version(subject, args.version.unwrap_or(LATEST)).await;
+        registry.with_suggestion(subject, found).await?
+    };
+    let mut item = item(&version);
+    item["schema"] = json!(version.schema);
+    item["references"] = json!(version.references());
+    item["metadata"] = json!(version.metadata);
+    item["rule_set"] = json!(version.rule_set);
+    let mut report = Report::table("schema show", SHOW_COLUMNS, vec![item]);
+    report.text = Some(version.pretty());
+    for it in version.references() {
+        report.notes.push(format!("references {}={}@{}", it.name, it.subject, it.version));
+    }
+    Ok(report)
+}
+
+fn item(version: &Version) -> Value {
+    json!({
+        "subject": (!version.subject.is_empty()).then_some(&version.subject),
+        "version": (version.version > 0).then_some(version.version),
+        "id": version.id,
+        "type": version.type_name(),
+        "state": if version.deleted { "soft-deleted" } else { "active" },
+    })
+}

@@ -1,0 +1,219 @@
+//! Tests of `ottla schema`, of records with schemas, and of the commands in `docs/schemas.md`.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use serde_json::Value;
+
+const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
+const ORDER: &str = r#"{"type":"record","name":"Order","fields":[{"name":"id","type":"long"}]}"#;
+const CART: &str = r#"{"type":"record","name":"Cart","fields":[{"name":"order","type":"Order"}]}"#;
+
+/// A running `ottla dev`, and a directory with schema files in which commands run.
+struct Dev {
+    child: Child,
+    bootstrap: String,
+    url: String,
+    directory: tempfile::TempDir,
+}
+
+impl Drop for Dev {
+    fn drop(&mut self) {
+        self.child.kill().ok();
+        self.child.wait().ok();
+    }
+}
+
+impl Dev {
+    fn start(flags: &[&str]) -> Self {
+        let mut command = Command::new(OTTLA);
+        command.args(["dev", "--port", "0", "--print", "json"]).args(flags).env_clear();
+        let mut dev = Self {
+            child: command.stdout(Stdio::piped()).spawn().unwrap(),
+            bootstrap: String::new(),
+            url: String::new(),
+            directory: tempfile::tempdir().unwrap(),
+        };
+        let mut line = String::new();
+        BufReader::new(dev.child.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
+        let ready: Value = serde_json::from_str(&line).unwrap();
+        dev.bootstrap = ready["bootstrap"].as_str().unwrap().to_owned();
+        dev.url = ready["schema_registry"].as_str().unwrap_or_default().to_owned();
+        dev.write("long.avsc", ORDER);
+        dev.write("text.avsc", ORDER.replace("long", "string"));
+        dev.write("cart.avsc", CART);
+        dev
+    }
+
+    fn write(&self, name: &str, contents: impl AsRef<[u8]>) {
+        std::fs::write(self.directory.path().join(name), contents).unwrap();
+    }
+
+    /// Runs a shell command, checks its exit code, and returns stdout followed by stderr.
+    #[track_caller]
+    fn run(&self, line: &str, exit: i32) -> String {
+        let path = format!("{}:/usr/bin:/bin", Path::new(OTTLA).parent().unwrap().display());
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", line]).current_dir(self.directory.path()).env_clear();
+        shell.env("PATH", path).env("OTTLA_BOOTSTRAP_SERVERS", &self.bootstrap);
+        let output = shell.output().unwrap();
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert_eq!(output.status.code(), Some(exit), "{line}: {text}");
+        text
+    }
+
+    #[track_caller]
+    fn prints(&self, line: &str, exit: i32, expected: &str) {
+        let text = self.run(line, exit);
+        assert!(text.contains(expected), "{line}: no {expected:?} in {text}");
+    }
+
+    #[track_caller]
+    fn schema(&self, args: &str) -> String {
+        self.run(&format!("ottla schema {args} --format tsv"), 0)
+    }
+}
+
+#[test]
+fn the_manual_runs_as_printed() {
+    let (dev, old) = (Dev::start(&[]), Dev::start(&[]));
+    old.schema("register :.eu:orders-value text.avsc");
+    for block in include_str!("../../../docs/schemas.md").split("```console").skip(1) {
+        for step in block.split_once("```").unwrap().0.split("\n$ ").skip(1) {
+            let (line, expected) = step.split_once('\n').unwrap_or((step, ""));
+            let exit = line.split_once("# exit code ").map_or(0, |it| it.1.parse().unwrap());
+            let text = dev.run(&format!("OLD_REGISTRY={}; {line}", old.url), exit);
+            assert!(expected.split('…').all(|part| text.contains(part)), "{step}\n{text}");
+        }
+    }
+    assert_eq!(dev.schema("list ':.eu:*'"), old.schema("list"));
+}
+
+#[test]
+fn a_subject_is_registered_changed_and_deleted() {
+    let dev = Dev::start(&[]);
+    dev.schema("register a/orders long.avsc --dry-run");
+    assert_eq!(dev.schema("list"), "");
+    assert_eq!(dev.schema("register a/orders long.avsc"), "a/orders\t1\t1\tregistered\n");
+    dev.prints("ottla schema show a/ordres", 1, "did you mean \"a/orders\"");
+    dev.prints("ottla schema show --id 1", 0, "\"name\": \"Order\"");
+    dev.prints("ottla completion bash -- ottla schema mode --set READW", 0, "READWRITE");
+    dev.prints("ottla schema check a/orders text.avsc", 3, "Order.id");
+    dev.prints("ottla schema register a/orders text.avsc", 1, "INCOMPATIBLE_SCHEMA");
+    dev.prints("ottla schema diff a/orders --file text.avsc", 3, "-      \"type\": \"long\"");
+    dev.schema("diff a/orders --file long.avsc");
+    dev.schema("compatibility a/orders --set none");
+    dev.schema("mode a/orders --set readonly");
+    dev.prints("ottla schema register a/orders text.avsc", 1, "read-only");
+    assert_eq!(dev.schema("mode a/orders --unset"), "a/orders\tREADWRITE\n");
+    dev.schema(&format!("register a/orders text.avsc --registry {}", dev.url));
+    assert_eq!(dev.schema("compatibility a/orders --unset"), "a/orders\tBACKWARD\n");
+    dev.prints("ottla schema delete a/orders", 2, "CONSENT_NEEDED");
+    assert_eq!(dev.schema("delete a/orders --version latest -y"), "a/orders\t2\tsoft-deleted\n");
+    assert_eq!(dev.schema("list"), "a/orders\t1\t1\tAVRO\tactive\n");
+    dev.schema("delete a/orders --permanent -y");
+    assert_eq!(dev.schema("list --all"), "");
+}
+
+#[test]
+fn files_are_read_as_editors_save_them_and_printed_as_text() {
+    let dev = Dev::start(&[]);
+    let text = format!("\u{feff}{{\r\n\"doc\":\"\\u001b[2J\u{9b}\",{}\r\n", &ORDER[1..]);
+    dev.write("utf8.JSON", &text);
+    dev.write("utf16.avsc", text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>());
+    dev.schema("register s utf8.JSON");
+    assert_eq!(dev.schema("register s utf16.avsc"), "s\t1\t1\texists\n");
+    assert!(!dev.run("ottla schema show s", 0).contains(['\x1b', '\u{9b}']));
+    dev.prints("ottla schema show s | ottla schema register s - --type avro", 0, "exists");
+    dev.prints("ottla schema register s - < long.avsc", 2, "--type");
+}
+
+#[test]
+fn records_are_json_and_copies_keep_their_bytes() {
+    let dev = Dev::start(&[]);
+    dev.run("ottla topic create a b --partitions 1", 0);
+    dev.write("key.proto", "syntax = \"proto3\"; message A {} message B { string name = 1; }");
+    dev.schema("register order long.avsc");
+    dev.schema("register a-value cart.avsc --reference Order=order");
+    dev.schema("register a-key key.proto");
+    dev.schema("register b-value text.avsc");
+    let line = r#"{"name":"ann"}|{"order":{"id":9007199254740993}}"#;
+    dev.run(&format!("echo '{line}' | ottla produce a -k '|' --key-message B"), 0);
+    dev.run(r#"echo '{"value":{"order":{"id":1}}}' | ottla produce a --input json"#, 0);
+    dev.prints(r#"echo '{"order":{"id":[]}}' | ottla produce a"#, 1, "order.id");
+    dev.run(r"printf '\0\0\0\0cx\n\0\0\0\0\2\n' | ottla produce a --input raw", 0);
+    let found = dev.run(r"ottla consume a -e --value '*993*' -f '%k|%v' 2> notes", 0);
+    assert_eq!(found, line);
+    assert_eq!(dev.run("grep -c warning notes", 0), "1\n");
+    dev.prints("ottla consume a -e --format json", 0, r#""decoded":{"value":{"order":{"id":1}}}}"#);
+    dev.prints("ottla consume a -e --raw", 0, "\n\0\0\0\0\x02\x02\n");
+    dev.run("ottla consume a -e --format json | ottla produce b --input json", 0);
+    dev.run("for t in a b; do ottla consume $t -e --raw -f %k%v > $t; done; cmp a b", 0);
+    dev.run("ottla topic set a ottla.value.schema.validation=payload", 0);
+    dev.prints(r"printf '\0\0\0\0\2\n' | ottla produce a --input raw", 1, "order.id");
+}
+
+#[test]
+fn without_a_registry_records_are_bytes() {
+    let dev = Dev::start(&["--no-schema-registry"]);
+    dev.prints("ottla schema list", 1, "ottla.schema.registry.listener");
+    dev.run(r"ottla topic create t --partitions 1; printf '{}\n\0\0\0\0\1x' | ottla produce t", 0);
+    assert_eq!(dev.run("ottla consume t -e", 0), "{}\n\0\0\0\0\x01x\n");
+}
+
+#[test]
+fn an_import_refuses_conflicts_keeps_ids_and_can_be_repeated() {
+    let (old, new) = (Dev::start(&[]), Dev::start(&[]));
+    for context in ["", ":.eu:"] {
+        old.schema(&format!("register {context}order long.avsc"));
+        old.schema(&format!("register {context}cart cart.avsc --reference Order=order@1"));
+    }
+    let import = format!("ottla schema import {}", old.url);
+    new.schema("register other text.avsc");
+    new.prints(&import, 1, "id 1 belongs to another schema, other@1");
+    new.schema("delete other --permanent -y");
+    new.schema("mode --set readonly");
+    new.prints(&import, 1, "READ_ONLY");
+    new.schema("mode --set readwrite");
+    new.prints(&format!("{import} --dry-run"), 0, ":.eu:cart");
+    assert_eq!(new.schema("list --all"), "");
+
+    // This leaves what an interruption leaves: a part of the versions, and mode IMPORT.
+    new.run(&format!("{import} --keep-import-mode"), 0);
+    assert_eq!(new.schema("mode"), "-\tIMPORT\n");
+    old.schema("compatibility order --set none");
+    old.schema("register order text.avsc");
+    for subject in ["order --version 2", ":.eu:cart", ":.eu:order"] {
+        old.schema(&format!("delete {subject} -y"));
+    }
+    new.run(&import, 0);
+    for query in ["list --all", "show cart", "compatibility order", "mode", "mode :.eu:"] {
+        assert_eq!(new.schema(query), old.schema(query), "{query}");
+    }
+    new.prints(&format!("{import} --format json"), 0, "\"items\": []");
+}
+
+#[test]
+fn credentials_are_sent_and_never_printed() {
+    let dev = Dev::start(&[]);
+    dev.write("token", "Bearer secret\r\n");
+    for (login, flag, header) in
+        [("a:secret@", "", "Basic YTpzZWNyZXQ="), ("", "--registry-auth token", "Bearer secret")]
+    {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{login}{}/base/", listener.local_addr().unwrap());
+        let server = std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            stream.write_all(b"HTTP/1.1 401 Unauthorized\r\ncontent-length: 0\r\n\r\n").unwrap();
+            head.join("\n")
+        });
+        let text = dev.run(&format!("ottla schema list --registry {url} {flag}"), 1);
+        assert!(text.contains("AUTHENTICATION_FAILED") && !text.contains("secret"), "{text}");
+        let head = server.join().unwrap();
+        assert!(head.starts_with("GET /base/subjects?") && head.contains(header), "{head}");
+    }
+}
