@@ -163,6 +163,7 @@ impl<'a> Comparison<'a> {
         };
         match (rule(reader), rule(writer)) {
             (Additional::Unspecified | Additional::Allowed, _) | (_, Additional::Forbidden) => {}
+            (Additional::Forbidden, _) if !self.is_strict_about(member) => {}
             (Additional::Forbidden, _) => self.report(Problem::AdditionalRemoved(member)),
             (Additional::Schema(read), Additional::Schema(written)) => {
                 self.path.push(match member {
