@@ -4,6 +4,8 @@
 //! brokers in an envelope that names the user. It does not decide what the console shows or what a user may
 //! do.
 
+pub(crate) mod registry;
+
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +16,8 @@ use ottla_authentication::{AuthError, AuthSession};
 use ottla_config::ConsoleMode;
 use ottla_config::security::{ClientAuth, ListenerSecurity, SaslConfig};
 use ottla_console::{
-    Caller, Console, ConsoleRequest, ConsoleSettings, Host, HostInfo, LoginMode, Visibility,
+    Caller, Console, ConsoleRequest, ConsoleSettings, Host, HostInfo, LoginMode, SchemaRegistry,
+    Visibility,
 };
 use ottla_protocol::frame;
 use ottla_protocol::model::NodeId;
@@ -223,6 +226,10 @@ impl Caller for UserCaller {
             return None;
         }
         Some(Box::new(move |resource, name| permissions.may(Operation::Describe, resource, name)))
+    }
+
+    fn schema_registry(&self) -> Option<Arc<dyn SchemaRegistry>> {
+        registry::for_viewer(&self.services, &self.connection)
     }
 
     fn call(&self, request: ConsoleRequest) -> BoxFuture<'static, Result<Bytes, String>> {

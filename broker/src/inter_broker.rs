@@ -45,7 +45,8 @@ impl RequestHandler for Services {
             };
             let mut outcome = dispatched.outcome().await;
             if let Some(filter) = filter {
-                outcome = console::apply_filter(&self, filter, outcome).await;
+                let registry = crate::console::registry::for_viewer(&self, &ctx.connection);
+                outcome = console::apply_filter(&self, filter, registry, outcome).await;
             }
             encode_response(&ctx, supports_throttle, outcome).await
         })

@@ -58,6 +58,10 @@ impl RecordBudget {
         if is_search { &self.search_thread } else { &self.page_thread }
     }
 
+    pub(crate) const fn page_thread(&self) -> &BackgroundThread {
+        &self.page_thread
+    }
+
     /// Reserves memory for this many bytes.
     pub(crate) fn reserve(&self, bytes: usize) -> Result<MemoryPermit, ConsoleError> {
         let blocks = u32::try_from(bytes.div_ceil(BLOCK_BYTES).min(BLOCKS)).unwrap_or(u32::MAX);

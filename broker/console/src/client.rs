@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use hyper::StatusCode;
 use kafka_protocol::protocol::{Decodable, HeaderVersion, Request, StrBytes};
 use ottla_platform::background::BackgroundThread;
 use ottla_platform::clock::Clock;
@@ -18,6 +19,7 @@ use crate::error::ConsoleError;
 use crate::filter::SearchFilter;
 use crate::frame;
 use crate::host::{Caller, ConsoleRequest, Visibility};
+use crate::registry::SchemaRegistry;
 
 /// Longer than a controller request takes when a new controller has to be elected first.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(35);
@@ -64,6 +66,18 @@ impl KafkaClient {
     /// The resources that the user may describe; `None` means all.
     pub(crate) fn visibility(&self) -> Option<Visibility> {
         self.caller.visibility()
+    }
+
+    /// `None` while the registry is off.
+    pub(crate) fn registry(&self) -> Option<Arc<dyn SchemaRegistry>> {
+        self.caller.schema_registry()
+    }
+
+    pub(crate) fn require_registry(&self) -> Result<Arc<dyn SchemaRegistry>, ConsoleError> {
+        self.registry().ok_or_else(|| {
+            let message = "the schema registry is off: set ottla.schema.registry.listener";
+            ConsoleError::new(StatusCode::NOT_IMPLEMENTED, "REGISTRY_OFF", message)
+        })
     }
 
     pub(crate) const fn clock(&self) -> &Clock {

@@ -3,19 +3,24 @@
 //! Selects the matching records of each partition, and defines the format in which a leader sends only those
 //! to the console's broker. So a search does not send whole logs over the peer links that replication needs.
 //!
-//! This module is pure. It does not fetch or authorize: its input is the response to the user's own Fetch.
+//! This module does not fetch or authorize: its input is the response to the user's own Fetch.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::messages::FetchResponse;
 use kafka_protocol::messages::fetch_response::PartitionData;
+use ottla_platform::background::BackgroundThread;
 use ottla_protocol::records::{Batch, BatchIter, ControlRecord, ControlType, EndTxnMarker};
 use serde::{Deserialize, Serialize};
 
 use crate::cursor::Span;
+use crate::decoder::Decoder;
 use crate::frame;
 use crate::preview::{RecordPreview, TxnStatus};
+use crate::registry::SchemaRegistry;
+use crate::schema_loader::SchemaLoader;
 use crate::search::{Matcher, SearchTerm};
 
 /// The version of the Fetch responses that are filtered.
@@ -43,6 +48,9 @@ pub struct SearchFilter {
     /// Whether the records are beyond the last stable offset.
     pub(crate) is_open: bool,
     pub(crate) spans: BTreeMap<i32, Span>,
+    /// Whether records are decoded with the schema registry.
+    #[serde(default)]
+    pub(crate) uses_schemas: bool,
 }
 
 /// The result of scanning one partition's batches.
@@ -60,6 +68,8 @@ pub(crate) struct ScanResult {
     pub(crate) bytes: usize,
     /// The next offset to scan.
     pub(crate) next: i64,
+    /// The first reason why the search could not decode a record.
+    pub(crate) undecoded: Option<String>,
 }
 
 /// Whether a partition's response has batches, or a scan result in their place.
@@ -106,22 +116,47 @@ impl Matches {
 }
 
 impl SearchFilter {
-    /// Replaces the batches in a Fetch response frame with their matches. Unreadable data is left unchanged,
-    /// so that the requesting broker can report the error. Blocks for the whole scan.
+    /// Whether the filter only searches stored bytes. A release that can do no more must not get any other
+    /// filter: it would ignore the rest and return the wrong records.
     #[must_use]
-    pub fn filter_frame(&self, frame: Bytes) -> Bytes {
-        self.try_filter_frame(&frame).unwrap_or(frame)
+    pub const fn is_byte_search(&self) -> bool {
+        !self.uses_schemas && self.find.field.is_none()
     }
 
-    fn try_filter_frame(&self, frame: &Bytes) -> Option<Bytes> {
+    /// Replaces the batches in a Fetch response frame with their matches, which `thread` finds. What cannot
+    /// be scanned is left unchanged, so that the requesting broker scans it or reports the error.
+    pub async fn filter_frame(
+        self,
+        frame: Bytes,
+        thread: &BackgroundThread,
+        registry: Option<Arc<dyn SchemaRegistry>>,
+    ) -> Bytes {
+        Arc::new(self).try_filter_frame(frame.clone(), thread, registry).await.unwrap_or(frame)
+    }
+
+    async fn try_filter_frame(
+        self: Arc<Self>,
+        frame: Bytes,
+        thread: &BackgroundThread,
+        registry: Option<Arc<dyn SchemaRegistry>>,
+    ) -> Option<Bytes> {
+        let registry = if self.uses_schemas { Some(registry?) } else { None };
         let (header, mut response): (_, FetchResponse) =
-            frame::decode(frame.clone(), FETCH_VERSION).ok()?;
+            frame::decode(frame, FETCH_VERSION).ok()?;
         let sharing = partitions_with_records(&response);
-        let partitions = response.responses.iter_mut().flat_map(|topic| &mut topic.partitions);
-        for data in partitions.filter(|data| has_records(data)) {
-            let Ok(result) = self.scan(data, sharing) else { continue };
-            data.unknown_tagged_fields
-                .insert(SCAN_RESULT_TAG, serde_json::to_vec(&result).ok()?.into());
+        // A search reads one topic.
+        let topic = response.responses.first_mut()?;
+        let mut schemas = SchemaLoader::new(registry, topic.topic.as_str());
+        for data in &mut topic.partitions {
+            if !has_records(data) {
+                continue;
+            }
+            let (filter, fetched) = (Arc::clone(&self), data.clone());
+            let scan = move |decoder: &mut Decoder| {
+                serde_json::to_vec(&filter.scan(&fetched, sharing, decoder).ok()?).ok()
+            };
+            let Some(result) = schemas.run(thread, scan).await? else { continue };
+            data.unknown_tagged_fields.insert(SCAN_RESULT_TAG, result.into());
             (data.records, data.aborted_transactions) = (None, None);
         }
         frame::encode(&header, &response, FETCH_VERSION)
@@ -134,14 +169,20 @@ impl SearchFilter {
         &self,
         data: &PartitionData,
         sharing: usize,
+        decoder: &mut Decoder,
     ) -> Result<ScanResult, String> {
         match data.unknown_tagged_fields.get(&SCAN_RESULT_TAG) {
             Some(result) => serde_json::from_slice(result).map_err(|error| error.to_string()),
-            None => self.scan(data, sharing),
+            None => self.scan(data, sharing, decoder),
         }
     }
 
-    fn scan(&self, data: &PartitionData, sharing: usize) -> Result<ScanResult, String> {
+    fn scan(
+        &self,
+        data: &PartitionData,
+        sharing: usize,
+        decoder: &mut Decoder,
+    ) -> Result<ScanResult, String> {
         let partition = data.partition_index;
         let span = self.spans.get(&partition).ok_or("the partition was not requested")?;
         let (matcher, bytes) = (Matcher::new(&self.find), data.records.clone().unwrap_or_default());
@@ -165,7 +206,8 @@ impl SearchFilter {
                 if offset < result.next {
                     continue;
                 }
-                if offset >= span.high || !self.backwards && matches.is_full() {
+                let is_full = !self.backwards && matches.is_full();
+                if offset >= span.high || is_full || decoder.is_spent(sharing) {
                     let (records, next) = (matches.rows.into(), offset.min(span.high));
                     return Ok(ScanResult { records, next, ..result });
                 }
@@ -173,10 +215,13 @@ impl SearchFilter {
                 result.seen += 1;
                 result.last_time = Some(record.timestamp.get());
                 result.first_time = result.first_time.or(result.last_time);
-                if matcher.as_ref().is_none_or(|matcher| matcher.matches(&record)) {
-                    let preview = RecordPreview::new(partition, &batch, &record, status);
+                if matcher.as_ref().is_none_or(|matcher| matcher.matches(&record, decoder))
+                    && self.find.matches_field(&record, decoder)
+                {
+                    let preview = RecordPreview::new(partition, &batch, &record, status, decoder);
                     result.has_older |= matches.push(preview);
                 }
+                result.undecoded = result.undecoded.or_else(|| decoder.failure.take());
             }
             result.next = result.next.max(last + 1);
         }
@@ -231,8 +276,12 @@ fn is_abort(batch: &Batch<'_>) -> bool {
 }
 
 #[cfg(test)]
+mod schema_tests;
+
+#[cfg(test)]
 mod tests {
     use kafka_protocol::messages::fetch_response::FetchableTopicResponse;
+    use ottla_platform::background::ThreadPriority;
     use ottla_protocol::model::Timestamp;
     use ottla_protocol::records::{BatchBuilder, Codec, Compression, NewRecord};
 
@@ -252,52 +301,63 @@ mod tests {
     fn filter_for(text: &str) -> SearchFilter {
         let find = SearchTerm { text: text.to_owned(), ..SearchTerm::default() };
         let spans = BTreeMap::from([(0, Span { low: 0, next: 8, high: 2500 })]);
-        SearchFilter { find, limit: 5000, backwards: false, is_open: false, spans }
+        SearchFilter {
+            find,
+            limit: 5000,
+            backwards: false,
+            is_open: false,
+            spans,
+            uses_schemas: false,
+        }
     }
 
     /// Returns the data that a leader sends after filtering `data`, and the size of the frame.
-    fn filtered_by_leader(filter: &SearchFilter, data: PartitionData) -> (PartitionData, usize) {
+    async fn filtered_by_leader(
+        filter: &SearchFilter,
+        data: PartitionData,
+    ) -> (PartitionData, usize) {
         let topic = FetchableTopicResponse::default().with_partitions(vec![data]);
         let frame =
             response_frame(&FetchResponse::default().with_responses(vec![topic]), FETCH_VERSION);
-        let frame = filter.filter_frame(frame);
+        let thread = BackgroundThread::new(ThreadPriority::Low);
+        let frame = filter.clone().filter_frame(frame, &thread, None).await;
         let (_, mut response): (_, FetchResponse) =
             frame::decode(frame.clone(), FETCH_VERSION).unwrap();
         (response.responses.remove(0).partitions.remove(0), frame.len())
     }
 
-    #[test]
-    fn a_leader_sends_only_the_matches() {
+    #[tokio::test]
+    async fn a_leader_sends_only_the_matches() {
         let filter = filter_for("yyy");
-        let (data, bytes) = filtered_by_leader(&filter, log());
-        let result = filter.scan_result(&data, 1).unwrap();
+        let (data, bytes) = filtered_by_leader(&filter, log()).await;
+        let result = filter.scan_result(&data, 1, &mut Decoder::default()).unwrap();
         let offsets: Vec<i64> = result.records.iter().map(|of| of.offset).collect();
         assert_eq!(offsets, [1007, 2007]);
         assert_eq!((result.seen, result.next), (2492, 2500));
         assert!(has_records(&data) && bytes < 3000, "{bytes}");
         assert_eq!(
-            filter.scan_result(&log(), 1),
+            filter.scan_result(&log(), 1, &mut Decoder::default()),
             Ok(result),
             "as if they were looked through here"
         );
     }
 
-    #[test]
-    fn many_matches_are_split_across_responses() {
+    #[tokio::test]
+    async fn many_matches_are_split_across_responses() {
         let filter = filter_for("xxx");
-        let (data, bytes) = filtered_by_leader(&filter, log());
-        let result = filter.scan_result(&data, 1).unwrap();
+        let (data, bytes) = filtered_by_leader(&filter, log()).await;
+        let result = filter.scan_result(&data, 1, &mut Decoder::default()).unwrap();
         assert!((FOUND_BYTES_MAX / 2..FOUND_BYTES_MAX * 11 / 10).contains(&bytes), "{bytes}");
         assert_eq!(result.records.last().unwrap().offset, result.next - 1);
     }
 
-    #[test]
-    fn a_corrupt_batch_is_reported_by_the_requesting_broker() {
+    #[tokio::test]
+    async fn a_corrupt_batch_is_reported_by_the_requesting_broker() {
         let mut batch = log().records.unwrap().to_vec();
         // The batch's magic byte.
         batch[16] = 9;
         let (data, _) =
-            filtered_by_leader(&filter_for("yyy"), log().with_records(Some(batch.into())));
-        assert!(filter_for("yyy").scan_result(&data, 1).is_err());
+            filtered_by_leader(&filter_for("yyy"), log().with_records(Some(batch.into()))).await;
+        assert!(filter_for("yyy").scan_result(&data, 1, &mut Decoder::default()).is_err());
     }
 }

@@ -18,6 +18,7 @@ use ottla_security::acl::{Authorizer, ResourceKind};
 use ottla_security::address::Network;
 
 use crate::filter::SearchFilter;
+use crate::registry::SchemaRegistry;
 
 /// A Kafka request from the console to an API handler.
 #[derive(Clone, Debug)]
@@ -50,6 +51,11 @@ pub trait Caller: Send + Sync + fmt::Debug {
     /// The filter for data that was fetched once for all viewers; `None` if the caller may describe
     /// everything.
     fn visibility(&self) -> Option<Visibility>;
+
+    /// The schema registry as this caller sees it; `None` while it is off.
+    fn schema_registry(&self) -> Option<Arc<dyn SchemaRegistry>> {
+        None
+    }
 
     /// Handles a request as if a client of this user had sent it, and returns the whole response frame.
     ///

@@ -9,6 +9,7 @@
 //! This crate opens no socket, reads no log file and has no authorization rules. Every read or change is a
 //! Kafka request sent as the viewer, which the broker handles like any client's. Lists are fetched once for
 //! all viewers, and each viewer gets the part that the ACLs allow it to describe.
+//! Schemas are read from the registry as the viewer too.
 //!
 //! Invariants: nothing runs while there is no viewer. User-supplied text is sent as JSON strings and rendered
 //! as text nodes.
@@ -22,12 +23,16 @@ mod assets;
 mod brokers;
 mod budget;
 mod client;
+mod configs;
 mod connection_limit;
 mod context;
 mod cursor;
+mod decoder;
 mod diagnosis;
+mod encoder;
 mod error;
 mod export;
+mod field_filter;
 mod filter;
 mod frame;
 mod group_status;
@@ -44,6 +49,7 @@ mod offsets;
 mod origin;
 mod overview;
 mod partitioner;
+mod partitions;
 mod position;
 mod preview;
 mod produce;
@@ -53,14 +59,17 @@ mod reader;
 mod record_json;
 mod records;
 mod refetch;
+mod registry;
 mod reset;
 mod response_cache;
 mod route;
 mod sample;
 mod sampler;
+mod schema_loader;
 mod search;
 mod sessions;
 mod share_groups;
+mod subjects;
 mod topics;
 mod transactions;
 mod users;
@@ -68,4 +77,5 @@ mod users;
 pub use filter::SearchFilter;
 pub use host::{Caller, ConsoleRequest, ConsoleSettings, Host, HostInfo, LoginMode, Visibility};
 pub use offsets::REFETCH_QUERY;
+pub use registry::SchemaRegistry;
 pub use route::{Body, Console, HttpPeer};

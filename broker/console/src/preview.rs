@@ -6,6 +6,8 @@
 use ottla_protocol::records::{Batch, Record, TimestampType};
 use serde::{Deserialize, Serialize};
 
+use crate::decoder::{Decoded, Decoder, Part, SchemaLink};
+
 /// The most bytes previewed of a key or a value. The rest is sent on request.
 const PREVIEW_MAX: usize = 2048;
 /// The most bytes previewed of a header's name or value, and the most headers. The rest is sent on request.
@@ -30,6 +32,36 @@ pub(crate) struct BytesPreview {
     bytes: usize,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     cut: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    decoded: Option<Box<DecodedPreview>>,
+}
+
+/// The beginning of a key or value as JSON, or the reason why it does not decode.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct DecodedPreview {
+    schema: Option<SchemaLink>,
+    /// Text, because JavaScript would round 64-bit numbers.
+    json: Option<String>,
+    error: Option<String>,
+    cut: bool,
+}
+
+impl DecodedPreview {
+    fn new(decoded: Decoded) -> Self {
+        let shorten = |text: &String| text[..text.floor_char_boundary(PREVIEW_MAX)].to_owned();
+        let text = decoded.json.map(|json| json.to_string());
+        Self {
+            schema: decoded.link,
+            json: text.as_ref().ok().map(shorten),
+            error: text.as_ref().err().map(shorten),
+            cut: text.is_ok_and(|text| text.len() > PREVIEW_MAX),
+        }
+    }
+
+    fn json_size(&self) -> usize {
+        let subject = self.schema.as_ref().map_or(0, |link| link.subject.len());
+        subject + self.json.iter().chain(&self.error).map(String::len).sum::<usize>() + 80
+    }
 }
 
 /// The status of a record's transaction.
@@ -91,7 +123,7 @@ impl BytesPreview {
         let text = text.filter(|text| !text.contains(is_unprintable)).map(str::to_owned);
         let hex = text.is_none().then(|| encode_hex(part.get(..max / 4).unwrap_or(part)));
         let cut = cut || hex.as_ref().is_some_and(|hex| hex.len() < 2 * bytes.len());
-        Self { text, hex, bytes: bytes.len(), cut }
+        Self { text, hex, bytes: bytes.len(), cut, decoded: None }
     }
 }
 
@@ -111,7 +143,8 @@ impl RecordPreview {
         let size = |preview: &Option<BytesPreview>| {
             let text =
                 preview.as_ref().and_then(|preview| preview.text.as_ref().or(preview.hex.as_ref()));
-            text.map_or(0, String::len) + 32
+            let decoded = preview.as_ref().and_then(|preview| preview.decoded.as_deref());
+            text.map_or(0, String::len) + 32 + decoded.map_or(0, DecodedPreview::json_size)
         };
         let headers = self.headers.iter().map(|(name, value)| name.len() + size(value));
         size(&self.key) + size(&self.value) + headers.sum::<usize>() + 160
@@ -122,9 +155,13 @@ impl RecordPreview {
         batch: &Batch<'_>,
         record: &Record<'_>,
         transaction: Option<TxnStatus>,
+        decoder: &mut Decoder,
     ) -> Self {
         let header = batch.header();
-        let preview = |bytes: &[u8]| BytesPreview::new(bytes, PREVIEW_MAX);
+        let mut preview = |bytes: &[u8], part: Part| BytesPreview {
+            decoded: decoder.decode(record, part).map(DecodedPreview::new).map(Box::new),
+            ..BytesPreview::new(bytes, PREVIEW_MAX)
+        };
         let headers = record.headers().map_while(Result::ok).take(HEADERS_MAX);
         let mut is_truncated = false;
         let headers: Vec<_> = headers
@@ -144,8 +181,8 @@ impl RecordPreview {
             time,
             raw_time: (!is_date(time)).then(|| time.to_string()),
             appended: header.attributes.timestamp_type() == TimestampType::LogAppendTime,
-            key: record.key.map(preview),
-            value: record.value.map(preview),
+            key: record.key.map(|key| preview(key, Part::Key)),
+            value: record.value.map(|value| preview(value, Part::Value)),
             headers_left_out: all.saturating_sub(headers.len()),
             headers_cut: is_truncated || all > headers.len(),
             headers,

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::{MetadataRequest, ProduceRequest, TopicName};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::records::{BatchBuilder, Codec, Compression, NewRecord};
@@ -16,6 +17,8 @@ use serde_json::{Value, json};
 
 use crate::client::text;
 use crate::context::QueryContext;
+use crate::decoder::Part;
+use crate::encoder::{self, SchemaChoice};
 use crate::error::{self, ConsoleError};
 use crate::partitioner::partition_of;
 use crate::records::{self, FullRecord};
@@ -38,6 +41,9 @@ pub(crate) struct ProduceArgs {
     headers: Vec<(String, Option<String>)>,
     #[serde(default)]
     formats: Formats,
+    /// With a schema, the key or value is JSON and its format is ignored.
+    key_schema: Option<SchemaChoice>,
+    value_schema: Option<SchemaChoice>,
     /// The partition and offset of a record of this topic to resend. Replaces the fields above.
     again: Option<(i32, String)>,
 }
@@ -81,6 +87,31 @@ impl Format {
     }
 }
 
+async fn to_bytes(
+    context: &QueryContext,
+    part: Part,
+    typed: Option<String>,
+    format: Format,
+    schema: Option<SchemaChoice>,
+) -> Result<Option<Bytes>, ConsoleError> {
+    match (typed, schema) {
+        (Some(typed), Some(schema)) => {
+            encoder::encode(context, schema, part, typed).await.map(Some)
+        }
+        (typed, _) => format.decode(part.name(), typed),
+    }
+}
+
+/// The broker's message for the batch, and its message for the record if that says more.
+fn refusal(response: &PartitionProduceResponse) -> String {
+    let summary = response.error_message.as_deref().unwrap_or_default();
+    let record = response.record_errors.first();
+    match record.and_then(|error| error.batch_index_error_message.as_deref()) {
+        Some(detail) if !summary.contains(detail) => format!("{summary} {detail}"),
+        _ => summary.to_owned(),
+    }
+}
+
 /// Produces the record, and returns its partition and offset.
 pub(crate) async fn send(context: &QueryContext, args: ProduceArgs) -> Result<Value, ConsoleError> {
     let name = args.topic.trim();
@@ -94,8 +125,9 @@ pub(crate) async fn send(context: &QueryContext, args: ProduceArgs) -> Result<Va
             records::read_full(context, name, *partition, offset).await?
         }
         None => FullRecord {
-            key: formats.key.decode("key", args.key)?,
-            value: formats.value.decode("value", args.value)?,
+            key: to_bytes(context, Part::Key, args.key, formats.key, args.key_schema).await?,
+            value: to_bytes(context, Part::Value, args.value, formats.value, args.value_schema)
+                .await?,
             headers: args
                 .headers
                 .into_iter()
@@ -140,7 +172,7 @@ pub(crate) async fn send(context: &QueryContext, args: ProduceArgs) -> Result<Va
     let stored = response.responses.into_iter().flat_map(|topic| topic.partition_responses).next();
     let stored =
         stored.ok_or_else(|| ConsoleError::unavailable("the broker returned no offset"))?;
-    error::check(stored.error_code, stored.error_message.as_deref())?;
+    error::check(stored.error_code, Some(refusal(&stored).as_str()))?;
     Ok(json!({ "partition": partition, "offset": stored.base_offset.to_string() }))
 }
 

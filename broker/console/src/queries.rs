@@ -15,17 +15,18 @@ use crate::context::QueryContext;
 use crate::error::ConsoleError;
 use crate::response_cache::QueryResult;
 use crate::{
-    access, acls, brokers, groups, health, overview, position, produce, quotas, records, reset,
-    topics, transactions, users,
+    access, acls, brokers, configs, encoder, groups, health, overview, partitions, position,
+    produce, quotas, records, reset, subjects, topics, transactions, users,
 };
 
 /// Queries for the current state. Their response is cached until the next cluster sample, and a page can
 /// subscribe to updates.
-const LIVE_QUERIES: [&str; 10] = [
+const LIVE_QUERIES: &[&str] = &[
     "overview",
     "health",
     "topics",
     "topic",
+    "configs",
     "groups",
     "group",
     "group-history",
@@ -57,6 +58,11 @@ async fn dispatch(context: &QueryContext, name: &str, body: &str) -> Result<Valu
         "health" => health::show(context).await,
         "topics" => topics::list(context, parse_args(body)?).await,
         "topic" => topics::describe(context, parse_args(body)?).await,
+        "configs" => configs::describe(context, parse_args(body)?).await,
+        "subjects" => subjects::list(context, parse_args(body)?).await,
+        "subject" => subjects::describe(context, parse_args(body)?).await,
+        "schema" => subjects::version(context, parse_args(body)?).await,
+        "template" => encoder::template(context, parse_args(body)?).await,
         "position" => position::find(context, parse_args(body)?).await,
         "records" => records::read(context, parse_args(body)?).await,
         "groups" => groups::list(context, parse_args(body)?).await,
@@ -85,7 +91,9 @@ pub(crate) async fn change(
         "produce" => produce::send(context, parse_args(body)?).await,
         "create-topic" => topics::create(context, parse_args(body)?).await,
         "delete-topic" => topics::delete(context, parse_args(body)?).await,
-        "set" => topics::set_config(context, parse_args(body)?).await,
+        "add-partitions" => partitions::add(context, parse_args(body)?).await,
+        "delete-records" => partitions::delete_records(context, parse_args(body)?).await,
+        "set" => configs::set(context, parse_args(body)?).await,
         "reset" => reset::execute(context, parse_args(body)?).await,
         "delete-group" => groups::delete(context, parse_args(body)?).await,
         "abort" => transactions::abort(context, parse_args(body)?).await,

@@ -21,6 +21,7 @@ use ottla_protocol::error_code::ErrorCode;
 use crate::budget::RecordBudget;
 use crate::client::{DEBUG_REPLICA_ID, KafkaClient, text};
 use crate::cursor::{Cursor, Span, UNBOUNDED};
+use crate::decoder::Decoder;
 use crate::error::{self, ConsoleError};
 use crate::filter::{
     FETCH_VERSION, ScanResult, SearchFilter, has_records, partitions_with_records,
@@ -28,6 +29,7 @@ use crate::filter::{
 use crate::merge::{Merge, Merged};
 use crate::offsets::offsets_at;
 use crate::sample::Topic;
+use crate::schema_loader::SchemaLoader;
 use crate::search::SearchTerm;
 
 /// The time and byte limits of one request from the page.
@@ -66,12 +68,15 @@ pub(crate) struct ScanStats {
     /// The number of records scanned, and their bytes.
     pub(crate) records: u64,
     pub(crate) bytes: usize,
+    /// A reason why the search could not decode a record.
+    pub(crate) undecoded: Option<String>,
 }
 
 /// The state of one request.
 struct Progress {
     merge: Merge,
     stats: ScanStats,
+    schemas: SchemaLoader,
     /// Last stable offsets that reading has run into. Beyond them only `read_uncommitted` returns records.
     stable: BTreeMap<i32, i64>,
 }
@@ -101,7 +106,9 @@ impl RecordReader<'_> {
             }
         }
         let began = clock.now().mono;
-        let mut progress = Progress { merge, stats: ScanStats::default(), stable: BTreeMap::new() };
+        let schemas = SchemaLoader::new(self.user.registry(), self.name);
+        let mut progress =
+            Progress { merge, schemas, stats: ScanStats::default(), stable: BTreeMap::new() };
         let window_min = if self.find.is_search() { SEARCH_WINDOW_MIN } else { WINDOW_MIN };
         let mut due = progress.merge.next_spans(window_min);
         while !due.is_empty() {
@@ -221,6 +228,7 @@ impl RecordReader<'_> {
             backwards: self.backwards,
             is_open,
             spans: spans.collect(),
+            uses_schemas: self.user.registry().is_some(),
         }
     }
 
@@ -239,9 +247,9 @@ impl RecordReader<'_> {
             progress.merge.set_log_start(partition, start);
             skip_to(if start > span.next { start.min(span.high) } else { span.high })
         } else if has_records(&fetched.data) {
-            let filtered = self
-                .thread()
-                .execute(move || fetched.filter.scan_result(&fetched.data, fetched.sharing));
+            let filtered = progress.schemas.run(self.thread(), move |decoder: &mut Decoder| {
+                fetched.filter.scan_result(&fetched.data, fetched.sharing, decoder)
+            });
             filtered.await.ok_or_else(|| ConsoleError::unavailable("reading failed"))?.map_err(
                 |error| {
                     ConsoleError::unavailable(format!(
@@ -263,6 +271,9 @@ impl RecordReader<'_> {
         let has_moved = found.next != span.next;
         progress.stats.records += found.seen;
         progress.stats.bytes += found.bytes;
+        if found.undecoded.is_some() {
+            progress.stats.undecoded.clone_from(&found.undecoded);
+        }
         progress.merge.add(partition, span, found);
         Ok(has_moved)
     }

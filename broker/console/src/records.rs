@@ -15,10 +15,12 @@ use crate::budget::MemoryPermit;
 use crate::client::{DEBUG_REPLICA_ID, text};
 use crate::context::QueryContext;
 use crate::cursor::{Cursor, CursorText};
+use crate::decoder::{Decoder, Part};
 use crate::error::{self, ConsoleError};
 use crate::filter::BATCH_BYTES_MAX;
 use crate::reader::RecordReader;
 use crate::record_json;
+use crate::schema_loader::SchemaLoader;
 use crate::search::SearchTerm;
 
 /// The most records in one response, and the longest wait when following a topic.
@@ -40,12 +42,15 @@ pub(crate) struct RecordsArgs {
 }
 
 #[derive(Debug, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "kebab-case")]
 enum RecordField {
     Key,
     Value,
     /// As JSON, like the `headers` of a saved record.
     Headers,
+    /// As JSON, decoded with its schema.
+    DecodedKey,
+    DecodedValue,
 }
 
 #[derive(Debug, Deserialize)]
@@ -93,6 +98,7 @@ pub(crate) async fn read(context: &QueryContext, args: RecordsArgs) -> Result<Va
         "at": at,
         "seen": seen,
         "bytes": stats.bytes,
+        "undecoded": stats.undecoded,
         "over": merged.is_exhausted,
         "full": merged.is_full,
     }))
@@ -179,6 +185,27 @@ pub(crate) async fn read_full(
     found.await.flatten().ok_or_else(not_found)?
 }
 
+async fn decode(
+    context: &QueryContext,
+    topic: &str,
+    record: FullRecord,
+    part: Part,
+) -> Result<Bytes, ConsoleError> {
+    let budget = context.budget.clone();
+    let job = move |decoder: &mut Decoder| -> Result<Bytes, ConsoleError> {
+        let data = if part == Part::Key { &record.key } else { &record.value };
+        let header = record.headers.iter().rfind(|(name, _)| name == part.header());
+        let header = header.and_then(|(_, value)| value.as_deref());
+        let decoded = decoder.decode_bytes(part, data.as_deref().unwrap_or_default(), header);
+        let decoded = decoded.ok_or_else(|| ConsoleError::invalid("it names no known schema"))?;
+        let text = decoded.json.map_err(ConsoleError::invalid)?.to_string();
+        Ok(budget.reserve(text.len())?.attach_to(text.into()))
+    };
+    let mut schemas = SchemaLoader::new(Some(context.user.require_registry()?), topic);
+    let decoded = schemas.run(context.budget.page_thread(), job).await;
+    decoded.ok_or_else(|| ConsoleError::unavailable("decoding failed"))?
+}
+
 /// Returns a record's key, value or headers in full.
 pub(crate) async fn download(
     context: &QueryContext,
@@ -189,6 +216,10 @@ pub(crate) async fn download(
     let bytes = match args.part {
         RecordField::Key => record.key,
         RecordField::Value => record.value,
+        RecordField::DecodedKey => return decode(context, &args.topic, record, Part::Key).await,
+        RecordField::DecodedValue => {
+            return decode(context, &args.topic, record, Part::Value).await;
+        }
         RecordField::Headers => {
             let headers = record.headers.iter();
             let headers = headers.map(|(name, value)| record_json::header(name, value.as_deref()));

@@ -1,11 +1,15 @@
 //! Matches records against a search term.
 //!
-//! A [`SearchTerm`] is a text and the record field to search. This module is pure. It never executes user
-//! input: only the fixed comparisons here are available.
+//! A [`SearchTerm`] is a text, the part of the record to search, and a filter by field. This module is pure.
+//! It never executes user input: only fixed comparisons are available.
 
 use memchr::memmem::Finder;
 use ottla_protocol::records::Record;
+use ottla_schema::Json;
 use serde::{Deserialize, Serialize};
+
+use crate::decoder::{Decoder, Part};
+use crate::field_filter::FieldFilter;
 
 /// The part of a record to search.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -27,12 +31,20 @@ pub(crate) struct SearchTerm {
     pub(crate) text: String,
     #[serde(default, rename = "in")]
     pub(crate) part: SearchField,
+    /// A record must match both this and the text.
+    pub(crate) field: Option<FieldFilter>,
 }
 
 impl SearchTerm {
-    /// Whether the term filters records. An empty text matches all of them.
+    /// Whether the term filters records.
     pub(crate) const fn is_search(&self) -> bool {
-        !self.text.is_empty()
+        !self.text.is_empty() || self.field.is_some()
+    }
+
+    pub(crate) fn matches_field(&self, record: &Record<'_>, decoder: &mut Decoder) -> bool {
+        self.field.as_ref().is_none_or(|field| {
+            decoder.document(record, field.part).is_some_and(|document| field.matches(&document))
+        })
     }
 }
 
@@ -112,11 +124,11 @@ fn unescape_json(mut bytes: &[u8]) -> Option<Vec<u8>> {
 }
 
 impl Matcher {
-    /// Returns `None` if every record matches.
+    /// Returns `None` if there is no text to find.
     pub(crate) fn new(find: &SearchTerm) -> Option<Self> {
         let finder = |bytes: &[u8]| Finder::new(bytes).into_owned();
         let ignores_case = !find.text.contains(char::is_uppercase);
-        find.is_search().then(|| Self {
+        (!find.text.is_empty()).then(|| Self {
             part: find.part,
             text: finder(find.text.as_bytes()),
             bytes: hex_bytes(&find.text).map(|bytes| finder(&bytes)),
@@ -126,7 +138,28 @@ impl Matcher {
         })
     }
 
-    pub(crate) fn matches(&self, record: &Record<'_>) -> bool {
+    /// Searches the stored bytes, and then the decoded key and value.
+    pub(crate) fn matches(&self, record: &Record<'_>, decoder: &mut Decoder) -> bool {
+        let parts: &[Part] = match self.part {
+            SearchField::Any => &[Part::Key, Part::Value],
+            SearchField::Key | SearchField::KeyIs => &[Part::Key],
+            SearchField::Value => &[Part::Value],
+            SearchField::Headers => &[],
+        };
+        let mut decoded = parts.iter().filter_map(|part| decoder.searchable(record, *part));
+        self.matches_stored(record) || decoded.any(|json| self.matches_json(&json))
+    }
+
+    fn matches_json(&self, json: &Json) -> bool {
+        let printed = json.to_string();
+        if self.part == SearchField::KeyIs {
+            let is_key = |text: &str| text.as_bytes() == self.text.needle();
+            return is_key(&printed) || json.as_str().is_some_and(is_key);
+        }
+        self.matches_bytes(printed.as_bytes())
+    }
+
+    fn matches_stored(&self, record: &Record<'_>) -> bool {
         let key = || record.key.is_some_and(|key| self.matches_bytes(key));
         let value = || record.value.is_some_and(|value| self.matches_bytes(value));
         let headers = || {
@@ -184,8 +217,8 @@ mod tests {
         let bytes = batch.build().unwrap();
         let records = Batch::parse(&bytes).unwrap().records(1000).unwrap();
         let record = records.iter().next().unwrap().unwrap();
-        Matcher::new(&SearchTerm { text: text.to_owned(), part })
-            .is_none_or(|of| of.matches(&record))
+        Matcher::new(&SearchTerm { text: text.to_owned(), part, field: None })
+            .is_none_or(|of| of.matches(&record, &mut Decoder::default()))
     }
 
     #[test]
@@ -233,7 +266,7 @@ mod tests {
             ("&", br#""\\u0026""#, false),
         ] {
             let needle =
-                Matcher::new(&SearchTerm { text: text.to_owned(), part: SearchField::Any })
+                Matcher::new(&SearchTerm { text: text.to_owned(), ..SearchTerm::default() })
                     .unwrap();
             assert_eq!(needle.matches_bytes(stored), expected, "{text}");
         }

@@ -1,24 +1,17 @@
-//! The topic pages: lists, describes, creates and deletes topics, and changes their configs.
+//! The topic pages: lists, describes, creates and deletes topics.
 //!
-//! Lists are sorted and paginated here, because a browser could not do that with 10,000 topics. Sensitive
-//! config values are never shown: the DescribeConfigs response omits them.
+//! Lists are sorted and paginated here, because a browser could not do that with 10,000 topics.
 
 use std::sync::Arc;
 
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
-use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use kafka_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
-use kafka_protocol::messages::{
-    CreateTopicsRequest, DeleteTopicsRequest, DescribeConfigsRequest,
-    IncrementalAlterConfigsRequest, TopicName,
-};
+use kafka_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest, TopicName};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::client::text;
+use crate::configs::{self, Resource};
 use crate::context::QueryContext;
 use crate::error::{self, ConsoleError};
 use crate::sample::{Sample, Topic};
@@ -26,13 +19,6 @@ use crate::sample::{Sample, Topic};
 /// Rows of one page of any list.
 pub(crate) const PAGE_ROWS: usize = 100;
 const TIMEOUT_MS: i32 = 30_000;
-
-/// Kafka's config resource type for topics.
-const TOPIC_RESOURCE: i8 = 2;
-const SET: i8 = 0;
-const DELETE: i8 = 1;
-/// The config source of a value that is set on the topic itself.
-const DYNAMIC_TOPIC_CONFIG: i8 = 1;
 
 /// The filter, sort order and page of a list.
 #[derive(Debug, Default, Deserialize)]
@@ -60,14 +46,6 @@ pub(crate) struct NewTopic {
     /// `None` uses the broker's default.
     partitions: Option<i32>,
     replicas: Option<i16>,
-}
-
-#[derive(Debug, Deserialize)]
-pub(crate) struct SetConfigArgs {
-    topic: String,
-    key: String,
-    /// `None` reverts to the broker's value.
-    value: Option<String>,
 }
 
 impl ListArgs {
@@ -140,28 +118,11 @@ pub(crate) async fn describe(
 ) -> Result<Value, ConsoleError> {
     let sample = context.sample().await?;
     let (name, topic) = sample.topic(&args.name)?;
-    let resource = DescribeConfigsResource::default()
-        .with_resource_type(TOPIC_RESOURCE)
-        .with_resource_name(text(name))
-        .with_configuration_keys(None);
-    let request = DescribeConfigsRequest::default()
-        .with_resources(vec![resource])
-        .with_include_documentation(true);
-    let settings = context.user.send(4, &request).await?.results.into_iter().next();
-    // A user who may read a topic may still lack permission to describe its configs.
-    let settings = settings.filter(|of| of.error_code == 0).map(|of| {
-        let all = of.configs.into_iter().map(|of| {
-            json!({
-                "key": of.name.as_str(),
-                "value": of.value.as_deref(),
-                "own": of.config_source == DYNAMIC_TOPIC_CONFIG,
-                "fixed": of.read_only,
-                "secret": of.is_sensitive,
-                "doc": of.documentation.as_deref(),
-            })
-        });
-        all.collect::<Vec<_>>()
-    });
+    let settings = match configs::describe(context, Resource::Topic(name.to_string())).await {
+        // A user who may read a topic may still lack permission to describe its configs.
+        Err(error) if error.status.is_client_error() => Value::Null,
+        result => result?,
+    };
     let partitions: Vec<Value> = topic
         .partitions
         .iter()
@@ -185,7 +146,7 @@ pub(crate) async fn describe(
     });
     let mut shown = row(name, topic, &sample);
     shown["partition_list"] = partitions.into();
-    shown["settings"] = settings.into();
+    shown["settings"] = settings;
     shown["groups"] = readers.take(PAGE_ROWS).collect();
     Ok(shown)
 }
@@ -208,27 +169,6 @@ pub(crate) async fn delete(context: &QueryContext, args: TopicArgs) -> Result<Va
     let request =
         DeleteTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(TIMEOUT_MS);
     for result in context.user.send(6, &request).await?.responses {
-        error::check(result.error_code, result.error_message.as_deref())?;
-    }
-    Ok(json!({}))
-}
-
-/// Sets or deletes one config of a topic.
-pub(crate) async fn set_config(
-    context: &QueryContext,
-    args: SetConfigArgs,
-) -> Result<Value, ConsoleError> {
-    let operation = if args.value.is_some() { SET } else { DELETE };
-    let setting = AlterableConfig::default()
-        .with_name(text(&args.key))
-        .with_config_operation(operation)
-        .with_value(args.value.as_deref().map(text));
-    let resource = AlterConfigsResource::default()
-        .with_resource_type(TOPIC_RESOURCE)
-        .with_resource_name(text(&args.topic))
-        .with_configs(vec![setting]);
-    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    for result in context.user.send(1, &request).await?.responses {
         error::check(result.error_code, result.error_message.as_deref())?;
     }
     Ok(json!({}))

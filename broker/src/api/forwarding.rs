@@ -63,6 +63,10 @@ struct Envelope {
     /// ignores the field and returns whole batches, which the console's broker searches itself.
     #[serde(default, rename = "search_v2", skip_serializing_if = "Option::is_none")]
     sieve: Option<SearchFilter>,
+    /// Replaces `sieve` for a search that decodes records. A release that cannot decode ignores this field
+    /// and returns all batches, which the console's broker then searches.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    decoding_filter: Option<SearchFilter>,
 }
 
 /// The controller's response frame, with its metadata end offset and the client's throttle time.
@@ -125,6 +129,7 @@ pub(super) fn to_controller(
             takes_pause: true,
             is_for_broker: false,
             sieve: None,
+            decoding_filter: None,
         };
         let packed = pack(&envelope, &body);
         let deadline = ctx.now.mono.plus(timeout);
@@ -265,8 +270,8 @@ impl ForwardedRequest {
             controller_error: None,
             from_broker: None,
         };
-        let Envelope { key, takes_pause: supports_throttle, is_for_broker, sieve: filter, .. } =
-            envelope;
+        let Envelope { key, takes_pause: supports_throttle, is_for_broker, .. } = envelope;
+        let filter = envelope.decoding_filter.or(envelope.sieve);
         Ok(Self { ctx, key, body, supports_throttle, is_for_broker, filter })
     }
 }
@@ -401,6 +406,7 @@ mod tests {
             takes_pause: false,
             is_for_broker: false,
             sieve: None,
+            decoding_filter: None,
         };
         let packed = pack(&envelope, &Bytes::from_static(b"body"));
         let (opened, body) = unpack(packed.clone()).unwrap();

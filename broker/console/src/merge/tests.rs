@@ -6,6 +6,7 @@ use ottla_protocol::model::Timestamp;
 use ottla_protocol::records::{BatchBuilder, Codec, Compression, NewRecord};
 
 use super::*;
+use crate::decoder::Decoder;
 use crate::filter::SearchFilter;
 use crate::search::SearchTerm;
 
@@ -72,11 +73,17 @@ impl Listing {
                 limit: LIMIT,
                 backwards: self.backwards,
                 is_open: false,
+                uses_schemas: false,
                 spans: spans.iter().copied().collect(),
             };
             for (partition, span) in &spans {
-                let found =
-                    filter.scan_result(&self.fetch(*partition, *span), spans.len()).unwrap();
+                let found = filter
+                    .scan_result(
+                        &self.fetch(*partition, *span),
+                        spans.len(),
+                        &mut Decoder::default(),
+                    )
+                    .unwrap();
                 merge.add(*partition, *span, found);
                 assert!(merge.rows <= LIMIT && merge.bytes <= RESPONSE_BYTES_MAX, "{self:?}");
             }
@@ -157,10 +164,22 @@ fn a_response_has_one_budget_for_all_partitions() {
     let mut merge = Merge::new(listing.first_cursors(), false, 500);
     let spans: BTreeMap<_, _> = merge.next_spans(4).into_iter().collect();
     let find = SearchTerm::default();
-    let filter =
-        SearchFilter { find, limit: 500, backwards: false, is_open: false, spans: spans.clone() };
+    let filter = SearchFilter {
+        find,
+        limit: 500,
+        backwards: false,
+        is_open: false,
+        uses_schemas: false,
+        spans: spans.clone(),
+    };
     for (partition, span) in spans {
-        merge.add(partition, span, filter.scan_result(&listing.fetch(partition, span), 1).unwrap());
+        merge.add(
+            partition,
+            span,
+            filter
+                .scan_result(&listing.fetch(partition, span), 1, &mut Decoder::default())
+                .unwrap(),
+        );
     }
     let bytes = serde_json::to_vec(&merge.finish().records).unwrap().len();
     assert!((RESPONSE_BYTES_MAX / 2..RESPONSE_BYTES_MAX * 11 / 10).contains(&bytes), "{bytes}");

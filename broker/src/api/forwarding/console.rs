@@ -3,10 +3,11 @@
 //! The envelope carries the user's identity, and the receiving broker authorizes the request. Searches run on
 //! the broker that has the records.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_console::{ConsoleRequest, SearchFilter};
+use ottla_console::{ConsoleRequest, SchemaRegistry, SearchFilter};
 use ottla_protocol::model::NodeId;
 
 use super::{ATTEMPT_TIMEOUT, Envelope, ForwardedResponse, pack};
@@ -31,6 +32,11 @@ pub(crate) async fn to_broker(
     request: ConsoleRequest,
 ) -> Result<Bytes, String> {
     let cluster = services.cluster().ok_or("there is no other broker")?;
+    let timeout = if request.filter.is_some() { SEARCH_TIMEOUT } else { ATTEMPT_TIMEOUT };
+    let (sieve, decoding_filter) = match request.filter {
+        Some(filter) if filter.is_byte_search() => (Some(filter), None),
+        filter => (None, filter),
+    };
     let envelope = Envelope {
         key: request.api_key,
         version: request.api_version,
@@ -44,10 +50,10 @@ pub(crate) async fn to_broker(
         may_delegate: connection.client.session().may_delegate(),
         takes_pause: true,
         is_for_broker: true,
-        sieve: request.filter,
+        sieve,
+        decoding_filter,
     };
     let packed = pack(&envelope, &request.body);
-    let timeout = if envelope.sieve.is_some() { SEARCH_TIMEOUT } else { ATTEMPT_TIMEOUT };
     let called = cluster.peers.call(node, FORWARD, packed, timeout).await;
     let response = called.map(ForwardedResponse::unpack).map_err(|error| error.to_string())?;
     let ForwardedResponse { throttle, frame, .. } =
@@ -62,11 +68,16 @@ pub(crate) async fn to_broker(
 pub(crate) async fn apply_filter(
     services: &Services,
     filter: SearchFilter,
+    registry: Option<Arc<dyn SchemaRegistry>>,
     outcome: Outcome,
 ) -> Outcome {
     let Outcome::Write(frame) = outcome else { return outcome };
-    match services.search_thread.execute(move || filter.filter_frame(frame.to_bytes())).await {
-        Some(found) => Outcome::Write(ResponseFrame::from_bytes(found)),
+    let thread = &services.search_thread;
+    match thread.execute(move || frame.to_bytes()).await {
+        Some(frame) => {
+            let found = filter.filter_frame(frame, thread, registry).await;
+            Outcome::Write(ResponseFrame::from_bytes(found))
+        }
         None => Outcome::Disconnect("the search has failed".to_owned()),
     }
 }

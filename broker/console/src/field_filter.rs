@@ -1,0 +1,155 @@
+//! Compares one field of a JSON document with a value that the user typed. This module is pure.
+//!
+//! A path such as `items[0].price` is matched against the document's own member names, so a name may contain
+//! any character. An array without an index stands for each of its items.
+
+use std::cmp::Ordering;
+
+use ottla_schema::Json;
+use serde::{Deserialize, Serialize};
+
+use crate::decoder::Part;
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(crate) struct FieldFilter {
+    pub(crate) part: Part,
+    path: String,
+    operator: Operator,
+    #[serde(default)]
+    value: String,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Operator {
+    Eq,
+    Ne,
+    Lt,
+    Le,
+    Gt,
+    Ge,
+    Contains,
+    Exists,
+    Missing,
+}
+
+impl FieldFilter {
+    pub(crate) fn matches(&self, document: &Json) -> bool {
+        let any = |test: &dyn Fn(&Json) -> bool| any_at(document, &self.path, test);
+        let compares =
+            |test: fn(Ordering) -> bool| any(&|field| self.compare(field).is_some_and(test));
+        match self.operator {
+            Operator::Eq => compares(Ordering::is_eq),
+            Operator::Ne => any(&|_| true) && !compares(Ordering::is_eq),
+            Operator::Lt => compares(Ordering::is_lt),
+            Operator::Le => compares(Ordering::is_le),
+            Operator::Gt => compares(Ordering::is_gt),
+            Operator::Ge => compares(Ordering::is_ge),
+            Operator::Contains => any(&|field| match field {
+                Json::String(text) | Json::Number(text) => text.contains(self.text()),
+                _ => false,
+            }),
+            Operator::Exists => any(&|field| *field != Json::Null),
+            Operator::Missing => !any(&|field| *field != Json::Null),
+        }
+    }
+
+    /// The value without its optional quotes.
+    fn text(&self) -> &str {
+        self.value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(&self.value)
+    }
+
+    fn compare(&self, field: &Json) -> Option<Ordering> {
+        match field {
+            Json::String(text) => Some(text.as_str().cmp(self.text())),
+            Json::Number(text) => compare_numbers(text, self.value.trim()),
+            Json::Null | Json::Bool(_) => {
+                (field.to_string().as_str() == self.value.trim()).then_some(Ordering::Equal)
+            }
+            Json::Array(_) | Json::Object(_) => None,
+        }
+    }
+}
+
+/// Whether any value at `path` passes the test. Visits each value at most once.
+fn any_at(value: &Json, path: &str, test: &dyn Fn(&Json) -> bool) -> bool {
+    let descend = |child: &Json, rest: &str| match rest.strip_prefix('.') {
+        Some(rest) => any_at(child, rest, test),
+        None => (rest.is_empty() || rest.starts_with('[')) && any_at(child, rest, test),
+    };
+    match value {
+        _ if path.is_empty() && test(value) => true,
+        Json::Object(members) => members.iter().any(|(name, child)| {
+            path.strip_prefix(name.as_str()).is_some_and(|rest| descend(child, rest))
+        }),
+        Json::Array(items) => match path.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+            Some(("" | "*", rest)) => items.iter().any(|item| descend(item, rest)),
+            Some((index, rest)) => {
+                let item = index.parse::<usize>().ok().and_then(|index| items.get(index));
+                item.is_some_and(|item| descend(item, rest))
+            }
+            None => items.iter().any(|item| any_at(item, path, test)),
+        },
+        _ => false,
+    }
+}
+
+/// Compares by digits, because `f64` cannot tell neighbouring 64-bit ids apart.
+fn compare_numbers(left: &str, right: &str) -> Option<Ordering> {
+    let (left, right) = (normalize(left)?, normalize(right)?);
+    Some(if left.0 < 0 && right.0 < 0 { right.cmp(&left) } else { left.cmp(&right) })
+}
+
+/// A number's sign, the position of its first significant digit, and its significant digits.
+fn normalize(number: &str) -> Option<(i8, i64, String)> {
+    let (sign, number) = number.strip_prefix('-').map_or((1, number), |rest| (-1, rest));
+    let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let (digits, exponent) = ([whole, fraction].concat(), exponent.parse::<i32>().ok()?);
+    if digits.is_empty() || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
+        return None;
+    }
+    let digits = digits.trim_start_matches('0');
+    let position = i64::from(exponent) + digits.len() as i64 - fraction.len() as i64;
+    let digits = digits.trim_end_matches('0').to_owned();
+    Some(if digits.is_empty() { (0, 0, digits) } else { (sign, position, digits) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Operator::{Contains, Eq, Exists, Ge, Gt, Le, Lt, Missing, Ne};
+    use super::*;
+
+    #[test]
+    fn fields_are_found_by_path_and_compared_by_type() {
+        let text = r#"{"id":9007199254740993,"a.b":{"c":true},"note":null,"day":"2024-01-15",
+            "items":[{"price":1.50},{"price":-20}],"tags":["x","y"],"zero":-0.0}"#;
+        let document = Json::parse(text).unwrap();
+        for (path, operator, value, expected) in [
+            ("id", Eq, "9007199254740993", true),
+            ("id", Eq, "9007199254740992", false),
+            ("id", Gt, "99", true),
+            ("id", Gt, "many", false),
+            ("idx", Exists, "", false),
+            ("a.b.c", Eq, "true", true),
+            ("note", Eq, "null", true),
+            ("note", Missing, "", true),
+            ("day", Ge, "2024-01", true),
+            ("day", Eq, "\"2024-01-15\"", true),
+            ("day", Contains, "-01-", true),
+            ("items.price", Eq, "15e-1", true),
+            ("items[*].price", Lt, "-3", true),
+            ("items[0].price", Le, "0.07", false),
+            ("items[2].price", Exists, "", false),
+            ("tags", Eq, "y", true),
+            ("tags", Ne, "y", false),
+            ("tags", Ne, "z", true),
+            ("absent", Ne, "z", false),
+            ("zero", Eq, "0", true),
+        ] {
+            let filter =
+                FieldFilter { part: Part::Value, path: path.into(), operator, value: value.into() };
+            assert_eq!(filter.matches(&document), expected, "{filter:?}");
+        }
+    }
+}

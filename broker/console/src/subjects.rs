@@ -1,0 +1,80 @@
+//! The schema pages: lists subjects, and describes a version with its references.
+//!
+//! Everything comes from the registry's REST API, as the viewer. The page computes differences.
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::context::QueryContext;
+use crate::error::ConsoleError;
+use crate::registry::{SchemaRegistry, escape, read, version_target};
+use crate::topics::{ListArgs, PAGE_ROWS};
+
+/// The most referencing schemas that are listed. Each takes a request.
+const REFERRERS_MAX: usize = 50;
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct VersionArgs {
+    subject: String,
+    /// `None` means the latest.
+    version: Option<i32>,
+}
+
+pub(crate) async fn list(context: &QueryContext, args: ListArgs) -> Result<Value, ConsoleError> {
+    let registry = context.user.require_registry()?;
+    let mut names: Vec<String> = read(&*registry, "/subjects").await?;
+    let page = context.budget.run(move || {
+        names.retain(|name| args.matches(name));
+        let rows = names.chunks(PAGE_ROWS).nth(args.page).unwrap_or_default();
+        json!({ "count": names.len(), "rows": rows })
+    });
+    page.await.ok_or_else(|| ConsoleError::unavailable("listing the subjects failed"))
+}
+
+/// One version, as the REST API shows it.
+pub(crate) async fn version(
+    context: &QueryContext,
+    args: VersionArgs,
+) -> Result<Value, ConsoleError> {
+    let registry = context.user.require_registry()?;
+    read(&*registry, &version_target(&args.subject, args.version)).await
+}
+
+/// One version with the subject's other versions, its compatibility level and the schemas that reference it.
+pub(crate) async fn describe(
+    context: &QueryContext,
+    args: VersionArgs,
+) -> Result<Value, ConsoleError> {
+    let registry = context.user.require_registry()?;
+    let shown = version(context, args).await?;
+    let subject = escape(shown["subject"].as_str().unwrap_or_default());
+    let path = format!("/subjects/{subject}/versions");
+    let versions = optional(&*registry, format!("{path}?deleted=true")).await?;
+    let config = optional(&*registry, format!("/config/{subject}?defaultToGlobal=true")).await?;
+    let target = format!("{path}/{}/referencedby", shown["version"]);
+    let ids = into_list(optional(&*registry, target).await?);
+    let mut referrers = Vec::new();
+    for id in ids.iter().take(REFERRERS_MAX) {
+        let target = format!("/schemas/ids/{id}/versions?subject={subject}&limit={PAGE_ROWS}");
+        referrers.extend(into_list(optional(&*registry, target).await?));
+    }
+    Ok(json!({
+        "shown": shown,
+        "versions": into_list(versions),
+        "compatibility": config["compatibilityLevel"],
+        "referrers": referrers,
+        "referrers_left_out": ids.len().saturating_sub(REFERRERS_MAX),
+    }))
+}
+
+/// Null if it is denied or missing: a viewer may read a referenced version without the rest of its subject.
+async fn optional(registry: &dyn SchemaRegistry, target: String) -> Result<Value, ConsoleError> {
+    match read::<Value>(registry, &target).await {
+        Err(error) if error.status.is_client_error() => Ok(Value::Null),
+        result => result,
+    }
+}
+
+fn into_list(value: Value) -> Vec<Value> {
+    if let Value::Array(items) = value { items } else { Vec::new() }
+}
