@@ -4,6 +4,7 @@ import { Moves, Risks, useHealth } from './health.js';
 import { Load } from './load.js';
 import { html, State, Trouble } from './view.js';
 import { bytes, number } from './words.js';
+import { SettingsLink } from './broker-settings.js';
 
 /** @param {{disk: any}} props */
 const Disk = ({ disk }) => html`<div class="disk"><code>${disk.path}</code> ${disk.error ? html`<${State} kind="bad">${disk.error}</${State}>`
@@ -16,7 +17,7 @@ export function Brokers() {
   if (!answer) return html`<h1>Brokers</h1><${Trouble} problem=${problem} />`;
   return html`<h1>Brokers</h1><${Trouble} problem=${problem ?? reportProblem} />
     <table><thead><tr><th scope="col" class="right">Id</th><th scope="col">Address</th><th scope="col" class="right more">Leads</th><th scope="col" class="right more">Replicas</th><th scope="col">Behind</th><th scope="col">Disks</th></tr></thead>
-      <tbody>${answer.rows.map((/** @type {any} */ of) => html`<tr key=${of.id}><th scope="row" class="right">${of.id}</th><td><code>${of.address}</code>${of.rack && html` <span class="tag">${of.rack}</span>`}${of.controls && html` <span class="tag">controller</span>`}</td>
+      <tbody>${answer.rows.map((/** @type {any} */ of) => html`<tr key=${of.id}><th scope="row" class="right"><${SettingsLink} id=${of.id} /></th><td><code>${of.address}</code>${of.rack && html` <span class="tag">${of.rack}</span>`}${of.controls && html` <span class="tag">controller</span>`}</td>
         <td class="right more">${number(of.leads)}</td><td class="right more">${number(of.replicas)}</td><td>${of.behind ? html`<${State} kind="warn">${number(of.behind)}</${State}>` : html`<${State} kind="good">none</${State}>`}</td>
         <td>${of.disks.length ? of.disks.map((/** @type {any} */ disk) => html`<${Disk} disk=${disk} />`) : html`<span class="dim">you may not see them</span>`}</td></tr>`)}</tbody></table>
     ${answer.quorum && answer.quorum.voters.length > 1 && html`<h2>Who decides</h2><p>Broker ${answer.quorum.leader} leads the metadata. Voters: ${answer.quorum.voters.map((/** @type {any} */ of) => `${of.id}${of.behind ? ` (${number(of.behind)} entries behind)` : ''}`).join(', ')}.</p>`}

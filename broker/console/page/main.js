@@ -8,6 +8,8 @@ import { Entry } from './entry.js';
 import { Overview } from './overview.js';
 import { Topics } from './topics.js';
 import { Topic } from './topic.js';
+import { Subject, Subjects } from './schemas.js';
+import { BrokerSettings } from './broker-settings.js';
 import { Groups } from './groups.js';
 import { Group } from './group.js';
 import { Transactions } from './transactions.js';
@@ -17,9 +19,10 @@ import { Access } from './access.js';
 const PAGES = [
   { path: '', name: 'Overview', key: 'o', page: Overview },
   { path: 'topics', name: 'Topics', key: 't', page: Topics, one: Topic },
+  { path: 'schemas', name: 'Schemas', key: 's', page: Subjects, one: Subject },
   { path: 'groups', name: 'Groups', key: 'g', page: Groups, one: Group },
   { path: 'transactions', name: 'Transactions', key: 'x', page: Transactions },
-  { path: 'brokers', name: 'Brokers', key: 'b', page: Brokers },
+  { path: 'brokers', name: 'Brokers', key: 'b', page: Brokers, one: BrokerSettings },
   { path: 'access', name: 'Access', key: 'a', page: Access },
 ];
 

@@ -2,7 +2,8 @@
 import { useEffect, useMemo, useState } from './vendor/hooks.js';
 import { ask, bytesOf, save } from './ask.js';
 import { FORMATS, fromHex, readableParts, schemaId, toHex, toInteger } from './decode.js';
-import { Copy, html, Sure, Trouble } from './view.js';
+import { SchemaLink } from './schemas.js';
+import { Copy, html, State, Sure, Trouble } from './view.js';
 import { bytes, layout, time, zone } from './words.js';
 
 /** Browsers stop to answer with much more than this on a page. */
@@ -10,14 +11,26 @@ const SHOWN_MAX = 500000;
 /** Up to this size, a key or value is loaded in full when its record is opened. */
 const LOADED_MAX = 64000;
 
-/** @typedef {{text?: string, hex?: string, bytes: number, cut?: boolean}} Shown the beginning of a key, value or header value */
+/** @typedef {{schema: {subject: string, version: number} | null, json: string | null, error: string | null, cut: boolean}} Decoded */
+/** @typedef {{text?: string, hex?: string, bytes: number, cut?: boolean, decoded?: Decoded}} Shown the beginning of a key, value or header value */
 
 /** The size of Java's Integer or Long, and not text. @param {Shown} of @returns {boolean} */
 const isInteger = (of) => of.hex != null && (of.bytes === 4 || of.bytes === 8);
 
-/** @param {{of: Shown | null}} props */
-export function Preview({ of }) {
+/** @param {Shown} of @returns {Uint8Array} */
+const firstBytes = (of) => (of.text != null ? new TextEncoder().encode(of.text) : fromHex(of.hex ?? ''));
+
+/** The decoders that need no schema and can read this many bytes. @param {Shown} of @returns {string[]} */
+const fitting = (of) => Object.keys(FORMATS).filter((name) => FORMATS[name].fits(of.bytes));
+
+/** @param {{of: Shown | null, decoder?: string}} props */
+export function Preview({ of, decoder = '' }) {
   if (!of) return html`<span class="null">null</span>`;
+  if (of.bytes > 0 && fitting(of).includes(decoder)) {
+    if (decoder === 'Protobuf' && of.cut) return html`<span class="dim">${bytes(of.bytes)}: open the record to decode it</span>`;
+    return html`<span class="line-of">${(decoder === 'hex' ? `0x${toHex(firstBytes(of))}` : FORMATS[decoder].show(firstBytes(of))).slice(0, 400)}</span>`;
+  }
+  if (of.decoded?.json) return html`<span class="line-of">${of.decoded.json.slice(0, 400)}</span>`;
   if (of.text === '') return html`<span class="null">empty</span>`;
   if (of.text != null) return html`<span class="line-of">${of.text.slice(0, 400)}</span>`;
   const data = fromHex(of.hex ?? '');
@@ -26,31 +39,41 @@ export function Preview({ of }) {
   return html`${id != null && html`<span class="tag">schema ${id}</span> `}${readable && `${readable} `}<span class=${readable ? 'dim' : 'line-of'}>0x${toHex(data.subarray(0, 100))}</span> <span class="dim">${bytes(of.bytes)}</span>`;
 }
 
-/** A key or value, in a format of the user's choice. @param {{of: Shown, part: 'key' | 'value', topic: string, record: any}} props */
-function Whole({ of, part, topic, record }) {
-  const [loaded, setLoaded] = useState(/** @type {Uint8Array | null} */ (null));
-  const [format, setFormat] = useState(of.text != null ? 'text' : isInteger(of) ? 'integer' : 'hex');
+/** A key or value, in a format of the user's choice. @param {{of: Shown, part: 'key' | 'value', topic: string, record: any, decoder: string}} props */
+function Whole({ of, part, topic, record, decoder }) {
+  const { json, error, schema, cut } = of.decoded ?? {};
+  const formats = [...(json ? ['JSON'] : []), ...fitting(of)];
+  const [format, setFormat] = useState(formats.includes(decoder) ? decoder : json ? 'JSON' : of.text != null ? 'text' : isInteger(of) ? 'integer' : 'hex');
+  const id = schemaId(firstBytes(of));
+  const source = format === 'JSON' ? { of: { text: json, bytes: of.bytes, cut }, field: `decoded-${part}`, format: 'text' } : { of, field: part, format };
+  return html`${error && html`<p><${State} kind="warn">Not decoded: ${error}</${State}></p>`}
+    <${Content} ...${source} part=${part} topic=${topic} record=${record}>
+      <select aria-label=${`Show ${part} as`} value=${format} onChange=${(/** @type {any} */ event) => setFormat(event.target.value)}>${formats.map((name) => html`<option value=${name}>as ${name}</option>`)}</select>
+      ${schema ? html`<${SchemaLink} ...${schema} />` : id != null && format !== 'integer' && html`<span class="tag">schema ${id}</span>`}</${Content}>`;
+}
+
+/** Stored or decoded bytes, whose rest is loaded on demand. @param {{of: Shown, field: string, format: string, part: string, topic: string, record: any, children: any}} props */
+function Content({ of, field, format, part, topic, record, children }) {
+  const [loadedFields, setLoaded] = useState(/** @type {Record<string, Uint8Array>} */ ({}));
+  const loaded = loadedFields[field];
   const [problem, setProblem] = useState(undefined);
-  const first = useMemo(() => (of.text != null ? new TextEncoder().encode(of.text) : fromHex(of.hex ?? '')), [of]);
-  const get = () => bytesOf({ topic, partition: record.partition, offset: record.offset, part });
+  const first = firstBytes(of);
+  const get = () => bytesOf({ topic, partition: record.partition, offset: record.offset, part: field });
   const all = async () => loaded ?? (of.cut ? new Uint8Array(await (await get()).arrayBuffer()) : first);
-  const showAll = () => all().then(setLoaded, setProblem);
+  const showAll = () => all().then((data) => setLoaded((before) => ({ ...before, [field]: data })), setProblem);
   useEffect(() => {
     if (of.cut && (of.bytes <= LOADED_MAX || format === 'Protobuf')) showAll();
-  }, [format]);
-  const keep = () => get().then((blob) => save(blob, `${topic}-${record.partition}-${record.offset}-${part}`), setProblem);
+  }, [field, format]);
+  const keep = () => get().then((blob) => save(blob, `${topic}-${record.partition}-${record.offset}-${field}`), setProblem);
   const copied = async () => (format === 'hex' ? toHex : FORMATS[format].show)(await all());
   const shown = (loaded ?? first).subarray(0, SHOWN_MAX);
-  const cut = shown.length < of.bytes;
+  const cut = loaded ? shown.length < loaded.length : Boolean(of.cut);
   const pieces = useMemo(() => {
     const text = FORMATS[format].show(shown);
     return format === 'text' ? layout(text, cut) : [{ kind: '', text }];
-  }, [format, loaded]);
-  const id = schemaId(first);
-  const fitting = Object.keys(FORMATS).filter((name) => FORMATS[name].fits(of.bytes));
+  }, [field, format, loaded]);
   return html`<pre tabindex="0" aria-label=${part}>${pieces.map((piece) => (piece.kind ? html`<span class=${`j-${piece.kind}`}>${piece.text}</span>` : piece.text))}${cut && '…'}</pre>
-    <div class="line"><select aria-label=${`Show ${part} as`} value=${format} onChange=${(/** @type {any} */ event) => setFormat(event.target.value)}>${fitting.map((name) => html`<option value=${name}>as ${name}</option>`)}</select>
-      ${id != null && format !== 'integer' && html`<span class="tag">schema ${id}</span>`}
+    <div class="line">${children}
       <span class="dim">${cut && 'the beginning of '}${bytes(of.bytes)}</span>${cut && !loaded && html`<button type="button" onClick=${showAll}>Show ${of.bytes > SHOWN_MAX ? 'more' : 'all'}</button>`}
       <${Copy} text=${copied} /><button type="button" class="quiet" onClick=${keep}>Save ${part}</button></div><${Trouble} problem=${problem} />`;
 }
@@ -88,8 +111,8 @@ function Facts({ of, topic }) {
     ${!all && of.headers_left_out > 0 && html`<div><dt>Headers</dt><dd>${of.headers_left_out} more</dd></div>`}</dl><${Trouble} problem=${problem} />`;
 }
 
-/** @param {{of: any, topic: string, may: boolean}} props */
-export function Detail({ of, topic, may }) {
+/** @param {{of: any, topic: string, may: boolean, decoders: Record<string, string>}} props */
+export function Detail({ of, topic, may, decoders }) {
   const [state, set] = useState(/** @type {any} */ ({}));
   const again = async () => {
     try {
@@ -98,7 +121,7 @@ export function Detail({ of, topic, may }) {
       set({ problem });
     }
   };
-  const part = (/** @type {'key' | 'value'} */ name) => (of[name] ? html`<${Whole} of=${of[name]} part=${name} topic=${topic} record=${of} />` : html`<p class="null">null</p>`);
+  const part = (/** @type {'key' | 'value'} */ name) => (of[name] ? html`<${Whole} key=${`${name} ${decoders[name]}`} decoder=${decoders[name]} of=${of[name]} part=${name} topic=${topic} record=${of} />` : html`<p class="null">null</p>`);
   const warning = `A copy is appended to partition ${of.partition}, and every consumer gets it${of.key ? ' as the newest record of its key' : ''}.`;
   return html`<${Facts} of=${of} topic=${topic} />
     ${of.key && html`<h2 class="minor">Key</h2>${part('key')}`}

@@ -5,6 +5,7 @@ import { download } from './export.js';
 import { endedRows, isOpen } from './outcomes.js';
 import { change, Done, focused, html, State, Trouble } from './view.js';
 import { Detail, Preview } from './record.js';
+import { RecordOptions, searchOf } from './record-options.js';
 import { bytes, localTime, number, time, zone } from './words.js';
 
 /** How many are shown at first, and how many at most while following. */
@@ -18,7 +19,7 @@ const PARTS = [['any', 'anywhere'], ['key-is', 'as the key'], ['key', 'in the ke
 
 /**
  * `at` is where reading goes on, and `top` where the newest-first list ends: following continues there, so that nothing lies between.
- * @typedef {{rows: any[], seen: number, bytes: number, at: any, top: any, over: boolean, busy: boolean, all: number, own: number | null, offline: number[], problem?: any, liveError?: string}} Found
+ * @typedef {{rows: any[], seen: number, bytes: number, at: any, top: any, over: boolean, busy: boolean, all: number, own: number | null, offline: number[], problem?: any, liveError?: string, undecoded?: string}} Found
  */
 /** @type {Found} */
 const NOTHING = { rows: [], seen: 0, bytes: 0, at: null, top: null, over: false, busy: false, all: 0, own: null, offline: [] };
@@ -47,9 +48,9 @@ function sorted(rows, newest) {
  * @param {{topic: string, params: any, get: () => Found, update: (changes: Partial<Found>) => void, signal: AbortSignal}} run
  */
 async function read({ topic, params, get, update, signal }) {
-  const { find = '', in: part = 'any', partition = '', everywhere = '' } = params;
+  const { partition = '', everywhere = '' } = params;
   const from = beginning(params);
-  const what = { text: find, in: part };
+  const what = searchOf(params);
   const backwards = from === 'end';
   update({ busy: true, problem: undefined });
   try {
@@ -64,7 +65,7 @@ async function read({ topic, params, get, update, signal }) {
       const answer = await ask('records', { topic, at: get().at, backwards, find: what, limit: missing }, signal);
       const before = get();
       missing -= answer.records.length;
-      update({ at: answer.at, over: answer.over, seen: before.seen + answer.seen, bytes: before.bytes + answer.bytes, rows: sorted([...before.rows, ...answer.records], backwards) });
+      update({ at: answer.at, over: answer.over, undecoded: before.undecoded ?? answer.undecoded, seen: before.seen + answer.seen, bytes: before.bytes + answer.bytes, rows: sorted([...before.rows, ...answer.records], backwards) });
       // Not every producer chooses partitions as Java's does.
       if (answer.over && get().own != null && !get().rows.length) await place(true);
     }
@@ -96,8 +97,8 @@ function withNewer(found, records) {
  * @returns {Promise<boolean>}
  */
 async function follow({ topic, params, get, update, signal }) {
-  const { find = '', in: part = 'any', partition = '' } = params;
-  const what = { text: find, in: part };
+  const { partition = '' } = params;
+  const what = searchOf(params);
   const begin = async () => (await ask('position', { topic, from: 'now', partitions: partition === '' ? [] : [Number(partition)], find: what, everywhere: true }, signal)).at;
   const seen = () => new Promise((done) => document.addEventListener('visibilitychange', done, { once: true }));
   let at = null;
@@ -116,7 +117,7 @@ async function follow({ topic, params, get, update, signal }) {
         await rest(500);
         return !signal.aborted;
       }
-      update({ top: at, liveError: undefined, ...(answer.records.length > 0 && withNewer(get(), answer.records)) });
+      update({ top: at, liveError: undefined, undecoded: get().undecoded ?? answer.undecoded, ...(answer.records.length > 0 && withNewer(get(), answer.records)) });
       // With many pages open the broker does not wait: then this one does.
       if (!answer.records.length && Date.now() - asked < 500) await rest(1500);
     } catch (problem) {
@@ -133,11 +134,10 @@ async function follow({ topic, params, get, update, signal }) {
  * @param {{topic: string, params: any, get: () => Found, update: (changes: Partial<Found>) => void, signal: AbortSignal}} run
  */
 async function watchTransactions({ topic, params, get, update, signal }) {
-  const { find = '', in: part = 'any' } = params;
   while (!signal.aborted) {
     await rest(1000);
     // After a failure the rows stay marked as open until the next attempt.
-    const rows = document.hidden ? [] : await endedRows(topic, get().rows, { text: find, in: part }, signal).catch(() => []);
+    const rows = document.hidden ? [] : await endedRows(topic, get().rows, searchOf(params), signal).catch(() => []);
     const ended = new Map(rows.map((row) => [id(row), row]));
     if (ended.size) update({ rows: get().rows.map((row) => ended.get(id(row)) ?? row) });
   }
@@ -180,6 +180,7 @@ function Progress({ found, find, note, stop, more }) {
     ${!found.busy && !found.over && found.at && html`<button type="button" onClick=${more}>${find ? 'Go on' : 'Show more'}</button>`}
     ${found.own != null && html`<span class="dim">Partition ${found.own} is where this key belongs. <button type="button" class="quiet" onClick=${() => change({ everywhere: '1' })}>Look everywhere</button></span>`}
     ${found.offline.length > 0 && html`<${State} kind="warn">Not listed, because there is no leader: partition ${found.offline.join(', ')}</${State}>`}
+    ${found.undecoded && html`<${State} kind="warn">Some records were not decoded, so matches may be missing: ${found.undecoded}</${State}>`}
     ${note && html`<span class="dim">${note}</span>`}</div>`;
 }
 
@@ -188,9 +189,9 @@ function Progress({ found, find, note, stop, more }) {
  * @param {string} topic @param {number} partitions @param {any} params @returns {{found: Found, note: string, more: () => void, stop: () => void}}
  */
 function useList(topic, partitions, params) {
-  const { from = 'end', at = '', find = '', in: part = 'any', partition = '', live = '1', open = '', everywhere = '' } = params;
+  const { from = 'end', at = '', partition = '', live = '1', open = '', everywhere = '' } = params;
   // The list starts again when partitions are added, or it would lack their records.
-  const query = [from, at, find, part, partition, everywhere, partitions].join('\n');
+  const query = [from, at, JSON.stringify(searchOf(params)), partition, everywhere, partitions].join('\n');
   const [found, set] = useState(NOTHING);
   // The query for which records came faster than they can be followed, and how often.
   const [overflow, setOverflow] = useState({ query: '', times: 0 });
@@ -256,11 +257,11 @@ function useList(topic, partitions, params) {
 
 /** @param {{topic: any, params: any, may: boolean}} props */
 export function Records({ topic, params, may }) {
-  const { from = 'end', find = '', live = '1', open = '', utc = '' } = params;
+  const { from = 'end', find = '', field = '', keys = '', values = '', live = '1', open = '', utc = '' } = params;
   const name = topic.name;
   const { found, note, more, stop } = useList(name, topic.partitions, params);
   const [saving, setSaving] = useState(/** @type {{busy?: boolean, said?: string, problem?: any}} */ ({}));
-  useEffect(() => setSaving({}), [from, find]);
+  useEffect(() => setSaving({}), [from, find, field]);
   const keep = () => {
     setSaving({ busy: true });
     download(name, found.rows).then((said) => setSaving({ said }), (problem) => setSaving({ problem }));
@@ -270,18 +271,19 @@ export function Records({ topic, params, may }) {
   return html`<div class="bar"><${Where} params=${params} topic=${topic} />
       <span class="end">${from === 'end' && html`<button type="button" class="live" aria-pressed=${follows} onClick=${() => change({ live: follows ? '0' : '' })}><span aria-hidden="true">${follows ? '●' : '○'}</span> Live</button>`}
       <button type="button" disabled=${!found.rows.length || saving.busy} onClick=${keep}>Save</button></span></div>
+    <${RecordOptions} params=${params} />
     <${Trouble} problem=${found.problem ?? saving.problem} /><${Done} says=${saving.said} />
-    ${beginning(params) && html`<${Progress} found=${found} find=${find} note=${note} stop=${stop} more=${more} />`}
+    ${beginning(params) && html`<${Progress} found=${found} find=${find || field} note=${note} stop=${stop} more=${more} />`}
     ${follows && found.liveError && html`<p role="status"><${State} kind="warn">Live is interrupted: ${found.liveError}</${State}></p>`}
     ${found.rows.length > 0 && html`<table class="records"><thead><tr><th scope="col" class="time">Time <button type="button" class="quiet" title="Switch between local time and UTC" onClick=${() => change({ utc: isUtc ? '' : '1' })}>${zone(isUtc)}</button></th>
         <th scope="col" class="place"><span class="more">Partition, </span>Offset</th><th scope="col" class="key">Key</th><th scope="col">Value</th></tr></thead>
-      <tbody>${found.rows.map((of) => html`<${Row} key=${id(of)} of=${of} topic=${name} utc=${isUtc} may=${may} open=${open === id(of)} />`)}</tbody></table>`}
-    ${found.rows.length > 30 && !found.busy && !found.over && html`<p class="pages"><button type="button" onClick=${more}>${find ? 'Go on' : 'Show more'}</button></p>`}
-    ${!found.rows.length && found.over && html`<p class="empty">${find ? `Nothing has “${find}” there. Look elsewhere: another place to begin, or anywhere in the record.` : follows ? 'No records yet. What arrives shows up here by itself.' : 'No records from there on.'}</p>`}`;
+      <tbody>${found.rows.map((of) => html`<${Row} key=${id(of)} of=${of} topic=${name} utc=${isUtc} decoders=${{ key: keys, value: values }} may=${may} open=${open === id(of)} />`)}</tbody></table>`}
+    ${found.rows.length > 30 && !found.busy && !found.over && html`<p class="pages"><button type="button" onClick=${more}>${find || field ? 'Go on' : 'Show more'}</button></p>`}
+    ${!found.rows.length && found.over && html`<p class="empty">${field ? `No record there matches the filter on ${field}.` : find ? `Nothing has “${find}” there. Look elsewhere: another place to begin, or anywhere in the record.` : follows ? 'No records yet. What arrives shows up here by itself.' : 'No records from there on.'}</p>`}`;
 }
 
-/** @param {{of: any, topic: string, utc: boolean, may: boolean, open: boolean}} props */
-function Row({ of, topic, utc, may, open }) {
+/** @param {{of: any, topic: string, utc: boolean, decoders: Record<string, string>, may: boolean, open: boolean}} props */
+function Row({ of, topic, utc, decoders, may, open }) {
   const toggle = () => change({ open: open ? '' : id(of) });
   const row = useRef(/** @type {HTMLElement | null} */ (null));
   // Whoever comes by a link to a record looks at it.
@@ -291,7 +293,7 @@ function Row({ of, topic, utc, may, open }) {
   return html`<tr ref=${row} class=${open ? 'open' : ''} onClick=${(/** @type {any} */ event) => event.target.closest('button, a') || toggle()}>
       <td class="time">${of.time > 0 && of.raw_time || time(of.time, utc)}</td>
       <td class="place"><button type="button" class="quiet" data-row aria-expanded=${open} onClick=${toggle}><span class="dim">${of.partition} </span>${of.offset}</button></td>
-      <td class="key"><${Preview} of=${of.key} /></td>
-      <td>${of.transaction && of.transaction !== 'committed' && html`<span class="tag">${of.transaction}</span> `}<${Preview} of=${of.value} /></td></tr>
-    ${open && html`<tr class="detail"><td colspan="4"><${Detail} of=${of} topic=${topic} may=${may} /></td></tr>`}`;
+      <td class="key"><${Preview} of=${of.key} decoder=${decoders.key} /></td>
+      <td>${of.transaction && of.transaction !== 'committed' && html`<span class="tag">${of.transaction}</span> `}<${Preview} of=${of.value} decoder=${decoders.value} /></td></tr>
+    ${open && html`<tr class="detail"><td colspan="4"><${Detail} of=${of} decoders=${decoders} topic=${topic} may=${may} /></td></tr>`}`;
 }

@@ -1,6 +1,7 @@
 // A record that is typed in.
 import { useState } from './vendor/hooks.js';
 import { ask } from './ask.js';
+import { chosenSchema, SchemaChoice } from './schema-choice.js';
 import { html, to, Trouble } from './view.js';
 
 /** `name: value` lines; without a colon the value is null. @param {string} text @returns {[string, string | null][]} */
@@ -11,16 +12,19 @@ function headersOf(text) {
   });
 }
 
-/** Whether a field is sent as typed or holds hexadecimal bytes. @param {{part: string}} props */
-const Format = ({ part }) => html`<label class="check">${part} as <select name=${`${part}-format`}><option value="text">text</option><option value="hex">hex</option></select></label>`;
+/** Whether a field is sent as typed, holds hexadecimal bytes, or is encoded with a schema. @param {{part: string, pick?: (event: any) => void}} props */
+const Format = ({ part, pick }) => html`<label class="check">${part} as <select name=${`${part}-format`} onChange=${pick}><option value="text">text</option><option value="hex">hex</option>${pick && html`<option value="schema">JSON for a subject</option>`}</select></label>`;
 
 /** @param {{topic: string, done: () => void, short?: boolean}} props */
 export function Send({ topic, done, short = false }) {
   const [state, set] = useState(/** @type {any} */ ({}));
+  const [formats, setFormats] = useState({});
+  const pick = (/** @type {any} */ event) => setFormats({ ...formats, [event.target.name]: event.target.value });
   const send = async (/** @type {any} */ event) => {
     event.preventDefault();
     const fields = new FormData(event.target);
     const text = (/** @type {string} */ name) => String(fields.get(name) ?? '');
+    const format = (/** @type {string} */ part) => (text(`${part}-format`) === 'hex' ? 'hex' : 'text');
     set({ busy: true });
     try {
       const name = topic || text('topic');
@@ -29,7 +33,9 @@ export function Send({ topic, done, short = false }) {
         key: text('key') || null,
         value: fields.has('null') ? null : text('value'),
         headers: headersOf(text('headers')),
-        formats: { key: text('key-format') || 'text', value: text('value-format') || 'text', headers: text('headers-format') || 'text' },
+        formats: { key: format('key'), value: format('value'), headers: format('headers') },
+        key_schema: chosenSchema(fields, 'key'),
+        value_schema: chosenSchema(fields, 'value'),
         partition: text('partition') === '' ? null : Number(text('partition')),
       });
       set({ sent: { ...sent, name } });
@@ -45,7 +51,8 @@ export function Send({ topic, done, short = false }) {
     <label class="wide">Value ${short ? html`<input name="value" defaultValue="Hello, Ottla" />` : html`<textarea name="value" rows="6"></textarea>`}</label>
     ${!short && html`<label class="wide check"><input type="checkbox" name="null" /> No value: with compaction this deletes the key</label>
       <label class="wide">Headers <textarea name="headers" rows="2" placeholder="name: value"></textarea></label>
-      <div class="wide line">Send <${Format} part="key" /><${Format} part="value" /><${Format} part="headers" /></div>`}
+      <div class="wide line">Send <${Format} part="key" pick=${pick} /><${Format} part="value" pick=${pick} /><${Format} part="headers" /></div>`}
+    ${['key', 'value'].map((part) => formats[`${part}-format`] === 'schema' && html`<${SchemaChoice} key=${part} topic=${topic} part=${part} />`)}
     <button class="main" disabled=${state.busy}>Send</button>
     <span role="status">${state.sent && html`Stored: partition ${state.sent.partition}, offset ${state.sent.offset}. <a href=${to(['topics', state.sent.name])}>See it</a>`}</span>
     <${Trouble} problem=${state.problem} />

@@ -3,6 +3,7 @@ import { useState } from './vendor/hooks.js';
 import { ask, useAnswer } from './ask.js';
 import { focused, html, State, to, Trouble } from './view.js';
 import { GroupRows } from './overview.js';
+import { PartitionChanges } from './partition-changes.js';
 import { Records } from './records.js';
 import { Send } from './send.js';
 import { bytes, count, number, plainly, short } from './words.js';
@@ -14,13 +15,13 @@ const Partitions = ({ of }) => html`<table><thead><tr><th scope="col" class="rig
     <td>${one.in_sync.length < one.replicas.length ? html`<${State} kind="warn">${one.in_sync.join(', ') || 'none'}</${State}>` : one.in_sync.join(', ')}</td>
     <td class="right more">${one.start}</td><td class="right">${one.end}</td><td class="right">${one.bytes == null ? '' : bytes(one.bytes)}</td></tr>`)}</tbody></table>`;
 
-/** @param {{of: any, topic: string, may: boolean, done: () => void}} props */
-function Setting({ of, topic, may, done }) {
+/** @param {{of: any, resource: object, may: boolean, done: () => void}} props */
+function Setting({ of, resource, may, done }) {
   const [edits, setEdits] = useState(false);
   const [problem, set] = useState(undefined);
   const change = async (/** @type {string | null} */ value) => {
     try {
-      await ask('change/set', { topic, key: of.key, value });
+      await ask('change/set', { ...resource, key: of.key, value });
       set(undefined);
       setEdits(false);
       done();
@@ -32,23 +33,23 @@ function Setting({ of, topic, may, done }) {
     event.preventDefault();
     change(event.target.elements.value.value);
   };
-  return html`<tr><th scope="row"><span title=${of.doc}>${of.key}</span>${of.own && html` <span class="tag">set here</span>`}</th>
+  return html`<tr><th scope="row"><span title=${of.doc}>${of.key}</span>${of.own && html` <span class="tag">set here</span>`}${of.inherited && html` <span class="tag">${of.inherited}</span>`}</th>
     <td>${edits ? html`<form class="line" onSubmit=${submit}><input name="value" aria-label=${of.key} defaultValue=${of.value} ref=${focused} /><button class="main">Save</button>
         ${of.own && html`<button type="button" onClick=${() => change(null)}>Use the default</button>`}<button type="button" onClick=${() => setEdits(false)}>Cancel</button><${Trouble} problem=${problem} /></form>
         <p class="dim">${of.doc}</p>`
     : html`<code>${of.secret ? 'secret' : of.value}</code> <span class="dim">${plainly(of.key, of.value)}</span>`}</td>
-    <td class="right">${may && !of.fixed && !edits && html`<button type="button" class="quiet" aria-label=${`Change ${of.key}`} onClick=${() => setEdits(true)}>Change</button>`}</td></tr>`;
+    <td class="right">${may && !of.fixed && !of.secret && !edits && html`<button type="button" class="quiet" aria-label=${`Change ${of.key}`} onClick=${() => setEdits(true)}>Change</button>`}</td></tr>`;
 }
 
-/** @param {{of: any, may: boolean, done: () => void}} props */
-function Settings({ of, may, done }) {
+/** @param {{settings: any[] | null, resource: object, may: boolean, done: () => void}} props */
+export function Settings({ settings, resource, may, done }) {
   const [find, set] = useState('');
-  if (!of.settings) return html`<p class="empty">You may read this topic, but not see its settings.</p>`;
-  const shown = of.settings.filter((/** @type {any} */ one) => one.key.includes(find));
-  const first = (/** @type {any} */ one) => (one.own ? 0 : 1);
+  if (!settings) return html`<p class="empty">You may read this topic, but not see its settings.</p>`;
+  const shown = settings.filter((/** @type {any} */ one) => one.key.includes(find));
+  const first = (/** @type {any} */ one) => (one.own ? 0 : one.inherited ? 1 : 2);
   shown.sort((/** @type {any} */ a, /** @type {any} */ b) => first(a) - first(b) || (a.key < b.key ? -1 : 1));
   return html`<input type="search" class="search" aria-label="Find a setting" placeholder="Find a setting  /" value=${find} onInput=${(/** @type {any} */ event) => set(event.target.value)} />
-    <table><thead><tr><th scope="col">Setting</th><th scope="col">Value</th><td></td></tr></thead><tbody>${shown.map((/** @type {any} */ one) => html`<${Setting} key=${one.key} of=${one} topic=${of.name} may=${may} done=${done} />`)}</tbody></table>`;
+    <table><thead><tr><th scope="col">Setting</th><th scope="col">Value</th><td></td></tr></thead><tbody>${shown.map((/** @type {any} */ one) => html`<${Setting} key=${one.key} of=${one} resource=${resource} may=${may} done=${done} />`)}</tbody></table>`;
 }
 
 /** Deleting wants the name: a click is made too easily. @param {{name: string}} props */
@@ -75,8 +76,8 @@ export function Topic({ name, place, session }) {
   const tabs = [['records', 'Records'], ['partitions', 'Partitions'], ['settings', 'Settings'], ['groups', 'Groups'], ...(session.may_change ? [['send', 'Send']] : [])];
   const pages = {
     records: () => html`<${Records} topic=${of} params=${place.params} may=${session.may_change} />`,
-    partitions: () => html`<${Partitions} of=${of} />`,
-    settings: () => html`<${Settings} of=${of} may=${session.may_change} done=${again} />${session.may_change && html`<${Delete} name=${name} />`}`,
+    partitions: () => html`<${Partitions} of=${of} />${session.may_change && html`<${PartitionChanges} topic=${of} done=${again} />`}`,
+    settings: () => html`<${Settings} settings=${of.settings} resource=${{ topic: name }} may=${session.may_change} done=${again} />${session.may_change && html`<${Delete} name=${name} />`}`,
     groups: () => (of.groups.length ? html`<table><thead><tr><th scope="col">Group</th><th scope="col">State</th><th scope="col" class="more">Kind</th><th scope="col" class="right">Lag here</th></tr></thead><tbody><${GroupRows} groups=${of.groups} /></tbody></table>${of.readers > of.groups.length && html`<p class="pages">${of.groups.length} of ${number(of.readers)} are shown. <a href=${to(['groups'])}>Find another one</a></p>`}`
       : html`<p class="empty">No group reads this topic yet. A consumer group appears with its first commit, a share group with its first fetch.</p>`),
     send: () => html`<${Send} topic=${name} done=${again} />`,
