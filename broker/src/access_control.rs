@@ -194,7 +194,9 @@ impl AccessControl {
     /// When each listener's certificate expires, in seconds since 1970.
     pub(crate) fn certificate_expiries(&self) -> impl Iterator<Item = (&str, i64)> {
         let expiry = |authenticator: &Arc<Authenticator>| authenticator.certificate_expiry();
-        self.authenticators.iter().filter_map(move |(name, of)| Some((name.as_str(), expiry(of)?)))
+        self.authenticators
+            .iter()
+            .filter_map(move |(name, authenticator)| Some((name.as_str(), expiry(authenticator)?)))
     }
 }
 

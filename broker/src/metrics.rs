@@ -162,14 +162,14 @@ fn encode_disks(out: &mut Exposition, services: &Services) {
             family.series(&labels, u8::from(directory.condition >= condition));
         }
     }
-    for (of, help, value) in [
+    for (suffix, help, value) in [
         ("total", "Size of a log directory's disk", (|space| space.total) as fn(&DiskSpace) -> u64),
         ("usable", "Free space for logs on a log directory's disk", |space| space.available),
     ] {
         let mut family =
-            out.family(&format!("ottla_log_directory_{of}_bytes"), MetricType::Gauge, help);
+            out.family(&format!("ottla_log_directory_{suffix}_bytes"), MetricType::Gauge, help);
         for (path, space) in
-            directories.iter().filter_map(|of| Some((&of.path, of.space.as_ref()?)))
+            directories.iter().filter_map(|dir| Some((&dir.path, dir.space.as_ref()?)))
         {
             family.series(&Labels::new(&[("directory", &path.display())]), value(space));
         }

@@ -446,7 +446,8 @@ impl Broker {
     #[must_use]
     pub fn bootstrap(&self) -> String {
         let config = &self.services.configuration().broker;
-        let clients = |name: &str| config.listeners.broker_listeners().any(|of| of.name == *name);
+        let clients =
+            |name: &str| config.listeners.broker_listeners().any(|listener| listener.name == *name);
         let first = self.addresses.iter().find(|(name, _)| clients(name));
         first.map_or_else(String::new, |(_, address)| reachable(*address))
     }

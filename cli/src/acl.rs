@@ -124,9 +124,10 @@ impl AclCommand {
                 let client = context.client().await?;
                 let wanted = args.user.as_deref().map(principal);
                 let all = describe_acls(&client).await?;
-                let of =
-                    all.iter().filter(|acl| wanted.as_ref().is_none_or(|of| *of == acl.principal));
-                Ok(Report::table(self.name(), COLUMNS, of.map(row).collect()))
+                let matching = all.iter().filter(|acl| {
+                    wanted.as_ref().is_none_or(|principal| *principal == acl.principal)
+                });
+                Ok(Report::table(self.name(), COLUMNS, matching.map(row).collect()))
             }
             Self::Grant(args) => grant(context, args).await,
             Self::Revoke(args) => revoke(context, args).await,
@@ -213,12 +214,12 @@ impl RuleArgs {
             (ResourceKind::TransactionalId, &self.transactional_id, &[Write, Describe]),
         ] {
             for name in names {
-                all.extend(operations.iter().map(|of| (kind, name.clone(), *of)));
+                all.extend(operations.iter().map(|operation| (kind, name.clone(), *operation)));
             }
         }
-        if let (Some(of), Some(at)) = (&self.operation, &self.resource) {
+        if let (Some(operation), Some(at)) = (&self.operation, &self.resource) {
             let (kind, name) = parse_resource(at)?;
-            all.push((kind, name, parse_operation(of)?));
+            all.push((kind, name, parse_operation(operation)?));
         }
         if all.is_empty() {
             return Err(Failure::usage("no permission is specified").fix(

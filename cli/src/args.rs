@@ -340,9 +340,9 @@ mod tests {
             ["ottla dev --port 0 --print json", "ottla start --set a=b", "ottla serve --hlep"]
         {
             let small = ServerCli::try_parse_from(line.split(' '))
-                .map(|it| format!("{:?} {:?}", it.global, it.command));
-            let large = Cli::try_parse_from(line.split(' ')).map(|it| match it.command {
-                Command::Server(command) => format!("{:?} {command:?}", it.global),
+                .map(|cli| format!("{:?} {:?}", cli.global, cli.command));
+            let large = Cli::try_parse_from(line.split(' ')).map(|cli| match cli.command {
+                Command::Server(command) => format!("{:?} {command:?}", cli.global),
                 other => panic!("{line}: {other:?}"),
             });
             assert_eq!(

@@ -135,13 +135,14 @@ fn dev(args: &DevArgs, machine: &[String], now: i64) -> Result<Report, Failure> 
     let planned = plan(args, machine, now)?;
     if !args.dry_run.dry_run {
         file::create_dir(&args.dir)?;
-        for of in planned.iter().filter(|of| of.state != FileState::Kept) {
-            file::write(&of.path, &of.text, of.access)?;
+        for output in planned.iter().filter(|output| output.state != FileState::Kept) {
+            file::write(&output.path, &output.text, output.access)?;
         }
     }
     let items: Vec<Item> = planned.iter().map(PlannedFile::item).collect();
-    let of = |name: &str| args.dir.join(name).display().to_string();
-    let (broker, client) = (of("broker.properties"), of(&format!("{}.properties", args.client)));
+    let path = |name: &str| args.dir.join(name).display().to_string();
+    let (broker, client) =
+        (path("broker.properties"), path(&format!("{}.properties", args.client)));
     let report = Report {
         dry_run: args.dry_run.dry_run,
         ..Report::table("cert dev", COLUMNS, rows::from_items(&items))

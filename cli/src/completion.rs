@@ -154,7 +154,7 @@ async fn fetch_names(kind: NameKind, settings: &Settings) -> Result<Vec<String>,
             groups::list(&client).await?.into_iter().map(|group| group.id).collect()
         }
         NameKind::Transactions => {
-            transactions::list(&client, &[]).await?.into_iter().map(|of| of.id).collect()
+            transactions::list(&client, &[]).await?.into_iter().map(|txn| txn.id).collect()
         }
         NameKind::Subjects => Registry::of(client).get::<Vec<String>>("/subjects").await?,
         NameKind::Keys | NameKind::Settings => Vec::new(),

@@ -198,10 +198,10 @@ fn row(entity: &QuotaEntity, key: &str, limit: Option<f64>) -> Value {
 async fn alter(
     client: &Client,
     command: &'static str,
-    of: &QuotaEntity,
+    target: &QuotaEntity,
     ops: Vec<(QuotaKind, Option<f64>)>,
 ) -> Result<Report, Failure> {
-    let entity = of.parts().map(|(kind, name)| {
+    let entity = target.parts().map(|(kind, name)| {
         let name = match name {
             EntityName::Default => None,
             EntityName::Named(name) => Some(text(name)),
@@ -215,18 +215,18 @@ async fn alter(
     let entry = EntryData::default().with_entity(entity.collect()).with_ops(changes.collect());
     let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
     let response = client.send_any(|_| request.clone()).await?;
-    let failed = response.entries.iter().filter(|of| of.error_code != 0);
+    let failed = response.entries.iter().filter(|entry| entry.error_code != 0);
     let errors: Vec<Failure> = failed
-        .map(|of| {
+        .map(|entry| {
             Failure::rejected(
                 "quota",
-                ErrorCode::from_code(of.error_code),
-                of.error_message.as_deref(),
+                ErrorCode::from_code(entry.error_code),
+                entry.error_message.as_deref(),
             )
         })
         .collect();
     let rows = match errors.is_empty() {
-        true => ops.iter().map(|(kind, limit)| row(of, kind.key(), *limit)).collect(),
+        true => ops.iter().map(|(kind, limit)| row(target, kind.key(), *limit)).collect(),
         false => Vec::new(),
     };
     Ok(Report::table(command, COLUMNS, rows).with_errors(errors))
@@ -240,7 +240,7 @@ async fn describe_quotas(client: &Client) -> Result<Quotas, Failure> {
     }
     let mut quotas = Quotas::new();
     for entry in response.entries.into_iter().flatten() {
-        let mut of = QuotaEntity::default();
+        let mut entity = QuotaEntity::default();
         for part in &entry.entity {
             let Some(kind) =
                 EntityKind::ALL.into_iter().find(|kind| kind.name() == &*part.entity_type)
@@ -248,14 +248,17 @@ async fn describe_quotas(client: &Client) -> Result<Quotas, Failure> {
                 continue;
             };
             let name = part.entity_name.as_ref();
-            of.set(
+            entity.set(
                 kind,
                 name.map_or(EntityName::Default, |name| EntityName::Named(name.to_string())),
             );
         }
-        let limits: BTreeMap<String, QuotaValue> =
-            entry.values.iter().map(|of| (of.key.to_string(), QuotaValue(of.value))).collect();
-        quotas.insert(of, limits);
+        let limits: BTreeMap<String, QuotaValue> = entry
+            .values
+            .iter()
+            .map(|quota| (quota.key.to_string(), QuotaValue(quota.value)))
+            .collect();
+        quotas.insert(entity, limits);
     }
     Ok(quotas)
 }

@@ -249,7 +249,9 @@ impl Settings {
             }
             let providers = Providers(&self.providers);
             // librdkafka has no providers, so there such a text may really be the password.
-            if !providers::placeholders(&written).any(|it| providers.declares(it.alias)) {
+            if !providers::placeholders(&written)
+                .any(|placeholder| providers.declares(placeholder.alias))
+            {
                 self.warnings.push(format!(
                     "{key} contains a placeholder, which is used literally because config.providers does \
                      not list its provider"

@@ -54,7 +54,7 @@ pub enum ClientError {
 
 fn attempts_text(attempts: &[ConnectFailure]) -> String {
     if let Some(ConnectFailure { address, cause, .. }) =
-        attempts.iter().find(|of| of.is_login_rejected)
+        attempts.iter().find(|attempt| attempt.is_login_rejected)
     {
         return format!("{address}: {cause}");
     }

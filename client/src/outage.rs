@@ -119,7 +119,8 @@ impl RetryTracker {
         timeout: Duration,
     ) -> bool {
         let lasting = outage.filter(|outage| outage.needs_broker);
-        let missing = lasting.map(|of| [&of.brokers_down[..], &of.replicas_offline[..]].concat());
+        let missing =
+            lasting.map(|outage| [&outage.brokers_down[..], &outage.replicas_offline[..]].concat());
         let (first, last) = self.waits.entry(missing.unwrap_or_default()).or_insert((started, now));
         if started.saturating_duration_since(*last) > RESET_AFTER {
             *first = started;
@@ -151,7 +152,7 @@ mod tests {
     #[test]
     fn an_outage_names_the_brokers_that_the_partition_waits_for() {
         let text = |leader, replicas: &[i32], offline: &[i32]| {
-            outage(leader, replicas, offline).map(|of| of.to_string()).unwrap_or_default()
+            outage(leader, replicas, offline).map(|outage| outage.to_string()).unwrap_or_default()
         };
         assert_eq!(text(1, &[1, 2, 3], &[3]), "");
         assert_eq!(text(-1, &[3], &[3]), "no leader: broker 3 is down");

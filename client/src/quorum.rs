@@ -177,27 +177,28 @@ mod tests {
         let fresh = state(1, NOW, NOW);
         let late = state(2, NOW, NOW - MAX_LAG_MS - 1);
         let gone = state(3, NOW - UNRESPONSIVE_AFTER_MS - 1, NOW - UNRESPONSIVE_AFTER_MS - 1);
-        let of = quorum(1, vec![fresh.clone(), late.clone(), gone.clone()]);
-        let standings = [&fresh, &late, &gone].map(|state| of.status(state));
+        let view = quorum(1, vec![fresh.clone(), late.clone(), gone.clone()]);
+        let standings = [&fresh, &late, &gone].map(|state| view.status(state));
         assert_eq!(
             standings,
             [ReplicaStatus::InSync, ReplicaStatus::Lagging, ReplicaStatus::Unresponsive]
         );
-        assert!(of.has_majority(&[&fresh]));
-        assert!(!of.has_majority(&[&fresh, &late]), "one of two is no majority");
-        assert!(of.has_majority(&[&fresh, &fresh, &gone]));
-        assert!(!of.has_majority(&[]), "somebody has to decide");
-        assert!(of.no_majority_error().is_none(), "one that is behind comes to vote");
+        assert!(view.has_majority(&[&fresh]));
+        assert!(!view.has_majority(&[&fresh, &late]), "one of two is no majority");
+        assert!(view.has_majority(&[&fresh, &fresh, &gone]));
+        assert!(!view.has_majority(&[]), "somebody has to decide");
+        assert!(view.no_majority_error().is_none(), "one that is behind comes to vote");
     }
 
     #[test]
     fn voters_that_are_missing_are_named() {
-        let of = quorum(-1, vec![state(1, NOW, NOW), state(2, NOW - 2_500, -1), state(3, -1, -1)]);
-        let Some(ClientError::NoMajority { silent, voters }) = of.no_majority_error() else {
-            panic!("{of:?}")
+        let view =
+            quorum(-1, vec![state(1, NOW, NOW), state(2, NOW - 2_500, -1), state(3, -1, -1)]);
+        let Some(ClientError::NoMajority { silent, voters }) = view.no_majority_error() else {
+            panic!("{view:?}")
         };
         assert_eq!((silent, voters), (vec![2, 3], 3));
-        let of = quorum(-1, vec![state(1, NOW, NOW), state(2, NOW, -1), state(3, -1, -1)]);
-        assert!(of.no_majority_error().is_none(), "two of three will elect one");
+        let view = quorum(-1, vec![state(1, NOW, NOW), state(2, NOW, -1), state(3, -1, -1)]);
+        assert!(view.no_majority_error().is_none(), "two of three will elect one");
     }
 }

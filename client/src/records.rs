@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn aborted_transactions_are_left_out() {
-        let of = |base: i64, producer: i64| {
+        let txn_batch = |base: i64, producer: i64| {
             batch(base, &["x", "y"])
                 .with_producer(ProducerId(producer), ProducerEpoch(0), 0)
                 .with_transactional()
@@ -216,7 +216,7 @@ mod tests {
             .expect("built");
         let mut marker = marker.to_vec();
         marker[..8].copy_from_slice(&4i64.to_be_bytes());
-        let batches = vec![of(0, 1), of(2, 2), marker.into(), of(5, 1)];
+        let batches = vec![txn_batch(0, 1), txn_batch(2, 2), marker.into(), txn_batch(5, 1)];
         let mut chunk = chunk(batches, 0, None);
         chunk.aborted = vec![(1, 0)];
         assert_eq!(offsets(&chunk), [2, 3, 5, 6]);

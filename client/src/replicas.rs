@@ -107,7 +107,8 @@ fn ongoing_reassignments(
 ) -> Result<Vec<OngoingReassignment>, ClientError> {
     let code = ErrorCode::from_code(response.error_code);
     if !code.is_none() {
-        let message = response.error_message.filter(|it| !it.is_empty()).map(|it| it.to_string());
+        let message =
+            response.error_message.filter(|text| !text.is_empty()).map(|text| text.to_string());
         return Err(ClientError::Rejected { what: "reassignments".to_owned(), code, message });
     }
     let ids = |nodes: Vec<kafka_protocol::messages::BrokerId>| {

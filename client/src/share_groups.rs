@@ -129,7 +129,7 @@ pub async fn alter_offsets(
     group: &str,
     offsets: &BTreeMap<Partition, i64>,
 ) -> Result<PartitionCodes, ClientError> {
-    let of = CoordinatorKey::Group(group);
+    let key = CoordinatorKey::Group(group);
     let send = async |node| {
         let build = |_| {
             let mut topics: BTreeMap<&str, Vec<AlterShareGroupOffsetsRequestPartition>> =
@@ -151,7 +151,7 @@ pub async fn alter_offsets(
         };
         let response = client.send_to::<AlterShareGroupOffsetsRequest>(node, build).await?;
         let code = ErrorCode::from_code(response.error_code);
-        if let Some(error) = coordinator_error(of, code) {
+        if let Some(error) = coordinator_error(key, code) {
             return Err(error);
         }
         if !code.is_none() {
@@ -159,13 +159,13 @@ pub async fn alter_offsets(
         }
         let results = response.responses.into_iter().flat_map(|topic| {
             let name = topic.topic_name.0.to_string();
-            topic.partitions.into_iter().map(move |of| {
-                ((name.clone(), of.partition_index), ErrorCode::from_code(of.error_code))
+            topic.partitions.into_iter().map(move |result| {
+                ((name.clone(), result.partition_index), ErrorCode::from_code(result.error_code))
             })
         });
         Ok(results.collect())
     };
-    client.with_coordinator(of, send).await
+    client.with_coordinator(key, send).await
 }
 
 /// Deletes an empty share group's offsets for whole topics, and returns each topic's error code.
@@ -174,7 +174,7 @@ pub async fn delete_offsets(
     group: &str,
     topics: &[String],
 ) -> Result<BTreeMap<String, ErrorCode>, ClientError> {
-    let of = CoordinatorKey::Group(group);
+    let key = CoordinatorKey::Group(group);
     let send = async |node| {
         let build = |_| {
             let topics = topics.iter().map(|name| {
@@ -187,16 +187,16 @@ pub async fn delete_offsets(
         };
         let response = client.send_to::<DeleteShareGroupOffsetsRequest>(node, build).await?;
         let code = ErrorCode::from_code(response.error_code);
-        if let Some(error) = coordinator_error(of, code) {
+        if let Some(error) = coordinator_error(key, code) {
             return Err(error);
         }
         if !code.is_none() {
             return Err(ClientError::rejected(format!("group {group}"), code));
         }
         let results = response.responses.into_iter();
-        let results =
-            results.map(|of| (of.topic_name.0.to_string(), ErrorCode::from_code(of.error_code)));
+        let results = results
+            .map(|topic| (topic.topic_name.0.to_string(), ErrorCode::from_code(topic.error_code)));
         Ok(results.collect())
     };
-    client.with_coordinator(of, send).await
+    client.with_coordinator(key, send).await
 }

@@ -61,14 +61,14 @@ fn source_topics(group: &DescribedStreamsGroup) -> SourceTopics {
 }
 
 fn member_view(
-    of: &DescribedStreamsMember,
+    member: &DescribedStreamsMember,
     sources: &SourceTopics,
     counts: &BTreeMap<&str, usize>,
 ) -> GroupMemberView {
     let task_views = |role: &'static str, tasks: &[StreamsTaskIds]| -> Vec<TaskView> {
-        let each = tasks.iter().flat_map(|of| {
-            of.partitions.iter().map(move |partition| TaskView {
-                id: format!("{}_{partition}", &*of.subtopology_id),
+        let each = tasks.iter().flat_map(|ids| {
+            ids.partitions.iter().map(move |partition| TaskView {
+                id: format!("{}_{partition}", &*ids.subtopology_id),
                 role,
             })
         });
@@ -84,15 +84,15 @@ fn member_view(
         });
         partitions.collect()
     };
-    let assignment = &of.assignment;
+    let assignment = &member.assignment;
     let mut tasks = task_views("active", &assignment.active_tasks);
     tasks.extend(task_views("standby", &assignment.standby_tasks));
     tasks.extend(task_views("warm-up", &assignment.warmup_tasks));
     GroupMemberView {
-        member_id: of.member_id.to_string(),
-        instance_id: of.instance_id.as_ref().map(|id| id.to_string()),
-        client_id: of.client_id.to_string(),
-        host: of.client_host.to_string(),
+        member_id: member.member_id.to_string(),
+        instance_id: member.instance_id.as_ref().map(|id| id.to_string()),
+        client_id: member.client_id.to_string(),
+        host: member.client_host.to_string(),
         partitions: assignment.active_tasks.iter().flat_map(input_partitions).collect(),
         tasks,
     }

@@ -54,10 +54,10 @@ impl ConsoleConfig {
 
 /// Validates a CIDR range. A bare IP address becomes a range of that one address.
 fn parse_cidr(text: &str) -> Option<String> {
-    let (address, bits) = text.split_once('/').map_or((text, None), |(of, bits)| (of, Some(bits)));
+    let (address, bits) = text.split_once('/').map_or((text, None), |(ip, bits)| (ip, Some(bits)));
     let address: IpAddr = address.parse().ok()?;
     let max_bits = if address.is_ipv4() { 32 } else { 128 };
-    let bits =
-        bits.map_or(Some(max_bits), |bits| bits.parse::<u8>().ok().filter(|of| *of <= max_bits))?;
+    let bits = bits
+        .map_or(Some(max_bits), |bits| bits.parse::<u8>().ok().filter(|bits| *bits <= max_bits))?;
     Some(format!("{address}/{bits}"))
 }

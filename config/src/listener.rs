@@ -136,7 +136,7 @@ impl Listeners {
 
 /// A broker needs a client listener; a controller-only node may have only controller listeners.
 fn check_roles(is_broker: bool, listeners: &[Listener]) -> Result<(), ConfigError> {
-    let mut for_clients = listeners.iter().filter(|of| of.role == ListenerRole::Broker);
+    let mut for_clients = listeners.iter().filter(|listener| listener.role == ListenerRole::Broker);
     let message = match (is_broker, for_clients.next()) {
         (true, None) => "listeners has no address for clients: every name in it is in \
              controller.listener.names; add one such as PLAINTEXT://127.0.0.1:9092"

@@ -147,8 +147,10 @@ impl LoadedConfig {
             None => text,
         };
         let found = ignored::warnings(&self.with_unknown_names());
-        let mut lines: Vec<String> = found.iter().map(|it| at(&it.name, it.to_string())).collect();
-        let others = self.misspelt().filter(|(name, _)| found.iter().all(|it| it.name != *name));
+        let mut lines: Vec<String> =
+            found.iter().map(|entry| at(&entry.name, entry.to_string())).collect();
+        let others =
+            self.misspelt().filter(|(name, _)| found.iter().all(|entry| entry.name != *name));
         lines.extend(others.map(|(_, problem)| problem.to_string()));
         lines.extend(
             self.skipped.iter().map(|problem| format!("{problem}; the setting is ignored")),

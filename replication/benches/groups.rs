@@ -284,8 +284,10 @@ fn batch(bytes: usize) -> LeaderBatch {
 async fn run_load(brokers: &[Broker], groups: usize, count: usize, start: Instant) {
     let mut tasks = Vec::new();
     for n in 0..groups {
-        let leading =
-            brokers.iter().map(|broker| &broker.groups[n]).find(|it| it.leadership().leads_here);
+        let leading = brokers
+            .iter()
+            .map(|broker| &broker.groups[n])
+            .find(|group| group.leadership().leads_here);
         let partition = Arc::clone(leading.unwrap().partition());
         tasks.push(tokio::spawn(async move {
             let batch = batch(1_000);

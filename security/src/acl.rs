@@ -41,7 +41,7 @@ macro_rules! numbered {
 
             #[must_use]
             pub fn from_id(id: i8) -> Option<Self> {
-                Self::ALL.iter().copied().find(|of| of.id() == id)
+                Self::ALL.iter().copied().find(|variant| variant.id() == id)
             }
         }
 

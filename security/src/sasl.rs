@@ -205,7 +205,8 @@ pub(crate) mod testing {
         }
 
         fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
-            let found = self.credentials.iter().find(|(of, name, _)| (*of, *name) == (hash, user));
+            let found =
+                self.credentials.iter().find(|(stored, name, _)| (*stored, *name) == (hash, user));
             found.map(|(_, _, credential)| credential.clone())
         }
 

@@ -77,15 +77,15 @@ pub async fn move_leader(
 ) -> Result<(), ControlError> {
     let client = connect(bootstrap).await?;
     let view = client.metadata(Some(&[topic])).await?;
-    if !view.brokers.iter().any(|of| of.id == broker) {
+    if !view.brokers.iter().any(|known| known.id == broker) {
         return Err(rejected(format!("broker {broker} is not in the cluster, or is not running")));
     }
-    let found = view.topic(topic).and_then(|of| of.partition(partition));
+    let found = view.topic(topic).and_then(|topic| topic.partition(partition));
     let Some(found) = found else {
         return Err(rejected(format!("there is no {topic}-{partition}")));
     };
     let mut wanted = found.replicas.clone();
-    let index = wanted.iter().position(|of| *of == broker);
+    let index = wanted.iter().position(|id| *id == broker);
     match index {
         Some(index) => wanted[..=index].rotate_right(1),
         None => {
@@ -94,13 +94,13 @@ pub async fn move_leader(
             wanted.pop();
         }
     }
-    let of = (topic.to_owned(), partition);
+    let key = (topic.to_owned(), partition);
     if wanted != found.replicas {
-        let results = replicas::reassign(&client, &[(of.clone(), Some(wanted))]).await?;
+        let results = replicas::reassign(&client, &[(key.clone(), Some(wanted))]).await?;
         check_results(results, &[])?;
     }
     let deadline = Instant::now() + CONTROL_TIMEOUT;
-    while !is_leader_everywhere(&client, &of, broker).await? {
+    while !is_leader_everywhere(&client, &key, broker).await? {
         if Instant::now() >= deadline {
             return Err(rejected(format!(
                 "{topic}-{partition}: broker {broker} did not become leader in time"
@@ -108,7 +108,7 @@ pub async fn move_leader(
         }
         let ignored = [ErrorCode::ElectionNotNeeded, ErrorCode::PreferredLeaderNotAvailable];
         check_results(
-            replicas::elect(&client, ElectionType::Preferred, std::slice::from_ref(&of)).await?,
+            replicas::elect(&client, ElectionType::Preferred, std::slice::from_ref(&key)).await?,
             &ignored,
         )?;
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -120,8 +120,10 @@ fn check_results(
     results: Vec<replicas::PartitionOutcome>,
     ignored: &[ErrorCode],
 ) -> Result<(), ControlError> {
-    let bad = |of: &replicas::PartitionOutcome| !(of.code.is_none() || ignored.contains(&of.code));
-    match results.into_iter().find(|of| bad(of) && !of.code.retriable()) {
+    let bad = |result: &replicas::PartitionOutcome| {
+        !(result.code.is_none() || ignored.contains(&result.code))
+    };
+    match results.into_iter().find(|result| bad(result) && !result.code.retriable()) {
         None => Ok(()),
         Some(result) => {
             let what = format!("{}-{}", result.partition.0, result.partition.1);

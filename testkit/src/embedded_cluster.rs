@@ -71,7 +71,8 @@ pub struct State(Arc<Vec<MemoryFileSystem>>);
 /// # Errors
 /// The disks are not in memory.
 pub async fn save(nodes: &mut [Node], disks: &[Arc<TestDisk>]) -> Result<State, ControlError> {
-    let active: Vec<bool> = nodes.iter().map(|of| of.is_running() && !of.is_frozen()).collect();
+    let active: Vec<bool> =
+        nodes.iter().map(|node| node.is_running() && !node.is_frozen()).collect();
     for node in nodes.iter_mut() {
         node.freeze();
     }
@@ -252,7 +253,7 @@ mod tests {
     /// Options for a cluster of three brokers. The first has an HTTP port.
     fn three_brokers() -> Vec<BrokerOptions> {
         let free = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
-        let addresses = free.each_ref().map(|of| of.local_addr().expect("bound"));
+        let addresses = free.each_ref().map(|socket| socket.local_addr().expect("bound"));
         let voters: Vec<_> = (1..).zip(addresses).map(|(id, at)| format!("{id}@{at}")).collect();
         let one = |(id, at)| {
             let values = [

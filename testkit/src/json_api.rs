@@ -317,10 +317,10 @@ async fn seen(cluster: &EmbeddedCluster, mut params: Map<String, Value>) -> Cont
 async fn settled(cluster: &EmbeddedCluster, params: SettledParams) -> ControlResult {
     let SettledParams { group, members, lag, within } = params;
     let (wanted, within) =
-        (Settled { group, members, lag }, within.map_or(CONTROL_TIMEOUT, |of| of.0));
+        (Settled { group, members, lag }, within.map_or(CONTROL_TIMEOUT, |timeout| timeout.0));
     let outcome = settled::wait(cluster.bootstrap(), cluster.faults(), &wanted, within).await?;
     let members = outcome.view.members.into_iter().map(|member| {
-        let partitions = member.partitions.iter().map(|(name, of)| format!("{name}-{of}"));
+        let partitions = member.partitions.iter().map(|(name, index)| format!("{name}-{index}"));
         json!({ "client": member.client_id, "partitions": partitions.collect::<Vec<_>>() })
     });
     Ok(json!({ "members": members.collect::<Vec<_>>(), "warning": outcome.warning }))

@@ -114,7 +114,7 @@ async fn join_and_leave(client: &Arc<Client>, view: &GroupView) -> Result<(), Co
     let rebalancing = async {
         loop {
             let now = groups::describe(client, &view.id).await?;
-            if now.state != "Stable" || now.members.iter().any(|of| of.member_id == member) {
+            if now.state != "Stable" || now.members.iter().any(|other| other.member_id == member) {
                 return Ok::<_, ControlError>(());
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -170,9 +170,14 @@ impl TemporaryMember {
     async fn poll_assignment(&mut self, client: &Client) -> Result<bool, ControlError> {
         let (epoch, is_assigned) = match &self.topology {
             None => consumer_heartbeat(client, &self.view, TEMPORARY_MEMBER_ID, self.epoch).await?,
-            Some(of) => {
-                streams_heartbeat(client, &self.view, TEMPORARY_MEMBER_ID, (self.epoch, Some(of)))
-                    .await?
+            Some(topology) => {
+                streams_heartbeat(
+                    client,
+                    &self.view,
+                    TEMPORARY_MEMBER_ID,
+                    (self.epoch, Some(topology)),
+                )
+                .await?
             }
         };
         self.epoch = epoch;
@@ -310,7 +315,8 @@ async fn consumer_heartbeat(
     };
     let response = client.send_to::<ConsumerGroupHeartbeatRequest>(view.coordinator, build).await?;
     check_error(response.error_code, response.error_message, view)?;
-    let is_assigned = response.assignment.is_some_and(|of| !of.topic_partitions.is_empty());
+    let is_assigned =
+        response.assignment.is_some_and(|assignment| !assignment.topic_partitions.is_empty());
     Ok((response.member_epoch, is_assigned))
 }
 
@@ -334,7 +340,7 @@ async fn streams_heartbeat(
         }
         StreamsGroupHeartbeatRequest {
             rebalance_timeout_ms: MEMBER_TIMEOUT_MS,
-            topology: topology.map(|of| (**of).clone()),
+            topology: topology.map(|topology| (**topology).clone()),
             active_tasks: Some(Vec::new()),
             standby_tasks: Some(Vec::new()),
             warmup_tasks: Some(Vec::new()),

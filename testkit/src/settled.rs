@@ -152,7 +152,9 @@ async fn find_unfetched(
     if view.kind == SHARE {
         // The broker chooses the start offset at the first ShareFetch of any member.
         let started = share_groups::describe_offsets(client, &view.id).await?;
-        return Ok(assignments(view).find(|(_, of)| !started.contains_key(*of)).map(describe));
+        return Ok(assignments(view)
+            .find(|(_, partition)| !started.contains_key(*partition))
+            .map(describe));
     }
     let readers = faults.readers(&view.id);
     let count = |(id, (topic, index)): (&str, &Partition)| readers.count(id, topic, *index);
@@ -163,8 +165,8 @@ async fn find_unfetched(
     let others = tokio::time::timeout(LIST_TIMEOUT, other_groups(client, &view.id)).await;
     let others = others.ok().and_then(Result::ok).unwrap_or_default();
     Ok(assignments(view).find_map(|assigned| {
-        let has_it = |other: &&GroupView| assignments(other).any(|of| of == assigned);
-        let also: Vec<&str> = others.iter().filter(has_it).map(|of| of.id.as_str()).collect();
+        let has_it = |other: &&GroupView| assignments(other).any(|entry| entry == assigned);
+        let also: Vec<&str> = others.iter().filter(has_it).map(|group| group.id.as_str()).collect();
         let (id, (topic, index)) = assigned;
         (count(assigned) <= also.len()).then(|| {
             let also = also.join(", ");

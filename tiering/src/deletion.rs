@@ -111,7 +111,7 @@ impl SegmentDeleter {
         let mut cursor = SegmentCursor::new(&list, lists(context, current));
         let (mut removed, mut first_kept) = (Vec::new(), cursor.next().await?);
         while let Some(segment) =
-            first_kept.take_if(|it| it.to <= below && removed.len() < SEGMENTS_PER_STEP)
+            first_kept.take_if(|segment| segment.to <= below && removed.len() < SEGMENTS_PER_STEP)
         {
             removed.push(segment);
             first_kept = cursor.next().await?;

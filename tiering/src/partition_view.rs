@@ -44,7 +44,7 @@ impl PartitionView {
             |state| UploadState::decode(&state.upload_state),
         );
         let (start, uploaded) =
-            state.map_or((source.from, source.from), |it| (it.start, it.uploaded));
+            state.map_or((source.from, source.from), |state| (state.start, state.uploaded));
         Ok(Self {
             leader: Arc::clone(leader),
             host: context.host.clone(),

@@ -246,8 +246,11 @@ impl ReaderInner {
 
     /// Whether the record at `from` can be read without a store request.
     fn is_cached(&self, remote: &RemoteLog, from: Offset) -> bool {
-        let layout = self.cached_segment(remote, from).and_then(|it| self.layouts.get(&it.id));
-        layout.is_some_and(|it| self.cache.range(it.segment.id, it.position_of(from)).is_some())
+        let layout =
+            self.cached_segment(remote, from).and_then(|segment| self.layouts.get(&segment.id));
+        layout.is_some_and(|layout| {
+            self.cache.range(layout.segment.id, layout.position_of(from)).is_some()
+        })
     }
 
     /// Finds batches in one segment, and returns them with their block.

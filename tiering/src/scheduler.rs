@@ -287,7 +287,7 @@ impl Scheduler {
         // An earlier round may still be running; it returns its worker when it ends.
         let running = self.running.values().find(|running| running.key == key);
         if let Some(running) =
-            running.filter(|it| it.kind == RoundKind::Upload && rules.upload.is_none())
+            running.filter(|round| round.kind == RoundKind::Upload && rules.upload.is_none())
         {
             // Uploads were disabled, so do not wait for this one to finish.
             running.task.abort();

@@ -79,7 +79,8 @@ impl<'a> SegmentCursor<'a> {
         self.fill().await?;
         let ready = self.buffered.iter().map(|segment| segment.bytes);
         let pages = self.list.pages.iter().skip(self.next_page).map(|page| page.bytes);
-        let newest = self.list.newest.iter().filter(|it| !self.is_at_newest && it.to > self.start);
+        let newest =
+            self.list.newest.iter().filter(|segment| !self.is_at_newest && segment.to > self.start);
         Ok(ready.chain(pages).chain(newest.map(|segment| segment.bytes)).sum())
     }
 

@@ -280,8 +280,9 @@ impl ControllerService {
     async fn register(&self, record: BrokerRecord) -> Result<CommandResponse, ErrorCode> {
         let id = record.id;
         let known = self.metadata.image().broker(id).cloned();
-        let other =
-            known.filter(|of| !of.fenced && of.registration.incarnation != record.incarnation);
+        let other = known.filter(|broker| {
+            !broker.fenced && broker.registration.incarnation != record.incarnation
+        });
         if let Some(other) = other {
             let now = self.clock.now().mono;
             let is_local = id == self.me;

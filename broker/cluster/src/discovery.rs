@@ -89,7 +89,8 @@ impl Discovery {
     /// Stops this node if it missed a recovery: with other such nodes it could act as a second cluster.
     fn check_recovery(&self, rejection: &HandshakeRejection) {
         let known = self.cluster.recovery.as_ref().map_or(0, |recovery| recovery.number);
-        let Some(recovery) = recovery_from_rejection(rejection).filter(|of| of.number > known)
+        let Some(recovery) =
+            recovery_from_rejection(rejection).filter(|recovery| recovery.number > known)
         else {
             return;
         };

@@ -212,7 +212,10 @@ impl IdentityFile {
     /// Records a recovery for the next start; false if the node knew of it or of a later one.
     pub(crate) fn record_recovery(&self, recovery: Recovery) -> Result<bool, IdentityError> {
         let mut identity = self.read_file()?;
-        let behind = identity.formation.as_mut().filter(|of| of.recoveries() < recovery.number);
+        let behind = identity
+            .formation
+            .as_mut()
+            .filter(|formation| formation.recoveries() < recovery.number);
         let Some(formation) = behind else { return Ok(false) };
         formation.recovery = Some(recovery);
         self.write(&identity).map(|()| true)

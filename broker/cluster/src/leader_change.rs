@@ -67,7 +67,7 @@ pub async fn await_new_leaders(
     loop {
         claims.mark_unchanged();
         local.mark_unchanged();
-        while left.next_if(|of| has_leader(of)).is_some() {}
+        while left.next_if(|group| has_leader(group)).is_some() {}
         if left.peek().is_none() {
             return;
         }
@@ -141,7 +141,8 @@ mod tests {
 
     #[test]
     fn a_dead_node_is_not_reported_as_leader() {
-        let dead = |of| newest_claim((None, claim(B, 4)), of, ME, |node| node != B && node != C);
+        let dead =
+            |state| newest_claim((None, claim(B, 4)), state, ME, |node| node != B && node != C);
         assert_eq!(dead(local(Some(B), 4)), None);
         assert_eq!(dead(local(Some(C), 5)), None);
     }

@@ -98,8 +98,8 @@ fn group_of((topic, partition): PartitionRef) -> GroupId {
     GroupId { topic: Uuid::from_u128(topic), partition: PartitionId(partition) }
 }
 
-fn local_report(cluster: &Cluster, image: &MetadataImage, of: PartitionRef) -> NodeReport {
-    let id = group_of(of);
+fn local_report(cluster: &Cluster, image: &MetadataImage, partition: PartitionRef) -> NodeReport {
+    let id = group_of(partition);
     let state = image.topic_by_id(id.topic).and_then(|topic| topic.partition(id.partition));
     let formations = state.map_or(0, PartitionImage::formation_count);
     let claim = cluster.peers.leaderships().last_known(&id);
@@ -107,20 +107,20 @@ fn local_report(cluster: &Cluster, image: &MetadataImage, of: PartitionRef) -> N
     let key = group.as_ref().map(|group| group.replica().directory.as_u128());
     let status =
         group.filter(|group| group.failure().is_none()).map(|group| group.candidate_status());
-    let epochs = [claim.map(|claim| claim.epoch), status.as_ref().map(|of| of.epoch)];
+    let epochs = [claim.map(|claim| claim.epoch), status.as_ref().map(|status| status.epoch)];
     NodeReport {
-        of,
+        of: partition,
         formations,
         epoch: epochs.into_iter().flatten().max().map_or(0, LeaderEpoch::get),
-        replica: status.map(|of| ReplicaReport {
-            last: of.last,
-            log_end: of.log_end.get(),
-            committed: of.committed.get(),
-            whole: of.is_complete,
+        replica: status.map(|status| ReplicaReport {
+            last: status.last,
+            log_end: status.log_end.get(),
+            committed: status.committed.get(),
+            whole: status.is_complete,
             keys: key.map(|key| {
-                (key, of.voters.iter().map(|voter| voter.directory.as_u128()).collect())
+                (key, status.voters.iter().map(|voter| voter.directory.as_u128()).collect())
             }),
-            voters: of.voters.iter().map(|voter| voter.node.0).collect(),
+            voters: status.voters.iter().map(|voter| voter.node.0).collect(),
         }),
     }
 }
@@ -404,7 +404,7 @@ mod tests {
         })
     }
 
-    fn answers(of: &[(i32, Option<ReplicaReport>)]) -> Reports {
+    fn answers(replicas: &[(i32, Option<ReplicaReport>)]) -> Reports {
         let said = |(node, replica): &(i32, Option<ReplicaReport>)| {
             let said = NodeReport {
                 of: PARTITION,
@@ -414,7 +414,7 @@ mod tests {
             };
             (NodeId(*node), vec![said])
         };
-        of.iter().map(said).collect()
+        replicas.iter().map(said).collect()
     }
 
     fn all_fenced(_: &NodeId) -> bool {

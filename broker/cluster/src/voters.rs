@@ -206,10 +206,16 @@ impl Voters {
 
     /// Stops replicating the metadata to a broker that was unregistered. A voter is not affected.
     pub async fn remove_observer(&self, node: NodeId) {
-        let Some(cluster) = self.cluster.as_ref().filter(|of| !of.is_alive(node)) else { return };
+        let Some(cluster) = self.cluster.as_ref().filter(|cluster| !cluster.is_alive(node)) else {
+            return;
+        };
         let _guard = cluster.voter_change.lock().await;
-        let removed: BTreeSet<ReplicaId> =
-            cluster.metadata.membership().learner_ids().filter(|of| of.node == node).collect();
+        let removed: BTreeSet<ReplicaId> = cluster
+            .metadata
+            .membership()
+            .learner_ids()
+            .filter(|learner| learner.node == node)
+            .collect();
         if !removed.is_empty()
             && let Err(error) = await_commit(cluster.metadata.remove_learners(removed)).await
         {

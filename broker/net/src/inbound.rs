@@ -239,7 +239,7 @@ mod tests {
         let large = next().await;
         assert!(
             large.len() == 300_000
-                && (0..).zip(&large[..]).all(|(at, of): (u32, _)| at as u8 == *of)
+                && (0..).zip(&large[..]).all(|(at, byte): (u32, _)| at as u8 == *byte)
         );
         assert_eq!(&next().await[..], [9]);
         sent.await.unwrap().unwrap();

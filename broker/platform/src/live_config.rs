@@ -67,7 +67,7 @@ impl LiveConfig {
 fn warn_of_ignored(before: &ConfigLayers, after: &ConfigLayers) {
     let known = ignored::warnings(&before.effective());
     let values = after.effective();
-    for warning in ignored::warnings(&values).iter().filter(|it| !known.contains(it)) {
+    for warning in ignored::warnings(&values).iter().filter(|warning| !known.contains(warning)) {
         tracing::warn!("dynamic config: {warning}");
     }
     for (name, text) in after.dynamic_default.iter().chain(&after.dynamic_broker) {

@@ -49,9 +49,9 @@ impl ApiHandler for AlterPartitionReassignments {
                 partitions: topic
                     .partitions
                     .into_iter()
-                    .map(|of| {
-                        let replicas = of.replicas.map(|nodes| wire::node_ids(&nodes));
-                        (PartitionId(of.partition_index), replicas)
+                    .map(|partition| {
+                        let replicas = partition.replicas.map(|nodes| wire::node_ids(&nodes));
+                        (PartitionId(partition.partition_index), replicas)
                     })
                     .collect(),
             })
@@ -69,7 +69,7 @@ impl ApiHandler for AlterPartitionReassignments {
             let topics = reply
                 .into_iter()
                 .map(|(topic, partitions)| {
-                    let of = |(partition, result): (PartitionId, _)| {
+                    let to_response = |(partition, result): (PartitionId, _)| {
                         let (code, message) = wire::outcome(result);
                         ReassignablePartitionResponse::default()
                             .with_partition_index(partition.0)
@@ -78,7 +78,7 @@ impl ApiHandler for AlterPartitionReassignments {
                     };
                     ReassignableTopicResponse::default()
                         .with_name(TopicName(wire::text(&topic)))
-                        .with_partitions(partitions.into_iter().map(of).collect())
+                        .with_partitions(partitions.into_iter().map(to_response).collect())
                 })
                 .collect();
             response.with_responses(topics)

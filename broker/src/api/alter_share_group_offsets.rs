@@ -67,12 +67,13 @@ fn split_existing(
 ) -> (ShareStartOffsets, Vec<AlterShareGroupOffsetsResponseTopic>) {
     let image = ctx.services.metadata.image();
     let (mut known, mut rejected) = (ShareStartOffsets::new(), Vec::new());
-    for of in topics {
-        let name = wire::shared(&of.topic_name.0);
+    for requested in topics {
+        let name = wire::shared(&requested.topic_name.0);
         let state = image.topic(&name);
         let exists =
-            |index: i32| state.is_some_and(|of| of.partition(PartitionId(index)).is_some());
-        let partitions = of.partitions.iter().map(|of| (of.partition_index, of.start_offset));
+            |index: i32| state.is_some_and(|topic| topic.partition(PartitionId(index)).is_some());
+        let partitions =
+            requested.partitions.iter().map(|entry| (entry.partition_index, entry.start_offset));
         let (found, missing): (Vec<_>, Vec<_>) = partitions.partition(|(index, _)| exists(*index));
         let id = state.map(|topic| topic.id).unwrap_or_default();
         if !missing.is_empty() {

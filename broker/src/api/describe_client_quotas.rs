@@ -36,7 +36,8 @@ impl ApiHandler for DescribeClientQuotas {
             Ok(parts) => {
                 let filter = QuotaFilter { parts, strict: request.strict };
                 let image = ctx.services.metadata.image();
-                let found = image.security().quotas().iter().filter(|(of, _)| filter.matches(of));
+                let found =
+                    image.security().quotas().iter().filter(|(entity, _)| filter.matches(entity));
                 let entries = found.map(|(entity, quotas)| entry(entity, quotas)).collect();
                 response.with_error_message(Some(wire::text(""))).with_entries(Some(entries))
             }

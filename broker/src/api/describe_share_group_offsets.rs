@@ -89,7 +89,10 @@ async fn describe(
         }
     };
     let topics = match requested.topics {
-        None => initialized.into_iter().map(|(id, name, of)| (id, name, indexes(&of))).collect(),
+        None => initialized
+            .into_iter()
+            .map(|(id, name, partitions)| (id, name, indexes(&partitions)))
+            .collect(),
         Some(topics) => resolve_topics(ctx, topics),
     };
     let mut described = Vec::with_capacity(topics.len());
@@ -231,8 +234,10 @@ fn local_in_flight(
             let name = &topic.topic_name.0;
             let partitions = topic.partitions.iter().map(|index| {
                 let mut partition = DescribedPartition::default().with_partition_index(*index);
-                let share = shares.iter().find(|of| {
-                    *of.key.group == **id && *of.topic == **name && of.key.partition == *index
+                let share = shares.iter().find(|share| {
+                    *share.key.group == **id
+                        && *share.topic == **name
+                        && share.key.partition == *index
                 });
                 if let Some(share) = share {
                     share.work().write(&mut partition);

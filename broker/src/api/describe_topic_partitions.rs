@@ -72,8 +72,9 @@ fn describe(
     let mut page = Page { topics: Vec::new(), remaining: limit, next: None };
     // Skip hidden topics before paging, or the cursor could name one. Named topics are authorized already.
     let permissions = ctx.permissions().filter(|_| all);
-    let is_visible =
-        |name: &&str| permissions.as_ref().is_none_or(|it| it.may_topic(Operation::Describe, name));
+    let is_visible = |name: &&str| {
+        permissions.as_ref().is_none_or(|granted| granted.may_topic(Operation::Describe, name))
+    };
     for name in names.into_iter().filter(is_visible) {
         let first = if name == from { first } else { 0 };
         if page.remaining == 0 {

@@ -59,7 +59,7 @@ fn state(id: &str, reply: Result<TransactionReply, TransactionError>) -> Transac
     let found = match reply {
         Ok(TransactionReply::Describe(described)) => {
             let first: Option<DescribedTransaction> = described.into_iter().next();
-            first.map_or(Err(TransactionError::TransactionalIdNotFound), |of| of.found)
+            first.map_or(Err(TransactionError::TransactionalIdNotFound), |entry| entry.found)
         }
         Ok(_) => Err(TransactionError::CoordinatorNotAvailable),
         Err(error) => Err(error),

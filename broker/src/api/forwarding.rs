@@ -381,7 +381,10 @@ mod tests {
         let created: CreateTopicsResponse =
             without_controller(CreateTopicsRequest::default().with_topics(topics.to_vec()), 5, 60)
                 .await;
-        assert_eq!(created.topics.iter().map(|of| of.error_code).collect::<Vec<_>>(), [code, code]);
+        assert_eq!(
+            created.topics.iter().map(|topic| topic.error_code).collect::<Vec<_>>(),
+            [code, code]
+        );
         let quorum: DescribeQuorumResponse =
             without_controller(DescribeQuorumRequest::default(), 1, 2).await;
         assert_eq!(quorum.error_code, code);

@@ -65,7 +65,8 @@ impl ApiHandler for ListOffsets {
                 let confirmed = group.confirm_leadership().await;
                 (group.id(), confirmed)
             });
-            let deposed = join_all(confirmations).await.into_iter().filter(|(_, it)| it.is_err());
+            let deposed =
+                join_all(confirmations).await.into_iter().filter(|(_, result)| result.is_err());
             let deposed = deposed.map(|(id, _)| id).collect();
             let local = LocalResults::new(&ctx, &request, isolation, &deposed);
             local.complete(ctx, request.timeout_ms).await

@@ -152,8 +152,8 @@ fn brokers(ctx: &RequestContext, image: &MetadataImage) -> Vec<MetadataResponseB
     let cluster = ctx.services.cluster();
     let just_stopped = |broker: &BrokerImage| {
         broker.in_controlled_shutdown
-            && cluster.is_some_and(|of| {
-                of.peers.silent_for(broker.registration.id) < STOPPED_BROKER_GRACE
+            && cluster.is_some_and(|cluster| {
+                cluster.peers.silent_for(broker.registration.id) < STOPPED_BROKER_GRACE
             })
     };
     ctx.services

@@ -69,19 +69,19 @@ fn describe(id: GroupId, group: &DescribedShareGroup, operations: i32) -> Descri
 }
 
 fn member(member: &DescribedShareMember) -> Member {
-    let of = &member.metadata;
-    let topics = member.assigned.iter().map(|of| {
+    let metadata = &member.metadata;
+    let topics = member.assigned.iter().map(|topic| {
         TopicPartitions::default()
-            .with_topic_id(of.id)
-            .with_topic_name(wire::topic_name(&of.name))
-            .with_partitions(of.partitions.clone())
+            .with_topic_id(topic.id)
+            .with_topic_name(wire::topic_name(&topic.name))
+            .with_partitions(topic.partitions.clone())
     });
     Member::default()
         .with_member_id(wire::text(&member.member_id))
-        .with_rack_id(of.rack_id.as_deref().map(wire::text))
+        .with_rack_id(metadata.rack_id.as_deref().map(wire::text))
         .with_member_epoch(member.member_epoch)
-        .with_client_id(wire::text(&of.client_id))
-        .with_client_host(wire::text(&of.client_host))
-        .with_subscribed_topic_names(of.topics.iter().map(wire::topic_name).collect())
+        .with_client_id(wire::text(&metadata.client_id))
+        .with_client_host(wire::text(&metadata.client_host))
+        .with_subscribed_topic_names(metadata.topics.iter().map(wire::topic_name).collect())
         .with_assignment(Assignment::default().with_topic_partitions(topics.collect()))
 }

@@ -95,31 +95,31 @@ fn pairs<'a>(
     pairs.into_iter().map(pair).collect()
 }
 
-fn subtopology(of: &DescribedSubtopology) -> DescribedStreamsSubtopology {
+fn subtopology(described: &DescribedSubtopology) -> DescribedStreamsSubtopology {
     let names = |names: &[Arc<str>]| names.iter().map(|name| wire::text(name)).collect();
     let topics = |topics: &[InternalTopic]| {
-        let topic = |of: &InternalTopic| StreamsTopicInfo {
-            name: wire::text(&of.name),
-            partitions: of.partitions,
-            replication_factor: of.replication_factor,
-            topic_configs: pairs(of.configs.iter().map(|(key, value)| (key, value))),
+        let topic = |topic: &InternalTopic| StreamsTopicInfo {
+            name: wire::text(&topic.name),
+            partitions: topic.partitions,
+            replication_factor: topic.replication_factor,
+            topic_configs: pairs(topic.configs.iter().map(|(key, value)| (key, value))),
         };
         topics.iter().map(topic).collect()
     };
     DescribedStreamsSubtopology {
-        subtopology_id: wire::text(&of.id),
-        source_topics: names(&of.source_topics),
-        repartition_sink_topics: names(&of.repartition_sinks),
-        state_changelog_topics: topics(&of.changelog_topics),
-        repartition_source_topics: topics(&of.repartition_sources),
+        subtopology_id: wire::text(&described.id),
+        source_topics: names(&described.source_topics),
+        repartition_sink_topics: names(&described.repartition_sinks),
+        state_changelog_topics: topics(&described.changelog_topics),
+        repartition_source_topics: topics(&described.repartition_sources),
     }
 }
 
-fn member(of: &Member) -> DescribedStreamsMember {
-    let assignment = |of: &TaskAssignment| StreamsAssignment {
-        active_tasks: task_ids(&of.active),
-        standby_tasks: task_ids(&of.standby),
-        warmup_tasks: task_ids(&of.warmup),
+fn member(member: &Member) -> DescribedStreamsMember {
+    let assignment = |tasks: &TaskAssignment| StreamsAssignment {
+        active_tasks: task_ids(&tasks.active),
+        standby_tasks: task_ids(&tasks.standby),
+        warmup_tasks: task_ids(&tasks.warmup),
     };
     let offsets = |offsets: &BTreeMap<TaskId, i64>| {
         let convert = |(task, offset): (&TaskId, &i64)| StreamsTaskOffset {
@@ -129,10 +129,10 @@ fn member(of: &Member) -> DescribedStreamsMember {
         };
         offsets.iter().map(convert).collect()
     };
-    let metadata = &of.metadata;
+    let metadata = &member.metadata;
     DescribedStreamsMember {
-        member_id: wire::text(&of.member_id),
-        member_epoch: of.member_epoch,
+        member_id: wire::text(&member.member_id),
+        member_epoch: member.member_epoch,
         instance_id: metadata.instance_id.as_deref().map(wire::text),
         rack_id: metadata.rack_id.as_deref().map(wire::text),
         client_id: wire::text(&metadata.client_id),
@@ -141,10 +141,10 @@ fn member(of: &Member) -> DescribedStreamsMember {
         process_id: wire::text(&metadata.process_id),
         user_endpoint: metadata.user_endpoint.as_ref().map(endpoint),
         client_tags: pairs(&metadata.client_tags),
-        task_offsets: offsets(&of.offsets.offsets),
-        task_end_offsets: offsets(&of.offsets.end_offsets),
-        assignment: assignment(&of.assigned),
-        target_assignment: assignment(&of.target),
+        task_offsets: offsets(&member.offsets.offsets),
+        task_end_offsets: offsets(&member.offsets.end_offsets),
+        assignment: assignment(&member.assigned),
+        target_assignment: assignment(&member.target),
         is_classic: false,
     }
 }

@@ -88,7 +88,7 @@ pub(super) fn is_supported(ctx: &RequestContext) -> bool {
 /// An error message if the topology uses Kafka's internal topics or invalid topic names.
 fn forbidden_topics(topology: &Topology) -> Option<String> {
     let mut names = topology.required_topics();
-    let sinks = topology.subtopologies.values().flat_map(|of| &of.repartition_sinks);
+    let sinks = topology.subtopologies.values().flat_map(|sub| &sub.repartition_sinks);
     names.extend(sinks.map(|name| &**name));
     let matching = |forbidden: &dyn Fn(&str) -> bool| {
         let all: Vec<&str> = names.iter().copied().filter(|name| forbidden(name)).collect();
@@ -108,20 +108,22 @@ fn convert_request(
     request: StreamsGroupHeartbeatRequest,
 ) -> StreamsHeartbeat {
     let tasks = |tasks: Vec<StreamsTaskIds>| -> Tasks {
-        let of = |of: StreamsTaskIds| {
-            let subtopology = wire::shared(&of.subtopology_id);
-            of.partitions.into_iter().map(move |partition| TaskId::new(&subtopology, partition))
+        let expand = |ids: StreamsTaskIds| {
+            let subtopology = wire::shared(&ids.subtopology_id);
+            ids.partitions.into_iter().map(move |partition| TaskId::new(&subtopology, partition))
         };
-        tasks.into_iter().flat_map(of).collect()
+        tasks.into_iter().flat_map(expand).collect()
     };
     let offsets = |offsets: Vec<StreamsTaskOffset>| {
-        let convert = |of: StreamsTaskOffset| {
-            (TaskId::new(&wire::shared(&of.subtopology_id), of.partition), of.offset)
+        let convert = |task: StreamsTaskOffset| {
+            (TaskId::new(&wire::shared(&task.subtopology_id), task.partition), task.offset)
         };
         offsets.into_iter().map(convert).collect()
     };
-    let endpoint =
-        |of: StreamsEndpoint| UserEndpoint { host: wire::shared(&of.host), port: of.port };
+    let endpoint = |endpoint: StreamsEndpoint| UserEndpoint {
+        host: wire::shared(&endpoint.host),
+        port: endpoint.port,
+    };
     StreamsHeartbeat {
         group_id: wire::shared(&request.group_id),
         member_id: wire::shared(&request.member_id),
@@ -130,7 +132,7 @@ fn convert_request(
         instance_id: request.instance_id.as_ref().map(wire::shared),
         rack_id: request.rack_id.as_ref().map(wire::shared),
         rebalance_timeout_ms: request.rebalance_timeout_ms,
-        topology: request.topology.map(|of| Arc::new(topology(of))),
+        topology: request.topology.map(|sent| Arc::new(topology(sent))),
         active: request.active_tasks.map(tasks),
         standby: request.standby_tasks.map(tasks),
         warmup: request.warmup_tasks.map(tasks),
@@ -147,7 +149,7 @@ fn convert_request(
 }
 
 fn pairs(pairs: Vec<StreamsKeyValue>) -> Vec<(Arc<str>, Arc<str>)> {
-    pairs.iter().map(|of| (wire::shared(&of.key), wire::shared(&of.value))).collect()
+    pairs.iter().map(|pair| (wire::shared(&pair.key), wire::shared(&pair.value))).collect()
 }
 
 fn topology(topology: StreamsTopology) -> Topology {
@@ -191,8 +193,8 @@ pub(super) fn task_ids(tasks: &Tasks) -> Vec<StreamsTaskIds> {
 }
 
 /// Converts an endpoint to its wire form.
-pub(super) fn endpoint(of: &UserEndpoint) -> StreamsEndpoint {
-    StreamsEndpoint { host: wire::text(&of.host), port: of.port }
+pub(super) fn endpoint(endpoint: &UserEndpoint) -> StreamsEndpoint {
+    StreamsEndpoint { host: wire::text(&endpoint.host), port: endpoint.port }
 }
 
 fn respond(heartbeat: StreamsReply) -> StreamsGroupHeartbeatResponse {

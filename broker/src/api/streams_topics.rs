@@ -37,7 +37,7 @@ pub(super) async fn create(ctx: &RequestContext, heartbeat: &mut StreamsReply) {
         }
     };
     let status =
-        heartbeat.status.iter_mut().find(|of| of.code == StatusCode::MissingInternalTopics);
+        heartbeat.status.iter_mut().find(|status| status.code == StatusCode::MissingInternalTopics);
     if let (Some(status), Some(detail)) = (status, detail) {
         status.detail.push_str(&detail);
     }
@@ -65,7 +65,8 @@ async fn submit(services: Arc<Services>, missing: Vec<InternalTopic>) -> Option<
     let eligible: Vec<String> = names.iter().filter(is_eligible).cloned().collect();
     let fresh = creations.begin(&eligible);
     if !fresh.is_empty() {
-        let wanted = missing.into_iter().filter(|topic| fresh.iter().any(|of| **of == *topic.name));
+        let wanted =
+            missing.into_iter().filter(|topic| fresh.iter().any(|name| **name == *topic.name));
         let created = services.commands.create_topics(wanted.map(topic_spec).collect()).await;
         let rejected = match created {
             Ok(rejected) => rejected,

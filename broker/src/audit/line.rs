@@ -20,7 +20,7 @@ struct Line<'a> {
     node: i32,
     event: &'static str,
     #[serde(flatten)]
-    of: Fields<'a>,
+    fields: Fields<'a>,
 }
 
 #[derive(Serialize, Debug)]
@@ -126,8 +126,8 @@ impl LineBuilder {
         self.line("lost", Fields::Lost { lines })
     }
 
-    fn line(self, event: &'static str, of: Fields<'_>) -> String {
-        let line = Line { time: format_utc_millis(self.at.0), node: self.node, event, of };
+    fn line(self, event: &'static str, fields: Fields<'_>) -> String {
+        let line = Line { time: format_utc_millis(self.at.0), node: self.node, event, fields };
         // Serializing strings and numbers cannot fail.
         escape_invisible(&serde_json::to_string(&line).unwrap_or_default())
     }

@@ -74,18 +74,18 @@ pub(crate) async fn serve(listener: BoundListener, services: Arc<Services>, mut 
 /// The current connection limits, rebuilt when the configuration changes.
 #[derive(Debug)]
 struct CurrentLimits {
-    of: Arc<Configuration>,
+    configuration: Arc<Configuration>,
     limits: ConnectionLimits,
 }
 
 impl CurrentLimits {
     fn of(services: &Services) -> Self {
-        let of = services.configuration();
-        Self { limits: ConnectionLimits::from_config(&of.broker), of }
+        let configuration = services.configuration();
+        Self { limits: ConnectionLimits::from_config(&configuration.broker), configuration }
     }
 
     fn get(&mut self, services: &Services) -> &ConnectionLimits {
-        if !Arc::ptr_eq(&self.of, &services.configuration()) {
+        if !Arc::ptr_eq(&self.configuration, &services.configuration()) {
             *self = Self::of(services);
         }
         &self.limits

@@ -25,7 +25,7 @@ pub(super) fn encode(out: &mut Exposition, services: &Services) {
 /// Encodes share sessions, and the in-flight records of the share partitions that this broker leads.
 fn encode_shares(out: &mut Exposition, services: &Services) {
     let (sessions, partitions) = services.share_partitions.sessions.counts();
-    let name = |of: &str| format!("kafka_server_sharesessioncache_{of}count");
+    let name = |suffix: &str| format!("kafka_server_sharesessioncache_{suffix}count");
     out.gauge(&name("sharesessions"), "Share sessions on this broker", sessions);
     out.gauge(&name("sharepartitions"), "Total partitions in share sessions", partitions);
     let shares = services.share_partitions.stats();
@@ -128,7 +128,7 @@ fn encode_rebalances(out: &mut Exposition, services: &Services) {
 
 /// Encodes the internal topic partitions that this broker coordinates.
 fn encode_shards(out: &mut Exposition, kind: &str, counts: &ShardCounts) {
-    let name = |of: &str| format!("kafka_server_{kind}_coordinator_metrics_{of}");
+    let name = |suffix: &str| format!("kafka_server_{kind}_coordinator_metrics_{suffix}");
     let help = "Partitions of the coordinator's topic on this broker, by state";
     let mut family = out.family(&name("num_partitions"), MetricType::Gauge, help);
     for (state, count) in
@@ -148,8 +148,8 @@ fn encode_transactions(out: &mut Exposition, services: &Services, shards: &Shard
     let (open, unaddressed) = services.transactions.counts();
     let help = "Open transactions that this broker coordinates";
     out.gauge("ottla_transactions_open", help, open);
-    let name = |of: &str| {
-        format!("kafka_coordinator_transaction_transactionmarkerchannelmanager_{of}queuesize")
+    let name = |suffix: &str| {
+        format!("kafka_coordinator_transaction_transactionmarkerchannelmanager_{suffix}queuesize")
     };
     let help = "Transaction markers for partitions whose leader is unknown or did not respond";
     out.gauge(&name("unknowndestination"), help, unaddressed);

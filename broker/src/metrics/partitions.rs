@@ -46,30 +46,34 @@ fn count(value: usize) -> i64 {
 }
 
 const LEADER_METRICS: &[(&str, &str, Value)] = &[
-    ("kafka_topic_partition_current_offset", "High watermark of a partition", |of| {
-        of.high_watermark
+    ("kafka_topic_partition_current_offset", "High watermark of a partition", |stats| {
+        stats.high_watermark
     }),
-    ("kafka_topic_partition_oldest_offset", "Log start offset of a partition", |of| of.log_start),
-    ("kafka_topic_partition_leader", "Broker id of the partition's leader", |of| {
-        i64::from(of.leader)
+    ("kafka_topic_partition_oldest_offset", "Log start offset of a partition", |stats| {
+        stats.log_start
     }),
-    ("kafka_topic_partition_replicas", "Replicas", |of| count(of.replicas)),
-    ("kafka_cluster_partition_replicascount", "Replicas", |of| count(of.replicas)),
-    ("kafka_topic_partition_in_sync_replica", "Replicas in sync", |of| count(of.in_sync)),
-    ("kafka_topic_partition_leader_is_preferred", "1 where the preferred replica leads", |of| {
-        i64::from(of.is_preferred)
+    ("kafka_topic_partition_leader", "Broker id of the partition's leader", |stats| {
+        i64::from(stats.leader)
+    }),
+    ("kafka_topic_partition_replicas", "Replicas", |stats| count(stats.replicas)),
+    ("kafka_cluster_partition_replicascount", "Replicas", |stats| count(stats.replicas)),
+    ("kafka_topic_partition_in_sync_replica", "Replicas in sync", |stats| count(stats.in_sync)),
+    ("kafka_topic_partition_leader_is_preferred", "1 where the preferred replica leads", |stats| {
+        i64::from(stats.is_preferred)
     }),
     (
         "kafka_topic_partition_under_replicated_partition",
         "1 where a replica is not in sync",
-        |of| i64::from(of.is_under_replicated()),
+        |stats| i64::from(stats.is_under_replicated()),
     ),
-    ("kafka_cluster_partition_underminisr", "1 below min.insync.replicas", |of| {
-        i64::from(of.is_under_min_isr())
+    ("kafka_cluster_partition_underminisr", "1 below min.insync.replicas", |stats| {
+        i64::from(stats.is_under_min_isr())
     }),
-    ("kafka_cluster_partition_atminisr", "1 where the ISR size equals min.insync.replicas", |of| {
-        i64::from(of.in_sync == of.min_in_sync)
-    }),
+    (
+        "kafka_cluster_partition_atminisr",
+        "1 where the ISR size equals min.insync.replicas",
+        |stats| i64::from(stats.in_sync == stats.min_in_sync),
+    ),
 ];
 
 pub(super) fn encode(out: &mut Exposition, services: &Services) {
@@ -77,8 +81,9 @@ pub(super) fn encode(out: &mut Exposition, services: &Services) {
     let local: Vec<Replica> = topics.iter().flat_map(|topic| replicas(services, topic)).collect();
     for (name, help, value) in LEADER_METRICS {
         let mut family = out.family(name, MetricType::Gauge, help);
-        for (labels, led) in
-            local.iter().filter_map(|of| Some((&of.labels, of.leader_stats.as_ref()?)))
+        for (labels, led) in local
+            .iter()
+            .filter_map(|partition| Some((&partition.labels, partition.leader_stats.as_ref()?)))
         {
             family.series(labels, value(led));
         }
@@ -165,11 +170,11 @@ fn encode_topics(out: &mut Exposition, services: &Services) {
 fn offline_count(services: &Services, topics: &[Arc<TopicEntry>]) -> usize {
     let image = services.metadata.image();
     let leaderless = |topic: &Arc<ottla_coordinator::metadata::TopicImage>| {
-        let of = topic.iter().filter(|(id, state)| {
+        let offline = topic.iter().filter(|(id, state)| {
             let view = services.leaders.view(topic.id, *id, state);
-            view.leader.is_none_or(|leader| image.broker(leader).is_none_or(|of| of.fenced))
+            view.leader.is_none_or(|leader| image.broker(leader).is_none_or(|broker| broker.fenced))
         });
-        of.count()
+        offline.count()
     };
     let unserved = |topic: &Arc<TopicEntry>| {
         topic.partitions().filter(|(_, partition)| partition.is_offline()).count()

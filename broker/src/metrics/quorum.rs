@@ -53,19 +53,19 @@ impl Rates {
         let active = u8::from(is_active_controller(services));
         out.gauge("kafka_controller_kafkacontroller_activecontrollercount", help, active);
         let QuorumStatus { state, leader, epoch, vote } = quorum_status(services);
-        let name = |of: &str| format!("kafka_server_raftmetrics_{of}");
+        let name = |suffix: &str| format!("kafka_server_raftmetrics_{suffix}");
         let help = "1, labelled with this node's role in the metadata quorum";
         let labels = Labels::new(&[("current_state", &state)]);
         out.family(&name("current_state"), MetricType::Gauge, help).series(&labels, 1);
         let log = services.metadata.partition();
-        for (of, help, value) in [
+        for (suffix, help, value) in [
             ("current_leader", "The active controller, -1 where none is known", i64::from(leader)),
             ("current_epoch", "The epoch of the active controller", i64::from(epoch)),
             ("current_vote", "The node that this node voted for, -1 for none", i64::from(vote)),
             ("high_watermark", "High watermark of the metadata log", log.high_watermark().get()),
             ("log_end_offset", "End offset of this node's metadata log", log.log_end().get()),
         ] {
-            out.gauge(&name(of), help, value);
+            out.gauge(&name(suffix), help, value);
         }
         let help = "Metadata voters that are unreachable from this node or have lost their disk";
         let missing = services
@@ -98,13 +98,13 @@ impl Rates {
 fn encode_links(out: &mut Exposition, services: &Services) {
     let cluster = services.cluster();
     let traffic = cluster.map(|cluster| cluster.peers.traffic()).unwrap_or_default();
-    for (of, help, value) in [
+    for (suffix, help, value) in [
         ("request", "Requests to other nodes", traffic.requests),
         ("response", "Responses from other nodes", traffic.responses),
         ("outgoing_byte", "Bytes of requests to other nodes", traffic.bytes_out),
         ("incoming_byte", "Bytes of responses from other nodes", traffic.bytes_in),
     ] {
-        out.counter(&format!("kafka_server_raftchannelmetrics_{of}"), help, value);
+        out.counter(&format!("kafka_server_raftchannelmetrics_{suffix}"), help, value);
     }
     let Some(cluster) = cluster else { return };
     let help = "Batches that were held back for a follower beyond the majority";

@@ -23,20 +23,20 @@ struct TopicTotals {
 type Value = fn(&TopicTotals) -> u64;
 
 const LEADER_METRICS: &[(&str, &str, Value)] = &[
-    ("remotecopylagbytes", "Bytes of closed segments that are not uploaded yet", |of| {
-        of.status.copy_lag_bytes
+    ("remotecopylagbytes", "Bytes of closed segments that are not uploaded yet", |stats| {
+        stats.status.copy_lag_bytes
     }),
-    ("remotecopylagsegments", "Closed segments that are not uploaded yet", |of| {
-        of.status.copy_lag_segments
+    ("remotecopylagsegments", "Closed segments that are not uploaded yet", |stats| {
+        stats.status.copy_lag_segments
     }),
-    ("remotedeletelagbytes", "Bytes in tiered storage that wait for deletion", |of| {
-        of.deletions.bytes
+    ("remotedeletelagbytes", "Bytes in tiered storage that wait for deletion", |stats| {
+        stats.deletions.bytes
     }),
-    ("remotedeletelagsegments", "Segments in tiered storage that wait for deletion", |of| {
-        of.deletions.segments
+    ("remotedeletelagsegments", "Segments in tiered storage that wait for deletion", |stats| {
+        stats.deletions.segments
     }),
-    ("remotelogsizebytes", "Bytes in tiered storage", |of| of.status.bytes),
-    ("remotelogmetadatacount", "Segments in tiered storage", |of| of.status.segments),
+    ("remotelogsizebytes", "Bytes in tiered storage", |stats| stats.status.bytes),
+    ("remotelogmetadatacount", "Segments in tiered storage", |stats| stats.status.segments),
 ];
 
 pub(super) fn encode(out: &mut Exposition, services: &Services) {
@@ -93,21 +93,22 @@ fn topics(services: &Services, storage: &TieringHandles) -> BTreeMap<TopicName, 
         let led = topic
             .partitions()
             .filter(|(_, partition)| partition.is_leader() && partition.is_responsive());
-        let tiered =
-            led.filter(|(_, of)| topic.config.tier.is_some() || of.remote_state().is_some());
+        let tiered = led.filter(|(_, partition)| {
+            topic.config.tier.is_some() || partition.remote_state().is_some()
+        });
         // A topic with uploads disabled has no upload lag.
         let uploads = topic.config.tier.as_ref().is_some_and(|tier| !tier.is_read_only);
         for (_, partition) in tiered {
             let Ok(current) = tier_status(partition) else { continue };
-            let of = topics.entry(TopicName::clone(&topic.name)).or_default();
-            of.status.segments += current.segments;
-            of.status.bytes += current.bytes;
-            of.status.copy_lag_segments += if uploads { current.copy_lag_segments } else { 0 };
-            of.status.copy_lag_bytes += if uploads { current.copy_lag_bytes } else { 0 };
+            let stats = topics.entry(TopicName::clone(&topic.name)).or_default();
+            stats.status.segments += current.segments;
+            stats.status.bytes += current.bytes;
+            stats.status.copy_lag_segments += if uploads { current.copy_lag_segments } else { 0 };
+            stats.status.copy_lag_bytes += if uploads { current.copy_lag_bytes } else { 0 };
         }
     }
-    for (name, of) in &mut topics {
-        of.deletions = storage.tiering.delete_lag(name);
+    for (name, stats) in &mut topics {
+        stats.deletions = storage.tiering.delete_lag(name);
     }
     topics
 }

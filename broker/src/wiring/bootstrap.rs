@@ -137,7 +137,7 @@ fn open_standalone(
     let random = Arc::clone(&parts.random);
     let new_cluster_id = random.next_uuid();
     // A directory that already belongs to a cluster keeps its cluster id.
-    let is_new = |dir: &PathBuf| MetaProperties::read(&*fs, dir).is_ok_and(|it| it.is_none());
+    let is_new = |dir: &PathBuf| MetaProperties::read(&*fs, dir).is_ok_and(|meta| meta.is_none());
     let cluster_id = config.node.cluster_id.clone().filter(|_| dirs.iter().all(is_new));
     let node = NodeId(config.node.node_id);
     let identity = NodeIdentity { node, cluster_id, new_cluster_id };

@@ -115,7 +115,7 @@ pub(super) fn check_addresses(
         let overlaps =
             |ip: IpAddr| ip == address.ip() || ip.is_unspecified() || address.ip().is_unspecified();
         if address.port() != 0
-            && taken.iter().any(|it| it.port() == address.port() && overlaps(it.ip()))
+            && taken.iter().any(|other| other.port() == address.port() && overlaps(other.ip()))
         {
             return Err(target.bind_error(io::ErrorKind::AddrInUse.into()));
         }

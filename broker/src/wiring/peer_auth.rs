@@ -66,7 +66,7 @@ impl PeerAuthSetup {
         let Some(authenticator) = access.authenticator(&name) else {
             return Ok(Self::unauthenticated(host));
         };
-        let accounts = accounts::secret_lines(config, access.authorizer().map(|of| &**of));
+        let accounts = accounts::secret_lines(config, access.authorizer().map(|config| &**config));
         let scheme = match &config.security.peers.secret {
             Some(secret) => AuthScheme::from_secret(config, &name, security, (secret, accounts))?,
             None if security.requires_auth() => AuthScheme::configured(config, &name, security)?,
@@ -226,8 +226,9 @@ const FORMATION_ERROR: &str = "refusing to form a new cluster whose ACLs anyone 
 /// Whether an open controller listener would defeat the authorizer. It does not where anonymous clients are
 /// super users anyway.
 fn requires_authentication(config: &BrokerConfig, access: &AccessControl) -> bool {
-    let restricts =
-        access.authorizer().is_some_and(|it| !it.super_users.contains(&Principal::anonymous()));
+    let restricts = access
+        .authorizer()
+        .is_some_and(|config| !config.super_users.contains(&Principal::anonymous()));
     restricts && !config.security.peers.allows_unauthenticated
 }
 

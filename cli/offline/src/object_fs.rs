@@ -62,7 +62,8 @@ impl StoreAddress {
         if !matches!(scheme, "s3" | "s3a" | "gs" | "az" | "azure" | "file") {
             return None;
         }
-        let (path, options) = rest.split_once('?').map_or((rest, ""), |(path, of)| (path, of));
+        let (path, options) =
+            rest.split_once('?').map_or((rest, ""), |(path, query)| (path, query));
         let path = path.trim_end_matches('/');
         let parts: Vec<&str> = path.split('/').collect();
         // Find the longest suffix that names a topic, a partition or a segment object.

@@ -198,7 +198,10 @@ pub fn total_bytes(fs: &dyn FileSystem, path: &Path) -> Result<u64, OfflineError
     match classify(fs, path)? {
         PathKind::Partition => partition(path),
         PathKind::DataDirectory => partition_dirs(fs, path)?.iter().map(|dir| partition(dir)).sum(),
-        _ => fs.open(path, OpenMode::Read).and_then(|it| it.len()).map_err(OfflineError::io(path)),
+        _ => fs
+            .open(path, OpenMode::Read)
+            .and_then(|file| file.len())
+            .map_err(OfflineError::io(path)),
     }
 }
 

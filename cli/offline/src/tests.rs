@@ -147,8 +147,8 @@ fn queries_filter_records() {
         let by_key = Query { key: Some(key.to_vec()), ..Query::default() };
         assert!(offsets(&by_key).contains(&3));
     }
-    let nobody = Query { producer: Some(ProducerId(123_456)), ..Query::default() };
-    assert_eq!(offsets(&nobody), [0; 0]);
+    let unknown_producer = Query { producer: Some(ProducerId(123_456)), ..Query::default() };
+    assert_eq!(offsets(&unknown_producer), [0; 0]);
 }
 
 #[test]

@@ -377,7 +377,7 @@ fn classify_missing_log(
         stage => stage == FileStage::Swap && name.kind == FileKind::Log,
     };
     let mut names = fs.list(dir).map_err(OfflineError::io(dir))?.into_iter();
-    let is_explained = names.any(|it| SegmentFileName::parse(&it.name).is_some_and(explains));
+    let is_explained = names.any(|entry| SegmentFileName::parse(&entry.name).is_some_and(explains));
     let is_lost = max_len > 0 && base < gapless_to && !is_explained;
     Ok(Some(if is_lost { FindingKind::LogLost } else { FindingKind::Missing }))
 }

@@ -20,9 +20,9 @@ fn args(dir: &Path, hosts: &[&str], client: &str) -> DevArgs {
 /// Runs the command and returns each file's name and state.
 fn states(args: &DevArgs, now: i64) -> Vec<(String, String)> {
     let report = dev(args, &["machine".to_owned()], now).unwrap();
-    let of = |item: &serde_json::Value, field: &str| item[field].as_str().unwrap().to_owned();
+    let text = |item: &serde_json::Value, field: &str| item[field].as_str().unwrap().to_owned();
     let name = |path: String| path.rsplit('/').next().unwrap().to_owned();
-    report.items.iter().map(|item| (name(of(item, "file")), of(item, "state"))).collect()
+    report.items.iter().map(|item| (name(text(item, "file")), text(item, "state"))).collect()
 }
 
 fn changed(args: &DevArgs, now: i64) -> Vec<String> {
@@ -46,7 +46,7 @@ fn expired_certificates_are_renewed_and_the_rest_kept() {
     assert_eq!(changed(&plain, NOW + 4 * YEAR), ["broker.pem renewed"]);
     let broker = Identity::read(&dir.join("broker.pem")).unwrap().unwrap().certificate;
     for host in ["localhost", "127.0.0.1", "::1", "machine", "kafka.example"] {
-        assert!(broker.hosts.iter().any(|of| of == host), "{host}: {broker:?}");
+        assert!(broker.hosts.iter().any(|name| name == host), "{host}: {broker:?}");
     }
     let late = changed(&plain, NOW + 12 * YEAR);
     assert_eq!(

@@ -84,8 +84,11 @@ impl Decoder {
         self.registry.as_ref()?;
         let parts = [("key", KEY_HEADER, record.key), ("value", VALUE_HEADER, record.value)];
         let [key, value] = parts.map(|(part, header, data)| {
-            let header =
-                record.headers.iter().rfind(|it| it.0 == header.as_bytes()).and_then(|it| it.1);
+            let header = record
+                .headers
+                .iter()
+                .rfind(|pair| pair.0 == header.as_bytes())
+                .and_then(|pair| pair.1);
             // Checked here, because an error from `parse` would allocate for every plain record.
             let data =
                 data.filter(|data| header.is_some() || matches!(data.first(), Some(0 | 1)))?;

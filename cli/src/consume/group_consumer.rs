@@ -85,8 +85,10 @@ fn resume_positions(
     let position = |partition: &Partition| {
         let offset = committed.get(partition);
         match states.get(partition) {
-            Some(known) if known.committed == offset.map(|of| of.offset) => Some(known.position),
-            _ => offset.map(|of| FetchPosition { offset: of.offset, epoch: of.epoch }),
+            Some(known) if known.committed == offset.map(|commit| commit.offset) => {
+                Some(known.position)
+            }
+            _ => offset.map(|commit| FetchPosition { offset: commit.offset, epoch: commit.epoch }),
         }
     };
     assigned

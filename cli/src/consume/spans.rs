@@ -92,7 +92,8 @@ pub(super) async fn resolve(
     }
     let mut spans = BTreeMap::new();
     for partition in partitions.iter().filter(|partition| !unavailable.contains(partition)) {
-        let [start, end, at_from, at_to] = found.each_ref().map(|of| of.get(partition).copied());
+        let [start, end, at_from, at_to] =
+            found.each_ref().map(|offsets| offsets.get(partition).copied());
         let bounds = Bounds { start: start.unwrap_or(0), end: end.unwrap_or(0), at_time: None };
         spans.insert(partition.clone(), plan.span(bounds, from, (at_from, at_to)));
     }

@@ -66,8 +66,10 @@ async fn check_topics(client: &Client, names: &[String]) -> Vec<Step> {
     let mut steps = Vec::new();
     for result in &response.results {
         let topic = Resource::Topic(result.resource_name.to_string());
-        let overrides =
-            result.configs.iter().filter(|it| it.config_source == ConfigSource::Topic.code());
+        let overrides = result
+            .configs
+            .iter()
+            .filter(|config| config.config_source == ConfigSource::Topic.code());
         let warnings = overrides.filter_map(|config| {
             ignored::warning_for_key(
                 catalog::lookup(Scope::Topic, &config.name)?,

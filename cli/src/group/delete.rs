@@ -159,7 +159,7 @@ async fn delete_share_offsets(
     let mut topics: Vec<String> = partitions.iter().map(|(topic, _)| topic.clone()).collect();
     topics.dedup();
     let omitted =
-        offsets.committed.keys().find(|of| topics.contains(&of.0) && !partitions.contains(of));
+        offsets.committed.keys().find(|key| topics.contains(&key.0) && !partitions.contains(key));
     if let Some((topic, _)) = omitted {
         return Err(Failure::usage(format!(
             "{group} is a share group, whose offsets can be deleted only for whole topics: \
@@ -167,8 +167,8 @@ async fn delete_share_offsets(
         )));
     }
     let codes = share_groups::delete_offsets(client, group, &topics).await?;
-    let of = |partition: &Partition| Some((partition.clone(), *codes.get(&partition.0)?));
-    Ok(partitions.iter().filter_map(of).collect())
+    let with_code = |partition: &Partition| Some((partition.clone(), *codes.get(&partition.0)?));
+    Ok(partitions.iter().filter_map(with_code).collect())
 }
 
 fn plan(

@@ -38,7 +38,7 @@ pub(super) fn run(args: &PathArgs) -> Result<Report, Failure> {
     let (mut items, mut failures, mut corrupt) = (Vec::new(), Vec::new(), false);
     for path in &args.paths {
         let mut each = |found: PartitionStat| {
-            corrupt |= found.findings.iter().any(|it| it.severity() >= Severity::BitRot);
+            corrupt |= found.findings.iter().any(|finding| finding.severity() >= Severity::BitRot);
             items.push(item(&found));
         };
         let done = location::open(path).and_then(|(fs, path)| {

@@ -92,7 +92,7 @@ impl ReadyMessage {
             .filter_map(|(name, address)| Some((Arc::from(name.as_str()), address.parse().ok()?)));
         let bound: Vec<(Arc<str>, SocketAddr)> = bound.collect();
         let is_secure =
-            config.value("ottla.http.listener").is_some_and(|of| of.starts_with("https"));
+            config.value("ottla.http.listener").is_some_and(|url| url.starts_with("https"));
         let scheme = if is_secure { "https" } else { "http" };
         let data = |config: &ServerConfig| {
             let directories = config.value("log.dirs").or_else(|| config.value("log.dir"));
@@ -103,7 +103,10 @@ impl ReadyMessage {
             http: broker.http.as_ref().map(|address| format!("{scheme}://{address}")),
             console: broker.console.clone(),
             schema_registry: broker.schema_registry.clone(),
-            schema_registries: brokers.iter().filter_map(|it| it.schema_registry.clone()).collect(),
+            schema_registries: brokers
+                .iter()
+                .filter_map(|broker| broker.schema_registry.clone())
+                .collect(),
             control: None,
             pid: std::process::id(),
             cluster_id: broker.cluster_id.clone(),
@@ -219,14 +222,14 @@ fn warnings(config: &ServerConfig, bound: &[(Arc<str>, SocketAddr)]) -> Vec<Stri
 
 /// The listeners that give unauthenticated clients on other machines full access.
 fn open_listeners(config: &BrokerConfig, bound: &[(Arc<str>, SocketAddr)]) -> Vec<String> {
-    let requires_acls = config
-        .security
-        .authorizer
-        .as_ref()
-        .is_some_and(|of| !of.allow_without_acl && !of.super_users.contains("User:ANONYMOUS"));
+    let requires_acls = config.security.authorizer.as_ref().is_some_and(|authorizer| {
+        !authorizer.allow_without_acl && !authorizer.super_users.contains("User:ANONYMOUS")
+    });
     let is_plain = |name: &str| {
         let mut clients = config.listeners.broker_listeners();
-        clients.any(|of| of.name == name && of.protocol == SecurityProtocol::Plaintext)
+        clients.any(|listener| {
+            listener.name == name && listener.protocol == SecurityProtocol::Plaintext
+        })
     };
     let open = bound
         .iter()
@@ -244,8 +247,11 @@ mod tests {
             let values = pairs.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned()));
             let layers = ottla_config::ConfigLayers::from_static(values.collect());
             let config = BrokerConfig::from_layers(&layers).expect("valid");
-            let bound = |of: &ottla_config::listener::Listener| {
-                (Arc::from(of.name.as_str()), format!("{host}:1").parse().expect("an address"))
+            let bound = |listener: &ottla_config::listener::Listener| {
+                (
+                    Arc::from(listener.name.as_str()),
+                    format!("{host}:1").parse().expect("an address"),
+                )
             };
             let bound: Vec<_> = config.listeners.listeners.iter().map(bound).collect();
             open_listeners(&config, &bound)

@@ -60,7 +60,8 @@ impl Cluster {
             socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
             socket
         });
-        self.addresses = sockets.iter().map(|of| of.local_addr().unwrap().to_string()).collect();
+        self.addresses =
+            sockets.iter().map(|socket| socket.local_addr().unwrap().to_string()).collect();
         // Only Linux lets a node listen on a port that is reserved like this.
         self.reserved.extend(sockets.into_iter().filter(|_| cfg!(target_os = "linux")));
         let (clients, controllers) = self.addresses.split_at(3);
@@ -220,7 +221,7 @@ fn a_survivor_recovers_the_cluster_and_the_lost_nodes_rejoin() {
     cluster.poll("the offsets on node 0", || {
         let log = |dir| cluster.path(format!("0/{dir}/__consumer_offsets-0/{:020}.log", 0));
         (
-            ["a", "b"].iter().any(|dir| log(dir).metadata().is_ok_and(|of| of.len() > 0)),
+            ["a", "b"].iter().any(|dir| log(dir).metadata().is_ok_and(|file| file.len() > 0)),
             String::new(),
         )
     });

@@ -60,7 +60,8 @@ fn start(dir: &Path) -> TestCluster {
         listeners.push(name.to_uppercase());
         map.push(format!("{}:SSL", name.to_uppercase()));
     }
-    let listeners: Vec<_> = listeners.iter().map(|of| format!("{of}://127.0.0.1:0")).collect();
+    let listeners: Vec<_> =
+        listeners.iter().map(|protocol| format!("{protocol}://127.0.0.1:0")).collect();
     builder
         .config("listeners", &listeners.join(","))
         .config("listener.security.protocol.map", &map.join(","))
@@ -115,7 +116,7 @@ fn every_connection_failure_is_reported_with_its_fix() {
         ("PASSWORD", &[], "", "security.protocol=SASL_PLAINTEXT"),
     ] {
         let address = cluster.listener_of(1, listener).unwrap();
-        let settings: Vec<String> = settings.iter().map(|of| (*of).to_owned()).collect();
+        let settings: Vec<String> = settings.iter().map(|setting| (*setting).to_owned()).collect();
         for (args, code) in [("doctor", 3), ("topic list --timeout 20s", 4)] {
             let (exit, printed) = run(address, args, &settings);
             assert_eq!(exit, Some(code), "{listener} {settings:?}: {printed}");

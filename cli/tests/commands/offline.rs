@@ -45,7 +45,7 @@ fn samples() -> tempfile::TempDir {
         let to = directory.path().join(name);
         std::fs::create_dir(&to).unwrap();
         for file in std::fs::read_dir(&sample).unwrap().map(|entry| entry.unwrap().path()) {
-            if file.extension().is_none_or(|of| of != "txt") {
+            if file.extension().is_none_or(|ext| ext != "txt") {
                 std::fs::copy(&file, to.join(file.file_name().unwrap())).unwrap();
             }
         }

@@ -92,10 +92,10 @@ fn nothing_is_sent_or_reported_after_a_rejected_record() {
 fn records_written_despite_a_rejected_one_are_reported() {
     let cluster = TestCluster::builder().topic("t", 3).start_blocking().unwrap();
     let value = |size: usize| "x".repeat(size);
-    let record = |of: usize| {
+    let record = |partition: usize| {
         format!(
-            "{{\"partition\":{of},\"value\":\"{}\"}}\n",
-            value(1 + 2_000_000 * usize::from(of == 0))
+            "{{\"partition\":{partition},\"value\":\"{}\"}}\n",
+            value(1 + 2_000_000 * usize::from(partition == 0))
         )
     };
     let (code, _, err) =

@@ -81,7 +81,7 @@ fn await_uploads(data: &Path) {
     let deadline = Instant::now() + Duration::from_secs(60);
     loop {
         let logs =
-            files(data).into_iter().filter(|path| path.extension().is_some_and(|of| of == "log"));
+            files(data).into_iter().filter(|path| path.extension().is_some_and(|ext| ext == "log"));
         let in_topic = |path: &PathBuf| path.parent().is_some_and(|dir| dir.ends_with("orders-0"));
         let left = logs.filter(in_topic).count();
         if left == 3 {
@@ -111,7 +111,7 @@ fn copy(from: &Path, to: &Path) {
 
 fn values(cluster: &TestCluster) -> Vec<String> {
     let records = cluster.records("orders").unwrap();
-    records.into_iter().map(|of| String::from_utf8(of.value.unwrap()).unwrap()).collect()
+    records.into_iter().map(|record| String::from_utf8(record.value.unwrap()).unwrap()).collect()
 }
 
 fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {

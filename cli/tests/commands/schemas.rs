@@ -83,7 +83,7 @@ fn the_manual_runs_as_printed() {
     for block in include_str!("../../../docs/schemas.md").split("```console").skip(1) {
         for step in block.split_once("```").unwrap().0.split("\n$ ").skip(1) {
             let (line, expected) = step.split_once('\n').unwrap_or((step, ""));
-            let exit = line.split_once("# exit code ").map_or(0, |it| it.1.parse().unwrap());
+            let exit = line.split_once("# exit code ").map_or(0, |parts| parts.1.parse().unwrap());
             let text = dev.run(&format!("OLD_REGISTRY={}; {line}", old.url), exit);
             assert!(expected.split('…').all(|part| text.contains(part)), "{step}\n{text}");
         }

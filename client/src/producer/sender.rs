@@ -105,7 +105,8 @@ pub(super) struct WrittenStats {
 
 impl SendOutcome {
     fn record_ack(&mut self, batch: &Batch, base: i64) {
-        let records = records::Batch::parse(&batch.bytes).map_or(0, |it| it.header().records_count);
+        let records =
+            records::Batch::parse(&batch.bytes).map_or(0, |parsed| parsed.header().records_count);
         let records = i64::from(records);
         let last = if base < 0 { -1 } else { base + records - 1 };
         let none = WrittenStats { records: 0, bytes: 0, first: base, last };

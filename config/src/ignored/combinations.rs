@@ -41,7 +41,7 @@ pub(super) fn warnings(values: &Values) -> Vec<Warning> {
         return found;
     };
     let has_ssl_listener =
-        listeners.listeners.iter().any(|of| of.protocol == SecurityProtocol::Ssl);
+        listeners.listeners.iter().any(|listener| listener.protocol == SecurityProtocol::Ssl);
     if matches!(text(CLIENT_AUTH), "required" | "requested") && !has_ssl_listener {
         let reason = format!(
             "it applies to SSL listeners, and there is none; for a SASL_SSL listener write \
@@ -73,10 +73,11 @@ pub fn warning_for_dynamic(name: &str, values: &Values) -> Option<Warning> {
     let key = catalog::listener_override(name)?;
     let (written, _) = name.strip_prefix("listener.name.")?.split_once('.')?;
     let listeners = Listeners::from_typed(TypedValues::new(Scope::Broker, values)).ok()?;
-    let is_static = match listeners.listeners.iter().find(|of| of.name.to_lowercase() == written) {
-        Some(listener) => listener.role == ListenerRole::Controller && is_cluster(values),
-        None => written == "http",
-    };
+    let is_static =
+        match listeners.listeners.iter().find(|listener| listener.name.to_lowercase() == written) {
+            Some(listener) => listener.role == ListenerRole::Controller && is_cluster(values),
+            None => written == "http",
+        };
     let is_security = key.name.starts_with("ssl.") || key.name.starts_with("sasl.");
     (is_static && is_security).then(|| Warning {
         name: name.to_owned(),
@@ -106,11 +107,11 @@ fn is_cluster(values: &Values) -> bool {
 }
 
 fn is_https(values: &Values) -> bool {
-    values.get("ottla.http.listener").is_some_and(|it| it.starts_with("https://"))
+    values.get("ottla.http.listener").is_some_and(|url| url.starts_with("https://"))
 }
 
 fn is_registry_https(values: &Values) -> bool {
-    values.get("ottla.schema.registry.listener").is_some_and(|it| it.starts_with("https://"))
+    values.get("ottla.schema.registry.listener").is_some_and(|url| url.starts_with("https://"))
 }
 
 /// The encryption and authentication keys that are set but that no listener uses, each with the reason.
@@ -130,7 +131,10 @@ fn unused_protections(listeners: &Listeners, values: &Values) -> Vec<(&'static s
         values.get(SECRET_REQUIRED).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
     let has_credentials = is_set(values, "ottla.cluster.secret.file")
         || (uses_sasl && values.keys().any(|name| name.ends_with(JAAS)))
-        || listeners.listeners.iter().any(|of| of.role == ListenerRole::Controller && has_tls(of));
+        || listeners
+            .listeners
+            .iter()
+            .any(|listener| listener.role == ListenerRole::Controller && has_tls(listener));
     if is_required && !has_credentials {
         let reason = "this node has neither a secret nor passwords to check a joining broker with; run \
                       `ottla cluster secret FILE` and set ottla.cluster.secret.file.";
@@ -141,8 +145,11 @@ fn unused_protections(listeners: &Listeners, values: &Values) -> Vec<(&'static s
 
 /// Kafka replicates over the inter-broker listener; Ottla replicates over the controller listener.
 fn unencrypted_replication(listeners: &Listeners) -> Option<String> {
-    listeners.broker_listeners().find(|of| of.name == listeners.inter_broker && has_tls(of))?;
-    let controller = listeners.listeners.iter().find(|of| of.role == ListenerRole::Controller)?;
+    listeners
+        .broker_listeners()
+        .find(|listener| listener.name == listeners.inter_broker && has_tls(listener))?;
+    let controller =
+        listeners.listeners.iter().find(|listener| listener.role == ListenerRole::Controller)?;
     let name = &controller.name;
     (!has_tls(controller)).then(|| {
         format!(
@@ -184,7 +191,8 @@ fn unused_override(
     if written == "http" && is_https(values) && is_tls {
         return None;
     }
-    let Some(listener) = listeners.listeners.iter().find(|of| of.name.to_lowercase() == written)
+    let Some(listener) =
+        listeners.listeners.iter().find(|listener| listener.name.to_lowercase() == written)
     else {
         return Some(format!("listeners has no listener named {}.", written.to_uppercase()));
     };
@@ -201,7 +209,8 @@ fn unused_override(
     let enabled = values
         .get(&format!("listener.name.{written}.{MECHANISMS}"))
         .or_else(|| values.get(MECHANISMS));
-    let is_enabled = enabled
-        .is_some_and(|list| list.split(',').any(|it| it.trim().eq_ignore_ascii_case(mechanism)));
+    let is_enabled = enabled.is_some_and(|list| {
+        list.split(',').any(|name| name.trim().eq_ignore_ascii_case(mechanism))
+    });
     (!is_enabled).then(|| format!("{} is not in {MECHANISMS}.", mechanism.to_uppercase()))
 }

@@ -102,7 +102,7 @@ pub fn intended_key(name: &str) -> Option<String> {
         return Some(catalog::broker_default_of_group_key(name));
     }
     let Some((listener, rest)) =
-        name.strip_prefix("listener.name.").and_then(|it| it.split_once('.'))
+        name.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'))
     else {
         return similar_key(name).map(str::to_owned);
     };

@@ -31,20 +31,20 @@ fn the_most_specific_key_wins() {
         ("listener.name.out.sasl.enabled.mechanisms", "PLAIN"),
     ];
     let config = check(SecurityProtocol::SaslPlaintext, &pairs).unwrap();
-    let of = |listener: &str| {
+    let summary = |listener: &str| {
         let security = config.listener(listener).unwrap();
         assert_eq!(security.tls, None);
         let mechanisms = &security.sasl.as_ref().unwrap().mechanisms;
-        let told = mechanisms.iter().map(|of| {
-            let jaas = of.jaas.as_ref().map(|jaas| jaas.expose().to_owned());
-            (of.name.clone(), jaas, of.session_max.map(|max| max.as_secs()))
+        let told = mechanisms.iter().map(|entry| {
+            let jaas = entry.jaas.as_ref().map(|jaas| jaas.expose().to_owned());
+            (entry.name.clone(), jaas, entry.session_max.map(|max| max.as_secs()))
         });
         told.collect::<Vec<_>>()
     };
     let (plain, scram) = ("PLAIN".to_owned(), "SCRAM-SHA-512".to_owned());
     let line = Some("a.B required;".to_owned());
-    assert_eq!(of("IN"), [(plain.clone(), line, None), (scram, None, Some(6))]);
-    assert_eq!(of("OUT"), [(plain, None, Some(5))]);
+    assert_eq!(summary("IN"), [(plain.clone(), line, None), (scram, None, Some(6))]);
+    assert_eq!(summary("OUT"), [(plain, None, Some(5))]);
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn delegation_tokens_need_a_key() {
 
 #[test]
 fn the_secret_of_a_cluster_is_for_its_controller_listeners() {
-    let of = |role, pairs: &[(&str, &str)]| {
+    let load = |role, pairs: &[(&str, &str)]| {
         let values: Values =
             pairs.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
         let (name, protocol) = ("PEERS".to_owned(), SecurityProtocol::Plaintext);
@@ -141,23 +141,23 @@ fn the_secret_of_a_cluster_is_for_its_controller_listeners() {
             .map_err(|error| error.to_string())
     };
     let secret = ("ottla.cluster.secret.file", "/s");
-    let config = of(ListenerRole::Controller, &[secret]).unwrap();
+    let config = load(ListenerRole::Controller, &[secret]).unwrap();
     assert_eq!(
         config.peers.secret,
         Some(ClusterSecretConfig { path: "/s".into(), is_required: true })
     );
     let mechanisms = &config.listener("PEERS").unwrap().sasl.as_ref().unwrap().mechanisms;
     assert_eq!(mechanisms[0].name, "SCRAM-SHA-512");
-    let without = of(ListenerRole::Controller, &[]).unwrap();
+    let without = load(ListenerRole::Controller, &[]).unwrap();
     assert!(without.listener("PEERS").unwrap().is_plaintext());
     assert_eq!(without.peers.is_auth_required, None, "the cluster knows");
-    let closing = of(ListenerRole::Controller, &[("ottla.cluster.secret.required", "true")]);
+    let closing = load(ListenerRole::Controller, &[("ottla.cluster.secret.required", "true")]);
     assert_eq!(closing.unwrap().peers.is_auth_required, Some(true));
     let proving = without.listener("PEERS").unwrap().with_peer_auth(Secret::new("geheim"));
     assert!(proving.requires_auth() && !format!("{proving:?}").contains("geheim"));
-    let alone = of(ListenerRole::Broker, &[secret]).unwrap_err();
+    let alone = load(ListenerRole::Broker, &[secret]).unwrap_err();
     assert!(alone.contains("controller.listener.names"), "{alone}");
     let line = ("listener.name.peers.plain.sasl.jaas.config", "x required password=\"geheim\";");
-    let both = of(ListenerRole::Controller, &[secret, line]).unwrap_err();
+    let both = load(ListenerRole::Controller, &[secret, line]).unwrap_err();
     assert!(both.contains("keep one") && !both.contains("geheim"), "{both}");
 }

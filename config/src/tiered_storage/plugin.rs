@@ -151,7 +151,9 @@ pub(super) fn encryption(typed: TypedValues<'_>) -> Result<Option<EncryptionConf
     };
     let pairs = names.map(pair).collect::<Result<Vec<_>, ConfigError>>()?;
     let active = if is_enabled { Some(required(ACTIVE)?.to_owned()) } else { None };
-    if let Some(active) = active.as_ref().filter(|name| pairs.iter().all(|it| it.name != **name)) {
+    if let Some(active) =
+        active.as_ref().filter(|name| pairs.iter().all(|pair| pair.name != **name))
+    {
         return reject(format!("{PREFIX}{ACTIVE}={active} is not listed in {PREFIX}{PAIRS}"));
     }
     Ok(Some(EncryptionConfig { active, pairs }))

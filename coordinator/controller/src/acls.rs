@@ -170,7 +170,7 @@ mod tests {
         cluster.run(CreateAcls(vec![binding("b", read)]));
         cluster.check_replay();
         let deleted = cluster.run(DeleteAcls(vec![filter(Some("a")), filter(None)]));
-        let counts: Vec<usize> = deleted.into_iter().map(|of| of.unwrap().len()).collect();
+        let counts: Vec<usize> = deleted.into_iter().map(|result| result.unwrap().len()).collect();
         assert_eq!((counts, cluster.delta.records), (vec![2, 3], 3));
         assert!(cluster.image.security().acls().is_empty());
         cluster.check_replay();

@@ -64,7 +64,7 @@ pub(super) fn place(
     random: &mut Random,
 ) -> Result<Vec<Vec<NodeId>>, PlacementError> {
     let is_stopping =
-        |id| image.broker(id).is_some_and(|it| !it.fenced && it.in_controlled_shutdown);
+        |id| image.broker(id).is_some_and(|broker| !broker.fenced && broker.in_controlled_shutdown);
     let (mut reserve, mut brokers): (Vec<UsableBroker>, Vec<UsableBroker>) = image
         .brokers()
         .filter(|broker| !image.is_cordoned(broker.registration.id))

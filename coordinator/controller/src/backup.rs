@@ -197,8 +197,9 @@ mod tests {
         assert_eq!(read.image.cluster_id(), cluster.image.cluster_id());
         let seen = |image: &MetadataImage| {
             let topics = image.topics();
-            let seen = topics
-                .map(|of| (of.name.clone(), of.id, of.partitions.len(), of.replication_factor()));
+            let seen = topics.map(|topic| {
+                (topic.name.clone(), topic.id, topic.partitions.len(), topic.replication_factor())
+            });
             seen.collect::<Vec<_>>()
         };
         assert_eq!(seen(&read.image), seen(&cluster.image));

@@ -46,7 +46,7 @@ impl<'a> DecideContext<'a> {
         partitions: &[Vec<NodeId>],
     ) -> Result<(), BrokerFull> {
         let topics =
-            image.topics.values().map(|topic| topic.partitions.iter().map(|it| &it.replicas));
+            image.topics.values().map(|topic| topic.partitions.iter().map(|state| &state.replicas));
         let features_of = |node| image.broker(node).map(|broker| &broker.registration.features);
         self.capacity.admit(partitions, topics, features_of)
     }
@@ -58,7 +58,7 @@ impl<'a> DecideContext<'a> {
         adding: &[NodeId],
     ) -> Result<(), BrokerFull> {
         let topics =
-            image.topics.values().map(|topic| topic.partitions.iter().map(|it| &it.replicas));
+            image.topics.values().map(|topic| topic.partitions.iter().map(|state| &state.replicas));
         let features_of = |node| image.broker(node).map(|broker| &broker.registration.features);
         self.capacity.admit_replicas(adding, topics, features_of)
     }

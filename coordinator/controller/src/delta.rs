@@ -81,7 +81,10 @@ impl MetadataDelta {
                 .filter(|resource| after.configs(resource).is_none())
                 .collect();
             let all = before.all_config_resources().chain(after.all_config_resources());
-            delta.configs = all.filter(|of| !same(of) && !deleted.contains(*of)).cloned().collect();
+            delta.configs = all
+                .filter(|resource| !same(resource) && !deleted.contains(*resource))
+                .cloned()
+                .collect();
         }
         if !Arc::ptr_eq(&before.brokers, &after.brokers) {
             let ids = before.brokers().chain(after.brokers()).map(|broker| broker.registration.id);

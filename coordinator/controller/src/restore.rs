@@ -210,7 +210,8 @@ fn settings(
 ) {
     for resource in lost.all_config_resources() {
         let Some(backed_up) = lost.configs(resource) else { continue };
-        let mut all = image.configs(resource).map(|of| (**of).clone()).unwrap_or_default();
+        let mut all =
+            image.configs(resource).map(|configs| (**configs).clone()).unwrap_or_default();
         let new: BTreeMap<&String, &String> =
             backed_up.iter().filter(|(key, _)| !all.contains_key(*key)).collect();
         if new.is_empty() {
@@ -239,8 +240,8 @@ fn settings(
                 }));
             }
             Err(error) => {
-                let of = if name.is_empty() { "all brokers" } else { name };
-                restored.rejected.push((format!("settings of {of}"), error));
+                let target = if name.is_empty() { "all brokers" } else { name };
+                restored.rejected.push((format!("settings of {target}"), error));
             }
         }
     }
@@ -269,7 +270,8 @@ fn restore_security(
                 is_new
             }
             MetadataRecord::ClientQuota { entity, key, .. } => {
-                let known = existing.quotas().get(entity).is_some_and(|of| of.contains_key(key));
+                let known =
+                    existing.quotas().get(entity).is_some_and(|quotas| quotas.contains_key(key));
                 restored.quotas += usize::from(!known);
                 !known
             }

@@ -50,8 +50,10 @@ impl SecurityImage {
 
     /// The users with their mechanisms and iteration counts.
     pub fn credentials(&self) -> impl Iterator<Item = (&str, Vec<(ScramHash, i32)>)> {
-        self.credentials.iter().map(|(user, of)| {
-            let known = of.iter().map(|(mechanism, of)| (*mechanism, of.iterations));
+        self.credentials.iter().map(|(user, credentials)| {
+            let known = credentials
+                .iter()
+                .map(|(mechanism, credential)| (*mechanism, credential.iterations));
             (user.as_str(), known.collect())
         })
     }

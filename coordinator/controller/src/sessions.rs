@@ -171,7 +171,7 @@ mod tests {
         let epoch = cluster.image.broker(NodeId(1)).unwrap().registration.epoch;
         sessions.record_heartbeat(NodeId(1), epoch, at(105));
         let expired = sessions.expired(&cluster.image, at(110));
-        assert_eq!(expired.iter().map(|of| of.id).collect::<Vec<_>>(), [NodeId(0)]);
+        assert_eq!(expired.iter().map(|broker| broker.id).collect::<Vec<_>>(), [NodeId(0)]);
         for change in expired {
             cluster.run(change).unwrap();
         }

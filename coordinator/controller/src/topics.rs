@@ -280,7 +280,8 @@ fn place_replicas(
 ) -> Result<Vec<Vec<NodeId>>, ControllerError> {
     let factor = match topic.replication_factor {
         -1 if context.settings.has_automatic_factor(image) => {
-            let usable = image.brokers().filter(|it| !image.is_cordoned(it.registration.id));
+            let usable =
+                image.brokers().filter(|broker| !image.is_cordoned(broker.registration.id));
             // Never two: both would be needed for a majority.
             if usable.count() >= usize::from(SAFE_FACTOR.unsigned_abs()) { SAFE_FACTOR } else { 1 }
         }

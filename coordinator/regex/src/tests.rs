@@ -57,7 +57,7 @@ fn expressions_match_what_they_match_in_re2() {
         (r"(^__consumer_offsets$)", "6"),
     ] {
         let expression = compile(text, Syntax::Re2, Charset::Ascii, 1 << 18);
-        assert_eq!(expression.map(|of| matched(&of)).as_deref(), Ok(expected), "{text}");
+        assert_eq!(expression.map(|regex| matched(&regex)).as_deref(), Ok(expected), "{text}");
     }
 }
 

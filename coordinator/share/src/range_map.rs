@@ -119,7 +119,7 @@ mod tests {
             }
             let flat = |ranges: Vec<(i64, i64, &u8)>| -> Vec<(i64, u8)> {
                 let offsets = ranges.into_iter();
-                offsets.flat_map(|(first, last, of)| (first..=last).map(|at| (at, *of))).collect()
+                offsets.flat_map(|(first, last, value)| (first..=last).map(|at| (at, *value))).collect()
             };
             let expected: Vec<_> = single.iter().map(|(offset, value)| (*offset, *value)).collect();
             prop_assert_eq!(&flat(spans.iter().collect()), &expected);

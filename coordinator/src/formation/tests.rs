@@ -169,7 +169,7 @@ fn only_a_later_recovery_of_the_same_cluster_supersedes() {
             .link_id()
     };
     let later = |one: String, other: String| {
-        Recovery::between(&one, &other).map(|of| (of.number, of.directory))
+        Recovery::between(&one, &other).map(|recovery| (recovery.number, recovery.directory))
     };
     assert_eq!(id("x", 0, 0), "x", "as earlier releases send it");
     assert_eq!(later(id("x", 0, 0), id("x", 1, 77)), Some((1, 77)));

@@ -190,12 +190,15 @@ impl LeadershipTable {
         let state = self.state.read();
         let mut pending = state.announced.range(after.saturating_add(1)..);
         let changes: Vec<_> =
-            pending.by_ref().take(limit).map(|(sequence, it)| (*sequence, it)).collect();
+            pending.by_ref().take(limit).map(|(sequence, change)| (*sequence, change)).collect();
         let upto = match (pending.next(), changes.last()) {
             (Some(_), Some((sequence, _))) => *sequence,
             _ => state.last_sequence,
         };
-        Announcements { upto, changes: changes.into_iter().map(|(_, it)| it.clone()).collect() }
+        Announcements {
+            upto,
+            changes: changes.into_iter().map(|(_, change)| change.clone()).collect(),
+        }
     }
 
     /// Applies the announcements received from node `from`.
@@ -372,9 +375,9 @@ mod tests {
     fn elections_and_isr_changes_are_counted() {
         let table = LeadershipTable::new(ME);
         let counts = || {
-            let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+            let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
             let all = table.counts();
-            [of(&all.elected), of(&all.shrunk), of(&all.expanded)]
+            [load(&all.elected), load(&all.shrunk), load(&all.expanded)]
         };
         table.claim(group(0), LeaderEpoch(1), vec![ME]);
         assert_eq!(counts(), [1, 0, 0]);

@@ -133,9 +133,10 @@ mod tests {
         GroupId { topic: TOPIC, partition: PartitionId(partition) }
     }
 
-    fn listed(of: &[(i32, i32)]) -> BTreeMap<Uuid, ThrottledReplicas> {
-        let of = of.iter().map(|(partition, node)| (PartitionId(*partition), NodeId(*node)));
-        BTreeMap::from([(TOPIC, ThrottledReplicas::Listed(of.collect()))])
+    fn listed(pairs: &[(i32, i32)]) -> BTreeMap<Uuid, ThrottledReplicas> {
+        let replicas =
+            pairs.iter().map(|(partition, node)| (PartitionId(*partition), NodeId(*node)));
+        BTreeMap::from([(TOPIC, ThrottledReplicas::Listed(replicas.collect()))])
     }
 
     #[test]

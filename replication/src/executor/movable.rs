@@ -106,7 +106,8 @@ pub(crate) fn set_computing(computing: bool) {
 
 /// Moves the future whose inline scope this thread is running, unless that future is the caller.
 pub(crate) fn move_current() {
-    let idle = CURRENT.with_borrow_mut(|it| it.take_if(|it| it.state.lock().future.is_some()));
+    let idle = CURRENT
+        .with_borrow_mut(|current| current.take_if(|task| task.state.lock().future.is_some()));
     if let Some(idle) = idle {
         idle.move_to(&Handle::current());
     }

@@ -167,7 +167,7 @@ pub fn off_worker<T>(step: impl FnOnce() -> T) -> T {
 /// How many threads are in [`blocking`].
 #[must_use]
 pub fn blocked_threads() -> usize {
-    WORKERS.with(|workers| workers.get().map_or(0, |it| it.blocked.load(Ordering::Relaxed)))
+    WORKERS.with(|workers| workers.get().map_or(0, |pool| pool.blocked.load(Ordering::Relaxed)))
 }
 
 /// Waits for a permit for an expensive computation, which bounds the threads and memory of such work. One
@@ -252,7 +252,9 @@ mod tests {
     fn one_key_cannot_take_all_computation_permits() {
         let runtime = runtime(1).unwrap();
         let granted = runtime.spawn(async {
-            [1, 1, 2, 3].map(|key| computation_permit(key).now_or_never()).map(|it| it.is_some())
+            [1, 1, 2, 3]
+                .map(|key| computation_permit(key).now_or_never())
+                .map(|permit| permit.is_some())
         });
         assert_eq!(runtime.block_on(granted).unwrap(), [true, false, true, false]);
     }

@@ -110,7 +110,7 @@ impl Partition {
         };
         let events = group.map(|events| events.upgrade());
         events.iter().flatten().for_each(|events| events.on_tick());
-        let awaited = events.map(|of| of.is_some_and(|events| events.awaits_flush()));
+        let awaited = events.map(|events| events.is_some_and(|events| events.awaits_flush()));
         let mut state = self.state.lock();
         let since = now.since(state.flush_checked);
         let awaited =

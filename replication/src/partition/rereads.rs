@@ -68,7 +68,7 @@ impl Watch {
     fn record(&mut self, client: u64, from: Offset) -> bool {
         self.reads_left -= 1;
         if from >= self.since {
-            let known = self.readers.iter().position(|of| of.client == client);
+            let known = self.readers.iter().position(|reader| reader.client == client);
             let known = known.map(|at| self.readers.remove(at));
             let mut reader = known.unwrap_or(Reader { client, last: Offset::NONE, reread: None });
             reader.record(from);
@@ -82,7 +82,7 @@ impl Watch {
 
     /// The offset that one client has re-read most often.
     fn reread(&self) -> Option<(Offset, u32)> {
-        self.readers.iter().filter_map(|of| of.reread).max_by_key(|(_, times)| *times)
+        self.readers.iter().filter_map(|reader| reader.reread).max_by_key(|(_, times)| *times)
     }
 }
 

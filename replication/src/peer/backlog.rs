@@ -20,7 +20,8 @@ impl Backlog {
     /// The account of requests that wait for `disk`.
     pub(super) fn account(&mut self, disk: Option<&Arc<DiskActivity>>) -> usize {
         let wanted = disk.map(Arc::as_ptr);
-        let known = self.accounts.iter().position(|it| it.0.as_ref().map(Arc::as_ptr) == wanted);
+        let known =
+            self.accounts.iter().position(|entry| entry.0.as_ref().map(Arc::as_ptr) == wanted);
         known.unwrap_or_else(|| {
             self.accounts.push((disk.cloned(), 0));
             self.accounts.len() - 1
@@ -32,9 +33,11 @@ impl Backlog {
     }
 
     pub(super) fn is_full(&self, bytes_max: usize) -> bool {
-        let moving =
-            self.accounts.iter().filter(|it| !it.0.as_ref().is_some_and(|it| it.is_overdue()));
-        moving.map(|it| it.1).sum::<usize>() >= bytes_max
+        let moving = self
+            .accounts
+            .iter()
+            .filter(|entry| !entry.0.as_ref().is_some_and(|account| account.is_overdue()));
+        moving.map(|entry| entry.1).sum::<usize>() >= bytes_max
     }
 
     /// Completes once a full backlog turns out to wait for an overdue disk.

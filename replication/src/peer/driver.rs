@@ -189,7 +189,7 @@ impl ElectionDriver {
     ) {
         let shared = &self.links.shared;
         let is_claimed = |claim: Option<&Claim>| {
-            claim.is_some_and(|it| it.leader == shared.me && it.epoch == epoch)
+            claim.is_some_and(|claim| claim.leader == shared.me && claim.epoch == epoch)
         };
         if !check_isr && shared.table.with_claim(id, is_claimed) && !self.joining.contains(id) {
             return;

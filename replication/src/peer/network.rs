@@ -146,7 +146,7 @@ impl<S: SnapshotSource> ReplicaClient<S> {
     pub(super) async fn throttle(&self, part: &AppendPart<'_>) {
         let bytes: usize = part.entries.iter().map(payload_bytes).sum();
         let (shared, node) = (&self.links.shared, self.target.node);
-        let in_sync = |claim: Option<&Claim>| claim.is_some_and(|it| it.isr.contains(&node));
+        let in_sync = |claim: Option<&Claim>| claim.is_some_and(|claim| claim.isr.contains(&node));
         if bytes == 0 || shared.table.with_claim(&self.group, in_sync) {
             return;
         }
@@ -169,7 +169,8 @@ impl<S: SnapshotSource> ReplicaClient<S> {
     /// Whether the group commits without this replica, and has another one to succeed the leader.
     pub(super) fn is_spare(&self) -> bool {
         let (shared, node) = (&self.links.shared, self.target.node);
-        let in_sync = shared.table.with_claim(&self.group, |claim| claim.map(|it| it.isr.clone()));
+        let in_sync =
+            shared.table.with_claim(&self.group, |claim| claim.map(|claim| claim.isr.clone()));
         let group = shared.groups.get(&self.group).zip(in_sync);
         group.is_some_and(|(group, in_sync)| {
             is_spare(node, shared.me, &group.preference(), &in_sync, group.required_replicas())
@@ -179,7 +180,9 @@ impl<S: SnapshotSource> ReplicaClient<S> {
     /// See [`PeerSettings::near_round_trip`](super::PeerSettings::near_round_trip).
     pub(super) fn is_near(&self) -> bool {
         let connection = self.links.link(self.target.node, PeerChannel::Requests).current();
-        connection.is_ok_and(|it| it.min_round_trip() < self.links.shared.settings.near_round_trip)
+        connection.is_ok_and(|connection| {
+            connection.min_round_trip() < self.links.shared.settings.near_round_trip
+        })
     }
 
     /// Sends one append, or a part of one.

@@ -84,7 +84,7 @@ impl InboundPeers {
     fn leave(&self, hello: &Hello) {
         let mut peers = self.0.lock();
         let peer = peers.get_mut(&hello.from.node);
-        if let Some(peer) = peer.filter(|it| it.incarnation == hello.from.incarnation) {
+        if let Some(peer) = peer.filter(|peer| peer.incarnation == hello.from.incarnation) {
             peer.connections = peer.connections.saturating_sub(1);
         }
     }
@@ -269,7 +269,9 @@ impl TargetReplica {
     fn find(&self, groups: &GroupRegistry) -> Result<Arc<dyn GroupRpc>, Fault> {
         let Some(group) = groups.get(&self.id) else {
             let reason = groups.stop_reason(&self.id);
-            return Err(reason.map_or(Fault::NoSuchGroup, |it| Fault::Stopped(it.to_string())));
+            return Err(
+                reason.map_or(Fault::NoSuchGroup, |reason| Fault::Stopped(reason.to_string()))
+            );
         };
         if self.key != Some(group.replica().directory) {
             return Err(Fault::OtherDirectory);

@@ -179,7 +179,8 @@ impl GroupLog {
         let (map, records) = LogRecovery { parts: &parts, records }.reconcile().await?;
         let log = Self::assemble(parts, map, &records);
         let remote = records.remote.as_deref().cloned();
-        let start = remote.as_ref().map_or(records.log_start, |of| of.start.max(records.log_start));
+        let start =
+            remote.as_ref().map_or(records.log_start, |state| state.start.max(records.log_start));
         log.partition.install_remote_state(remote);
         log.partition.advance_log_start(start)?;
         Ok(log)

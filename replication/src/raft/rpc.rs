@@ -85,7 +85,8 @@ impl GroupRpc for Group {
             };
             self.progress.lock().isr.update(follower, high_watermark, self.lag_max, now)
         };
-        let mut nodes: Vec<NodeId> = voters.iter().filter(in_sync).map(|it| it.node).collect();
+        let mut nodes: Vec<NodeId> =
+            voters.iter().filter(in_sync).map(|voter| voter.node).collect();
         nodes.sort_unstable();
         nodes
     }

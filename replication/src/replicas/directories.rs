@@ -422,9 +422,9 @@ fn finish_moves(fs: &dyn FileSystem, all: &[Arc<Directory>]) -> Result<(), OpenE
             let old_name = PartitionDirName { stage: DirStage::Deleting, ..future.clone() }.text();
             let is_old_dir =
                 |path: &PathBuf| path.file_name().is_some_and(|name| *name == *old_name);
-            let live = |it: &Arc<Directory>| it.partition_dirs.lock().contains(&future.partition);
+            let live = |dir: &Arc<Directory>| dir.partition_dirs.lock().contains(&future.partition);
             if all.iter().any(live)
-                || !all.iter().any(|it| it.removals.lock().iter().any(is_old_dir))
+                || !all.iter().any(|dir| dir.removals.lock().iter().any(is_old_dir))
             {
                 directory.futures.lock().push(future);
                 continue;

@@ -36,7 +36,8 @@ impl Replicas {
             let Some(reason) = directory.take_failure() else { continue };
             let here: Vec<Arc<Partition>> = {
                 let partitions = self.partitions.read();
-                let here = partitions.values().filter(|it| it.directory.id() == directory.id());
+                let here =
+                    partitions.values().filter(|replica| replica.directory.id() == directory.id());
                 here.map(|hosted| Arc::clone(&hosted.partition)).collect()
             };
             for partition in &here {

@@ -38,7 +38,9 @@ fn save_epochs(directory: &Directory, mut logs: Vec<Arc<Partition>>) {
     let is_behind = |log: &PartitionLog| {
         log.recovery_point() < log.flushed() && *log.health() == LogHealth::Healthy
     };
-    logs.retain(|it| !it.is_replicated() && it.inspect(|log, _| is_behind(log)).unwrap_or(false));
+    logs.retain(|partition| {
+        !partition.is_replicated() && partition.inspect(|log, _| is_behind(log)).unwrap_or(false)
+    });
     if logs.len() >= SHARED_SYNC_LOGS_MIN {
         // The second round makes the files' new names durable.
         for _round in 0..2 {
@@ -174,8 +176,8 @@ impl Replicas {
 
     fn partitions_in(&self, directory: &Directory) -> Vec<Arc<Partition>> {
         let all = self.partitions.read();
-        let here = all.values().filter(|it| it.directory.id() == directory.id());
-        here.map(|it| Arc::clone(&it.partition)).collect()
+        let here = all.values().filter(|replica| replica.directory.id() == directory.id());
+        here.map(|replica| Arc::clone(&replica.partition)).collect()
     }
 
     fn write_recovery_points(&self, wanted: impl Fn(&Directory) -> bool) {
@@ -223,8 +225,10 @@ impl Replicas {
             let partitions = self.partitions.read().clone();
             let mut offsets = directory.checkpointed(kind);
             offsets.retain(|name, _| directory.holds(name) && !partitions.contains_key(name));
-            let here = partitions.iter().filter(|(_, it)| it.directory.id() == directory.id());
-            offsets.extend(here.filter_map(|(name, it)| Some((name.clone(), value(it)?))));
+            let here =
+                partitions.iter().filter(|(_, replica)| replica.directory.id() == directory.id());
+            offsets
+                .extend(here.filter_map(|(name, replica)| Some((name.clone(), value(replica)?))));
             drop(partitions);
             if self.write_checkpoint(directory, kind, &offsets) {
                 directory.set_checkpointed(kind, offsets);

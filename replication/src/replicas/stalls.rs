@@ -63,9 +63,11 @@ impl StallMonitor {
                 let all = directories.iter().zip(&self.monitors);
                 let same = all.filter(|(other, _)| other.dir_handle().flusher.is_same(flusher));
                 let samples = same.map(|(_, monitor)| kind(monitor));
-                samples.max_by_key(|it| (it.condition(), it.is_overdue())).unwrap_or_default()
+                samples
+                    .max_by_key(|sample| (sample.condition(), sample.is_overdue()))
+                    .unwrap_or_default()
             };
-            let (syncs, accesses) = (worst(|it| it.syncs), worst(|it| it.accesses));
+            let (syncs, accesses) = (worst(|sample| sample.syncs), worst(|sample| sample.accesses));
             self.monitors[index].act(&self.replicas, directory, syncs, accesses);
         }
         if directories.iter().any(|directory| directory.activity().is_overdue()) {
@@ -129,10 +131,10 @@ impl DirMonitor {
             let partitions = partitions();
             // Elections need syncs too. A record that was appended and committed during one sync here shows
             // that the followers' disks are faster.
-            let is_overtaken = |it: &Arc<Partition>| {
-                log_ends.get(it.name()).is_some_and(|end| it.high_watermark() > *end)
-                    && it.group().is_some()
-                    && it.needs_syncs() == Some(true)
+            let is_overtaken = |partition: &Arc<Partition>| {
+                log_ends.get(partition.name()).is_some_and(|end| partition.high_watermark() > *end)
+                    && partition.group().is_some()
+                    && partition.needs_syncs() == Some(true)
             };
             if accesses.is_slow_now()
                 || (syncs.is_slow_now() && partitions.iter().any(is_overtaken))
@@ -144,7 +146,8 @@ impl DirMonitor {
                 self.samples_until_step_down = STEP_DOWN_EVERY;
             }
             let led = partitions.iter().filter(|partition| partition.is_leader());
-            self.log_ends = led.map(|it| (it.name().clone(), it.log_end())).collect();
+            self.log_ends =
+                led.map(|partition| (partition.name().clone(), partition.log_end())).collect();
         }
         disk.wake_waiting();
     }

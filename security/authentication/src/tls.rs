@@ -166,7 +166,7 @@ impl TlsServer {
 
 fn map_principal(der: &CertificateDer<'_>, mapping: &MappingRules) -> io::Result<Principal> {
     let certificate = Certificate::parse(der);
-    let subject = certificate.map(|of| of.subject).unwrap_or_default();
+    let subject = certificate.map(|parsed| parsed.subject).unwrap_or_default();
     let user = mapping.apply(&subject);
     let no_rule = || format!("no rule in ssl.principal.mapping.rules matches {subject}");
     user.map(Principal::user).ok_or_else(|| io::Error::other(no_rule()))
@@ -363,7 +363,7 @@ fn read_store(
             (text.into_bytes(), None, "PEM in the settings".to_owned())
         }
     };
-    let passwords = Passwords { store: password.map(|of| of.expose()), key: key_password };
+    let passwords = Passwords { store: password.map(|secret| secret.expose()), key: key_password };
     match KeyStore::read(&bytes, passwords) {
         Ok(found) => Ok((found, place)),
         Err(error) => Err(TlsError::Store { setting, place, error }),

@@ -123,11 +123,11 @@ impl Permissions {
         let key = (operation, resource);
         let (cached, request) = {
             let cache = self.cache.lock();
-            (cache.by_name.get(&key).and_then(|it| it.get(name).copied()), cache.request)
+            (cache.by_name.get(&key).and_then(|names| names.get(name).copied()), cache.request)
         };
         let is_audited = |audited_in: u64| audited_in == request || !operation.is_admin_change();
         if let Some(cached) =
-            cached.filter(|it| audit.is_none() || it.audited_in.is_some_and(is_audited))
+            cached.filter(|entry| audit.is_none() || entry.audited_in.is_some_and(is_audited))
         {
             return cached.allowed;
         }

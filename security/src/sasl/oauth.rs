@@ -446,8 +446,8 @@ mod tests {
         assert_eq!(told, Step::Continue(br#"{"status":"invalid_token"}"#.to_vec()));
         let error = late.step(b"\x01", &accounts, NOW).unwrap_err();
         assert_eq!(error, SaslError::Token(TokenError::Expired));
-        let nobody = begin().step(message.as_bytes(), &MockCredentials::default(), NOW);
-        assert!(nobody.is_err(), "without rules there are no tokens");
+        let step = begin().step(message.as_bytes(), &MockCredentials::default(), NOW);
+        assert!(step.is_err(), "without rules there are no tokens");
     }
 
     #[test]

@@ -146,7 +146,7 @@ fn decrypt_pbes2(
         if lookahead.read_u32().is_some() {
             derivation = lookahead;
         }
-        let prf = derivation.expect(SEQUENCE).and_then(|of| Reader(of).expect(OBJECT_ID));
+        let prf = derivation.expect(SEQUENCE).and_then(|bytes| Reader(bytes).expect(OBJECT_ID));
         let (cipher, iv) = (scheme.expect(OBJECT_ID)?, scheme.expect(OCTET_STRING)?);
         Some((derivation_id, salt, iterations, prf, cipher, iv))
     };

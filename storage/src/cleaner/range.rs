@@ -225,7 +225,7 @@ mod tests {
         let range = CleanableRange::compute(input(&closed, Some(200)), &lag);
         assert_eq!(range.overdue, Duration::from_millis(999));
         assert!(range.is_due(&lag));
-        let patient = CompactionSettings { lag_max: Some(Duration::from_secs(9)), ..SETTINGS };
-        assert!(!CleanableRange::compute(input(&closed, Some(200)), &patient).is_due(&patient));
+        let long_lag = CompactionSettings { lag_max: Some(Duration::from_secs(9)), ..SETTINGS };
+        assert!(!CleanableRange::compute(input(&closed, Some(200)), &long_lag).is_due(&long_lag));
     }
 }

@@ -195,7 +195,7 @@ impl PartitionLog {
         let non_empty = self.segments.iter().find(|segment| segment.size() > 0);
         let batch = non_empty.map(|segment| segment.frame_at(&self.dir, 0)).transpose();
         match batch {
-            Ok(frame) => Ok(frame.flatten().is_some_and(|it| it.header.base_offset < first)),
+            Ok(frame) => Ok(frame.flatten().is_some_and(|frame| frame.header.base_offset < first)),
             // The rebuild's scan will report the damage.
             Err(LogError::Damaged(_)) => Ok(true),
             Err(error) => Err(error),
@@ -242,7 +242,7 @@ fn adopt_kafka_log(
     // Sync, because a power failure could leave the file empty.
     match seals
         .record_compaction(dir, bounds)
-        .and_then(|file| file.map_or(Ok(()), |it| it.sync_data()))
+        .and_then(|file| file.map_or(Ok(()), |file| file.sync_data()))
     {
         Ok(()) => {}
         // The disk is full, so keep the bounds in memory only.

@@ -220,7 +220,13 @@ impl PartitionLog {
         for index in self.segment_index(at)..=self.segment_index(offset) {
             let from = at.max(self.segments[index].base());
             if from < offset {
-                self.replay_while(index, from, &mut state, |it| it.base_offset < offset, |_| {})?;
+                self.replay_while(
+                    index,
+                    from,
+                    &mut state,
+                    |batch| batch.base_offset < offset,
+                    |_| {},
+                )?;
             }
         }
         state.set_end(offset);

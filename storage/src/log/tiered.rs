@@ -224,7 +224,7 @@ impl PartitionLog {
         }
         let frame = segment.locate(&self.dir, offset)?;
         let end = (offset, segment.size());
-        Ok(frame.map_or(end, |it| (it.header.base_offset, it.position)))
+        Ok(frame.map_or(end, |frame| (frame.header.base_offset, frame.position)))
     }
 
     /// The aborted transactions whose markers are in `from..to`. They form the transaction index of a segment

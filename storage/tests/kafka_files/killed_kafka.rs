@@ -81,7 +81,7 @@ fn partition_dirs(data: &Path) -> Vec<PathBuf> {
 fn kafkas_batches(kafka: &Kafka, dir: &Path) -> Vec<(i64, i64, i64)> {
     let entries = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let mut logs: Vec<String> = entries
-        .filter(|path| path.extension().is_some_and(|of| of == "log"))
+        .filter(|path| path.extension().is_some_and(|ext| ext == "log"))
         .map(|path| path.to_str().unwrap().to_owned())
         .collect();
     logs.sort();

@@ -368,11 +368,11 @@ fn contents(sim: &SimFileSystem, path: &Path) -> Vec<u8> {
 fn bytes_after(sim: &SimFileSystem, torn: &TornTail) -> Vec<u8> {
     let logs = sim.list(&Fixture::dir()).expect("list").into_iter();
     let logs = logs.map(|entry| Fixture::dir().join(entry.name));
-    let of = |path: &Path| contents(sim, path);
+    let read = |path: &Path| contents(sim, path);
     let from = usize::try_from(torn.position).expect("small");
-    let mut all = of(&torn.file).get(from..).unwrap_or_default().to_vec();
-    let later = logs.filter(|path| path.extension().is_some_and(|of| of == "log"));
-    later.filter(|path| *path > torn.file).for_each(|path| all.extend(of(&path)));
+    let mut all = read(&torn.file).get(from..).unwrap_or_default().to_vec();
+    let later = logs.filter(|path| path.extension().is_some_and(|ext| ext == "log"));
+    later.filter(|path| *path > torn.file).for_each(|path| all.extend(read(&path)));
     all
 }
 

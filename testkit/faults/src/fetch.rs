@@ -34,7 +34,7 @@ pub(crate) fn inspect(raw: &RawRequest<'_>) -> RequestDetails {
     let mut details = RequestDetails::default();
     details.names.topics.extend(request.topics.iter().map(|topic| TopicNames {
         name: topic_name(raw, topic),
-        partitions: topic.partitions.iter().map(|it| it.partition).collect(),
+        partitions: topic.partitions.iter().map(|entry| entry.partition).collect(),
     }));
     details
 }
@@ -48,11 +48,11 @@ pub(crate) fn inject_error(raw: &RawRequest<'_>, filter: &Which, code: ErrorCode
         let name = topic_name(raw, topic);
         let all = std::mem::take(&mut topic.partitions);
         let (matched, kept): (Vec<_>, Vec<_>) =
-            all.into_iter().partition(|it| filter.concerns(&name, it.partition));
+            all.into_iter().partition(|entry| filter.concerns(&name, entry.partition));
         topic.partitions = kept;
-        let partitions = matched.iter().map(|it| {
+        let partitions = matched.iter().map(|entry| {
             PartitionData::default()
-                .with_partition_index(it.partition)
+                .with_partition_index(entry.partition)
                 .with_error_code(code.code())
                 .with_high_watermark(-1)
                 .with_records(Some(Bytes::new()))
@@ -82,8 +82,8 @@ pub(crate) fn inject_error(raw: &RawRequest<'_>, filter: &Which, code: ErrorCode
     serve_remainder(raw, rest.freeze(), move |fields| {
         let Some(response) = fields.as_any_mut().downcast_mut::<FetchResponse>() else { return };
         for topic in rejected {
-            let is_same = |it: &&mut FetchableTopicResponse| {
-                it.topic == topic.topic && it.topic_id == topic.topic_id
+            let is_same = |other: &&mut FetchableTopicResponse| {
+                other.topic == topic.topic && other.topic_id == topic.topic_id
             };
             match response.responses.iter_mut().find(is_same) {
                 Some(same) => same.partitions.extend(topic.partitions),

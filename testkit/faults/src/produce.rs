@@ -92,8 +92,8 @@ pub(crate) fn inject_error(raw: &RawRequest<'_>, filter: &Which, code: ErrorCode
     serve_remainder(raw, rest.freeze(), move |fields| {
         let Some(response) = fields.as_any_mut().downcast_mut::<ProduceResponse>() else { return };
         for topic in rejected {
-            let is_same = |it: &&mut TopicProduceResponse| {
-                it.name == topic.name && it.topic_id == topic.topic_id
+            let is_same = |other: &&mut TopicProduceResponse| {
+                other.name == topic.name && other.topic_id == topic.topic_id
             };
             match response.responses.iter_mut().find(is_same) {
                 Some(same) => same.partition_responses.extend(topic.partition_responses),

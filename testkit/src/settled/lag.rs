@@ -34,22 +34,27 @@ pub(super) async fn find_lagging(
     let positions: BTreeMap<Partition, i64> = if view.kind == SHARE {
         let share_offsets = share_groups::describe_offsets(client, &view.id).await?;
         // The broker's count also leaves out acknowledged records after the start offset.
-        remaining.retain(|of| {
-            share_offsets.get(*of).and_then(|state| state.lag).is_none_or(|lag| lag > max_lag)
+        remaining.retain(|partition| {
+            share_offsets
+                .get(*partition)
+                .and_then(|state| state.lag)
+                .is_none_or(|lag| lag > max_lag)
         });
         share_offsets.into_iter().map(|(partition, state)| (partition, state.start)).collect()
     } else {
         let committed = groups::committed(client, &view.id, PendingOffsets::Ignore).await?;
         committed.into_iter().map(|(partition, found)| (partition, found.offset)).collect()
     };
-    let at = |time| remaining.iter().map(|of| ((*of).clone(), time)).collect::<BTreeMap<_, _>>();
+    let at = |time| {
+        remaining.iter().map(|partition| ((*partition).clone(), time)).collect::<BTreeMap<_, _>>()
+    };
     let starts = offsets::list(client, &at(EARLIEST), Isolation::ReadUncommitted).await?;
     let stable = offsets::list(client, &at(LATEST), Isolation::ReadCommitted).await?;
     let ends = offsets::list(client, &at(LATEST), Isolation::ReadUncommitted).await?;
     for partition in remaining {
         let (topic, index) = partition;
-        let offset = |of: &OffsetResults| {
-            let found = of.get(partition).copied();
+        let offset = |results: &OffsetResults| {
+            let found = results.get(partition).copied();
             let found = found.unwrap_or(Err(ErrorCode::UnknownTopicOrPartition));
             found.map(|found| found.offset)
         };

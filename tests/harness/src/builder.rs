@@ -287,7 +287,7 @@ impl Builder {
             directories.iter().map(|path| path.display().to_string()).collect();
         settings.push(format!("log.dirs={}", directories.join(",")));
         settings.extend(self.settings.clone());
-        let own = self.node_settings.iter().filter(|(of, _)| *of == node);
+        let own = self.node_settings.iter().filter(|(id, _)| *id == node);
         settings.extend(own.map(|(_, setting)| setting.clone()));
         let loaded = loader::load(&Sources { settings, ..Sources::default() })?;
         Ok(BrokerOptions {
@@ -296,7 +296,7 @@ impl Builder {
             seed: self.seed.map(|seed| seed.wrapping_add(u64::from(node) << 32)),
             clock: self
                 .clock_skew
-                .filter(|(of, _)| *of == node)
+                .filter(|(id, _)| *id == node)
                 .map(|(_, by)| SkewedClock::clock(by))
                 .or_else(|| self.clock.clone()),
             host: Host::System,

@@ -139,7 +139,7 @@ async fn a_request_is_held_until_it_is_released() {
     let values: Vec<_> = values.into_iter().map(|record| record.value.unwrap()).collect();
     assert_eq!(values, [b"first".to_vec(), b"held".to_vec()]);
     let seen = cluster.seen(&on("Produce").topic("orders"));
-    assert_eq!(seen.iter().map(|of| of.acks).collect::<Vec<_>>(), [Some(-1); 2]);
+    assert_eq!(seen.iter().map(|request| request.acks).collect::<Vec<_>>(), [Some(-1); 2]);
 }
 
 async fn member(cluster: &TestCluster, id: &str, group: &str, session: u64) -> Member {
@@ -207,14 +207,14 @@ async fn consumer_heartbeat(
     assert_eq!(response.error_code, 0, "{:?}", response.error_message);
     let Some(assignment) = response.assignment else { return (response.member_epoch, owned) };
     let assigned = assignment.topic_partitions.into_iter().next();
-    let assigned = assigned.map(|of| (topic.set(of.topic_id), of.partitions).1);
+    let assigned = assigned.map(|entry| (topic.set(entry.topic_id), entry.partitions).1);
     (response.member_epoch, assigned.unwrap_or_default())
 }
 
 async fn streams_heartbeat(client: &Client, (epoch, owned): MemberState) -> MemberState {
     let tasks = |partitions: &[i32]| {
-        let of = StreamsTaskIds { subtopology_id: text("0"), partitions: partitions.to_vec() };
-        if partitions.is_empty() { vec![] } else { vec![of] }
+        let tasks = StreamsTaskIds { subtopology_id: text("0"), partitions: partitions.to_vec() };
+        if partitions.is_empty() { vec![] } else { vec![tasks] }
     };
     let part = StreamsSubtopology {
         subtopology_id: text("0"),
@@ -241,7 +241,7 @@ async fn streams_heartbeat(client: &Client, (epoch, owned): MemberState) -> Memb
     }
     assert_eq!(response.error_code, 0, "{:?}", response.error_message);
     let Some(assigned) = response.active_tasks else { return (response.member_epoch, owned) };
-    (response.member_epoch, assigned.into_iter().flat_map(|of| of.partitions).collect())
+    (response.member_epoch, assigned.into_iter().flat_map(|tasks| tasks.partitions).collect())
 }
 
 /// Sends heartbeats until the member has `count` partitions. The member releases revoked partitions.
@@ -376,7 +376,8 @@ async fn a_slow_disk_delays_writes_and_a_failing_one_halts_its_broker() {
     cluster.disk(1, Health::Well);
     cluster.start_node(1).await.unwrap();
     produce(&cluster, "b").await.unwrap();
-    let values = cluster.records("orders").await.unwrap().into_iter().map(|of| of.value.unwrap());
+    let values =
+        cluster.records("orders").await.unwrap().into_iter().map(|record| record.value.unwrap());
     assert_eq!(values.collect::<Vec<_>>(), [b"a".to_vec(), b"b".to_vec()]);
 }
 
@@ -393,7 +394,8 @@ async fn later_a_compacted_topic_has_the_last_record_of_each_key() {
     cluster.later(DAY, "prices").await.unwrap();
     assert_eq!(cluster.records("prices").await.unwrap().len(), 6, "its segment is young");
     cluster.later(8 * DAY, "prices").await.unwrap();
-    let left = cluster.records("prices").await.unwrap().into_iter().map(|of| of.value.unwrap());
+    let left =
+        cluster.records("prices").await.unwrap().into_iter().map(|record| record.value.unwrap());
     assert_eq!(left.collect::<Vec<_>>(), [b"3".to_vec(), b"3".to_vec()]);
 }
 

@@ -78,7 +78,8 @@ pub async fn produce_sized(
     size: usize,
 ) {
     let values: Vec<String> = (0..count).map(|_| value(topic, partition, size)).collect();
-    let records: Vec<(&[u8], &[u8])> = values.iter().map(|of| (&b"k"[..], of.as_bytes())).collect();
+    let records: Vec<(&[u8], &[u8])> =
+        values.iter().map(|value| (&b"k"[..], value.as_bytes())).collect();
     cluster.produce(topic, partition, &records).await.expect("the records are accepted");
 }
 

@@ -65,7 +65,7 @@ async fn a_node_of_another_cluster() {
     let copy = data.path().join("3");
     let mut cluster = TestCluster::builder().brokers(3).start().await.unwrap();
     let voters = cluster.config_of(1, "controller.quorum.voters").unwrap();
-    let local = voters.split(',').find_map(|of| of.strip_prefix("3@")).unwrap().to_owned();
+    let local = voters.split(',').find_map(|voter| voter.strip_prefix("3@")).unwrap().to_owned();
     let (ours, others) = (cluster.cluster_id().to_owned(), other.cluster_id().to_owned());
     cluster.stop_node(3);
     let mut other = other;

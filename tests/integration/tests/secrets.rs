@@ -154,9 +154,9 @@ fn no_secret_is_leaked() {
     let credential = |password: &str| {
         let salted =
             ScramHash::Sha256.salted_password(password, SALT, NonZeroU32::new(4096).unwrap());
-        let of =
+        let credential =
             ScramCredential::from_salted_password(ScramHash::Sha256, &salted, SALT.to_vec(), 4096);
-        vec![salted, of.stored_key, of.server_key]
+        vec![salted, credential.stored_key, credential.server_key]
     };
     let mut secrets =
         vec![CANARY.to_owned(), hex(CANARY.as_bytes()), format!("{:?}", CANARY.as_bytes())];

@@ -222,7 +222,7 @@ impl ChurnTask {
             .with_topics(vec![topic]);
         let response = connection.call(REASSIGN_VERSION, &request, TIMEOUT).await?;
         let each = response.responses.iter().flat_map(|topic| &topic.partitions);
-        let code = each.map(|of| of.error_code).next().unwrap_or(response.error_code);
+        let code = each.map(|result| result.error_code).next().unwrap_or(response.error_code);
         Ok(record_result(
             &self.workload.history,
             &format!("partition {partition} to {named}"),
@@ -233,16 +233,16 @@ impl ChurnTask {
     async fn elect(&mut self, partition: i32) -> io::Result<ErrorCode> {
         const PREFERRED: i8 = 0;
         let mut connection = self.open().await?;
-        let of =
+        let topic =
             TopicPartitions::default().with_topic(self.topic()).with_partitions(vec![partition]);
         let request = ElectLeadersRequest::default()
             .with_election_type(PREFERRED)
-            .with_topic_partitions(Some(vec![of]))
+            .with_topic_partitions(Some(vec![topic]))
             .with_timeout_ms(2_000);
         let response = connection.call(ELECT_VERSION, &request, TIMEOUT).await?;
         let each =
             response.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
-        let code = each.map(|of| of.error_code).next().unwrap_or(response.error_code);
+        let code = each.map(|result| result.error_code).next().unwrap_or(response.error_code);
         Ok(record_result(
             &self.workload.history,
             &format!("partition {partition} to its preferred leader"),

@@ -159,7 +159,7 @@ enum ScheduledFault {
         down: u64,
     },
     Power {
-        of: usize,
+        voter: usize,
         down: u64,
     },
     Cut {
@@ -375,8 +375,8 @@ impl Nemesis {
                         self.crash_node_for(sim, index, (now, down), CrashKind::Power);
                     }
                 }
-                ScheduledFault::Power { of, down } => {
-                    self.crash_node_for(sim, of, (now, down), CrashKind::Power)
+                ScheduledFault::Power { voter, down } => {
+                    self.crash_node_for(sim, voter, (now, down), CrashKind::Power)
                 }
                 ScheduledFault::WatchVote { voter, candidates } => {
                     self.nodes[voter].disk.watch_for_write("replica-journal");
@@ -400,7 +400,7 @@ impl Nemesis {
             let millis = self.random.between(1_000..1_800);
             self.script
                 .push((at, ScheduledFault::Cut { between: (candidate, voter), span: millis }));
-            self.script.push((at, ScheduledFault::Power { of: voter, down }));
+            self.script.push((at, ScheduledFault::Power { voter, down }));
             self.script.sort_by_key(|(at, _)| std::cmp::Reverse(*at));
         }
         if self.script.is_empty() && now > 1_000 {

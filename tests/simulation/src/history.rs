@@ -386,8 +386,8 @@ impl History {
         self.record("nemesis", Kind::Info, op);
     }
 
-    pub fn started(&self, node: i32, of: usize) {
-        self.record("nemesis", Kind::Info, Op::Started { node, of });
+    pub fn started(&self, node: i32, cluster_size: usize) {
+        self.record("nemesis", Kind::Info, Op::Started { node, of: cluster_size });
     }
 
     /// A hash of all events and their times.

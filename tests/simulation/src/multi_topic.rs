@@ -106,9 +106,9 @@ impl MultiTopicReader {
                 }
                 ranges.insert(key.clone(), (log_start, high_watermark));
                 let (topic, partition) = key;
-                let (of, bytes) =
+                let (target, bytes) =
                     (Target { topic: &topic, partition }, result.records.unwrap_or_default());
-                let (records, _) = decode_records(of, &bytes, from, VecDeque::new())?;
+                let (records, _) = decode_records(target, &bytes, from, VecDeque::new())?;
                 let op = Op::MultiFetch { topic, partition, records };
                 self.workloads[0].history.record(&self.name, Kind::Ok, op);
             }
@@ -175,12 +175,15 @@ impl MultiTopicReader {
         let mut coordinator = Connection::open(&Workload::host(node), TIMEOUT).await?;
         let response = coordinator.call(1, &request, TIMEOUT).await?;
         check_code("ShareGroupHeartbeat", response.error_code)?;
-        let assigned = response.assignment.into_iter().flat_map(|of| of.topic_partitions);
-        let topics = assigned.map(|of| {
-            let partitions = of.partitions.iter();
+        let assigned =
+            response.assignment.into_iter().flat_map(|assignment| assignment.topic_partitions);
+        let topics = assigned.map(|entry| {
+            let partitions = entry.partitions.iter();
             let partitions =
                 partitions.map(|index| SharePartition::default().with_partition_index(*index));
-            ShareTopic::default().with_topic_id(of.topic_id).with_partitions(partitions.collect())
+            ShareTopic::default()
+                .with_topic_id(entry.topic_id)
+                .with_partitions(partitions.collect())
         });
         Ok(topics.collect())
     }

@@ -189,9 +189,9 @@ pub async fn restore(workload: &Workload, random: &mut Random) {
             async { connect_any(workload, random).await?.call(1, &request, TIMEOUT).await };
         match response.await.ok().as_ref().and_then(RestoreResponse::from_response) {
             Some(RestoreResponse::Done(report)) => {
-                let aborted = report.aborted.iter().flat_map(|of| {
-                    let transactions = of.transactions.iter();
-                    transactions.map(|txn| (txn.partition, of.producer_id, txn.first_offset))
+                let aborted = report.aborted.iter().flat_map(|producer| {
+                    let transactions = producer.transactions.iter();
+                    transactions.map(|txn| (txn.partition, producer.producer_id, txn.first_offset))
                 });
                 let op = Op::Restored { aborted: aborted.collect() };
                 return workload.history.record("operator", Kind::Ok, op);

@@ -191,7 +191,7 @@ impl ShareConsumerTask {
         check_code("DescribeShareGroupOffsets", group.error_code)?;
         let start_offsets = group.topics.iter().flat_map(|topic| &topic.partitions);
         let start_offsets: Vec<(i32, i64)> =
-            start_offsets.map(|of| (of.partition_index, of.start_offset)).collect();
+            start_offsets.map(|entry| (entry.partition_index, entry.start_offset)).collect();
         for partition in 0..self.workload.partitions {
             let leader = self.workload.leader(partition, &mut self.random).await;
             let leader = leader.ok_or(ErrorKind::HostUnreachable)?;
@@ -213,9 +213,10 @@ impl ShareConsumerTask {
             .with_subscribed_topic_names(Some(vec![TopicName(text(&self.workload.topic))]));
         let heartbeat = self.coordinator().await?.call(1, &request, JOIN_TIMEOUT).await?;
         check_code("ShareGroupHeartbeat", heartbeat.error_code)?;
-        let topics = heartbeat.assignment.into_iter().flat_map(|of| of.topic_partitions);
-        let assigned = topics.flat_map(|of| {
-            of.partitions.into_iter().map(move |partition| (of.topic_id, partition))
+        let topics =
+            heartbeat.assignment.into_iter().flat_map(|assignment| assignment.topic_partitions);
+        let assigned = topics.flat_map(|topic| {
+            topic.partitions.into_iter().map(move |partition| (topic.topic_id, partition))
         });
         Ok(assigned.collect())
     }
@@ -347,17 +348,20 @@ impl ShareConsumerTask {
         let response = session.connection.call(SHARE_VERSION, &request, TIMEOUT).await?.0;
         check_code("ShareFetch", response.error_code)?;
         let (mut acquired, mut records) = (Vec::new(), Vec::new());
-        for of in response.responses.iter().flat_map(|topic| &topic.partitions) {
-            self.record_outcome(partition, &acks, of.acknowledge_error_code)?;
-            check_code("ShareFetch", of.error_code)?;
-            let ranges = of.acquired_records.iter();
-            acquired.extend(ranges.map(|of| (of.first_offset, of.last_offset, of.delivery_count)));
-            let bytes = of.records.as_deref().unwrap_or_default();
+        for result in response.responses.iter().flat_map(|topic| &topic.partitions) {
+            self.record_outcome(partition, &acks, result.acknowledge_error_code)?;
+            check_code("ShareFetch", result.error_code)?;
+            let ranges = result.acquired_records.iter();
+            acquired.extend(
+                ranges.map(|range| (range.first_offset, range.last_offset, range.delivery_count)),
+            );
+            let bytes = result.records.as_deref().unwrap_or_default();
             let read = Target { topic: &topic, partition };
             records.extend(decode_records(read, bytes, 0, VecDeque::new())?.0);
         }
         // The response has whole batches, including records that this member has not acquired.
-        let is_acquired = |offset: i64| acquired.iter().any(|of| (of.0..=of.1).contains(&offset));
+        let is_acquired =
+            |offset: i64| acquired.iter().any(|range| (range.0..=range.1).contains(&offset));
         records.retain(|(offset, _)| is_acquired(*offset));
         let ranges = acquired.iter().map(|(first, last, _)| (*first, *last)).collect();
         self.workload.history.record(&self.name, Kind::Ok, op(acquired, records));
@@ -391,8 +395,8 @@ impl ShareConsumerTask {
         let request = ShareAcknowledgeRequest { fields, is_renew_ack };
         let response = session.connection.call(SHARE_VERSION, &request, TIMEOUT).await?.fields;
         check_code("ShareAcknowledge", response.error_code)?;
-        if let Some(of) = response.responses.iter().flat_map(|topic| &topic.partitions).next() {
-            self.record_outcome(session.partition, &acks, of.error_code)?;
+        if let Some(result) = response.responses.iter().flat_map(|topic| &topic.partitions).next() {
+            self.record_outcome(session.partition, &acks, result.error_code)?;
         }
         self.record_epoch(session).await
     }
@@ -409,7 +413,7 @@ impl ShareConsumerTask {
 
     fn record_acks(&self, kind: Kind, partition: i32, acks: &Acks) {
         for ack_type in [AckType::Accept, AckType::Release, AckType::Reject, AckType::Renew] {
-            let matching = acks.iter().filter(|(_, _, of)| *of == ack_type);
+            let matching = acks.iter().filter(|(_, _, kind)| *kind == ack_type);
             let ranges: Vec<(i64, i64)> =
                 matching.map(|(first, last, _)| (*first, *last)).collect();
             if !ranges.is_empty() {
@@ -435,12 +439,13 @@ impl ShareConsumerTask {
         let workload = self.workload.for_topic(DEAD_LETTER_TOPIC, 1, Retention::Unlimited);
         let node = workload.leader(0, &mut self.random).await.ok_or(ErrorKind::HostUnreachable)?;
         let mut connection = Connection::open(&Workload::host(node), TIMEOUT).await?;
-        let of = Target { topic: DEAD_LETTER_TOPIC, partition: 0 };
-        let (mut from, end) = (0, connection.latest(of).await?);
+        let target = Target { topic: DEAD_LETTER_TOPIC, partition: 0 };
+        let (mut from, end) = (0, connection.latest(target).await?);
         let mut dead_letters = Vec::new();
         while from < end {
-            let fetched =
-                connection.fetch_batches(Isolation::ReadUncommitted, of, from, 64 << 10).await?;
+            let fetched = connection
+                .fetch_batches(Isolation::ReadUncommitted, target, from, 64 << 10)
+                .await?;
             check_code("Fetch", fetched.error_code)?;
             from =
                 parse_dead_letters(&fetched.records.unwrap_or_default(), from, &mut dead_letters)?;

@@ -214,8 +214,14 @@ mod tests {
             .map(|(path, text)| Source::parse(&format!("a/src/{path}"), text))
             .collect();
         let short = |path: &str| path.trim_start_matches("a/src/").to_owned();
-        let line = |of: Import| {
-            format!("{}:{} -> {}: {}", short(&of.from), of.line, short(&of.to), of.name)
+        let line = |import: Import| {
+            format!(
+                "{}:{} -> {}: {}",
+                short(&import.from),
+                import.line,
+                short(&import.to),
+                import.name
+            )
         };
         all(&sources).into_iter().map(line).collect()
     }

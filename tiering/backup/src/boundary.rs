@@ -312,7 +312,7 @@ pub(crate) mod tests {
         assert_eq!(markers.collect::<Vec<_>>(), [(198, 1), (199, 2)]);
         let index = &indexes[indexes.len() - segment.indexes.aborted as usize..];
         let aborted = aborted_in(index, Offset(0), Offset(90)).into_iter();
-        let aborted = aborted.map(|of| (of.first_offset.0, of.last_offset.0, of.last_stable.0));
+        let aborted = aborted.map(|txn| (txn.first_offset.0, txn.last_offset.0, txn.last_stable.0));
         assert_eq!(aborted.collect::<Vec<_>>(), [(70, 198, 50), (50, 199, 200)]);
     }
 }

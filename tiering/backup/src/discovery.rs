@@ -126,7 +126,7 @@ pub(crate) fn choose(
         (several, _) => return Err(RestoreRejection::Ambiguous(describe(clusters, several))),
     };
     match successor_of(chosen) {
-        Some(by) => Err(RestoreRejection::AlreadyRestored { of: chosen.to_owned(), by }),
+        Some(by) => Err(RestoreRejection::AlreadyRestored { cluster: chosen.to_owned(), by }),
         None => Ok(chosen.to_owned()),
     }
 }
@@ -186,12 +186,15 @@ mod tests {
 
     #[test]
     fn the_cluster_without_a_successor_is_restored() {
-        let all = |of: &[(&str, ClusterObjects)]| {
-            of.iter()
+        let all = |clusters: &[(&str, ClusterObjects)]| {
+            clusters
+                .iter()
                 .map(|(id, objects)| ((*id).to_owned(), objects.clone()))
                 .collect::<BTreeMap<_, _>>()
         };
-        let chosen = |of: &[(&str, ClusterObjects)], wanted| choose(&all(of), "me", wanted, None);
+        let chosen = |clusters: &[(&str, ClusterObjects)], wanted| {
+            choose(&all(clusters), "me", wanted, None)
+        };
         let ok = |id: &str| Ok(id.to_owned());
         let own = ("me", cluster_objects(1, None));
         assert_eq!(
@@ -203,7 +206,7 @@ mod tests {
             [("a", cluster_objects(1, Some("b"))), ("b", cluster_objects(1, None)), own.clone()];
         assert_eq!(chosen(&chain, None), ok("b"));
         let succeeded =
-            RestoreRejection::AlreadyRestored { of: "a".to_owned(), by: "b".to_owned() };
+            RestoreRejection::AlreadyRestored { cluster: "a".to_owned(), by: "b".to_owned() };
         assert_eq!(chosen(&chain, Some("a")), Err(succeeded));
         let begun =
             [("a", cluster_objects(1, Some("b"))), ("b", cluster_objects(0, None)), own.clone()];

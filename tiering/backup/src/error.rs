@@ -16,8 +16,8 @@ pub(crate) enum RestoreRejection {
     NoBackupAsOf(String),
     #[error("the store has the backup of a lost cluster with this one's id, {0}")]
     SameId(String),
-    #[error("cluster {of} was already restored as cluster {by}, which has been in use since")]
-    AlreadyRestored { of: String, by: String },
+    #[error("cluster {cluster} was already restored as cluster {by}, which has been in use since")]
+    AlreadyRestored { cluster: String, by: String },
     #[error("cluster {0} still writes to this store")]
     Alive(String),
     #[error("cluster {by} has replaced this cluster")]

@@ -72,7 +72,7 @@ pub(crate) fn image(partitions: &[RemotePartition]) -> Result<MetadataImage, Res
         }
         for (id, partitions) in by_id {
             // A partition that never completed a segment has no directory.
-            let last = partitions.iter().map(|of| of.0).max().unwrap_or(0);
+            let last = partitions.iter().map(|entry| entry.0).max().unwrap_or(0);
             let count = usize::try_from(last).unwrap_or(0).saturating_add(1);
             budget = budget.checked_sub(count).ok_or_else(|| too_many_partitions(name, last))?;
             records.push(MetadataRecord::Topic { name: name.into(), id });

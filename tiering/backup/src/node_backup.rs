@@ -247,8 +247,8 @@ pub(crate) mod tests {
         let (old, new) = (node_backup(10, 1, 7), node_backup(20, 2, 6));
         for order in [[&old, &new], [&new, &old]] {
             let mut all = NodeBackup::default();
-            for of in order {
-                assert_eq!(all.merge(&text(of)).unwrap(), Timestamp(9));
+            for backup in order {
+                assert_eq!(all.merge(&text(backup)).unwrap(), Timestamp(9));
             }
             assert_eq!(all.offsets, new.offsets);
             let end = PartitionPosition {
@@ -256,7 +256,7 @@ pub(crate) mod tests {
                 high_watermark: Offset(20),
                 epoch: LeaderEpoch(7),
             };
-            assert!(all.ends.len() == 2 && all.ends.values().all(|of| *of == end), "{all:?}");
+            assert!(all.ends.len() == 2 && all.ends.values().all(|found| *found == end), "{all:?}");
         }
     }
 

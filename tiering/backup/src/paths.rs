@@ -59,8 +59,9 @@ pub(crate) fn backup_name(image: &MetadataImage) -> String {
 #[must_use]
 pub(crate) fn has_cluster_id(name: &str, id: &str) -> bool {
     let is_incarnation =
-        |text: &str| text.len() == 16 && text.bytes().all(|of| of.is_ascii_hexdigit());
-    name == id || name.rsplit_once('_').is_some_and(|(of, rest)| of == id && is_incarnation(rest))
+        |text: &str| text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    name == id
+        || name.rsplit_once('_').is_some_and(|(prefix, rest)| prefix == id && is_incarnation(rest))
 }
 
 /// The common prefix of all objects that differ from a numbered one only in their number.

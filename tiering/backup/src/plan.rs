@@ -109,7 +109,7 @@ pub(crate) fn plan(lost: LostCluster, stored: &StoredPartitions, now: Timestamp)
             let end = node_backup.ends.get(&(topic.id, partition));
             let stored = stored.get(&(topic.id, partition)).filter(|_| tiered);
             let boundary = boundaries.get(&(topic.id, partition)).unwrap_or(&empty);
-            let begins = stored.map(|of| of.begins.clone()).unwrap_or_default();
+            let begins = stored.map(|stored| stored.begins.clone()).unwrap_or_default();
             let restored_end = boundary.restored_end();
             row.records += restored_end.since(boundary.start);
             row.gone += end.map_or(0, |end| end.high_watermark.since(restored_end).max(0));
@@ -139,7 +139,7 @@ pub(crate) fn plan(lost: LostCluster, stored: &StoredPartitions, now: Timestamp)
                 Ok(factor) if knows_factor => factor,
                 _ => -1,
             },
-            configs: image.topic_configs(&topic.name).map(|of| (**of).clone()).unwrap_or_default(),
+            configs: image.topic_configs(&topic.name).map(|c| (**c).clone()).unwrap_or_default(),
             partitions,
         });
     }
@@ -303,12 +303,12 @@ mod tests {
     fn uploaded_records_are_restored_and_lost_ones_reported() {
         let RestorePlan { command, offsets, report } = plan(lost(), &stored(), Timestamp(6));
         let rows: Vec<_> =
-            report.topics.iter().map(|of| (&*of.topic, of.records, of.gone)).collect();
+            report.topics.iter().map(|row| (&*row.topic, row.records, row.gone)).collect();
         assert_eq!(rows, [("orders", 700, 100), ("plain", 0, 50)]);
         assert_eq!((report.groups, report.offsets_cut), (2, 3));
         let at = |group: &str, topic: &str, partition| {
-            let of = &offsets[&offset_key(group, topic, partition)];
-            (of.offset.0, of.epoch.0)
+            let commit = &offsets[&offset_key(group, topic, partition)];
+            (commit.offset.0, commit.epoch.0)
         };
         assert_eq!(at("g", "orders", 0), (1_500, -1), "at the first new record");
         assert_eq!(at("g", "orders", 1), (500, -1), "nothing is there");
@@ -324,7 +324,7 @@ mod tests {
             begins.generation > 40 && (begins.start, begins.end) == (Offset(200), Offset(1_500))
         );
         assert_eq!(
-            second.restore_point.as_ref().map(|of| (of.start, of.end)),
+            second.restore_point.as_ref().map(|point| (point.start, point.end)),
             Some((Offset(0), Offset(500)))
         );
         assert_eq!(plain.partitions[0].restore_point, None);

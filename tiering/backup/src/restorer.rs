@@ -269,7 +269,8 @@ impl Restorer {
             let (compressed, mut known) = (store.get_small(name).await?, lost.node_backup);
             let added = self.run_blocking(move || {
                 let text = compression::decompress(&compressed).map_err(|error| error.to_string());
-                let added = text.and_then(|text| known.merge(&text).map_err(|of| of.to_string()));
+                let added =
+                    text.and_then(|text| known.merge(&text).map_err(|error| error.to_string()));
                 (known, added)
             });
             let (known, added) = added.await?;

@@ -241,8 +241,8 @@ mod tests {
     #[tokio::test]
     async fn a_cycle_of_successors_is_reported() {
         let store = MemoryStore::new(Arc::new(ManualClock::default()), 1);
-        for (of, by) in [("a", "b"), ("b", "a")] {
-            assert!(Successor::new(by, Timestamp(0)).claim(&store, of).await.unwrap());
+        for (lost, by) in [("a", "b"), ("b", "a")] {
+            assert!(Successor::new(by, Timestamp(0)).claim(&store, lost).await.unwrap());
         }
         let error = last_successor(&store, "a").await.unwrap_err();
         assert!(error.hint.contains("ottla/cluster/a/successor"), "{error:?}");

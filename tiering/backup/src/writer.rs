@@ -501,7 +501,7 @@ fn collect_local_state(backup: &mut NodeBackup, groups: &GroupService, topics: &
         backup.offsets.insert(key, committed);
     }
     for topic in topics.all().iter().filter(|topic| !topic.is_internal()) {
-        for (index, partition) in topic.partitions().filter(|(_, of)| of.is_leader()) {
+        for (index, partition) in topic.partitions().filter(|(_, replica)| replica.is_leader()) {
             let (marks, epoch) = (partition.watermarks(), partition.leader_epoch());
             let end = PartitionPosition {
                 start: marks.log_start,

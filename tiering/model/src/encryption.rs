@@ -147,7 +147,7 @@ mod tests {
         let nonces =
             [key(1).encrypt(0, b"a"), key(1).encrypt(1, b"a"), key(1).encrypt_index(0, b"a")];
         let nonces: std::collections::BTreeSet<_> =
-            nonces.into_iter().map(|it| it.unwrap()[..NONCE_BYTES].to_vec()).collect();
+            nonces.into_iter().map(|chunk| chunk.unwrap()[..NONCE_BYTES].to_vec()).collect();
         assert_eq!(nonces.len(), 3);
         assert_eq!(key(1).encrypt_index(4, b""), Ok(Vec::new()));
         assert_eq!(key(1).decrypt_index(Bytes::new()), Ok(Bytes::new()));

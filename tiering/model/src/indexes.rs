@@ -207,7 +207,10 @@ fn read_u32(entry: &[u8], at: usize) -> u32 {
 }
 
 fn read_i64(entry: &[u8], at: usize) -> i64 {
-    entry.get(at..).and_then(|rest| rest.first_chunk()).map_or(-1, |it| i64::from_be_bytes(*it))
+    entry
+        .get(at..)
+        .and_then(|rest| rest.first_chunk())
+        .map_or(-1, |bytes| i64::from_be_bytes(*bytes))
 }
 
 fn timestamp(entry: &[u8]) -> Timestamp {
@@ -235,7 +238,7 @@ pub fn aborted_in(bytes: &[u8], from: Offset, upto: Offset) -> Vec<AbortedEntry>
         last_offset: Offset(read_i64(entry, 18)),
         last_stable: Offset(read_i64(entry, 26)),
     });
-    entries.filter(|it| it.last_offset >= from && it.first_offset < upto).collect()
+    entries.filter(|txn| txn.last_offset >= from && txn.first_offset < upto).collect()
 }
 
 #[cfg(test)]

@@ -86,7 +86,9 @@ impl IndexSpans {
         let expected = Self::from_sizes(&sizes);
         // An empty transaction index may be present or omitted.
         let same = Self { transaction: expected.transaction, ..*self } == expected
-            && self.transaction.is_none_or(|it| it.size == 0 || Some(it) == expected.transaction);
+            && self
+                .transaction
+                .is_none_or(|span| span.size == 0 || Some(span) == expected.transaction);
         same.then_some(sizes)
     }
 }
@@ -353,7 +355,8 @@ impl RemoteSegmentMetadata {
     /// The leader epochs of its first and its last record.
     #[must_use]
     pub fn epoch_range(&self) -> (LeaderEpoch, LeaderEpoch) {
-        let epoch = |epoch: Option<&i32>| epoch.map_or(LeaderEpoch::NONE, |it| LeaderEpoch(*it));
+        let epoch =
+            |epoch: Option<&i32>| epoch.map_or(LeaderEpoch::NONE, |epoch| LeaderEpoch(*epoch));
         let last = self.epochs.keys().next_back();
         (epoch(self.epochs.keys().next()), epoch(last))
     }

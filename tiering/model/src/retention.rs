@@ -94,7 +94,7 @@ mod tests {
         );
         let bytes = |bytes| RetentionLimits { age: None, bytes: Some(bytes) };
         assert_eq!(
-            [40, 31, 30, 29, 0].map(|it| count_deleted(bytes(it), &segments)),
+            [40, 31, 30, 29, 0].map(|limit| count_deleted(bytes(limit), &segments)),
             [0, 0, 1, 1, 4]
         );
         assert_eq!(count_deleted(age(0), &[(10, -1)]), 0, "nobody knows how old it is");

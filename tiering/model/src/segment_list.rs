@@ -265,7 +265,7 @@ impl Page {
             to: last.to,
             segments: u32::try_from(self.segments.len()).unwrap_or(u32::MAX),
             bytes: self.segments.iter().fold(0, |sum, segment| sum.saturating_add(segment.bytes)),
-            max_timestamp: self.segments.iter().map(|it| it.max_timestamp).max()?,
+            max_timestamp: self.segments.iter().map(|segment| segment.max_timestamp).max()?,
             first_epoch: first.first_epoch,
         })
     }

@@ -104,7 +104,7 @@ mod tests {
     use crate::segment_list::tests::segment;
 
     fn spans(taken: &Takeover) -> Vec<(i64, i64, i64)> {
-        let span = |it: &Segment| (it.base.get(), it.from.get(), it.to.get());
+        let span = |segment: &Segment| (segment.base.get(), segment.from.get(), segment.to.get());
         taken.segments.iter().map(span).collect()
     }
 
@@ -134,8 +134,8 @@ mod tests {
             }
             prop_assert_eq!(taken.segments.len() + taken.redundant.len(), found.len());
             for offset in (0..260).map(Offset) {
-                let has = |it: &Segment| it.from <= offset && offset < it.to;
-                let times = taken.segments.iter().filter(|it| has(it)).count();
+                let has = |segment: &Segment| segment.from <= offset && offset < segment.to;
+                let times = taken.segments.iter().filter(|segment| has(segment)).count();
                 prop_assert_eq!(times, usize::from(found.iter().any(has)), "offset {}", offset);
             }
         }

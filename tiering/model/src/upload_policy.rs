@@ -92,7 +92,7 @@ mod tests {
         });
         let total = bytes.iter().sum::<u64>() + active;
         let next = rules.next_upload(&segments.collect::<Vec<_>>(), total, Timestamp(1_000));
-        next.map(|it| (it.from.get(), it.to.get()))
+        next.map(|range| (range.from.get(), range.to.get()))
     }
 
     #[test]

@@ -114,9 +114,10 @@ fn parse(text: &str, profile: &str) -> Option<AwsCredential> {
 fn parse_properties(text: &str) -> Result<AwsCredential, String> {
     let all = properties::parse(text.as_bytes()).map_err(|error| error.sentence)?;
     let find = |name: &str| {
-        let matches =
-            |it: &&Property| it.name.strip_prefix(PLUGIN_PREFIX).unwrap_or(&it.name) == name;
-        all.iter().rfind(matches).map(|it| it.value.clone())
+        let matches = |property: &&Property| {
+            property.name.strip_prefix(PLUGIN_PREFIX).unwrap_or(&property.name) == name
+        };
+        all.iter().rfind(matches).map(|property| property.value.clone())
     };
     let needed = |name: &str| find(name).ok_or_else(|| format!("{name} is missing"));
     Ok(AwsCredential {

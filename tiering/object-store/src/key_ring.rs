@@ -58,7 +58,7 @@ impl KeyRing {
     /// # Errors
     /// A file cannot be read, or contains no key.
     pub fn read(config: &EncryptionConfig) -> Result<Self, StoreError> {
-        let pair = |of: &KeyPairConfig| Ok((of.name.clone(), KeyPair::read(of)?));
+        let pair = |config: &KeyPairConfig| Ok((config.name.clone(), KeyPair::read(config)?));
         let pairs = config.pairs.iter().map(pair).collect::<Result<_, StoreError>>()?;
         Ok(Self { pairs, active: config.active.clone() })
     }

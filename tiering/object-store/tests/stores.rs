@@ -231,8 +231,10 @@ async fn every_store_meets_the_contract() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().to_str().unwrap();
     every_case(open(StoreOptions::new(&format!("file://{path}")), &machine()).unwrap()).await;
-    for address in
-        std::env::var(STORES_VARIABLE).unwrap_or_default().split(',').filter(|it| !it.is_empty())
+    for address in std::env::var(STORES_VARIABLE)
+        .unwrap_or_default()
+        .split(',')
+        .filter(|name| !name.is_empty())
     {
         let prefix = format!("run-{}/", std::process::id());
         let options = StoreOptions { prefix: &prefix, ..StoreOptions::new(address) };

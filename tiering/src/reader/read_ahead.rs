@@ -216,7 +216,7 @@ mod tests {
         };
         assert_eq!(alone, expected);
         let plans: Vec<PrefetchPlan> =
-            (1..64).map(|it| readers.plan(at(it), true, 64 << 20, now)).collect();
+            (1..64).map(|index| readers.plan(at(index), true, 64 << 20, now)).collect();
         let (block_bytes, next_block_bytes) = (SMALL_BLOCK_BYTES, SMALL_BLOCK_BYTES);
         assert_eq!(plans.last(), Some(&PrefetchPlan { block_bytes, next_block_bytes, ahead: 0 }));
         now = now.plus(READER_TIMEOUT);

@@ -38,7 +38,7 @@ async fn history(seed: u64) {
     let clock = Arc::new(ManualClock::default());
     let store = Arc::new(MemoryStore::new(Arc::clone(&clock) as Clock, seed));
     let now = clock.now().wall;
-    let times: Vec<Timestamp> = (0..12).map(|it| now.plus(HOUR / 3 * it)).collect();
+    let times: Vec<Timestamp> = (0..12).map(|index| now.plus(HOUR / 3 * index)).collect();
     let log = MockLog::new(store.new_client(seed), &times);
     for life in 0..5 {
         let client = Arc::new(store.new_client(random.next_u64()));

@@ -21,7 +21,7 @@ async fn pages_are_created_and_deleted() {
     let store = Arc::new(MemoryStore::new(Arc::clone(&clock) as Clock, 1));
     let now = clock.now().wall;
     let times: Vec<Timestamp> =
-        (0..SEGMENTS_PER_PAGE as u32 + 4).map(|it| now.plus(HOUR * it)).collect();
+        (0..SEGMENTS_PER_PAGE as u32 + 4).map(|index| now.plus(HOUR * index)).collect();
     let log = MockLog::new(store.new_client(2), &times);
     log.skip_commit_checks();
     let (context, leader) =

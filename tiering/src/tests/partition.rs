@@ -289,9 +289,9 @@ impl LeaderPartition for MockLeader {
         }
         let uploaded = last.as_ref().map_or(Offset::ZERO, |remote| remote.uploaded);
         let from = uploaded.max(state.local_start);
-        let later = state.segments.iter().map(|(range, _)| *range).filter(|it| it.to > from);
+        let later = state.segments.iter().map(|(range, _)| *range).filter(|range| range.to > from);
         let (bytes, mut closed) =
-            (later.clone().map(|it| it.bytes).sum(), later.collect::<Vec<_>>());
+            (later.clone().map(|range| range.bytes).sum(), later.collect::<Vec<_>>());
         closed.pop();
         Ok(UploadSource { remote_state: last.clone(), from, closed, bytes })
     }
@@ -304,7 +304,8 @@ impl LeaderPartition for MockLeader {
                 "the disk let go of {from}"
             );
         }
-        let within = state.segments.iter().filter(|(it, _)| from <= it.from && it.to <= to);
+        let within =
+            state.segments.iter().filter(|(range, _)| from <= range.from && range.to <= to);
         Ok(UploadRange {
             batches: within.map(|(_, bytes)| LogSlice::Memory(bytes.clone())).collect(),
             epochs: vec![EpochEntry { epoch: LeaderEpoch::ZERO, start: Offset::ZERO }],

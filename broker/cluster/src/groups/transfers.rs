@@ -217,7 +217,8 @@ pub async fn rebalance_leaders(
         for group in cluster.groups.led() {
             let id = group.id();
             let state = image.topic_by_id(id.topic).and_then(|topic| topic.partition(id.partition));
-            if let Some(state) = state.filter(|it| it.preferred_leader() != Some(cluster.me)) {
+            if let Some(state) = state.filter(|state| state.preferred_leader() != Some(cluster.me))
+            {
                 transfers.extend(preferred_transfer(&leaders, &image, id, state));
             }
         }

@@ -45,7 +45,12 @@ mod tests {
         let replica = |node, id| ReplicaId { node: NodeId(node), directory: Uuid::from_u128(id) };
         let (leader, old, new) = (replica(1, 10), replica(3, 30), replica(3, 31));
         let next = |voter, learner, caught_up| {
-            next_step(&[leader, voter].into(), &[learner], |of| Some(of != old), |_| caught_up)
+            next_step(
+                &[leader, voter].into(),
+                &[learner],
+                |replica| Some(replica != old),
+                |_| caught_up,
+            )
         };
         assert_eq!(next(old, new, true), Some(Step::Replace { old, new }));
         assert_eq!(next(old, new, false), None);

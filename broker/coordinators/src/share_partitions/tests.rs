@@ -157,8 +157,8 @@ impl RemoteRecords for SlowRemote {
 }
 
 fn offsets(fetched: &AcquireResult) -> Vec<i64> {
-    let of = |of: &Acquired| of.first..=of.last;
-    fetched.acquired.iter().flat_map(of).collect()
+    let offsets = |range: &Acquired| range.first..=range.last;
+    fetched.acquired.iter().flat_map(offsets).collect()
 }
 
 #[tokio::test]

@@ -61,7 +61,10 @@ fn authorize(
         tracing::info!(?principal, ?request, "received a request for the balancer");
     }
     let restricted = permissions.filter(|permissions| !permissions.is_super_user());
-    Ok((request, restricted.map_or(VisibleTopics::All, |it| visible_topics(ctx, &it))))
+    Ok((
+        request,
+        restricted.map_or(VisibleTopics::All, |permissions| visible_topics(ctx, &permissions)),
+    ))
 }
 
 /// These checks are not audited, because the client named none of the topics.

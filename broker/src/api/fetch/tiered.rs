@@ -30,7 +30,8 @@ impl PendingFetch {
         let wait = if has_local { wait_max.min(CACHED_READ_WAIT) } else { wait_max };
         let until = services.clock.now().mono.plus(wait);
         let mut stopping = services.stopping.clone();
-        let reading = results.iter_mut().map(|of| of.read_remote(&services.tiered_storage, until));
+        let reading =
+            results.iter_mut().map(|result| result.read_remote(&services.tiered_storage, until));
         tokio::select! {
             biased;
             () = stopping.stopped() => {}

@@ -55,7 +55,7 @@ impl<'a> LeaderHints<'a> {
 /// The effective `min.insync.replicas` of a partition.
 pub(super) fn effective_min_isr(services: &Services, topic: &TopicEntry, index: i32) -> usize {
     let image = services.metadata.image();
-    let state = image.topic_by_id(topic.id).and_then(|of| of.partition(PartitionId(index)));
+    let state = image.topic_by_id(topic.id).and_then(|topic| topic.partition(PartitionId(index)));
     topic.config.min_in_sync(state.map_or(1, |state| state.replicas.len()))
 }
 

@@ -125,7 +125,7 @@ impl PendingShareFetch {
                 Ok(shared) => self
                     .acquire_partition(&shared, (&request, &rules, waits))
                     .await
-                    .map(|of| (shared, of)),
+                    .map(|acquired| (shared, acquired)),
                 Err(code) => Err(code),
             };
             let fetched = fetched.map(|(shared, mut fetched)| {

@@ -17,9 +17,10 @@ const ACCOUNTS_MAX: usize = 3;
 /// One cluster secret line per account: for super users if there is an authorizer, otherwise for all users.
 /// Empty if the settings have no passwords or make anonymous clients super users.
 pub(super) fn secret_lines(config: &BrokerConfig, authorizer: Option<&Authorizer>) -> Vec<String> {
-    let is_unrestricted =
-        |user: &str| authorizer.is_none_or(|of| of.super_users.contains(&Principal::user(user)));
-    if authorizer.is_some_and(|of| of.super_users.contains(&Principal::anonymous())) {
+    let is_unrestricted = |user: &str| {
+        authorizer.is_none_or(|config| config.super_users.contains(&Principal::user(user)))
+    };
+    if authorizer.is_some_and(|config| config.super_users.contains(&Principal::anonymous())) {
         return Vec::new();
     }
     let mut accounts: Vec<(String, String)> = Vec::new();

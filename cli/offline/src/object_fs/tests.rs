@@ -39,8 +39,8 @@ impl ObjectSource for MockBucket {
         names.iter().map(all).collect()
     }
 
-    fn key(&self, of: &Encryption) -> io::Result<DataKey> {
-        assert_eq!(of.data_key, "pair:key");
+    fn key(&self, encryption: &Encryption) -> io::Result<DataKey> {
+        assert_eq!(encryption.data_key, "pair:key");
         Ok(key())
     }
 }
@@ -124,8 +124,8 @@ fn bucket(compressed: bool, is_encrypted: bool) -> MockBucket {
 fn read(fs: &dyn FileSystem, path: &Path) -> Vec<String> {
     let mut found = Vec::new();
     let mut sink = |item| {
-        if let RecordItem::Record(record, fate) = item {
-            found.push(format!("{record:?} {fate:?}"));
+        if let RecordItem::Record(record, outcome) = item {
+            found.push(format!("{record:?} {outcome:?}"));
         }
         ControlFlow::Continue(())
     };

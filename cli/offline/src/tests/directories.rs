@@ -326,7 +326,8 @@ fn records_of_aborted_and_open_transactions_are_identified() {
         .collect();
     let marker = batches.last().unwrap();
     write(&*fs, &dir.join(&last), &bytes[..bytes.len() - marker]);
-    for name in fs.list(&dir).unwrap().into_iter().filter(|it| it.name.ends_with(".snapshot")) {
+    for name in fs.list(&dir).unwrap().into_iter().filter(|entry| entry.name.ends_with(".snapshot"))
+    {
         fs.remove_file(&dir.join(name.name)).unwrap();
     }
     assert!(outcomes().values().any(|(_, outcome)| *outcome == TxnOutcome::Open));

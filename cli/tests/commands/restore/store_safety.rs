@@ -38,7 +38,7 @@ fn produce(cluster: &TestCluster, values: &[String]) {
 
 fn await_upload(cluster: &TestCluster) {
     let is_segment = |path: &PathBuf| {
-        path.extension().is_some_and(|of| of == "log")
+        path.extension().is_some_and(|ext| ext == "log")
             && path.parent().is_some_and(|dir| dir.ends_with("orders-0"))
     };
     let local = || files(cluster.data_dir().unwrap()).into_iter().filter(is_segment).count();

@@ -116,7 +116,8 @@ fn disabling_tiered_storage_requires_deleting_remote_data() {
 #[test]
 fn the_upload_bound_is_fifteen_minutes_plus_the_configured_delay() {
     const KEY: &str = "ottla.remote.copy.max.lag.ms";
-    let bound = |pairs: &[(&str, &str)]| tier(pairs).unwrap().upload_bound().map(|of| of.as_secs());
+    let bound =
+        |pairs: &[(&str, &str)]| tier(pairs).unwrap().upload_bound().map(|bound| bound.as_secs());
     assert_eq!(bound(&[]), Some(900));
     assert_eq!(bound(&[(KEY, "60000")]), Some(60));
     assert_eq!(bound(&[(KEY, "-1")]), None);

@@ -99,7 +99,8 @@ fn a_disk_that_came_back_empty_is_another_replica() {
     use ottla_protocol::model::PartitionId;
     let mut cluster = Cluster::new(3);
     let lists = [vec![0, 1, 2], vec![0]];
-    let assignments = (0..).map(PartitionId).zip(lists.iter().map(|of| crate::testing::nodes(of)));
+    let assignments =
+        (0..).map(PartitionId).zip(lists.iter().map(|ids| crate::testing::nodes(ids)));
     let topics = assignments
         .map(|(at, nodes)| NewTopic {
             assignments: vec![(PartitionId(0), nodes)],

@@ -313,8 +313,8 @@ fn internal_topics_get_what_their_coordinators_need() {
     assert_eq!(configs["cleanup.policy"], "compact");
     assert_eq!(configs["compression.type"], "producer");
     assert_eq!(configs["segment.bytes"], "104857600");
-    let of =
+    let auto_created =
         |name: &str, brokers| cluster.settings.auto_created_topic(&cluster.image, name, brokers);
-    assert_eq!(of("t", 1), NewTopic::with_defaults("t"));
-    assert_eq!(of("__consumer_offsets", 5).replication_factor, 3);
+    assert_eq!(auto_created("t", 1), NewTopic::with_defaults("t"));
+    assert_eq!(auto_created("__consumer_offsets", 5).replication_factor, 3);
 }

@@ -58,7 +58,7 @@ fn records_match_kafkas_format() {
     let states = [(0, 0, 2, 1), (1, 1, 0, 1), (2, 3, 2, 1)];
     state_of(step(&mut shard, &mut log, write(0, 0, &states))).unwrap();
     let sizes: Vec<(usize, usize)> =
-        log.iter().map(|of| (of.key.len(), of.value.as_ref().unwrap().len())).collect();
+        log.iter().map(|record| (record.key.len(), record.value.as_ref().unwrap().len())).collect();
     // Four batches more in Kafka's second record, of 20 bytes each.
     assert_eq!(sizes, [(36, 40), (36, 166 - 4 * 20)]);
     let start = &log[1].value.as_ref().unwrap()[..22];

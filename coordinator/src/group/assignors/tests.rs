@@ -9,7 +9,7 @@ fn topic(id: u128) -> Uuid {
 }
 
 fn member(id: &str, topics: &[u128], previous: &[(u128, i32)]) -> Subscriber {
-    let of = |(id, partition): &(u128, i32)| TopicIdPartition {
+    let to_partition = |(id, partition): &(u128, i32)| TopicIdPartition {
         topic: topic(*id),
         partition: *partition,
     };
@@ -17,17 +17,17 @@ fn member(id: &str, topics: &[u128], previous: &[(u128, i32)]) -> Subscriber {
         id: id.into(),
         instance_id: None,
         topics: Arc::new(topics.iter().copied().map(topic).collect()),
-        previous: previous.iter().map(of).collect(),
+        previous: previous.iter().map(to_partition).collect(),
     }
 }
 
-fn counts(of: &[(u128, i32)]) -> PartitionCounts {
-    of.iter().map(|(id, count)| (topic(*id), *count)).collect()
+fn counts(topics: &[(u128, i32)]) -> PartitionCounts {
+    topics.iter().map(|(id, count)| (topic(*id), *count)).collect()
 }
 
 fn as_pairs(assigned: &[Partitions]) -> Vec<Vec<(u128, i32)>> {
-    let one = |of: &TopicIdPartition| (of.topic.as_u128(), of.partition);
-    assigned.iter().map(|of| of.iter().map(one).collect()).collect()
+    let one = |id: &TopicIdPartition| (id.topic.as_u128(), id.partition);
+    assigned.iter().map(|partitions| partitions.iter().map(one).collect()).collect()
 }
 
 #[test]
@@ -95,9 +95,9 @@ proptest! {
             let assigned = assignor.assign(&members, &counts);
             let mut all = Partitions::new();
             for (member, partitions) in members.iter().zip(&assigned) {
-                for of in partitions {
-                    prop_assert!(member.topics.contains(&of.topic), "{assignor:?}");
-                    prop_assert!(all.insert(*of), "{assignor:?} gives {of:?} to two");
+                for id in partitions {
+                    prop_assert!(member.topics.contains(&id.topic), "{assignor:?}");
+                    prop_assert!(all.insert(*id), "{assignor:?} gives {id:?} to two");
                 }
             }
             let wanted: i32 = counts

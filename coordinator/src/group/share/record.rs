@@ -356,9 +356,9 @@ mod tests {
     fn start_offsets_round_trip() {
         let (old, new) = (Uuid::from_u128(1), Uuid::from_u128(2));
         let starts = BTreeMap::from([(1, 0), (2, 70), (3, AUTO_RESET_OFFSET)]);
-        let of = |id: Uuid| (id, (TopicName::from(format!("t{id}")), starts.clone()));
+        let entry = |id: Uuid| (id, (TopicName::from(format!("t{id}")), starts.clone()));
         let initialized = InitializedTopics::from([(old, ("t".into(), BTreeSet::from([0])))]);
-        let initializing = InitializingTopics::from([of(old), of(new)]);
+        let initializing = InitializingTopics::from([entry(old), entry(new)]);
         let states = StatePartitions { initializing, initialized, deleting: BTreeMap::new() };
         let change = ShareChange::States(Some(states));
         let value = change.record("g").value;

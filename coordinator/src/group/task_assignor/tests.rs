@@ -58,7 +58,7 @@ fn a_process_gets_no_standby_of_its_own_tasks() {
     let spec = task_spec(&[("0", 2, true), ("1", 2, false)], 2);
     let assigned = assign(&spec, &[("p", held(&[], &[])), ("p", held(&[], &[]))]);
     assert!(
-        assigned.iter().all(|of| of.standby.is_empty() && of.active.len() == 2),
+        assigned.iter().all(|tasks| tasks.standby.is_empty() && tasks.active.len() == 2),
         "{assigned:?}"
     );
     assert_eq!(assign(&spec, &[]), []);
@@ -89,7 +89,7 @@ proptest! {
             })
             .collect();
         let assigned = assign(&spec, &before);
-        let active: Vec<&TaskId> = assigned.iter().flat_map(|of| &of.active).collect();
+        let active: Vec<&TaskId> = assigned.iter().flat_map(|tasks| &tasks.active).collect();
         prop_assert_eq!(active.len(), usize::try_from(tasks).unwrap());
         prop_assert_eq!(active.iter().collect::<BTreeSet<_>>().len(), active.len());
         let processes: BTreeSet<&str> = before.iter().map(|(process, _)| *process).collect();
@@ -97,15 +97,15 @@ proptest! {
             let own: Vec<&TaskId> = assigned
                 .iter()
                 .zip(&before)
-                .filter(|(_, (of, _))| of == process)
-                .flat_map(|(of, _)| of.all())
+                .filter(|(_, (owner, _))| owner == process)
+                .flat_map(|(tasks, _)| tasks.all())
                 .collect();
             prop_assert_eq!(own.iter().collect::<BTreeSet<_>>().len(), own.len(), "{:?}", own);
         }
-        let standbys = assigned.iter().map(|of| of.standby.len()).sum::<usize>();
+        let standbys = assigned.iter().map(|tasks| tasks.standby.len()).sum::<usize>();
         prop_assert_eq!(standbys, active.len() * replicas.min(processes.len() - 1));
         if processes.len() == members.len() {
-            let most = assigned.iter().map(|of| of.active.len()).max().unwrap();
+            let most = assigned.iter().map(|tasks| tasks.active.len()).max().unwrap();
             prop_assert!(most <= active.len().div_ceil(members.len()), "{:?}", assigned);
         }
     }

@@ -47,8 +47,8 @@ fn a_group_claimed_by_a_live_leader_needs_no_election() {
 
 #[test]
 fn leaderless_causes_are_distinguished() {
-    let nobody = KnownLeader::default();
-    assert_eq!(leaderless_cause(ME, nobody, None, all_alive), Some(Leaderless::NoneKnown));
+    let no_leader = KnownLeader::default();
+    assert_eq!(leaderless_cause(ME, no_leader, None, all_alive), Some(Leaderless::NoneKnown));
     assert_eq!(
         leaderless_cause(ME, led_by(B, 4), Some(&claim(B, 4)), without(B)),
         Some(Leaderless::Suspected(B))

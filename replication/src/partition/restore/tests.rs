@@ -62,7 +62,8 @@ fn check(partition: &Partition, at: &str) {
     assert_eq!(found, (Offset(10), END, END, END), "{at}");
     assert_eq!(partition.remote_state(), Some(remote_state()), "{at}");
     let epochs = partition.inspect(|log, _| log.epochs().entries().to_vec()).unwrap();
-    let found: Vec<(i32, i64)> = epochs.iter().map(|of| (of.epoch.0, of.start.0)).collect();
+    let found: Vec<(i32, i64)> =
+        epochs.iter().map(|entry| (entry.epoch.0, entry.start.0)).collect();
     assert_eq!(found, [(2, 10), (5, 400), (1_005, 1_000)], "{at}");
 }
 

@@ -194,7 +194,7 @@ where
                     if Defect::HeldIsAnswered.is_active()
                         && self.sent.is_empty()
                         && let Some(last) =
-                            self.held.as_ref().and_then(|it| it.request.entries.last())
+                            self.held.as_ref().and_then(|held| held.request.entries.last())
                     {
                         return Some(Ok(Ok(Some(LogId::new(last.term, last.index)))));
                     }

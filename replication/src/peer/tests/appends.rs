@@ -163,7 +163,7 @@ async fn a_large_append_is_sent_in_parts() {
     let requests = futures_util::stream::iter([append(1, 20), append(21, 21)]);
     let responses: Vec<_> = client.stream_append(requests, option()).await.unwrap().collect().await;
     let acked: Vec<_> =
-        responses.into_iter().map(|it| it.unwrap().unwrap().unwrap().index).collect();
+        responses.into_iter().map(|response| response.unwrap().unwrap().unwrap().index).collect();
     assert_eq!(acked, [7, 14, 20, 21]);
     assert_eq!(*follower.appended.lock(), [1, 8, 15, 21]);
     assert_eq!(follower.bytes.load(Ordering::Relaxed), 21 * BATCH_BYTES as usize);

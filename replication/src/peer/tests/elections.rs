@@ -47,7 +47,8 @@ async fn a_new_group_is_given_to_the_preferred_replica() {
     set_leader(&nodes, &groups, 2, 1);
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(campaign_counts(&groups), [0, 1, 0]);
-    let known = |node: &Node| node.peers.leaderships().leader(&group_id(0)).map(|it| it.leader);
+    let known =
+        |node: &Node| node.peers.leaderships().leader(&group_id(0)).map(|claim| claim.leader);
     assert!(nodes.iter().all(|node| known(node) == Some(NodeId(2))));
 }
 
@@ -72,7 +73,7 @@ async fn the_next_preferred_replica_campaigns_when_the_leader_is_silent() {
     assert_eq!(nodes[2].peers.leaderships().leader(&group_id(0)), None);
     groups[2].set_leader(3, 2);
     nodes[2].groups.request_scan();
-    let known = || nodes[0].peers.leaderships().leader(&group_id(0)).map(|it| it.leader);
+    let known = || nodes[0].peers.leaderships().leader(&group_id(0)).map(|claim| claim.leader);
     wait_until("it is known", || known() == Some(NodeId(3))).await;
     // The other group has its leader still.
     tokio::time::sleep(Duration::from_secs(5)).await;

@@ -144,9 +144,10 @@ async fn only_members_are_relayed() {
     for outsider in [node_spec(4), NodeSpec { incarnation: 2, ..node_spec(1) }] {
         let dial = NetDial { net: Arc::clone(&net), me: NodeId(4) };
         let outsider = start(outsider, Arc::new(dial));
-        let (shared, lane) = (&outsider.peers.shared, crate::wire::handshake::PeerChannel::Relay);
+        let (shared, channel) =
+            (&outsider.peers.shared, crate::wire::handshake::PeerChannel::Relay);
         assert!(
-            crate::peer::connect::connect(shared, &address(3), Some(NodeId(2)), lane)
+            crate::peer::connect::connect(shared, &address(3), Some(NodeId(2)), channel)
                 .await
                 .is_err()
         );

@@ -33,7 +33,9 @@ impl EntryMap {
     /// The first landmark after entry `index`; `None` where no cold entry follows.
     #[must_use]
     pub fn next_landmark(&self, index: u64) -> Option<Point> {
-        self.landmarks.get(self.landmarks.partition_point(|it| it.index <= index)).copied()
+        self.landmarks
+            .get(self.landmarks.partition_point(|landmark| landmark.index <= index))
+            .copied()
     }
 
     /// Makes entries cold that are far enough behind `applied`.

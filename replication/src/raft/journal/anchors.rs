@@ -45,7 +45,7 @@ fn remove_within(anchors: &mut Anchors, index: u64, gap: u64) {
         return;
     };
     let marks_term =
-        [before, after].iter().any(|(at, of)| at.abs_diff(index) == 1 && of.0 != *term);
+        [before, after].iter().any(|(at, anchor)| at.abs_diff(index) == 1 && anchor.0 != *term);
     if after.0 - before.0 <= gap && !marks_term {
         anchors.remove(&index);
     }

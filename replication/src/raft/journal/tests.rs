@@ -340,6 +340,6 @@ fn a_sync_that_runs_out_of_space_is_retried() {
     assert_eq!(journal.dir_handle.health.reason(), None);
     fs.crash();
     let (journal, _) = open(&fs).unwrap();
-    let found: Vec<_> = (0..GROUPS).map(|of| journal.group(group(of))).collect();
+    let found: Vec<_> = (0..GROUPS).map(|number| journal.group(group(number))).collect();
     assert_eq!(found, states(3)[3]);
 }

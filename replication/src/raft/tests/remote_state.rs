@@ -248,7 +248,10 @@ fn a_stale_update_is_not_blanked_before_it_is_applied() {
         };
         let entries = log.with_map(|map| (0..3).filter_map(|at| map.entry(at)).collect::<Vec<_>>());
         let mut machine = StateMachine::new(Arc::clone(&log));
-        machine.apply(stream::iter(entries.into_iter().map(|of| Ok((of, None))))).await.unwrap();
+        machine
+            .apply(stream::iter(entries.into_iter().map(|entry| Ok((entry, None)))))
+            .await
+            .unwrap();
         assert_eq!(marks(), [false, true, true], "the second follows the first; the third is late");
     });
 }

@@ -369,12 +369,12 @@ fn a_snapshot_is_installed_despite_leftover_directories() {
         let (mut cluster, leader) = after_retention(5, 4).await;
         cluster.start(3).await.unwrap();
         let partition = cluster.partition(3).name().clone();
-        let of = |number| {
+        let dir_name = |number| {
             let unique = Uuid::from_u128(number);
             PartitionDirName::in_stage(partition.clone(), DirStage::Deleting, unique).text()
         };
         for number in 1..3 {
-            let left = Path::new("/data").join(of(number)).join("0.log");
+            let left = Path::new("/data").join(dir_name(number)).join("0.log");
             let fs = &cluster.nodes[3].fs;
             fs.create_dir_all(left.parent().unwrap()).unwrap();
             fs.open(&left, OpenMode::CreateNew).unwrap();

@@ -21,7 +21,8 @@ async fn read_by_restart(cluster: &mut Cluster) -> u64 {
     for node in 0..3 {
         cluster.stop(node).await;
     }
-    let read = |of: &Cluster| of.nodes.iter().map(|node| node.fs.bytes_read()).sum::<u64>();
+    let read =
+        |cluster: &Cluster| cluster.nodes.iter().map(|node| node.fs.bytes_read()).sum::<u64>();
     let before = read(cluster);
     for node in 0..3 {
         cluster.start(node).await.unwrap();

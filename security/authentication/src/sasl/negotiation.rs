@@ -55,7 +55,7 @@ impl Negotiation {
 
     /// Starts an exchange. Returns false if the mechanism is not enabled.
     pub(crate) fn begin(&mut self, mechanism: &str) -> bool {
-        let found = self.rules.find_by_name(mechanism).map(|it| it.mechanism);
+        let found = self.rules.find_by_name(mechanism).map(|rule| rule.mechanism);
         let Some((mechanism, nonce)) = found.zip(nonce()) else { return false };
         self.exchange = Some((mechanism, Exchange::begin(mechanism, nonce)));
         true
@@ -76,7 +76,9 @@ impl Negotiation {
         let Some((mechanism, mut exchange)) = self.exchange.take() else {
             return Err("SaslAuthenticate came before SaslHandshake".to_owned());
         };
-        if let Some(previous) = self.previous.as_ref().filter(|it| it.mechanism != mechanism) {
+        if let Some(previous) =
+            self.previous.as_ref().filter(|previous| previous.mechanism != mechanism)
+        {
             return Err(format!(
                 "SASL mechanism '{}' requested by client is not supported for re-authentication of \
                  mechanism '{}'",
@@ -84,10 +86,10 @@ impl Negotiation {
                 previous.mechanism.name()
             ));
         }
-        let Some(it) = self.rules.find(mechanism) else {
+        let Some(rule) = self.rules.find(mechanism) else {
             return Err("no such mechanism".to_owned());
         };
-        let accounts = CurrentAccounts::new(&self.rules, it, now.mono);
+        let accounts = CurrentAccounts::new(&self.rules, rule, now.mono);
         let step = exchange.step(message, &accounts, now.wall.get());
         match step.map_err(|error| error.to_string())? {
             Step::Continue(bytes) => {
@@ -100,7 +102,7 @@ impl Negotiation {
                 self.check_same_principal(&principal)?;
                 let token = identity.expires_ms.map(|end| (end - now.wall.get()).max(0));
                 let token = token.map(|left| Duration::from_millis(left.unsigned_abs()));
-                let valid_for = token.into_iter().chain(it.session_max).min();
+                let valid_for = token.into_iter().chain(rule.session_max).min();
                 let expires = valid_for.map(|valid_for| now.mono.plus(valid_for));
                 let lifetime = valid_for.map_or(0, |valid_for| valid_for.as_millis());
                 Ok(SaslReply {

@@ -90,9 +90,9 @@ on_cluster! {
             .with_error_code(CLUSTER_DENIED)
             .with_error_message(default_message(CLUSTER_DENIED))
             .with_responses(asked.topics.iter().map(|topic| {
-                let denied = topic.partitions.iter().map(|of| {
+                let denied = topic.partitions.iter().map(|partition| {
                     ReassignablePartitionResponse::default()
-                        .with_partition_index(of.partition_index)
+                        .with_partition_index(partition.partition_index)
                         .with_error_code(CLUSTER_DENIED)
                         .with_error_message(default_message(CLUSTER_DENIED))
                 });
@@ -121,7 +121,8 @@ on_cluster! {
                     .with_entity(entity.collect())
             }).collect(),
         );
-    DescribeUserScramCredentialsRequest, Describe => |of| -> DescribeUserScramCredentialsResponse {
+    DescribeUserScramCredentialsRequest, Describe =>
+    |asked| -> DescribeUserScramCredentialsResponse {
         // One result per user, without the user's name, as in Kafka.
         let denied = DescribeUserScramCredentialsResult::default()
             .with_error_code(CLUSTER_DENIED)
@@ -129,12 +130,12 @@ on_cluster! {
         DescribeUserScramCredentialsResponse::default()
             .with_error_code(CLUSTER_DENIED)
             .with_error_message(None)
-            .with_results(vec![denied; of.users.as_ref().map_or(0, Vec::len)])
+            .with_results(vec![denied; asked.users.as_ref().map_or(0, Vec::len)])
     };
     AlterUserScramCredentialsRequest, Alter => |asked| -> AlterUserScramCredentialsResponse {
-        let deleted = asked.deletions.iter().map(|of| &of.name);
+        let deleted = asked.deletions.iter().map(|user| &user.name);
         let users: std::collections::BTreeSet<_> =
-            deleted.chain(asked.upsertions.iter().map(|of| &of.name)).collect();
+            deleted.chain(asked.upsertions.iter().map(|user| &user.name)).collect();
         let denied = users.into_iter().map(|user| AlterUserScramCredentialsResult::default()
             .with_user(user.clone())
             .with_error_code(CLUSTER_DENIED)

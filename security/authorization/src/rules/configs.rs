@@ -34,17 +34,22 @@ const fn denial(kind: i8) -> i16 {
 
 impl Authorize for DescribeConfigsRequest {
     fn authorize(&mut self, authz: &AuthzContext<'_>) -> Authorization<DescribeConfigsResponse> {
-        let denied = take_denied(&mut self.resources, |of| {
-            may(authz.permissions, Operation::DescribeConfigs, of.resource_type, &of.resource_name)
+        let denied = take_denied(&mut self.resources, |resource| {
+            may(
+                authz.permissions,
+                Operation::DescribeConfigs,
+                resource.resource_type,
+                &resource.resource_name,
+            )
         });
         allow_rest(denied, |denied, response: &mut DescribeConfigsResponse| {
-            response.results.extend(denied.into_iter().map(|of| {
-                let code = denial(of.resource_type);
+            response.results.extend(denied.into_iter().map(|resource| {
+                let code = denial(resource.resource_type);
                 DescribeConfigsResult::default()
                     .with_error_code(code)
                     .with_error_message(default_message(code))
-                    .with_resource_type(of.resource_type)
-                    .with_resource_name(of.resource_name)
+                    .with_resource_type(resource.resource_type)
+                    .with_resource_name(resource.resource_name)
             }));
         })
     }
@@ -54,25 +59,25 @@ macro_rules! altering {
     ($request:ident, $response:ident, $module:ident) => {
         impl Authorize for $request {
             fn authorize(&mut self, asking: &AuthzContext<'_>) -> Authorization<$response> {
-                let denied = take_denied(&mut self.resources, |of| {
+                let denied = take_denied(&mut self.resources, |resource| {
                     may(
                         asking.permissions,
                         Operation::AlterConfigs,
-                        of.resource_type,
-                        &of.resource_name,
+                        resource.resource_type,
+                        &resource.resource_name,
                     )
                 });
                 allow_rest(denied, |denied, response: &mut $response| {
-                    response.responses.extend(denied.into_iter().map(|of| {
-                        let code = denial(of.resource_type);
+                    response.responses.extend(denied.into_iter().map(|resource| {
+                        let code = denial(resource.resource_type);
                         $module::AlterConfigsResourceResponse::default()
                             .with_error_code(code)
                             // For broker resources Kafka returns the code without a message.
                             .with_error_message(
-                                default_message(code).filter(|_| of.resource_type != BROKER),
+                                default_message(code).filter(|_| resource.resource_type != BROKER),
                             )
-                            .with_resource_type(of.resource_type)
-                            .with_resource_name(of.resource_name)
+                            .with_resource_type(resource.resource_type)
+                            .with_resource_name(resource.resource_name)
                     }));
                 })
             }

@@ -45,7 +45,7 @@ impl Authorize for ConsumerGroupDescribeRequest {
             &mut self.group_ids,
             |id| &id.0,
             with_operations,
-            |it| &mut it.groups,
+            |response| &mut response.groups,
         )
     }
 }
@@ -57,10 +57,10 @@ impl DescribedGroupEntry for DescribedGroup {
 
     fn topics(&self) -> BTreeSet<&str> {
         let assignments =
-            self.members.iter().flat_map(|it| [&it.assignment, &it.target_assignment]);
+            self.members.iter().flat_map(|member| [&member.assignment, &member.target_assignment]);
         assignments
-            .flat_map(|it| &it.topic_partitions)
-            .map(|it| topic_str(&it.topic_name))
+            .flat_map(|assignment| &assignment.topic_partitions)
+            .map(|topic| topic_str(&topic.topic_name))
             .collect()
     }
 

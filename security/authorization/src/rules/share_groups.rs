@@ -132,9 +132,9 @@ macro_rules! of_brokers {
                     return Authorization::Allowed;
                 }
                 let topics = std::mem::take(&mut self.topics).into_iter().map(|topic| {
-                    let partitions = topic.partitions.iter().map(|of| {
+                    let partitions = topic.partitions.iter().map(|partition| {
                         PartitionResult::default()
-                            .with_partition(of.partition)
+                            .with_partition(partition.partition)
                             .with_error_code(CLUSTER_DENIED)
                             .with_error_message(default_message(CLUSTER_DENIED))
                     });

@@ -399,8 +399,8 @@ fn auto_topic_creation_needs_create_permission() {
         .with_allow_auto_topic_creation(true);
     let describe = (Permission::Allow, O::Describe, K::Topic);
     assert!(is_authorized(&request, 9, &[describe]), "it is there");
-    let rights = permissions_with(&[describe]);
-    let context = AuthzContext { permissions: &rights, version: 9, topics: &one_topic() };
+    let permissions = permissions_with(&[describe]);
+    let context = AuthzContext { permissions: &permissions, version: 9, topics: &one_topic() };
     let mut missing = request.with_topics(Some(vec![requested("new")]));
     assert!(matches!(authorize(&mut missing, &context), Authorization::Partial(_)));
     assert!(missing.topics.unwrap().is_empty());
@@ -410,9 +410,10 @@ fn auto_topic_creation_needs_create_permission() {
 fn super_users_bypass_acls() {
     let root = Principal::user("root");
     let authorizer = Authorizer { super_users: [root.clone()].into(), allow_without_acl: false };
-    let rights =
+    let permissions =
         Permissions::new(Arc::new(root), String::new(), Arc::new(authorizer), Arc::default(), None);
-    let context = AuthzContext { permissions: &Arc::new(rights), version: 1, topics: &one_topic() };
+    let context =
+        AuthzContext { permissions: &Arc::new(permissions), version: 1, topics: &one_topic() };
     let admitted = authorize(&mut ours::WriteTxnMarkersRequest::default(), &context);
     assert!(matches!(admitted, Authorization::Allowed));
 }

@@ -194,7 +194,8 @@ impl Pool {
         handles.sort_unstable_by_key(|handle| handle.id);
         handles.dedup_by_key(|handle| handle.id);
         // Hold the locks, taken in id order, so that no handle is reopened before its path is updated.
-        let mut states: Vec<_> = handles.iter().map(|it| (it, it.state.lock())).collect();
+        let mut states: Vec<_> =
+            handles.iter().map(|handle| (handle, handle.state.lock())).collect();
         for (handle, state) in &mut states {
             if state.path.as_deref() == Some(to) {
                 handle.pin(state);

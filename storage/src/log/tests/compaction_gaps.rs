@@ -175,7 +175,8 @@ fn the_time_of_an_emptied_batch_counts_for_retention_only() {
     })
     .unwrap();
     assert!(kept.len() < 30, "it was cleaned: {kept:?}");
-    let latest = |log: &PartitionLog| log.offset_of_max_timestamp().unwrap().map(|it| it.timestamp);
+    let latest =
+        |log: &PartitionLog| log.offset_of_max_timestamp().unwrap().map(|found| found.timestamp);
     assert_eq!(latest(&log), kept.iter().max().copied());
     log.close_clean(now(0)).unwrap();
     drop(log);

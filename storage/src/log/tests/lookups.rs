@@ -194,7 +194,7 @@ fn records_after_damage_are_not_treated_as_expired() {
     let name = format!("{:020}.log", second.get());
     let mut bytes = contents_of(&fixture, &name);
     let begins: Vec<usize> = BatchIter::new(&bytes)
-        .scan(0, |at, it| Some(std::mem::replace(at, *at + it.unwrap().bytes().len())))
+        .scan(0, |at, batch| Some(std::mem::replace(at, *at + batch.unwrap().bytes().len())))
         .collect();
     let damaged = begins[1];
     // The magic byte.

@@ -134,8 +134,9 @@ fn an_upload_consists_of_whole_batches_of_closed_segments() {
             let bytes: Vec<u8> =
                 files.iter().flat_map(|file| file.to_bytes().unwrap().to_vec()).collect();
             assert_eq!(bytes.len() as u64, range.bytes);
-            let found: Vec<i64> =
-                BatchIter::new(&bytes).map(|it| it.unwrap().header().base_offset.get()).collect();
+            let found: Vec<i64> = BatchIter::new(&bytes)
+                .map(|batch| batch.unwrap().header().base_offset.get())
+                .collect();
             assert_eq!(found, (range.from.get()..range.to.get()).collect::<Vec<_>>());
             next = range.to;
         }

@@ -197,7 +197,7 @@ pub(super) fn prepare(s: &mut Session) -> Result<()> {
         commit(s, name, 1)?;
     }
     let acls: Vec<Value> = rows::all()
-        .flat_map(|row| cases(row.needs).into_iter().enumerate().map(move |of| (row, of)))
+        .flat_map(|row| cases(row.needs).into_iter().enumerate().map(move |case| (row, case)))
         .flat_map(|(row, (index, case))| {
             case.acls
                 .into_iter()
@@ -206,7 +206,7 @@ pub(super) fn prepare(s: &mut Session) -> Result<()> {
         .map(|(user, access, permission)| access.acl(&user, permission))
         .collect();
     let created = s.call_unrecorded("CreateAcls", 3, &json!({"Creations": acls}))?;
-    let rejected = |of: &&Value| of["ErrorCode"] != 0;
+    let rejected = |result: &&Value| result["ErrorCode"] != 0;
     if let Some(rejected) = created["Results"].as_array().and_then(|all| all.iter().find(rejected))
     {
         bail!("an ACL was not made: {rejected}");

@@ -235,7 +235,7 @@ fn upgrade(s: &mut Session) -> Result<()> {
     let both =
         concat!("0001", "00000001", "00027570", "00000002", "00000000", "00000001", "ffffffff");
     let sync = |generation: i32, assignment: Option<&str>| {
-        let mine = assignment.map(|of| json!([{"MemberId": old, "Assignment": of}]));
+        let mine = assignment.map(|bytes| json!([{"MemberId": old, "Assignment": bytes}]));
         json!({"GroupId": "up", "GenerationId": generation, "MemberId": old, "ProtocolType": "consumer",
             "ProtocolName": "range", "Assignments": mine.unwrap_or_else(|| json!([]))})
     };

@@ -64,7 +64,7 @@ impl<'a> Producer<'a> {
         let body = json!({"TransactionalId": name, "TransactionTimeoutMs": 600_000, "ProducerId": -1, "ProducerEpoch": -1});
         let response = s.call("a new start", "InitProducerId", 4, &body)?;
         let [id, epoch] =
-            ["ProducerId", "ProducerEpoch"].map(|of| response[of].as_i64().unwrap_or(-1));
+            ["ProducerId", "ProducerEpoch"].map(|field| response[field].as_i64().unwrap_or(-1));
         Ok(Self { name, id, epoch, sequence: 0 })
     }
 
@@ -117,7 +117,7 @@ fn wait_for_stable_state(s: &mut Session, name: &str) -> Result<()> {
             s.call_unrecorded("DescribeTransactions", 0, &json!({"TransactionalIds": [name]}))?;
         let state = &response["TransactionStates"][0];
         let transitional = ["PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
-        let in_transition = transitional.iter().any(|of| state["TransactionState"] == *of);
+        let in_transition = transitional.iter().any(|name| state["TransactionState"] == *name);
         Ok([0, 105].iter().any(|code| state["ErrorCode"] == *code) && !in_transition)
     })
 }

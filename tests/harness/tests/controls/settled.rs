@@ -22,7 +22,8 @@ pub(super) async fn fetch(cluster: &TestCluster, id: &str, partitions: &[i32]) {
     let client = client(cluster, id).await;
     let topic_id = client.metadata(Some(&["orders"])).await.unwrap().topics[0].id;
     let build = |version| {
-        let partitions = partitions.iter().map(|of| FetchPartition::default().with_partition(*of));
+        let partitions =
+            partitions.iter().map(|index| FetchPartition::default().with_partition(*index));
         let topic = FetchTopic::default().with_partitions(partitions.collect());
         let topic = if version >= 13 {
             topic.with_topic_id(topic_id)

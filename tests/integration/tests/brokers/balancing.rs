@@ -88,8 +88,9 @@ async fn one_broker_grows_to_three_and_is_then_replaced() {
     let second = start_node(2, &free_address(), &controller).await;
     let _third = start_node(3, &free_address(), &controller).await;
     let at = second.bootstrap();
-    let is_safe =
-        |all: &[BrokerReport]| all.len() == 3 && all.iter().all(|it| it.voter && it.replicas == 1);
+    let is_safe = |all: &[BrokerReport]| {
+        all.len() == 3 && all.iter().all(|broker| broker.voter && broker.replicas == 1)
+    };
     await_brokers(at, is_safe).await;
 
     let remove = || Request::Remove { brokers: vec![1] };

@@ -524,7 +524,10 @@ async fn replicated_offsets_are_compacted_on_every_broker() {
 
 /// The leader of each partition of `t`, according to one broker.
 fn leaders(address: &str) -> Vec<i64> {
-    partitions_of(address, "t").iter().map(|of| of["LeaderId"].as_i64().unwrap()).collect()
+    partitions_of(address, "t")
+        .iter()
+        .map(|partition| partition["LeaderId"].as_i64().unwrap())
+        .collect()
 }
 
 fn metadata_of(address: &str, topic: &str) -> Value {
@@ -540,7 +543,7 @@ fn metadata_of(address: &str, topic: &str) -> Value {
 fn partitions_of(address: &str, topic: &str) -> Vec<Value> {
     let response = metadata_of(address, topic);
     let mut all = response["Topics"][0]["Partitions"].as_array().unwrap().clone();
-    all.sort_by_key(|of| of["PartitionIndex"].as_i64());
+    all.sort_by_key(|partition| partition["PartitionIndex"].as_i64());
     all
 }
 
@@ -559,7 +562,7 @@ async fn a_broker_transfers_leadership_before_it_stops() {
     assert_ne!(controller, stopped);
     let lists_it = || {
         let response = metadata_of(cluster.address_of(controller), "t");
-        response["Brokers"].as_array().unwrap().iter().any(|of| of["NodeId"] == stopped)
+        response["Brokers"].as_array().unwrap().iter().any(|broker| broker["NodeId"] == stopped)
     };
     // Clients are slow to switch if one Metadata response has both new leaders and a removed broker.
     let listed = lists_it();
@@ -582,9 +585,9 @@ async fn a_rolling_restart_transfers_leadership_each_time() {
     let mut cluster = three_brokers().await;
     for stopped in [1, 2, 3, 1] {
         wait_until("everything in sync", || {
-            let in_sync = |of: &Value| {
-                of["IsrNodes"].as_array().is_some_and(|isr| isr.len() == 3)
-                    && of["LeaderId"].as_i64() > Some(0)
+            let in_sync = |partition: &Value| {
+                partition["IsrNodes"].as_array().is_some_and(|isr| isr.len() == 3)
+                    && partition["LeaderId"].as_i64() > Some(0)
             };
             let shown =
                 |node: &i32| partitions_of(cluster.address_of(*node), "t").iter().all(in_sync);
@@ -611,6 +614,8 @@ async fn leadership_returns_to_the_preferred_replica_automatically() {
     cluster.start_node(preferred).await.unwrap();
     wait_until("the balance", || {
         let all = partitions_of(cluster.address_of(preferred), "t");
-        all.iter().all(|of| of["LeaderId"] == of["ReplicaNodes"][0]).then_some(())
+        all.iter()
+            .all(|partition| partition["LeaderId"] == partition["ReplicaNodes"][0])
+            .then_some(())
     });
 }

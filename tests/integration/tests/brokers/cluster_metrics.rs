@@ -22,8 +22,8 @@ fn scrape(cluster: &TestCluster, node: i32) -> String {
 }
 
 fn sum(cluster: &TestCluster, series: &str) -> f64 {
-    let of = |node: i32| metric_value(&scrape(cluster, node), series).unwrap_or(0.0);
-    cluster.running().into_iter().map(of).sum()
+    let value = |node: i32| metric_value(&scrape(cluster, node), series).unwrap_or(0.0);
+    cluster.running().into_iter().map(value).sum()
 }
 
 /// Leadership counters follow the leader's claims, which it publishes in the background.

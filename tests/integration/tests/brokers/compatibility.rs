@@ -153,7 +153,7 @@ fn a_topic_that_cannot_be_auto_created_is_reported_as_unknown() {
 fn a_leader_without_the_clients_listener_is_reported_as_an_error() {
     let bound: Vec<TcpListener> =
         (0..2).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    let addresses: Vec<_> = bound.iter().map(|of| of.local_addr().unwrap()).collect();
+    let addresses: Vec<_> = bound.iter().map(|socket| socket.local_addr().unwrap()).collect();
     drop(bound);
     // Clients of the second broker use the listener INSIDE, which the first broker lacks.
     let (first, second) = (addresses[0], addresses[1]);
@@ -175,20 +175,22 @@ fn a_leader_without_the_clients_listener_is_reported_as_an_error() {
     let response = |address: &str, version: i16| {
         let body = json!({"Topics": [{"Name": "t"}], "AllowAutoTopicCreation": false});
         let response = assert_served(address, METADATA, version, &body);
-        let partitions = response["Topics"][0]["Partitions"].as_array().unwrap().iter().map(|of| {
-            let number = |field: &str| of[field].as_i64().unwrap();
-            (number("PartitionIndex"), (number("ErrorCode"), number("LeaderId")))
-        });
+        let partitions =
+            response["Topics"][0]["Partitions"].as_array().unwrap().iter().map(|partition| {
+                let number = |field: &str| partition[field].as_i64().unwrap();
+                (number("PartitionIndex"), (number("ErrorCode"), number("LeaderId")))
+            });
         partitions.collect::<BTreeMap<_, _>>()
     };
     let leaders = wait_until("both lead", || {
         let leaders = response(outside, 6);
-        let both = [1, 2].iter().all(|id| leaders.values().any(|of| *of == (0, *id)));
+        let both = [1, 2].iter().all(|id| leaders.values().any(|leader| *leader == (0, *id)));
         both.then_some(leaders)
     });
     for (version, code) in [(5, 5), (6, 72)] {
-        let expected =
-            leaders.iter().map(|(index, of)| (*index, if of.1 == 1 { (code, -1) } else { *of }));
+        let expected = leaders
+            .iter()
+            .map(|(index, leader)| (*index, if leader.1 == 1 { (code, -1) } else { *leader }));
         let expected: BTreeMap<_, _> = expected.collect();
         wait_until("the second broker knows both leaders", || {
             (response(inside, version) == expected).then_some(())

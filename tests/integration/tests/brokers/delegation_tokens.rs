@@ -140,7 +140,7 @@ async fn visible_owners(stream: &mut Stream, owners: Option<&'static str>) -> Ve
     let request = DescribeDelegationTokenRequest::default().with_owners(owners);
     let response = call(stream, 3, &request).await;
     assert_eq!(code(response.error_code), ErrorCode::None);
-    let names = response.tokens.iter().map(|of| of.principal_name.to_string());
+    let names = response.tokens.iter().map(|token| token.principal_name.to_string());
     let mut names: Vec<String> = names.collect();
     names.sort();
     names

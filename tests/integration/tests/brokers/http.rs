@@ -42,25 +42,25 @@ fn a_scrape_reports_rates_sizes_offsets_and_lag() {
     assert_eq!(member.commit(&joined, 1), 0);
 
     let text = get(cluster.http_address().unwrap(), "/metrics");
-    let of =
+    let value =
         |series: &str| metric_value(&text, series).unwrap_or_else(|| panic!("no {series}: {text}"));
     let topic =
-        |name: &str| of(&format!("kafka_server_brokertopicmetrics_{name}_total{{topic=\"t\"}}"));
+        |name: &str| value(&format!("kafka_server_brokertopicmetrics_{name}_total{{topic=\"t\"}}"));
     assert_eq!((topic("messagesin"), topic("totalproducerequests")), (3.0, 1.0));
     assert!(topic("totalfetchrequests") >= 1.0);
     assert_eq!(topic("failedproducerequests") + topic("failedfetchrequests"), 0.0);
     let stored = topic("bytesin");
     assert!(stored > 0.0 && topic("bytesout") >= stored, "{text}");
     let committed = "{topic=\"__consumer_offsets\"}";
-    assert!(of(&format!("kafka_server_brokertopicmetrics_bytesin_total{committed}")) > 0.0);
+    assert!(value(&format!("kafka_server_brokertopicmetrics_bytesin_total{committed}")) > 0.0);
     let partition = "{topic=\"t\",partition=\"0\"}";
-    assert_eq!(of(&format!("kafka_log_log_size{partition}")), stored);
-    assert_eq!(of(&format!("kafka_topic_partition_current_offset{partition}")), 3.0);
-    assert_eq!(of(&format!("kafka_topic_partition_oldest_offset{partition}")), 0.0);
+    assert_eq!(value(&format!("kafka_log_log_size{partition}")), stored);
+    assert_eq!(value(&format!("kafka_topic_partition_current_offset{partition}")), 3.0);
+    assert_eq!(value(&format!("kafka_topic_partition_oldest_offset{partition}")), 0.0);
     let committed = "{consumergroup=\"g\",topic=\"t\",partition=\"0\"}";
-    assert_eq!(of(&format!("kafka_consumergroup_current_offset{committed}")), 1.0);
-    assert_eq!(of(&format!("kafka_consumergroup_lag{committed}")), 2.0);
-    assert!(of("kafka_server_socket_server_metrics_connection_count{listener=\"all\"}") >= 1.0);
+    assert_eq!(value(&format!("kafka_consumergroup_current_offset{committed}")), 1.0);
+    assert_eq!(value(&format!("kafka_consumergroup_lag{committed}")), 2.0);
+    assert!(value("kafka_server_socket_server_metrics_connection_count{listener=\"all\"}") >= 1.0);
 }
 
 #[test]

@@ -417,12 +417,12 @@ fn data_of_an_earlier_version_is_fully_readable() {
             let text = |value: Option<Vec<u8>>| String::from_utf8(value.unwrap()).unwrap();
             records.map(|record| (record.partition, text(record.value))).collect()
         };
-        let of = |partition: i32, numbers: &[i32]| -> Vec<(i32, String)> {
+        let records = |partition: i32, numbers: &[i32]| -> Vec<(i32, String)> {
             numbers.iter().map(|number| (partition, format!("value {number}"))).collect()
         };
         let orders = [
-            of(0, &[3, 4, 5, 7, 8, 9, 10, 11, 13, 15, 19]),
-            of(1, &[0, 1, 2, 6, 12, 14, 16, 17, 18]),
+            records(0, &[3, 4, 5, 7, 8, 9, 10, 11, 13, 15, 19]),
+            records(1, &[0, 1, 2, 6, 12, 14, 16, 17, 18]),
         ];
         assert_eq!(values("orders"), orders.concat(), "clean: {clean}");
         let customers: Vec<_> = (0..6).map(|number| (0, format!("name {number}"))).collect();

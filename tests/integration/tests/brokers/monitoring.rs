@@ -69,8 +69,8 @@ async fn every_series_in_dashboards_and_alerts_is_exported() {
     produce_invalid_batch(&cluster);
     let coordinator = wait_until("a coordinator", || {
         let (_, address) = group::coordinator_of(cluster.address_of(1))?;
-        let stranger = json!({"GenerationId": 1, "MemberId": "nobody"});
-        let code = Member::open(&address).heartbeat(&stranger);
+        let unknown_member = json!({"GenerationId": 1, "MemberId": "nobody"});
+        let code = Member::open(&address).heartbeat(&unknown_member);
         (code == group::UNKNOWN_MEMBER_ID).then_some(address)
     });
     let [(mut member, joined), _] = group::two_members(&coordinator);

@@ -175,7 +175,9 @@ async fn records_from_tiered_storage_keep_their_topic() {
     ];
     let cluster = start_with_records(builder, &settings).await;
     let address = cluster.bootstrap();
-    for (topic, index) in TOPICS.into_iter().flat_map(|topic| PARTITIONS.map(|of| (topic, of))) {
+    for (topic, index) in
+        TOPICS.into_iter().flat_map(|topic| PARTITIONS.map(|index| (topic, index)))
+    {
         let partition =
             json!({"PartitionIndex": index, "CurrentLeaderEpoch": -1, "Timestamp": EARLIEST_LOCAL});
         let request = json!({

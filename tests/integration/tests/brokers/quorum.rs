@@ -67,15 +67,15 @@ fn describe(address: &str) -> Value {
 /// Voters and observers.
 fn quorum(address: &str) -> (Vec<Replica>, Vec<Replica>) {
     let partition = describe(address);
-    let of = |field: &str| {
+    let replicas = |field: &str| {
         let all = partition[field].as_array().unwrap_or_else(|| panic!("{partition}"));
-        let replica = |of: &Value| {
-            let directory = of["ReplicaDirectoryId"].as_str().unwrap();
-            (of["ReplicaId"].as_i64().unwrap(), directory.to_owned())
+        let replica = |state: &Value| {
+            let directory = state["ReplicaDirectoryId"].as_str().unwrap();
+            (state["ReplicaId"].as_i64().unwrap(), directory.to_owned())
         };
         all.iter().map(replica).collect::<Vec<_>>()
     };
-    (of("CurrentVoters"), of("Observers"))
+    (replicas("CurrentVoters"), replicas("Observers"))
 }
 
 fn nodes(replicas: &[Replica]) -> Vec<i64> {
@@ -209,7 +209,7 @@ async fn a_voter_removed_while_offline_returns_as_a_broker() {
     wait_until("its time to pass", || {
         let quorum = describe(&at);
         let voters = quorum["CurrentVoters"].as_array()?.iter();
-        let mut times = voters.filter_map(|of| of["LastCaughtUpTimestamp"].as_i64());
+        let mut times = voters.filter_map(|voter| voter["LastCaughtUpTimestamp"].as_i64());
         let (first, last) = times
             .try_fold((i64::MAX, 0), |(first, last), at| Some((first.min(at), last.max(at))))?;
         (last - first > 6_000).then_some(())
@@ -316,7 +316,9 @@ async fn a_failed_directory_is_reported_to_a_remote_controller() {
         });
         let response = call(cluster.address_of(node), METADATA, 9, &body);
         let partitions = response["Topics"][0]["Partitions"].as_array().unwrap().clone();
-        let offline = partitions.iter().map(|of| of["OfflineReplicas"].as_array().unwrap().len());
+        let offline = partitions
+            .iter()
+            .map(|partition| partition["OfflineReplicas"].as_array().unwrap().len());
         let mut all: Vec<usize> = offline.collect();
         all.sort_unstable();
         all

@@ -66,7 +66,7 @@ fn has_records(address: &str) -> bool {
     let partitions = topics
         .filter(|topic| topic["Name"] == "t")
         .flat_map(|topic| topic["Partitions"].as_array().unwrap());
-    partitions.map(|of| of["PartitionSize"].as_i64().unwrap()).sum::<i64>() > 0
+    partitions.map(|partition| partition["PartitionSize"].as_i64().unwrap()).sum::<i64>() > 0
 }
 
 fn alter(address: &str, path: &str) -> i64 {

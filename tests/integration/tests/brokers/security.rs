@@ -449,9 +449,9 @@ async fn the_audit_log_records_operations_and_rejected_clients() {
     let text = std::fs::read_to_string(&path).unwrap();
     assert!(!["geheim", "anders", "falsch"].iter().any(|secret| text.contains(secret)), "{text}");
     let said = text.lines().map(|line| {
-        let of: Value = serde_json::from_str(line).unwrap();
+        let entry: Value = serde_json::from_str(line).unwrap();
         let parts = ["event", "principal", "operation", "resource", "allowed"];
-        parts.map(|part| of[part].to_string().replace('"', "")).join(" ")
+        parts.map(|part| entry[part].to_string().replace('"', "")).join(" ")
     });
     let said: Vec<String> = said.collect();
     let count = |wanted: &str| said.iter().filter(|line| *line == wanted).count();

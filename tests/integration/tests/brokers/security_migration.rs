@@ -112,7 +112,7 @@ async fn read(options: ClientOptions, count: usize) -> BTreeMap<String, usize> {
         on_out_of_range: OutOfRange::Fail,
     };
     let all = FetchRange { from: 0, until: None };
-    let spans = (0..PARTITIONS).map(|of| (("orders".to_owned(), of), all)).collect();
+    let spans = (0..PARTITIONS).map(|index| (("orders".to_owned(), index), all)).collect();
     let mut fetcher = Fetcher::start(client, settings, spans);
     let (mut found, mut seen) = (BTreeMap::new(), 0);
     while seen < count {
@@ -198,7 +198,7 @@ async fn a_cluster_moves_to_tls_and_passwords_while_clients_write() {
     let only =
         [("security.inter.broker.protocol", "SASL_SSL"), ("ottla.cluster.secret.required", "true")];
     let without_plain = |before: &str| {
-        let kept = before.split(',').filter(|of| !of.starts_with("PLAINTEXT:"));
+        let kept = before.split(',').filter(|listener| !listener.starts_with("PLAINTEXT:"));
         kept.collect::<Vec<_>>().join(",")
     };
     rolling_restart(&mut cluster, &only, without_plain).await;

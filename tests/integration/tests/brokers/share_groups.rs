@@ -105,10 +105,14 @@ impl Member {
         for code in ["ErrorCode", "AcknowledgeErrorCode"] {
             assert!(partition.is_null() || partition[code] == 0, "{response}");
         }
-        let number = |of: &Value, name: &str| of[name].as_i64().unwrap();
+        let number = |object: &Value, name: &str| object[name].as_i64().unwrap();
         let acquired = partition["AcquiredRecords"].as_array().cloned().unwrap_or_default();
-        let acquired = acquired.iter().map(|of| {
-            (number(of, "FirstOffset"), number(of, "LastOffset"), number(of, "DeliveryCount"))
+        let acquired = acquired.iter().map(|range| {
+            (
+                number(range, "FirstOffset"),
+                number(range, "LastOffset"),
+                number(range, "DeliveryCount"),
+            )
         });
         acquired.collect()
     }
@@ -311,9 +315,10 @@ async fn a_new_leader_resumes_from_the_stored_share_state() {
                 let response = member.share_fetch(6, &[]);
                 let acquired =
                     response["Responses"][0]["Partitions"][0]["AcquiredRecords"].as_array()?;
-                let number = |of: &Value, name: &str| of[name].as_i64().unwrap();
-                let of = |of: &Value| number(of, "FirstOffset")..=number(of, "LastOffset");
-                let got: Vec<i64> = acquired.iter().flat_map(of).collect();
+                let number = |object: &Value, name: &str| object[name].as_i64().unwrap();
+                let offsets =
+                    |range: &Value| number(range, "FirstOffset")..=number(range, "LastOffset");
+                let got: Vec<i64> = acquired.iter().flat_map(offsets).collect();
                 (!got.is_empty()).then_some((*id, member, got))
             })
         })

@@ -96,7 +96,7 @@ impl Node {
         let body = json!({"Topics": [{"Name": "t"}], "AllowAutoTopicCreation": false});
         let response = assert_served(&self.broker.bootstrap(), METADATA, 7, &body);
         let partitions = response["Topics"][0]["Partitions"].as_array()?;
-        let found = partitions.iter().find(|it| it["PartitionIndex"] == partition)?;
+        let found = partitions.iter().find(|entry| entry["PartitionIndex"] == partition)?;
         found["LeaderId"].as_u64().map(|id| id as usize)
     }
 

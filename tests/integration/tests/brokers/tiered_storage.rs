@@ -85,7 +85,7 @@ fn produce(address: &str, batch: &Batch, transaction: Option<&str>) -> i64 {
 /// Fills some segments with batches whose timestamps are a minute apart.
 fn fill(address: &str, batches: i64) {
     for minute in 0..batches {
-        let times = |of: &mut Batch| of.base_timestamp = batch::time() + minute * 60_000;
+        let times = |header: &mut Batch| header.base_timestamp = batch::time() + minute * 60_000;
         produce(address, &payload::batch("t", 0, 10).with(times), None);
     }
 }
@@ -249,9 +249,9 @@ fn open_transaction(address: &str, batches: i32) -> ((i64, i16), Vec<i64>) {
     });
     let mut offsets = Vec::new();
     for batch in 0..batches {
-        let batch = payload::batch("t", 0, 10).with(|of| {
-            of.producer = (id, epoch, batch * 10);
-            of.attributes = 0x10;
+        let batch = payload::batch("t", 0, 10).with(|header| {
+            header.producer = (id, epoch, batch * 10);
+            header.attributes = 0x10;
         });
         let first = produce(address, &batch, Some("x"));
         offsets.extend(first..first + 10);

@@ -125,8 +125,8 @@ fn fetch_body(from: i64, wait_ms: i32, bytes_min: i32) -> Value {
 fn aborted(address: &str, from: i64) -> Vec<(i64, i64)> {
     let result = fetch(address, from);
     let list = result["AbortedTransactions"].as_array().cloned().unwrap_or_default();
-    let of = |it: &Value, field: &str| it[field].as_i64().unwrap();
-    list.iter().map(|it| (of(it, "ProducerId"), of(it, "FirstOffset"))).collect()
+    let number = |object: &Value, field: &str| object[field].as_i64().unwrap();
+    list.iter().map(|txn| (number(txn, "ProducerId"), number(txn, "FirstOffset"))).collect()
 }
 
 /// The producer epoch, the coordinator epoch and the first offset of the open transaction.
@@ -134,9 +134,9 @@ fn describe_producer(address: &str, producer: i64) -> (i64, i64, i64) {
     let body = json!({"Topics": [{"Name": "t", "PartitionIndexes": [0]}]});
     let response = assert_served(address, DESCRIBE_PRODUCERS, 0, &body);
     let producers = &response["Topics"][0]["Partitions"][0]["ActiveProducers"];
-    let found = producers.as_array().unwrap().iter().find(|it| it["ProducerId"] == producer);
-    let of = |field: &str| found.unwrap()[field].as_i64().unwrap();
-    (of("ProducerEpoch"), of("CoordinatorEpoch"), of("CurrentTxnStartOffset"))
+    let found = producers.as_array().unwrap().iter().find(|entry| entry["ProducerId"] == producer);
+    let number = |field: &str| found.unwrap()[field].as_i64().unwrap();
+    (number("ProducerEpoch"), number("CoordinatorEpoch"), number("CurrentTxnStartOffset"))
 }
 
 #[test]
@@ -272,8 +272,8 @@ fn a_move_between_directories_takes_transactions_along() {
         let holds = |dir: &&Value| {
             let topics = dir["Topics"].as_array().unwrap().iter();
             topics
-                .filter(|it| it["Name"] == "t")
-                .any(|it| it["Partitions"][0]["IsFutureKey"] == false)
+                .filter(|topic| topic["Name"] == "t")
+                .any(|topic| topic["Partitions"][0]["IsFutureKey"] == false)
         };
         let found = all["Results"].as_array().unwrap().iter().find(holds).unwrap();
         found["LogDir"].as_str().unwrap().to_owned()

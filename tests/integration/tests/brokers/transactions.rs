@@ -79,8 +79,8 @@ fn end(address: &str, (id, epoch): Producer, committed: bool) -> (i64, Producer)
         "TransactionalId": ID, "ProducerId": id, "ProducerEpoch": epoch, "Committed": committed,
     });
     let response = assert_served(address, END_TXN, 5, &body);
-    let of = |field: &str| response[field].as_i64().unwrap();
-    (of("ErrorCode"), (of("ProducerId"), of("ProducerEpoch") as i16))
+    let number = |field: &str| response[field].as_i64().unwrap();
+    (number("ErrorCode"), (number("ProducerId"), number("ProducerEpoch") as i16))
 }
 
 fn commit_offset(address: &str, producer: Producer, offset: i64) -> i64 {

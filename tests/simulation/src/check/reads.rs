@@ -53,10 +53,10 @@ pub(super) fn check(events: &[Event], findings: &mut Findings) {
                     findings.add("C13", message);
                 }
             }
-            (Op::Started { node, of }, _) => {
-                let forgotten = |replica: Option<i32>| replica == Some(*node) || *of == 1;
+            (Op::Started { node, of: cluster_size }, _) => {
+                let forgotten = |replica: Option<i32>| replica == Some(*node) || *cluster_size == 1;
                 all.values_mut()
-                    .for_each(|it| it.log_starts.retain(|replica, _| !forgotten(*replica)));
+                    .for_each(|state| state.log_starts.retain(|replica, _| !forgotten(*replica)));
             }
             (Op::Unexpected { what: message }, _) => findings.add("answer", message.clone()),
             _ => {}

@@ -62,7 +62,7 @@ pub(super) fn check(events: &[Event], findings: &mut Findings, counts: &mut Coun
 impl Unit<'_> {
     /// Its records in a partition: the offset, where one was acknowledged, and the value.
     fn records(&self, partition: i32) -> impl Iterator<Item = (Option<i64>, u64)> {
-        let here = self.written.records.iter().filter(move |(of, ..)| *of == partition);
+        let here = self.written.records.iter().filter(move |(index, ..)| *index == partition);
         here.map(|(_, offset, value)| (*offset, *value))
     }
 }

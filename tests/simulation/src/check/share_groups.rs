@@ -97,8 +97,9 @@ pub(super) fn check(events: &[Event], findings: &mut Findings, counts: &mut Coun
         let Op::FinalRead(poll) = &event.op else { continue };
         let tp = (poll.topic.clone(), poll.partition);
         let Some(records) = checker.records.get(&tp) else { continue };
-        let is_unfinished =
-            |offset: &i64| !records.get(offset).is_some_and(|of| of.accepted || of.dead_lettered);
+        let is_unfinished = |offset: &i64| {
+            !records.get(offset).is_some_and(|record| record.accepted || record.dead_lettered)
+        };
         for (offset, _) in poll.records.iter().filter(|(offset, _)| is_unfinished(offset)) {
             findings
                 .add("C19", format!("{tp:?} offset {offset}: neither accepted nor a dead letter"));
@@ -161,7 +162,8 @@ impl<'a> Checker<'a> {
                 .iter_mut()
                 .rev()
                 .find(|acquisition| acquisition.member == event.proc);
-            holds_lock &= acquisition.as_ref().is_some_and(|it| event.t < it.requested_at + lock);
+            holds_lock &=
+                acquisition.as_ref().is_some_and(|acquired| event.t < acquired.requested_at + lock);
             match (event.kind, ack.word) {
                 (Kind::Invoke, AckType::Accept) => record.accepted = true,
                 (Kind::Invoke, AckType::Reject) => record.rejected = true,
@@ -238,8 +240,11 @@ impl<'a> Checker<'a> {
         for (tp, records) in &self.records {
             let lock = self.rules.get(&*tp.0).map_or(0, |(lock, _)| *lock);
             for (offset, record) in records {
-                for (index, one) in
-                    record.acquisitions.iter().enumerate().filter(|(_, it)| it.leadership.is_some())
+                for (index, one) in record
+                    .acquisitions
+                    .iter()
+                    .enumerate()
+                    .filter(|(_, acquired)| acquired.leadership.is_some())
                 {
                     let others = record.acquisitions[index + 1..].iter();
                     let both = others.filter(|other| {

@@ -52,7 +52,8 @@ pub(super) fn check(events: &[Event], findings: &mut Findings, counts: &mut Coun
     if seen.len() != values(&last).count() {
         findings.add("C3", "a copy stands twice in the output".to_owned());
     }
-    counts.acknowledged += checker.transactions.iter().filter(|it| it.outcome == Kind::Ok).count();
+    counts.acknowledged +=
+        checker.transactions.iter().filter(|txn| txn.outcome == Kind::Ok).count();
     checker.check_atomicity(&seen, findings);
     checker.check_order(&last, findings);
     for (tp, up_to) in &up_to {

@@ -151,7 +151,7 @@ fn reachable<'a>(edges: &Edges<'a>, from: &str) -> BTreeSet<&'a str> {
     let mut reached = BTreeSet::new();
     let mut next = vec![from];
     while let Some(module) = next.pop() {
-        for (_, to) in edges.keys().filter(|(of, _)| *of == module) {
+        for (_, to) in edges.keys().filter(|(from, _)| *from == module) {
             if reached.insert(*to) {
                 next.push(to);
             }

@@ -40,10 +40,10 @@ pub(super) fn replicated(load: &Value, idle: &Value, catchup: &Value) -> Result<
         for (key, label, decimals) in
             [("cpu_s_per_gb", "CPU-s per GB, all nodes", 1), ("records_per_s", "records/s", 0)]
         {
-            let of = |broker: &str| {
+            let median_of = |broker: &str| {
                 median(&row[broker], key).with_context(|| format!("{broker}: {key}"))
             };
-            let (kafka, ottla) = (of("kafka")?, of("ottla")?);
+            let (kafka, ottla) = (median_of("kafka")?, median_of("ottla")?);
             rows.push(vec![
                 row["row"].as_str().context("row")?.to_owned(),
                 label.to_owned(),

@@ -28,7 +28,7 @@ const LATENCY_HEADER: [&str; 7] = [
 pub(super) fn render(data: &Value) -> Result<String> {
     let shown = |row: &str, key: &str| {
         // A median of zero is returned as `None`.
-        spread(&data["rows"][row], key).map_or_else(|| "0".to_owned(), |of| of.text())
+        spread(&data["rows"][row], key).map_or_else(|| "0".to_owned(), |spread| spread.text())
     };
     let viewers = ROWS.iter().map(|(row, label, polls, cpu)| {
         vec![(*label).to_owned(), shown(row, polls), shown(row, cpu)]
@@ -37,13 +37,13 @@ pub(super) fn render(data: &Value) -> Result<String> {
     let mut times = Vec::new();
     for (nodes, cluster) in CLUSTERS {
         for (label, key) in [("p50, ms", "p50_ms"), ("p99, ms", "p99_ms")] {
-            let of = |search: &str| {
+            let cell = |search: &str| {
                 let row = format!("{nodes}-{search}");
                 spread(&data["rows"][&row], key).with_context(|| format!("{row} without {key}"))
             };
-            let alone = of("alone")?;
+            let alone = cell("alone")?;
             let mut row = vec![cluster.to_owned(), label.to_owned(), alone.text()];
-            for with_search in [of("newest-first")?, of("oldest-first")?] {
+            for with_search in [cell("newest-first")?, cell("oldest-first")?] {
                 row.extend([with_search.text(), number(with_search.median / alone.median)]);
             }
             times.push(row);

@@ -40,13 +40,13 @@ fn table(results: &Value, reasons: &Value) -> Result<String> {
     for (engine, name) in NAMES {
         let mut row = vec![(*name).to_owned()];
         for on in SETUPS {
-            let of = &results[*engine][on];
-            if on == SECURE && of.is_null() {
+            let result = &results[*engine][on];
+            if on == SECURE && result.is_null() {
                 row.push(String::new());
                 continue;
             }
             let number = |field: &str| {
-                of[field].as_u64().with_context(|| format!("{ENGINES}: {engine} {on} {field}"))
+                result[field].as_u64().with_context(|| format!("{ENGINES}: {engine} {on} {field}"))
             };
             row.push(format!("{} of {}", number("passed")?, number("required")?));
         }

@@ -37,9 +37,9 @@ pub(super) fn render(data: &Value) -> Result<String> {
     ];
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let mut share_rows = Vec::new();
-    for (index, of) in data["queue"].as_array().context("queue")?.iter().enumerate() {
+    for (index, run) in data["queue"].as_array().context("queue")?.iter().enumerate() {
         let rate = |who, kind| figure(&format!("/queue/{index}/{who}/{kind}/records_per_s"));
-        let mut row = vec![text(&of["topic"]), text(&of["client"])];
+        let mut row = vec![text(&run["topic"]), text(&run["client"])];
         for kind in ["consumer", "share"] {
             row.extend([number(rate("kafka", kind)?), number(rate("ottla", kind)?)]);
         }

@@ -136,8 +136,9 @@ pub(super) fn ping(data: &Value) -> Result<String> {
     let row = &data["rows"]["ping-fsync"];
     let mut rows = Vec::new();
     for (key, words) in [P50, P99] {
-        let of = |who: &str| spread(&row[who], key).with_context(|| format!("{who}: {key}"));
-        let (baseline, kafka, ottla) = (of("floor")?, of("kafka")?, of("ottla")?);
+        let spread_of = |who: &str| spread(&row[who], key).with_context(|| format!("{who}: {key}"));
+        let (baseline, kafka, ottla) =
+            (spread_of("floor")?, spread_of("kafka")?, spread_of("ottla")?);
         let ratio = number(ottla.median / baseline.median);
         rows.push(vec![words.to_owned(), baseline.text(), kafka.text(), ottla.text(), ratio]);
     }
@@ -150,15 +151,15 @@ pub(super) fn ping(data: &Value) -> Result<String> {
 pub(super) fn replication(data: &Value) -> Result<String> {
     let mut rows = Vec::new();
     for (row, words, (key, name)) in REPLICATION {
-        let of = |who: &str| {
+        let spread_of = |who: &str| {
             spread(&data["rows"][*row][who], key).with_context(|| format!("{row}: {who}"))
         };
-        let (baseline, one, three) = (of("floor")?, of("one")?, of("three")?);
+        let (baseline, one, three) = (spread_of("floor")?, spread_of("one")?, spread_of("three")?);
         let ratio = number(three.median / one.median);
         let words = format!("{words}: {name}");
         rows.push(vec![
             words,
-            of("file")?.text(),
+            spread_of("file")?.text(),
             baseline.text(),
             one.text(),
             three.text(),
@@ -178,10 +179,10 @@ pub(super) fn replication(data: &Value) -> Result<String> {
 
 /// Transactions with the same producers on Kafka and Ottla.
 pub(super) fn transactions(data: &Value) -> Result<String> {
-    let of = |(row, words): &(&str, &str)| {
+    let rows_of = |(row, words): &(&str, &str)| {
         comparison_rows(&data["rows"][*row], words, TRANSACTION_METRICS)
     };
-    let rows: Vec<_> = TRANSACTIONS.iter().flat_map(of).collect();
+    let rows: Vec<_> = TRANSACTIONS.iter().flat_map(rows_of).collect();
     let header = ["ten records in a transaction", "metric", "Kafka", "Ottla", "Ottla / Kafka"];
     Ok(format!("{}\n\n{}", conditions(data)?, markdown(&header, &rows)))
 }
@@ -196,10 +197,10 @@ pub(super) fn compressed(data: &Value) -> Result<String> {
 
 /// The same clients on Kafka and Ottla, with TLS and SCRAM.
 pub(super) fn secure(data: &Value) -> Result<String> {
-    let of = |(row, words): &(&str, &str)| {
+    let rows_of = |(row, words): &(&str, &str)| {
         comparison_rows(&data["rows"][*row], words, &[CPU_GB, RECORDS])
     };
-    let rows: Vec<_> = SECURE.iter().flat_map(of).collect();
+    let rows: Vec<_> = SECURE.iter().flat_map(rows_of).collect();
     let header = ["over TLS", "metric", "Kafka", "Ottla", "Ottla / Kafka"];
     Ok(format!("{}\n\n{}", conditions(data)?, markdown(&header, &rows)))
 }

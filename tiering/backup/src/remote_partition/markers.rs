@@ -23,14 +23,17 @@ impl PartitionScan {
         known_epoch: LeaderEpoch,
     ) -> Result<RemoteTail, StoreError> {
         let (segments, end) = (&self.list.newest, self.list.end());
-        let is_left_over = |of: &&Segment| is_marker_segment(of.id) && of.last_epoch > known_epoch;
+        let is_left_over =
+            |segment: &&Segment| is_marker_segment(segment.id) && segment.last_epoch > known_epoch;
         let left_over = segments.iter().rev().take_while(is_left_over).count();
         let (uploaded, left_over) = segments.split_at(segments.len() - left_over);
         let paged = self.list.pages.iter().map(|page| page.max_timestamp);
-        let records = uploaded.iter().filter(|of| !is_marker_segment(of.id));
-        let newest = paged.chain(records.map(|of| of.max_timestamp)).max();
-        let before =
-            uploaded.last().map(|last| last.to).or_else(|| self.list.pages.last().map(|of| of.to));
+        let records = uploaded.iter().filter(|segment| !is_marker_segment(segment.id));
+        let newest = paged.chain(records.map(|segment| segment.max_timestamp)).max();
+        let before = uploaded
+            .last()
+            .map(|last| last.to)
+            .or_else(|| self.list.pages.last().map(|page| page.to));
         let mut tail = RemoteTail {
             start: self.first_offset().map_or(end, |first| self.list.start.max(first)),
             uploaded: before.unwrap_or(Offset::ZERO),

@@ -61,15 +61,15 @@ proptest! {
         let indexed = indexer.finish().unwrap();
         prop_assert_eq!(indexed.bytes, bytes.len() as u64);
         prop_assert_eq!(indexed.next.get(), stored.last().unwrap().next);
-        prop_assert_eq!(indexed.max_timestamp.get(), stored.iter().map(|it| it.time).max().unwrap());
+        prop_assert_eq!(indexed.max_timestamp.get(), stored.iter().map(|batch| batch.time).max().unwrap());
         for wanted in &stored {
             for offset in [wanted.base, wanted.next - 1] {
                 let at = position_of(&indexed.offsets, Offset(base), Offset(offset));
                 prop_assert!(at <= wanted.position, "{offset} is before {at}");
                 prop_assert!(wanted.position - at <= INTERVAL + 80_000, "{offset} is far from {at}");
-                prop_assert!(stored.iter().any(|it| it.position == at), "{at} is no batch");
+                prop_assert!(stored.iter().any(|batch| batch.position == at), "{at} is no batch");
             }
-            let first = stored.iter().find(|it| it.time >= wanted.time).unwrap();
+            let first = stored.iter().find(|batch| batch.time >= wanted.time).unwrap();
             let time = Timestamp(wanted.time);
             let at = position_of_time(&indexed.times, &indexed.offsets, Offset(base), time);
             prop_assert!(at <= first.position);

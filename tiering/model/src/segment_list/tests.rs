@@ -87,9 +87,8 @@ fn a_segment_cannot_overlap() {
         "a gap is none of our business"
     );
     assert_eq!(
-        list.find(Offset(11)).map(
-            |location| matches!(location, SegmentLocation::Inline(it) if it.from == Offset(12))
-        ),
+        list.find(Offset(11))
+            .map(|location| matches!(location, SegmentLocation::Inline(s) if s.from == Offset(12))),
         Some(true)
     );
 }

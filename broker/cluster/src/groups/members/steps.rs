@@ -79,8 +79,11 @@ pub(super) fn next_step(members: &Members, state: &PartitionImage) -> Option<Ste
     }
     let is_caught_up = |replica: &ReplicaId| replica == me || caught_up.contains(replica);
     if !target.difference(voters).all(is_caught_up) {
-        let ready: BTreeSet<ReplicaId> =
-            target.iter().filter(|of| voters.contains(of) || is_caught_up(of)).copied().collect();
+        let ready: BTreeSet<ReplicaId> = target
+            .iter()
+            .filter(|replica| voters.contains(replica) || is_caught_up(replica))
+            .copied()
+            .collect();
         // After an unclean election, the other replicas may not return for a long time.
         return Some(
             match !state.is_reassigning() && ready.is_superset(voters) && ready != *voters {
@@ -96,9 +99,12 @@ pub(super) fn next_step(members: &Members, state: &PartitionImage) -> Option<Ste
     if *voters != with_me {
         return Some(Step::SetVoters(with_me));
     }
-    let order = |node: NodeId| state.replicas.iter().position(|of| *of == node);
-    let next_leader =
-        target.iter().copied().filter(|of| is_caught_up(of)).min_by_key(|of| order(of.node));
+    let order = |node: NodeId| state.replicas.iter().position(|replica| *replica == node);
+    let next_leader = target
+        .iter()
+        .copied()
+        .filter(|replica| is_caught_up(replica))
+        .min_by_key(|replica| order(replica.node));
     Some(next_leader.map_or(Step::Wait, Step::TransferLeadership))
 }
 
@@ -120,7 +126,7 @@ mod tests {
 
     /// A partition with these replicas, some of which are being added or removed.
     fn state(replicas: &[i32], adding: &[i32], removing: &[i32]) -> PartitionImage {
-        let nodes = |of: &[i32]| of.iter().copied().map(NodeId).collect::<Vec<_>>();
+        let nodes = |ids: &[i32]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
         PartitionImage {
             replicas: nodes(replicas),
             directories: replicas.iter().map(|node| replica(*node).directory).collect(),

@@ -78,7 +78,7 @@ fn kafkas_records_are_read_and_written_back_byte_for_byte() {
     let ConsumerChange::Current(_, Some(current)) = &changes[4] else { panic!("{:?}", changes[4]) };
     assert_eq!((current.epoch, current.previous_epoch, current.state), (2, 0, MemberState::Stable));
     let held: Vec<(i32, i32)> =
-        current.assigned.iter().map(|(of, at)| (of.partition, *at)).collect();
+        current.assigned.iter().map(|(id, at)| (id.partition, *at)).collect();
     assert_eq!((held, current.revoking.len()), (vec![(0, 2)], 0));
 }
 
@@ -160,11 +160,14 @@ fn change() -> impl Strategy<Value = ConsumerChange> {
     prop_oneof![
         proptest::option::of(of_group).prop_map(ConsumerChange::Group),
         proptest::option::of(of_target).prop_map(ConsumerChange::TargetEpoch),
-        (text(), option(metadata().boxed())).prop_map(|(id, of)| ConsumerChange::Member(id, of)),
-        (text(), proptest::option::of(target)).prop_map(|(id, of)| ConsumerChange::Target(id, of)),
+        (text(), option(metadata().boxed()))
+            .prop_map(|(id, value)| ConsumerChange::Member(id, value)),
+        (text(), proptest::option::of(target))
+            .prop_map(|(id, value)| ConsumerChange::Target(id, value)),
         (text(), proptest::option::of(current))
-            .prop_map(|(id, of)| ConsumerChange::Current(id, of)),
-        (text(), proptest::option::of(matched)).prop_map(|(id, of)| ConsumerChange::Regex(id, of)),
+            .prop_map(|(id, value)| ConsumerChange::Current(id, value)),
+        (text(), proptest::option::of(matched))
+            .prop_map(|(id, value)| ConsumerChange::Regex(id, value)),
     ]
 }
 
@@ -197,6 +200,8 @@ fn members_with_many_partitions_have_them_without_epochs() {
         let record = ConsumerChange::Current("a".into(), Some(current)).record(GROUP_NAME);
         let read = read(&record.key, record.value.as_deref()).unwrap();
         let ConsumerChange::Current(_, Some(read)) = read else { panic!("{read:?}") };
-        assert!(read.assigned.len() == count && read.assigned.values().all(|of| *of == since));
+        assert!(
+            read.assigned.len() == count && read.assigned.values().all(|epoch| *epoch == since)
+        );
     }
 }

@@ -493,7 +493,11 @@ fn a_member_gets_no_more_partitions_than_a_record_holds() {
     assert_eq!(assigned(fixture.send(joining("a", &["t"]))), (2, Some(parts(t, 0..44))));
     fixture.advance_ms(1_000);
     let (_, share) = assigned(fixture.send(joining("b", &["t"])));
-    assert_eq!(share.map(|of| of.len()), Some(16), "and 14 of the other's when it lets go");
+    assert_eq!(
+        share.map(|partitions| partitions.len()),
+        Some(16),
+        "and 14 of the other's when it lets go"
+    );
 }
 
 #[test]
@@ -504,7 +508,7 @@ fn a_join_replaces_all_member_metadata() {
     let as_static = |request| ConsumerHeartbeat { instance_id: Some("i".into()), ..request };
     let regex = Some(".*".into());
     let all = fixture.send(as_static(ConsumerHeartbeat { regex, ..joining("a", &[]) }));
-    assert_eq!(assigned(all).1.map(|of| of.len()), Some(2), "not what is internal");
+    assert_eq!(assigned(all).1.map(|partitions| partitions.len()), Some(2), "not what is internal");
     fixture.send(as_static(minimal("a", -2))).unwrap();
     fixture.advance_ms(1_000);
     assert_eq!(assigned(fixture.send(as_static(joining("b", &["t-1"])))).1, Some(parts(one, 0..1)));

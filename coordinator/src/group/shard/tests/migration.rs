@@ -214,7 +214,8 @@ fn user_data_of_a_standard_assignor_does_not_prevent_the_upgrade() {
 fn a_group_with_custom_user_data_stays_classic() {
     let named = |name: &str| {
         let protocols = cooperative("", &[]).protocols.into_iter();
-        let protocols = protocols.map(|of| Protocol { name: name.into(), ..of }).collect();
+        let protocols =
+            protocols.map(|protocol| Protocol { name: name.into(), ..protocol }).collect();
         JoinRequest { protocols, ..cooperative("", &[]) }
     };
     for (protocol, user_data) in [("of its own", &[0, 0, 0, 1, 9][..]), ("stream", &[255; 4])] {
@@ -265,7 +266,7 @@ fn a_large_group_does_not_reassign_on_every_join() {
         fixture.advance_ms(1_000);
         let epochs = fixture.describe().members;
         let epochs: BTreeMap<_, _> =
-            epochs.iter().map(|of| (&*of.member_id, of.member_epoch)).collect();
+            epochs.iter().map(|member| (&*member.member_id, member.member_epoch)).collect();
         for (id, owned) in &mut members {
             if fixture.heartbeat(id, epochs[&**id]) == Err(GroupError::RebalanceInProgress) {
                 *owned = join(&mut fixture, id, owned).2;
@@ -345,11 +346,11 @@ fn an_upgrade_gives_a_shared_partition_one_owner() {
 fn an_upgraded_member_need_not_rejoin() {
     let mut fixture = Fixture::new();
     fixture.topic("t", 2);
-    let (fixed, of) = (Some("i".into()), |id: &str| joining(id, &["t"]));
+    let (fixed, join) = (Some("i".into()), |id: &str| joining(id, &["t"]));
     let token = fixture.join(JoinRequest { instance_id: fixed.clone(), ..cooperative("", &[]) });
     fixture.end_initial_delay();
     let old = fixture.joined(token).member_id.to_string();
-    fixture.send(of("new")).unwrap();
+    fixture.send(join("new")).unwrap();
     let request = HeartbeatRequest {
         group_id: GROUP.into(),
         member_id: old.as_str().into(),
@@ -359,7 +360,7 @@ fn an_upgraded_member_need_not_rejoin() {
     let token = fixture.token();
     fixture.step(Input::Heartbeat(token, request));
     // The member continues with the same id in the consumer protocol.
-    fixture.send(ConsumerHeartbeat { instance_id: fixed, ..of(&old) }).unwrap();
+    fixture.send(ConsumerHeartbeat { instance_id: fixed, ..join(&old) }).unwrap();
     for _ in 0..12 {
         fixture.advance_ms(10_000);
         let group = fixture.describe();

@@ -95,7 +95,12 @@ fn members_with_other_permissions_match_only_new_topics() {
         assert_eq!(fixture.describe().epoch, epoch, "{change:?}");
     }
     let finds = |fixture: &mut Fixture, topic: &str| {
-        fixture.describe().members.iter().flat_map(|of| &of.target).any(|of| *of.name == *topic)
+        fixture
+            .describe()
+            .members
+            .iter()
+            .flat_map(|member| &member.target)
+            .any(|target| *target.name == *topic)
     };
     assert!(!finds(&mut fixture, "o2"));
     // The full refresh picks up changed permissions.

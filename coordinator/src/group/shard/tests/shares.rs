@@ -107,9 +107,9 @@ fn every_partition_has_a_reader_and_every_member_a_partition() {
             .collect();
         let all: BTreeSet<TopicIdPartition> = got.iter().flatten().copied().collect();
         assert_eq!(all, partitions(t, &[0, 1, 2]), "{members} members");
-        assert!(got.iter().all(|of| !of.is_empty()), "{members} members: {got:?}");
+        assert!(got.iter().all(|assigned| !assigned.is_empty()), "{members} members: {got:?}");
         for partition in &all {
-            let readers = got.iter().filter(|of| of.contains(partition)).count();
+            let readers = got.iter().filter(|assigned| assigned.contains(partition)).count();
             assert_eq!(readers, per_partition, "{members} members: {got:?}");
         }
     }

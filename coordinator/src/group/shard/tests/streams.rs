@@ -224,10 +224,10 @@ fn invalid_requests_are_rejected_and_create_no_group() {
     // So many tasks would not fit into a member's record, and the failed write would unload the shard's other
     // groups.
     let mut wide = (*count_topology()).clone();
-    let of = wide.subtopologies.get_mut("0").unwrap();
+    let subtopology = wide.subtopologies.get_mut("0").unwrap();
     let everything =
         InternalTopic { name: "r".into(), partitions: i32::MAX, ..InternalTopic::default() };
-    (of.source_topics, of.repartition_sources) = (Vec::new(), vec![everything]);
+    (subtopology.source_topics, subtopology.repartition_sources) = (Vec::new(), vec![everything]);
     let error = rejected(StreamsHeartbeat { topology: Some(Arc::new(wide)), ..join("a") });
     assert!(error.message.contains("more tasks than a record"), "{error:?}");
     assert_eq!(rejected(heartbeat("a", 3, None)).error, GroupError::UnknownMemberId);

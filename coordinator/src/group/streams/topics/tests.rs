@@ -136,13 +136,13 @@ fn long_chains_resolve_and_excessive_ones_are_rejected() {
         let subtopology = |at: usize| {
             let sources = if at == length { names(&["in"]) } else { Vec::new() };
             let repartition = (at < length).then(|| internal(&name(at + 1), 0));
-            let of = Subtopology {
+            let subtopology = Subtopology {
                 source_topics: sources,
                 repartition_sources: repartition.into_iter().collect(),
                 repartition_sinks: vec![name(at).into()],
                 ..Subtopology::default()
             };
-            (name(at).into(), of)
+            (name(at).into(), subtopology)
         };
         Topology { epoch: 0, subtopologies: (1..=length).map(subtopology).collect() }
     };

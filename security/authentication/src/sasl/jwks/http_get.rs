@@ -49,8 +49,9 @@ impl HttpUrl {
                 ));
             }
         };
-        let named =
-            uri.authority().filter(|of| !of.as_str().contains('@') && !of.host().is_empty());
+        let named = uri
+            .authority()
+            .filter(|authority| !authority.as_str().contains('@') && !authority.host().is_empty());
         // The message omits the URL, which may contain a password.
         let authority = named.ok_or("the URL must have a host and no user name or password")?;
         let port = authority.port_u16().unwrap_or(default_port);

@@ -13,7 +13,8 @@ async fn with_records(builder: ottla_harness::Builder, count: usize) -> (TestClu
     let bootstrap = cluster.address_of(1).to_owned();
     start_at_earliest(&bootstrap);
     let values: Vec<String> = (0..count).map(|sequence| format!("t-0-{sequence}")).collect();
-    let records: Vec<(&[u8], &[u8])> = values.iter().map(|of| (&b"k"[..], of.as_bytes())).collect();
+    let records: Vec<(&[u8], &[u8])> =
+        values.iter().map(|value| (&b"k"[..], value.as_bytes())).collect();
     cluster.produce("t", 0, &records).await.unwrap();
     (cluster, bootstrap)
 }
@@ -21,8 +22,9 @@ async fn with_records(builder: ottla_harness::Builder, count: usize) -> (TestClu
 /// The offsets that a ShareFetch response acquires.
 fn acquired(response: &Value) -> Vec<i64> {
     let ranges = response["Responses"][0]["Partitions"][0]["AcquiredRecords"].as_array();
-    let offsets =
-        |of: &Value| of["FirstOffset"].as_i64().unwrap()..=of["LastOffset"].as_i64().unwrap();
+    let offsets = |range: &Value| {
+        range["FirstOffset"].as_i64().unwrap()..=range["LastOffset"].as_i64().unwrap()
+    };
     ranges.into_iter().flatten().flat_map(offsets).collect()
 }
 

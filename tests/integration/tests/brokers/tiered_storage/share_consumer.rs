@@ -85,7 +85,8 @@ fn share_fetch_body(group: &str, topic: &Value, epoch: i32, acks: &[RangeInclusi
 
 fn acquired(partition: &Value) -> Vec<RangeInclusive<i64>> {
     let all = partition["AcquiredRecords"].as_array().cloned().unwrap_or_default();
-    let range =
-        |of: &Value| of["FirstOffset"].as_i64().unwrap()..=of["LastOffset"].as_i64().unwrap();
+    let range = |range: &Value| {
+        range["FirstOffset"].as_i64().unwrap()..=range["LastOffset"].as_i64().unwrap()
+    };
     all.iter().map(range).collect()
 }
