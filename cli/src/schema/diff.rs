@@ -44,7 +44,7 @@ type Line<'a> = (char, &'a str);
 pub(super) async fn run(context: &Context, args: &DiffArgs) -> Result<Report, Failure> {
     let (registry, subject) = (args.connection.connect(context).await?, &args.subject);
     let numbers = registry.with_suggestion(subject, registry.numbers(subject).await).await?;
-    let previous = numbers.iter().rev().filter(|(_, deleted)| !deleted).nth(1).map(|it| it.0);
+    let previous = numbers.iter().rev().filter(|(_, deleted)| !deleted).nth(1).map(|entry| entry.0);
     let default = if args.file.is_some() { Some(LATEST) } else { previous };
     let old = args.old.or(default).ok_or_else(|| {
         Failure::usage(format!("{subject} has no earlier version"))
@@ -81,8 +81,9 @@ pub(super) async fn run(context: &Context, args: &DiffArgs) -> Result<Report, Fa
 /// Everything that distinguishes versions, as text.
 fn describe(version: &Version) -> String {
     let mut text = format!("type {}\n{}", version.type_name(), version.pretty());
-    for it in version.references() {
-        text += &format!("references {}={}@{}\n", it.name, it.subject, it.version);
+    for reference in version.references() {
+        text +=
+            &format!("references {}={}@{}\n", reference.name, reference.subject, reference.version);
     }
     text.extend(version.metadata.iter().map(|metadata| format!("metadata {metadata:#}\n")));
     text.extend(version.rule_set.iter().map(|rules| format!("rules {rules:#}\n")));

@@ -99,8 +99,11 @@ pub(super) async fn show(context: &Context, args: &ShowArgs) -> Result<Report, F
     item["rule_set"] = json!(version.rule_set);
     let mut report = Report::table("schema show", SHOW_COLUMNS, vec![item]);
     report.text = Some(version.pretty());
-    for it in version.references() {
-        report.notes.push(format!("references {}={}@{}", it.name, it.subject, it.version));
+    for reference in version.references() {
+        report.notes.push(format!(
+            "references {}={}@{}",
+            reference.name, reference.subject, reference.version
+        ));
     }
     Ok(report)
 }

@@ -12,7 +12,8 @@ use serde_json::{Value, json};
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 fn schema(n: usize) -> String {
-    let fields = Vec::from_iter((0..20).map(|it| format!(r#"{{"name":"f{it}","type":"long"}}"#)));
+    let fields =
+        Vec::from_iter((0..20).map(|index| format!(r#"{{"name":"f{index}","type":"long"}}"#)));
     format!(r#"{{"type":"record","name":"R","doc":"{n}","fields":[{}]}}"#, fields.join(","))
 }
 

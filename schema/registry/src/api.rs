@@ -91,8 +91,9 @@ pub fn handle(state: &State, request: &Request, environment: &Environment<'_>) -
         }
     });
     let is_audited = !reply.records.is_empty()
-        || error
-            .is_some_and(|it| it == ErrorCode::Forbidden || request.kind() == RequestKind::Write);
+        || error.is_some_and(|code| {
+            code == ErrorCode::Forbidden || request.kind() == RequestKind::Write
+        });
     let subject = (!subject.is_empty()).then_some(subject);
     Outcome {
         response: Response { content_type: request.response_type, ..reply.response },
@@ -150,7 +151,10 @@ fn dispatch(call: &Call<'_>, environment: &Environment<'_>) -> ApiResult<Reply> 
 }
 
 fn check_size(reply: Reply, limit: usize) -> ApiResult<Reply> {
-    let sizes = reply.records.iter().map(|it| it.key.len() + it.value.as_ref().map_or(0, Vec::len));
+    let sizes = reply
+        .records
+        .iter()
+        .map(|record| record.key.len() + record.value.as_ref().map_or(0, Vec::len));
     let bytes: usize = sizes.sum();
     if bytes <= limit {
         return Ok(reply);

@@ -56,7 +56,8 @@ impl<'a> Batch<'a> {
             debug_assert!(applied.is_ok(), "the registry cannot read its own record: {applied:?}");
         }
         let highest_ids = self.contexts.iter().filter_map(|name| {
-            let context = after.context(name).filter(|it| !it.highest_id_survives_compaction())?;
+            let context =
+                after.context(name).filter(|context| !context.highest_id_survives_compaction())?;
             Some(Record::highest_id(name, context.highest_id))
         });
         highest_ids.chain(self.records).collect()

@@ -35,7 +35,9 @@ pub(crate) fn problems<'a>(
     let group = config.compatibility_group.as_deref();
     let compared = versions
         .filter(|old| !old.deleted)
-        .filter(|old| group.is_none_or(|it| old.content.property(it) == new.content.property(it)))
+        .filter(|old| {
+            group.is_none_or(|key| old.content.property(key) == new.content.property(key))
+        })
         .take(if level.is_transitive() { usize::MAX } else { 1 });
     let mut bytes = 0;
     for old in compared {
@@ -74,14 +76,22 @@ fn compare(config: &Config, new: &Schema, old: &Schema, number: i32) -> ApiResul
     if level.new_reads_old() {
         let who = format!("The new schema (reader) cannot read version {number} (writer)");
         let found = new.incompatibilities(old, policy)?;
-        problems
-            .extend(found.iter().take(PROBLEMS_MAX).map(|it| describe(&who, it, &it.reader_fix)));
+        problems.extend(
+            found
+                .iter()
+                .take(PROBLEMS_MAX)
+                .map(|problem| describe(&who, problem, &problem.reader_fix)),
+        );
     }
     if level.old_reads_new() {
         let who = format!("Version {number} (reader) cannot read the new schema (writer)");
         let found = old.incompatibilities(new, policy)?;
-        problems
-            .extend(found.iter().take(PROBLEMS_MAX).map(|it| describe(&who, it, &it.writer_fix)));
+        problems.extend(
+            found
+                .iter()
+                .take(PROBLEMS_MAX)
+                .map(|problem| describe(&who, problem, &problem.writer_fix)),
+        );
     }
     Ok(problems)
 }

@@ -76,7 +76,7 @@ impl Access<'_> {
         hidden.into_iter().find(|version| {
             let mut pending = vec![*version];
             while let Some(next) = pending.pop() {
-                for referrer in state.referrers(next).filter(|it| seen.insert(it.key())) {
+                for referrer in state.referrers(next).filter(|version| seen.insert(version.key())) {
                     if self.may_describe(&referrer.subject) {
                         return true;
                     }

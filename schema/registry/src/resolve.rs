@@ -16,7 +16,8 @@ impl State {
         let version = match id {
             SchemaId::Number(id) => self.versions_with_id(context, id).next(),
             SchemaId::Guid(guid) => {
-                let (context, id) = self.ids_with_guid(guid).min_by_key(|it| it.0 != context)?;
+                let (context, id) =
+                    self.ids_with_guid(guid).min_by_key(|entry| entry.0 != context)?;
                 self.versions_with_id(context, id).find(|version| version.guid == guid)
             }
         };
@@ -65,7 +66,9 @@ impl<'a> SchemaRef<'a> {
     pub fn subjects(&self) -> impl Iterator<Item = &'a str> + use<'a> {
         let mut previous = None;
         let versions = self.state.versions_with_id(self.version.context(), self.version.id);
-        versions.map(|it| &*it.subject).filter(move |name| previous.replace(*name) != Some(*name))
+        versions
+            .map(|version| &*version.subject)
+            .filter(move |name| previous.replace(*name) != Some(*name))
     }
 
     /// Fails if a reference is missing. Copies and parses no text.
@@ -139,7 +142,7 @@ impl SchemaSource {
     pub(crate) fn bytes(&self) -> usize {
         const BYTES_PER_REFERENCE: usize = 64;
         let all = self.imports.iter().map(|(_, content)| content).chain([&self.content]);
-        all.map(|it| it.text.len() + BYTES_PER_REFERENCE * it.references.len()).sum()
+        all.map(|content| content.text.len() + BYTES_PER_REFERENCE * content.references.len()).sum()
     }
 }
 

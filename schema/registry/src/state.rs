@@ -100,7 +100,11 @@ impl State {
         &'a self,
         subject: &str,
     ) -> impl DoubleEndedIterator<Item = &'a Version> + use<'a> {
-        self.subjects.get(subject).into_iter().flat_map(|it| it.versions.values()).map(Arc::as_ref)
+        self.subjects
+            .get(subject)
+            .into_iter()
+            .flat_map(|entry| entry.versions.values())
+            .map(Arc::as_ref)
     }
 
     pub(crate) fn version(&self, subject: &str, number: i32) -> Option<&Version> {
@@ -142,7 +146,8 @@ impl State {
     /// An import can give the same content several ids. This is the highest.
     pub(crate) fn id_of(&self, context: &str, content: &Content) -> Option<i32> {
         let ids = self.ids_with_guid(content.guid()).filter(|(other, _)| *other == context);
-        let content_of = |id| self.versions_with_id(context, id).next().map(|it| &*it.content);
+        let content_of =
+            |id| self.versions_with_id(context, id).next().map(|version| &*version.content);
         ids.map(|(_, id)| id).filter(|id| content_of(*id) == Some(content)).max()
     }
 
@@ -179,7 +184,8 @@ impl State {
     /// An alias of an alias is not followed.
     pub(crate) fn resolve_alias(&self, subject: &str) -> String {
         let config = self.configs.get(subject).filter(|_| !subject::is_context(subject));
-        let alias = config.and_then(|config| config.alias.as_deref()).filter(|it| !it.is_empty());
+        let alias =
+            config.and_then(|config| config.alias.as_deref()).filter(|alias| !alias.is_empty());
         subject::qualify(subject::context(subject), alias.unwrap_or(subject))
     }
 

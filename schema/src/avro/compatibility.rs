@@ -124,9 +124,14 @@ impl<'a> Graph<'a> {
         let by_name = self.branches_by_name.entry(union).or_default();
         if by_name.is_empty() {
             for branch in branches {
-                let of = &self.reader[*branch];
-                self.budget.spend(1 + of.aliases().len())?;
-                for name in of.aliases().iter().map(|alias| &*alias.short).chain([short_name(of)]) {
+                let branch_type = &self.reader[*branch];
+                self.budget.spend(1 + branch_type.aliases().len())?;
+                for name in branch_type
+                    .aliases()
+                    .iter()
+                    .map(|alias| &*alias.short)
+                    .chain([short_name(branch_type)])
+                {
                     by_name.entry(name).or_default().insert(*branch);
                 }
             }
@@ -231,8 +236,8 @@ fn extend_path(path: &mut String, edge: Edge<'_>, reader: &Type) {
     }
 }
 
-fn short_name(of: &Type) -> &str {
-    of.name().map_or("", |name| &name.short)
+fn short_name(ty: &Type) -> &str {
+    ty.name().map_or("", |name| &name.short)
 }
 
 fn names_match(reader: &Type, writer: &Type) -> bool {

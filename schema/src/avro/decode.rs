@@ -32,25 +32,27 @@ impl Decoder<'_> {
         id: TypeId,
         depth: usize,
     ) -> Result<Value, PayloadError> {
-        let of = &self.model[id];
-        let value = match &of.kind {
+        let ty = &self.model[id];
+        let value = match &ty.kind {
             Kind::Union(branches) => {
                 let branch = *reader.choice(branches, "union index")?;
                 return self.value(reader, branch, depth);
             }
             Kind::Null => Ok(Value::Null),
             Kind::Boolean => reader.boolean().map(Value::Bool),
-            Kind::Int => reader.int().map(|number| from_integer(of, number.into())),
-            Kind::Long => reader.long().map(|number| from_integer(of, number)),
+            Kind::Int => reader.int().map(|number| from_integer(ty, number.into())),
+            Kind::Long => reader.long().map(|number| from_integer(ty, number)),
             Kind::Float => reader.chunk().map(f32::from_le_bytes).map(Value::Float),
             Kind::Double => reader.chunk().map(f64::from_le_bytes).map(Value::Double),
-            Kind::Bytes => reader.bytes().map(|bytes| from_bytes(of, bytes)),
+            Kind::Bytes => reader.bytes().map(|bytes| from_bytes(ty, bytes)),
             Kind::String => reader.string().map(|text| Value::String(text.to_owned())),
-            Kind::Fixed(size) => reader.take(*size).map(|bytes| from_bytes(of, bytes)),
-            Kind::Enum(of) => reader.choice(&of.symbols, "enum index").cloned().map(Value::Enum),
+            Kind::Fixed(size) => reader.take(*size).map(|bytes| from_bytes(ty, bytes)),
+            Kind::Enum(enum_type) => {
+                reader.choice(&enum_type.symbols, "enum index").cloned().map(Value::Enum)
+            }
             Kind::Array(items) => self.array(reader, *items, deeper(depth)?),
             Kind::Map(values) => self.map(reader, *values, deeper(depth)?),
-            Kind::Record(of) => self.record(reader, of, deeper(depth)?),
+            Kind::Record(record_type) => self.record(reader, record_type, deeper(depth)?),
         }?;
         let text_bytes = match &value {
             Value::Enum(symbol) => symbol.len(),
@@ -64,12 +66,12 @@ impl Decoder<'_> {
     fn record(
         &mut self,
         reader: &mut Reader<'_>,
-        of: &Record,
+        record_type: &Record,
         depth: usize,
     ) -> Result<Value, PayloadError> {
-        reader.budget.spend(of.fields.len())?;
-        let mut fields = Vec::with_capacity(of.fields.len());
-        for field in &of.fields {
+        reader.budget.spend(record_type.fields.len())?;
+        let mut fields = Vec::with_capacity(record_type.fields.len());
+        for field in &record_type.fields {
             self.values.spend(field.name.len() / BYTES_PER_STEP)?;
             let value = self
                 .value(reader, field.type_id, depth)
@@ -111,20 +113,20 @@ impl Decoder<'_> {
 }
 
 /// The value of an int or long.
-pub(super) fn from_integer(of: &Type, number: i64) -> Value {
-    match of.logical {
+pub(super) fn from_integer(ty: &Type, number: i64) -> Value {
+    match ty.logical {
         Some(Logical::Date) => Value::Date(number as i32),
         Some(Logical::Time(unit)) => Value::Time(number, unit),
         Some(Logical::Timestamp(unit)) => Value::Timestamp(number, unit),
         Some(Logical::LocalTimestamp(unit)) => Value::LocalTimestamp(number, unit),
-        _ if matches!(of.kind, Kind::Int) => Value::Int(number as i32),
+        _ if matches!(ty.kind, Kind::Int) => Value::Int(number as i32),
         _ => Value::Long(number),
     }
 }
 
 /// The value of a bytes or fixed type.
-pub(super) fn from_bytes(of: &Type, bytes: &[u8]) -> Value {
-    let typed = match of.logical {
+pub(super) fn from_bytes(ty: &Type, bytes: &[u8]) -> Value {
+    let typed = match ty.logical {
         Some(Logical::Decimal(decimal)) => decimal.format(bytes).map(Value::Decimal),
         Some(Logical::Uuid) => bytes.try_into().ok().map(format_uuid).map(Value::String),
         _ => None,

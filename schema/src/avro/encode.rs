@@ -41,9 +41,9 @@ struct Context {
 impl Encoder<'_> {
     fn value(&mut self, id: TypeId, json: &Json, context: Context) -> Result<(), PayloadError> {
         self.budget.spend(defaults::steps(json))?;
-        let of = &self.model[id];
+        let ty = &self.model[id];
         let inner = || deeper(context.depth).map(|depth| Context { depth, ..context });
-        match (&of.kind, json) {
+        match (&ty.kind, json) {
             (Kind::Union(branches), _) => self.union(branches, json, context),
             (Kind::Record(record), Json::Object(members)) => self.record(record, members, inner()?),
             (Kind::Array(id), Json::Array(items)) => {
@@ -61,9 +61,9 @@ impl Encoder<'_> {
             }
             _ => {
                 let start = self.output.len();
-                scalar::write(&mut self.output, of, json, context.source)
-                    .ok_or_else(|| mismatch(&scalar::expected(of), json, context.source))?;
-                if let Some(Logical::Decimal(_)) = of.logical {
+                scalar::write(&mut self.output, ty, json, context.source)
+                    .ok_or_else(|| mismatch(&scalar::expected(ty), json, context.source))?;
+                if let Some(Logical::Decimal(_)) = ty.logical {
                     // A short text such as 1e999 gives a long value, in quadratic time.
                     self.budget.spend(
                         (self.output.len() - start).min(decimal::BYTES_MAX).pow(2) / BYTES_PER_STEP,
@@ -167,12 +167,14 @@ fn candidates<'a, 'j>(
     source: Source,
 ) -> Vec<(Fit, usize, &'j Json)> {
     let mut candidates = Vec::new();
-    for (index, of) in branches.enumerate() {
-        candidates.extend(fit(of, json).map(|fit| (fit, index, json)));
+    for (index, branch) in branches.enumerate() {
+        candidates.extend(fit(branch, json).map(|fit| (fit, index, json)));
         if let (Source::Input, Some([(key, value)])) = (source, json.as_object())
-            && of.name().map_or_else(|| key == of.kind.keyword(), |name| name.is_spelled(key))
+            && branch
+                .name()
+                .map_or_else(|| key == branch.kind.keyword(), |name| name.is_spelled(key))
         {
-            let fit = if of.to_string() == *key { Fit::FullName } else { Fit::ShortName };
+            let fit = if branch.to_string() == *key { Fit::FullName } else { Fit::ShortName };
             candidates.push((fit, index, value));
         }
     }
@@ -186,8 +188,8 @@ fn candidates<'a, 'j>(
     candidates
 }
 
-fn fit(of: &Type, json: &Json) -> Option<Fit> {
-    Some(match (json, &of.kind, of.logical) {
+fn fit(ty: &Type, json: &Json) -> Option<Fit> {
+    Some(match (json, &ty.kind, ty.logical) {
         (Json::Null, Kind::Null, _)
         | (Json::Bool(_), Kind::Boolean, _)
         | (Json::Array(_), Kind::Array(_), _)

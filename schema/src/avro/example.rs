@@ -28,20 +28,20 @@ struct Builder<'a> {
 impl Builder<'_> {
     fn value(&mut self, id: TypeId, depth: usize) -> Option<Value> {
         self.budget.spend(1).ok()?;
-        let of = &self.model[id];
-        Some(match &of.kind {
+        let ty = &self.model[id];
+        Some(match &ty.kind {
             Kind::Null => Value::Null,
             Kind::Boolean => Value::Bool(false),
-            Kind::Int | Kind::Long => from_integer(of, 0),
+            Kind::Int | Kind::Long => from_integer(ty, 0),
             Kind::Float | Kind::Double => Value::Double(0.0),
             // A zero UUID or decimal.
-            Kind::String | Kind::Bytes if of.logical.is_some() => from_bytes(of, &[0; 16]),
+            Kind::String | Kind::Bytes if ty.logical.is_some() => from_bytes(ty, &[0; 16]),
             Kind::String | Kind::Bytes => Value::String(String::new()),
             Kind::Fixed(size) => {
                 self.budget.spend(size / BYTES_PER_STEP).ok()?;
-                from_bytes(of, &vec![0; *size])
+                from_bytes(ty, &vec![0; *size])
             }
-            Kind::Enum(of) => Value::Enum(self.name(of.symbols.first()?)?),
+            Kind::Enum(enum_type) => Value::Enum(self.name(enum_type.symbols.first()?)?),
             Kind::Union(branches) => self.union(branches, depth)?,
             _ if depth == PAYLOAD_DEPTH || self.enclosing.contains(&id) => return None,
             Kind::Array(items) => {

@@ -43,9 +43,9 @@ impl Mismatch<'_> {
     }
 
     fn message_and_fixes(self, reader: &Type, writer: &Type) -> [String; 3] {
-        let [read, written] = [reader, writer].map(|of| match of.name() {
-            Some(name) => format!("{} {name}", of.kind.keyword()),
-            None => of.to_string(),
+        let [read, written] = [reader, writer].map(|ty| match ty.name() {
+            Some(name) => format!("{} {name}", ty.kind.keyword()),
+            None => ty.to_string(),
         });
         match self {
             Self::Type => [

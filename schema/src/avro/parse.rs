@@ -234,7 +234,7 @@ impl Parser {
             }
             (a, b) => a.keyword() == b.keyword(),
         };
-        let by_key = |of: &Type| of.properties.iter().cloned().collect::<BTreeMap<_, _>>();
+        let by_key = |ty: &Type| ty.properties.iter().cloned().collect::<BTreeMap<_, _>>();
         has_same_content && by_key(first) == by_key(second)
     }
 }

@@ -54,13 +54,13 @@ struct Printer<'a> {
 impl Printer<'_> {
     fn schema(&mut self, id: TypeId, namespace: &str, depth: usize) -> Result<Json, SchemaError> {
         check_depth(depth)?;
-        let of = &self.model[id];
-        if let Some(name) = of.name().filter(|name| !self.defined.insert(name)) {
+        let ty = &self.model[id];
+        if let Some(name) = ty.name().filter(|name| !self.defined.insert(name)) {
             return Ok(Json::String(self.reference(name, namespace)));
         }
-        let mut object = self.header(of, namespace);
-        let namespace = of.name().map_or(namespace, |name| &name.namespace);
-        match &of.kind {
+        let mut object = self.header(ty, namespace);
+        let namespace = ty.name().map_or(namespace, |name| &name.namespace);
+        match &ty.kind {
             Kind::Union(branches) => {
                 let branches = branches.iter().map(|id| self.schema(*id, namespace, depth + 1));
                 return branches.collect::<Result<_, _>>().map(Json::Array);
@@ -82,23 +82,23 @@ impl Printer<'_> {
             }
             _ => {}
         }
-        object.0.extend(self.properties(&of.properties));
-        let mut aliases: Vec<_> = of.aliases().iter().collect();
+        object.0.extend(self.properties(&ty.properties));
+        let mut aliases: Vec<_> = ty.aliases().iter().collect();
         if self.form.is_normalized() {
             aliases.sort_by(|a, b| a.cmp_full(b));
         }
         object.add_aliases(aliases.into_iter().map(|alias| relative(alias, namespace)));
-        Ok(if object.0.len() == 1 { string(of.kind.keyword()) } else { Json::Object(object.0) })
+        Ok(if object.0.len() == 1 { string(ty.kind.keyword()) } else { Json::Object(object.0) })
     }
 
     /// The attributes before a type's content.
-    fn header(&self, of: &Type, enclosing: &str) -> Object {
+    fn header(&self, ty: &Type, enclosing: &str) -> Object {
         let mut object = Object::default();
         let is_normalized = self.form.is_normalized();
         let is_error =
-            matches!(&of.kind, Kind::Record(record) if record.is_error && !is_normalized);
-        object.add("type", string(if is_error { "error" } else { of.kind.keyword() }));
-        if let Some(Named { name, doc, .. }) = of.named.as_deref() {
+            matches!(&ty.kind, Kind::Record(record) if record.is_error && !is_normalized);
+        object.add("type", string(if is_error { "error" } else { ty.kind.keyword() }));
+        if let Some(Named { name, doc, .. }) = ty.named.as_deref() {
             object.add("name", string(&name.short));
             object
                 .add_optional("namespace", Some(&*name.namespace).filter(|own| *own != enclosing));

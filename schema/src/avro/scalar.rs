@@ -23,12 +23,12 @@ pub(super) enum Source {
 }
 
 /// `None` if `json` is not a value of this type.
-pub(super) fn write(output: &mut Vec<u8>, of: &Type, json: &Json, source: Source) -> Option<()> {
-    match (&of.kind, json) {
+pub(super) fn write(output: &mut Vec<u8>, ty: &Type, json: &Json, source: Source) -> Option<()> {
+    match (&ty.kind, json) {
         (Kind::Null, Json::Null) => {}
         (Kind::Boolean, Json::Bool(value)) => output.push(u8::from(*value)),
-        (Kind::Int, _) => write_long(output, i32::try_from(integer(of, json)?).ok()?.into()),
-        (Kind::Long, _) => write_long(output, integer(of, json)?),
+        (Kind::Int, _) => write_long(output, i32::try_from(integer(ty, json)?).ok()?.into()),
+        (Kind::Long, _) => write_long(output, integer(ty, json)?),
         (Kind::Float, Json::Number(text) | Json::String(text)) => {
             let is_finite = jackson::parse_double(text)?.is_finite();
             let value = text.parse().ok().filter(|value: &f32| value.is_finite() == is_finite)?;
@@ -38,24 +38,24 @@ pub(super) fn write(output: &mut Vec<u8>, of: &Type, json: &Json, source: Source
             output.extend(jackson::parse_double(text)?.to_le_bytes());
         }
         (Kind::String, Json::String(text)) => write_bytes(output, text.as_bytes()),
-        (Kind::Enum(of), Json::String(symbol)) => {
-            write_long(output, *of.positions.get(symbol.as_str())? as i64)
+        (Kind::Enum(enum_type), Json::String(symbol)) => {
+            write_long(output, *enum_type.positions.get(symbol.as_str())? as i64)
         }
-        (Kind::Bytes, _) => write_bytes(output, &bytes(of, json, source)?),
+        (Kind::Bytes, _) => write_bytes(output, &bytes(ty, json, source)?),
         (Kind::Fixed(size), _) => {
-            output.extend(bytes(of, json, source).filter(|bytes| bytes.len() == *size)?)
+            output.extend(bytes(ty, json, source).filter(|bytes| bytes.len() == *size)?)
         }
         _ => return None,
     }
     Some(())
 }
 
-fn integer(of: &Type, json: &Json) -> Option<i64> {
+fn integer(ty: &Type, json: &Json) -> Option<i64> {
     let (Json::Number(text) | Json::String(text)) = json else { return None };
     if let Ok(number) = text.parse() {
         return Some(number);
     }
-    let ((seconds, nanos), unit) = match of.logical? {
+    let ((seconds, nanos), unit) = match ty.logical? {
         Logical::Date => return datetime::parse_date(text),
         Logical::Time(unit) => (datetime::parse_time(text)?, unit),
         Logical::Timestamp(unit) => (datetime::parse_timestamp(text)?, unit),
@@ -68,12 +68,12 @@ fn integer(of: &Type, json: &Json) -> Option<i64> {
     count.try_into().ok().filter(|_| nanos.is_multiple_of(nanos_per_unit))
 }
 
-fn bytes(of: &Type, json: &Json, source: Source) -> Option<Vec<u8>> {
+fn bytes(ty: &Type, json: &Json, source: Source) -> Option<Vec<u8>> {
     let base64 = || BASE64_STANDARD.decode(json.as_str()?).ok();
-    match (of.logical, json) {
+    match (ty.logical, json) {
         _ if source == Source::Default => Some(defaults::latin1(json.as_str()?).collect()),
         (Some(Logical::Decimal(decimal)), Json::Number(text) | Json::String(text)) => {
-            let size = if let Kind::Fixed(size) = of.kind { Some(size) } else { None };
+            let size = if let Kind::Fixed(size) = ty.kind { Some(size) } else { None };
             // A decimal that is too long to print is decoded as bytes, and comes back as base64.
             let unprintable =
                 |bytes: &Vec<u8>| !bytes.is_empty() && decimal.format(bytes).is_none();
@@ -95,12 +95,12 @@ fn parse_uuid(text: &str) -> Option<Vec<u8>> {
 }
 
 /// Says what a type accepts, for error messages.
-pub(super) fn expected(of: &Type) -> String {
+pub(super) fn expected(ty: &Type) -> String {
     let time = |example, unit: TimeUnit| {
         let digits = unit.per_second().ilog10();
         format!("a time such as \"{example}\" with up to {digits} decimal places")
     };
-    match (&of.kind, of.logical) {
+    match (&ty.kind, ty.logical) {
         (_, Some(Logical::Decimal(decimal))) => format!(
             "a number with up to {} digits before the decimal point and {} after it",
             decimal.precision - decimal.scale,
@@ -116,7 +116,7 @@ pub(super) fn expected(of: &Type) -> String {
         (Kind::Long, _) => "a 64-bit integer".to_owned(),
         (Kind::Bytes, _) => "bytes in base64".to_owned(),
         (Kind::Fixed(size), _) => format!("{size} bytes in base64"),
-        (Kind::Enum(of), _) => format!("one of {}", listed(of.symbols.iter())),
+        (Kind::Enum(enum_type), _) => format!("one of {}", listed(enum_type.symbols.iter())),
         (Kind::Array(_), _) => "an array".to_owned(),
         (Kind::Map(_) | Kind::Record(_), _) => "an object".to_owned(),
         (kind, _) => format!("a {}", kind.keyword()),

@@ -35,10 +35,10 @@ fn value(
             Kind::Bytes => reader.bytes().map(drop),
             Kind::String => reader.string_bytes().map(drop),
             Kind::Fixed(size) => reader.take(*size).map(drop),
-            Kind::Enum(of) => reader.choice(&of.symbols, "enum index").map(drop),
+            Kind::Enum(enum_type) => reader.choice(&enum_type.symbols, "enum index").map(drop),
             Kind::Array(items) => array(model, reader, *items, deeper(depth)?),
             Kind::Map(values) => map(model, reader, *values, deeper(depth)?),
-            Kind::Record(of) => record(model, reader, of, deeper(depth)?),
+            Kind::Record(record_type) => record(model, reader, record_type, deeper(depth)?),
         };
     }
 }
@@ -47,11 +47,11 @@ fn value(
 fn record(
     model: &Model,
     reader: &mut Reader<'_>,
-    of: &Record,
+    record_type: &Record,
     depth: usize,
 ) -> Result<(), PayloadError> {
-    reader.budget.spend(of.fields.len())?;
-    for field in &of.fields {
+    reader.budget.spend(record_type.fields.len())?;
+    for field in &record_type.fields {
         value(model, reader, field.type_id, depth).map_err(|error| error.in_field(&field.name))?;
     }
     Ok(())

@@ -208,7 +208,7 @@ impl Keyword {
     /// The only type of value that the keyword restricts. `None` if it restricts all.
     pub(super) fn applies_to(&self) -> Option<Type> {
         match self {
-            Self::Length(of, ..) | Self::Unevaluated(of, _) => Some(*of),
+            Self::Length(ty, ..) | Self::Unevaluated(ty, _) => Some(*ty),
             Self::Range(..) | Self::MultipleOf(_) => Some(Type::Number),
             Self::Pattern(_) => Some(Type::String),
             Self::Items(_) | Self::UniqueItems | Self::Contains(_) => Some(Type::Array),

@@ -84,7 +84,7 @@ impl<'a> Walk<'a> {
             Json::String(text) => {
                 let is_numeric = |types: &[Type]| {
                     !types.contains(&Type::String)
-                        && types.iter().any(|of| of.widened() == Type::Number)
+                        && types.iter().any(|ty| ty.widened() == Type::Number)
                 };
                 if nodes.iter().any(|node| node.types().is_some_and(is_numeric))
                     && let Ok(number @ Json::Number(_)) = Json::parse(text)

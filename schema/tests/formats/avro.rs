@@ -35,7 +35,7 @@ fn member<'a>(object: &'a Json, key: &str) -> &'a Json {
 /// Each field is a name and a type, which further attributes may follow.
 fn record(name: &str, fields: &[(&str, &str)]) -> String {
     let fields: Vec<_> =
-        fields.iter().map(|(name, of)| format!(r#"{{"name":"{name}","type":{of}}}"#)).collect();
+        fields.iter().map(|(name, ty)| format!(r#"{{"name":"{name}","type":{ty}}}"#)).collect();
     format!(r#"{{"type":"record","name":"{name}","fields":[{}]}}"#, fields.join(","))
 }
 

@@ -40,7 +40,8 @@ pub(super) fn plan<'a>(
         let needed = dependencies.into_iter().map(|(_, needed)| needed).chain([version]);
         ordered.extend(needed.filter(|needed| seen.insert(needed.key())));
     }
-    let missing = ordered.iter().copied().filter(|it| !target.versions.contains_key(&it.key()));
+    let missing =
+        ordered.iter().copied().filter(|version| !target.versions.contains_key(&version.key()));
     let mut steps: Vec<_> = missing.map(Step::Register).collect();
     // Configs follow the versions, because `normalize` would change their text.
     for (scope, config) in &source.configs {
@@ -49,8 +50,9 @@ pub(super) fn plan<'a>(
             steps.push(Step::Configure(scope, config));
         }
     }
-    ordered
-        .retain(|it| it.deleted && target.versions.get(&it.key()).is_none_or(|old| !old.deleted));
+    ordered.retain(|version| {
+        version.deleted && target.versions.get(&version.key()).is_none_or(|old| !old.deleted)
+    });
     steps.extend(ordered.into_iter().rev().map(Step::SoftDelete));
     Ok(steps)
 }
@@ -91,9 +93,11 @@ fn conflicts(source: &Snapshot, target: &Snapshot) -> Vec<Failure> {
 
 /// Two registries can print one schema differently.
 fn is_same_schema((a, of_a): (&Version, &Snapshot), (b, of_b): (&Version, &Snapshot)) -> bool {
-    let text =
-        |version: &Version, all: &Snapshot| version.parse(&all.versions).ok().map(|it| it.text());
+    let text = |version: &Version, all: &Snapshot| {
+        version.parse(&all.versions).ok().map(|schema| schema.text())
+    };
     (a.type_name(), a.references(), &a.metadata, &a.rule_set)
         == (b.type_name(), b.references(), &b.metadata, &b.rule_set)
-        && (a.schema == b.schema || text(a, of_a).is_some_and(|it| Some(it) == text(b, of_b)))
+        && (a.schema == b.schema
+            || text(a, of_a).is_some_and(|text_a| Some(text_a) == text(b, of_b)))
 }

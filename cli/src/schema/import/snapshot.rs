@@ -60,8 +60,11 @@ impl Snapshot {
                     .fix("remove the alias for the import"));
             }
             // Old registries stored "latest" without resolving it.
-            for reference in
-                version.references.iter_mut().flatten().filter(|it| it.version == LATEST)
+            for reference in version
+                .references
+                .iter_mut()
+                .flatten()
+                .filter(|reference| reference.version == LATEST)
             {
                 let (target, _) = reference.target(subject);
                 reference.version = registry.version(&target, LATEST).await?.version;

@@ -60,7 +60,10 @@ impl<'a> Call<'a> {
     }
 
     pub(super) fn require_subject(&self) -> ApiResult<()> {
-        let exists = self.state.versions(self.subject).any(|it| !it.deleted || self.shows(it));
+        let exists = self
+            .state
+            .versions(self.subject)
+            .any(|version| !version.deleted || self.shows(version));
         if exists { Ok(()) } else { Err(ApiError::no_subject(self.subject)) }
     }
 

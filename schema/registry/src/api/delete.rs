@@ -116,8 +116,10 @@ fn delete_settings(call: &Call<'_>, batch: &mut Batch<'_>) {
 fn check_unreferenced(call: &Call<'_>, versions: &[&Version]) -> ApiResult<()> {
     let keys: BTreeSet<_> = versions.iter().map(|version| version.key()).collect();
     for version in versions {
-        let mut others = call.state.referrers(version).filter(|it| !keys.contains(&it.key()));
-        let Some(referrer) = others.find(|it| version.deleted || !it.deleted) else { continue };
+        let mut others = call.state.referrers(version).filter(|other| !keys.contains(&other.key()));
+        let Some(referrer) = others.find(|other| version.deleted || !other.deleted) else {
+            continue;
+        };
         let name = if call.access.may_describe(&referrer.subject) {
             format!("version {} of '{}'", referrer.number, referrer.subject)
         } else {

@@ -28,7 +28,10 @@ pub(super) fn subjects(call: &Call<'_>, id: i32) -> ApiResult<Reply> {
 }
 
 pub(super) fn versions(call: &Call<'_>, id: i32) -> ApiResult<Reply> {
-    call.list(visible(call, id)?.map(|it| json!({"subject": *it.subject, "version": it.number})))
+    call.list(
+        visible(call, id)?
+            .map(|version| json!({"subject": *version.subject, "version": version.number})),
+    )
 }
 
 pub(super) fn schema_by_guid(call: &Call<'_>, guid: Guid) -> ApiResult<Reply> {
@@ -44,7 +47,9 @@ pub(super) fn schema_by_guid(call: &Call<'_>, guid: Guid) -> ApiResult<Reply> {
 pub(super) fn ids_of_guid(call: &Call<'_>, guid: Guid) -> ApiResult<Reply> {
     readable(call, SchemaId::Guid(guid), call.state.versions_with_guid(guid))?;
     let ids = call.state.ids_with_guid(guid).filter(|(context, id)| {
-        call.state.versions_with_id(context, *id).any(|it| call.access.may_describe(&it.subject))
+        call.state
+            .versions_with_id(context, *id)
+            .any(|version| call.access.may_describe(&version.subject))
     });
     call.list(ids.map(|(context, id)| json!({"context": context, "id": id})))
 }

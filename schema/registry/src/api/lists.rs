@@ -38,7 +38,8 @@ pub(super) fn schemas(call: &Call<'_>) -> ApiResult<Reply> {
 }
 
 pub(super) fn contexts(call: &Call<'_>) -> ApiResult<Reply> {
-    let existing = call.state.named_contexts().filter(|(_, it)| it.declared || !it.is_empty());
+    let existing =
+        call.state.named_contexts().filter(|(_, context)| context.declared || !context.is_empty());
     let visible = existing.map(|(name, _)| name).filter(|name| {
         let scope = subject::qualify(name, "");
         call.access.may_describe(&scope)

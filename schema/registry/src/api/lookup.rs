@@ -50,7 +50,9 @@ fn look_up_in(call: &Call<'_>, body: &Submission) -> ApiResult<Reply> {
 pub(super) fn check_compatibility(call: &Call<'_>, selector: Option<Selector>) -> ApiResult<Reply> {
     call.require(Operation::Describe)?;
     let body: Submission = call.request.body()?;
-    let selected = selector.and_then(|it| call.select(call.subject, it)).filter(|it| !it.deleted);
+    let selected = selector
+        .and_then(|selector| call.select(call.subject, selector))
+        .filter(|version| !version.deleted);
     if let (Some(Selector::Number(number)), None) = (selector, selected) {
         return Err(ApiError::no_version(call.subject, number));
     }

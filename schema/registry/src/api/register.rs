@@ -71,7 +71,8 @@ fn reply(view: View<'_>) -> Reply {
 }
 
 fn next_number(call: &Call<'_>) -> ApiResult<i32> {
-    let last = call.state.versions(call.subject).next_back().map_or(0, |it| it.number.max(0));
+    let last =
+        call.state.versions(call.subject).next_back().map_or(0, |version| version.number.max(0));
     last.checked_add(1)
         .ok_or_else(|| call.error(ErrorCode::NotPermitted, "has no version numbers left"))
 }
@@ -85,13 +86,14 @@ fn next_version(
 ) -> ApiResult<Version> {
     let Call { state, subject, .. } = *call;
     let number = next_number(call)?;
-    if let Some(requested) = requested.filter(|it| *it > 0 && *it != number) {
+    if let Some(requested) = requested.filter(|wanted| *wanted > 0 && *wanted != number) {
         let problem = format!("gets version {number} next, not {requested}");
         return Err(call.error(ErrorCode::InvalidSchema, &problem));
     }
     let latest = state.latest(subject);
-    let source =
-        latest.filter(|_| new.content.metadata.is_none()).map_or(&new.content, |it| &it.content);
+    let source = latest
+        .filter(|_| new.content.metadata.is_none())
+        .map_or(&new.content, |version| &version.content);
     let is_numbered = requested.is_some() || source.property(VERSION_PROPERTY).is_some();
     new.content = submission::complete(&new.content, latest, config);
     if is_numbered {
@@ -141,11 +143,12 @@ fn store(call: &Call<'_>, mode: Mode, version: &Version) -> ApiResult<Reply> {
     }
     let mut batch = call.batch();
     let context = call.context();
-    if context != DEFAULT_CONTEXT && call.state.context(context).is_none_or(|it| !it.declared) {
+    if context != DEFAULT_CONTEXT && call.state.context(context).is_none_or(|known| !known.declared)
+    {
         batch.push(Record::context(context));
     }
     // A soft-deleted schema that is registered again moves to the new number.
-    for old in call.state.versions(call.subject).filter(|it| it.deleted && it.id == version.id) {
+    for old in call.state.versions(call.subject).filter(|old| old.deleted && old.id == version.id) {
         if mode != Mode::Import && call.state.referrers(old).next().is_none() {
             batch.delete(&Key::of(old));
         }

@@ -47,7 +47,7 @@ pub(super) fn put_config(call: &Call<'_>) -> ApiResult<Reply> {
     subject::check_scope(call.subject)?;
     let old = call.state.configs().get(call.subject).cloned().unwrap_or_default();
     let config = updated(&old, call.request.body()?)?;
-    if let Some(alias) = config.alias.as_deref().filter(|it| !it.is_empty())
+    if let Some(alias) = config.alias.as_deref().filter(|alias| !alias.is_empty())
         && config.alias != old.alias
     {
         let target = subject::qualify(call.context(), alias);
@@ -89,7 +89,8 @@ fn updated(old: &Config, mut changes: Map<String, Value>) -> ApiResult<Config> {
             ErrorCode::InvalidLevel.error(format!("Invalid compatibility level: {error}."))
         })?;
     }
-    config.compatibility_policy = config.compatibility_policy.map(|it| it.to_ascii_uppercase());
+    config.compatibility_policy =
+        config.compatibility_policy.map(|policy| policy.to_ascii_uppercase());
     // Confluent's registry drops an unknown policy too. The response shows that it is not set.
     if config.policy().is_none() {
         config.compatibility_policy = None;
@@ -98,7 +99,7 @@ fn updated(old: &Config, mut changes: Map<String, Value>) -> ApiResult<Config> {
         .default_rule_set
         .iter()
         .chain(&config.override_rule_set)
-        .try_for_each(|it| it.check())?;
+        .try_for_each(|rules| rules.check())?;
     Ok(config)
 }
 
@@ -140,9 +141,9 @@ pub(super) fn put_mode(call: &Call<'_>) -> ApiResult<Reply> {
             // The soft-deleted versions go, so that the import can use their ids and numbers.
             state
                 .subjects_in(scope)
-                .try_for_each(|it| call.access.require(Operation::Delete, it))?;
+                .try_for_each(|subject| call.access.require(Operation::Delete, subject))?;
             let versions: Vec<_> =
-                state.subjects_in(scope).flat_map(|it| state.versions(it)).collect();
+                state.subjects_in(scope).flat_map(|subject| state.versions(subject)).collect();
             delete::permanently(call, &versions, &mut batch)?;
             detail += &format!(", {} versions deleted permanently", versions.len());
         }

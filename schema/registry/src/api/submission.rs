@@ -48,7 +48,8 @@ impl Submission {
         let format =
             format.ok_or_else(|| invalid("Invalid schema type: use AVRO, JSON or PROTOBUF."))?;
         resolve::check_reference_count(self.references.len())?;
-        let references = self.references.iter().map(|it| pin_reference(call, it, strictness));
+        let references =
+            self.references.iter().map(|reference| pin_reference(call, reference, strictness));
         Ok(Content {
             format,
             references: references.collect::<ApiResult<_>>()?,
@@ -105,7 +106,7 @@ fn pin_reference(
     let selector = if number == -1 { Selector::Latest } else { Selector::Number(number) };
     let target = call
         .select(&subject, selector)
-        .filter(|it| !it.deleted || strictness == Strictness::Stored);
+        .filter(|version| !version.deleted || strictness == Strictness::Stored);
     if let Some(target) = call.access.first_readable(call.state, target) {
         return Ok(Reference { version: Some(target.number), ..reference.clone() });
     }
@@ -154,22 +155,23 @@ pub(super) fn find<'a>(
 ) -> ApiResult<Option<View<'a>>> {
     let sent = &new.content;
     let completed = complete(sent, call.state.latest(call.subject), config);
-    let versions = || call.state.versions(call.subject).rev().filter(|it| eligible(it));
+    let versions = || call.state.versions(call.subject).rev().filter(|version| eligible(version));
     let same_schema: Vec<_> = versions()
         .filter(|version| {
             let Content { format, text, references, .. } = &*version.content;
             (format, text, references) == (&sent.format, &sent.text, &sent.references)
         })
         .collect();
-    let exact = |wanted| same_schema.iter().find(|it| has_annotations(it, wanted));
+    let exact = |wanted| same_schema.iter().find(|version| has_annotations(version, wanted));
     if let Some(version) = exact(sent).or_else(|| exact(&completed)) {
         return Ok(Some(View::formatted(call, version)?.without_status()));
     }
     // A generated class knows neither the metadata nor the rules of its version.
     let any =
         tolerance == Tolerance::GeneratedCode && sent.metadata.is_none() && sent.rule_set.is_none();
-    let annotated =
-        versions().filter(|it| any || has_annotations(it, sent) || has_annotations(it, &completed));
+    let annotated = versions().filter(|version| {
+        any || has_annotations(version, sent) || has_annotations(version, &completed)
+    });
     let found = same_schema
         .first()
         .copied()
@@ -183,7 +185,9 @@ fn has_annotations(version: &Version, wanted: &Content) -> bool {
     let Content { metadata, rule_set, .. } = &*version.content;
     *rule_set == wanted.rule_set
         && (*metadata == wanted.metadata
-            || metadata.as_ref().is_some_and(|it| it.is_numbered(wanted.metadata.as_deref())))
+            || metadata
+                .as_ref()
+                .is_some_and(|stored| stored.is_numbered(wanted.metadata.as_deref())))
 }
 
 /// Finds the submitted text without parsing it, so that a schema that is invalid today is found too.
@@ -193,7 +197,9 @@ pub(super) fn find_verbatim<'a>(
     eligible: &dyn Fn(&Version) -> bool,
 ) -> ApiResult<Option<View<'a>>> {
     let content = body.content(call, Strictness::Stored)?;
-    let found =
-        call.state.versions(call.subject).rfind(|it| eligible(it) && *it.content == content);
+    let found = call
+        .state
+        .versions(call.subject)
+        .rfind(|version| eligible(version) && *version.content == content);
     found.map(|version| View::formatted(call, version).map(View::without_status)).transpose()
 }

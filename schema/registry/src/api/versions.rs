@@ -11,14 +11,19 @@ use crate::request::Selector;
 pub(super) fn list(call: &Call<'_>) -> ApiResult<Reply> {
     call.require(Operation::Describe)?;
     call.require_subject()?;
-    call.list(call.state.versions(call.subject).filter(|it| call.shows(it)).map(|it| it.number))
+    call.list(
+        call.state
+            .versions(call.subject)
+            .filter(|version| call.shows(version))
+            .map(|version| version.number),
+    )
 }
 
 pub(super) fn find<'a>(call: &Call<'a>, selector: Selector) -> ApiResult<&'a Version> {
     let found = call
         .state
         .search_path(call.subject)
-        .find_map(|subject| call.select(&subject, selector).filter(|it| call.shows(it)));
+        .find_map(|subject| call.select(&subject, selector).filter(|version| call.shows(version)));
     if let Some(version) = call.access.first_readable(call.state, found) {
         return Ok(version);
     }
@@ -42,6 +47,7 @@ pub(super) fn find_by_metadata<'a>(call: &Call<'a>) -> ApiResult<&'a Version> {
 
 pub(super) fn referenced_by(call: &Call<'_>, selector: Selector) -> ApiResult<Reply> {
     let referrers = call.state.referrers(find(call, selector)?);
-    let visible = referrers.filter(|it| call.shows(it) && call.access.may_describe(&it.subject));
+    let visible = referrers
+        .filter(|version| call.shows(version) && call.access.may_describe(&version.subject));
     call.list(visible.map(|version| version.id).collect::<BTreeSet<_>>())
 }

@@ -57,14 +57,18 @@ impl State {
             }
             Key::DeleteSubject(subject) => {
                 let last: i32 = record::parse_member(value, "version")?;
-                let live = self.versions(subject).filter(|it| !it.deleted && it.number <= last);
+                let live = self
+                    .versions(subject)
+                    .filter(|version| !version.deleted && version.number <= last);
                 for version in live.map(Version::soft_deleted).collect::<Vec<_>>() {
                     self.insert_version(version);
                 }
             }
             Key::ClearSubject(scope) => {
                 let versions = self.subjects_in(scope).flat_map(|subject| self.versions(subject));
-                for key in versions.filter(|it| it.deleted).map(Key::of).collect::<Vec<_>>() {
+                for key in
+                    versions.filter(|version| version.deleted).map(Key::of).collect::<Vec<_>>()
+                {
                     let encodings = self.encodings(&key);
                     self.remove(key, encodings);
                 }
@@ -140,7 +144,8 @@ impl State {
             self.subjects.remove_mut(name);
         }
         let context = version.context().to_owned();
-        for target in version.content.references.iter().map(|it| it.target(&context)) {
+        for target in version.content.references.iter().map(|reference| reference.target(&context))
+        {
             let referrers = entry(&mut self.referrers, &target);
             referrers.remove_mut(&version.key());
             if referrers.is_empty() {

@@ -102,7 +102,7 @@ fn a_lookup_by_id_gives_subjects_and_transitive_references() {
         assert!(server.state.schema_in_subject("b", id).is_none());
         let found = server.state.schema_in_subject("d", id).unwrap();
         assert!(found.subjects().eq([":.eu:c", ":.eu:d"]));
-        assert!(found.source().unwrap().imports().iter().map(|it| it.name).eq(["a", "b"]));
+        assert!(found.source().unwrap().imports().iter().map(|import| import.name).eq(["a", "b"]));
     }
 }
 

@@ -22,8 +22,8 @@ fn mutate(rng: &mut Rng, text: &[u8]) -> Vec<u8> {
             text.chunk_by(|a, b| a.is_ascii_alphanumeric() && b.is_ascii_alphanumeric()),
         );
         let token = rng.choice(Vec::from_iter(TOKENS.split_whitespace())).unwrap();
-        if let Some(word) =
-            rng.choice(Vec::from_iter(words.iter_mut().filter(|it| it[0].is_ascii_alphanumeric())))
+        if let Some(word) = rng
+            .choice(Vec::from_iter(words.iter_mut().filter(|word| word[0].is_ascii_alphanumeric())))
         {
             *word = token.as_bytes();
         }

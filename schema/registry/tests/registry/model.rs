@@ -32,7 +32,8 @@ impl Model {
     }
 
     fn register(&mut self, subject: &'static str, schema: i32) -> i32 {
-        if let Some((_, live)) = self.of(subject).find(|it| it.1.schema == schema && !it.1.deleted)
+        if let Some((_, live)) =
+            self.of(subject).find(|entry| entry.1.schema == schema && !entry.1.deleted)
         {
             return live.id;
         }
@@ -40,7 +41,7 @@ impl Model {
         let known = self
             .versions
             .iter()
-            .find(|(key, it)| context(key.0) == context(subject) && it.schema == schema);
+            .find(|(key, version)| context(key.0) == context(subject) && version.schema == schema);
         let highest = &mut self.highest_ids[context(subject)];
         let id = known.map_or(*highest + 1, |known| known.1.id);
         *highest = id.max(*highest);
@@ -64,8 +65,9 @@ impl Model {
         let subject = rng.choice(SUBJECTS).unwrap();
         let number = rng.i32(1..5);
         let only = rng.bool().then_some(number);
-        let suffix = only.map(|it| format!("/versions/{it}")).unwrap_or_default();
-        let chosen = |key: &(&str, i32)| key.0 == subject && only.is_none_or(|it| it == key.1);
+        let suffix = only.map(|number| format!("/versions/{number}")).unwrap_or_default();
+        let chosen =
+            |key: &(&str, i32)| key.0 == subject && only.is_none_or(|number| number == key.1);
         match rng.u8(..16) {
             0..3 => assert_eq!(
                 server.register(subject, &schema(number))["id"],
@@ -106,15 +108,22 @@ impl Model {
 
     fn check(&self, server: &mut Server) {
         let listed = server.get("/schemas?deleted=true&subjectPrefix=:*:");
-        let row = |it: &Value| json!([it["subject"], it["version"], it["id"], it["deleted"]]);
-        let expected =
-            self.versions.iter().map(|(key, it)| json!([key.0, key.1, it.id, it.deleted]));
+        let row = |version: &Value| {
+            json!([version["subject"], version["version"], version["id"], version["deleted"]])
+        };
+        let expected = self
+            .versions
+            .iter()
+            .map(|(key, version)| json!([key.0, key.1, version.id, version.deleted]));
         assert_eq!(
             Vec::from_iter(listed.as_array().unwrap().iter().map(row)),
             Vec::from_iter(expected)
         );
-        let ids = BTreeSet::from_iter(self.versions.iter().map(|it| (context(it.0.0), it.1.id)));
-        let live = Vec::from_iter(self.versions.iter().filter(|it| !it.1.deleted).map(|it| it.0.0));
+        let ids =
+            BTreeSet::from_iter(self.versions.iter().map(|entry| (context(entry.0.0), entry.1.id)));
+        let live = Vec::from_iter(
+            self.versions.iter().filter(|entry| !entry.1.deleted).map(|entry| entry.0.0),
+        );
         let counts = server.state.counts();
         assert_eq!((counts.schemas, counts.versions), (ids.len(), live.len()));
         assert_eq!(counts.subjects, BTreeSet::from_iter(live).len());

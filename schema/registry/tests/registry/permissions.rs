@@ -17,7 +17,7 @@ fn server() -> Server {
     server.register("orders-key", &schema(6));
     server.register(":.hr:hr-value", &schema(1));
     server.send("PUT", "/config/:.x:orders", &json!({"alias": ":.:hr-value"}));
-    server.authorizer = Some(|it| it.resource == Resource::Topic("orders"));
+    server.authorizer = Some(|check| check.resource == Resource::Topic("orders"));
     server
 }
 
@@ -88,20 +88,20 @@ fn each_request_needs_its_permission() {
         }
     };
     check(
-        |it| it.operation != Operation::Describe,
+        |check| check.operation != Operation::Describe,
         &["POST /subjects/zip", "POST /compatibility/subjects/zip/versions"],
     );
-    check(|it| it.operation != Operation::Write, &["POST /subjects/zip/versions"]);
+    check(|check| check.operation != Operation::Write, &["POST /subjects/zip/versions"]);
     check(
-        |it| it.operation != Operation::Delete,
+        |check| check.operation != Operation::Delete,
         &["DELETE /subjects/zip", "DELETE /subjects/zip/versions/2"],
     );
     check(
-        |it| it.operation != Operation::AlterConfigs,
+        |check| check.operation != Operation::AlterConfigs,
         &["PUT /config/zip", "PUT /mode/zip", "DELETE /config/zip", "DELETE /mode/zip"],
     );
     check(
-        |it| it.resource != Resource::Cluster,
+        |check| check.resource != Resource::Cluster,
         &["PUT /config", "PUT /mode/:.eu:", "DELETE /config/:.:", "DELETE /contexts/.eu"],
     );
 }

@@ -72,7 +72,7 @@ fn send(server: &mut Server, line: &Value) -> Response {
         body: body.as_bytes(),
     };
     let failures = [ErrorCode::Store, ErrorCode::Timeout, ErrorCode::NoLeader];
-    let failure = failures.into_iter().find(|it| line["response"]["error_code"] == it.number());
+    let failure = failures.into_iter().find(|code| line["response"]["error_code"] == code.number());
     let Some(code) = failure else { return server.http(http) };
     // The log was unavailable, which may fail only a request that writes to it.
     let mut uncommitted = server.clone();
@@ -87,8 +87,8 @@ fn comparable(body: &[u8]) -> Value {
         value.as_array_mut().into_iter().flatten().for_each(strip);
         if let Some(members) = value.as_object_mut() {
             members.remove("ts");
-            members.entry("message").and_modify(|it| *it = json!(it.is_string()));
-            members.entry("messages").and_modify(|it| *it = json!(it[0].is_string()));
+            members.entry("message").and_modify(|value| *value = json!(value.is_string()));
+            members.entry("messages").and_modify(|value| *value = json!(value[0].is_string()));
         }
     }
     let mut value = serde_json::from_slice(body).unwrap_or_else(|_| json!(body));
@@ -98,11 +98,13 @@ fn comparable(body: &[u8]) -> Value {
 
 fn is_as_recorded(line: &Value, response: &Response) -> bool {
     line["status"] == response.status
-        && line["content_type"].as_str().is_none_or(|it| it == response.content_type)
-        && line["response_text"].as_str().is_none_or(|it| it.as_bytes() == response.body)
-        && line
-            .get("response")
-            .is_none_or(|it| comparable(expand(it).as_bytes()) == comparable(&response.body))
+        && line["content_type"].as_str().is_none_or(|expected| expected == response.content_type)
+        && line["response_text"]
+            .as_str()
+            .is_none_or(|expected| expected.as_bytes() == response.body)
+        && line.get("response").is_none_or(|expected| {
+            comparable(expand(expected).as_bytes()) == comparable(&response.body)
+        })
 }
 
 #[test]
@@ -113,7 +115,8 @@ fn responses_are_as_recorded_except_for_the_listed_differences() {
         for line in conversation {
             let response = send(&mut server, &line);
             let body = String::from_utf8_lossy(&response.body);
-            let listed = DIFFERENCES.iter().find(|it| it.0.iter().any(|n| line["line"] == *n));
+            let listed =
+                DIFFERENCES.iter().find(|entry| entry.0.iter().any(|n| line["line"] == *n));
             match (listed, is_as_recorded(&line, &response)) {
                 (None, true) => {}
                 (Some((_, ours, _)), false) if body.contains(ours) => {}
@@ -136,9 +139,9 @@ fn guids_are_as_recorded() {
                 let body = json!({"schemaType": line["format"], "schema": line["input"]});
                 let ours =
                     Server::default().send("POST", &format!("/subjects/s/versions{query}"), &body);
-                let listed = GUID_DIFFERENCES
-                    .iter()
-                    .find(|it| (it.0, it.1) == (format, number) && it.2.contains(&member));
+                let listed = GUID_DIFFERENCES.iter().find(|entry| {
+                    (entry.0, entry.1) == (format, number) && entry.2.contains(&member)
+                });
                 if (ours["guid"] != *guid) != listed.is_some() {
                     failures.push(format!("{line}\n  ours{query}: {ours}\n  listed: {listed:?}"));
                 }
@@ -154,7 +157,7 @@ fn guids_are_as_recorded() {
 fn loaded_and_replayed() -> impl Iterator<Item = (Vec<Value>, Server, Server)> {
     let all = requests();
     logs().into_iter().map(move |log| {
-        let found = all.iter().find(|it| it[0]["conversation"] == log[0]["conversation"]);
+        let found = all.iter().find(|lines| lines[0]["conversation"] == log[0]["conversation"]);
         let mut lines = found.unwrap().clone();
         let mut ours = Server::default();
         for line in &mut lines {
@@ -175,8 +178,11 @@ fn we_write_the_recorded_records() {
         let mut entries: Vec<_> = server
             .log
             .iter()
-            .map(|it| {
-                (String::from_utf8(it.key.clone()).unwrap(), it.value.as_deref().map(comparable))
+            .map(|record| {
+                (
+                    String::from_utf8(record.key.clone()).unwrap(),
+                    record.value.as_deref().map(comparable),
+                )
             })
             .filter(|(key, _)| !ignored.iter().any(|word| key.contains(word)))
             .collect();

@@ -37,7 +37,11 @@ impl Server {
     /// Restarts on a fully compacted log whose tombstones have expired.
     pub(crate) fn compact(&mut self) {
         let mut seen = BTreeSet::new();
-        let newest = self.log.iter().rev().filter(|it| seen.insert(&it.key) && it.value.is_some());
+        let newest = self
+            .log
+            .iter()
+            .rev()
+            .filter(|record| seen.insert(&record.key) && record.value.is_some());
         *self = Self::load(newest.cloned().collect::<Vec<_>>().into_iter().rev());
     }
 

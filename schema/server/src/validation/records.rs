@@ -188,7 +188,10 @@ impl BatchCheck<'_> {
             let name = schema.record_name(&message).ok_or(Violation::NoRecordName(id))?;
             let subject = self.subject(&name);
             // The same number can mean another schema in another context.
-            if state.schema_in_subject(&subject, id).is_none_or(|it| it.guid() != found.guid()) {
+            if state
+                .schema_in_subject(&subject, id)
+                .is_none_or(|schema| schema.guid() != found.guid())
+            {
                 return Err(Violation::NotInSubject(id, subject));
             }
             names.entry(id).or_default().insert(message.to_vec());

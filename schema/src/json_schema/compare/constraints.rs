@@ -7,8 +7,8 @@ use crate::json_schema::text::excerpt;
 
 impl Comparison<'_> {
     /// The writer must have each of the reader's constraints on this type, and at least as strictly.
-    pub(super) fn constraints(&mut self, of: Type, reader: &Node, writer: &Node) -> Compared {
-        for read in reader.keywords.iter().filter(|keyword| keyword.applies_to() == Some(of)) {
+    pub(super) fn constraints(&mut self, ty: Type, reader: &Node, writer: &Node) -> Compared {
+        for read in reader.keywords.iter().filter(|keyword| keyword.applies_to() == Some(ty)) {
             let Some([keyword, added, tightened]) = names(read) else { continue };
             let written = writer.keywords.iter().find(|other| names(other) == names(read));
             self.charge_bytes(text(read).len() + written.map_or(0, |other| text(other).len()))?;
@@ -56,7 +56,7 @@ fn names(keyword: &Keyword) -> Option<[&'static str; 3]> {
                 ["exclusiveMaximum", "EXCLUSIVE_MAXIMUM_ADDED", "EXCLUSIVE_MAXIMUM_DECREASED"]
             }
         },
-        Keyword::Length(of, bound, _) => match (of, bound) {
+        Keyword::Length(ty, bound, _) => match (ty, bound) {
             (Type::String, Bound::Min) => ["minLength", "MIN_LENGTH_ADDED", "MIN_LENGTH_INCREASED"],
             (Type::String, _) => ["maxLength", "MAX_LENGTH_ADDED", "MAX_LENGTH_DECREASED"],
             (Type::Array, Bound::Min) => ["minItems", "MIN_ITEMS_ADDED", "MIN_ITEMS_INCREASED"],

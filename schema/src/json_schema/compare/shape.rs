@@ -80,7 +80,7 @@ impl<'a> View<'a> {
     pub(super) fn shape(self) -> Shape<'a> {
         match (self.part, self.keyword()) {
             (Part::Several, _) => Shape::Combined(Combinator::All),
-            (Part::Type(of), _) => Shape::Type(of),
+            (Part::Type(ty), _) => Shape::Type(ty),
             (Part::Format, _) => Shape::Format,
             (_, Some(Keyword::False)) => Shape::False,
             (_, Some(Keyword::Type(_))) => Shape::Combined(Combinator::Any),
@@ -103,7 +103,7 @@ impl<'a> View<'a> {
         match (self.part, self.keyword()) {
             (Part::Several, _) => parts(self.node()).into_iter().map(with).collect(),
             (_, Some(Keyword::Type(types))) => {
-                types.iter().map(|of| with(Part::Type(*of))).collect()
+                types.iter().map(|ty| with(Part::Type(*ty))).collect()
             }
             (_, Some(Keyword::Combined(combined))) => {
                 combined.branches.iter().map(|id| self.to(*id)).collect()
@@ -118,7 +118,7 @@ impl<'a> View<'a> {
             Shape::Any if self.target().is_some() => "$ref",
             Shape::Any => "any value",
             Shape::False => "no value",
-            Shape::Type(of) => of.name(),
+            Shape::Type(ty) => ty.name(),
             Shape::Format => "format",
             Shape::Const(_) => "const",
             Shape::Enum(_) => "enum",

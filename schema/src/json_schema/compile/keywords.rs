@@ -66,9 +66,9 @@ impl<'a> Compiler<'a> {
         name: &str,
         value: &'a Json,
     ) -> Result<Option<Keyword>, String> {
-        let length = |of, bound| {
+        let length = |ty, bound| {
             operands::count(value, self.strictness)
-                .map(|count| Some(Keyword::Length(of, bound, count)))
+                .map(|count| Some(Keyword::Length(ty, bound, count)))
         };
         Ok(Some(match name {
             "title" | "description" => return operands::string(value).map(|_| None),
@@ -238,8 +238,8 @@ impl<'a> Compiler<'a> {
         Some(index)
     }
 
-    fn unevaluated(&mut self, of: Type, value: &'a Json) -> Keyword {
+    fn unevaluated(&mut self, ty: Type, value: &'a Json) -> Keyword {
         self.graph.has_unevaluated = true;
-        Keyword::Unevaluated(of, self.subschema(value))
+        Keyword::Unevaluated(ty, self.subschema(value))
     }
 }

@@ -114,7 +114,7 @@ fn only_decoding_limits_the_values_of_a_large_payload() {
 #[test]
 fn wide_records_and_unions() {
     let names: Vec<_> = (0..5_000).map(|n| format!("n{n}")).collect();
-    let fields = |of| names.iter().map(|name| (name.as_str(), of)).collect::<Vec<_>>();
+    let fields = |ty| names.iter().map(|name| (name.as_str(), ty)).collect::<Vec<_>>();
     let wide = schema(&record("R", &fields(r#"["null","int"]"#)));
     let example = wide.example(&[]);
     assert_eq!(decode(&wide, &wide.encode(&[], &example).unwrap()), Ok(example));

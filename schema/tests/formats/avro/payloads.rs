@@ -11,7 +11,7 @@ const TIMESTAMP: &str = r#"{"type":"long","logicalType":"timestamp-millis"}"#;
 fn typed_json_selects_the_expected_value() {
     let point = format!(r#"["null",{}]"#, record("a.P", &[("x", r#""int""#)]));
     let at_one = || Value::Record(vec![("x".into(), Value::Int(1))]);
-    for (of, input, expected) in [
+    for (ty, input, expected) in [
         (r#""long""#, r#""-9223372036854775808""#, Value::Long(i64::MIN)),
         (r#""float""#, r#""-Infinity""#, Value::Float(f32::NEG_INFINITY)),
         (DECIMAL, "-1.5", Value::Decimal("-1.50".into())),
@@ -26,8 +26,8 @@ fn typed_json_selects_the_expected_value() {
         (&point, r#"{"a.P":{"x":1}}"#, at_one()),
         (&point, r#"{"P":{"x":1}}"#, at_one()),
     ] {
-        let payload = schema(of).encode(&[], &json(input)).unwrap();
-        assert_eq!(schema(of).decode(&[], &payload), Ok(expected), "{input}");
+        let payload = schema(ty).encode(&[], &json(input)).unwrap();
+        assert_eq!(schema(ty).decode(&[], &payload), Ok(expected), "{input}");
     }
 }
 
@@ -42,7 +42,7 @@ fn defaults_are_filled_in() {
 
 #[test]
 fn encoding_errors_name_the_field() {
-    for (of, input, error) in [
+    for (ty, input, error) in [
         (r#""int""#, "2147483648", "a[0]: expected a 32-bit integer, found 2147483648"),
         (r#""float""#, "1e39", "a[0]: expected a float"),
         (r#"["null","int"]"#, "true", "a[0]: expected one of [null, int], found a boolean"),
@@ -53,14 +53,14 @@ fn encoding_errors_name_the_field() {
         (r#"["null","R"]"#, "{}", "a[0].a: the field is missing"),
         (r#"["null","R"]"#, r#"{"R":{"b":1}}"#, "a[0].b: the schema has no such field"),
     ] {
-        let schema = schema(&record("R", &[("a", &array(of))]));
+        let schema = schema(&record("R", &[("a", &array(ty))]));
         assert_refused(schema.encode(&[], &json(&format!(r#"{{"a":[{input}]}}"#))), error);
     }
 }
 
 #[test]
 fn malformed_payloads_are_refused_with_their_field() {
-    for (of, payload, error) in [
+    for (ty, payload, error) in [
         (r#""int""#, &[][..], "a: the payload ends"),
         (r#""int""#, &[0, 0, 0], "2 extra bytes"),
         (r#""int""#, &[0xff, 0xff, 0xff, 0xff, 0x10], "a: a number has more than 32 bits"),
@@ -73,7 +73,7 @@ fn malformed_payloads_are_refused_with_their_field() {
         (&array(r#""boolean""#), &[2, 0, 2, 7], "a[1]: boolean 7"),
         (&array(r#""int""#), &[1, 4, 0, 0], "a: a block's size"),
     ] {
-        assert_refused(decode(&schema(&record("R", &[("a", of)])), payload), error);
+        assert_refused(decode(&schema(&record("R", &[("a", ty)])), payload), error);
     }
 }
 

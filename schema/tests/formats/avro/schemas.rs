@@ -35,7 +35,7 @@ fn a_name_is_never_read_as_a_file_or_url() {
 #[test]
 fn a_generated_java_class_finds_its_schema() {
     let [written, generated] = [r#""string""#, r#"{"type":"string","avro.java.string":"String"}"#]
-        .map(|of| schema(&record("a.R", &[("s", of)])));
+        .map(|ty| schema(&record("a.R", &[("s", ty)])));
     assert_ne!(written.normalized_text(), generated.normalized_text());
     assert_eq!(written.lookup_text(), generated.lookup_text());
     assert_eq!(written.record_name(&[]).unwrap(), "a.R");
@@ -70,7 +70,7 @@ fn an_incompatibility_names_the_field_inside_a_union_and_both_fixes() {
 
 #[test]
 fn one_of_several_branches_with_the_same_short_name_is_enough() {
-    let event = |name, of| record(name, &[("n", of)]);
+    let event = |name, ty| record(name, &[("n", ty)]);
     let reader = schema(&format!("[{},{}]", event("v1.E", r#""int""#), event("v2.E", r#""long""#)));
     assert_eq!(reasons(&reader, &schema(&event("E", r#""long""#))), []);
     assert_eq!(reasons(&reader, &schema(&event("E", r#""float""#))).len(), 2);
