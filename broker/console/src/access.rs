@@ -85,36 +85,36 @@ pub(crate) async fn list(context: &QueryContext) -> Result<Value, ConsoleError> 
     );
     let users = users.and_then(|response| {
         error::check(response.error_code, response.error_message.as_deref())?;
-        let rows = response.results.into_iter().map(|of| {
-            let kinds = of.credential_infos.iter().map(|info| match info.mechanism {
+        let rows = response.results.into_iter().map(|user| {
+            let kinds = user.credential_infos.iter().map(|info| match info.mechanism {
                 1 => "SCRAM-SHA-256",
                 _ => "SCRAM-SHA-512",
             });
-            json!({ "name": of.user.as_str(), "mechanisms": kinds.collect::<Vec<_>>() })
+            json!({ "name": user.user.as_str(), "mechanisms": kinds.collect::<Vec<_>>() })
         });
         Ok(rows.collect::<Vec<_>>())
     });
     let quotas = quotas.and_then(|response| {
         error::check(response.error_code, response.error_message.as_deref())?;
-        let rows = response.entries.into_iter().flatten().map(|of| {
-            let entity = of
+        let rows = response.entries.into_iter().flatten().map(|entry| {
+            let entity = entry
                 .entity
                 .iter()
                 .map(|part| json!([part.entity_type.as_str(), part.entity_name.as_deref()]));
-            let values = of.values.iter().map(|value| json!([value.key.as_str(), value.value]));
+            let values = entry.values.iter().map(|value| json!([value.key.as_str(), value.value]));
             json!({ "entity": entity.collect::<Vec<_>>(), "values": values.collect::<Vec<_>>() })
         });
         Ok(rows.collect::<Vec<_>>())
     });
     // Each list fails separately: a viewer may have permission to see ACLs but not users.
-    let part = |of: Result<Vec<Value>, ConsoleError>| match of {
+    let part = |result: Result<Vec<Value>, ConsoleError>| match result {
         Ok(rows) => json!({ "rows": rows }),
         Err(error) => error.json(),
     };
     let authorizer = context.host.authorizer();
     // Super users are the accounts worth attacking, so their names need the same permission as the ACLs.
-    let super_users = authorizer.as_ref().map(|of| {
-        let visible = of.super_users.iter().filter(|_| acls.is_ok());
+    let super_users = authorizer.as_ref().map(|config| {
+        let visible = config.super_users.iter().filter(|_| acls.is_ok());
         visible.map(ToString::to_string).collect::<Vec<_>>()
     });
     Ok(json!({
@@ -122,8 +122,8 @@ pub(crate) async fn list(context: &QueryContext) -> Result<Value, ConsoleError> 
         "quotas": part(quotas),
         "acls": part(acls.map(|acls| acls.iter().map(row).collect())),
         "super_users": super_users,
-        "operations": Operation::ALL.iter().map(|of| of.name()).collect::<Vec<_>>(),
-        "resources": ResourceKind::ALL.iter().map(|of| of.name()).collect::<Vec<_>>(),
+        "operations": Operation::ALL.iter().map(|operation| operation.name()).collect::<Vec<_>>(),
+        "resources": ResourceKind::ALL.iter().map(|kind| kind.name()).collect::<Vec<_>>(),
     }))
 }
 

@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn an_acl_is_parsed_exactly_as_written() {
-        let text = |of: &str| of.to_owned();
+        let text = |value: &str| value.to_owned();
         let written = |resource: &str, name: &str| AclArgs {
             principal: text("ann"),
             operation: text("READ"),

@@ -59,7 +59,7 @@ pub(crate) async fn list(context: &QueryContext) -> Result<Value, ConsoleError> 
         let voters = partition
             .current_voters
             .iter()
-            .map(|of| json!({ "id": of.replica_id.0, "behind": (end - of.log_end_offset).max(0) }));
+            .map(|voter| json!({ "id": voter.replica_id.0, "behind": (end - voter.log_end_offset).max(0) }));
         (partition.error_code == 0).then(
             || json!({ "leader": partition.leader_id.0, "voters": voters.collect::<Vec<_>>() }),
         )
@@ -67,12 +67,12 @@ pub(crate) async fn list(context: &QueryContext) -> Result<Value, ConsoleError> 
     let moves = moves.ok().filter(|response| response.error_code == 0).map(|response| {
         let all = response.topics.into_iter().flat_map(|topic| {
             let name = topic.name.to_string();
-            topic.partitions.into_iter().map(move |of| {
+            topic.partitions.into_iter().map(move |partition| {
                 json!({
                     "topic": name,
-                    "partition": of.partition_index,
-                    "adding": of.adding_replicas.iter().map(|id| id.0).collect::<Vec<_>>(),
-                    "removing": of.removing_replicas.iter().map(|id| id.0).collect::<Vec<_>>(),
+                    "partition": partition.partition_index,
+                    "adding": partition.adding_replicas.iter().map(|id| id.0).collect::<Vec<_>>(),
+                    "removing": partition.removing_replicas.iter().map(|id| id.0).collect::<Vec<_>>(),
                 })
             })
         });

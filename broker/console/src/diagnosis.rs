@@ -123,8 +123,8 @@ pub(crate) fn diagnose(group: &GroupStatus<'_>) -> Vec<Reason> {
     all
 }
 
-fn missing(of: &MissingTopic) -> Reason {
-    let MissingTopic { topic, reader, last_commit } = of;
+fn missing(missing: &MissingTopic) -> Reason {
+    let MissingTopic { topic, reader, last_commit } = missing;
     let (says, cure) = match last_commit {
         Some(_) => (
             format!("The topic “{topic}” was deleted, and {reader} still wants to read it."),
@@ -183,21 +183,23 @@ fn cause_of(status: &PartitionStatus, group: &GroupStatus<'_>) -> Cause {
 
 /// Describes the partition with the most lag, and counts the others with the same cause.
 fn build_reason(cause: Cause, statuses: &[&PartitionStatus], group: &GroupStatus<'_>) -> Reason {
-    let worst = statuses.iter().max_by_key(|of| of.end - of.position());
-    let (place, at) = worst.map_or_else(Default::default, |of| {
+    let worst = statuses.iter().max_by_key(|status| status.end - status.position());
+    let (place, at) = worst.map_or_else(Default::default, |status| {
         let more = match statuses.len() - 1 {
             0 => String::new(),
             1 => " and one more".to_owned(),
             more => format!(" and {more} more"),
         };
-        let at = match of.pattern {
+        let at = match status.pattern {
             FetchPattern::Repeated(offset) if cause == Cause::Failing => offset,
-            _ => of.position(),
+            _ => status.position(),
         };
-        (format!("partition {} of “{}”{more}", of.partition.1, of.partition.0), at)
+        (format!("partition {} of “{}”{more}", status.partition.1, status.partition.0), at)
     });
-    let reader = worst.and_then(|of| of.reader.as_deref()).unwrap_or("a member");
-    let txn = worst.and_then(|of| of.blocking_txn.as_ref()).filter(|_| cause == Cause::Transaction);
+    let reader = worst.and_then(|status| status.reader.as_deref()).unwrap_or("a member");
+    let txn = worst
+        .and_then(|status| status.blocking_txn.as_ref())
+        .filter(|_| cause == Cause::Transaction);
     let (says, cure) = match txn {
         Some(OpenTxn { name, .. }) => (
             format!("The open transaction “{name}” holds back what comes after it on {place}."),
@@ -205,15 +207,15 @@ fn build_reason(cause: Cause, statuses: &[&PartitionStatus], group: &GroupStatus
         ),
         None => describe_cause(cause, reader, &place, at),
     };
-    let cure = worst.and_then(|of| specific_advice(cause, of, group)).unwrap_or(cure);
+    let cure = worst.and_then(|status| specific_advice(cause, status, group)).unwrap_or(cure);
     let is_at_record =
         matches!(cause, Cause::Failing | Cause::Hanging | Cause::Stuck | Cause::Unassigned);
     let since = match cause {
         Cause::Failing | Cause::Hanging | Cause::Stuck => {
-            statuses.iter().filter_map(|of| of.last_progress.or(of.pending_since)).min()
+            statuses.iter().filter_map(|status| status.last_progress.or(status.pending_since)).min()
         }
-        Cause::Transaction => txn.and_then(|of| of.started),
-        _ => statuses.iter().filter_map(|of| of.pending_since).min(),
+        Cause::Transaction => txn.and_then(|txn| txn.started),
+        _ => statuses.iter().filter_map(|status| status.pending_since).min(),
     };
     Reason {
         cause,
@@ -221,9 +223,9 @@ fn build_reason(cause: Cause, statuses: &[&PartitionStatus], group: &GroupStatus
         cure: cure.to_owned(),
         look: worst
             .filter(|_| is_at_record)
-            .map(|of| (of.partition.0.to_string(), of.partition.1, at.to_string())),
-        transaction: txn.map(|of| of.name.clone()),
-        ends: txn.and_then(|of| of.expires),
+            .map(|status| (status.partition.0.to_string(), status.partition.1, at.to_string())),
+        transaction: txn.map(|txn| txn.name.clone()),
+        ends: txn.and_then(|txn| txn.expires),
         partitions: statuses.len(),
         since,
     }
@@ -340,25 +342,29 @@ mod tests {
     #[test]
     fn each_cause_is_distinguished() {
         let one = |change: fn(&mut PartitionStatus)| {
-            let mut of = partition_status(0, 20);
-            change(&mut of);
-            causes("Stable", 1, &[of])
+            let mut status = partition_status(0, 20);
+            change(&mut status);
+            causes("Stable", 1, &[status])
         };
         assert_eq!(causes("Stable", 1, &[]), [Cause::NothingCommitted]);
         let unanswered = diagnose(&GroupStatus { has_gap: true, ..group_status("Stable", 1, &[]) });
-        assert_eq!(unanswered.iter().map(|of| of.cause).collect::<Vec<_>>(), [Cause::Unanswered]);
+        assert_eq!(
+            unanswered.iter().map(|reason| reason.cause).collect::<Vec<_>>(),
+            [Cause::Unanswered]
+        );
         assert_eq!(causes("Stable", 1, &[partition_status(0, 50)]), [Cause::UpToDate]);
         assert_eq!(causes("Empty", 0, &[partition_status(0, 20)]), [Cause::NobodyThere]);
         assert_eq!(
             causes("PreparingRebalance", 2, &[partition_status(0, 20)]),
             [Cause::Rebalancing, Cause::Slow]
         );
-        assert_eq!(one(|of| of.committed = Some(5)), [Cause::Deleted]);
-        assert_eq!(one(|of| of.stable = Some(20)), [Cause::Transaction]);
-        assert_eq!(one(|of| of.reader = None), [Cause::Unassigned]);
-        assert_eq!(one(|of| of.committed = None), [Cause::NothingCommitted]);
-        let young =
-            |of: &mut PartitionStatus| (of.last_progress, of.pending_since) = (None, Some(95_000));
+        assert_eq!(one(|status| status.committed = Some(5)), [Cause::Deleted]);
+        assert_eq!(one(|status| status.stable = Some(20)), [Cause::Transaction]);
+        assert_eq!(one(|status| status.reader = None), [Cause::Unassigned]);
+        assert_eq!(one(|status| status.committed = None), [Cause::NothingCommitted]);
+        let young = |status: &mut PartitionStatus| {
+            (status.last_progress, status.pending_since) = (None, Some(95_000));
+        };
         assert_eq!(one(young), [Cause::Slow], "the record is seconds old");
         assert_eq!(one(|_| ()), [Cause::Slow]);
     }
@@ -367,9 +373,9 @@ mod tests {
     fn a_consumer_without_progress_is_failing_hanging_or_undetermined() {
         let one = |pattern, last_commit| {
             let times = (Some(1000), Some(2000));
-            let mut of = PartitionStatus { pattern, last_commit, ..partition_status(0, 20) };
-            (of.last_progress, of.pending_since) = times;
-            causes("Stable", 1, &[of])
+            let mut status = PartitionStatus { pattern, last_commit, ..partition_status(0, 20) };
+            (status.last_progress, status.pending_since) = times;
+            causes("Stable", 1, &[status])
         };
         assert_eq!(one(FetchPattern::Unknown, Some(1000)), [Cause::Stuck]);
         assert_eq!(one(FetchPattern::Repeated(20), Some(1000)), [Cause::Failing]);

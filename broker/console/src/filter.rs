@@ -239,7 +239,7 @@ struct AbortedTxns {
 impl AbortedTxns {
     fn new(data: &PartitionData) -> Self {
         let all = data.aborted_transactions.iter().flatten();
-        let mut upcoming: Vec<_> = all.map(|of| (of.first_offset, of.producer_id.0)).collect();
+        let mut upcoming: Vec<_> = all.map(|txn| (txn.first_offset, txn.producer_id.0)).collect();
         upcoming.sort_unstable_by(|one, other| other.cmp(one));
         Self { upcoming, active: BTreeSet::new() }
     }
@@ -331,7 +331,7 @@ mod tests {
         let filter = filter_for("yyy");
         let (data, bytes) = filtered_by_leader(&filter, log()).await;
         let result = filter.scan_result(&data, 1, &mut Decoder::default()).unwrap();
-        let offsets: Vec<i64> = result.records.iter().map(|of| of.offset).collect();
+        let offsets: Vec<i64> = result.records.iter().map(|record| record.offset).collect();
         assert_eq!(offsets, [1007, 2007]);
         assert_eq!((result.seen, result.next), (2492, 2500));
         assert!(has_records(&data) && bytes < 3000, "{bytes}");

@@ -74,7 +74,7 @@ pub(crate) async fn collect(
 ) -> Result<(Vec<PartitionStatus>, Vec<MissingTopic>), ConsoleError> {
     let mut partitions: BTreeMap<&TopicPartition, Option<i64>> =
         group.commits.iter().map(|(key, offset)| (key, Some(*offset))).collect();
-    let assigned = members.iter().flat_map(|of| &of.partitions);
+    let assigned = members.iter().flat_map(|member| &member.partitions);
     assigned.for_each(|key| {
         partitions.entry(key).or_default();
     });
@@ -140,40 +140,41 @@ async fn recent_commits(
 
 /// Adds the details that need a request per partition, for partitions with lag.
 async fn inspect_lagging(context: &QueryContext, sample: &Sample, all: &mut [PartitionStatus]) {
-    let behind = all.iter().take(INSPECTED_MAX).filter(|of| of.end > of.position());
+    let behind = all.iter().take(INSPECTED_MAX).filter(|status| status.end > status.position());
     let behind: Vec<(TopicPartition, i64)> =
-        behind.map(|of| (of.partition.clone(), of.position())).collect();
+        behind.map(|status| (status.partition.clone(), status.position())).collect();
     if behind.is_empty() {
         return;
     }
     let pending = behind.iter().map(|(key, offset)| async move {
         let topic = sample.topics.get(&key.0);
-        let leader = topic.and_then(|topic| topic.partition(key.1)).map_or(-1, |of| of.leader);
+        let leader =
+            topic.and_then(|topic| topic.partition(key.1)).map_or(-1, |state| state.leader);
         history::pending_at((&context.internal, &context.budget), key, leader, *offset).await
     });
     let (pending, patterns) = tokio::join!(
         join_all(pending),
         refetch::fetch_patterns(&context.internal, sample, &behind)
     );
-    let is_blocked = |of: &PartitionStatus| {
-        of.stable.is_some_and(|offset| of.position() >= offset && offset < of.end)
+    let is_blocked = |status: &PartitionStatus| {
+        status.stable.is_some_and(|offset| status.position() >= offset && offset < status.end)
     };
     // A user without permission to describe transactions learns only that one is open.
     let open = match all.iter().any(is_blocked) {
         true => transactions::list_open(context, sample).await.unwrap_or_default(),
         false => Vec::new(),
     };
-    for (of, pending) in all.iter_mut().zip(pending) {
+    for (status, pending) in all.iter_mut().zip(pending) {
         match pending {
-            Pending::Since(time) => of.pending_since = Some(time),
+            Pending::Since(time) => status.pending_since = Some(time),
             // Only transaction markers are left, which applications never receive.
-            Pending::OnlyMarkers => of.end = of.position(),
+            Pending::OnlyMarkers => status.end = status.position(),
             Pending::Unknown => {}
         }
-        of.pattern = patterns.get(&of.partition).copied().unwrap_or_default();
-        if is_blocked(of) {
-            let txn = open.iter().find(|(partitions, _)| partitions.contains(&of.partition));
-            of.blocking_txn = txn.map(|(_, txn)| txn.clone());
+        status.pattern = patterns.get(&status.partition).copied().unwrap_or_default();
+        if is_blocked(status) {
+            let txn = open.iter().find(|(partitions, _)| partitions.contains(&status.partition));
+            status.blocking_txn = txn.map(|(_, txn)| txn.clone());
         }
     }
 }

@@ -139,8 +139,8 @@ async fn commits(
     let count = u32::try_from(partitions.len()).ok().and_then(NonZeroU32::new);
     let Some(count) = count else { return Ok(Commits::new()) };
     let index = partition_for(group, count).get();
-    let leader = partitions.iter().find(|of| of.partition_index == index);
-    let leader = leader.map_or(-1, |of| of.leader_id.0);
+    let leader = partitions.iter().find(|state| state.partition_index == index);
+    let leader = leader.map_or(-1, |state| state.leader_id.0);
     let topic =
         Topic { partitions: vec![partition_with_leader(index, leader)], ..Topic::default() };
     let begin = offsets_at(internal, OFFSETS_TOPIC, &topic, &[index], since).await?;
@@ -193,8 +193,8 @@ fn decode_commits(bytes: &[u8], group: &str) -> (i64, Vec<(TopicPartition, TimeA
         let Ok(records) = batch.records(BATCH_BYTES_MAX) else { continue };
         for record in records.iter().map_while(Result::ok) {
             let Some((key, value)) = record.key.zip(record.value) else { continue };
-            if let Ok(RecordKey::Offset { group: of, topic, partition }) = RecordKey::decode(key)
-                && *of == *group
+            if let Ok(RecordKey::Offset { group: owner, topic, partition }) = RecordKey::decode(key)
+                && *owner == *group
                 && let Ok(value) = OffsetValue::decode(value)
             {
                 found.push(((topic, partition), (value.commit_timestamp.get(), value.offset)));
@@ -322,7 +322,7 @@ pub(crate) async fn ends_at(
         let later = offsets_at(internal, name, topic, partitions, moment + 1).await;
         let later = later.unwrap_or_default();
         for partition in partitions {
-            let now = topic.partition(*partition).and_then(|of| of.end);
+            let now = topic.partition(*partition).and_then(|state| state.end);
             if let Some(end) = later.get(partition).copied().or(now) {
                 ends.insert((Arc::clone(name), *partition), end);
             }
@@ -344,7 +344,7 @@ mod tests {
         slow.hold_responses(true);
         let (history, budget) = (CommitHistory::default(), RecordBudget::default());
         let [slow_user, user] =
-            [&slow, &quick].map(|of| KafkaClient::new(Arc::clone(of) as _, &clock));
+            [&slow, &quick].map(|host| KafkaClient::new(Arc::clone(host) as _, &clock));
         let mut first =
             std::pin::pin!(history.commits((&slow_user, &budget), "slow", Lookback::Hour));
         assert!(futures_util::poll!(&mut first).is_pending());

@@ -141,16 +141,18 @@ fn from_streams_group(
     sample: &Sample,
 ) -> Option<Vec<Member>> {
     let group = response.groups.into_iter().next().filter(|group| group.error_code == 0)?;
-    let subtopologies = group.topology.iter().flat_map(|of| of.subtopologies.iter().flatten());
+    let subtopologies =
+        group.topology.iter().flat_map(|topology| topology.subtopologies.iter().flatten());
     let sources: BTreeMap<&str, Vec<&str>> = subtopologies
-        .map(|of| {
-            let repartition = of.repartition_source_topics.iter().map(|topic| &*topic.name);
-            let topics = of.source_topics.iter().map(|name| &**name).chain(repartition);
-            (&*of.subtopology_id, topics.collect())
+        .map(|subtopology| {
+            let repartition =
+                subtopology.repartition_source_topics.iter().map(|topic| &*topic.name);
+            let topics = subtopology.source_topics.iter().map(|name| &**name).chain(repartition);
+            (&*subtopology.subtopology_id, topics.collect())
         })
         .collect();
-    let members = group.members.iter().map(|of| {
-        let partitions = of.assignment.active_tasks.iter().flat_map(|tasks| {
+    let members = group.members.iter().map(|member| {
+        let partitions = member.assignment.active_tasks.iter().flat_map(|tasks| {
             let topics = sources.get(&*tasks.subtopology_id).into_iter().flatten();
             let topics = topics.filter_map(|name| sample.topics.get_key_value(*name));
             topics.flat_map(|(name, topic)| {
@@ -160,10 +162,10 @@ fn from_streams_group(
             })
         });
         Member {
-            id: of.member_id.to_string(),
-            instance: of.instance_id.as_ref().map(|id| id.to_string()),
-            client: of.client_id.to_string(),
-            host: address(&of.client_host),
+            id: member.member_id.to_string(),
+            instance: member.instance_id.as_ref().map(|id| id.to_string()),
+            client: member.client_id.to_string(),
+            host: address(&member.client_host),
             partitions: partitions.collect(),
             subscription: Vec::new(),
         }

@@ -27,7 +27,7 @@ pub(crate) fn group_by_topic<'a>(
     let mut topics: BTreeMap<Arc<str>, (&Topic, Vec<i32>)> = BTreeMap::new();
     for (name, partition) in partitions {
         if let Some(topic) = sample.topics.get(name)
-            && topic.partition(*partition).is_some_and(|of| of.leader >= 0)
+            && topic.partition(*partition).is_some_and(|state| state.leader >= 0)
         {
             let entry = topics.entry(Arc::clone(name)).or_insert_with(|| (topic, Vec::new()));
             entry.1.push(*partition);
@@ -61,8 +61,8 @@ async fn list_at_leaders(
 ) -> Result<Vec<ListOffsetsPartitionResponse>, ConsoleError> {
     let mut by_leader: BTreeMap<i32, Vec<(i32, i64)>> = BTreeMap::new();
     for (partition, time) in times {
-        if let Some(of) = topic.partition(partition).filter(|of| of.leader >= 0) {
-            by_leader.entry(of.leader).or_default().push((partition, time));
+        if let Some(state) = topic.partition(partition).filter(|state| state.leader >= 0) {
+            by_leader.entry(state.leader).or_default().push((partition, time));
         }
     }
     let mut results = Vec::new();
@@ -185,9 +185,11 @@ pub(crate) async fn refetches_since(
     let has_racks = sample.brokers.iter().any(|broker| broker.rack.is_some());
     let mut by_node: BTreeMap<i32, Vec<(i32, i64)>> = BTreeMap::new();
     for (index, since) in positions {
-        let Some(of) = topic.partition(*index).filter(|of| of.leader >= 0) else { continue };
-        let followers = of.in_sync.iter().filter(|node| has_racks && **node != of.leader);
-        for node in followers.chain([&of.leader]) {
+        let Some(state) = topic.partition(*index).filter(|state| state.leader >= 0) else {
+            continue;
+        };
+        let followers = state.in_sync.iter().filter(|node| has_racks && **node != state.leader);
+        for node in followers.chain([&state.leader]) {
             by_node.entry(*node).or_default().push((*index, REFETCH_QUERY.saturating_add(*since)));
         }
     }
@@ -199,12 +201,13 @@ pub(crate) async fn refetches_since(
         // A broker of another version may not support the query.
         let results = results.unwrap_or_default();
         for (index, _) in times {
-            let reported =
-                results.iter().find(|of| of.partition_index == *index && of.error_code == 0);
-            let seen = reported.map_or(RefetchStats::UNKNOWN, |of| RefetchStats {
-                offset: of.offset,
-                count: of.timestamp,
-                watched_seconds: of.leader_epoch,
+            let reported = results
+                .iter()
+                .find(|result| result.partition_index == *index && result.error_code == 0);
+            let seen = reported.map_or(RefetchStats::UNKNOWN, |result| RefetchStats {
+                offset: result.offset,
+                count: result.timestamp,
+                watched_seconds: result.leader_epoch,
             });
             known.entry(*index).and_modify(|all| *all = all.merge(seen)).or_insert(seen);
         }

@@ -62,7 +62,7 @@ pub(crate) fn client_address<'a>(
 
 /// The address in `10.0.0.7`, `10.0.0.7:4711`, `2001:db8::7` or `[2001:db8::7]:4711`.
 fn parse_address(text: &str) -> Option<IpAddr> {
-    let with_port = || text.parse::<SocketAddr>().ok().map(|of| of.ip().to_canonical());
+    let with_port = || text.parse::<SocketAddr>().ok().map(|address| address.ip().to_canonical());
     address::parse(text.trim_matches(['[', ']'])).or_else(with_port)
 }
 
@@ -155,47 +155,50 @@ mod tests {
 
     #[test]
     fn only_same_origin_requests_are_accepted() {
-        let of = |origin, fetch_site| RequestOrigin {
+        let request = |origin, fetch_site| RequestOrigin {
             origin,
             fetch_site,
             ..request_to("localhost:9644")
         };
-        assert!(of(Some("http://localhost:9644"), None).is_same_origin(None));
-        assert!(!of(Some("http://localhost:3000"), None).is_same_origin(None));
-        assert!(!of(Some("null"), None).is_same_origin(None));
-        assert!(!of(None, None).is_same_origin(None));
-        assert!(of(Some("https://kafka.example"), None).is_same_origin(URL));
-        assert!(of(None, Some("same-origin")).is_same_origin(None));
+        assert!(request(Some("http://localhost:9644"), None).is_same_origin(None));
+        assert!(!request(Some("http://localhost:3000"), None).is_same_origin(None));
+        assert!(!request(Some("null"), None).is_same_origin(None));
+        assert!(!request(None, None).is_same_origin(None));
+        assert!(request(Some("https://kafka.example"), None).is_same_origin(URL));
+        assert!(request(None, Some("same-origin")).is_same_origin(None));
         for fetch_site in ["cross-site", "same-site", "none"] {
-            let came = of(Some("http://localhost:9644"), Some(fetch_site));
+            let came = request(Some("http://localhost:9644"), Some(fetch_site));
             assert!(!came.is_same_origin(None), "{fetch_site}");
         }
     }
 
     #[test]
     fn a_proxy_without_forwarding_headers_is_not_a_local_client() {
-        let of = |origin| RequestOrigin { origin: Some(origin), ..request_to("127.0.0.1:9644") };
-        assert!(of("http://localhost:9644").is_local() && of("http://[::1]:9644").is_local());
-        assert!(!of("https://kafka.example").is_local());
-        assert!(of("https://kafka.example").is_confidential(URL));
-        assert!(!of("https://kafka.example").is_confidential(None));
+        let request =
+            |origin| RequestOrigin { origin: Some(origin), ..request_to("127.0.0.1:9644") };
+        assert!(
+            request("http://localhost:9644").is_local() && request("http://[::1]:9644").is_local()
+        );
+        assert!(!request("https://kafka.example").is_local());
+        assert!(request("https://kafka.example").is_confidential(URL));
+        assert!(!request("https://kafka.example").is_confidential(None));
     }
 
     #[test]
     fn forwarded_for_is_accepted_only_from_trusted_proxies() {
         let proxies = ["10.0.0.0/24", "::1/128"].map(|text| Network::parse(text).unwrap());
-        let of = |peer: &str, forwarded_for: &[&str]| {
+        let address = |peer: &str, forwarded_for: &[&str]| {
             client_address(peer.parse().unwrap(), forwarded_for.iter().copied(), &proxies)
                 .to_string()
         };
-        assert_eq!(of("10.0.0.1", &["192.0.2.7"]), "192.0.2.7");
-        assert_eq!(of("10.0.0.1", &["198.51.100.1, 192.0.2.7", "10.0.0.2"]), "192.0.2.7");
-        assert_eq!(of("::1", &["[2001:db8::7]:4711"]), "2001:db8::7");
-        assert_eq!(of("10.0.0.1", &["192.0.2.7:4711"]), "192.0.2.7");
+        assert_eq!(address("10.0.0.1", &["192.0.2.7"]), "192.0.2.7");
+        assert_eq!(address("10.0.0.1", &["198.51.100.1, 192.0.2.7", "10.0.0.2"]), "192.0.2.7");
+        assert_eq!(address("::1", &["[2001:db8::7]:4711"]), "2001:db8::7");
+        assert_eq!(address("10.0.0.1", &["192.0.2.7:4711"]), "192.0.2.7");
         // An untrusted peer's header is ignored, and so is an entry that is not an address.
-        assert_eq!(of("192.0.2.9", &["10.0.0.5"]), "192.0.2.9");
-        assert_eq!(of("10.0.0.1", &["192.0.2.7, unknown"]), "10.0.0.1");
-        assert_eq!(of("10.0.0.1", &[]), "10.0.0.1");
+        assert_eq!(address("192.0.2.9", &["10.0.0.5"]), "192.0.2.9");
+        assert_eq!(address("10.0.0.1", &["192.0.2.7, unknown"]), "10.0.0.1");
+        assert_eq!(address("10.0.0.1", &[]), "10.0.0.1");
     }
 
     #[test]
@@ -218,8 +221,8 @@ mod tests {
         assert!(request_to("kafka.example").is_confidential(URL));
         assert!(!request_to("kafka.example").is_confidential(Some("http://kafka.example")));
         // Bypasses the proxy for the plaintext port.
-        let of = |origin, host| RequestOrigin { origin: Some(origin), ..request_to(host) };
-        assert!(!of("http://kafka.example:9644", "kafka.example:9644").is_confidential(URL));
-        assert!(of("https://kafka.example", "kafka.example").is_confidential(URL));
+        let request = |origin, host| RequestOrigin { origin: Some(origin), ..request_to(host) };
+        assert!(!request("http://kafka.example:9644", "kafka.example:9644").is_confidential(URL));
+        assert!(request("https://kafka.example", "kafka.example").is_confidential(URL));
     }
 }

@@ -63,7 +63,9 @@ pub(crate) async fn find(
     let key_partition = key_partition.filter(|_| !args.everywhere && args.partitions.is_empty());
     let partitions: Vec<i32> = match key_partition {
         Some(key_partition) => vec![key_partition],
-        None if args.partitions.is_empty() => topic.partitions.iter().map(|of| of.index).collect(),
+        None if args.partitions.is_empty() => {
+            topic.partitions.iter().map(|state| state.index).collect()
+        }
         None => args.partitions.clone(),
     };
     let bounds = bounds(&context.user, &args.topic, topic, &partitions).await?;

@@ -163,7 +163,7 @@ impl RecordReader<'_> {
         let spans: &BTreeMap<i32, Span> = &due.iter().copied().collect();
         let mut requested: BTreeMap<(i32, i8), Vec<FetchPartition>> = BTreeMap::new();
         for (index, span) in due {
-            let leader = self.topic.partition(*index).map_or(-1, |of| of.leader);
+            let leader = self.topic.partition(*index).map_or(-1, |state| state.leader);
             if leader < 0 {
                 return Err(ConsoleError::unavailable(format!(
                     "partition {index} has no leader now"
@@ -219,8 +219,9 @@ impl RecordReader<'_> {
         requested: &[FetchPartition],
         isolation: i8,
     ) -> SearchFilter {
-        let spans =
-            requested.iter().filter_map(|of| Some((of.partition, *spans.get(&of.partition)?)));
+        let spans = requested
+            .iter()
+            .filter_map(|request| Some((request.partition, *spans.get(&request.partition)?)));
         let (find, is_open) = (self.find.clone(), isolation == UNCOMMITTED);
         SearchFilter {
             find,

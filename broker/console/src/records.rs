@@ -87,7 +87,7 @@ pub(crate) async fn read(context: &QueryContext, args: RecordsArgs) -> Result<Va
     context.host.metrics().count_records(stats.records);
     // Records that were put back are scanned twice, so the page's progress is counted in offsets.
     let moved = cursors.values().zip(merged.cursors.values()).map(|(before, after)| {
-        let [before, after] = [before, after].map(|of| of.span.progress(args.backwards));
+        let [before, after] = [before, after].map(|cursor| cursor.span.progress(args.backwards));
         after.saturating_sub(before)
     });
     let seen = moved.fold(0, i64::saturating_add);
@@ -130,7 +130,7 @@ pub(crate) async fn fetch_at(
 ) -> Result<Bytes, ConsoleError> {
     let sample = context.sample().await?;
     let (_, topic) = sample.topic(name)?;
-    let leader = topic.partition(partition).map_or(-1, |of| of.leader);
+    let leader = topic.partition(partition).map_or(-1, |state| state.leader);
     if leader < 0 {
         return Err(ConsoleError::unavailable(format!("partition {partition} has no leader now")));
     }

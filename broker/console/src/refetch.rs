@@ -63,13 +63,17 @@ mod tests {
 
     #[test]
     fn the_pattern_is_unknown_until_the_consumer_had_time_to_retry() {
-        let of = |offset, count, watched_seconds| {
+        let pattern = |offset, count, watched_seconds| {
             FetchPattern::from_stats(RefetchStats { offset, count, watched_seconds })
         };
-        assert_eq!(of(-1, 0, 0), FetchPattern::Unknown);
-        assert_eq!(of(42, 1, 9), FetchPattern::Unknown);
-        assert_eq!(of(42, 1, 10), FetchPattern::Once);
-        assert_eq!(of(42, 2, 3), FetchPattern::Repeated(42));
-        assert_eq!(of(-1, -1, -1), FetchPattern::Unknown, "the leader does not say since when");
+        assert_eq!(pattern(-1, 0, 0), FetchPattern::Unknown);
+        assert_eq!(pattern(42, 1, 9), FetchPattern::Unknown);
+        assert_eq!(pattern(42, 1, 10), FetchPattern::Once);
+        assert_eq!(pattern(42, 2, 3), FetchPattern::Repeated(42));
+        assert_eq!(
+            pattern(-1, -1, -1),
+            FetchPattern::Unknown,
+            "the leader does not say since when"
+        );
     }
 }

@@ -167,7 +167,7 @@ impl Sample {
     /// -1 if there is no leader.
     pub(crate) fn leader(&self, (topic, partition): &TopicPartition) -> i32 {
         let topic = self.topics.get(topic);
-        topic.and_then(|topic| topic.partition(*partition)).map_or(-1, |of| of.leader)
+        topic.and_then(|topic| topic.partition(*partition)).map_or(-1, |state| state.leader)
     }
 
     /// A group's lag in a partition where its offset is `time`. A share group may have finished records
@@ -198,12 +198,13 @@ impl Sample {
         let sees_cluster = may_describe(ResourceKind::Cluster, CLUSTER_NAME);
         let topics = self.topics.iter().filter(|(name, _)| may_describe(ResourceKind::Topic, name));
         let topics: BTreeMap<_, _> =
-            topics.map(|(name, of)| (Arc::clone(name), of.clone())).collect();
-        let groups = self.groups.iter().filter_map(|(name, of)| {
+            topics.map(|(name, topic)| (Arc::clone(name), topic.clone())).collect();
+        let groups = self.groups.iter().filter_map(|(name, original)| {
             let is_visible = may_describe(ResourceKind::Group, name);
-            let mut group = Group { commits: Vec::new(), ..of.clone() };
+            let mut group = Group { commits: Vec::new(), ..original.clone() };
             if is_visible {
-                let seen = of.commits.iter().filter(|((topic, _), _)| topics.contains_key(topic));
+                let seen =
+                    original.commits.iter().filter(|((topic, _), _)| topics.contains_key(topic));
                 group.commits = seen.cloned().collect();
             } else {
                 group.lag = None;
@@ -269,7 +270,7 @@ pub(crate) async fn take(user: &KafkaClient) -> Result<Sample, ConsoleError> {
     let leaders: BTreeSet<i32> = sample
         .topics
         .values()
-        .flat_map(|topic| topic.partitions.iter().map(|of| of.leader))
+        .flat_map(|topic| topic.partitions.iter().map(|state| state.leader))
         .filter(|leader| *leader >= 0)
         .collect();
     let requested = leaders.iter().flat_map(|leader| {
@@ -311,7 +312,7 @@ pub(crate) async fn take(user: &KafkaClient) -> Result<Sample, ConsoleError> {
 
 fn from_metadata(response: MetadataResponse) -> Sample {
     let ids =
-        |nodes: Vec<kafka_protocol::messages::BrokerId>| nodes.iter().map(|of| of.0).collect();
+        |nodes: Vec<kafka_protocol::messages::BrokerId>| nodes.iter().map(|id| id.0).collect();
     let brokers = response.brokers.into_iter().map(|broker| Broker {
         id: broker.node_id.0,
         host: broker.host.to_string(),
@@ -324,18 +325,18 @@ fn from_metadata(response: MetadataResponse) -> Sample {
         let mut partitions: Vec<Partition> = topic
             .partitions
             .into_iter()
-            .map(|of| Partition {
-                index: of.partition_index,
+            .map(|partition| Partition {
+                index: partition.partition_index,
                 // An isolated broker names a leader without an ISR: that is only its guess.
-                leader: if of.isr_nodes.is_empty() { -1 } else { of.leader_id.0 },
-                replicas: ids(of.replica_nodes),
-                in_sync: ids(of.isr_nodes),
+                leader: if partition.isr_nodes.is_empty() { -1 } else { partition.leader_id.0 },
+                replicas: ids(partition.replica_nodes),
+                in_sync: ids(partition.isr_nodes),
                 start: None,
                 end: None,
                 bytes: 0,
             })
             .collect();
-        partitions.sort_by_key(|of| of.index);
+        partitions.sort_by_key(|partition| partition.index);
         let topic = Topic { is_internal: topic.is_internal, partitions, ..Topic::default() };
         Some((name, topic))
     });
@@ -453,9 +454,15 @@ async fn list_groups(
                 // Share the topic name's allocation, because there may be many groups.
                 let known = sample.topics.get_key_value(&**topic.name).map(|(name, _)| name);
                 let name = known.map_or_else(|| Arc::from(&**topic.name), Arc::clone);
-                let kept = topic.partitions.into_iter().filter(|of| of.committed_offset >= 0);
-                let partitions = kept.map(|of| ((Arc::clone(&name), of.partition_index), of));
-                group.commits.extend(partitions.map(|(key, of)| (key, of.committed_offset)));
+                let kept = topic
+                    .partitions
+                    .into_iter()
+                    .filter(|partition| partition.committed_offset >= 0);
+                let partitions = kept
+                    .map(|partition| ((Arc::clone(&name), partition.partition_index), partition));
+                group
+                    .commits
+                    .extend(partitions.map(|(key, partition)| (key, partition.committed_offset)));
             }
         }
     }

@@ -218,7 +218,7 @@ mod tests {
         let records = Batch::parse(&bytes).unwrap().records(1000).unwrap();
         let record = records.iter().next().unwrap().unwrap();
         Matcher::new(&SearchTerm { text: text.to_owned(), part, field: None })
-            .is_none_or(|of| of.matches(&record, &mut Decoder::default()))
+            .is_none_or(|matcher| matcher.matches(&record, &mut Decoder::default()))
     }
 
     #[test]

@@ -126,23 +126,23 @@ pub(crate) async fn describe(
     let partitions: Vec<Value> = topic
         .partitions
         .iter()
-        .map(|of| {
+        .map(|partition| {
             json!({
-                "index": of.index,
-                "leader": of.leader,
-                "replicas": of.replicas,
-                "in_sync": of.in_sync,
-                "start": of.start.map(|offset| offset.to_string()),
-                "end": of.end.map(|offset| offset.to_string()),
-                "bytes": sample.has_sizes.then_some(of.bytes),
+                "index": partition.index,
+                "leader": partition.leader,
+                "replicas": partition.replicas,
+                "in_sync": partition.in_sync,
+                "start": partition.start.map(|offset| offset.to_string()),
+                "end": partition.end.map(|offset| offset.to_string()),
+                "bytes": sample.has_sizes.then_some(partition.bytes),
             })
         })
         .collect();
-    let readers = sample.groups.iter().filter_map(|(group, of)| {
-        let mut here = of.commits.iter().filter(|((topic, _), _)| topic == name).peekable();
+    let readers = sample.groups.iter().filter_map(|(group, state)| {
+        let mut here = state.commits.iter().filter(|((topic, _), _)| topic == name).peekable();
         here.peek()?;
-        let behind = here.filter_map(|(partition, at)| sample.lag(of, partition, *at));
-        Some(json!({ "name": **group, "state": of.state, "kind": of.kind, "lag": behind.sum::<i64>() }))
+        let behind = here.filter_map(|(partition, at)| sample.lag(state, partition, *at));
+        Some(json!({ "name": **group, "state": state.state, "kind": state.kind, "lag": behind.sum::<i64>() }))
     });
     let mut shown = row(name, topic, &sample);
     shown["partition_list"] = partitions.into();

@@ -137,7 +137,7 @@ async fn blocked_partitions(
     let Ok((name, topic)) = sample.topic(name) else { return Ok(Vec::new()) };
     let stable = stable_offsets(&context.user, name, topic, partitions).await?;
     let blocked = partitions.iter().map(|partition| {
-        let end = topic.partition(*partition).and_then(|of| of.end);
+        let end = topic.partition(*partition).and_then(|state| state.end);
         let stable = stable.get(partition).copied();
         let records = end.zip(stable).map(|(end, stable)| (end - stable).max(0));
         let is_blocked = |commits: &[((Arc<str>, i32), i64)]| {

@@ -106,7 +106,7 @@ mod tests {
     #[test]
     fn a_password_is_set_for_every_mechanism_with_a_fresh_salt() {
         let one = hash_password("ann", "secret").unwrap();
-        assert_eq!(one.iter().map(|of| of.mechanism).collect::<Vec<_>>(), [1, 2]);
+        assert_eq!(one.iter().map(|entry| entry.mechanism).collect::<Vec<_>>(), [1, 2]);
         let other = hash_password("ann", "secret").unwrap();
         assert_ne!(one[0].salt, other[0].salt);
         assert_ne!(one[0].salted_password, other[0].salted_password);

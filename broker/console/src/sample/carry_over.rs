@@ -35,7 +35,7 @@ impl Sample {
     pub(crate) fn has_gap_for(&self, group: &Group) -> bool {
         let partition = |(topic, index): &TopicPartition| self.topics.get(topic)?.partition(*index);
         let mut read = group.commits.iter().filter_map(|(place, _)| partition(place));
-        group.is_stale || read.any(|of| of.start.zip(of.end).is_none())
+        group.is_stale || read.any(|state| state.start.zip(state.end).is_none())
     }
 
     /// Whether the group's current coordinator failed to list its groups: it is unresponsive, still loading,
