@@ -267,9 +267,12 @@ fn metadata_findings(view: &ClusterView, controller: i32) -> Vec<Finding> {
             indexes.collect::<Vec<i32>>()
         };
         let leaderless = listed(|partition| partition.leader < 0);
-        let behind = listed(|of| of.leader >= 0 && !of.lacks_majority() && of.under_replicated());
+        let behind = listed(|partition| {
+            partition.leader >= 0 && !partition.lacks_majority() && partition.under_replicated()
+        });
         if !leaderless.is_empty() {
-            let offline = topic.partitions.iter().filter_map(|of| Outage::offline(view, of));
+            let offline =
+                topic.partitions.iter().filter_map(|partition| Outage::offline(view, partition));
             let causes: BTreeSet<String> = offline.map(|outage| outage.cause()).collect();
             let causes: String = causes.iter().map(|cause| format!("; {cause}")).collect();
             let text = format!("no leader for partitions {}{causes}", format_ranges(&leaderless));

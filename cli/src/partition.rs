@@ -249,15 +249,15 @@ async fn select_partitions(
         let view = client.metadata(None).await?;
         let all = view.topics.iter().flat_map(|topic| {
             let name = topic.name.clone();
-            topic.partitions.iter().map(move |of| ((name.clone(), of.index), of.clone()))
+            topic.partitions.iter().map(move |state| ((name.clone(), state.index), state.clone()))
         });
         return Ok((all.collect(), Vec::new()));
     }
     let (mut found, mut failures) = (Vec::new(), Vec::new());
-    for of in &wanted {
-        let selection = select::topics(client, std::slice::from_ref(&of.topic)).await?;
+    for selector in &wanted {
+        let selection = select::topics(client, std::slice::from_ref(&selector.topic)).await?;
         for topic in &selection.topics {
-            for index in of.resolve(topic)? {
+            for index in selector.resolve(topic)? {
                 if let Some(partition) = topic.partition(index) {
                     found.push(((topic.name.clone(), index), partition.clone()));
                 }
@@ -323,7 +323,9 @@ pub(crate) async fn execute_plan(
     let mut failures = collect_failures(replicas::reassign(client, &wanted).await?);
     let is_complete = async || {
         let ongoing = replicas::list_reassignments(client).await?;
-        Ok(!ongoing.iter().any(|of| steps.iter().any(|step| step.partition == of.partition)))
+        Ok(!ongoing
+            .iter()
+            .any(|moving| steps.iter().any(|step| step.partition == moving.partition)))
     };
     if failures.is_empty() && !wait.until(is_complete).await? {
         let timed_out =
@@ -476,15 +478,17 @@ fn partition_rows<'a>(partitions: impl Iterator<Item = &'a Partition>) -> Vec<se
 async fn elect_unclean(context: &Context, args: &ElectArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
     // Without a controller, no broker is fenced and no leader elected, so the metadata below would be stale.
-    if let Some(lost) =
-        ottla_client::quorum::describe(&client).await.ok().and_then(|of| of.no_majority_error())
+    if let Some(lost) = ottla_client::quorum::describe(&client)
+        .await
+        .ok()
+        .and_then(|quorum| quorum.no_majority_error())
     {
         return Err(lost.into());
     }
     let (found, mut failures) = select_partitions(&client, &args.topics).await?;
     let wanted: Vec<Partition> = found
         .into_iter()
-        .filter(|(_, of)| of.leader < 0 || of.lacks_majority())
+        .filter(|(_, state)| state.leader < 0 || state.lacks_majority())
         .map(|(partition, _)| partition)
         .collect();
     let row = |(topic, partition): &Partition, lost: &str| serde_json::json!({ "topic": topic, "partition": partition, "lost": lost });
@@ -494,7 +498,10 @@ async fn elect_unclean(context: &Context, args: &ElectArgs) -> Result<Report, Fa
         let note = "every partition has a leader; nothing to do";
         return Ok(if empty.errors.is_empty() { empty.note(note) } else { empty });
     }
-    let plan = wanted.iter().map(|of| row(of, "whatever the replica that is left lacks")).collect();
+    let plan = wanted
+        .iter()
+        .map(|partition| row(partition, "whatever the replica that is left lacks"))
+        .collect();
     let count = units::count(wanted.len(), "partition");
     let prompt = format!("Run an unclean election for {count} and accept the data loss");
     if let Confirmation::Stop(report) = context.confirm(report(plan), args.danger, &prompt) {

@@ -115,10 +115,14 @@ fn preview(
     for partition in cluster.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
         partition.pinned &= !scope.include_pinned;
     }
-    for broker in cluster.brokers.iter_mut().filter(|it| scope.exclude_brokers.contains(&it.id)) {
+    for broker in
+        cluster.brokers.iter_mut().filter(|broker| scope.exclude_brokers.contains(&broker.id))
+    {
         broker.state = BrokerState::Leaving;
     }
-    for broker in cluster.brokers.iter_mut().filter(|it| scope.resumed_brokers.contains(&it.id)) {
+    for broker in
+        cluster.brokers.iter_mut().filter(|broker| scope.resumed_brokers.contains(&broker.id))
+    {
         broker.state = BrokerState::Active;
     }
     let mut plan = ottla_balancer::preview(cluster, settings, *now);
@@ -183,11 +187,14 @@ impl Balancer {
         visible: VisibleTopics,
     ) -> Result<Response, Failure> {
         match request {
-            Request::Report => {
-                Ok(self.observe(Purpose::Planning, move |it| report(&it, &visible)).await?)
-            }
+            Request::Report => Ok(self
+                .observe(Purpose::Planning, move |snapshot| report(&snapshot, &visible))
+                .await?),
             Request::MayStop { broker } => {
-                self.observe(Purpose::Stopping, move |it| may_stop(&it, broker, &visible)).await?
+                self.observe(Purpose::Stopping, move |snapshot| {
+                    may_stop(&snapshot, broker, &visible)
+                })
+                .await?
             }
             Request::Preview(scope) => {
                 let plan = move |mut snapshot: Snapshot| {

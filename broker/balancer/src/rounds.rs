@@ -130,7 +130,10 @@ impl Balancer {
         let (image, mut found) = (self.parts.metadata.image(), false);
         for id in leaving(&image) {
             let votes = cluster.metadata.membership().voter_ids().any(|voter| voter.node == id);
-            if votes || image.broker(id).is_none_or(|it| !it.fenced) || has_replicas(&image, id) {
+            if votes
+                || image.broker(id).is_none_or(|broker| !broker.fenced)
+                || has_replicas(&image, id)
+            {
                 continue;
             }
             found = true;

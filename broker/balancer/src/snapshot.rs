@@ -98,12 +98,14 @@ impl<'a> Sources<'a> {
     fn build(self, history: &mut History) -> Snapshot {
         let (me, member) = (self.parts.me, self.parts.cluster.as_deref());
         let voters: BTreeSet<NodeId> = match member {
-            Some(member) => member.metadata.membership().voter_ids().map(|it| it.node).collect(),
+            Some(member) => {
+                member.metadata.membership().voter_ids().map(|voter| voter.node).collect()
+            }
             None => BTreeSet::from([me]),
         };
         let controller = member.map_or(Some(me), |member| member.controller().node);
         let mut nodes: BTreeSet<NodeId> =
-            self.image.brokers().map(|it| it.registration.id).collect();
+            self.image.brokers().map(|broker| broker.registration.id).collect();
         nodes.extend(&voters);
         let brokers = nodes.into_iter().map(|id| Broker {
             never_voter: !voters.contains(&id) && !self.may_get_vote(id),
@@ -155,7 +157,8 @@ impl<'a> Sources<'a> {
             Liveness::Up
         } else if self.statuses.values().any(hears) {
             // Also a broker that is starting, which may take long and must not be replaced meanwhile.
-            let is_stopping = registered.is_some_and(|it| it.in_controlled_shutdown && !it.fenced);
+            let is_stopping =
+                registered.is_some_and(|broker| broker.in_controlled_shutdown && !broker.fenced);
             if is_stopping { Liveness::Down } else { Liveness::Unreachable }
         } else {
             Liveness::Down
@@ -193,7 +196,7 @@ impl<'a> Sources<'a> {
             _ => self.image.automatic_factor(topic.id),
         };
         let min_isr =
-            self.parts.topics.by_id(topic.id).map_or(1, |it| it.config.min_insync_replicas);
+            self.parts.topics.by_id(topic.id).map_or(1, |topic| topic.config.min_insync_replicas);
         let pinned = self.image.pinned_partitions(topic.id);
         let partitions = topic.iter().map(|(partition, state)| Partition {
             pinned: pinned.contains(&partition),
@@ -216,7 +219,9 @@ impl<'a> Sources<'a> {
         let led = view.leader.and_then(|node| self.replica(id, node));
         if self.purpose == Purpose::Stopping {
             view.isr.retain(|node| {
-                self.statuses.get(node).is_some_and(|it| it.is_outdated || it.replica(id).is_some())
+                self.statuses
+                    .get(node)
+                    .is_some_and(|status| status.is_outdated || status.replica(id).is_some())
                     && led.is_none_or(|leader| !leader.lagging.contains(&node.0))
             });
         }

@@ -113,7 +113,8 @@ impl NodeStatus {
     fn add_followers(&mut self, cluster: &Cluster) {
         for group in cluster.groups.led() {
             if let Some(replica) = self.replica_mut(group.id()) {
-                let lagging = group.followers().into_iter().filter(|it| !keeps_up(&group, it));
+                let lagging =
+                    group.followers().into_iter().filter(|follower| !keeps_up(&group, follower));
                 replica.lagging = lagging.map(|follower| follower.replica.node.0).collect();
             }
         }

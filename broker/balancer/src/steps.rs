@@ -145,7 +145,7 @@ impl Balancer {
             }
             Action::RemoveVoter { broker } => {
                 let voter =
-                    cluster.metadata.membership().voter_ids().find(|it| it.node.0 == broker);
+                    cluster.metadata.membership().voter_ids().find(|voter| voter.node.0 == broker);
                 let Some(voter) = voter else { return false };
                 (broker, self.parts.voters.remove(voter_key(voter), None).await)
             }

@@ -158,7 +158,7 @@ pub(super) async fn remove(context: &Context, args: &RemoveArgs) -> Result<Repor
         // Unregistering a broker does not remove its vote. Without this note it would remain as a missing
         // voter.
         let quorum = quorum::describe(&client).await;
-        let is_voter = |of: Quorum| of.voter(id).is_some();
+        let is_voter = |quorum: Quorum| quorum.voter(id).is_some();
         let voter_note = format!(
             "the node is still a metadata voter; remove it with `ottla cluster quorum remove {id}`"
         );

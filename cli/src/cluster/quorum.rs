@@ -217,7 +217,8 @@ async fn remove(
         return Err(Failure::item(target, "VOTER_NOT_FOUND", "the node is not a voter"));
     };
     let voters = quorum.partition.current_voters.iter();
-    let remaining: Vec<&ReplicaState> = voters.filter(|of| of.replica_id.0 != args.node).collect();
+    let remaining: Vec<&ReplicaState> =
+        voters.filter(|voter| voter.replica_id.0 != args.node).collect();
     let plan = || change_report("cluster quorum remove", "observer", state);
     if !quorum.has_majority(&remaining) {
         let message = format!(

@@ -41,14 +41,16 @@ pub(super) fn risks(view: &ClusterView) -> Vec<Risk<'_>> {
 
 /// Picks three brokers, preferring different racks, then brokers that already hold most of the topic.
 fn targets(view: &ClusterView, topic: &TopicView) -> Vec<i32> {
-    let replica_count =
-        |id: i32| topic.partitions.iter().filter(|of| of.replicas.contains(&id)).count();
+    let replica_count = |id: i32| {
+        topic.partitions.iter().filter(|partition| partition.replicas.contains(&id)).count()
+    };
     let mut chosen: Vec<&BrokerView> = Vec::new();
     for _ in 0..MIN_SAFE_REPLICAS {
-        let others = view.brokers.iter().filter(|of| chosen.iter().all(|taken| taken.id != of.id));
+        let others =
+            view.brokers.iter().filter(|other| chosen.iter().all(|taken| taken.id != other.id));
         let best = others.min_by_key(|broker| {
             let shares_rack =
-                broker.rack.is_some() && chosen.iter().any(|of| of.rack == broker.rack);
+                broker.rack.is_some() && chosen.iter().any(|other| other.rack == broker.rack);
             (shares_rack, Reverse(replica_count(broker.id)), broker.id)
         });
         chosen.extend(best);

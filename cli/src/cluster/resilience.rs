@@ -68,8 +68,8 @@ pub(super) fn check_racks(view: &ClusterView) -> Vec<Finding> {
             let at_risk = topic
                 .partitions
                 .iter()
-                .filter(|of| critical_rack(view, &of.replicas) == Some(rack));
-            let list = format_ranges(&at_risk.map(|of| of.index).collect::<Vec<_>>());
+                .filter(|partition| critical_rack(view, &partition.replicas) == Some(rack));
+            let list = format_ranges(&at_risk.map(|partition| partition.index).collect::<Vec<_>>());
             if !list.is_empty() {
                 let text = format!(
                     "the replicas of partitions {list} have no majority without rack {rack}; {fix}"

@@ -188,7 +188,7 @@ fn notes(restored: &RestoreReport) -> Vec<String> {
         ));
     }
     let empty: Vec<&str> =
-        restored.topics.iter().filter(|of| !of.tiered).map(|of| &*of.topic).collect();
+        restored.topics.iter().filter(|row| !row.tiered).map(|row| &*row.topic).collect();
     if !empty.is_empty() {
         notes.push(format!("empty, because they did not use tiered storage: {}", empty.join(", ")));
     }
@@ -211,7 +211,7 @@ fn aborted_note(producer: &ProducerReport) -> String {
     let ProducerReport { producer_id, transactions, other_partitions } = producer;
     let partitions = transactions.iter();
     let partitions: Vec<String> = partitions
-        .map(|of| format!("{}-{} from offset {}", of.topic, of.partition, of.first_offset))
+        .map(|txn| format!("{}-{} from offset {}", txn.topic, txn.partition, txn.first_offset))
         .collect();
     let mut note = format!(
         "aborted, because the transaction's end was not uploaded: producer {producer_id} in {}",

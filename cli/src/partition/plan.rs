@@ -62,7 +62,7 @@ impl BrokerLoads {
                 }
             }
         }
-        let rack = |of: &BrokerView| Some((of.id, of.rack.clone()?));
+        let rack = |broker: &BrokerView| Some((broker.id, broker.rack.clone()?));
         Self {
             by_broker,
             racks: view.brokers.iter().filter_map(rack).collect(),
@@ -73,7 +73,7 @@ impl BrokerLoads {
     /// Whether `id` shares its rack with one of `others`.
     fn shares_rack(&self, id: i32, others: &[i32]) -> bool {
         let rack = self.racks.get(&id);
-        rack.is_some() && others.iter().any(|of| *of != id && self.racks.get(of) == rack)
+        rack.is_some() && others.iter().any(|other| *other != id && self.racks.get(other) == rack)
     }
 
     /// Picks the broker that replaces `leaving` in `replicas`. It prefers a rack that has none of the other

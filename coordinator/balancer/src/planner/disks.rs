@@ -40,7 +40,7 @@ fn free(draft: &mut Draft<'_>, from: usize, mut excess: u64) {
     let mut by_size: Vec<(u64, usize)> = held.map(|at| (groups[*at].size(), *at)).collect();
     by_size.retain(|(size, _)| *size > 0);
     by_size.sort_unstable();
-    let (mut failures, mut obstacle) = (0, None);
+    let (mut failures, mut blocker) = (0, None);
     while excess > 0 && !by_size.is_empty() && failures < 2 * MAX_FAILURES && !draft.is_queue_full()
     {
         // The smallest replica that is enough, or else the largest.
@@ -53,11 +53,11 @@ fn free(draft: &mut Draft<'_>, from: usize, mut excess: u64) {
                 draft.replace(at, from, to, KIND);
                 excess = excess.saturating_sub(size);
             }
-            Err(blocked) => (failures, obstacle) = (failures + 1, Some(blocked)),
+            Err(blocked) => (failures, blocker) = (failures + 1, Some(blocked)),
         }
     }
-    if let Some(obstacle) = obstacle.filter(|_| excess > 0) {
-        draft.block_many(obstacle, draft.reason(KIND, from), (failures + by_size.len()) as u64);
+    if let Some(blocker) = blocker.filter(|_| excess > 0) {
+        draft.block_many(blocker, draft.reason(KIND, from), (failures + by_size.len()) as u64);
     }
 }
 

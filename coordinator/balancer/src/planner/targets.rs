@@ -30,18 +30,18 @@ pub(super) fn choose(
     rack_cost: impl Fn(usize) -> Option<i8>,
 ) -> Result<usize, BlockerKind> {
     let (group, percent) = (&layout.groups[at], ceiling(settings, kind));
-    let (mut best, mut obstacle) = (None, BlockerKind::TooFewBrokers);
+    let (mut best, mut blocker) = (None, BlockerKind::TooFewBrokers);
     for (position, node) in layout.nodes.iter().enumerate() {
         if !node.is_candidate() || members.contains(&position) {
             continue;
         }
         if node.broker.disk.is_some() && !node.has_room(group.size(), percent) {
-            obstacle = BlockerKind::NoRoom;
+            blocker = BlockerKind::NoRoom;
             continue;
         }
         let Some(cost) = rack_cost(position) else {
-            if obstacle == BlockerKind::TooFewBrokers {
-                obstacle = BlockerKind::TooFewRacks;
+            if blocker == BlockerKind::TooFewBrokers {
+                blocker = BlockerKind::TooFewRacks;
             }
             continue;
         };
@@ -57,7 +57,7 @@ pub(super) fn choose(
             best = Some(rank);
         }
     }
-    let (.., position) = best.ok_or(obstacle)?;
+    let (.., position) = best.ok_or(blocker)?;
     match &layout.nodes[position] {
         node if !node.ready => Err(BlockerKind::BrokerAway),
         node if node.broker.disk.is_none() => Err(BlockerKind::MissingData),
