@@ -355,18 +355,21 @@ fn initial_voters(image: &PartitionImage, replica: ReplicaId) -> BTreeSet<Replic
         // The only replica so far initializes the group with its existing log.
         return BTreeSet::from([replica]);
     }
-    let founders = image.founders();
+    let initial_replicas = image.initial_replicas();
     let is_local = |(node, directory): &(NodeId, Uuid)| {
         *node == replica.node && (directory.is_nil() || *directory == replica.directory)
     };
-    if founders.len() < 2 || image.formation.is_some() || !founders.iter().any(is_local) {
+    if initial_replicas.len() < 2
+        || image.formation.is_some()
+        || !initial_replicas.iter().any(is_local)
+    {
         return BTreeSet::new();
     }
     let voter = |(node, directory): (NodeId, Uuid)| match node == replica.node {
         true => replica,
         false => ReplicaId { node, directory },
     };
-    founders.into_iter().map(voter).collect()
+    initial_replicas.into_iter().map(voter).collect()
 }
 
 #[cfg(test)]
@@ -377,10 +380,10 @@ pub(super) mod tests {
 
     #[test]
     fn a_partition_reassigned_before_its_group_started_uses_its_founders() {
-        let founders = BTreeSet::from([replica(0), replica(1), replica(2)]);
+        let initial_replicas = BTreeSet::from([replica(0), replica(1), replica(2)]);
         let mut moving = image(&[3, 0, 1, 2], &[3], 4);
-        moving.founders = [0, 1, 2].map(|node| (NodeId(node), directory(node))).to_vec();
-        assert_eq!(initial_voters(&moving, replica(1)), founders);
+        moving.initial_replicas = [0, 1, 2].map(|node| (NodeId(node), directory(node))).to_vec();
+        assert_eq!(initial_voters(&moving, replica(1)), initial_replicas);
         assert_eq!(initial_voters(&moving, replica(3)), BTreeSet::new(), "it has to be let in");
         let fresh_key = ReplicaId { directory: Uuid::from_u128(7), ..replica(1) };
         assert_eq!(initial_voters(&moving, fresh_key), BTreeSet::new(), "another disk");
@@ -400,7 +403,7 @@ pub(super) mod tests {
         PartitionImage {
             replicas: nodes(replicas),
             directories: replicas.iter().map(|node| directory(*node)).collect(),
-            founders: Vec::new(),
+            initial_replicas: Vec::new(),
             keys: Vec::new(),
             formation: None,
             isr: nodes(replicas),
@@ -435,7 +438,7 @@ pub(super) mod tests {
     #[test]
     fn a_new_replica_waits_for_the_leader_to_add_it() {
         let mut grown = image(&[0, 1, 2], &[1, 2], 1);
-        grown.founders = vec![(NodeId(0), directory(0))];
+        grown.initial_replicas = vec![(NodeId(0), directory(0))];
         assert_eq!(initial_voters(&grown, replica(0)), BTreeSet::from([replica(0)]));
         assert_eq!(initial_voters(&grown, replica(1)), BTreeSet::new());
     }

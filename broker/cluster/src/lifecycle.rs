@@ -181,8 +181,8 @@ impl BrokerLifecycle {
                     return Ok(());
                 }
             }
-            // A founder that lost its disk knows only its own former replica, so the listed controllers are
-            // tried too.
+            // An initial voter that lost its disk knows only its own former replica, so the listed
+            // controllers are tried too.
             let listed = self.parts.config.get().broker.node.quorum.addresses();
             for address in listed.iter().filter(|address| **address != follower.address) {
                 let body = bytes::Bytes::from(command.clone());

@@ -9,7 +9,7 @@ use ottla_protocol::model::{NodeId, Now, PartitionId, Uuid};
 use ottla_replication::partition::{Partition, PartitionError, RemoteState};
 use ottla_storage::leader_epoch::EpochEntry;
 
-/// Starts a new log at the end of the restored records, if this replica is the sole founder.
+/// Starts a new log at the end of the restored records, if this replica is the sole initial voter.
 pub(crate) fn initialize_log(
     image: &MetadataImage,
     (topic, index, state): (Uuid, PartitionId, &PartitionImage),

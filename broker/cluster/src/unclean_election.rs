@@ -44,7 +44,8 @@ pub type PartitionRef = (u128, i32);
 /// A node's report on one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct NodeReport {
-    of: PartitionRef,
+    #[serde(rename = "of")]
+    partition: PartitionRef,
     /// How many formations of the group the node knows.
     formations: u32,
     /// The latest leader epoch that the node has seen.
@@ -60,7 +61,8 @@ struct ReplicaReport {
     log_end: i64,
     committed: i64,
     /// Whether the replica has lost nothing that it acknowledged, and so may vote.
-    whole: bool,
+    #[serde(rename = "whole")]
+    is_complete: bool,
     voters: Vec<i32>,
     /// The replica's own key, and those of the voters. Earlier releases send neither.
     #[serde(default)]
@@ -74,7 +76,7 @@ impl ReplicaReport {
             (Some((key, _)), Some((_, voters))) => voters.contains(key),
             _ => self.last.is_some(),
         };
-        self.whole && is_same && best.voters.contains(&node.0)
+        self.is_complete && is_same && best.voters.contains(&node.0)
     }
 }
 
@@ -109,14 +111,14 @@ fn local_report(cluster: &Cluster, image: &MetadataImage, partition: PartitionRe
         group.filter(|group| group.failure().is_none()).map(|group| group.candidate_status());
     let epochs = [claim.map(|claim| claim.epoch), status.as_ref().map(|status| status.epoch)];
     NodeReport {
-        of: partition,
+        partition,
         formations,
         epoch: epochs.into_iter().flatten().max().map_or(0, LeaderEpoch::get),
         replica: status.map(|status| ReplicaReport {
             last: status.last,
             log_end: status.log_end.get(),
             committed: status.committed.get(),
-            whole: status.is_complete,
+            is_complete: status.is_complete,
             keys: key.map(|key| {
                 (key, status.voters.iter().map(|voter| voter.directory.as_u128()).collect())
             }),
@@ -242,7 +244,7 @@ fn choose(
              it: it may lead elsewhere. Retry once it is fenced, or use another broker"
         ));
     }
-    let report = |node: NodeId| reports.get(&node)?.iter().find(|report| report.of == key);
+    let report = |node: NodeId| reports.get(&node)?.iter().find(|report| report.partition == key);
     let current = present.iter().filter_map(|node| report(*node).map(|report| (*node, report)));
     let current: Vec<(NodeId, &NodeReport)> =
         current.filter(|(_, report)| report.formations == state.formation_count()).collect();
@@ -251,7 +253,7 @@ fn choose(
         .filter_map(|(node, report)| report.replica.as_ref().map(|replica| (*node, replica)))
         .collect();
     let order = |(_, replica): &&(NodeId, &ReplicaReport)| {
-        (replica.last.is_some(), replica.whole, replica.last)
+        (replica.last.is_some(), replica.is_complete, replica.last)
     };
     let Some((leader, best)) = replicas.iter().max_by_key(order) else {
         return Err(format!(
@@ -277,7 +279,7 @@ fn choose(
             best.voters.len()
         ));
     }
-    let all = reports.values().flatten().filter(|report| report.of == key);
+    let all = reports.values().flatten().filter(|report| report.partition == key);
     let epoch = all.map(|report| report.epoch).max().unwrap_or(0);
     let committed = replicas.iter().map(|(_, replica)| replica.committed).max().unwrap_or(0);
     let is_complete = best.voters.len() - voting < needed && committed <= best.log_end;
@@ -315,7 +317,7 @@ fn loss_message(leader: NodeId, best: &ReplicaReport, committed: i64, absent: &[
         message +=
             &format!("; it is not known whether offsets {from} to {} were acknowledged", end - 1);
     }
-    if !best.whole {
+    if !best.is_complete {
         message += "; it was damaged before, so that more may be missing";
     }
     message
@@ -379,7 +381,7 @@ mod tests {
         };
         PartitionImage {
             directories: vec![Uuid::nil(); nodes.len()],
-            founders: Vec::new(),
+            initial_replicas: Vec::new(),
             keys: Vec::new(),
             formation: (formation > 0).then_some(formed),
             isr: nodes.clone(),
@@ -398,7 +400,7 @@ mod tests {
             last,
             log_end,
             committed,
-            whole: true,
+            is_complete: true,
             voters: vec![1, 2, 3],
             keys: None,
         })
@@ -407,7 +409,7 @@ mod tests {
     fn answers(replicas: &[(i32, Option<ReplicaReport>)]) -> Reports {
         let said = |(node, replica): &(i32, Option<ReplicaReport>)| {
             let said = NodeReport {
-                of: PARTITION,
+                partition: PARTITION,
                 formations: 0,
                 epoch: 10 + node,
                 replica: replica.clone(),
@@ -465,7 +467,7 @@ mod tests {
     #[test]
     fn an_intact_shorter_log_is_preferred_to_a_damaged_one() {
         let mut one = has(5, 70, 400, 390);
-        one.as_mut().unwrap().whole = false;
+        one.as_mut().unwrap().is_complete = false;
         let choice =
             choose(PARTITION, &state(0), &answers(&[(1, one.clone())]), all_fenced).unwrap();
         assert!(choice.message.contains("it was damaged before"), "{}", choice.message);

@@ -32,7 +32,8 @@ pub(crate) struct GroupStatus<'a> {
 pub(crate) enum Cause {
     UpToDate,
     Unanswered,
-    NobodyThere,
+    #[serde(rename = "nobody-there")]
+    NoConsumers,
     /// A share group has no members.
     NoWorkers,
     Rebalancing,
@@ -51,8 +52,10 @@ pub(crate) enum Cause {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Reason {
     pub(crate) cause: Cause,
-    pub(crate) says: String,
-    pub(crate) cure: String,
+    #[serde(rename = "says")]
+    pub(crate) explanation: String,
+    #[serde(rename = "cure")]
+    pub(crate) advice: String,
     /// The topic, partition and offset of the record to inspect.
     pub(crate) look: Option<(String, i32, String)>,
     /// The transaction that has to end.
@@ -68,10 +71,10 @@ pub(crate) struct Reason {
 pub(crate) fn diagnose(group: &GroupStatus<'_>) -> Vec<Reason> {
     let behind: Vec<&PartitionStatus> =
         group.partitions.iter().filter(|status| status.end > status.position()).collect();
-    let group_reason = |cause, says: &str, cure: &str, since| Reason {
+    let group_reason = |cause, explanation: &str, advice: &str, since| Reason {
         cause,
-        says: says.to_owned(),
-        cure: cure.to_owned(),
+        explanation: explanation.to_owned(),
+        advice: advice.to_owned(),
         look: None,
         transaction: None,
         ends: None,
@@ -79,41 +82,41 @@ pub(crate) fn diagnose(group: &GroupStatus<'_>) -> Vec<Reason> {
         since,
     };
     if group.has_gap {
-        let says = "A broker is not responding, so the group's current position is unknown.";
-        let cure = "This page retries every few seconds. If this persists, look at Brokers for one that is \
+        let explanation = "A broker is not responding, so the group's current position is unknown.";
+        let advice = "This page retries every few seconds. If this persists, look at Brokers for one that is \
                     offline, and at the topic for a partition without a leader.";
-        return vec![group_reason(Cause::Unanswered, says, cure, None)];
+        return vec![group_reason(Cause::Unanswered, explanation, advice, None)];
     }
     let mut all: Vec<Reason> = group.missing.iter().map(missing).collect();
     if group.partitions.is_empty() {
         if all.is_empty() {
-            let says = "The group has committed no offset yet.";
-            let cure = "It commits once it has read something. With enable.auto.commit=false the \
+            let explanation = "The group has committed no offset yet.";
+            let advice = "It commits once it has read something. With enable.auto.commit=false the \
                         application has to commit by itself.";
-            all.push(group_reason(Cause::NothingCommitted, says, cure, None));
+            all.push(group_reason(Cause::NothingCommitted, explanation, advice, None));
         }
         return all;
     }
     if behind.is_empty() {
         if all.is_empty() {
-            let says = "No lag: the group has read everything.";
-            all.push(group_reason(Cause::UpToDate, says, "", None));
+            let explanation = "No lag: the group has read everything.";
+            all.push(group_reason(Cause::UpToDate, explanation, "", None));
         }
         return all;
     }
     let last_commit = group.partitions.iter().filter_map(|status| status.last_commit).max();
     if group.members == Some(0) || matches!(group.state, "Empty" | "Dead") {
-        let says =
+        let explanation =
             "Nobody is connected: no consumer of this group runs, or none reaches the broker.";
-        let cure = "Start the application with this group.id, and look into its log if it ends.";
-        return vec![group_reason(Cause::NobodyThere, says, cure, last_commit)];
+        let advice = "Start the application with this group.id, and look into its log if it ends.";
+        return vec![group_reason(Cause::NoConsumers, explanation, advice, last_commit)];
     }
     let state = group.state.to_lowercase();
     if state.contains("rebalance") || state == "assigning" || state == "reconciling" {
-        let says = "The group is rebalancing, which pauses consumption.";
-        let cure = "This takes seconds. If it does not end, a member answers too late: look for one whose \
+        let explanation = "The group is rebalancing, which pauses consumption.";
+        let advice = "This takes seconds. If it does not end, a member answers too late: look for one whose \
                     poll() takes longer than max.poll.interval.ms.";
-        all.push(group_reason(Cause::Rebalancing, says, cure, last_commit));
+        all.push(group_reason(Cause::Rebalancing, explanation, advice, last_commit));
     }
     let mut by_cause: BTreeMap<Cause, Vec<&PartitionStatus>> = BTreeMap::new();
     for standing in behind {
@@ -125,7 +128,7 @@ pub(crate) fn diagnose(group: &GroupStatus<'_>) -> Vec<Reason> {
 
 fn missing(missing: &MissingTopic) -> Reason {
     let MissingTopic { topic, reader, last_commit } = missing;
-    let (says, cure) = match last_commit {
+    let (explanation, advice) = match last_commit {
         Some(_) => (
             format!("The topic “{topic}” was deleted, and {reader} still wants to read it."),
             "Create the topic again, or take its name out of the application.",
@@ -137,8 +140,8 @@ fn missing(missing: &MissingTopic) -> Reason {
     };
     Reason {
         cause: Cause::Missing,
-        says,
-        cure: cure.to_owned(),
+        explanation,
+        advice: advice.to_owned(),
         look: None,
         transaction: None,
         ends: None,
@@ -200,14 +203,14 @@ fn build_reason(cause: Cause, statuses: &[&PartitionStatus], group: &GroupStatus
     let txn = worst
         .and_then(|status| status.blocking_txn.as_ref())
         .filter(|_| cause == Cause::Transaction);
-    let (says, cure) = match txn {
+    let (explanation, advice) = match txn {
         Some(OpenTxn { name, .. }) => (
             format!("The open transaction “{name}” holds back what comes after it on {place}."),
             "Its producer has to commit or abort it: if it is gone, abort it here.",
         ),
         None => describe_cause(cause, reader, &place, at),
     };
-    let cure = worst.and_then(|status| specific_advice(cause, status, group)).unwrap_or(cure);
+    let advice = worst.and_then(|status| specific_advice(cause, status, group)).unwrap_or(advice);
     let is_at_record =
         matches!(cause, Cause::Failing | Cause::Hanging | Cause::Stuck | Cause::Unassigned);
     let since = match cause {
@@ -219,8 +222,8 @@ fn build_reason(cause: Cause, statuses: &[&PartitionStatus], group: &GroupStatus
     };
     Reason {
         cause,
-        says,
-        cure: cure.to_owned(),
+        explanation,
+        advice: advice.to_owned(),
         look: worst
             .filter(|_| is_at_record)
             .map(|status| (status.partition.0.to_string(), status.partition.1, at.to_string())),
@@ -353,7 +356,7 @@ mod tests {
             [Cause::Unanswered]
         );
         assert_eq!(causes("Stable", 1, &[partition_status(0, 50)]), [Cause::UpToDate]);
-        assert_eq!(causes("Empty", 0, &[partition_status(0, 20)]), [Cause::NobodyThere]);
+        assert_eq!(causes("Empty", 0, &[partition_status(0, 20)]), [Cause::NoConsumers]);
         assert_eq!(
             causes("PreparingRebalance", 2, &[partition_status(0, 20)]),
             [Cause::Rebalancing, Cause::Slow]
@@ -408,7 +411,7 @@ mod tests {
         let reasons = diagnose(&group_status("Stable", 1, &statuses));
         let [reason] = &reasons[..] else { panic!("{reasons:?}") };
         assert_eq!(
-            reason.says,
+            reason.explanation,
             "app-1 on 10.0.0.1 has partition 3 of “orders” and one more and gets no further than offset 12."
         );
         assert_eq!(reason.look, Some(("orders".to_owned(), 3, "12".to_owned())));
@@ -420,7 +423,7 @@ mod tests {
         let advises = |members, statuses: &[PartitionStatus]| {
             let all = diagnose(&GroupStatus { members, ..group_status("Stable", 0, statuses) });
             assert_eq!(all[0].cause, Cause::Slow);
-            all[0].cure.contains("add consumers")
+            all[0].advice.contains("add consumers")
         };
         let two = [partition_status(0, 20), partition_status(1, 50)];
         assert!(advises(Some(1), &two));
@@ -436,7 +439,7 @@ mod tests {
                 [PartitionStatus { pattern, last_progress: Some(1000), ..partition_status(0, 20) }];
             let all = diagnose(&group_status("Stable", 1, &statuses));
             assert_eq!(all[0].cause, Cause::Stuck);
-            all[0].cure.contains("up to ten seconds")
+            all[0].advice.contains("up to ten seconds")
         };
         assert!(promises(FetchPattern::Unknown));
         assert!(!promises(FetchPattern::Once));
@@ -453,14 +456,14 @@ mod tests {
         }];
         let held = &diagnose(&group_status("Stable", 1, &statuses))[0];
         assert_eq!((held.transaction.as_deref(), held.ends), (Some("transfer"), Some(65_000)));
-        assert!(held.says.contains("transaction “transfer”"), "{}", held.says);
+        assert!(held.explanation.contains("transaction “transfer”"), "{}", held.explanation);
         let gone = |last_commit| {
             let (topic, reader) = ("orders".to_owned(), "app-1".to_owned());
             let missing = [MissingTopic { topic, reader, last_commit }];
             let reasons =
                 diagnose(&GroupStatus { missing: &missing, ..group_status("Stable", 1, &[]) });
             let [reason] = &reasons[..] else { panic!("{reasons:?}") };
-            reason.says.clone()
+            reason.explanation.clone()
         };
         assert_eq!(
             gone(Some(1)),

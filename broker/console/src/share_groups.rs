@@ -64,11 +64,12 @@ pub(crate) async fn details(
     let lag = rows.iter().map(|(_, lag, _)| lag).sum();
     let is_known = group.lag.is_some() && !sample.has_gap_for(group);
     let has_workers = members.map_or(group.state != "Empty", |members| !members.is_empty());
-    let (cause, says, cure) = explain(is_known.then_some(lag), !rows.is_empty(), has_workers);
+    let (cause, explanation, advice) =
+        explain(is_known.then_some(lag), !rows.is_empty(), has_workers);
     let reason = Reason {
         cause,
-        says: says.to_owned(),
-        cure: cure.to_owned(),
+        explanation: explanation.to_owned(),
+        advice: advice.to_owned(),
         look: None,
         transaction: None,
         ends: None,

@@ -44,7 +44,8 @@ struct Envelope {
     peer: SocketAddr,
     local: SocketAddr,
     /// The broker that the client is connected to.
-    through: i32,
+    #[serde(rename = "through")]
+    origin_node: i32,
     /// The client's principal type and name. Older brokers omit it.
     #[serde(default)]
     principal: Option<(String, String)>,
@@ -53,7 +54,8 @@ struct Envelope {
     may_delegate: bool,
     /// Whether the response may include a throttle time.
     #[serde(default)]
-    takes_pause: bool,
+    #[serde(rename = "takes_pause")]
+    supports_throttle: bool,
     /// Whether the request is for the receiving broker, which need not be the controller.
     #[serde(default)]
     is_for_broker: bool,
@@ -62,8 +64,8 @@ struct Envelope {
     /// The serialized name changes whenever matching or its result does. A broker of another release then
     /// ignores the field and returns whole batches, which the console's broker searches itself.
     #[serde(default, rename = "search_v2", skip_serializing_if = "Option::is_none")]
-    sieve: Option<SearchFilter>,
-    /// Replaces `sieve` for a search that decodes records. A release that cannot decode ignores this field
+    filter: Option<SearchFilter>,
+    /// Replaces `filter` for a search that decodes records. A release that cannot decode ignores this field
     /// and returns all batches, which the console's broker then searches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     decoding_filter: Option<SearchFilter>,
@@ -123,12 +125,12 @@ pub(super) fn to_controller(
             listener: ctx.connection.listener.to_string(),
             peer: ctx.connection.peer,
             local: ctx.connection.local,
-            through: ctx.services.node_id.0,
+            origin_node: ctx.services.node_id.0,
             principal: Some(ctx.connection.client.principal_parts()),
             may_delegate: ctx.connection.client.session().may_delegate(),
-            takes_pause: true,
+            supports_throttle: true,
             is_for_broker: false,
-            sieve: None,
+            filter: None,
             decoding_filter: None,
         };
         let packed = pack(&envelope, &body);
@@ -266,12 +268,12 @@ impl ForwardedRequest {
             client_id: envelope.client.map(Arc::from),
             frame_bytes: body.len(),
             now: services.clock.now(),
-            origin_node: NodeId(envelope.through),
+            origin_node: NodeId(envelope.origin_node),
             controller_error: None,
             from_broker: None,
         };
-        let Envelope { key, takes_pause: supports_throttle, is_for_broker, .. } = envelope;
-        let filter = envelope.decoding_filter.or(envelope.sieve);
+        let Envelope { key, supports_throttle, is_for_broker, .. } = envelope;
+        let filter = envelope.decoding_filter.or(envelope.filter);
         Ok(Self { ctx, key, body, supports_throttle, is_for_broker, filter })
     }
 }
@@ -403,17 +405,17 @@ mod tests {
             listener: "PLAINTEXT".to_owned(),
             peer: ([127, 0, 0, 1], 1).into(),
             local: ([127, 0, 0, 1], 2).into(),
-            through: 2,
+            origin_node: 2,
             principal: None,
             may_delegate: false,
-            takes_pause: false,
+            supports_throttle: false,
             is_for_broker: false,
-            sieve: None,
+            filter: None,
             decoding_filter: None,
         };
         let packed = pack(&envelope, &Bytes::from_static(b"body"));
         let (opened, body) = unpack(packed.clone()).unwrap();
-        assert_eq!((opened.key, opened.through, &body[..]), (19, 2, &b"body"[..]));
+        assert_eq!((opened.key, opened.origin_node, &body[..]), (19, 2, &b"body"[..]));
         for cut in 0..packed.len() - 4 {
             assert!(unpack(packed.slice(..cut)).is_none(), "{cut}");
         }

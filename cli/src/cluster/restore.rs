@@ -103,8 +103,8 @@ async fn poll_until_done(
             client.send_to_controller(|version| query.to_request(version), |_| false).await?;
         match RestoreResponse::from_response(&response) {
             Some(RestoreResponse::Done(report)) => return Ok(*report),
-            Some(RestoreResponse::Refused { cause, cure }) => {
-                return Err(Failure::new("NOT_RESTORED", cause, Exit::ItemFailed).fix(cure));
+            Some(RestoreResponse::Refused { cause, fix }) => {
+                return Err(Failure::new("NOT_RESTORED", cause, Exit::ItemFailed).fix(fix));
             }
             Some(RestoreResponse::NoStore) => {
                 let store = query.store.as_deref().unwrap_or("s3://BUCKET/PREFIX?region=REGION");
@@ -180,7 +180,7 @@ fn notes(restored: &RestoreReport) -> Vec<String> {
     if let Some(schemas) = restored.schemas {
         notes.push(format!("the schema registry with {}", count(schemas, "schema")));
     }
-    let lost: i64 = restored.topics.iter().map(|topic| topic.gone).sum();
+    let lost: i64 = restored.topics.iter().map(|topic| topic.lost_offsets).sum();
     if lost > 0 {
         notes.push(format!(
             "gone: {lost} offsets at least, which had not been uploaded when the lost cluster \
@@ -246,7 +246,7 @@ mod tests {
     fn lost_offsets_are_reported() {
         let topic = |name: &str, lost, tiered| TopicReport {
             topic: name.to_owned(),
-            gone: lost,
+            lost_offsets: lost,
             tiered,
             ..TopicReport::default()
         };

@@ -47,7 +47,7 @@ pub(super) async fn check_access(client: &Client) -> Option<Step> {
             RestoreResponse::Done(_) => {
                 return Some(timer.finish(Outcome::Ok, "writes, reads, lists and deletes"));
             }
-            RestoreResponse::Refused { cause, cure: fix } => {
+            RestoreResponse::Refused { cause, fix } => {
                 return Some(timer.finish(Outcome::Warning, cause).fix(fix));
             }
             RestoreResponse::NoStore => return None,

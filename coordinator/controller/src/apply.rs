@@ -81,10 +81,11 @@ impl MetadataImage {
                 self.security.apply(record)?;
                 delta.security = true;
             }
-            MetadataRecord::TierLeft { .. } | MetadataRecord::TierCleared { .. } => {
+            MetadataRecord::RemoteDeletionPending { .. }
+            | MetadataRecord::RemoteDeletionCompleted { .. } => {
                 self.apply_remote_deletion(record)?;
             }
-            MetadataRecord::PartitionBegins { .. } => self.apply_restore_point(record, delta)?,
+            MetadataRecord::PartitionRestored { .. } => self.apply_restore_point(record, delta)?,
         }
         self.end = self.end.next();
         delta.records += 1;
@@ -95,13 +96,15 @@ impl MetadataImage {
     fn apply_remote_deletion(&mut self, record: &MetadataRecord) -> Result<(), ApplyError> {
         let pending = Arc::make_mut(&mut self.remote_deletions);
         match record {
-            MetadataRecord::TierLeft { topic_id, name, partitions } => {
+            MetadataRecord::RemoteDeletionPending { topic_id, name, partitions } => {
                 pending.insert(
                     *topic_id,
                     RemoteDeletion { name: name.clone(), partitions: *partitions },
                 );
             }
-            MetadataRecord::TierCleared { topic_id } if pending.remove(topic_id).is_none() => {
+            MetadataRecord::RemoteDeletionCompleted { topic_id }
+                if pending.remove(topic_id).is_none() =>
+            {
                 return Err(ApplyError::NothingToRemove("a topic's objects"));
             }
             _ => {}
@@ -174,8 +177,8 @@ impl MetadataImage {
             removing,
             keys,
             formation,
-            founders,
-            founded_in,
+            initial_replicas,
+            initial_directories,
             ..
         } = record
         {
@@ -184,7 +187,11 @@ impl MetadataImage {
                 directories: directories.clone(),
                 keys: keys.clone(),
                 formation: *formation,
-                founders: founders.iter().copied().zip(founded_in.iter().copied()).collect(),
+                initial_replicas: initial_replicas
+                    .iter()
+                    .copied()
+                    .zip(initial_directories.iter().copied())
+                    .collect(),
                 isr: isr.clone(),
                 adding: adding.clone(),
                 removing: removing.clone(),
@@ -201,7 +208,7 @@ impl MetadataImage {
         record: &MetadataRecord,
         delta: &mut MetadataDelta,
     ) -> Result<(), ApplyError> {
-        let MetadataRecord::PartitionBegins { topic_id, partition, at } = record else {
+        let MetadataRecord::PartitionRestored { topic_id, partition, at } = record else {
             return Ok(());
         };
         let topic = self.topic_by_id(*topic_id).ok_or(ApplyError::UnknownTopicId(*topic_id))?;
@@ -232,7 +239,7 @@ impl MetadataImage {
             }
         };
         if change.replicas.is_some() || change.directories.is_some() {
-            image.founders = image.founders();
+            image.initial_replicas = image.initial_replicas();
         }
         set(&mut image.replicas, &change.replicas);
         set(&mut image.isr, &change.isr);
@@ -345,7 +352,7 @@ impl MetadataImage {
             }));
         }
         records.extend(self.remote_deletions.iter().map(|(id, pending)| {
-            MetadataRecord::TierLeft {
+            MetadataRecord::RemoteDeletionPending {
                 topic_id: *id,
                 name: pending.name.clone(),
                 partitions: pending.partitions,
@@ -353,7 +360,7 @@ impl MetadataImage {
         }));
         let beginnings = self.restore_points.iter().map(|((topic_id, partition), at)| {
             let (topic_id, partition, at) = (*topic_id, *partition, at.clone());
-            MetadataRecord::PartitionBegins { topic_id, partition, at }
+            MetadataRecord::PartitionRestored { topic_id, partition, at }
         });
         records.extend(beginnings);
         records.extend(self.security.to_records());
@@ -382,7 +389,11 @@ fn snapshot_partition(
         removing: image.removing.clone(),
         keys: image.keys.clone(),
         formation: image.formation,
-        founders: image.founders.iter().map(|(node, _)| *node).collect(),
-        founded_in: image.founders.iter().map(|(_, directory)| *directory).collect(),
+        initial_replicas: image.initial_replicas.iter().map(|(node, _)| *node).collect(),
+        initial_directories: image
+            .initial_replicas
+            .iter()
+            .map(|(_, directory)| *directory)
+            .collect(),
     }
 }

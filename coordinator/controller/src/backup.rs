@@ -132,8 +132,8 @@ fn for_backup(mut record: MetadataRecord) -> Option<MetadataRecord> {
             removing,
             keys,
             formation,
-            founders,
-            founded_in,
+            initial_replicas,
+            initial_directories,
             ..
         } => {
             let count = replicas.iter().filter(|node| !removing.contains(node)).count();
@@ -144,7 +144,7 @@ fn for_backup(mut record: MetadataRecord) -> Option<MetadataRecord> {
             (*leader_epoch, *partition_epoch) =
                 (LeaderEpoch(above.saturating_mul(EPOCH_ROUNDING)), 0);
             (*adding, *removing, *keys) = (Vec::new(), Vec::new(), Vec::new());
-            (*formation, *founders, *founded_in) = (None, Vec::new(), Vec::new());
+            (*formation, *initial_replicas, *initial_directories) = (None, Vec::new(), Vec::new());
             Some(record)
         }
         MetadataRecord::Config { resource: ResourceType::Broker, name, key, .. } => {
@@ -153,7 +153,7 @@ fn for_backup(mut record: MetadataRecord) -> Option<MetadataRecord> {
         // A restore takes the partitions' restore points from the object store.
         MetadataRecord::Broker(_)
         | MetadataRecord::BrokerState { .. }
-        | MetadataRecord::PartitionBegins { .. }
+        | MetadataRecord::PartitionRestored { .. }
         | MetadataRecord::Config { resource: ResourceType::BrokerLogger, .. } => None,
         _ => Some(record),
     }

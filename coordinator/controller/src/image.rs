@@ -151,7 +151,7 @@ pub struct PartitionImage {
     pub directories: Vec<Uuid>,
     /// The original replicas and their directories, set once the assignment changes. The Raft group is
     /// initialized with them, even if it starts after later changes.
-    pub founders: Vec<(NodeId, Uuid)>,
+    pub initial_replicas: Vec<(NodeId, Uuid)>,
     /// The replicas' keys in their Raft group, in the order of `replicas`. Nil means that the key is the
     /// directory id. Empty if all are nil.
     pub keys: Vec<Uuid>,
@@ -215,9 +215,9 @@ impl PartitionImage {
 
     /// The group's initial replicas, each with its directory.
     #[must_use]
-    pub fn founders(&self) -> Vec<(NodeId, Uuid)> {
-        if !self.founders.is_empty() {
-            return self.founders.clone();
+    pub fn initial_replicas(&self) -> Vec<(NodeId, Uuid)> {
+        if !self.initial_replicas.is_empty() {
+            return self.initial_replicas.clone();
         }
         self.replicas.iter().copied().zip(self.directories.iter().copied()).collect()
     }

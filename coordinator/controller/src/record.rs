@@ -73,9 +73,11 @@ pub enum MetadataRecord {
         formation: Option<Formation>,
         /// The original replicas and their directories. Only in a snapshot, if the assignment has changed.
         #[serde(with = "text", default, skip_serializing_if = "Vec::is_empty")]
-        founders: Vec<NodeId>,
+        #[serde(rename = "founders")]
+        initial_replicas: Vec<NodeId>,
         #[serde(with = "text", default, skip_serializing_if = "Vec::is_empty")]
-        founded_in: Vec<Uuid>,
+        #[serde(rename = "founded_in")]
+        initial_directories: Vec<Uuid>,
     },
     /// Changes a partition and increments its partition epoch.
     PartitionChange(PartitionChange),
@@ -130,7 +132,8 @@ pub enum MetadataRecord {
     /// Deletes a delegation token.
     DelegationTokenRemoved { token_id: String },
     /// A deleted topic's objects have to be deleted from tiered storage.
-    TierLeft {
+    #[serde(rename = "tier-left")]
+    RemoteDeletionPending {
         #[serde(with = "text")]
         topic_id: Uuid,
         #[serde(with = "text::topic")]
@@ -138,12 +141,14 @@ pub enum MetadataRecord {
         partitions: i32,
     },
     /// A deleted topic's objects have been deleted from tiered storage.
-    TierCleared {
+    #[serde(rename = "tier-cleared")]
+    RemoteDeletionCompleted {
         #[serde(with = "text")]
         topic_id: Uuid,
     },
     /// The partition was restored from a lost cluster: its log starts after the records in the object store.
-    PartitionBegins {
+    #[serde(rename = "partition-begins")]
+    PartitionRestored {
         #[serde(with = "text")]
         topic_id: Uuid,
         #[serde(with = "text")]
@@ -359,8 +364,8 @@ impl MetadataRecord {
             removing: Vec::new(),
             keys: Vec::new(),
             formation: None,
-            founders: Vec::new(),
-            founded_in: Vec::new(),
+            initial_replicas: Vec::new(),
+            initial_directories: Vec::new(),
         }
     }
 
@@ -373,7 +378,9 @@ impl MetadataRecord {
             | Self::ScramCredentialRemoved { .. }
             | Self::ClientQuota { .. } => 2,
             Self::DelegationToken(_) | Self::DelegationTokenRemoved { .. } => 3,
-            Self::TierLeft { .. } | Self::TierCleared { .. } | Self::PartitionBegins { .. } => 4,
+            Self::RemoteDeletionPending { .. }
+            | Self::RemoteDeletionCompleted { .. }
+            | Self::PartitionRestored { .. } => 4,
             _ => 1,
         }
     }

@@ -21,7 +21,7 @@ pub(super) fn pending_record(image: &MetadataImage, id: Uuid) -> Option<Metadata
     let delete_on_disable = configs.get("remote.log.delete.on.disable");
     let is_deleting =
         delete_on_disable.is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
-    (uses_tiered_storage(configs) || is_deleting).then(|| MetadataRecord::TierLeft {
+    (uses_tiered_storage(configs) || is_deleting).then(|| MetadataRecord::RemoteDeletionPending {
         topic_id: id,
         name: topic.name.clone(),
         partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
@@ -43,7 +43,7 @@ impl Command for CompleteRemoteDeletion {
         let topics: BTreeSet<Uuid> = self.topics.into_iter().collect();
         let known = topics.into_iter().filter(|id| image.remote_deletions().contains_key(id));
         let records: Vec<_> =
-            known.map(|topic_id| MetadataRecord::TierCleared { topic_id }).collect();
+            known.map(|topic_id| MetadataRecord::RemoteDeletionCompleted { topic_id }).collect();
         let reply = records.len();
         Decision { records, reply }
     }

@@ -109,7 +109,11 @@ impl Command for RestoreCluster {
         records.extend(pending.filter(|(id, _)| image.topic_name(**id).is_none()).map(
             |(id, pending)| {
                 let (topic_id, name) = (*id, pending.name.clone());
-                MetadataRecord::TierLeft { topic_id, name, partitions: pending.partitions }
+                MetadataRecord::RemoteDeletionPending {
+                    topic_id,
+                    name,
+                    partitions: pending.partitions,
+                }
             },
         ));
         // Not the lost cluster's counter: it may have given out more blocks after its last backup.
@@ -160,7 +164,7 @@ fn create(
             Some(at) => {
                 records.push(with_sole_founder(new, lost.epoch));
                 let (topic_id, at) = (id, at.clone());
-                records.push(MetadataRecord::PartitionBegins { topic_id, partition, at });
+                records.push(MetadataRecord::PartitionRestored { topic_id, partition, at });
             }
         }
     }
@@ -170,7 +174,7 @@ fn create(
     Ok((records, factor))
 }
 
-/// Makes the leader the partition's only founder. It starts with the restored log and adds the other
+/// Makes the leader the partition's only initial voter. It starts with the restored log and adds the other
 /// replicas.
 fn with_sole_founder(mut new: MetadataRecord, epoch: LeaderEpoch) -> MetadataRecord {
     if let MetadataRecord::Partition {
@@ -181,8 +185,8 @@ fn with_sole_founder(mut new: MetadataRecord, epoch: LeaderEpoch) -> MetadataRec
         leader_epoch,
         partition_epoch,
         adding,
-        founders,
-        founded_in,
+        initial_replicas,
+        initial_directories,
         ..
     } = &mut new
     {
@@ -190,10 +194,11 @@ fn with_sole_founder(mut new: MetadataRecord, epoch: LeaderEpoch) -> MetadataRec
         let first = *leader;
         let at = replicas.iter().position(|node| *node == first);
         if let Some(at) = at.filter(|_| replicas.len() > 1) {
-            let founder: NodeId = replicas[at];
-            *adding = replicas.iter().copied().filter(|node| *node != founder).collect();
-            (*founders, *founded_in) = (vec![founder], vec![directories[at]]);
-            *isr = vec![founder];
+            let initial_voter: NodeId = replicas[at];
+            *adding = replicas.iter().copied().filter(|node| *node != initial_voter).collect();
+            (*initial_replicas, *initial_directories) =
+                (vec![initial_voter], vec![directories[at]]);
+            *isr = vec![initial_voter];
         }
     }
     new
@@ -332,7 +337,7 @@ mod tests {
             config(ResourceType::Broker, "", "log.retention.ms", "1000"),
             config(ResourceType::Broker, "1", "log.retention.ms", "2000"),
             config(ResourceType::Group, "g", "consumer.session.timeout.ms", "1"),
-            MetadataRecord::TierLeft {
+            MetadataRecord::RemoteDeletionPending {
                 topic_id: Uuid::from_u128(9),
                 name: "gone".into(),
                 partitions: 1,
@@ -398,7 +403,10 @@ mod tests {
         for (partition, state) in topic.iter() {
             assert_eq!(image.restore_point(topic.id, partition), Some(&beginning()));
             assert_eq!((state.leader_epoch, state.adding.len()), (LeaderEpoch(1_004), 2));
-            assert_eq!((state.isr.clone(), state.founders().len()), (vec![state.leader], 1));
+            assert_eq!(
+                (state.isr.clone(), state.initial_replicas().len()),
+                (vec![state.leader], 1)
+            );
         }
         let plain = image.topic("plain").unwrap();
         assert_eq!((plain.partitions[0].isr.len(), plain.partitions[0].adding.len()), (3, 0));

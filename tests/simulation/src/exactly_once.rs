@@ -67,7 +67,7 @@ impl CopierTask {
     /// Runs until all produced records are copied.
     pub async fn run(mut self) {
         while let Err(refused) = self.run_session().await {
-            tracing::debug!(name = self.name, %refused, "copier begins again");
+            tracing::debug!(name = self.name, %refused, "copier restarts");
             let fenced = !refused.is_retriable();
             let pause = if fenced { 100..1_500 } else { 10..150 };
             let pause = self.random.millis(pause);
@@ -336,7 +336,7 @@ impl CommittedReaderTask {
                     }
                     self.workload.history.record(&self.name, Kind::Ok, Op::PollCommitted(poll));
                 }
-                Err(error) => tracing::debug!(name = self.name, %error, "reader begins again"),
+                Err(error) => tracing::debug!(name = self.name, %error, "reader restarts"),
             }
             let pause = self.random.millis(5..120);
             tokio::time::sleep(pause).await;

@@ -69,7 +69,7 @@ impl MemberTask {
         let mut previous: Option<Assignment> = None;
         while !self.workload.is_finishing() {
             if let Err(error) = self.run_generation(&mut member, &mut previous).await {
-                tracing::debug!(name = self.name, %error, "member begins again");
+                tracing::debug!(name = self.name, %error, "member restarts");
                 let pause = self.random.millis(10..150);
                 tokio::time::sleep(pause).await;
             }

@@ -101,7 +101,8 @@ pub struct Acquired {
 pub struct Acknowledgement {
     pub topic: String,
     pub partition: i32,
-    pub word: AckType,
+    #[serde(rename = "word")]
+    pub ack_type: AckType,
     pub ranges: Vec<(i64, i64)>,
 }
 
@@ -189,28 +190,34 @@ pub enum Op {
         offset: i64,
     },
     /// A share group's lock duration and delivery limit for a topic.
-    Queue {
+    #[serde(rename = "queue")]
+    ShareConfig {
         topic: String,
         lock_millis: u64,
         deliveries_max: i16,
     },
     /// A share fetch: `invoke` is the request, and `ok` has the acquired records.
-    Take(Acquired),
+    #[serde(rename = "take")]
+    ShareFetch(Acquired),
     /// A share acknowledgement. `fail` means that the broker responded that the member does not hold the
     /// records.
-    Say(Acknowledgement),
+    #[serde(rename = "say")]
+    ShareAcknowledge(Acknowledgement),
     /// The member closes its connection, which releases its records. With `invoke` it starts to close its
     /// session.
-    Left,
+    #[serde(rename = "left")]
+    ShareClose,
     /// The leader epoch that a node reported on the client's connection.
-    Leads {
+    #[serde(rename = "leads")]
+    LeaderEpoch {
         topic: String,
         partition: i32,
         node: i32,
         epoch: i32,
     },
     /// An entry of the dead letter topic at the end of the run, for a record that no member accepted.
-    Letter {
+    #[serde(rename = "letter")]
+    DeadLetter {
         topic: String,
         partition: i32,
         offset: i64,
@@ -222,20 +229,24 @@ pub enum Op {
         topic: String,
         partition: i32,
         node: i32,
-        begins: i64,
+        #[serde(rename = "begins")]
+        local_start: i64,
         stored: Vec<(i64, i64)>,
     },
     /// A topic's `retention.bytes`. Retention must delete only the excess.
-    Keeps {
+    #[serde(rename = "keeps")]
+    RetentionBytes {
         topic: String,
         bytes: u64,
     },
     /// A leader's local log start offset, queried first, and the end of its uploaded offsets.
-    Tiers {
+    #[serde(rename = "tiers")]
+    TieredOffsets {
         topic: String,
         partition: i32,
         node: i32,
-        begins: i64,
+        #[serde(rename = "begins")]
+        local_start: i64,
         copied: i64,
     },
     /// `invoke` precedes the commit request. `fail` means that no commit was or will be requested.
@@ -252,16 +263,18 @@ pub enum Op {
     },
     /// The scenario corrupts this partition's only replica. Its records may be lost, but their offsets must
     /// never be reused.
-    Rotten {
+    #[serde(rename = "rotten")]
+    Corrupted {
         topic: String,
         partition: i32,
     },
-    /// A node restarts, in a cluster of `of` nodes. Records deleted by retention may reappear, and on a
+    /// A node restarts, one of `cluster_size`. Records deleted by retention may reappear, and on a
     /// single node also those deleted by request, because log start offsets are only checkpointed
     /// periodically, as in Kafka.
     Started {
         node: i32,
-        of: usize,
+        #[serde(rename = "of")]
+        cluster_size: usize,
     },
     /// The topic is compacted: only the last value of each key must remain (see [`key_of`]).
     Compacted {
@@ -382,12 +395,12 @@ impl History {
 
     /// The loss of this partition's records is allowed.
     pub fn mark_corrupt(&self, topic: &str, partition: i32) {
-        let op = Op::Rotten { topic: topic.to_owned(), partition };
+        let op = Op::Corrupted { topic: topic.to_owned(), partition };
         self.record("nemesis", Kind::Info, op);
     }
 
     pub fn started(&self, node: i32, cluster_size: usize) {
-        self.record("nemesis", Kind::Info, Op::Started { node, of: cluster_size });
+        self.record("nemesis", Kind::Info, Op::Started { node, cluster_size });
     }
 
     /// A hash of all events and their times.

@@ -60,7 +60,7 @@ impl MultiTopicReader {
                 Api::ShareFetch => self.share_fetch(node).await,
             };
             if let Err(error) = read {
-                tracing::debug!(name = self.name, %error, "reader begins again");
+                tracing::debug!(name = self.name, %error, "reader restarts");
             }
             let pause = self.random.millis(20..200);
             tokio::time::sleep(pause).await;

@@ -49,7 +49,7 @@ impl Writer {
     /// Writes until `stop` is set. After an error it restarts as a new producer.
     pub async fn run(mut self) {
         while let Err(refused) = self.session().await {
-            tracing::debug!(name = self.name, %refused, "producer begins again");
+            tracing::debug!(name = self.name, %refused, "producer restarts");
             if self.stop.get() {
                 return;
             }
@@ -210,7 +210,7 @@ pub async fn restore(workload: &Workload, random: &mut Random) {
 pub async fn read_back(workload: &Workload, random: &mut Random) {
     for partition in 0..workload.partitions {
         while let Err(error) = read_partition(workload, partition, random).await {
-            tracing::debug!(partition, %error, "the last read begins again");
+            tracing::debug!(partition, %error, "the last read restarts");
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }

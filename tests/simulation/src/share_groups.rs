@@ -134,7 +134,7 @@ impl ShareConsumerTask {
                 Err(error) => self.back_off("the rest", &error).await,
             }
             let result = self.run_session().await;
-            self.workload.history.record(&self.name, Kind::Ok, Op::Left);
+            self.workload.history.record(&self.name, Kind::Ok, Op::ShareClose);
             if let Err(error) = result {
                 self.back_off("work", &error).await;
             }
@@ -147,7 +147,7 @@ impl ShareConsumerTask {
     }
 
     async fn back_off(&mut self, what: &str, error: &Error) {
-        tracing::debug!(name = self.name, what, %error, "member begins again");
+        tracing::debug!(name = self.name, what, %error, "member restarts");
         let pause = self.random.millis(10..150);
         tokio::time::sleep(pause).await;
     }
@@ -258,7 +258,7 @@ impl ShareConsumerTask {
         }
         if self.random.one_in(3) {
             // Other members may acquire its records before it gets the response.
-            self.workload.history.record(&self.name, Kind::Invoke, Op::Left);
+            self.workload.history.record(&self.name, Kind::Invoke, Op::ShareClose);
             session.epoch = FINAL_EPOCH;
             self.acknowledge(&mut session, pending_acks).await?;
         }
@@ -297,7 +297,7 @@ impl ShareConsumerTask {
         let (topic, partition) = (self.workload.topic.to_string(), session.partition);
         match session.connection.leader_epoch(Target { topic: &topic, partition }).await {
             Ok(epoch) => {
-                let op = Op::Leads { topic, partition, node: session.node, epoch };
+                let op = Op::LeaderEpoch { topic, partition, node: session.node, epoch };
                 self.workload.history.record(&self.name, Kind::Ok, op);
                 Ok(())
             }
@@ -315,7 +315,7 @@ impl ShareConsumerTask {
     ) -> io::Result<Vec<(i64, i64)>> {
         let (topic, partition) = (self.workload.topic.to_string(), session.partition);
         let op = |ranges, records| {
-            Op::Take(Acquired { topic: topic.clone(), partition, ranges, records })
+            Op::ShareFetch(Acquired { topic: topic.clone(), partition, ranges, records })
         };
         self.workload.history.record(&self.name, Kind::Invoke, op(Vec::new(), Vec::new()));
         self.record_acks(Kind::Invoke, partition, &acks);
@@ -418,7 +418,8 @@ impl ShareConsumerTask {
                 matching.map(|(first, last, _)| (*first, *last)).collect();
             if !ranges.is_empty() {
                 let topic = self.workload.topic.to_string();
-                let op = Op::Say(Acknowledgement { topic, partition, word: ack_type, ranges });
+                let op =
+                    Op::ShareAcknowledge(Acknowledgement { topic, partition, ack_type, ranges });
                 self.workload.history.record(&self.name, kind, op);
             }
         }
@@ -452,7 +453,7 @@ impl ShareConsumerTask {
         }
         for (partition, offset, deliveries) in dead_letters {
             let topic = self.workload.topic.to_string();
-            let op = Op::Letter { topic, partition, offset, deliveries };
+            let op = Op::DeadLetter { topic, partition, offset, deliveries };
             self.workload.history.record(&self.name, Kind::Ok, op);
         }
         Ok(())

@@ -160,7 +160,7 @@ impl ProducerTask {
             let attempt =
                 self.run_connection(&mut producer, &mut unacked, &mut sequence, &mut last_sent);
             if let Err(error) = attempt.await {
-                tracing::debug!(name = self.name, %error, "producer begins again");
+                tracing::debug!(name = self.name, %error, "producer restarts");
                 let pause = self.random.millis(10..200);
                 tokio::time::sleep(pause).await;
             }
@@ -294,7 +294,7 @@ impl ReaderTask {
         let mut from = 0;
         while !self.workload.is_finishing() {
             if let Err(error) = self.run_connection(&mut from).await {
-                tracing::debug!(name = self.name, %error, "reader begins again");
+                tracing::debug!(name = self.name, %error, "reader restarts");
                 let pause = self.random.millis(10..200);
                 tokio::time::sleep(pause).await;
             }
@@ -352,9 +352,9 @@ impl ReaderTask {
             *from = i64::try_from(self.random.below(from.unsigned_abs())).unwrap_or(0);
         }
         match connection.tier_offsets(target).await {
-            Ok((begins, copied)) => {
+            Ok((local_start, copied)) => {
                 let (topic, partition) = (target.topic.to_owned(), target.partition);
-                let op = Op::Tiers { topic, partition, node, begins, copied };
+                let op = Op::TieredOffsets { topic, partition, node, local_start, copied };
                 self.workload.history.record(&self.name, Kind::Ok, op);
                 Ok(())
             }
@@ -417,7 +417,7 @@ pub async fn final_read(workload: &Workload, partition: i32, mut random: Random)
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     while let Err(error) = try_final_read(workload, partition, &mut random).await {
-        tracing::debug!(partition, %error, "the last read begins again");
+        tracing::debug!(partition, %error, "the last read restarts");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }

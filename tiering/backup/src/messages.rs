@@ -53,7 +53,8 @@ pub enum RestoreResponse {
     /// Nothing was changed, unless the cause says so.
     Refused {
         cause: String,
-        cure: String,
+        #[serde(rename = "cure")]
+        fix: String,
     },
     /// The brokers have no object store.
     NoStore,
@@ -132,7 +133,8 @@ pub struct TopicReport {
     pub records: i64,
     pub bytes: u64,
     /// The number of offsets that existed at the last backup and are lost. This is a lower bound.
-    pub gone: i64,
+    #[serde(rename = "gone")]
+    pub lost_offsets: i64,
     /// The timestamp of the newest restored record.
     pub newest: Option<i64>,
     /// Whether the topic used tiered storage. Other topics are restored empty.
@@ -173,8 +175,8 @@ impl RestoreRequest {
 
 impl RestoreResponse {
     #[must_use]
-    pub fn rejected(cause: impl Into<String>, cure: impl Into<String>) -> Self {
-        Self::Refused { cause: cause.into(), cure: cure.into() }
+    pub fn rejected(cause: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self::Refused { cause: cause.into(), fix: fix.into() }
     }
 
     #[must_use]

@@ -112,7 +112,7 @@ pub(crate) fn plan(lost: LostCluster, stored: &StoredPartitions, now: Timestamp)
             let begins = stored.map(|stored| stored.begins.clone()).unwrap_or_default();
             let restored_end = boundary.restored_end();
             row.records += restored_end.since(boundary.start);
-            row.gone += end.map_or(0, |end| end.high_watermark.since(restored_end).max(0));
+            row.lost_offsets += end.map_or(0, |end| end.high_watermark.since(restored_end).max(0));
             row.bytes += stored.map_or(0, |stored| stored.bytes);
             row.newest = row.newest.max(boundary.tail.newest.map(|newest| newest.0));
             let last = begins.epochs.last().map(|last| last.epoch);
@@ -234,8 +234,8 @@ mod tests {
             removing: Vec::new(),
             keys: Vec::new(),
             formation: None,
-            founders: Vec::new(),
-            founded_in: Vec::new(),
+            initial_replicas: Vec::new(),
+            initial_directories: Vec::new(),
         };
         let topic = |name: &str, id| MetadataRecord::Topic { name: name.into(), id };
         let config = MetadataRecord::Config {
@@ -303,7 +303,7 @@ mod tests {
     fn uploaded_records_are_restored_and_lost_ones_reported() {
         let RestorePlan { command, offsets, report } = plan(lost(), &stored(), Timestamp(6));
         let rows: Vec<_> =
-            report.topics.iter().map(|row| (&*row.topic, row.records, row.gone)).collect();
+            report.topics.iter().map(|row| (&*row.topic, row.records, row.lost_offsets)).collect();
         assert_eq!(rows, [("orders", 700, 100), ("plain", 0, 50)]);
         assert_eq!((report.groups, report.offsets_cut), (2, 3));
         let at = |group: &str, topic: &str, partition| {

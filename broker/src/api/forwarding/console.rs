@@ -33,7 +33,7 @@ pub(crate) async fn to_broker(
 ) -> Result<Bytes, String> {
     let cluster = services.cluster().ok_or("there is no other broker")?;
     let timeout = if request.filter.is_some() { SEARCH_TIMEOUT } else { ATTEMPT_TIMEOUT };
-    let (sieve, decoding_filter) = match request.filter {
+    let (filter, decoding_filter) = match request.filter {
         Some(filter) if filter.is_byte_search() => (Some(filter), None),
         filter => (None, filter),
     };
@@ -45,12 +45,12 @@ pub(crate) async fn to_broker(
         listener: connection.listener.to_string(),
         peer: connection.peer,
         local: connection.local,
-        through: services.node_id.0,
+        origin_node: services.node_id.0,
         principal: Some(connection.client.principal_parts()),
         may_delegate: connection.client.session().may_delegate(),
-        takes_pause: true,
+        supports_throttle: true,
         is_for_broker: true,
-        sieve,
+        filter,
         decoding_filter,
     };
     let packed = pack(&envelope, &request.body);

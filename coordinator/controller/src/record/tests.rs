@@ -30,8 +30,8 @@ pub(crate) fn samples() -> Vec<MetadataRecord> {
             removing: Vec::new(),
             keys: vec![id(0), id(3 << 80)],
             formation: Some(Formation { number: 2, leader: NodeId(1), epoch: LeaderEpoch(9) }),
-            founders: vec![NodeId(1)],
-            founded_in: vec![id(1 << 80)],
+            initial_replicas: vec![NodeId(1)],
+            initial_directories: vec![id(1 << 80)],
         },
         MetadataRecord::PartitionChange(PartitionChange {
             isr: Some(vec![NodeId(2)]),
@@ -107,9 +107,13 @@ pub(crate) fn samples() -> Vec<MetadataRecord> {
             expiration_timestamp: Timestamp(1),
         }),
         MetadataRecord::DelegationTokenRemoved { token_id: "t1".into() },
-        MetadataRecord::TierLeft { topic_id: id(7 << 64), name: "t".into(), partitions: 3 },
-        MetadataRecord::TierCleared { topic_id: id(7 << 64) },
-        MetadataRecord::PartitionBegins {
+        MetadataRecord::RemoteDeletionPending {
+            topic_id: id(7 << 64),
+            name: "t".into(),
+            partitions: 3,
+        },
+        MetadataRecord::RemoteDeletionCompleted { topic_id: id(7 << 64) },
+        MetadataRecord::PartitionRestored {
             topic_id: id(7 << 64),
             partition: PartitionId(1),
             at: RestorePoint {

@@ -66,8 +66,8 @@ fn a_topic_gets_its_records_in_order() {
         removing: Vec::new(),
         keys: Vec::new(),
         formation: None,
-        founders: Vec::new(),
-        founded_in: Vec::new(),
+        initial_replicas: Vec::new(),
+        initial_directories: Vec::new(),
     };
     assert_eq!(
         cluster.log[from..],

@@ -243,7 +243,7 @@ async fn a_wiped_initial_voter_rejoins_through_its_bootstrap_servers() {
     let at = second.address_of(1).to_owned();
     let (voters, _) = quorum(&at);
     assert_eq!(add_voter(&at, &cluster_id, &observer(&at, 2)), 0);
-    wait_until("the founder to go", || (remove_voter(&at, &voters[0]) == 0).then_some(()));
+    wait_until("the initial voter to go", || (remove_voter(&at, &voters[0]) == 0).then_some(()));
     wait_until("one voter", || (nodes(&quorum(&at).0) == [2]).then_some(()));
     // Node 1 was the leader when it was removed as a voter, and still runs as a broker.
     wait_until("another controller", || (describe(&at)["LeaderId"] == 2).then_some(()));

@@ -43,7 +43,7 @@ pub(super) fn check(events: &[Event], findings: &mut Findings, counts: &mut Coun
                 let tp = (poll.topic.clone(), poll.partition);
                 all.entry(tp.clone()).or_default().read(&tp, poll, findings);
             }
-            (Op::Take(taken), Kind::Ok) => {
+            (Op::ShareFetch(taken), Kind::Ok) => {
                 let tp = (taken.topic.clone(), taken.partition);
                 let partition = all.entry(tp.clone()).or_default();
                 for (offset, value) in &taken.records {
@@ -57,7 +57,7 @@ pub(super) fn check(events: &[Event], findings: &mut Findings, counts: &mut Coun
                 partition.read(&tp, poll, findings);
                 partition.final_reads.push(poll.clone());
             }
-            (Op::Rotten { topic, partition }, _) => {
+            (Op::Corrupted { topic, partition }, _) => {
                 all.entry((topic.clone(), *partition)).or_default().corrupt = true;
             }
             (Op::Replica { topic, partition, node, log_start, committed, batches }, Kind::Ok) => {

@@ -16,7 +16,7 @@ pub(super) fn check(events: &[Event], findings: &mut Findings, counts: &mut Coun
                 let Poll { topic, partition, records, .. } = poll;
                 (topic, partition, records)
             }
-            Op::Take(Acquired { topic, partition, records, .. })
+            Op::ShareFetch(Acquired { topic, partition, records, .. })
             | Op::MultiFetch { topic, partition, records } => (topic, partition, records),
             Op::ShareRead { topic, partition, records } => {
                 counts.taken += records.len();

@@ -34,7 +34,7 @@ pub(super) fn check(events: &[Event], findings: &mut Findings) {
                 let state = all.entry((topic.clone(), *partition)).or_default();
                 state.delete_requested = state.delete_requested.max(*before);
             }
-            (Op::Rotten { topic, partition }, _) => {
+            (Op::Corrupted { topic, partition }, _) => {
                 all.entry((topic.clone(), *partition)).or_default().corrupt = true;
             }
             (Op::Compacted { topic }, _) => {
@@ -53,7 +53,7 @@ pub(super) fn check(events: &[Event], findings: &mut Findings) {
                     findings.add("C13", message);
                 }
             }
-            (Op::Started { node, of: cluster_size }, _) => {
+            (Op::Started { node, cluster_size }, _) => {
                 let forgotten = |replica: Option<i32>| replica == Some(*node) || *cluster_size == 1;
                 all.values_mut()
                     .for_each(|state| state.log_starts.retain(|replica, _| !forgotten(*replica)));

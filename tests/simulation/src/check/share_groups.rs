@@ -70,23 +70,23 @@ pub(super) fn check(events: &[Event], findings: &mut Findings, counts: &mut Coun
     let mut checker = Checker::default();
     for (number, event) in events.iter().enumerate() {
         match (&event.op, event.kind) {
-            (Op::Queue { topic, lock_millis, deliveries_max }, _) => {
+            (Op::ShareConfig { topic, lock_millis, deliveries_max }, _) => {
                 checker.rules.insert(topic, (lock_millis * NANOS_PER_MILLI, *deliveries_max));
             }
-            (Op::Take(_), Kind::Invoke) => {
+            (Op::ShareFetch(_), Kind::Invoke) => {
                 checker.members.entry(&event.proc).or_default().last_fetch = (number, event.t);
             }
-            (Op::Take(acquired), _) => {
+            (Op::ShareFetch(acquired), _) => {
                 counts.taken += acquired.records.len();
                 checker.on_acquire((number, event), acquired, findings);
             }
-            (Op::Say(ack), _) => checker.on_acknowledge((number, event), ack),
-            (Op::Leads { node, epoch, .. }, _) => {
+            (Op::ShareAcknowledge(ack), _) => checker.on_acknowledge((number, event), ack),
+            (Op::LeaderEpoch { node, epoch, .. }, _) => {
                 checker.on_leader(&event.proc, (*node, *epoch), findings)
             }
-            (Op::Left, _) => checker.on_leave(&event.proc, number),
+            (Op::ShareClose, _) => checker.on_leave(&event.proc, number),
             (Op::Started { node, .. }, _) => *checker.starts.entry(*node).or_default() += 1,
-            (Op::Letter { topic, partition, offset, deliveries }, _) => {
+            (Op::DeadLetter { topic, partition, offset, deliveries }, _) => {
                 let tp = (topic.clone(), *partition);
                 checker.on_dead_letter(&tp, *offset, *deliveries, findings);
             }
@@ -164,7 +164,7 @@ impl<'a> Checker<'a> {
                 .find(|acquisition| acquisition.member == event.proc);
             holds_lock &=
                 acquisition.as_ref().is_some_and(|acquired| event.t < acquired.requested_at + lock);
-            match (event.kind, ack.word) {
+            match (event.kind, ack.ack_type) {
                 (Kind::Invoke, AckType::Accept) => record.accepted = true,
                 (Kind::Invoke, AckType::Reject) => record.rejected = true,
                 (Kind::Ok, AckType::Accept | AckType::Reject) => {
@@ -172,7 +172,7 @@ impl<'a> Checker<'a> {
                 }
                 _ => {}
             }
-            match (event.kind, ack.word, acquisition) {
+            match (event.kind, ack.ack_type, acquisition) {
                 (Kind::Ok, AckType::Renew, Some(acquisition)) => {
                     acquisition.requested_at = member.last_ack_at
                 }
@@ -187,7 +187,7 @@ impl<'a> Checker<'a> {
             }
         }
         if event.kind == Kind::Fail && holds_lock {
-            let ack_type = ack.word;
+            let ack_type = ack.ack_type;
             let message = format!(
                 "{} may not {ack_type:?} {tp:?} {:?}, which it has",
                 event.proc, ack.ranges

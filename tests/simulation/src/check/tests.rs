@@ -163,7 +163,7 @@ fn a_log_start_that_goes_back_is_found() {
     assert_eq!(starts([0, 2]), Vec::<&str>::new());
     assert_eq!(starts([2, 0]), ["C14"]);
     let after_a_start = |cluster_size| {
-        let started = event(9, Kind::Info, Op::Started { node: 1, of: cluster_size });
+        let started = event(9, Kind::Info, Op::Started { node: 1, cluster_size });
         let asked = event(8, Kind::Invoke, deleted.clone());
         failed_checks(with([asked, read_from(2), started, read_from(0)]))
     };

@@ -18,26 +18,26 @@ pub(super) fn check(events: &[Event], findings: &mut Findings, counts: &mut Coun
                 let below = deleted.entry((topic.clone(), *partition)).or_default();
                 *below = (*below).max(*before);
             }
-            Op::Disk { topic, partition, node, begins, stored } => {
+            Op::Disk { topic, partition, node, local_start, stored } => {
                 let tp = (topic.clone(), *partition);
                 let from = deleted.get(&tp).copied().unwrap_or_default();
-                if *begins > from {
+                if *local_start > from {
                     counts.evicted += 1;
                 }
-                if let Some(missing) = first_missing(stored, from, *begins) {
+                if let Some(missing) = first_missing(stored, from, *local_start) {
                     let message = format!(
-                        "{tp:?} begins at {begins} on the disk of node {node}, and the store does not have \
+                        "{tp:?} begins at {local_start} on the disk of node {node}, and the store does not have \
                          {missing}: {stored:?}"
                     );
                     findings.add("C23", message);
                 }
             }
-            Op::Tiers { topic, partition, node, begins, copied } => {
+            Op::TieredOffsets { topic, partition, node, local_start, copied } => {
                 let tp = (topic.clone(), *partition);
                 let from = deleted.get(&tp).copied().unwrap_or_default();
-                if *begins > from && begins > copied {
+                if *local_start > from && local_start > copied {
                     let message = format!(
-                        "{tp:?} begins at {begins} on the disk of node {node}, which knows of copies up to \
+                        "{tp:?} begins at {local_start} on the disk of node {node}, which knows of copies up to \
                          {copied}"
                     );
                     findings.add("C23", message);
@@ -55,7 +55,7 @@ fn check_retention(events: &[Event], findings: &mut Findings) {
     const UNCOMMITTED_BYTES: u64 = 6_000;
     let mut limits: BTreeMap<&str, u64> = BTreeMap::new();
     for event in events {
-        if let Op::Keeps { topic, bytes } = &event.op {
+        if let Op::RetentionBytes { topic, bytes } = &event.op {
             limits.insert(topic, *bytes);
         }
     }
@@ -100,16 +100,16 @@ mod tests {
     #[test]
     fn premature_local_deletion_is_found() {
         let topic = || "log".to_owned();
-        let disk = |begins, stored: &[(i64, i64)]| {
+        let disk = |local_start, stored: &[(i64, i64)]| {
             let stored = stored.to_vec();
-            found(Op::Disk { topic: topic(), partition: 0, node: 1, begins, stored })
+            found(Op::Disk { topic: topic(), partition: 0, node: 1, local_start, stored })
         };
         assert_eq!(disk(0, &[]), 0);
         assert_eq!(disk(10, &[(0, 4), (3, 10)]), 0, "copied twice in part");
         assert_eq!(disk(10, &[(0, 4), (5, 10)]), 1);
         assert_eq!(disk(10, &[(0, 9)]), 1);
-        let tiers = |begins, copied| {
-            found(Op::Tiers { topic: topic(), partition: 0, node: 1, begins, copied })
+        let tiers = |local_start, copied| {
+            found(Op::TieredOffsets { topic: topic(), partition: 0, node: 1, local_start, copied })
         };
         assert_eq!((tiers(0, 0), tiers(5, 5), tiers(5, 4)), (0, 0, 1));
     }
@@ -127,7 +127,7 @@ mod tests {
                 high_watermark: 100,
                 log_start,
             };
-            let keeps = Op::Keeps { topic: "log".to_owned(), bytes };
+            let keeps = Op::RetentionBytes { topic: "log".to_owned(), bytes };
             let found = check(&[event(keeps), event(Op::Poll(poll))]).violations;
             found.iter().filter(|violation| violation.check == "C24").count()
         };

@@ -277,7 +277,11 @@ fn cleanup_workloads(workload: &Workload) -> Vec<Workload> {
 /// Two tiered topics: one keeps everything, and one deletes old records from both tiers.
 fn tiered_workloads(workload: &Workload) -> Vec<Workload> {
     let (topic, bytes) = (RECENT_TOPIC.to_owned(), RECENT_BYTES);
-    workload.history.record("retention", Kind::Info, Op::Keeps { topic: topic.clone(), bytes });
+    workload.history.record(
+        "retention",
+        Kind::Info,
+        Op::RetentionBytes { topic: topic.clone(), bytes },
+    );
     let op = Op::DeleteRecords { topic, partition: 0, before: i64::MAX };
     workload.history.record("retention", Kind::Invoke, op);
     vec![workload.clone(), workload.for_topic(RECENT_TOPIC, 1, Retention::BySize)]
@@ -439,7 +443,7 @@ fn spawn_share_consumers(
 ) -> Vec<String> {
     let group_config = share_groups::ShareGroupConfig::random(random);
     let (topic, deliveries_max) = (workload.topic.to_string(), group_config.deliveries_max);
-    let op = Op::Queue { topic, lock_millis: share_groups::LOCK_MILLIS, deliveries_max };
+    let op = Op::ShareConfig { topic, lock_millis: share_groups::LOCK_MILLIS, deliveries_max };
     workload.history.record("run", Kind::Info, op);
     let names = (0..3).map(|number| {
         let name = format!("q{number}");

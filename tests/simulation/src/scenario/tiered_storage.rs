@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use ottla_object_store::memory::MemoryStore;
+use ottla_storage::fs::FileSystem as _;
 use ottla_tiering_model::Manifest;
 use ottla_tiering_model::names::{ObjectKind, SegmentName, segment};
-use ottla_storage::fs::FileSystem as _;
 
 use crate::disk::HostDisk;
 use crate::history::{Kind, Op};
@@ -48,10 +48,12 @@ impl EvictionMonitor {
         }
         for partition in 0..self.workload.partitions {
             for (node, disk) in (1..).zip(&self.disks) {
-                let Some(begins) = first_offset(disk, &self.workload.topic, partition) else {
+                let Some(local_start) = first_offset(disk, &self.workload.topic, partition) else {
                     continue;
                 };
-                if self.local_starts.insert((node, partition), begins).unwrap_or(0) >= begins {
+                if self.local_starts.insert((node, partition), local_start).unwrap_or(0)
+                    >= local_start
+                {
                     continue;
                 }
                 let stored = uploaded_ranges(
@@ -60,7 +62,7 @@ impl EvictionMonitor {
                     (&self.workload.topic, partition),
                 );
                 let topic = self.workload.topic.to_string();
-                let op = Op::Disk { topic, partition, node, begins, stored };
+                let op = Op::Disk { topic, partition, node, local_start, stored };
                 self.workload.history.record(&format!("n{node}"), Kind::Ok, op);
             }
         }

@@ -130,7 +130,7 @@ mod tests {
         PartitionImage {
             replicas: nodes(replicas),
             directories: replicas.iter().map(|node| replica(*node).directory).collect(),
-            founders: Vec::new(),
+            initial_replicas: Vec::new(),
             keys: Vec::new(),
             formation: None,
             isr: nodes(replicas),

@@ -38,8 +38,8 @@ impl Fixture {
             removing: Vec::new(),
             keys: Vec::new(),
             formation: None,
-            founders: Vec::new(),
-            founded_in: Vec::new(),
+            initial_replicas: Vec::new(),
+            initial_directories: Vec::new(),
         };
         records.extend((i32::try_from(first).unwrap()..partitions).map(partition));
         image.apply_all(&records).unwrap();

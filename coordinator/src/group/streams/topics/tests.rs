@@ -24,8 +24,8 @@ fn image(topics: &[(&str, i32)]) -> MetadataImage {
             removing: Vec::new(),
             keys: Vec::new(),
             formation: None,
-            founders: Vec::new(),
-            founded_in: Vec::new(),
+            initial_replicas: Vec::new(),
+            initial_directories: Vec::new(),
         }));
         image.apply_all(&records).unwrap();
     }

@@ -12,7 +12,7 @@ struct HistoryBuilder(Vec<Event>);
 
 impl HistoryBuilder {
     fn new() -> Self {
-        let op = Op::Queue { topic: "log".to_owned(), lock_millis: 1_000, deliveries_max: 3 };
+        let op = Op::ShareConfig { topic: "log".to_owned(), lock_millis: 1_000, deliveries_max: 3 };
         Self::default().event("run", Kind::Info, op)
     }
 
@@ -23,13 +23,13 @@ impl HistoryBuilder {
     }
 
     fn sees_epoch(self, member: &str, epoch: i32) -> Self {
-        let op = Op::Leads { topic: "log".to_owned(), partition: 0, node: 1, epoch };
+        let op = Op::LeaderEpoch { topic: "log".to_owned(), partition: 0, node: 1, epoch };
         self.event(member, Kind::Ok, op)
     }
 
     fn acquires(self, member: &str, (first, last): (i64, i64), deliveries: i16) -> Self {
         let taken = |ranges, records| {
-            Op::Take(Acquired { topic: "log".to_owned(), partition: 0, ranges, records })
+            Op::ShareFetch(Acquired { topic: "log".to_owned(), partition: 0, ranges, records })
         };
         let records = (first..=last).map(|offset| (offset, offset.unsigned_abs() + 1)).collect();
         self.event(member, Kind::Invoke, taken(Vec::new(), Vec::new())).event(
@@ -41,7 +41,7 @@ impl HistoryBuilder {
 
     fn acknowledges(self, member: &str, ack_type: AckType, offset: i64, kinds: &[Kind]) -> Self {
         let (topic, ranges) = ("log".to_owned(), vec![(offset, offset)]);
-        let op = Op::Say(Acknowledgement { topic, partition: 0, word: ack_type, ranges });
+        let op = Op::ShareAcknowledge(Acknowledgement { topic, partition: 0, ack_type, ranges });
         kinds.iter().fold(self, |history, kind| history.event(member, *kind, op.clone()))
     }
 
@@ -55,7 +55,7 @@ impl HistoryBuilder {
 
     fn dead_letter(self, offset: i64, deliveries: i16) -> Self {
         let topic = "log".to_owned();
-        self.event("a", Kind::Ok, Op::Letter { topic, partition: 0, offset, deliveries })
+        self.event("a", Kind::Ok, Op::DeadLetter { topic, partition: 0, offset, deliveries })
     }
 
     /// The checks that fail, given that the log has both records.
@@ -127,7 +127,7 @@ fn a_record_has_one_holder_until_its_lock_expires() {
     assert_eq!(takes(history.clone(), 1), ["C20", "C20"], "both have both");
     assert_eq!(takes(history.clone(), 2), Vec::<&str>::new(), "another leader may have given them");
     assert_eq!(takes(history.clone().waits(1_000), 1), Vec::<&str>::new(), "the lock has ended");
-    assert_eq!(takes(history.clone().event("a", Kind::Ok, Op::Left), 1), Vec::<&str>::new());
+    assert_eq!(takes(history.clone().event("a", Kind::Ok, Op::ShareClose), 1), Vec::<&str>::new());
     let released = history.clone().acknowledges("a", AckType::Release, 0, DONE);
     assert_eq!(takes(released, 1), ["C20"], "the other one is still its");
     let kept = history.clone().waits(900).acknowledges("a", AckType::Renew, 0, DONE).waits(500);
