@@ -67,7 +67,7 @@ impl Column {
         Self { header, field, kind, wide: false }
     }
 
-    /// Shown in `wide` and `render_tsv` only.
+    /// Shown in `wide` and `tsv` only.
     #[must_use]
     pub(crate) const fn wide(mut self) -> Self {
         self.wide = true;

@@ -1,7 +1,7 @@
 //! The producer: assigns records to partitions, batches them, and sends and retries the batches in order.
 //!
 //! This module does sticky and keyed partitioning, keeps one open batch per partition, and assigns the
-//! idempotent producer's sequence numbers. It reads no input, and leaves the requests to `send_task` and
+//! idempotent producer's sequence numbers. It reads no input, and leaves the requests to `sender` and
 //! `transaction`.
 //!
 //! Invariant: unless acks is 0, the records that [`Producer::finish`] reports as sent were acknowledged, in

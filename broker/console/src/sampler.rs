@@ -166,7 +166,7 @@ impl Sampler {
             self.clock.now().mono.plus(REFRESH_INTERVAL_MIN.max(self.schedule.lock().pause));
     }
 
-    /// Like [`changed`](Self::invalidate), but waits only briefly, because the user would mistake a late
+    /// Like [`invalidate`](Self::invalidate), but waits only briefly, because the user would mistake a late
     /// response for a failed change. After the timeout the invalidation continues in the background.
     pub(crate) async fn invalidate_with_timeout(self: &Arc<Self>) {
         let deadline = self.clock.now().mono.plus(INTERVAL);

@@ -1,7 +1,7 @@
 //! Authenticates a new connection (TLS, SASL) before its first request, and records the result in the audit
 //! log.
 //!
-//! The protocols are in `ottla_authentication`; `access` creates each listener's authenticator.
+//! The protocols are in `ottla_authentication`; `access_control` creates each listener's authenticator.
 
 use std::sync::Arc;
 

@@ -218,7 +218,7 @@ impl EntryMap {
         self.slots.push_back(Slot { term, bytes, base, end });
     }
 
-    /// Removes the entries from `first_index` on. That entry must not be cold.
+    /// Removes the entries from `first` on. That entry must not be cold.
     pub fn truncate(&mut self, first: u64) {
         let keep = first.saturating_sub(self.first_slot());
         let keep = usize::try_from(keep).unwrap_or(usize::MAX).min(self.slots.len());

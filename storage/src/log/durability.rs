@@ -265,7 +265,7 @@ impl PartitionLog {
     }
 
     /// The offset for `recovery-point-offset-checkpoint`, where recovery starts. At most
-    /// [`with_flushes`](Self::flushed).
+    /// [`flushed`](Self::flushed).
     #[must_use]
     pub fn recovery_point(&self) -> Offset {
         match self.durability.epoch_file {

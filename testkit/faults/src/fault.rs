@@ -149,7 +149,7 @@ fn api_name(key: i16) -> Option<&'static str> {
     guard::shape(key).map(guard::RequestShape::name)
 }
 
-/// Whether `name` is a likely mistake for `supported_api_keys`: `Commit` for `OffsetCommit`, `Produced` for
+/// Whether `name` is a likely mistake for `known`: `Commit` for `OffsetCommit`, `Produced` for
 /// `Produce`.
 fn is_similar(known: &str, name: &str) -> bool {
     let (known, name) = (known.to_lowercase(), name.to_lowercase());

@@ -147,7 +147,7 @@ impl SegmentList {
         paged.or_else(|| find_time(&self.newest, time, from).map(SegmentLocation::Inline))
     }
 
-    /// The last segment that has records of `read_epoch` or an earlier one. Its leader epoch index says where
+    /// The last segment that has records of `epoch` or an earlier one. Its leader epoch index says where
     /// that epoch ended.
     #[must_use]
     pub fn find_epoch(&self, epoch: LeaderEpoch) -> Option<SegmentLocation<'_>> {

@@ -54,7 +54,7 @@ struct AcquirePass {
 }
 
 impl PendingShareFetch {
-    /// Acquires available records. If there are none and `may_block` is set, waits until the deadline.
+    /// Acquires available records. If there are none and `may_wait` is set, waits until the deadline.
     pub(super) async fn fetch(&self, may_wait: bool) -> Vec<PartitionDelivery> {
         let services = &self.ctx.services;
         let open =

@@ -15,7 +15,7 @@ fn leader_batches(leader: &PartitionLog) -> Vec<LeaderBatch> {
     batches
 }
 
-/// Appends `no_delay` batches per call to a follower. Returns its files and the number of writes.
+/// Appends `at_once` batches per call to a follower. Returns its files and the number of writes.
 fn replicate(mut left: &[LeaderBatch], at_once: usize) -> (Vec<(String, Bytes)>, usize) {
     let fixture = Fixture::small_segments();
     let (mut log, mut writes) = (fixture.create(), 0);

@@ -1,7 +1,7 @@
 //! Tests delegation tokens: creation, authentication, authorization and expiry, on one broker and on a
 //! cluster.
 //!
-//! The rules for a token's lifetime are tested in `ottla_coordinator`.
+//! The rules for a token's lifetime are tested in `ottla_controller`.
 
 use std::time::{Duration, Instant};
 
