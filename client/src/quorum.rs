@@ -186,7 +186,7 @@ mod tests {
         assert!(view.has_majority(&[&fresh]));
         assert!(!view.has_majority(&[&fresh, &late]), "one of two is no majority");
         assert!(view.has_majority(&[&fresh, &fresh, &gone]));
-        assert!(!view.has_majority(&[]), "somebody has to decide");
+        assert!(!view.has_majority(&[]), "a majority needs a voter");
         assert!(view.no_majority_error().is_none(), "one that is behind comes to vote");
     }
 

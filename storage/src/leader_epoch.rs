@@ -186,7 +186,7 @@ mod tests {
         assert_eq!(end(-1), (LeaderEpoch(-1), Offset(-1)));
         assert_eq!(end(1), (LeaderEpoch(1), Offset(10)), "before the first known");
         assert_eq!(end(2), (LeaderEpoch(2), Offset(20)));
-        assert_eq!(end(3), (LeaderEpoch(2), Offset(20)), "a gap answers the floor");
+        assert_eq!(end(3), (LeaderEpoch(2), Offset(20)), "a gap gives the previous epoch");
         assert_eq!(end(6), (LeaderEpoch(4), Offset(30)));
         assert_eq!(end(7), (LeaderEpoch(7), Offset(40)));
         assert_eq!(end(8), (LeaderEpoch(-1), Offset(-1)));

@@ -259,7 +259,7 @@ mod tests {
             assert_eq!(seals.is_valid_epoch_crc(1, point), point == Offset(10));
         }
         bytes.extend_from_slice(&encode_epochs([Some(2), Some(3)], Offset::NONE));
-        assert!(parse(&bytes).is_valid_epoch_crc(2, Offset(99)), "nobody said where they differ");
+        assert!(parse(&bytes).is_valid_epoch_crc(2, Offset(99)), "the divergence is unknown");
     }
 
     #[test]

@@ -429,7 +429,7 @@ mod tests {
         assert!(advises(Some(1), &two));
         assert!(!advises(Some(2), &two));
         assert!(!advises(Some(1), &two[..1]));
-        assert!(!advises(None, &two), "nobody says how many there are");
+        assert!(!advises(None, &two), "the count is unknown");
     }
 
     #[test]

@@ -231,7 +231,7 @@ mod tests {
         assert!((10..=11).contains(&looks), "{looks} in 20 s");
         pages.clear();
         pass(&mut pages).await;
-        assert_eq!(shared.host.metrics().samples(), looks, "nobody looks");
+        assert_eq!(shared.host.metrics().samples(), looks, "no page is subscribed");
     }
 
     #[test]
@@ -249,7 +249,7 @@ mod tests {
         let _ann = [open(Some(1)).unwrap(), open(Some(1)).unwrap()];
         assert_eq!(open(Some(1)).map(|_| ()).unwrap_err().code, "CROWD");
         let _bob = open(Some(2)).unwrap();
-        let _nobody = open(None).unwrap();
+        let _anonymous = open(None).unwrap();
     }
 
     #[test]

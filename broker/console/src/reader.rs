@@ -443,7 +443,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_search_request_ends_soon_and_sleeps_as_long_as_it_works() {
-        let (seen, worked, rested) = read_once("nobody has this").await;
+        let (seen, worked, rested) = read_once("no record has this").await;
         assert!(worked + rested <= TIME_MAX + Duration::from_millis(100), "{worked:?} {rested:?}");
         assert!(rested * 5 >= worked * 3, "{worked:?} of work, {rested:?} of rest");
         assert!((1000..=4000).contains(&seen), "{seen} records");

@@ -559,7 +559,7 @@ mod tests {
             current.topics.insert(Arc::from(OFFSETS_TOPIC), offsets);
             current.carry_over(Some(&sample(1000, 20)), 3000).groups.len()
         };
-        assert_eq!((kept(-1, &[]), kept(2, &[2])), (3, 3), "nobody leads; another one loads");
+        assert_eq!((kept(-1, &[]), kept(2, &[2])), (3, 3), "no leader; another one loads");
         assert_eq!(kept(2, &[1]), 0, "their new owner lists none");
     }
 

@@ -274,7 +274,7 @@ mod tests {
         cluster.set_failing(true);
         sample().await.unwrap_err();
         sample().await.unwrap_err();
-        assert_eq!(cluster.metadata_requests(), 2, "nobody asks a silent cluster again and again");
+        assert_eq!(cluster.metadata_requests(), 2, "an unresponsive cluster is not polled");
         cluster.set_failing(false);
         manual.advance(INTERVAL);
         assert!(!Arc::ptr_eq(&before, &sample().await.unwrap()));

@@ -178,7 +178,7 @@ mod tests {
         }
 
         fn call(&self, _: ConsoleRequest) -> BoxFuture<'static, Result<Bytes, String>> {
-            Box::pin(std::future::ready(Err("nobody is there".to_owned())))
+            Box::pin(std::future::ready(Err("no broker responds".to_owned())))
         }
     }
 

@@ -162,7 +162,7 @@ mod tests {
         };
         runtime.block_on(async {
             tokio::select! {
-                _ = connect("nowhere:9093", resolve) => panic!("nobody said where it is"),
+                _ = connect("nowhere:9093", resolve) => panic!("the host was not resolved"),
                 begun = begin => begun.unwrap(),
             }
         });

@@ -43,7 +43,7 @@ mod tests {
         tokio::spawn(async move {
             // This blocks the worker that polls the sockets.
             first.read_u8().await.expect("a byte");
-            blocked.send(()).expect("somebody waits");
+            blocked.send(()).expect("the receiver is open");
             is_free.recv().expect("it goes on");
         });
         let served = tokio::spawn(async move { second.read_u8().await.expect("a byte") });

@@ -389,7 +389,7 @@ mod tests {
         assert_eq!(
             rebalance(&full, &PartitionSizes::new(), &[2], &[], usize::MAX),
             [],
-            "nobody can take it"
+            "no broker can take it"
         );
     }
 
@@ -422,7 +422,7 @@ mod tests {
         assert_eq!(relief(&[&[1, 2], &[1, 2], &[2, 3]]), Some(vec![(0, 2), (2, 3)]));
         assert_eq!(relief(&[&[1, 2], &[1, 2], &[2, 3], &[2, 3]]), Some(vec![(2, 3)]), "shorter");
         assert_eq!(relief(&[&[1, 2], &[1, 2], &[2, 3], &[3, 2]]), None, "2, 1 and 1 is even");
-        assert_eq!(relief(&[&[1], &[1], &[1]]), None, "nobody else has them");
+        assert_eq!(relief(&[&[1], &[1], &[1]]), None, "no other broker has them");
     }
 
     #[test]

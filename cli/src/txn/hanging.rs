@@ -143,7 +143,7 @@ mod tests {
         let view = TransactionView { partitions: vec![partition(1)], ..TransactionView::default() };
         assert!(is_tracked(Some(&view), &partition(1)));
         assert!(!is_tracked(Some(&view), &partition(0)), "its producer has gone on without it");
-        assert!(!is_tracked(None, &partition(1)), "nobody knows the producer any more");
+        assert!(!is_tracked(None, &partition(1)), "no coordinator knows the producer");
     }
 
     #[test]

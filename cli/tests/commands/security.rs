@@ -52,7 +52,7 @@ fn an_administrator_creates_a_user_and_grants_permissions() {
         said
     };
     ok(admin("topic create orders"));
-    assert!(!ann("topic list").status.success(), "nobody made her");
+    assert!(!ann("topic list").status.success(), "the user does not exist");
     ok(admin("user set ann < anders\n"));
     assert!(ok(admin("user list")).contains("SCRAM-SHA-512"));
     let denied = ann("produce orders < one\n");

@@ -205,7 +205,7 @@ fn exit_with_parent_stops_the_server_when_the_parent_dies() {
     shell.wait().unwrap();
     // The server holds the write end of this pipe, so EOF means that it has exited.
     stdout.read_to_end(&mut Vec::new()).unwrap();
-    assert!(TcpStream::connect(&bootstrap).is_err(), "nobody listens there any more");
+    assert!(TcpStream::connect(&bootstrap).is_err(), "the listener is closed");
 }
 
 /// Sends a request to the control API of `ottla dev --control`, without reading the response.

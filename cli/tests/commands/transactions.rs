@@ -140,7 +140,7 @@ fn an_open_transaction_is_seen_and_aborted() {
     let (code, out, err) = run(&cluster, "txn hanging --older-than 0s");
     assert_eq!(code, 0, "{out}{err}");
 
-    assert_eq!(run(&cluster, "txn abort pipeline").0, 2, "nobody can be asked");
+    assert_eq!(run(&cluster, "txn abort pipeline").0, 2, "no terminal to confirm on");
     let (code, out, err) = run(&cluster, "txn abort pipeline --yes");
     assert!(code == 0 && out.contains("aborted"), "{out}{err}");
     run_until(&cluster, "txn producers t --open --format tsv", str::is_empty);

@@ -249,7 +249,7 @@ mod tests {
         let read = check(&variables, EnvironmentKind::UserShell);
         assert!(read.problems.is_empty(), "{:?}", read.problems);
         let taken: Vec<&str> = read.settings.iter().map(|s| s.text.as_str()).collect();
-        assert_eq!(taken, ["3", "zstd", "lz4"], "what nobody sets for a client");
+        assert_eq!(taken, ["3", "zstd", "lz4"], "these are not client settings");
         assert!(read.note().unwrap().ends_with(
             ": KAFKA_BROKER_URL, KAFKA_COMPRESSION_TYPE, KAFKA_FETCH_MIN_BYTES, KAFKA_SSL_KEY_LOCATION"
         ));

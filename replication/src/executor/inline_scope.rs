@@ -153,7 +153,7 @@ mod tests {
         fn begin(&self) -> FlushJob {
             let is_ours = std::thread::current().name() != Some("flush");
             if is_ours && let Some(stall) = self.stall.lock().take() {
-                stall.begun.send(()).expect("somebody waits");
+                stall.begun.send(()).expect("the receiver is open");
                 // Also when the test has failed.
                 let _over = stall.over.recv();
             }
@@ -207,7 +207,7 @@ mod tests {
             };
             defer_flush(deferred);
             asks.notified().await;
-            answer.send(()).expect("somebody waits");
+            answer.send(()).expect("the receiver is open");
         }));
         has_begun.recv().await.expect("a thread is kept");
         asked.notify_one();

@@ -367,7 +367,7 @@ mod tests {
             }
         }));
         first.notify_one();
-        receiver.recv().await.expect("the crew runs at home");
+        receiver.recv().await.expect("the group runs on its own task");
         // The host task may still be finishing its run.
         while group.state.lock().is_running {
             tokio::task::yield_now().await;

@@ -145,7 +145,7 @@ mod tests {
     fn a_failing_consumer_is_distinguished_from_a_progressing_one() {
         let tracker = RereadTracker::default();
         record_reads(&tracker, 1, &[42, 42, 42]);
-        assert_eq!(reread(&tracker, 42), None, "nobody had asked");
+        assert_eq!(reread(&tracker, 42), None, "not requested before");
         // The consumer reads to the end and rewinds; other reads are ahead or behind.
         record_reads(&tracker, 1, &[42, 60, 3, 42, 61, 62, 42, 63]);
         assert_eq!(reread(&tracker, 42), Some((Offset(42), 2)));

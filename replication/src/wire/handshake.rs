@@ -81,12 +81,12 @@ impl Hello {
         let mut read = WireReader::new(head);
         let version = u16::try_from(read.varint("a version")?)
             .map_err(|_| CodecError::Overflow("a version"))?;
-        let channel = match read.u8("a lane")? {
+        let channel = match read.u8("a channel")? {
             0 => PeerChannel::Requests,
             1 => PeerChannel::Bulk,
             2 => PeerChannel::Probe,
             3 => PeerChannel::Relay,
-            tag => return Err(CodecError::Tag { what: "a lane", tag }),
+            tag => return Err(CodecError::Tag { what: "a channel", tag }),
         };
         let to = read.option("a node", WireReader::node)?;
         let from = read_info(&mut read)?;

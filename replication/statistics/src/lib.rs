@@ -1,7 +1,7 @@
 //! The histograms that openraft fills for each group, without their memory.
 //!
 //! Owns: the part of `base2histogram`'s interface that openraft uses, as of openraft 0.10.0-alpha.37.
-//! Never: keeps a figure. Nobody reads those statistics: ours are counted where they arise, and are in
+//! Never: keeps a figure. Those statistics are unused: ours are counted where they arise, and are in
 //! the broker's metrics. The real ones cost 26 MB of a process, tables of buckets for widths that
 //! openraft does not use, and 35 KB of every replica.
 

@@ -91,7 +91,7 @@ fn a_power_cut_is_distinguished_from_a_kill() {
         assert!(open(&fs, &identity(None, 0)).unwrap().machine_restarted(), "seed {seed}");
         sim.kill_process();
         let dir = open(&fs, &identity(None, 0)).unwrap();
-        assert!(dir.machine_restarted(), "seed {seed}: nobody recovered the logs");
+        assert!(dir.machine_restarted(), "seed {seed}: the logs were not recovered");
         dir.mark_recovered().unwrap();
         sim.kill_process();
         assert!(!open(&fs, &identity(None, 0)).unwrap().machine_restarted(), "seed {seed}");

@@ -305,7 +305,7 @@ async fn check_rebalance_and_expiry(
     let short = cluster.later_for_client(Duration::from_secs(30), "a").await.unwrap_err();
     assert!(short.to_string().contains("lasts 45s"), "{short}");
     cluster.later_for_client(Duration::from_secs(46), "a").await.unwrap();
-    assert!(cluster.rebalance("shop").await.is_err(), "nobody is left");
+    assert!(cluster.rebalance("shop").await.is_err(), "the group is empty");
 }
 
 #[tokio::test]

@@ -126,11 +126,7 @@ mod tests {
         assert_eq!(output, key(1).encrypt(3, &chunk).unwrap(), "tried again, it is the same");
         assert_eq!(key(1).decrypt(output.clone().into()).as_deref(), Ok(&*chunk));
         let kept = Bytes::from(output.clone());
-        assert_eq!(
-            key(1).decrypt(kept.clone()).as_deref(),
-            Ok(&*chunk),
-            "somebody else has it, too"
-        );
+        assert_eq!(key(1).decrypt(kept.clone()).as_deref(), Ok(&*chunk), "the buffer is shared");
         assert_eq!(kept, output);
         assert_eq!(key(2).decrypt(kept), Err(CryptoError));
         for at in [0, 20, output.len() - 1] {

@@ -97,7 +97,7 @@ mod tests {
             [40, 31, 30, 29, 0].map(|limit| count_deleted(bytes(limit), &segments)),
             [0, 0, 1, 1, 4]
         );
-        assert_eq!(count_deleted(age(0), &[(10, -1)]), 0, "nobody knows how old it is");
+        assert_eq!(count_deleted(age(0), &[(10, -1)]), 0, "its age is unknown");
         assert_eq!(count_deleted(age(500), &[(10, -1), (10, -1), (10, 400), (10, 600)]), 3);
         assert_eq!(count_deleted(bytes(20), &[(10, -1), (10, -1), (10, 400)]), 1);
     }

@@ -168,7 +168,7 @@ mod tests {
         }
         assert_eq!(ahead, [8, 16, 32, 64, 64]);
         assert_eq!(readers.plan(at(5), false, GIB, now).ahead, 64 * MIB);
-        assert_eq!(readers.plan(at(99), true, GIB, now).ahead, 8 * MIB, "somebody else");
+        assert_eq!(readers.plan(at(99), true, GIB, now).ahead, 8 * MIB, "another reader");
     }
 
     /// The read-ahead after each MiB, for a reader that takes `each` per MiB and never waits.

@@ -107,7 +107,7 @@ async fn run_check(scheduler: &mut Scheduler, now: MonoTime, next: RoundKind) ->
 }
 
 fn store_unavailable() -> Result<RoundOutcome, TieringError> {
-    Err(StoreError::new(StoreErrorKind::Unavailable, "nobody answers", "wait").into())
+    Err(StoreError::new(StoreErrorKind::Unavailable, "no response", "wait").into())
 }
 
 const fn backoff_for(failures: u32) -> Duration {
@@ -189,8 +189,9 @@ async fn partitions_probe_a_failing_store_one_at_a_time() {
     let (_slow, _work) =
         next_store_round(&mut scheduler, at(31)).await.expect("what was under way is no news");
     assert!(next_store_round(&mut scheduler, at(50)).await.is_none());
-    let (id, worker) =
-        next_store_round(&mut scheduler, at(51)).await.expect("nobody waits for an answer");
+    let (id, worker) = next_store_round(&mut scheduler, at(51))
+        .await
+        .expect("the round does not wait for a response");
     scheduler.on_finished(
         id,
         worker,

@@ -117,7 +117,7 @@ async fn retention_advances_when_the_store_rejects_deletes() {
         assert_eq!(log.remote_state().start, Offset(10 * hour), "after {hour} hours");
         clock.advance(HOUR + Duration::from_secs(1));
     }
-    assert_eq!(log.upload_state().totals.segments, 4, "they are there, and nobody reads them");
+    assert_eq!(log.upload_state().totals.segments, 4, "uploaded but not read");
     assert_eq!(context.stats.delete_lag("orders").segments, 4);
 }
 

@@ -184,7 +184,7 @@ async fn waiting_members_are_woken_one_at_a_time() {
     waiting[2] = None;
     assert_eq!(woken(), [true, true, true, false], "there is nothing more");
     fixture.handle.release_member("first", &fixture.config.limits);
-    assert_eq!(woken(), [true; 4], "somebody has let go of a record");
+    assert_eq!(woken(), [true; 4], "a member released a record");
 }
 
 #[tokio::test]

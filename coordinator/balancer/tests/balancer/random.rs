@@ -33,7 +33,7 @@ impl Random {
         (0..count.min(from.len())).map(|_| from.swap_remove(self.below(from.len()))).collect()
     }
 
-    /// A healthy cluster whose topics ignore racks and crowd on the first brokers.
+    /// A healthy cluster whose topics ignore racks and are concentrated on the first brokers.
     pub(crate) fn cluster(&mut self, racks: &[char]) -> Cluster {
         let size = 1 + self.below(10);
         let brokers = (0..size as i32).map(|id| broker(id, self.pick(racks))).collect();

@@ -39,7 +39,7 @@ fn features_of_a_newer_release_begin_when_one_of_its_brokers_starts() {
     cluster.image.apply_all(&[set(0)]).unwrap();
     cluster.set_state(0, BrokerState::Fenced);
     cluster.run(register(2)).unwrap();
-    assert_eq!(group_version(&cluster), 0, "somebody wants it so");
+    assert_eq!(group_version(&cluster), 0, "the level was set explicitly");
     let mut old = cluster.image.clone();
     Arc::make_mut(&mut old.features).remove("group.version");
     cluster.image = old;

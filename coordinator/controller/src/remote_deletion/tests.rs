@@ -61,7 +61,7 @@ fn tiered_storage_requires_support_from_every_broker() {
     assert_eq!(code, ErrorCode::InvalidConfig);
     assert!(text.starts_with("Broker 1 runs a release that does not know"), "{text}");
     assert_eq!(create(&mut cluster, &[]).0, ErrorCode::None);
-    assert_eq!(cluster.image.feature_level(TIERING_FEATURE), 0, "nobody needs it");
+    assert_eq!(cluster.image.feature_level(TIERING_FEATURE), 0, "no topic needs it");
     assert_eq!(
         alter(&mut cluster, &[("remote.storage.enable", "true")]).0,
         ErrorCode::InvalidConfig
@@ -119,7 +119,7 @@ fn a_remote_deletion_is_tracked_until_it_completes() {
     assert_eq!(cluster.image.remote_deletions().get(&id), Some(&left));
     cluster.check_replay();
     assert_eq!(cluster.run(CompleteRemoteDeletion { topics: vec![id, Uuid::nil()] }), 1);
-    assert_eq!(cluster.run(CompleteRemoteDeletion { topics: vec![id] }), 0, "somebody else did");
+    assert_eq!(cluster.run(CompleteRemoteDeletion { topics: vec![id] }), 0, "already completed");
     assert!(cluster.image.remote_deletions().is_empty());
     cluster.check_replay();
 }

@@ -178,7 +178,7 @@ impl Model {
         for entry in got {
             assert!((1..=self.limits.deliveries_max).contains(&entry.deliveries), "{entry:?}");
             for offset in entry.first..=entry.last {
-                assert!(is_deliverable(offset), "{offset} is for nobody");
+                assert!(is_deliverable(offset), "{offset} is not deliverable");
                 assert!(!self.accepted.contains(&offset), "{offset} was accepted");
                 assert!(!self.dead_lettered.contains(&offset), "{offset} is a dead letter");
                 if let Some((other, until)) = self.held.get(&offset) {

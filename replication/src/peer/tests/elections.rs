@@ -42,7 +42,7 @@ async fn a_new_group_is_given_to_the_preferred_replica() {
     let nodes = three_nodes(&Arc::default());
     wait_connected(&nodes).await;
     let groups = replicas(&nodes, 0, &[2, 3, 1]);
-    wait_until("somebody stands", || campaign_counts(&groups).iter().sum::<usize>() > 0).await;
+    wait_until("a node campaigns", || campaign_counts(&groups).iter().sum::<usize>() > 0).await;
     assert_eq!(campaign_counts(&groups), [0, 1, 0]);
     set_leader(&nodes, &groups, 2, 1);
     tokio::time::sleep(Duration::from_secs(10)).await;

@@ -28,7 +28,7 @@ fn a_journal_failure_with_a_pending_entry_is_reported() {
         let group = cluster.group(leader).clone();
         assert_eq!(group.delete_records(Offset(1)).await.unwrap(), Offset(1));
         tokio::time::sleep(Duration::from_secs(1)).await;
-        assert!(cluster.group(follower).failure().is_some(), "nobody would start it again");
+        assert!(cluster.group(follower).failure().is_some(), "only a failed group is restarted");
     });
 }
 
@@ -46,7 +46,7 @@ fn a_snapshot_that_cannot_be_installed_ends_the_instance_and_another_can_be_star
         let journal = OpMatcher::op(Op::Write).on("replica-journal");
         cluster.nodes[3].fs.fail_always(journal, DiskError::NoSpace);
         tokio::time::sleep(Duration::from_secs(5)).await;
-        assert!(cluster.group(3).failure().is_some(), "nobody would start it again");
+        assert!(cluster.group(3).failure().is_some(), "only a failed group is restarted");
         cluster.nodes[3].fs.clear_faults();
         cluster.crash(3);
         cluster.start(3).await.unwrap();
@@ -158,7 +158,7 @@ fn a_leader_stops_when_clients_refetch_a_damaged_batch() {
         let log = Path::new("/data/topic-0/00000000000000000000.log");
         cluster.nodes[leader].fs.flip_bit(log, 70 * 8).unwrap();
         assert!(matches!(read(), Err(PartitionError::NotLeader(_))));
-        assert!(cluster.group(leader).failure().is_some(), "nobody would start it again");
+        assert!(cluster.group(leader).failure().is_some(), "only a failed group is restarted");
         cluster.crash(leader);
         let next = cluster.leader().await;
         cluster.start(leader).await.unwrap();

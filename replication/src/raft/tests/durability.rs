@@ -54,7 +54,7 @@ fn page_cache_records_are_flushed_once_an_entry_waits_for_them() {
         log.partition.reconfigure(settings, Durability::Fsync, LeaderEpoch(0));
         // An entry without records waits for the batches before it.
         let mut durable = append(&log, &flusher, entry(3)).await;
-        assert!(becomes_durable(&flusher, &mut durable), "nobody asked for a flush");
+        assert!(becomes_durable(&flusher, &mut durable), "no flush was requested");
     });
 }
 
@@ -73,7 +73,7 @@ fn records_do_not_wait_for_space_for_the_epoch_file() {
             log.partition.flush_if_due(now().mono);
             flush_all(&flusher);
         }
-        assert_eq!(saved(), Offset(1), "nobody asked for another flush");
+        assert_eq!(saved(), Offset(1), "no second flush was requested");
     });
 }
 

@@ -117,7 +117,7 @@ fn a_follower_knows_the_remaining_lease() {
         let (cluster, leader, to) = converged_cluster(18).await;
         let left = |node: usize| cluster.group(node).lease_left();
         assert!(left(to) > Duration::ZERO && left(to) <= Duration::from_millis(600));
-        assert_eq!(left(leader), Duration::ZERO, "nobody leads the leader");
+        assert_eq!(left(leader), Duration::ZERO, "the leader follows no node");
         cluster.stop_drivers();
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(left(to), Duration::ZERO);
@@ -137,7 +137,7 @@ fn isr_members_stay_in_sync_under_a_new_leader_until_they_lag() {
         let before = [1, 2, 3].map(NodeId);
         assert_eq!(group.isr(Duration::MAX, &before), before);
         assert!(!group.isr(Duration::MAX, &[]).contains(&slow.node), "it has answered nothing yet");
-        assert_eq!(group.isr(Duration::MAX, &before), before, "the next look is as patient");
+        assert_eq!(group.isr(Duration::MAX, &before), before, "the next check allows the same lag");
         let gone = [1, 2, 3, 9].map(NodeId);
         assert_eq!(group.isr(Duration::MAX, &gone), before, "9 has no replica any more");
         let (out, led) = ([cluster.nodes[leader].id.node], cluster.nodes[target].id.node);

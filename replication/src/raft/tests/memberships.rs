@@ -38,9 +38,9 @@ fn a_new_voter_is_in_sync_only_after_the_change_completes() {
         cluster.produce(0, "two").await;
         tokio::time::sleep(Duration::from_secs(5)).await;
         cluster.converge().await;
-        assert!(group.is_joint(), "nobody ends it");
+        assert!(group.is_joint(), "the joint configuration remains");
         assert_eq!(group.followers().iter().filter(|follower| follower.voter).count(), 2);
-        assert_eq!(group.isr(Duration::MAX, &[]), [NodeId(1)], "without it nobody can lead");
+        assert_eq!(group.isr(Duration::MAX, &[]), [NodeId(1)], "a leader needs its vote");
         group.finish_joint_change(RemovedVoters::Remove).await.unwrap();
         assert!(!group.is_joint());
         assert_eq!(group.isr(Duration::MAX, &[]), [1, 2, 3].map(NodeId));

@@ -64,7 +64,7 @@ fn await_flush(partition: &Partition, wanted: impl Fn(&ottla_storage::PartitionL
         }
         std::thread::yield_now();
     }
-    panic!("nobody asked for a flush");
+    panic!("no flush was requested");
 }
 
 fn replicas(sim: &SimFileSystem) -> Replicas {

@@ -85,7 +85,11 @@ async fn handshake_results(
 #[tokio::test]
 async fn a_requested_client_certificate_sets_the_principal() {
     let here = ("localhost", HostCheck::Strict);
-    assert_eq!(handshake(&config(), &config(), here).await.unwrap(), None, "nobody asked");
+    assert_eq!(
+        handshake(&config(), &config(), here).await.unwrap(),
+        None,
+        "no certificate was requested"
+    );
     for client_auth in [ClientAuth::Requested, ClientAuth::Required] {
         let server = TlsConfig { client_auth, ..config() };
         let principal = handshake(&server, &config(), here).await.unwrap();

@@ -331,7 +331,7 @@ fn a_first_rename_that_fails_outright_leaves_the_log_in_service() {
     let error = log.replace_with(incoming, &dir_in(DirStage::Deleting), now()).unwrap_err();
     assert!(matches!(error, ReplaceLogError::Unchanged(_)), "{error}");
     assert_eq!(log.health(), &LogHealth::Healthy);
-    assert!(!fs.exists(&dir_in(DirStage::Future)).unwrap(), "nobody removes it any more");
+    assert!(!fs.exists(&dir_in(DirStage::Future)).unwrap(), "it would never be removed");
     log.append_as_follower(&batch(0, 1, 2, None), now()).unwrap();
     log.flush_now().unwrap();
     // A second transfer succeeds.

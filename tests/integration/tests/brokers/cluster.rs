@@ -177,7 +177,7 @@ async fn a_controller_cut_off_from_the_others_tries_until_the_deadline() {
     cluster.running().into_iter().filter(|node| *node != alone).for_each(|node| cluster.kill(node));
     let address = cluster.address_of(alone);
     // The controller has stepped down by the end of this wait.
-    wait_until("nobody has answered it for long", || {
+    wait_until("its peers to time out", || {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis();
         let topics =
             json!([{"TopicName": "__cluster_metadata", "Partitions": [{"PartitionIndex": 0}]}]);

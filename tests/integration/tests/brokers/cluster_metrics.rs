@@ -27,8 +27,10 @@ fn sum(cluster: &TestCluster, series: &str) -> f64 {
 }
 
 /// Leadership counters follow the leader's claims, which it publishes in the background.
-fn wait_for_count_above(cluster: &TestCluster, node: i32, series: &str, floor: f64) {
-    wait_until(series, || (metric_value(&scrape(cluster, node), series)? > floor).then_some(()));
+fn wait_for_count_above(cluster: &TestCluster, node: i32, series: &str, threshold: f64) {
+    wait_until(series, || {
+        (metric_value(&scrape(cluster, node), series)? > threshold).then_some(())
+    });
 }
 
 #[tokio::test]
@@ -177,7 +179,7 @@ async fn there_is_no_spare_follower_while_min_isr_needs_all_replicas() {
             return;
         }
     }
-    panic!("nobody is spared in {ROUNDS_MAX} rounds");
+    panic!("no broker is spared in {ROUNDS_MAX} rounds");
 }
 
 /// Sets the throttle as `kafka-reassign-partitions --throttle` does: rates on the brokers, replicas on the

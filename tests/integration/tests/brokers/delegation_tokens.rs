@@ -210,7 +210,7 @@ async fn an_expired_token_is_removed_from_the_metadata() {
     assert_eq!(brief.max_timestamp_ms, brief.issue_timestamp_ms + 1);
     let began = Instant::now();
     while !visible_owners(&mut ann, None).await.is_empty() {
-        assert!(began.elapsed() < TIMEOUT, "nobody takes it away");
+        assert!(began.elapsed() < TIMEOUT, "the token is not removed");
         // Paces a poll of the cluster.
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

@@ -274,7 +274,7 @@ async fn an_emptied_disk_gets_its_vote_only_from_a_majority() {
     {
         // Only one of the three voters is up, and a node with a wiped disk does not count towards a majority.
         let start = tokio::time::timeout(Duration::from_secs(8), cluster.start_node(3));
-        assert!(start.await.is_err(), "nobody decides");
+        assert!(start.await.is_err(), "there is no quorum");
     }
     cluster.start_node(2).await.unwrap();
     cluster.start_node(3).await.unwrap();

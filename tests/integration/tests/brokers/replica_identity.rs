@@ -227,7 +227,9 @@ async fn an_unclean_election_reports_the_loss_and_old_replicas_follow() {
     cluster.kill(2);
     cluster.kill(3);
     start_with_retries(&mut cluster, 1).await;
-    wait_until("nobody to lead", || (partition(&bootstrap)["LeaderId"] == -1).then_some(()));
+    wait_until("the partition to be leaderless", || {
+        (partition(&bootstrap)["LeaderId"] == -1).then_some(())
+    });
     let message = wait_until("the election", || match elect_unclean(&bootstrap) {
         (0, message) => Some(message),
         _ => None,

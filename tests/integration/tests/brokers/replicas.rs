@@ -99,7 +99,7 @@ async fn a_consumer_is_sent_to_an_in_sync_replica_in_its_rack() {
         ("its own rack", 11, leader_rack, 0),
         ("no replica's rack", 11, "nowhere", 0),
         ("no rack", 11, "", 0),
-        ("an offset that nobody has", 11, rack, 2),
+        ("an offset that no replica has", 11, rack, 2),
     ] {
         let response = fetch(address, version, rack, offset);
         assert_eq!(response["PreferredReadReplica"], -1, "{what}: {response}");
@@ -177,7 +177,7 @@ async fn acks_all_honours_a_min_isr_above_the_majority() {
         let end = fetch(&address, 10, "", 0)["HighWatermark"].clone();
         assert_eq!(produce(&address, -1, &records, 60_000), NOT_ENOUGH_REPLICAS);
         assert_eq!(fetch(&address, 10, "", 0)["HighWatermark"], end, "before it is appended");
-        assert_eq!(produce(&address, 1, &records, 60_000), NONE, "acks=1 asks for nobody else");
+        assert_eq!(produce(&address, 1, &records, 60_000), NONE, "acks=1 waits for no follower");
         cluster.start_node(dead).await.unwrap();
         if code == NOT_ENOUGH_REPLICAS_AFTER_APPEND {
             return;
@@ -218,7 +218,7 @@ async fn epochs_end_where_the_next_leader_began() {
     };
     assert_eq!(ends(-1, before), [NONE, before, 2], "where the first leader's records end");
     assert_eq!(ends(after, after), [NONE, after, 3], "the end of the log");
-    assert_eq!(ends(-1, after + 1), [NONE, -1, -1], "nobody led then");
+    assert_eq!(ends(-1, after + 1), [NONE, -1, -1], "that epoch had no leader");
     assert_eq!(ends(before, before)[0], FENCED_LEADER_EPOCH);
     assert_eq!(ends(after + 1, before)[0], UNKNOWN_LEADER_EPOCH);
 }
@@ -231,7 +231,9 @@ async fn an_unclean_election_is_rejected_while_a_dead_replica_is_unfenced() {
     let dead = cluster.leader("t", 0).await.unwrap();
     cluster.kill(dead);
     let asked = cluster.address_of(cluster.running()[0]).to_owned();
-    wait_until("nobody to lead", || (partition(&asked, "t")["LeaderId"] == -1).then_some(()));
+    wait_until("the partition to be leaderless", || {
+        (partition(&asked, "t")["LeaderId"] == -1).then_some(())
+    });
     let body = json!({
         "ElectionType": 1, "TimeoutMs": 30_000,
         "TopicPartitions": [{"Topic": "t", "Partitions": [0]}],

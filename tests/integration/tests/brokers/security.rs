@@ -120,7 +120,10 @@ async fn an_administrator_creates_a_user_and_grants_it_an_acl() {
     ])
     .await;
     assert!(connect(&broker, &as_user(Mechanism::Plain, "admin", "falsch")).await.is_err());
-    assert!(connect(&broker, &as_user(SCRAM, "ann", "anders")).await.is_err(), "nobody made her");
+    assert!(
+        connect(&broker, &as_user(SCRAM, "ann", "anders")).await.is_err(),
+        "the user does not exist"
+    );
     let mut admin = connect(&broker, &as_user(Mechanism::Plain, "admin", "geheim")).await.unwrap();
     let made = call(&mut admin, 0, &password("ann", "anders")).await;
     assert_eq!(made.results[0].error_code, 0);
@@ -288,7 +291,7 @@ async fn failed_authentication_closes_the_connection() {
     let refused = call(&mut ann, 2, &word("\0admin\0falsch")).await;
     assert_eq!(refused.error_code, ErrorCode::SaslAuthenticationFailed.code());
     assert!(began.elapsed() >= Duration::from_millis(50), "a failed login is delayed");
-    assert_eq!(ann.read(&mut [0; 1]).await.unwrap(), 0, "nobody tries passwords on it");
+    assert_eq!(ann.read(&mut [0; 1]).await.unwrap(), 0, "the connection is closed");
     broker.shutdown().await;
     let text = std::fs::read_to_string(&path).unwrap();
     let refused = text.lines().filter(|line| line.contains(r#""event":"login","allowed":false"#));
@@ -499,7 +502,7 @@ fn every_api_has_an_authorization_scenario() {
         let name = &Schemas::get().request(key).name;
         assert!(
             authorization::covers(name),
-            "{name} has no row in tests/differential's table of rights"
+            "{name} has no row in tests/differential's authorization table"
         );
     }
 }

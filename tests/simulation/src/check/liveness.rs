@@ -141,6 +141,6 @@ mod tests {
         assert_eq!(returns(&[1, 2], 9), 1);
         assert_eq!(returns(&[1, 2], 10), 0);
         assert_eq!(returns(&[1, 2, 3], 9), 0, "a member may lag");
-        assert_eq!(returns(&[], 9), 0, "a guess drops nobody");
+        assert_eq!(returns(&[], 9), 0, "a guess drops no replica");
     }
 }

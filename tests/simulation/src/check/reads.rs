@@ -84,7 +84,7 @@ fn check_poll(
     let node = poll.node;
     if poll.log_start > state.delete_requested {
         let message = format!(
-            "{tp:?} node {node}: log start {} although nobody asked to delete beyond {}",
+            "{tp:?} node {node}: log start {} although no client asked to delete beyond {}",
             poll.log_start, state.delete_requested
         );
         findings.add("C14", message);

@@ -86,7 +86,7 @@ impl<'a> Checker<'a> {
         for (offset, value) in &poll.records {
             let found = self.by_value.get(value).and_then(|found| self.transactions.get(*found));
             let reason = match found.map(|transaction| transaction.outcome) {
-                None => "nobody had asked to commit",
+                None => "no commit was requested",
                 Some(Kind::Fail) => "was aborted",
                 Some(_) => continue,
             };

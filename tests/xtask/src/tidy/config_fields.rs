@@ -21,7 +21,7 @@ pub(super) fn check(sources: &[Source]) -> Vec<Problem> {
             }
             if let Some(field) = declared_field(code).filter(|field| !read.contains(*field)) {
                 let message = format!(
-                    "nobody reads {field}: read it, or drop it and declare its key as accepted"
+                    "no code reads {field}: read it, or drop it and declare its key as accepted"
                 );
                 problems.push(Problem::at(source, line, message));
             }
@@ -68,7 +68,7 @@ mod tests {
         ];
         let problems = check(&sources);
         assert_eq!(problems.len(), 1);
-        assert!(problems[0].message.starts_with("nobody reads unused"));
+        assert!(problems[0].message.starts_with("no code reads unused"));
         assert_eq!(problems[0].line, 3);
     }
 }

@@ -234,7 +234,7 @@ async fn a_new_leader_recovers_state_and_reissues_actions() {
     );
     let _again = fixture.lead().await;
     adder.runtime.sync_with_leadership();
-    assert_eq!(adder.next_action().await, 2, "nobody said that it is done");
+    assert_eq!(adder.next_action().await, 2, "completion was not reported");
     assert_eq!(adder.next_action().await, 4);
     adder.runtime.notify((first.partition, first.epoch), now(), Input::Confirmed(2));
     assert_eq!(adder.add(8).await, Ok(15));

@@ -86,7 +86,7 @@ fn a_new_leader_knows_its_end_once_its_high_watermark_has_come_to_its_epoch() {
     assert_eq!(look_up(LATEST, behind), None, "the leader before may have said 2");
     assert_eq!(look_up(150, behind), None);
     assert_eq!(look_up(MAX_TIMESTAMP, behind), None);
-    assert_eq!(look_up(100, behind), Some(0), "nobody takes that back");
+    assert_eq!(look_up(100, behind), Some(0), "that result is final");
     assert_eq!(look_up(EARLIEST, behind), Some(0));
     assert_eq!(look_up(LATEST, Offset(2)), Some(2));
     assert_eq!(look_up(150, Offset(2)), Some(1));

@@ -44,7 +44,7 @@ fn invalid_requests_are_rejected() {
             JoinRequest { client_id: "x".repeat(40_000).into(), ..old_join("") },
             GroupError::InvalidRequest,
         ),
-        (rejoin("c", "stranger"), GroupError::UnknownMemberId),
+        (rejoin("c", "unknown"), GroupError::UnknownMemberId),
     ];
     for (request, expected) in cases {
         assert_eq!(join_error(&mut fixture, request), expected);

@@ -234,7 +234,7 @@ fn a_group_with_custom_user_data_stays_classic() {
         assert_eq!(fixture.synced(token).error, None);
         let rejected = fixture.send(joining("new", &["t"])).unwrap_err();
         assert_eq!(rejected.error, GroupError::GroupIdNotFound, "{protocol}");
-        assert_eq!(fixture.heartbeat(&id, 1), Ok(()), "nobody notices");
+        assert_eq!(fixture.heartbeat(&id, 1), Ok(()), "the member is unaffected");
     }
     let mut fixture = Fixture::new();
     fixture.topic("t", 2);

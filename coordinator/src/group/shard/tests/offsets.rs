@@ -159,7 +159,7 @@ fn a_restore_ignores_membership_and_keeps_existing_offsets() {
     restore(&mut fixture, "t", 7);
     restore(&mut fixture, "u", 8);
     assert_eq!((fixture.fetch("t", 0), fixture.fetch("u", 0)), (9, 8));
-    assert_eq!(fixture.heartbeat(&ids[0], 1), Ok(()), "nobody rejoins for it");
+    assert_eq!(fixture.heartbeat(&ids[0], 1), Ok(()), "it causes no rebalance");
     fixture.restart();
     assert_eq!((fixture.fetch("t", 0), fixture.fetch("u", 0)), (9, 8));
 }
@@ -273,7 +273,7 @@ fn old_clients_set_the_offset_retention() {
     fixture.commit(short).unwrap();
     fixture.restart();
     fixture.advance(Duration::from_secs(599));
-    assert_eq!(fixture.fetch("t", 0), 1, "nobody looked yet");
+    assert_eq!(fixture.fetch("t", 0), 1, "no check has run yet");
     fixture.advance(Duration::from_secs(1));
     assert_eq!(fixture.fetch("t", 0), -1);
 }

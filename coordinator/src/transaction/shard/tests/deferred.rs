@@ -26,7 +26,7 @@ fn the_next_transaction_begins_in_the_step_that_completes_the_last() {
     assert_eq!(fixture.state(), TransactionState::Ongoing);
     assert_eq!(fixture.shard.transactions[ID].partitions, partitions(&[("t", &[1, 2])]));
     fixture.advance(MAX_WAIT);
-    assert_eq!(fixture.late.len(), 2, "nobody is answered twice");
+    assert_eq!(fixture.late.len(), 2, "no request is answered twice");
 }
 
 #[test]
