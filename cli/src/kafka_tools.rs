@@ -33,54 +33,78 @@ const KAFKA_VERSION: &str = "4.4.0";
 
 struct Tool {
     name: &'static str,
+    /// The arguments of the example in `--help`.
+    example: &'static str,
     spec: Spec,
     run: for<'a> fn(&'a Options) -> LocalBoxFuture<'a, ToolResult>,
 }
 
+impl Tool {
+    fn help(&self) -> String {
+        format!("{}\n\nExample:\n  ottla {} {}", self.spec.help(), self.name, self.example)
+    }
+}
+
 const TOOLS: &[Tool] = &[
-    Tool { name: "kafka-acls", spec: acls::SPEC, run: |o| Box::pin(until_signal(acls::run(o))) },
+    Tool {
+        name: "kafka-acls",
+        example: "--bootstrap-server localhost:9092 \
+                  --add --allow-principal User:ann --producer --topic orders",
+        spec: acls::SPEC,
+        run: |o| Box::pin(until_signal(acls::run(o))),
+    },
     Tool {
         name: "kafka-broker-api-versions",
+        example: "--bootstrap-server localhost:9092",
         spec: cluster::API_VERSIONS,
         run: |o| Box::pin(until_signal(cluster::api_versions(o))),
     },
     Tool {
         name: "kafka-cluster",
+        example: "cluster-id --bootstrap-server localhost:9092",
         spec: cluster::CLUSTER,
         run: |o| Box::pin(until_signal(cluster::cluster_id(o))),
     },
     Tool {
         name: "kafka-configs",
+        example: "--bootstrap-server localhost:9092 \
+                  --alter --topic orders --add-config retention.ms=86400000",
         spec: configs::SPEC,
         run: |o| Box::pin(until_signal(configs::run(o))),
     },
     Tool {
         name: "kafka-console-consumer",
+        example: "--bootstrap-server localhost:9092 --topic orders --from-beginning",
         spec: consumer::SPEC,
         run: |o| Box::pin(consumer::run(o)),
     },
     Tool {
         name: "kafka-console-producer",
+        example: "--bootstrap-server localhost:9092 --topic orders",
         spec: producer::SPEC,
         run: |o| Box::pin(producer::run(o)),
     },
     Tool {
         name: "kafka-consumer-groups",
+        example: "--bootstrap-server localhost:9092 --describe --group billing",
         spec: groups::SPEC,
         run: |o| Box::pin(until_signal(groups::run(o))),
     },
     Tool {
         name: "kafka-get-offsets",
+        example: "--bootstrap-server localhost:9092 --topic orders",
         spec: offsets::SPEC,
         run: |o| Box::pin(until_signal(offsets::run(o))),
     },
     Tool {
         name: "kafka-metadata-quorum",
+        example: "--bootstrap-server localhost:9092 describe --status",
         spec: cluster::QUORUM,
         run: |o| Box::pin(until_signal(cluster::quorum(o))),
     },
     Tool {
         name: "kafka-topics",
+        example: "--bootstrap-server localhost:9092 --create --topic orders --partitions 3",
         spec: topics::SPEC,
         run: |o| Box::pin(until_signal(topics::run(o))),
     },
@@ -111,7 +135,7 @@ fn run(tool: &Tool, arguments: impl Iterator<Item = OsString>) -> ToolResult {
         return Ok(());
     }
     if options.has("help") {
-        return Err(ToolError::Usage(tool.spec.help()));
+        return Err(ToolError::Usage(tool.help()));
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(ToolError::failed)?;
@@ -126,5 +150,25 @@ async fn until_signal(work: impl Future<Output = ToolResult>) -> ToolResult {
     tokio::select! {
         outcome = Box::pin(work) => outcome,
         () = shutdown_signal() => Err(ToolError::Interrupted),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_help_ends_with_an_example_that_the_tool_parses() {
+        for tool in TOOLS {
+            let Err(ToolError::Usage(help)) = run(tool, std::iter::once("--help".into())) else {
+                panic!("{} has no help", tool.name);
+            };
+            let start = format!("Example:\n  ottla {} ", tool.name);
+            let (_, example) = help.split_once(&start).expect(tool.name);
+            let arguments: Vec<String> = example.split(' ').map(str::to_owned).collect();
+            let options = Options::parse(&tool.spec, &arguments).expect(tool.name);
+            assert!(options.has("bootstrap-server"), "{help}");
+            assert_eq!(options.positionals.len(), usize::from(tool.spec.has_subcommands), "{help}");
+        }
     }
 }
