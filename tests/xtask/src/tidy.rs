@@ -16,6 +16,7 @@ mod banned_calls;
 mod config_fields;
 mod leftovers;
 mod names;
+mod references;
 mod sizes;
 
 /// One violation of a rule.
@@ -40,9 +41,13 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Every problem of the repository.
-pub(crate) fn check(root: &Path) -> Result<Vec<String>> {
-    Ok(check_sources(&sources(root)?).iter().map(ToString::to_string).collect())
+/// Every problem of the repository. Each of `test_filters` must select a test.
+pub(crate) fn check(root: &Path, test_filters: &[&str]) -> Result<Vec<String>> {
+    let sources = sources(root)?;
+    let mut problems = check_sources(&sources);
+    problems.extend(references::check_test_filters(&sources, test_filters));
+    problems.extend(references::check_log_aliases(root, &sources)?);
+    Ok(problems.iter().map(ToString::to_string).collect())
 }
 
 /// Scans every Rust file of the repository, and marks test-only code.

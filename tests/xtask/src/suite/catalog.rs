@@ -74,7 +74,7 @@ pub(super) const STEPS: &[Step] = &[
         about: "sizes, headers, names, banned calls, the API table",
         suite: Suite::Quick,
         tools: &[],
-        action: Action::Check(tidy::check),
+        action: Action::Check(|root| tidy::check(root, LONG_TESTS)),
     },
     Step {
         name: "layering",
