@@ -41,7 +41,7 @@ usage: ottla-simulation run  <scenario> <seed> [options]
        ottla-simulation soak <scenario> <first seed> <seeds> [--jobs N] [options]
        ottla-simulation check <history.jsonl>
 scenarios: single, holes, rot; cluster, torn, decay, restarts, churn,
-           elections, members, repeats, absences, gone, spares,
+           elections, members, repeats, absences, gone, spares, balancing,
            copies, handovers, ends, markers; queue, queues;
            tier, tiers, losses, archives, topics;
            restore, restores, cut-off;
@@ -145,6 +145,7 @@ fn scenario_config(scenario: &str) -> Option<ScenarioConfig> {
             pattern: FaultPattern::Isolation,
             ..base(3)
         },
+        "balancing" => ScenarioConfig { balancing: true, ..base(3) },
         "copies" => transactional(1),
         "handovers" => ScenarioConfig { replays: Replays::Sometimes, ..transactional(3) },
         "ends" => ScenarioConfig { pattern: FaultPattern::TransactionEnds, ..transactional(3) },

@@ -2,6 +2,7 @@
 //!
 //! This file has a run's options and builds its outcome. It contains no broker logic.
 
+mod balancing;
 pub mod brokers;
 pub mod lasting_faults;
 mod replicas;

@@ -91,6 +91,15 @@ fn reassignments_and_voter_changes_lose_nothing() {
     assert_seeds_pass("members", 1, 12);
 }
 
+/// With seed 1 the cluster grows to five brokers. With seed 2 it grows to four and loses one.
+#[test]
+fn the_balancer_converges_after_faults_and_then_moves_nothing() {
+    assert_seeds_pass("balancing", 1, 1);
+    let [first, second] = [0, 1].map(|_| simulation(&["run", "balancing", "2"]));
+    assert!(first.status.success(), "{}", text(&first));
+    assert_eq!(text(&first), text(&second), "balancing 2: two processes, two histories");
+}
+
 #[test]
 fn a_share_group_delivers_each_record_until_it_is_finished() {
     assert_seeds_pass("queue", 1, 12);

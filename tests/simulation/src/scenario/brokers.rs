@@ -16,7 +16,7 @@ use turmoil::{Builder, Sim};
 use super::lasting_faults::{self, Fault};
 use super::restore::{self, Loss};
 use super::tiered_storage::EvictionMonitor;
-use super::{Outcome, RunOptions, RunStats, replicas};
+use super::{Outcome, RunOptions, RunStats, balancing, replicas};
 use crate::check::Violation;
 use crate::churn::{Churn, ChurnTask};
 use crate::client::{Connection, PORT};
@@ -83,6 +83,8 @@ pub struct ScenarioConfig {
     pub loss: Option<Loss>,
     /// One long-lasting fault replaces all others.
     pub lasting: Option<Fault>,
+    /// The balancer runs, and the seed chooses how many brokers join the first three.
+    pub balancing: bool,
 }
 
 impl ScenarioConfig {
@@ -106,6 +108,7 @@ impl ScenarioConfig {
             multi_topic_share: false,
             loss: None,
             lasting: None,
+            balancing: false,
         }
     }
 
@@ -172,6 +175,9 @@ impl Machine {
 pub fn run(plan: &RunOptions, config: ScenarioConfig) -> Outcome {
     if let Some(loss) = config.loss {
         return restore::run(plan, config, loss);
+    }
+    if config.balancing {
+        return balancing::run(plan, config);
     }
     if let Some(fault) = config.lasting {
         return lasting_faults::run(plan, config, fault);
@@ -372,7 +378,7 @@ pub(super) fn wait_for_replicas(
 }
 
 /// Starts the producers, readers, group members and final reads, each client on a separate host.
-fn spawn_clients(
+pub(super) fn spawn_clients(
     sim: &mut Sim<'_>,
     workloads: &[Workload],
     random: &mut Random,
@@ -638,7 +644,6 @@ fn broker_options(machine: &Machine) -> Result<BrokerOptions, Box<dyn std::error
         "offsets.topic.num.partitions=2".to_owned(),
         "group.min.session.timeout.ms=100".to_owned(),
         "group.initial.rebalance.delay.ms=100".to_owned(),
-        "ottla.balance=off".to_owned(),
         format!("offsets.topic.replication.factor={}", config.voters()),
         "transaction.state.log.num.partitions=2".to_owned(),
         format!("transaction.state.log.replication.factor={}", config.voters()),
@@ -646,6 +651,7 @@ fn broker_options(machine: &Machine) -> Result<BrokerOptions, Box<dyn std::error
         "transaction.abort.timed.out.transaction.cleanup.interval.ms=500".to_owned(),
         format!("ottla.replica.gather.ms={gather}"),
     ];
+    settings.extend(balancing::settings(config));
     if config.deletes_old_records {
         settings.push("log.retention.check.interval.ms=300".to_owned());
         settings.push("log.cleaner.backoff.ms=300".to_owned());
@@ -731,7 +737,7 @@ fn tiered_storage_settings(machine: &Machine) -> Vec<String> {
 /// The settings for a static or a dynamic metadata quorum.
 fn quorum_settings(&Machine { id, first_id, config, .. }: &Machine) -> Vec<String> {
     let voters = first_id..first_id + config.voters();
-    if config.churn == Churn::ReplicasAndVoters || config.lasting.is_some() {
+    if config.churn == Churn::ReplicasAndVoters || config.lasting.is_some() || config.balancing {
         let all: Vec<String> = voters.map(|id| format!("n{id}:{CONTROLLER_PORT}")).collect();
         let here = format!("PLAINTEXT://n{id}:{PORT},CONTROLLER://n{id}:{CONTROLLER_PORT}");
         vec![
