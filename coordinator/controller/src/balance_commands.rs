@@ -14,6 +14,7 @@ use super::error::ControllerError;
 use super::image::MetadataImage;
 use super::reassignments::{FactorChange, reassign};
 use super::record::MetadataRecord;
+use super::topic_name;
 
 /// One step of a plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,6 +89,10 @@ impl PlannedChange {
         let change = reassign(image, context, name, target.as_deref(), FactorChange::Allowed)?;
         if change.is_empty() {
             return Ok(false);
+        }
+        // Groups and transactions need their replicas on a full cluster too.
+        if !topic_name::is_internal(name.0) {
+            context.admit_replicas(image, change.adding.as_deref().unwrap_or_default())?;
         }
         // A new order of the same replicas is complete at once.
         let is_ongoing = change.adding.is_some() || change.removing.is_some();

@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 
 use ottla_protocol::model::{NodeId, PartitionId, Uuid};
 
+use super::assignment;
 use super::decide::{Command, DecideContext, Decision};
 use super::elections::{Goal, as_set, choose_leader};
 use super::error::ControllerError;
 use super::image::{MetadataImage, NO_LEADER, PartitionImage, TopicImage};
 use super::record::{MetadataRecord, PartitionChange};
-use super::{assignment, topic_name};
 
 /// Starts, changes or cancels reassignments (AlterPartitionReassignments).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -145,10 +145,6 @@ pub(super) fn reassign(
         Some(target) => start(image, state, target, factor_change)?,
         None => revert(state, topic, partition)?,
     };
-    // Groups and transactions need their replicas on a full cluster too.
-    if !topic_name::is_internal(topic) {
-        context.admit_replicas(image, &wanted.adding)?;
-    }
     Ok(wanted.change(image, context, state, PartitionChange::new(known.id, partition)))
 }
 

@@ -147,7 +147,7 @@ fn a_leaving_broker_is_unregistered_once_it_is_empty_and_stopped() {
 }
 
 #[test]
-fn a_reassignment_respects_the_partition_limit() {
+fn only_the_balancers_moves_respect_the_partition_limit() {
     let (mut cluster, _) = grown();
     let limits = BrokerLimits { replicas: Some(0), ..BrokerLimits::default() };
     let registration = RegisterBroker {
@@ -159,6 +159,8 @@ fn a_reassignment_respects_the_partition_limit() {
         directories: vec![Uuid::from_u128(333)],
     };
     cluster.run(registration).unwrap();
-    let refused = by_hand(&mut cluster, Some(nodes(&[3])));
+    cluster.set_state(3, BrokerState::Active);
+    let refused = cluster.run(plan(&cluster, &[3])).remove(0);
     assert!(matches!(refused, Err(ControllerError::BrokerFull(_))), "{refused:?}");
+    by_hand(&mut cluster, Some(nodes(&[3]))).unwrap();
 }
