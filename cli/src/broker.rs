@@ -25,7 +25,7 @@ pub(crate) enum BrokerCommand {
     List,
     /// Check that a broker can stop without an outage; exit code 3 if it cannot
     MayStop(may_stop::MayStopArgs),
-    /// Start maintenance: move leadership away from a broker, and keep its replicas while it is down
+    /// Move leadership away from a broker; unless balancing is off, this starts its maintenance
     Drain(DrainArgs),
     /// End a broker's maintenance, or cancel its removal
     Resume {
@@ -71,6 +71,9 @@ pub(crate) struct ApisArgs {
 #[derive(Args, Debug)]
 pub(crate) struct DrainArgs {
     id: i32,
+    /// Start maintenance even with balancing off, and end no other broker's
+    #[arg(long)]
+    maintenance: bool,
     /// Wait until the leaderships have moved
     #[arg(long)]
     wait: bool,
@@ -83,10 +86,10 @@ pub(crate) struct RemoveArgs {
     /// The node.id of each broker
     #[arg(value_name = "ID", required = true)]
     ids: Vec<i32>,
-    /// Start the removal and return
-    #[arg(long, conflicts_with = "wait")]
-    no_wait: bool,
-    /// Wait until the replicas have moved; the default, except on Kafka and earlier releases
+    /// Skip ids that never joined the cluster
+    #[arg(long)]
+    if_exists: bool,
+    /// Wait until the replicas and the vote have moved
     #[arg(long)]
     wait: bool,
     #[command(flatten)]

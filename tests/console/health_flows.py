@@ -31,7 +31,7 @@ def cluster_health(stage: Stage) -> None:
     stage.run(broker, "config", "set", "--broker", "3", "follower.replication.throttled.rate=1000")
     stage.run(broker, "config", "set", "--topic", "fragile", "follower.replication.throttled.replicas=*")
     stage.run(broker, *fix)
-    stage.run(broker, "broker", "drain", "2")
+    stage.run(broker, "broker", "drain", "2", "--maintenance")
     expect(page.get_by_role("region", name="Moves")).to_contain_text("manual reassignment")
     expect(page.locator(".load").filter(has_text="Broker 2")).to_contain_text("maintenance")
     stage.accessible(page)

@@ -81,7 +81,9 @@ fn report(snapshot: &Snapshot, visible: &VisibleTopics) -> Response {
     let Snapshot { cluster, settings, now, .. } = snapshot;
     let blockers = ottla_balancer::plan(cluster, settings, *now).blockers;
     let visible = |topic: &str| visible.contains(topic);
-    Response::Report(ottla_balancer::report(cluster, settings, &blockers, *now, &visible))
+    let mut report = ottla_balancer::report(cluster, settings, &blockers, *now, &visible);
+    report.removed_brokers = snapshot.image.removed_brokers().iter().map(|id| id.0).collect();
+    Response::Report(report)
 }
 
 fn may_stop(
@@ -214,7 +216,12 @@ impl Balancer {
                 Ok(Response::Done)
             }
             Request::Resume { broker } => self.resume(NodeId(broker)).await,
-            Request::Remove { brokers } => self.remove(brokers, visible).await,
+            Request::Remove { brokers, if_exists } => {
+                if !if_exists {
+                    self.require_known(&brokers)?;
+                }
+                self.remove(brokers, visible).await
+            }
             Request::Unpin { topic, partitions } => {
                 let partitions = partitions.into_iter().map(PartitionId).collect();
                 let command = UnpinPartitions { topic, partitions };
@@ -238,6 +245,15 @@ impl Balancer {
             self.elect_preferred(|_, state| state.preferred_leader() == Some(broker));
         }
         Ok(Response::Done)
+    }
+
+    /// Refuses an id that is neither registered nor that of a removed broker.
+    fn require_known(&self, brokers: &[BrokerId]) -> Result<(), Failure> {
+        let image = self.parts.metadata.image();
+        let removed = image.removed_brokers();
+        let is_unknown = |id: &NodeId| image.broker(*id).is_none() && !removed.contains(id);
+        let unknown = brokers.iter().copied().map(NodeId).find(is_unknown);
+        unknown.map_or(Ok(()), |id| Err(ControllerError::BrokerIdNotRegistered(id).into()))
     }
 
     async fn remove(

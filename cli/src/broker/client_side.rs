@@ -164,6 +164,9 @@ pub(super) async fn remove(context: &Context, args: &RemoveArgs) -> Result<Repor
         );
         return Ok(if quorum.is_ok_and(is_voter) { report.note(voter_note) } else { report });
     }
+    if args.if_exists && code == ErrorCode::BrokerIdNotRegistered {
+        return Ok(report);
+    }
     let target = format!("broker {id}");
     Ok(report.with_errors(vec![Failure::rejected(target, code, error_message.as_deref())]))
 }

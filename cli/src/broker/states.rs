@@ -1,10 +1,13 @@
 //! `ottla broker drain`, `resume` and `remove`: sets a broker's state and waits for its effect.
 //!
 //! The state is in the metadata, so the work continues if the command ends. Clusters without broker states
-//! are served by `client_side`.
+//! are served by `client_side`, and so is a plain drain with balancing off.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use ottla_balancer::admin::{Request, Response};
-use ottla_balancer::{BrokerReport, BrokerState, Liveness};
+use ottla_balancer::{BrokerReport, BrokerState, Liveness, Mode};
 use ottla_client::Client;
 use ottla_client::metadata::PartitionView;
 use ottla_protocol::error_code::ErrorCode;
@@ -23,6 +26,8 @@ pub(super) const STATE_COLUMNS: &[Column] =
 
 /// During a failover a report may predate the command, so one with another state proves no cancellation.
 const MAX_STALE_REPORTS: u32 = 8;
+/// How long a removal without `--wait` waits for an empty, stopped broker to be unregistered.
+const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns whether the cluster knows the request.
 async fn set_state(client: &Client, id: i32, request: &Request) -> Result<bool, Failure> {
@@ -52,10 +57,33 @@ async fn assignments(
     Ok(found)
 }
 
+async fn drain_without_state(context: &Context, args: &DrainArgs) -> Result<Report, Failure> {
+    if args.maintenance {
+        return Err(Failure::usage("--maintenance needs broker states, which this cluster lacks")
+            .fix("upgrade every broker, or leave the option out"));
+    }
+    client_side::drain(context, args).await
+}
+
+/// The running brokers in maintenance without which a partition that `id` leads could get no other leader.
+/// A script that drains and restarts one broker after another needs them at its last broker.
+fn needed_as_leaders(brokers: &[BrokerReport], id: i32, led: &[Reassignment]) -> BTreeSet<i32> {
+    let mut needed = BTreeSet::new();
+    for partition in led {
+        let others = || brokers.iter().filter(|it| it.id != id && partition.from.contains(&it.id));
+        if others().all(|it| it.state == BrokerState::Maintenance) {
+            needed.extend(others().filter(|it| it.liveness == Liveness::Up).map(|it| it.id));
+        }
+    }
+    needed
+}
+
 pub(super) async fn drain(context: &Context, args: &DrainArgs) -> Result<Report, Failure> {
     let (client, id) = (context.client().await?, args.id);
-    let Some(cluster) = balancer::report(&client).await? else {
-        return client_side::drain(context, args).await;
+    let cluster = balancer::report(&client).await?;
+    let Some(cluster) = cluster.filter(|cluster| args.maintenance || cluster.mode != Mode::Off)
+    else {
+        return drain_without_state(context, args).await;
     };
     if !cluster.brokers.iter().any(|broker| broker.id == id) {
         return Err(no_such_broker(id));
@@ -68,15 +96,22 @@ pub(super) async fn drain(context: &Context, args: &DrainArgs) -> Result<Report,
         Request::Drain { broker: id }
     };
     if !set_state(&client, id, &request).await? {
-        return client_side::drain(context, args).await;
+        return drain_without_state(context, args).await;
     }
     let mut report = moves_report("broker drain", &led);
     let count = units::count(led.len(), "partition");
     report.text = Some(format!("broker {id} enters maintenance and stops leading {count}\n"));
+    let needed = needed_as_leaders(&cluster.brokers, id, &led);
     for other in balancer::in_maintenance(&cluster).into_iter().filter(|other| *other != id) {
-        report = report.note(format!(
-            "warning: broker {other} is in maintenance too, and takes no leadership"
-        ));
+        let effect = if args.maintenance || !needed.contains(&other) {
+            "is in maintenance too, and takes no leadership"
+        } else {
+            if !args.dry_run.dry_run {
+                set_state(&client, other, &Request::Resume { broker: other }).await?;
+            }
+            "leaves maintenance, because no other broker can take the leadership"
+        };
+        report = report.note(format!("warning: broker {other} {effect}"));
     }
     if args.dry_run.dry_run {
         return Ok(Report { dry_run: true, ..report });
@@ -121,26 +156,49 @@ pub(super) async fn remove(context: &Context, args: &RemoveArgs) -> Result<Repor
     if let Confirmation::Stop(result) = context.confirm(report.clone(), args.danger, &prompt) {
         return Ok(*result);
     }
-    let unknown = match balancer::send(&client, &Request::Remove { brokers: ids.clone() }).await? {
+    let request = Request::Remove { brokers: ids.clone(), if_exists: args.if_exists };
+    let sent = balancer::send(&client, &request).await;
+    let unknown = match sent.map_err(|failure| failure.with_target(names.join(", ")))? {
         Some(Response::Removing { not_registered }) => not_registered,
         Some(_) => return Err(balancer::bad_response()),
         None => return client_side::remove(context, args).await,
     };
-    let wait = context.wait(!args.no_wait);
+    let wait = removal_wait(context, &client, args).await?;
     if let Err(failure) = wait_for(&client, wait, ids, BrokerState::Leaving).await {
         return Ok(report.with_errors(vec![failure]));
     }
     let cluster = balancer::progress(&client).await?;
     for id in ids {
         let outcome = match cluster.brokers.iter().find(|broker| broker.id == *id) {
-            _ if unknown.contains(id) => "was removed from the cluster earlier, or never joined",
+            _ if unknown.contains(id) && !cluster.removed_brokers.contains(id) => {
+                "is not registered"
+            }
             None => "was removed from the cluster",
-            Some(_) if args.no_wait => "is leaving; repeat this without --no-wait to wait for it",
+            Some(broker) if !args.wait && pending(broker, BrokerState::Leaving).is_some() => {
+                "is leaving; repeat this with --wait to wait until it is empty"
+            }
             Some(_) => "has no replicas and no vote; stop it, and the cluster unregisters it",
         };
         report = report.note(format!("broker {id} {outcome}"));
     }
     Ok(report)
+}
+
+/// Scripts expect an empty, stopped broker to be unregistered when the command ends, also without `--wait`.
+async fn removal_wait(
+    context: &Context,
+    client: &Client,
+    args: &RemoveArgs,
+) -> Result<Wait, Failure> {
+    if args.wait {
+        return Ok(context.wait(args.wait));
+    }
+    let cluster = balancer::progress(client).await?;
+    let mut leaving = cluster.brokers.iter().filter(|broker| args.ids.contains(&broker.id));
+    if leaving.any(|broker| broker.replicas > 0 || broker.liveness != Liveness::Down) {
+        return Ok(Wait::No);
+    }
+    Ok(Wait::Until(Some(Instant::now() + context.settings.timeout.unwrap_or(UNREGISTER_TIMEOUT))))
 }
 
 /// Gives a refused removal the error codes that it has on every cluster, `NO_COPY` and `NO_ROOM`.

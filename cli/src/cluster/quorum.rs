@@ -205,13 +205,13 @@ async fn remove(
     let Some(state) = quorum.voter(args.node) else {
         // Scripts run this after `broker remove`, which may have taken the vote already.
         if let Ok(Some(cluster)) = balancer::report(client).await
-            && cluster
-                .brokers
-                .iter()
-                .all(|one| one.id != args.node || one.state == BrokerState::Leaving)
+            && (cluster.removed_brokers.contains(&args.node)
+                || cluster
+                    .brokers
+                    .iter()
+                    .any(|one| one.id == args.node && one.state == BrokerState::Leaving))
         {
-            let note =
-                format!("{target} has no vote, and is leaving or not registered; nothing to do");
+            let note = format!("{target} has no vote, and is leaving or removed; nothing to do");
             return Ok(Report::table("cluster quorum remove", COLUMNS, Vec::new()).note(note));
         }
         return Err(Failure::item(target, "VOTER_NOT_FOUND", "the node is not a voter"));

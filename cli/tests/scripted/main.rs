@@ -489,6 +489,7 @@ fn without_a_balancer_commands_use_metadata_and_may_stop_never_says_yes() {
     assert_eq!((code, out.lines().count()), (0, 2), "{err}");
     for (line, expected, message) in [
         ("broker drain 1 --dry-run", 0, "dry run"),
+        ("broker drain 1 --maintenance", 2, "needs broker states"),
         ("broker resume 1", 0, "no broker states"),
         ("broker may-stop 1", 1, "UNSUPPORTED"),
         ("broker remove 1 2 --yes", 2, "one broker at a time"),

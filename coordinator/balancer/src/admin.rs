@@ -40,6 +40,9 @@ pub enum Request {
     /// Starts to remove all of these brokers, or none.
     Remove {
         brokers: Vec<BrokerId>,
+        /// Whether an id that never joined is skipped instead of refused.
+        #[serde(default)]
+        if_exists: bool,
     },
     /// Lets the balancer move partitions that a person placed. No topic, or no partitions, means all.
     Unpin {

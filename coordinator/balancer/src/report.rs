@@ -14,6 +14,8 @@ pub struct Report {
     pub mode: Mode,
     pub disk_limit_percent: u8,
     pub brokers: Vec<BrokerReport>,
+    /// The brokers that were removed and have not joined again.
+    pub removed_brokers: Vec<BrokerId>,
     /// The most severe first.
     pub risks: Vec<Risk>,
     /// At most 200 moves of visible topics, the stalled ones first.

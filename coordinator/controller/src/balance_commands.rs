@@ -149,7 +149,9 @@ impl Command for CompleteRemoval {
         if !is_done {
             return Decision::reply_only(false);
         }
-        let Decision { records, reply } = UnregisterBroker { id: self.id }.decide(image, context);
+        let Decision { mut records, reply } =
+            UnregisterBroker { id: self.id }.decide(image, context);
+        records.extend(image.removed_record(self.id));
         Decision { records, reply: reply.is_ok() }
     }
 }

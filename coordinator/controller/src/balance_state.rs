@@ -112,6 +112,19 @@ impl MetadataImage {
         self.update(CLUSTER, format!("observer.{node}"), Some("true".to_owned()))
     }
 
+    /// The brokers that the balancer unregistered and that have not joined again. They tell a repeated
+    /// removal from a mistyped id.
+    #[must_use]
+    pub fn removed_brokers(&self) -> Vec<NodeId> {
+        let keys = self.configs(&resource(CLUSTER)).into_iter().flat_map(|values| values.keys());
+        let ids = keys.filter_map(|key| key.strip_prefix("removed.")?.parse().ok().map(NodeId));
+        ids.filter(|id| self.broker(*id).is_none()).collect()
+    }
+
+    pub(super) fn removed_record(&self, broker: NodeId) -> Option<MetadataRecord> {
+        self.update(CLUSTER, format!("removed.{broker}"), Some("true".to_owned()))
+    }
+
     /// The records that let a later broker with this id start without this one's state.
     pub(super) fn forget_broker_records(&self, broker: NodeId) -> Vec<MetadataRecord> {
         let keys = [format!("state.{broker}"), format!("observer.{broker}")];

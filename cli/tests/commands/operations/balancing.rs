@@ -27,9 +27,9 @@ fn a_single_broker_is_healthy_but_fails_the_strict_check() {
 fn maintenance_lasts_until_resume_and_only_one_broker_may_stop() {
     let mut cluster = three_brokers().start_blocking().unwrap();
     await_success(&cluster, "topic create t:3:3");
-    await_success(&cluster, "broker drain 1 --dry-run");
+    await_success(&cluster, "broker drain 1 --maintenance --dry-run");
     assert_eq!(items(&cluster, "broker list")[0]["state"], "active");
-    await_success(&cluster, "broker drain 1 --wait --timeout 60s");
+    await_success(&cluster, "broker drain 1 --maintenance --wait --timeout 60s");
     assert!(await_success(&cluster, "partition elect").err.contains("broker resume 1"));
     assert!(await_success(&cluster, "partition rebalance").err.contains("ends the maintenance"));
     assert_eq!(items(&cluster, "broker list")[0]["state"], "maintenance");
@@ -40,6 +40,20 @@ fn maintenance_lasts_until_resume_and_only_one_broker_may_stop() {
     cluster.kill(3);
     let refused = run_until(&cluster, "broker may-stop 2", |output| output.code == 3);
     assert!(refused.out.starts_with("broker 2 must not stop\n  "), "{}", refused.out);
+}
+
+#[test]
+fn a_script_can_drain_one_broker_after_another_without_resume() {
+    for (mode, last_state) in [("off", "active"), ("on", "maintenance")] {
+        let cluster = three_brokers().config("ottla.balance", mode).start_blocking().unwrap();
+        await_success(&cluster, "topic create t:3:3");
+        for id in 1..=3 {
+            await_success(&cluster, &format!("broker drain {id} --wait --timeout 20s"));
+        }
+        let brokers = items(&cluster, "broker list");
+        assert_eq!(brokers[0]["state"], "active", "{mode}");
+        assert_eq!(brokers[2]["state"], last_state, "{mode}");
+    }
 }
 
 #[test]
@@ -75,10 +89,14 @@ fn a_waiting_removal_survives_the_loss_of_the_controller_that_it_connected_to() 
     ] {
         await_success(&cluster, &format!("config set {setting}"));
     }
+    let started = await_success(&cluster, &format!("broker remove {leaving} --yes --timeout 20s"));
+    assert!(started.err.contains("is leaving"), "it waits only with --wait: {}", started.err);
     let brokers = items(&cluster, "broker list");
     let address = &brokers.iter().find(|broker| broker["id"] == controller).unwrap()["address"];
-    let line =
-        format!("broker remove {leaving} --yes --timeout 90s -b {}", address.as_str().unwrap());
+    let line = format!(
+        "broker remove {leaving} --yes --wait --timeout 90s -b {}",
+        address.as_str().unwrap()
+    );
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
     command.args(line.split(' ')).env_clear().stdout(Stdio::null()).stderr(Stdio::piped());
     let mut removal = command.spawn().unwrap();

@@ -51,7 +51,7 @@ fn absence(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
         (Liveness::Up, _) => return None,
         (Liveness::Down, BrokerState::Active) => Risk { severity: Severity::Error, ..risk("down") }
             .advise("start it, or remove it if it is lost")
-            .run(format!("ottla broker remove {}", broker.id)),
+            .run(format!("ottla broker remove {} --wait", broker.id)),
         (Liveness::Down, BrokerState::Leaving) => risk("down").advise("wait for its removal"),
         (Liveness::Down, _) => risk("down").advise("start it when its maintenance is done"),
         _ => risk("cut off from the controller").advise("check the network between them"),

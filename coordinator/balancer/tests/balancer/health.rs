@@ -29,7 +29,7 @@ fn every_risk_is_found_and_has_its_fix() {
         kinds.push(kind);
     };
     let enable = "config set --broker default ottla.balance=on";
-    check(BrokerAbsent, "broker remove 3", |one| one.brokers[3].liveness = Liveness::Down);
+    check(BrokerAbsent, "broker remove 3 --wait", |one| one.brokers[3].liveness = Liveness::Down);
     check(Offline, "partition elect --unclean --dry-run orders", |one| first(one).leader = None);
     check(UnderReplicated, "partition list --unhealthy orders", |one| {
         first(one).isr = Some(vec![0, 1])

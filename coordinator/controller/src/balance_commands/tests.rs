@@ -142,7 +142,9 @@ fn a_leaving_broker_is_unregistered_once_it_is_empty_and_stopped() {
     let partition_epoch = epoch(&cluster);
     assert!(cluster.run(CompleteReassignment { topic_id, partition: FIRST, partition_epoch }));
     assert!(cluster.run(CompleteRemoval { id: NodeId(0) }));
+    assert_eq!(cluster.image.removed_brokers(), [NodeId(0)]);
     cluster.add_broker(0, None);
+    assert!(cluster.image.removed_brokers().is_empty());
     assert_eq!(cluster.image.admin_state(NodeId(0)), AdminState::Active);
 }
 

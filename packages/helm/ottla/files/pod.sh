@@ -112,7 +112,8 @@ prepare() {
     if ((wanted < current)); then
         mapfile -t ids < <(seq "$wanted" $((current - 1)))
         echo "scaling from $current to $wanted brokers: removing ${ids[*]}"
-        exec ottla broker remove "${ids[@]}" --yes
+        # A pod that was never scheduled has never joined.
+        exec ottla broker remove "${ids[@]}" --yes --wait --if-exists
     fi
     # A broker that was removed moments ago may still be registered as leaving. Other ids are unknown to
     # the cluster, and an unreachable cluster must not prevent adding brokers.

@@ -93,7 +93,7 @@ async fn one_broker_grows_to_three_and_is_then_replaced() {
     };
     await_brokers(at, is_safe).await;
 
-    let remove = || Request::Remove { brokers: vec![1] };
+    let remove = || Request::Remove { brokers: vec![1], if_exists: false };
     let refused = ask(at, remove()).await;
     assert!(matches!(refused, Response::Refused { code: INVALID_REQUEST, .. }), "{refused:?}");
     await_brokers(at, |all| broker(all, 1).state == BrokerState::Active).await;
