@@ -1,7 +1,7 @@
 //! Combines the findings of `cluster health` with the balancer's risks, moves and blockers.
 //!
 //! Invariants: only the client's own checks make a cluster unhealthy, so the exit code means the same on
-//! every cluster. The last line is a bare "healthy" only if no risk is listed.
+//! every cluster. Unless it is unhealthy, the last line of stdout is "healthy", which scripts look for.
 
 use clap::Args;
 use ottla_balancer::{Report as ClusterReport, Risk, RiskKind, Severity};
@@ -63,15 +63,21 @@ pub(super) fn build(
         add_risk(&mut found, risk);
     }
     let healthy = found.iter().all(|finding| finding.severity != "error");
-    let mut text = details(&found, cluster, style);
-    if found.is_empty() {
-        text.push_str("healthy\n");
-    } else if healthy {
-        text.push_str(&format!("healthy, with {}\n", units::count(found.len(), "risk")));
-    }
     let condition_failed = !healthy || args.strict && !found.is_empty();
-    // Scripts know two severities in `findings`. The informational risks are in `risks`.
-    found.retain(|finding| finding.severity != "info");
+    // Every single broker and every upgraded cluster has informational risks. They go to stderr, because
+    // scripts compare stdout with "healthy" and know two severities in `findings`.
+    let summary = (healthy && !found.is_empty()).then(|| {
+        format!("nothing has failed, but the cluster has {}", units::count(found.len(), "risk"))
+    });
+    let notes: Vec<String> = found
+        .extract_if(.., |one| one.severity == "info")
+        .map(|one| format!("risk: {}: {}", one.subject, one.finding))
+        .chain(summary)
+        .collect();
+    let mut text = details(&found, cluster, style);
+    if healthy {
+        text.push_str("healthy\n");
+    }
     let mut item = json!({ "healthy": healthy, "findings": found });
     if let (Some(fields), Value::Object(more)) = (item.as_object_mut(), rows::from_item(&cluster)) {
         fields.extend(more);
@@ -80,7 +86,7 @@ pub(super) fn build(
         healthy.then(|| json!({ "severity": "ok", "subject": null, "finding": "healthy" }));
     let table = verdict.into_iter().chain(rows::from_items(&found)).collect();
     let report = Report::table("cluster health", FINDING_COLUMNS, table);
-    Report { items: vec![item], text: Some(text), condition_failed, ..report }
+    Report { items: vec![item], text: Some(text), notes, condition_failed, ..report }
 }
 
 fn details(found: &[Finding], cluster: Option<&ClusterReport>, style: TableStyle) -> String {
@@ -119,7 +125,13 @@ mod tests {
             assert!(!report.condition_failed);
             assert_eq!(report.items[0]["healthy"], true);
             assert_eq!(report.items[0]["risks"][0]["command"], "fix");
-            assert!(report.text.unwrap().ends_with("`fix`\nhealthy, with 1 risk\n"));
+            let text = report.text.unwrap();
+            if severity == Severity::Info {
+                assert!(text == "healthy\n" && report.notes[0].ends_with("`fix`"), "{text}");
+            } else {
+                assert!(text.ends_with("`fix`\nhealthy\n"), "{text}");
+            }
+            assert!(report.notes.last().unwrap().ends_with("1 risk"));
             assert!(health(Vec::new(), &cluster, strict).condition_failed);
         }
     }

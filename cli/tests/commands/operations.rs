@@ -110,7 +110,7 @@ fn an_offline_partition_is_named_and_the_rest_is_shown() {
     let mut cluster = with_unreplicated_topic();
     let health = await_success(&cluster, "cluster health").out;
     assert!(health.contains("`ottla partition move --to 1,2,3 t`"), "{health}");
-    assert!(health.contains("\nhealthy, with "), "{health}");
+    assert!(health.ends_with("\nhealthy\n"), "{health}");
     cluster.kill(3);
     run_until(&cluster, "cluster health", |output| {
         output.out.contains("partitions 2; broker 3 is down")

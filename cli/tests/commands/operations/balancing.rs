@@ -17,8 +17,9 @@ fn items(cluster: &TestCluster, line: &str) -> Vec<Value> {
 fn a_single_broker_is_healthy_but_fails_the_strict_check() {
     let cluster = TestCluster::builder().start_blocking().unwrap();
     await_success(&cluster, "topic create t");
-    let health = await_success(&cluster, "cluster health").out;
-    assert!(health.contains("one replica") && health.contains("\nhealthy, with "), "{health}");
+    let health = await_success(&cluster, "cluster health");
+    assert_eq!(health.out, "healthy\n");
+    assert!(health.err.contains("one replica"), "{}", health.err);
     assert_eq!(items(&cluster, "cluster health")[0]["healthy"], true);
     assert_eq!(ottla(&cluster, "cluster health --strict").code, 3);
 }
