@@ -84,6 +84,17 @@ impl Registry {
         self.call(RestRequest::new("GET", target, Bytes::new())).await
     }
 
+    /// Like `get`, for a schema that the user did not ask for. The cluster's registry fails quickly, and
+    /// counts as off while `_schemas` is another program's.
+    pub(crate) async fn get_implicitly(&self, target: &str) -> Result<Version, Failure> {
+        let request = RestRequest::new("GET", target, Bytes::new());
+        self.call(RestRequest { is_implicit: true, ..request }).await
+    }
+
+    pub(crate) const fn is_built_in(&self) -> bool {
+        matches!(self.0, Transport::Kafka(_))
+    }
+
     /// Like `get`, with `None` for status 404.
     pub(crate) async fn find<T: DeserializeOwned>(
         &self,

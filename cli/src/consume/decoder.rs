@@ -165,7 +165,7 @@ async fn fetch(registry: &Registry, subject: &str, id: SchemaId) -> Result<Schem
         SchemaId::Number(_) => format!("/schemas/ids/{id}?subject={}", encode(subject)),
         SchemaId::Guid(_) => format!("/schemas/guids/{id}"),
     };
-    let mut version: Version = registry.get(&target).await?;
+    let mut version: Version = registry.get_implicitly(&target).await?;
     if matches!(id, SchemaId::Guid(_)) && !version.references().is_empty() {
         // References are relative to a context, which the response for a GUID does not name.
         let ids: serde_json::Value = registry.get(&format!("{target}/ids")).await?;

@@ -1,15 +1,17 @@
 //! Encodes JSON keys and values with their topic's schemas, in the wire format of Confluent's serializers.
 //!
-//! Invariant: text is sent unencoded only if the topic is known to have no schema for it.
+//! Invariant: text is sent unencoded only if the topic is known to have no schema for it, or with a warning.
 
 use std::collections::BTreeMap;
 
 use clap::Args;
 use ottla_schema::{Json, Schema, wire};
 
+use crate::context::warn;
+use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::registry::version::{LATEST, parse_key};
-use crate::registry::{NO_REGISTRY, NOT_FOUND, Registry};
+use crate::registry::version::{LATEST, Version, parse_key};
+use crate::registry::{NO_REGISTRY, NOT_FOUND, Registry, versions_path};
 
 const RAW_HINT: &str = "--input raw sends lines without a schema";
 
@@ -89,20 +91,34 @@ impl Encoder {
         })
     }
 
+    async fn latest_if_any(&self, subject: &str) -> Result<Option<Version>, Failure> {
+        let target = format!("{}/latest", versions_path(subject));
+        let failure = match self.registry.get_implicitly(&target).await {
+            Ok(version) => return Ok(Some(version)),
+            Err(failure) => failure,
+        };
+        if [NOT_FOUND, NO_REGISTRY].contains(&failure.code.as_str())
+            || self.registry.is_unused().await
+        {
+            return Ok(None);
+        }
+        if failure.exit != Exit::Unreachable || !self.registry.is_built_in() {
+            return Err(failure.fix(RAW_HINT));
+        }
+        let (part, cause) = (self.part, failure.message);
+        warn(&format!("{part}s are sent as they are, without a schema of {subject}: {cause}"));
+        Ok(None)
+    }
+
     async fn look_up(&self, topic: &str) -> Result<Option<TopicSchema>, Failure> {
         let default = || (format!("{topic}-{}", self.part), LATEST);
         let (subject, number) = self.subject.as_deref().map_or_else(default, parse_key);
-        let version = match self.registry.version(&subject, number).await {
-            Ok(version) => version,
-            Err(failure) if self.subject.is_some() || self.message.is_some() => {
-                return Err(failure);
-            }
-            Err(failure) => {
-                let is_absent = [NOT_FOUND, NO_REGISTRY].contains(&failure.code.as_str())
-                    || self.registry.is_unused().await;
-                return if is_absent { Ok(None) } else { Err(failure.fix(RAW_HINT)) };
-            }
+        let version = if self.subject.is_some() || self.message.is_some() {
+            Some(self.registry.version(&subject, number).await?)
+        } else {
+            self.latest_if_any(&subject).await?
         };
+        let Some(version) = version else { return Ok(None) };
         let (label, schema) = (version.label(), self.registry.parse(&version).await?);
         let mut message = wire::FIRST_MESSAGE.to_vec();
         if let Some(wanted) = &self.message {

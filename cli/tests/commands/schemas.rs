@@ -5,6 +5,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use ottla_harness::blocking::TestCluster;
 use serde_json::Value;
 
 const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
@@ -161,6 +162,36 @@ fn without_a_registry_records_are_bytes() {
     dev.prints("ottla schema list", 1, "ottla.schema.registry.listener");
     dev.run(r"ottla topic create t --partitions 1; printf '{}\n\0\0\0\0\1x' | ottla produce t", 0);
     assert_eq!(dev.run("ottla consume t -e", 0), "{}\n\0\0\0\0\x01x\n");
+}
+
+#[test]
+fn with_another_programs_schemas_topic_records_are_bytes() {
+    let other = Dev::start(&[]);
+    other.schema("register t-value long.avsc");
+    let stored = other.run(r"ottla consume _schemas -e -f '%k|%v\n'", 0);
+    for topic in ["_schemas:1 -c cleanup.policy=compact", "_schemas:3"] {
+        let dev = Dev::start(&[]);
+        dev.write("stored", &stored);
+        dev.run(
+            &format!("ottla topic create {topic} && ottla produce _schemas -k '|' < stored"),
+            0,
+        );
+        dev.run(r"ottla topic create t:1; printf 'text\n\0\0\0\0\1\2' | ottla produce t", 0);
+        assert_eq!(dev.run("ottla consume t -e", 0), "text\n\0\0\0\0\x01\x02\n");
+        dev.run("ottla topic delete _schemas --yes", 0);
+    }
+}
+
+#[test]
+fn a_topic_without_a_schema_takes_records_while_the_registry_is_unavailable() {
+    let mut cluster = TestCluster::builder().brokers(3).start_blocking().unwrap();
+    let mut dev = Dev::start(&[]);
+    cluster.bootstrap().clone_into(&mut dev.bootstrap);
+    dev.run("ottla topic create _schemas --assignment 3 -c cleanup.policy=compact", 0);
+    dev.run("ottla topic create t --assignment 1", 0);
+    dev.schema("register other long.avsc");
+    cluster.kill(3);
+    dev.prints("echo text | ottla produce t", 0, "values are sent as they are");
 }
 
 #[test]

@@ -41,6 +41,9 @@ pub struct RestRequest {
     pub target: String,
     pub content_type: Option<String>,
     pub accept: Option<String>,
+    /// Whether `ottla produce` or `consume` looks for a schema that its user did not ask for.
+    #[serde(default)]
+    pub is_implicit: bool,
     #[serde(skip)]
     pub body: Bytes,
 }
@@ -89,7 +92,14 @@ impl RestRequest {
     #[must_use]
     pub fn new(method: &str, target: &str, body: impl Into<Bytes>) -> Self {
         let (method, target) = (method.to_owned(), target.to_owned());
-        Self { method, target, content_type: None, accept: None, body: body.into() }
+        Self {
+            method,
+            target,
+            content_type: None,
+            accept: None,
+            is_implicit: false,
+            body: body.into(),
+        }
     }
 
     /// Wraps this request for a Kafka connection.

@@ -29,6 +29,7 @@ use crate::writer::Writer;
 
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(120);
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+const IMPLICIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How many requests parse or compare schemas at once, besides the writer's.
 const REQUEST_THREADS: usize = 2;
 /// The operation in the metrics for a request that was refused before it was routed.
@@ -177,9 +178,40 @@ impl Registry {
             Ok(routed) => Arc::new(routed),
             Err(response) => return self.counted(UNROUTED, response),
         };
-        let result =
-            self.parts.retry(REQUEST_TIMEOUT, || self.attempt(caller, &request, &routed)).await;
+        // A consumer that waits through an election decodes its records afterwards.
+        let may_wait = !request.is_implicit
+            || routed.kind() == RequestKind::Immutable && self.follower.snapshot().has_own_records;
+        let result = if may_wait || request.method != "GET" {
+            self.parts.retry(REQUEST_TIMEOUT, || self.attempt(caller, &request, &routed)).await
+        } else {
+            Box::pin(self.look_up_once(caller, &routed)).await
+        };
         self.counted(routed.name(), result.unwrap_or_else(|error| error.response()))
+    }
+
+    /// Answers an implicit lookup without retries, so that topics without schemas do not wait for the
+    /// registry. While `_schemas` is another program's, the registry counts as off.
+    async fn look_up_once(
+        &self,
+        caller: &Caller,
+        routed: &Arc<Request>,
+    ) -> Result<RestResponse, RegistryError> {
+        let caught_up = self.parts.within(IMPLICIT_TIMEOUT, self.follower.catch_up()).await;
+        let failure = match caught_up {
+            Some(result) => result.err(),
+            None => Some(RegistryError::unavailable("reading _schemas timed out")),
+        };
+        // Without the topic the answer is 404: the first schema may come while a consumer runs.
+        if self.parts.topics.by_name(TOPIC).is_some() && !self.owns_topic() {
+            return Err(failure
+                .filter(|error| matches!(error, RegistryError::Unavailable(_)))
+                .unwrap_or(RegistryError::Disabled));
+        }
+        let outcome = self.evaluator.evaluate(self.state(), caller, routed).await?;
+        match failure {
+            Some(error) if outcome.response.status == 404 => Err(error),
+            _ => Ok(self.evaluator.respond(caller, outcome)),
+        }
     }
 
     async fn attempt(
