@@ -29,7 +29,7 @@ RUN useradd --uid 1000 --gid 0 --home-dir /var/lib/ottla ottla \
 WORKDIR /opt/kafka
 USER 1000:0
 VOLUME /var/lib/ottla
-EXPOSE 9092 9644 8081
+EXPOSE 9092 9644
 HEALTHCHECK --interval=5s --timeout=3s --start-period=60s --start-interval=200ms CMD ["ottla-healthcheck"]
 ENTRYPOINT ["ottla-entrypoint"]
 CMD ["ottla-server"]
