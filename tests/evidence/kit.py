@@ -97,6 +97,8 @@ class Three:
             address = f"PLAINTEXT://127.0.0.1:{port}"
             own = {"node.id": node, "listeners": f"{address},CONTROLLER://127.0.0.1:{inner}", "controller.listener.names": "CONTROLLER",
                    "controller.quorum.voters": voters, "offsets.topic.replication.factor": 3}
+            # Leaders and replicas must stay in place during a measurement.
+            own["ottla.balance"] = "off"
             self.nodes[node] = Ottla(binary, folder / str(node), own | settings, port)
         self.bootstrap = ",".join(f"127.0.0.1:{port}" for port, _ in ports.values())
 

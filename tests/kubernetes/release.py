@@ -22,7 +22,9 @@ class Release:
         self.client = {"bootstrap.servers": f"ottla.{namespace}.svc.cluster.local:9092"}
         self.values: Json = {
             "image": {"repository": "ottla"}, "restarts": {"minReadySeconds": 1, "mayStopSeconds": 5},
-            "config": {"ottla.balance.interval.ms": 500, "offsets.topic.num.partitions": 3, "group.initial.rebalance.delay.ms": 0},
+            # The pods share the host's disk, which may be nearly full.
+            "config": {"ottla.balance.disk.percent": 100, "ottla.balance.interval.ms": 500,
+                       "offsets.topic.num.partitions": 3, "group.initial.rebalance.delay.ms": 0},
         }
         self.api.call("POST", "/api/v1/namespaces", {"metadata": {"name": namespace, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}})
         wait_for("the default service account", lambda: self.api.items(f"{self.path}/serviceaccounts"))
