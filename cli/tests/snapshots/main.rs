@@ -179,12 +179,19 @@ fn settings() {
 #[test]
 fn cluster() {
     let mut session = Session::start("cluster");
-    // The report has disk use and traffic, which differ between runs.
-    session.run_until("cluster health", "healthy");
-    session.run_until("cluster health --format json", "\"healthy\": true");
+    session.run_without_stderr("cluster health");
     session.run("doctor");
     session.run("broker apis --broker 77");
     session.run("broker apis --columns");
+    session.finish();
+}
+
+#[test]
+fn health() {
+    let mut session = Session::start_embedded("health");
+    // Only the first report is sure to have no traffic rates.
+    session.run("cluster health --format json");
+    session.run("cluster health");
     session.finish();
 }
 
@@ -277,10 +284,13 @@ fn replicas() {
     session.run_until("partition move snap-r:0 --to 1 --wait", "exit 0");
     session.run("partition move snap-r:0 --to 2 --wait --format json");
     session.run_until("partition list snap-r --format tsv", "snap-r\t0\t2\t");
-    // Either of the other brokers may get the replica.
-    session.run_until("partition rebalance --exclude-broker 2 --format tsv", "snap-r\t0\t2\t");
-    session.run_until("partition rebalance --exclude-broker 2 --apply --wait", "is being removed");
-    session.run_until("cluster health", "healthy, with ");
+    session.run("partition rebalance --exclude-broker 2 --format tsv");
+    session.run("partition rebalance --exclude-broker 2 --max-moves 1");
+    session
+        .run_without_stderr("partition rebalance --exclude-broker 2 --apply --wait --format tsv");
+    // The new leader of snap-r may reach the metadata after the reassignment has ended.
+    session.run_until("cluster health", "has 2 risks");
+    session.run("cluster health");
     session.run("cluster quorum --columns");
     session.run("cluster info --columns");
     session.run("broker drain 9");

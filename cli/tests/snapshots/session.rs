@@ -76,6 +76,16 @@ impl Session {
         self.run_with_input(line, "");
     }
 
+    /// Like `run`, without stderr, for a command whose notes depend on timing or on the kind of cluster.
+    pub(crate) fn run_without_stderr(&mut self, line: &str) {
+        let before = self.transcript.len();
+        self.run(line);
+        if let Some(start) = self.transcript[before..].find("--- stderr\n") {
+            let end = self.transcript.rfind("--- exit").expect("an exit code");
+            self.transcript.replace_range(before + start..end, "");
+        }
+    }
+
     /// Runs `ottla LINE` with `input` on stdin.
     pub(crate) fn run_with_input(&mut self, line: &str, input: &str) {
         let mut child = Command::new(env!("CARGO_BIN_EXE_ottla"))
