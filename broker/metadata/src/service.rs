@@ -206,6 +206,11 @@ impl MetadataService {
         let _first = self.listener.set(listener);
     }
 
+    /// Waits until the image that the listener is preparing for, if any, is published.
+    pub async fn await_pending_image(&self) {
+        drop(self.apply_lock.lock().await);
+    }
+
     /// From now on every change is logged.
     pub fn log_changes(&self) {
         self.logs_changes.store(true, Ordering::Release);

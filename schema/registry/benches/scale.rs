@@ -42,8 +42,13 @@ fn time(state: &State, method: &str, path: &str) -> Result<(Duration, Duration)>
     let body = &json!({"schema": schema(0)}).to_string().into_bytes();
     let request = Request::parse(&HttpRequest { method, path, body, ..Default::default() })
         .map_err(|_| "no such route")?;
-    let environment =
-        Environment { now_ms: 0, cluster_id: "", batch_bytes_max: 1 << 20, authorizer: &|_| true };
+    let environment = Environment {
+        now_ms: 0,
+        cluster_id: "",
+        batch_bytes_max: 1 << 20,
+        unclean_elections: 0,
+        authorizer: &|_| true,
+    };
     let mut times = [(); 21].map(|()| {
         let start = Instant::now();
         assert_eq!(handle(&state.clone(), &request, &environment).response.status, 200);

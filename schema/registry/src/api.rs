@@ -33,6 +33,8 @@ pub struct Environment<'a> {
     pub cluster_id: &'a str,
     /// The most bytes of keys and values that one batch can hold.
     pub batch_bytes_max: usize,
+    /// How many unclean elections `_schemas` has had, including cluster recoveries.
+    pub unclean_elections: u32,
     /// Whether the caller has a permission. It also filters lists, so `false` is not an event to log.
     pub authorizer: &'a dyn Fn(Permission<'_>) -> bool,
 }
@@ -79,7 +81,13 @@ pub fn handle(state: &State, request: &Request, environment: &Environment<'_>) -
         | Route::DeleteMode => request.scope.clone(),
         _ => state.resolve_alias(&request.scope),
     };
-    let call = Call { state, request, subject: &subject, access: Access(environment.authorizer) };
+    let call = Call {
+        state,
+        request,
+        subject: &subject,
+        access: Access(environment.authorizer),
+        unclean_elections: environment.unclean_elections,
+    };
     let result = dispatch(&call, environment)
         .and_then(|reply| check_size(reply, environment.batch_bytes_max));
     let error = result.as_ref().err().map(|error| error.code);

@@ -21,7 +21,8 @@ impl State {
             .chain(self.named_contexts().map(|(name, _)| name))
             .filter_map(move |name| {
                 let id = self.highest_id(name).saturating_add(gap);
-                (id > 0).then(|| Record::highest_id(name, id))
+                // A restore creates a new topic, which has had no unclean election.
+                (id > 0).then(|| Record::highest_id(name, id, 0))
             });
         let contexts = self.named_contexts().filter(|(_, context)| context.declared);
         let mut versions: Vec<_> =

@@ -23,7 +23,7 @@ pub const COMPARED_BYTES: usize = 64 << 20;
 pub const EQUIVALENCE_VERSIONS: usize = 1_000;
 pub const EQUIVALENCE_BYTES: usize = 32 << 20;
 
-/// How many ids a restore skips, because schemas may have been registered after the backup.
+/// How many ids are skipped after a restore or an unclean election, which may lose the newest schemas.
 pub const RESTORE_ID_GAP: i32 = 10_000;
 
 /// A lookup in an unqualified subject tries at most this many contexts that have a subject of that name.

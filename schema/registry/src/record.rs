@@ -115,6 +115,7 @@ impl Key {
 }
 
 const TENANT: &str = "default";
+const UNCLEAN_ELECTIONS: &str = "uncleanElections";
 
 fn encode(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("every map in a record has string keys")
@@ -157,16 +158,23 @@ impl Record {
         Self::new(&Key::DeleteSubject(subject.to_owned()), json!({"version": last_version}))
     }
 
-    pub(crate) fn highest_id(context: &str, id: i32) -> Self {
-        let metadata = json!({"properties": {"id": id.to_string()}});
+    pub(crate) fn highest_id(context: &str, id: i32, unclean_elections: u32) -> Self {
+        let mut metadata = json!({"properties": {"id": id.to_string()}});
+        if unclean_elections > 0 {
+            metadata["properties"][UNCLEAN_ELECTIONS] = json!(unclean_elections.to_string());
+        }
         let value = json!({"compatibilityLevel": Level::default(), "defaultMetadata": metadata});
         Self::new(&Key::HighestId(context.to_owned()), value)
     }
 }
 
-pub(crate) fn parse_highest_id(value: &[u8]) -> Result<i32, RecordError> {
+/// Returns the id, and the number of unclean elections whose gaps it includes.
+pub(crate) fn parse_highest_id(value: &[u8]) -> Result<(i32, u32), RecordError> {
     let metadata: Metadata = parse_member(value, "defaultMetadata")?;
-    metadata.properties.get("id").and_then(|id| id.parse().ok()).ok_or(RecordError::Unknown("id"))
+    let id = metadata.properties.get("id").and_then(|id| id.parse::<i32>().ok());
+    let elections =
+        metadata.properties.get(UNCLEAN_ELECTIONS).and_then(|count| count.parse::<u32>().ok());
+    Ok((id.ok_or(RecordError::Unknown("id"))?, elections.unwrap_or(0)))
 }
 
 pub(crate) fn parse_member<T: serde::de::DeserializeOwned>(

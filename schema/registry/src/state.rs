@@ -7,6 +7,7 @@ use rpds::{RedBlackTreeMapSync as Map, RedBlackTreeSetSync as Set};
 
 use crate::config::{Config, Mode};
 use crate::content::{Content, Guid, Version, VersionKey};
+use crate::limits::RESTORE_ID_GAP;
 use crate::record::Key;
 use crate::subject::{self, DEFAULT_CONTEXT, GLOBAL_SCOPE};
 
@@ -45,6 +46,8 @@ pub(crate) struct Context {
     pub(crate) highest_id: i32,
     /// The id in the context's highest-id record.
     recorded_id: i32,
+    /// The number of unclean elections of `_schemas` for which the context has skipped ids.
+    pub(crate) unclean_elections: u32,
     /// Whether the log has a CONTEXT record for it.
     pub(crate) declared: bool,
 }
@@ -172,6 +175,15 @@ impl State {
 
     pub(crate) fn highest_id(&self, context: &str) -> i32 {
         self.context(context).map_or(0, |context| context.highest_id)
+    }
+
+    /// How many ids the next new schema skips, because unclean elections may have lost their schemas.
+    /// Each election counts, since a later one may have lost the record of an earlier gap.
+    pub(crate) fn pending_id_gap(&self, context: &str, unclean_elections: u32) -> i32 {
+        let handled = self.context(context).map_or(0, |context| context.unclean_elections);
+        // The recorded number is the higher one in a log that was copied from another cluster.
+        let pending = i32::try_from(unclean_elections.abs_diff(handled)).unwrap_or(i32::MAX);
+        pending.saturating_mul(RESTORE_ID_GAP)
     }
 
     /// Where a read looks: in `subject` and then, if it is unqualified, under that name in each context.

@@ -99,6 +99,10 @@ impl Writer {
             && last.term == log.term()
         {
             Waiting(Arc::clone(&last.finished)).await;
+        } else {
+            // A replica can lead before the image with its unclean election is published, and new ids
+            // depend on that image.
+            self.parts.metadata.await_pending_image().await;
         }
         let end = log.committed_end().await?;
         let snapshot = self.follower.catch_up().await?;

@@ -47,6 +47,7 @@ impl MockRegistry {
             now_ms: 0,
             cluster_id: "",
             batch_bytes_max: 1 << 20,
+            unclean_elections: 0,
             authorizer: &authorizer,
         };
         ottla_registry::handle(&self.0, &Request::parse(&http).unwrap(), &environment)

@@ -20,6 +20,7 @@ pub(super) struct Call<'a> {
     /// The scope that the request acts on, after resolving an alias.
     pub(super) subject: &'a str,
     pub(super) access: Access<'a>,
+    pub(super) unclean_elections: u32,
 }
 
 impl<'a> Call<'a> {

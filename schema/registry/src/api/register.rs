@@ -109,9 +109,10 @@ fn next_version(
             problems.join(" ")
         )));
     }
+    let gap = state.pending_id_gap(call.context(), call.unclean_elections);
     let id = state
         .id_of(call.context(), &new.content)
-        .or_else(|| state.highest_id(call.context()).checked_add(1))
+        .or_else(|| state.highest_id(call.context()).checked_add(gap)?.checked_add(1))
         .ok_or_else(|| call.error(ErrorCode::NotPermitted, "is in a context with no ids left"))?;
     Ok(Version::new(subject, number, id, new.content))
 }
@@ -146,6 +147,10 @@ fn store(call: &Call<'_>, mode: Mode, version: &Version) -> ApiResult<Reply> {
     if context != DEFAULT_CONTEXT && call.state.context(context).is_none_or(|known| !known.declared)
     {
         batch.push(Record::context(context));
+    }
+    let is_new_id = mode != Mode::Import && version.id > call.state.highest_id(context);
+    if is_new_id && call.state.pending_id_gap(context, call.unclean_elections) > 0 {
+        batch.push(Record::highest_id(context, version.id, call.unclean_elections));
     }
     // A soft-deleted schema that is registered again moves to the new number.
     for old in call.state.versions(call.subject).filter(|old| old.deleted && old.id == version.id) {

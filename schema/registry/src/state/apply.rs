@@ -52,8 +52,9 @@ impl State {
             }
             Key::Context(name) => entry(&mut self.contexts, name).declared = true,
             Key::HighestId(context) => {
-                let id = record::parse_highest_id(value)?;
-                self.reserve_id(context, id).recorded_id = id;
+                let (id, elections) = record::parse_highest_id(value)?;
+                let context = self.reserve_id(context, id);
+                (context.recorded_id, context.unclean_elections) = (id, elections);
             }
             Key::DeleteSubject(subject) => {
                 let last: i32 = record::parse_member(value, "version")?;

@@ -1,4 +1,4 @@
-//! Taking over a log that other registries wrote.
+//! Taking over a log that other registries wrote, or that lost records.
 
 use ottla_registry::Record;
 use serde_json::{Value, json};
@@ -85,4 +85,25 @@ fn ids_do_not_wrap_around() {
     let server = Server::load([version("s", 1, &with(schema(1), "id", i32::MAX - 1))]);
     let mut restored = Server::load(server.state.restore_records(10));
     assert_eq!(restored.register("s", &schema(2))["error_code"], 42205);
+}
+
+#[test]
+fn each_unclean_election_leaves_one_gap_in_every_context() {
+    let survivor = Server::load([version("s", 1, &with(schema(1), "id", 7))]);
+    // The second election loses everything that was written after the first.
+    for (unclean_elections, gap) in [(1, 10_000), (2, 20_000)] {
+        let mut server = Server { unclean_elections, ..survivor.clone() };
+        // Neither a known id nor an imported one uses up the gap.
+        assert_eq!(server.register("known", &schema(1))["id"], 7);
+        server.send("PUT", "/mode/lost", &json!({"mode": "IMPORT"}));
+        assert_eq!(server.register("lost", &with(schema(2), "id", 8))["id"], 8);
+        assert_eq!(server.register("t", &schema(3))["id"], gap + 9);
+        assert_eq!(server.register("t", &schema(4))["id"], gap + 10);
+        server.delete("/subjects/t");
+        server.delete("/subjects/t?permanent=true");
+        server.compact();
+        assert_eq!(server.register("t", &schema(5))["id"], gap + 11);
+        assert_eq!(server.register(":.lost:t", &schema(1))["id"], gap + 1);
+        assert_eq!(Server::load(server.export()).register("t", &schema(6))["id"], gap + 12);
+    }
 }

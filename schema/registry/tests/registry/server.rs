@@ -15,6 +15,7 @@ pub(crate) struct Server {
     pub(crate) log: Vec<Record>,
     /// `None` allows everything.
     pub(crate) authorizer: Option<fn(Permission<'_>) -> bool>,
+    pub(crate) unclean_elections: u32,
     /// Of the last request.
     pub(crate) audit: Option<Audit>,
     pub(crate) provisional: bool,
@@ -42,7 +43,8 @@ impl Server {
             .iter()
             .rev()
             .filter(|record| seen.insert(&record.key) && record.value.is_some());
-        *self = Self::load(newest.cloned().collect::<Vec<_>>().into_iter().rev());
+        let loaded = Self::load(newest.cloned().collect::<Vec<_>>().into_iter().rev());
+        *self = Self { unclean_elections: self.unclean_elections, ..loaded };
     }
 
     pub(crate) fn export(&self) -> Vec<Record> {
@@ -57,8 +59,13 @@ impl Server {
             Err(response) => return response,
         };
         let authorizer = &self.authorizer.unwrap_or(|_| true);
-        let environment =
-            Environment { now_ms: 1_000, cluster_id: "test", batch_bytes_max: 1 << 20, authorizer };
+        let environment = Environment {
+            now_ms: 1_000,
+            cluster_id: "test",
+            batch_bytes_max: 1 << 20,
+            unclean_elections: self.unclean_elections,
+            authorizer,
+        };
         let outcome = handle(&self.state, &request, &environment);
         if !outcome.records.is_empty() {
             assert_eq!(request.kind(), RequestKind::Write);

@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use ottla_harness::{ErrorCode, TestCluster, TopicBuilder};
 use ottla_integration::registry::{register, rest, schema};
-use ottla_integration::{start_with_retries, wait_until};
+use ottla_integration::{assert_served, start_with_retries, wait_until};
 use ottla_registry::TOPIC;
+use serde_json::json;
 
 use super::{LISTENER, TAKEOVER, delete_topic, is_refused, produce, url_of};
 
@@ -92,4 +93,33 @@ async fn brokers_without_a_replica_use_a_leader_without_a_listener() {
     cluster.kill(leader);
     assert_eq!(rest(&reader, "GET", "/schemas/ids/1", "").0, 200);
     assert_eq!(rest(&reader, "GET", "/schemas/ids/9", "").0, 500);
+}
+
+#[tokio::test]
+async fn new_ids_skip_a_gap_after_an_unclean_election() {
+    let builder = TestCluster::builder().brokers(5).config("broker.session.timeout.ms", "3000");
+    let mut cluster = builder.start().await.unwrap();
+    let (address, url) = (cluster.address_of(1).to_owned(), url_of(&cluster, 1));
+    let topic = json!({
+        "Name": TOPIC, "NumPartitions": -1, "ReplicationFactor": -1,
+        "Assignments": [{"PartitionIndex": 0, "BrokerIds": [3, 4, 5]}],
+        "Configs": [{"Name": "cleanup.policy", "Value": "compact"}],
+    });
+    let created = assert_served(&address, 19, 5, &json!({"Topics": [topic], "timeoutMs": 30_000}));
+    assert_eq!(created["Topics"][0]["ErrorCode"], 0, "{created}");
+    wait_until("a registration", || register(&url, "a"));
+    cluster.kill(4);
+    cluster.kill(5);
+    let election = json!({
+        "ElectionType": 1, "TimeoutMs": 30_000,
+        "TopicPartitions": [{"Topic": TOPIC, "Partitions": [0]}],
+    });
+    wait_until("the election", || {
+        let response = assert_served(&address, 43, 2, &election);
+        (response["ReplicaElectionResults"][0]["PartitionResult"][0]["ErrorCode"] == 0)
+            .then_some(())
+    });
+    let [first, second] =
+        ["b", "c"].map(|name| wait_until("a registration", || register(&url, name)));
+    assert!(first > 10_000 && second == first + 1, "ids {first} and {second}");
 }
