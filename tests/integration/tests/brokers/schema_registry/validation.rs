@@ -3,6 +3,7 @@
 use ottla_differential::codec::hex;
 use ottla_differential::connection::Received;
 use ottla_harness::{Builder, HarnessError, TestCluster, TopicBuilder};
+use ottla_integration::http::{get, metric_value};
 use ottla_integration::registry::{rest, schema};
 use ottla_integration::{Client, wait_until};
 use ottla_protocol::model::{ProducerEpoch, ProducerId, Timestamp};
@@ -56,6 +57,14 @@ fn outcome(response: &Value) -> Value {
 
 fn produce(cluster: &TestCluster, codec: Codec, records: &[NewRecord<'_>]) -> Value {
     outcome(&Client::open(cluster.bootstrap()).call(0, 9, &request(0, batch(codec, records))))
+}
+
+fn refusals(cluster: &TestCluster, node: i32) -> [Option<f64>; 2] {
+    let metrics = get(cluster.http_address_of(node).unwrap(), "/metrics");
+    ["invalid", "unavailable"].map(|reason| {
+        let series = format!(r#"ottla_schema_validation_refusals_total{{reason="{reason}"}}"#);
+        metric_value(&metrics, &series)
+    })
 }
 
 fn assert_invalid(outcome: &Value, indexes: &[i64], text: &str) {
@@ -149,7 +158,7 @@ async fn large_transactional_and_unacknowledged_batches_are_validated() {
 async fn a_new_schema_passes_on_another_broker_and_a_lost_registry_is_retriable() {
     let builder = TestCluster::builder().brokers(3).topic_with(TOPIC, TopicBuilder::compacted);
     let builder = builder.topic_with("t", |topic| topic.partitions(3).config(LEVEL, "payload"));
-    let mut cluster = builder.start().await.unwrap();
+    let mut cluster = builder.config("ottla.http.listener", "127.0.0.1:0").start().await.unwrap();
     let writer = cluster.leader(TOPIC, 0).await.unwrap();
     let partition = i32::from(cluster.leader("t", 0).await.unwrap() == writer);
     let leader = cluster.leader("t", partition).await.unwrap();
@@ -174,6 +183,10 @@ async fn a_new_schema_passes_on_another_broker_and_a_lost_registry_is_retriable(
     cluster.kill(writer);
     assert_eq!(pipeline(&[0, 0, 0, 0, 99], 10), [NOT_ENOUGH_REPLICAS; 2]);
     assert_eq!(pipeline(&[0, 0, 0, 0, 1], 10), [0, 0]);
+
+    assert_eq!(refusals(&cluster, leader), [Some(0.0), Some(1.0)]);
+    client.call(0, 9, &request(partition, batch(Codec::None, &[value(b""), value(b"")])));
+    assert_eq!(refusals(&cluster, leader), [Some(1.0), Some(1.0)], "batches are counted");
 }
 
 #[tokio::test]
