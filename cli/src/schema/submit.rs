@@ -65,6 +65,8 @@ impl SubmitArgs {
     /// Connects, and returns the body of the request.
     async fn prepare(&self, context: &Context) -> Result<(Registry, Value), Failure> {
         let schema = file::read_input(&self.file, limits::SCHEMA_BYTES)?;
+        check_is_schema(&schema)
+            .map_err(|failure| failure.with_target(self.file.display().to_string()))?;
         let schema_type = Some(self.type_name(&schema)?.to_ascii_uppercase());
         let registry = self.connection.connect(context).await?;
         let mut references = self.reference.clone();
@@ -123,10 +125,28 @@ impl SubmitArgs {
     }
 }
 
-/// Avro schemas are often saved as `.json`. JSON Schema has none of Avro's named types.
+/// Refuses files that a registry would misread: an empty one as the latest version, and a REST body as a
+/// JSON Schema that accepts every record.
+fn check_is_schema(text: &str) -> Result<(), Failure> {
+    if text.trim().is_empty() {
+        return Err(Failure::usage("the file is empty"));
+    }
+    let is_rest_body = Json::parse(text).is_ok_and(|json| {
+        json.get("schema").and_then(Json::as_str).is_some()
+            && ["type", "$schema", "properties"].into_iter().all(|name| json.get(name).is_none())
+    });
+    if is_rest_body {
+        return Err(Failure::usage("the file is a registry's request or response, not a schema")
+            .fix("extract the schema with `jq -r .schema`"));
+    }
+    Ok(())
+}
+
+/// Avro schemas are often saved as `.json`. JSON Schema has neither Avro's named types nor its unions.
 fn is_avro(text: &str) -> bool {
     Json::parse(text).is_ok_and(|json| {
-        matches!(json.get("type").and_then(Json::as_str), Some("record" | "enum" | "fixed"))
+        matches!(json, Json::Array(_))
+            || matches!(json.get("type").and_then(Json::as_str), Some("record" | "enum" | "fixed"))
     })
 }
 

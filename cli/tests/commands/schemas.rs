@@ -129,6 +129,12 @@ fn files_are_read_as_editors_save_them_and_printed_as_text() {
     assert!(!dev.run("ottla schema show s", 0).contains(['\x1b', '\u{9b}']));
     dev.prints("ottla schema show s | ottla schema register s - --type avro", 0, "exists");
     dev.prints("ottla schema register s - < long.avsc", 2, "--type");
+    dev.write("empty.avsc", "\r\n");
+    dev.prints("ottla schema register s empty.avsc", 2, "is empty");
+    dev.write("body.json", serde_json::json!({"schema": ORDER}).to_string());
+    dev.prints("ottla schema register body body.json", 2, "jq -r .schema");
+    dev.write("union.json", format!("[{ORDER}]"));
+    dev.schema("register union union.json");
 }
 
 #[test]
