@@ -461,9 +461,14 @@ impl LineReader {
         if number == 1 && self.input == InputFormat::Lines {
             check_first_line(line)?;
         }
-        let (key, value) = self.split(line, number)?;
         let topic = self.topic.as_deref().unwrap_or_default();
         let is_text = self.input == InputFormat::Lines;
+        // Files of JSON lines often have blank lines. Without a schema, or for a string, they are records.
+        let is_blank = is_text && line.is_empty() && self.null.as_deref() != Some(line);
+        if is_blank && writer.values.refuses(topic, line).await? {
+            return Ok(());
+        }
+        let (key, value) = self.split(line, number)?;
         let encoded_key = writer.keys.encode(topic, key.filter(|_| is_text), number).await?;
         let encoded_value = writer.values.encode(topic, value.filter(|_| is_text), number).await?;
         let (key, value) = (encoded_key.as_deref().or(key), encoded_value.as_deref().or(value));

@@ -79,16 +79,26 @@ impl Encoder {
         line: u64,
     ) -> Result<Option<Vec<u8>>, Failure> {
         let Some(text) = text else { return Ok(None) };
+        let part = self.part;
+        let Some(found) = self.schema(topic).await? else { return Ok(None) };
+        found.encode(text).map(Some).map_err(|cause| {
+            let message = format!("the {part} does not match {}: {cause}", found.label);
+            Failure::item(format!("line {line} of stdin"), "INVALID_RECORD", message)
+                .fix(format!("`ottla schema show` prints the schema; {RAW_HINT}"))
+        })
+    }
+
+    /// Whether the topic has a schema that cannot encode this text.
+    pub(super) async fn refuses(&mut self, topic: &str, text: &[u8]) -> Result<bool, Failure> {
+        Ok(self.schema(topic).await?.is_some_and(|found| found.encode(text).is_err()))
+    }
+
+    async fn schema(&mut self, topic: &str) -> Result<Option<&TopicSchema>, Failure> {
         if !self.topics.contains_key(topic) {
             let found = Box::pin(self.look_up(topic)).await?;
             self.topics.insert(topic.to_owned(), found);
         }
-        let Some(Some(found)) = self.topics.get(topic) else { return Ok(None) };
-        found.encode(text).map(Some).map_err(|cause| {
-            let message = format!("the {} does not match {}: {cause}", self.part, found.label);
-            Failure::item(format!("line {line} of stdin"), "INVALID_RECORD", message)
-                .fix(format!("`ottla schema show` prints the schema; {RAW_HINT}"))
-        })
+        Ok(self.topics.get(topic).and_then(Option::as_ref))
     }
 
     async fn latest_if_any(&self, subject: &str) -> Result<Option<Version>, Failure> {

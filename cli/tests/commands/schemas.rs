@@ -254,3 +254,14 @@ fn credentials_are_sent_and_never_printed() {
         assert!(head.starts_with("GET /base/subjects?") && head.contains(header), "{head}");
     }
 }
+
+#[test]
+fn blank_lines_are_skipped_only_if_they_cannot_be_records() {
+    let dev = Dev::start(&[]);
+    dev.run("ottla topic create orders plain --partitions 1", 0);
+    dev.schema("register orders-value long.avsc");
+    dev.write("lines", "{\"id\":1}\r\n\r\n{\"id\":2}\n\n");
+    dev.prints("ottla produce orders < lines", 0, "2 records");
+    dev.prints("ottla produce orders --null '' < lines", 0, "4 records");
+    dev.prints("ottla produce plain < lines", 0, "4 records");
+}
