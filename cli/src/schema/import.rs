@@ -22,6 +22,8 @@ use plan::Step;
 use snapshot::Snapshot;
 
 const NAME: &str = "schema import";
+const PARTIAL_NOTE: &str = "the mode stays IMPORT, so that no client takes an id that is not \
+    copied yet; to give up, run `ottla schema mode [SUBJECT] --set READWRITE`";
 
 pub(super) const COLUMNS: &[Column] = &[
     Column::text("SUBJECT", "subject"),
@@ -106,12 +108,17 @@ pub(super) async fn run(context: &Context, args: &ImportArgs) -> Result<Report, 
         Ok::<(), Failure>(())
     }
     .await;
+    let is_partial =
+        copied.is_err() && (!done.is_empty() || scopes.iter().any(ModeScope::was_importing));
     let mut report = Report::table(NAME, COLUMNS, done);
     match copied {
         Ok(()) => {
             report.notes.push(format!("all {} versions are in the registry", wanted.versions.len()))
         }
         Err(failure) => report.errors.push(failure.fix("run the command again to continue")),
+    }
+    if is_partial {
+        return Ok(report.note(PARTIAL_NOTE));
     }
     if args.keep_import_mode {
         return Ok(report);

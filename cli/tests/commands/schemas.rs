@@ -265,3 +265,22 @@ fn blank_lines_are_skipped_only_if_they_cannot_be_records() {
     dev.prints("ottla produce orders --null '' < lines", 0, "4 records");
     dev.prints("ottla produce plain < lines", 0, "4 records");
 }
+
+#[test]
+fn a_failed_import_keeps_clients_from_taking_the_remaining_ids() {
+    let (old, new) = (Dev::start(&[]), Dev::start(&[]));
+    old.write("large.avsc", format!(r#"{{"doc":"{}",{}"#, "x".repeat(20_000), &ORDER[1..]));
+    old.schema("register a long.avsc");
+    old.schema("register b large.avsc");
+    new.schema("compatibility --set full");
+    new.run("ottla topic set _schemas max.message.bytes=10000", 0);
+    let import = format!("ottla schema import {}", old.url);
+    // The second run copies nothing before it fails.
+    for _ in 0..2 {
+        new.prints(&import, 1, "max.message.bytes");
+        new.prints("ottla schema register other text.avsc", 1, "import mode");
+    }
+    new.run("ottla topic set _schemas max.message.bytes=100000", 0);
+    new.run(&import, 0);
+    assert_eq!(new.schema("register other text.avsc"), "other\t1\t3\tregistered\n");
+}

@@ -168,7 +168,8 @@ fn check_size(reply: Reply, limit: usize) -> ApiResult<Reply> {
         return Ok(reply);
     }
     Err(ErrorCode::SchemaTooLarge.error(format!(
-        "The change takes {bytes} bytes, and the limit is {limit}. Split a large schema with \
-         references; delete a large subject version by version."
+        "The change takes {bytes} bytes, and the limit is {limit}. Raise max.message.bytes of \
+         the topic _schemas, split a large schema with references, or delete a large subject \
+         version by version."
     )))
 }
