@@ -39,6 +39,18 @@ impl State {
         })?;
         Some(SchemaRef { state: self, version })
     }
+
+    /// Like [`Self::schema_in_subject`], but other contexts count only if the subject has no live version.
+    /// Their schemas have not passed its compatibility level or its mode.
+    pub fn schema_allowed_by(&self, subject: &str, id: SchemaId) -> Option<SchemaRef<'_>> {
+        self.schema_in_subject(subject, id).filter(|found| {
+            if &*found.version.subject == subject {
+                return true;
+            }
+            let own = self.resolve_alias(&subject::qualify(DEFAULT_CONTEXT, subject));
+            &*found.version.subject == own.as_str() || !self.is_live(&own)
+        })
+    }
 }
 
 /// A registered schema.

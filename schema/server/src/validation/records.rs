@@ -133,7 +133,7 @@ impl BatchCheck<'_> {
     /// A subject that is named after the record is known only from the schema, so it is checked later.
     pub(super) fn find<'s>(&self, state: &'s State, id: SchemaId) -> Option<SchemaRef<'s>> {
         match self.rule.strategy {
-            SubjectStrategy::Topic => state.schema_in_subject(&self.subject(self.part.name()), id),
+            SubjectStrategy::Topic => state.schema_allowed_by(&self.subject(self.part.name()), id),
             SubjectStrategy::Record | SubjectStrategy::TopicRecord => {
                 state.schema(DEFAULT_CONTEXT, id)
             }
@@ -189,7 +189,7 @@ impl BatchCheck<'_> {
             let subject = self.subject(&name);
             // The same number can mean another schema in another context.
             if state
-                .schema_in_subject(&subject, id)
+                .schema_allowed_by(&subject, id)
                 .is_none_or(|schema| schema.guid() != found.guid())
             {
                 return Err(Violation::NotInSubject(id, subject));

@@ -196,3 +196,16 @@ async fn validation_cannot_be_turned_on_without_the_registry() {
         matches!(started, Err(HarnessError::Topic { message, .. }) if message.contains(LISTENER))
     );
 }
+
+#[tokio::test]
+async fn another_context_cannot_bypass_the_topics_subject() {
+    let cluster = with_topic(&[(LEVEL, "id")]).start().await.unwrap();
+    let url = url_of(&cluster, 1);
+    let staged = register(&url, ":.staging:t-value", (Format::Avro, r#""null""#));
+    assert_eq!(produce(&cluster, Codec::None, &[value(&staged)])["BaseOffset"], 0);
+    // Takes the staged schema's id in the default context.
+    register(&url, "other", (Format::Avro, r#""int""#));
+    let own = register(&url, "t-value", (Format::Avro, ORDER));
+    let refused = produce(&cluster, Codec::None, &[value(&own), value(&staged)]);
+    assert_invalid(&refused, &[1], "under subject t-value");
+}
