@@ -186,7 +186,15 @@ impl Registry {
         } else {
             Box::pin(self.look_up_once(caller, &routed)).await
         };
-        self.counted(routed.name(), result.unwrap_or_else(|error| error.response()))
+        let response = match result {
+            Ok(response) => response,
+            // The timeout may have ended an attempt after its append.
+            Err(RegistryError::Unavailable(cause)) if request.method == "DELETE" => {
+                RegistryError::Uncertain(cause).response()
+            }
+            Err(error) => error.response(),
+        };
+        self.counted(routed.name(), response)
     }
 
     /// Answers an implicit lookup without retries, so that topics without schemas do not wait for the

@@ -92,7 +92,9 @@ async fn brokers_without_a_replica_use_a_leader_without_a_listener() {
 
     cluster.kill(leader);
     assert_eq!(rest(&reader, "GET", "/schemas/ids/1", "").0, 200);
+    let deletion = std::thread::spawn(move || rest(&writer, "DELETE", "/subjects/a", "").1);
     assert_eq!(rest(&reader, "GET", "/schemas/ids/9", "").0, 500);
+    assert!(deletion.join().unwrap().to_string().contains("may or may not"));
 }
 
 #[tokio::test]
