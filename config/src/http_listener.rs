@@ -20,7 +20,12 @@ impl HttpListener {
         }
         // `SecurityConfig` handles the TLS that `https://` enables.
         let bare = text.strip_prefix("http://").or_else(|| text.strip_prefix("https://"));
-        let address = bare.unwrap_or(text);
+        let address = bare.map_or(text, |rest| rest.trim_end_matches('/'));
+        if address.contains([',', '/']) {
+            return reject(
+                "write one address, as host:port, http://host:port or https://host:port",
+            );
+        }
         let Some((host, port)) = address.rsplit_once(':') else {
             return reject("write it as host:port, or leave it empty to switch the HTTP port off");
         };

@@ -153,6 +153,14 @@ mod tests {
     }
 
     #[test]
+    fn the_listener_is_one_address_or_url() {
+        assert_eq!(read(&[(LISTENER, "http://a:8081/")]).unwrap().0.listener.port, 8081);
+        for wrong in ["http://a:1,http://b:2", "HTTPS://a:1", "http://a:1/registry"] {
+            assert!(read(&[(LISTENER, wrong)]).unwrap_err().to_string().contains("one address"));
+        }
+    }
+
+    #[test]
     fn an_invalid_value_names_its_key() {
         for wrong in [(LISTENER, "on"), (SASL_LISTENER, "PLAINTEXT"), (ALLOWED_HOSTS, "http://ui")]
         {
