@@ -245,7 +245,8 @@ impl Peers {
             let connected = self.connect_to(address).await?;
             let Connected { info, mut read, mut write, mut frames } = connected;
             let (out, calls) = (Outbound::new(usize::MAX), PendingCalls::default());
-            let (correlation, waiting) = calls.begin(self.shared.now(), timeout, None)?;
+            let (correlation, waiting) =
+                calls.begin(FrameKind::Control, self.shared.now(), timeout, None)?;
             let (head, payload) = control_request(kind, body);
             out.push_bounded(OutFrame::new(FrameKind::Control, correlation, head, payload));
             let reading = async {

@@ -1,6 +1,8 @@
 //! Tracks the calls on one connection that wait for a response.
 //!
 //! Assigns correlation ids, enforces deadlines and delivers results. It does no I/O.
+//! Invariant: an append does not time out while the appends before it are being answered. It would still be
+//! sent, and on a slow link its retries would queue up behind it, so that none is ever answered in time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,6 +25,7 @@ pub(crate) type ResponseReceiver = oneshot::Receiver<CallResult>;
 
 #[derive(Debug)]
 struct Call {
+    kind: FrameKind,
     sender: oneshot::Sender<CallResult>,
     deadline: MonoTime,
     timeout: Duration,
@@ -34,6 +37,8 @@ struct Call {
 struct State {
     last_correlation: u64,
     waiting: BTreeMap<u64, Call>,
+    /// The earliest append that was answered since the deadlines were last checked.
+    answered_append: Option<u64>,
     broken: Option<Arc<LinkError>>,
 }
 
@@ -48,6 +53,7 @@ impl PendingCalls {
     /// The connection is broken.
     pub(crate) fn begin(
         &self,
+        kind: FrameKind,
         now: MonoTime,
         timeout: Duration,
         permit: Option<QueuePermit>,
@@ -59,7 +65,7 @@ impl PendingCalls {
         let (sender, waiting) = oneshot::channel();
         state.last_correlation += 1;
         let correlation = state.last_correlation;
-        let call = Call { sender, deadline: now.plus(timeout), timeout, _permit: permit };
+        let call = Call { kind, sender, deadline: now.plus(timeout), timeout, _permit: permit };
         state.waiting.insert(correlation, call);
         Ok((correlation, waiting))
     }
@@ -74,7 +80,14 @@ impl PendingCalls {
             FrameKind::Fault => Err(Fault::read(&mut WireReader::new(frame.head))?.into()),
             _ => return Err(LinkError::UnexpectedFrame),
         };
-        let call = self.0.lock().waiting.remove(&frame.correlation);
+        let (mut state, correlation) = (self.0.lock(), frame.correlation);
+        let call = state.waiting.remove(&correlation);
+        // A call that has timed out was ahead in the queue, too.
+        if call.as_ref().is_none_or(|call| call.kind == FrameKind::Append) {
+            let earliest = state.answered_append.unwrap_or(correlation).min(correlation);
+            state.answered_append = Some(earliest);
+        }
+        drop(state);
         if let Some(call) = call {
             // The caller may have stopped waiting.
             let _ignored = call.sender.send(result);
@@ -95,6 +108,12 @@ impl PendingCalls {
     /// Fails the calls whose deadline has passed.
     pub(crate) fn expire(&self, now: MonoTime) {
         let mut state = self.0.lock();
+        if let Some(answered) = state.answered_append.take() {
+            let later = state.waiting.range_mut(answered..).map(|(_, call)| call);
+            for call in later.filter(|call| call.kind == FrameKind::Append) {
+                call.deadline = now.plus(call.timeout);
+            }
+        }
         if state.waiting.values().all(|call| call.deadline > now) {
             return;
         }
@@ -141,8 +160,10 @@ mod tests {
     #[test]
     fn responses_match_their_calls_in_any_order() {
         let calls = PendingCalls::default();
-        let (a, mut first) = calls.begin(at(0), Duration::from_secs(1), None).unwrap();
-        let (b, mut second) = calls.begin(at(0), Duration::from_secs(1), None).unwrap();
+        let (a, mut first) =
+            calls.begin(FrameKind::Append, at(0), Duration::from_secs(1), None).unwrap();
+        let (b, mut second) =
+            calls.begin(FrameKind::Append, at(0), Duration::from_secs(1), None).unwrap();
         calls.complete(response_frame(b, b"b")).unwrap();
         calls.complete(response_frame(a, b"a")).unwrap();
         // A response with an unknown correlation id is dropped.
@@ -152,15 +173,40 @@ mod tests {
     }
 
     #[test]
+    fn only_an_earlier_append_restarts_the_timeout_of_an_append() {
+        let calls = PendingCalls::default();
+        let begin = |kind| calls.begin(kind, at(0), Duration::from_millis(100), None).unwrap();
+        let (heartbeat, _) = begin(FrameKind::Heartbeat);
+        let (_, mut overtaken) = begin(FrameKind::Append);
+        let (ahead, _) = begin(FrameKind::Append);
+        let (_, mut queued) = begin(FrameKind::Append);
+        let (_, mut other) = begin(FrameKind::Heartbeat);
+        calls.complete(response_frame(heartbeat, b"")).unwrap();
+        calls.complete(response_frame(ahead, b"")).unwrap();
+        calls.expire(at(90));
+        calls.expire(at(189));
+        assert!(matches!(overtaken.try_recv(), Ok(Err(PeerError::Timeout(_)))));
+        assert!(matches!(other.try_recv(), Ok(Err(PeerError::Timeout(_)))));
+        assert!(queued.try_recv().is_err());
+        calls.expire(at(190));
+        assert!(matches!(queued.try_recv(), Ok(Err(PeerError::Timeout(_)))));
+    }
+
+    #[test]
     fn calls_end_at_their_deadline_or_with_the_connection() {
         let calls = PendingCalls::default();
-        let (_, mut short) = calls.begin(at(0), Duration::from_millis(10), None).unwrap();
-        let (_, mut long) = calls.begin(at(0), Duration::from_millis(100), None).unwrap();
+        let (_, mut short) =
+            calls.begin(FrameKind::Append, at(0), Duration::from_millis(10), None).unwrap();
+        let (_, mut long) =
+            calls.begin(FrameKind::Append, at(0), Duration::from_millis(100), None).unwrap();
         calls.expire(at(10));
         assert!(matches!(short.try_recv(), Ok(Err(PeerError::Timeout(_)))));
         assert!(long.try_recv().is_err());
         calls.fail_all(&Arc::new(LinkError::Closed));
         assert!(matches!(long.try_recv(), Ok(Err(PeerError::Broken(_)))));
-        assert!(matches!(calls.begin(at(0), Duration::ZERO, None), Err(PeerError::Broken(_))));
+        assert!(matches!(
+            calls.begin(FrameKind::Append, at(0), Duration::ZERO, None),
+            Err(PeerError::Broken(_))
+        ));
     }
 }

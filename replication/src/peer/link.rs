@@ -70,7 +70,7 @@ impl Connection {
             .await
             .map_err(|_| PeerError::Timeout(timeout))?
             .map_err(|_| PeerError::NotConnected(self.node))?;
-        let (correlation, waiting) = self.calls.begin(shared.now(), timeout, Some(permit))?;
+        let (correlation, waiting) = self.calls.begin(kind, shared.now(), timeout, Some(permit))?;
         self.out.push_bounded(OutFrame::new(kind, correlation, head, payload));
         Ok(waiting)
     }
@@ -99,7 +99,7 @@ impl Connection {
     ) -> Result<(u64, ResponseReceiver), PeerError> {
         let closed = |_| PeerError::NotConnected(self.node);
         let permit = self.out.reserve(head.len()).await.map_err(closed)?;
-        let (correlation, waiting) = self.calls.begin(shared.now(), timeout, None)?;
+        let (correlation, waiting) = self.calls.begin(kind, shared.now(), timeout, None)?;
         self.out.push(OutFrame::new(kind, correlation, head, Vec::new()), permit);
         Ok((correlation, waiting))
     }
@@ -430,7 +430,8 @@ impl Heartbeats {
         Heartbeat { wall, announcements, resumed_groups, inbound_silence_ms }.put(&mut head);
         // Longer than the silence timeout, so that the connection ends before this deadline.
         let timeout = shared.settings.silence_timeout * 2;
-        let Ok((correlation, waiting)) = connection.calls.begin(now, timeout, None) else { return };
+        let call = connection.calls.begin(FrameKind::Heartbeat, now, timeout, None);
+        let Ok((correlation, waiting)) = call else { return };
         *connection.last_heartbeat.lock() = (correlation, now);
         let frame = OutFrame::new(FrameKind::Heartbeat, correlation, head, Vec::new());
         connection.out.push_urgent(frame);

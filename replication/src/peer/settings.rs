@@ -25,7 +25,8 @@ pub struct PeerSettings {
     /// A connection is closed when a heartbeat gets no response for this long. Much longer than the suspicion
     /// timeout, because resending everything makes an overloaded peer busier.
     pub silence_timeout: Duration,
-    /// The timeout for an append response. It allows for a slow disk; heartbeats detect a dead peer.
+    /// The timeout for an append response, from the last response to an earlier append. It allows for a
+    /// slow disk; heartbeats detect a dead peer.
     pub append_timeout: Duration,
     /// The maximum size of a received frame; larger than the largest batch.
     pub frame_bytes_max: usize,
