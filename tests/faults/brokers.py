@@ -1,4 +1,4 @@
-"""Three real brokers that form one cluster, each in a network namespace of its own, and the trouble they get.
+"""Real brokers that form one cluster, each in a network namespace of its own, and the trouble they get.
 
 Owns: namespaces and their links, the brokers' processes, faults from a seed. Never: starts a client, or judges what one saw.
 """
@@ -10,9 +10,10 @@ os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [str(Path(__file__).reso
 
 
 class Network:
-    """Namespaces n1..n3 on a bridge, or 127.0.0.1 where that is asked for."""
+    """A namespace for each node on a bridge, or 127.0.0.1 where that is asked for."""
 
-    def __init__(self, use):
+    def __init__(self, use, nodes=(1, 2, 3)):
+        self.nodes = nodes
         self.tag = f"{os.getpid() % 4096:x}"
         self.net = f"10.{77 + os.getpid() % 100}.{os.getpid() // 100 % 200}"
         self.real = use
@@ -28,7 +29,7 @@ class Network:
     def make(self):
         bridge = f"ob{self.tag}"
         steps = [f"ip link add {bridge} type bridge", f"ip addr add {self.net}.254/24 dev {bridge}", f"ip link set {bridge} up"]
-        for n in (1, 2, 3):
+        for n in self.nodes:
             ns, v = f"o{self.tag}n{n}", f"ov{self.tag}{n}"
             steps += [f"ip netns add {ns}", f"ip link add {v} type veth peer name eth0 netns {ns}", f"ip link set {v} master {bridge}",
                       f"ip link set {v} up", f"ip netns exec {ns} ip addr add {self.net}.{n}/24 dev eth0",
@@ -58,12 +59,12 @@ class Network:
 
     def heal(self):
         if self.real:
-            for source in (1, 2, 3, 254):
-                for target in (1, 2, 3, 254):
+            for source in (*self.nodes, 254):
+                for target in (*self.nodes, 254):
                     self.sh(f"{self.inside(source)}ip route del blackhole {self.net}.{target}/32")
 
     def remove(self):
-        for n in (1, 2, 3):
+        for n in self.nodes:
             self.sh(f"ip netns del o{self.tag}n{n}")
         self.sh(f"ip link del ob{self.tag}")
 

@@ -13,9 +13,10 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import product
 from pathlib import Path
 
-from cluster import CONTROLLER_PORT, NODES, TIMEOUT, Cluster, Failure, frozen, others
+from cluster import CONTROLLER_PORT, NODES, TIMEOUT, Cluster, Failure, frozen
 from liveness import check_gaps
 from workload import PARTITIONS, TOPICS, Workload
 
@@ -34,6 +35,8 @@ class Run:
     old: Path | None
     failures: list[str] = field(default_factory=list)
     restarted: float = 0
+    #: The longest gap under each bound.
+    gaps: dict[float, float] = field(default_factory=dict)
 
     def expect(self, holds: object, otherwise: str) -> None:
         if not holds and otherwise not in self.failures:
@@ -88,7 +91,8 @@ class Run:
         finally:
             end, bound = time.monotonic(), bound * self.cluster.slack
             self.workload.collect()
-            stalled = check_gaps(list(self.workload.clients.values()), PARTITIONS, begin, end, bound)
+            gap, stalled = check_gaps(list(self.workload.clients.values()), PARTITIONS, begin, end, bound)
+            self.gaps[bound] = max(gap, self.gaps.get(bound, 0))
             self.expect(not stalled, f"no progress for more than {bound:.1f} s: {', '.join(stalled)}")
 
     def endure(self, bound: float) -> None:
@@ -98,7 +102,7 @@ class Run:
             for seconds in NEW_CLIENTS_AT:
                 time.sleep(max(0, begin + seconds - time.monotonic()))
                 self.workload.add(f"at{seconds}s", once=True)
-        for n in NODES:
+        for n in self.cluster.running:
             view = self.cluster.metadata(n)
             leaderless = [p for p in PARTITIONS if p not in view.partitions or view.partitions[p].leader not in view.brokers]
             self.expect(not leaderless, f"broker {n}'s metadata names no reachable leader for {leaderless}")
@@ -113,7 +117,7 @@ class Run:
         self.expect(not lost, f"records are lost, such as {lost[:3]}")
 
 
-#: The links that drop packets, as source and target among the victim `v` and its peers `a` and `b`; and which packets.
+#: The links that drop packets, as source and target among the victim `v`, its peer `a` and the rest, `b`; and which packets.
 CUTS = {
     "isolated": ("va av vb bv", ""),
     "link": ("va av", ""),
@@ -126,11 +130,12 @@ CUTS = {
 def cut(run: Run, kind: str, controller_is: str) -> None:
     run.start()
     cluster = run.cluster
-    cluster.wait("there is a controller", lambda: cluster.metadata(1).controller in NODES)
-    controller = cluster.metadata(1).controller
-    roles = {controller_is: controller, **dict(zip("vab".replace(controller_is, ""), others(controller), strict=True))}
+    controller = cluster.controller()
+    order = cluster.others(controller)
+    order.insert("vab".index(controller_is), controller)
+    roles = {"v": order[:1], "a": order[1:2], "b": order[2:]}
     pairs, match = CUTS[kind]
-    links = [(roles[pair[0]], roles[pair[1]]) for pair in pairs.split()]
+    links = [link for pair in pairs.split() for link in product(roles[pair[0]], roles[pair[1]])]
     print(f"  the controller is {controller}; dropping {', '.join(f'{a}>{b}' for a, b in links)} {match}")
     with cluster.firewall(links, match):
         run.endure(FAILOVER_BOUND)
@@ -247,8 +252,8 @@ def returning_replica(run: Run) -> None:
     run.expect(cluster.log_bytes(3, "bulk-0") >= committed, "on a fast link, broker 3 is in sync without all committed records")
 
 
-def replaced_disks(run: Run) -> None:
-    """Two disks are replaced in turn. Then the third broker dies, so that the new disks must be the majority."""
+def replaced_disks(run: Run, order: tuple[int, ...] = (3, 2)) -> None:
+    """Disks are replaced in turn. Then broker 1 dies, so that the new disks must be the majority."""
     def replace(n: int) -> None:
         cluster.wait("all three vote on the metadata", lambda: len(cluster.voters()) == 3)
         old = cluster.voters().get(n)
@@ -262,8 +267,8 @@ def replaced_disks(run: Run) -> None:
     cluster = run.cluster
     run.start()
     with run.live(FAILOVER_BOUND):
-        replace(3)
-        replace(2)
+        for n in order:
+            replace(n)
         cluster.kill(1)
         run.workload.add("new", once=True)
     cluster.cli("topic create afterwards --assignment 2,3")

@@ -15,7 +15,8 @@ from typing import Any
 import metadata
 from brokers import Network, Node
 
-NODES = (1, 2, 3)
+#: The brokers of most cases, and all that have a machine.
+NODES, MACHINES = (1, 2, 3), (1, 2, 3, 4, 5)
 CLIENT_PORT, CONTROLLER_PORT, HTTP_PORT = 9092, 9093, 9644
 #: Seconds for steps that have no promised bound, such as a start.
 TIMEOUT = 30
@@ -29,10 +30,6 @@ def shell(*words: object) -> None:
     subprocess.run([str(word) for word in words], check=True)
 
 
-def others(node: int) -> list[int]:
-    return [n for n in NODES if n != node]
-
-
 class MovableNetwork(Network):
     """A network whose nodes can get new addresses."""
 
@@ -43,13 +40,13 @@ class MovableNetwork(Network):
 
     def renumber(self) -> None:
         self.shift += 10
-        for n in NODES:
+        for n in MACHINES:
             shell(*self.prefix(n), "ip", "-4", "addr", "flush", "dev", "eth0")
             shell(*self.prefix(n), "ip", "addr", "add", f"{self.host(n)}/24", "dev", "eth0")
 
     def remove(self) -> None:
         # The kernel removes a namespace's links later, and the next case needs their names at once.
-        for n in NODES:
+        for n in MACHINES:
             self.sh(f"ip link del ov{self.tag}{n}")
         super().remove()
 
@@ -57,29 +54,35 @@ class MovableNetwork(Network):
 class Cluster:
     def __init__(self, ottla: Path, work: Path, slack: float, cleanup: contextlib.ExitStack) -> None:
         self.ottla, self.work, self.slack, self.cleanup = ottla, work, slack, cleanup
-        self.network = MovableNetwork(True)
+        self.network = MovableNetwork(True, MACHINES)
         cleanup.callback(self.network.remove)
         self.running: dict[int, Node] = {}
         self.console_cookie = ""
-        # A case may change these three; they apply from a broker's next start.
-        self.binaries = dict.fromkeys(NODES, ottla)
-        self.log_dirs = {n: [work / f"n{n}"] for n in NODES}
+        # A case may change these; they apply from a broker's next start. A setting of None is left out.
+        self.bootstrap_nodes: tuple[int, ...] = NODES
+        self.overrides: dict[str, object] = {}
+        self.racks: dict[int, str] = {}
+        self.binaries = dict.fromkeys(MACHINES, ottla)
+        self.log_dirs = {n: [work / f"n{n}"] for n in MACHINES}
         self.open_files: int | None = None
 
     def settings(self, n: int) -> dict[str, object]:
         host = self.network.host
         return {
             "controller.quorum.voters": None,
-            "controller.quorum.bootstrap.servers": ",".join(f"{host(m)}:{CONTROLLER_PORT}" for m in NODES),
+            "controller.quorum.bootstrap.servers": ",".join(f"{host(m)}:{CONTROLLER_PORT}" for m in self.bootstrap_nodes),
             "log.dirs": ",".join(map(str, self.log_dirs[n])),
             "ottla.http.listener": f"{host(n)}:{HTTP_PORT}",
             "ottla.console": "read",
             "default.replication.factor": 3,
             "min.insync.replicas": 2,
+            "broker.rack": self.racks.get(n),
+            "ottla.balance": "off" if self.binaries[n] == self.ottla else None,
+            **self.overrides,
         }
 
     def node(self, n: int) -> Node:
-        ports = dict.fromkeys(NODES, (CLIENT_PORT, CONTROLLER_PORT))
+        ports = dict.fromkeys(MACHINES, (CLIENT_PORT, CONTROLLER_PORT))
         return Node(n, self.network, self.work, str(self.binaries[n]), ports, self.settings(n))
 
     def start(self, *nodes: int) -> None:
@@ -97,6 +100,20 @@ class Cluster:
     def kill(self, *nodes: int) -> None:
         self.stop(*nodes, how=signal.SIGKILL)
 
+    def others(self, *nodes: int) -> list[int]:
+        return sorted(self.running.keys() - nodes)
+
+    def controller(self) -> int:
+        node = -1
+
+        def known() -> bool:
+            nonlocal node
+            node = self.metadata(min(self.running)).controller
+            return node in self.running
+
+        self.wait("there is a controller", known)
+        return node
+
     def address(self, n: int) -> str:
         return f"{self.network.host(n)}:{CLIENT_PORT}"
 
@@ -107,7 +124,10 @@ class Cluster:
         return (self.work / f"n{n}.log").read_text(errors="replace")
 
     def log_bytes(self, n: int, partition: str) -> int:
-        return sum(file.stat().st_size for folder in self.log_dirs[n] for file in folder.glob(f"{partition}/*.log"))
+        while True:
+            # A replica may be deleted meanwhile.
+            with contextlib.suppress(FileNotFoundError):
+                return sum(file.stat().st_size for folder in self.log_dirs[n] for file in folder.glob(f"{partition}/*.log"))
 
     def metadata(self, n: int) -> metadata.Metadata:
         return metadata.fetch(self.network.host(n), CLIENT_PORT, 2 * self.slack)
@@ -136,20 +156,24 @@ class Cluster:
     def is_ready(self, n: int) -> bool:
         return self.get(n, "/readyz") is not None
 
-    def cli(self, line: str, via: int | None = None, check: bool = True) -> str:
-        """What an `ottla` command prints."""
+    def attempt(self, line: str, via: int | None = None) -> subprocess.CompletedProcess[str]:
+        """Runs an `ottla` command that may fail."""
         command = [str(self.ottla), *line.split(), "-b", self.address(via) if via else self.bootstrap()]
         try:
-            done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT * self.slack, check=False)
+            return subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT * self.slack, check=False)
         except subprocess.TimeoutExpired as error:
             raise Failure(f"`ottla {line}` did not end within {error.timeout:.0f} s") from error
+
+    def cli(self, line: str, via: int | None = None, check: bool = True) -> str:
+        """What an `ottla` command prints."""
+        done = self.attempt(line, via)
         if check and done.returncode:
             raise Failure(f"`ottla {line}` failed: {done.stderr.strip()}")
         return done.stdout
 
     def voters(self) -> dict[int, str]:
         """The directory id of each metadata voter that is caught up."""
-        items = json.loads(self.cli("cluster quorum --format json", check=False))["items"]
+        items = json.loads(self.cli("cluster quorum --format json", check=False) or "{}").get("items", [])
         replicas = [replica for item in items for replica in item["replicas"]]
         return {r["node"]: r["directory"] for r in replicas if r["role"] != "observer" and r["state"] == "ok"}
 
@@ -176,10 +200,10 @@ class Cluster:
     def wait_in_sync(self) -> None:
         def in_sync(n: int) -> bool:
             view = self.metadata(n)
-            return len(view.brokers) == len(NODES) and all(p.leader > 0 and set(p.isr) == set(p.replicas) for p in view.partitions.values())
+            return len(view.brokers) == len(self.running) and all(p.leader > 0 and set(p.isr) == set(p.replicas) for p in view.partitions.values())
 
         self.wait_ready()
-        self.wait("all replicas are in sync", lambda: all(map(in_sync, NODES)))
+        self.wait("all replicas are in sync", lambda: all(map(in_sync, self.running)))
 
     @contextlib.contextmanager
     def firewall(self, links: list[tuple[int, int]], match: str) -> Iterator[None]:
@@ -199,6 +223,14 @@ class Cluster:
         shell("tc", "qdisc", "add", *device, "tbf", "rate", rate, "burst", "32kb", "latency", "50ms")
         yield
         shell("tc", "qdisc", "del", *device)
+
+    def memory_disk(self, n: int, megabytes: int) -> None:
+        """Gives a broker a file system of its own, whose usage does not depend on the host's."""
+        mount = self.work / f"disk{n}-{megabytes}"
+        mount.mkdir()
+        shell("mount", "-t", "tmpfs", "-o", f"size={megabytes}M", "tmpfs", mount)
+        self.cleanup.callback(shell, "umount", "--lazy", mount)
+        self.log_dirs[n] = [mount / "data"]
 
     def disk(self, mount: Path, megabytes: int) -> Path:
         """Mounts a new ext4 file system, whose image is a sparse file beside the mount point."""

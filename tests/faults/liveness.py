@@ -1,4 +1,4 @@
-"""The liveness checker of `availability`: gaps in the progress of clients during a fault.
+"""The liveness checker: gaps in the progress of clients during a fault.
 
 Owns: judging what clients logged. Never: runs anything, or reads a clock.
 """
@@ -40,11 +40,12 @@ class Client:
         return all(self.progress.get((operation, p), [0.0])[-1] > since for operation in OPERATIONS for p in partitions)
 
 
-def check_gaps(clients: list[Client], partitions: list[TopicPartition], begin: float, end: float, bound: float) -> list[str]:
-    """Prints each partition's longest gaps, and returns the names of the clients that waited longer than the bound."""
+def check_gaps(clients: list[Client], partitions: list[TopicPartition], begin: float, end: float, bound: float) -> tuple[float, list[str]]:
+    """Prints each partition's longest gaps. Returns the longest of all, and the names of the clients that waited longer than the bound."""
     kinds = {"running": [c for c in clients if not c.once], "new": [c for c in clients if c.once and c.started >= begin]}
     columns = [(f"{operation}s, {kind}", operation, group) for kind, group in kinds.items() if group for operation in OPERATIONS]
     stalled: set[str] = set()
+    overall = 0.0
     print(f"  longest gaps in {end - begin:.1f} s; the bound is {bound:.1f} s")
     print(" " * 14 + "".join(f"{title:>17}" for title, _, _ in columns))
     for partition in partitions:
@@ -53,6 +54,7 @@ def check_gaps(clients: list[Client], partitions: list[TopicPartition], begin: f
             gaps = {client.name: client.longest_gap(operation, partition, begin, end) for client in group}
             stalled.update(f"{name} ({operation})" for name, gap in gaps.items() if gap > bound)
             longest = max(gaps.values())
+            overall = max(overall, longest)
             row += f"{'! ' if longest > bound else ''}{longest:.1f} s".rjust(17)
         print(row)
-    return sorted(stalled)
+    return overall, sorted(stalled)

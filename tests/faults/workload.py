@@ -1,4 +1,4 @@
-"""The clients of `availability`: one process for each library, and what they logged.
+"""The clients of `availability` and `balancing`: one process for each library, and what they logged.
 
 Owns: those processes; clients/defaults.py describes their input and output. Never: judges, or injects a fault.
 """

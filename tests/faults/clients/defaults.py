@@ -1,4 +1,4 @@
-"""librdkafka's producer and group consumer with default settings, for `availability`.
+"""librdkafka's producer and group consumer with default settings, for `availability` and `balancing`.
 
   run TOPIC...                          starts both for each line of stdin: NAME BOOTSTRAP FIRST_SEQUENCE once|always
   fill BOOTSTRAP TOPIC RECORDS SIZE     writes so many records to each partition

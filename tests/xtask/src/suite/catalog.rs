@@ -285,6 +285,16 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/kubernetes/run --only lifecycle", Broker::Release),
     },
     Step {
+        name: "balancing",
+        about: "a cluster grows, is maintained and shrinks under clients; takes case names",
+        suite: Suite::Slow,
+        tools: &[PYTHON, IP, ROOT],
+        action: Action::Script(
+            "tests/faults/balancing --slack 5 --default grow,maintenance,remove-controller",
+            Broker::Release,
+        ),
+    },
+    Step {
         name: "budgets",
         about: "the binary's size and an idle broker's memory",
         suite: Suite::Slow,
