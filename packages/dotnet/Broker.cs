@@ -21,6 +21,7 @@ public sealed class Broker : IAsyncDisposable
         this.last = last;
         Bootstrap = addresses.Text("bootstrap");
         Http = addresses.GetProperty("http").GetString() ?? "";
+        SchemaRegistries = addresses.TryGetProperty("schema_registries", out _) ? addresses.Texts("schema_registries") : [];
         channel = new Channel(addresses.Text("control"));
     }
 
@@ -29,6 +30,12 @@ public sealed class Broker : IAsyncDisposable
 
     /// <summary>Serves <c>/metrics</c>; empty where a setting has switched that off.</summary>
     public string Http { get; }
+
+    /// <summary>For <c>SchemaRegistryConfig.Url</c>: the first broker's schema registry. Empty if the registry is off.</summary>
+    public string SchemaRegistry => SchemaRegistries.Count > 0 ? SchemaRegistries[0] : "";
+
+    /// <summary>The registry URL of every broker, for tests that stop brokers.</summary>
+    public IReadOnlyList<string> SchemaRegistries { get; }
 
     /// <summary>Starts one broker with the usual settings.</summary>
     /// <exception cref="OttlaException">It did not start; the message says why.</exception>

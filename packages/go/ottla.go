@@ -31,6 +31,10 @@ type Broker struct {
 	Bootstrap string
 	// HTTP serves /metrics.
 	HTTP string
+	// SchemaRegistry is the URL of the first broker's schema registry. It is empty if the registry is off.
+	SchemaRegistry string
+	// SchemaRegistries has the registry URL of every broker, for tests that stop brokers.
+	SchemaRegistries []string
 
 	control string
 	t       testing.TB
@@ -87,11 +91,16 @@ func Start(t testing.TB, options ...Option) *Broker {
 	if err != nil {
 		t.Fatal("the broker did not start; it says why on stderr")
 	}
-	var addresses struct{ Bootstrap, HTTP, Control string }
+	var addresses struct {
+		Bootstrap, HTTP, Control string
+
+		Registry   string   `json:"schema_registry"`
+		Registries []string `json:"schema_registries"`
+	}
 	if err := json.Unmarshal(ready, &addresses); err != nil {
 		t.Fatal(err)
 	}
-	broker := &Broker{addresses.Bootstrap, addresses.HTTP, addresses.Control, t}
+	broker := &Broker{addresses.Bootstrap, addresses.HTTP, addresses.Registry, addresses.Registries, addresses.Control, t}
 	t.Cleanup(broker.EndTest)
 	return broker
 }

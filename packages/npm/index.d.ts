@@ -132,6 +132,10 @@ export interface Broker extends Controls {
   brokers: string[];
   /** Serves `/metrics`. */
   http: string;
+  /** The URL of the first broker's schema registry. Empty if the registry is off. */
+  schemaRegistry: string;
+  /** The registry URL of every broker, for tests that stop brokers. */
+  schemaRegistries: string[];
   /** Warns if a fault was never hit. */
   stop(): Promise<void>;
   /** `await using broker = await start()` stops it at the end of the block, which fails if a fault was never hit. */

@@ -74,7 +74,7 @@ async function start({ settings = {}, brokers = 1 } = {}) {
   const ended = once(child, 'exit');
   const ready = await Promise.race([once(createInterface({ input: child.stdout }), 'line'), ended.then(() => null)]);
   if (!ready) throw new Error('the broker did not start; it says why on stderr');
-  const { bootstrap, http, control } = JSON.parse(ready[0]);
+  const { bootstrap, http, control, schema_registry: schemaRegistry = '', schema_registries: schemaRegistries = [] } = JSON.parse(ready[0]);
   // It ends with this process, which must not wait for it.
   for (const handle of [child, child.stdin, child.stdout]) handle.unref();
 
@@ -93,7 +93,7 @@ async function start({ settings = {}, brokers = 1 } = {}) {
   }
   // It often stands in a `finally`, where a rejection would hide the test's own error.
   const stop = () => dispose().catch((error) => process.emitWarning(error.message, 'OttlaWarning'));
-  return { bootstrap, brokers: bootstrap.split(','), http, stop, [Symbol.asyncDispose]: dispose, ...api };
+  return { bootstrap, brokers: bootstrap.split(','), http, schemaRegistry, schemaRegistries, stop, [Symbol.asyncDispose]: dispose, ...api };
 }
 
 module.exports = { start };

@@ -10,3 +10,8 @@ test('orders', async () => {
   expect(topics[0].partitions).toHaveLength(3);
   await admin.disconnect();
 });
+
+test('schemas', async () => {
+  const response = await fetch(`${ottla.schemaRegistry}/subjects`);
+  expect(await response.json()).toEqual([]);
+});

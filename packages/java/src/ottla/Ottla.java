@@ -25,6 +25,7 @@ public final class Ottla implements AutoCloseable {
   private final Process process;
   private final String bootstrap;
   private final String http;
+  private final List<String> schemaRegistries;
   private final String control;
 
   /** What a broker is started with. */
@@ -83,6 +84,7 @@ public final class Ottla implements AutoCloseable {
     this.process = process;
     bootstrap = (String) addresses.get("bootstrap");
     http = (String) addresses.get("http");
+    schemaRegistries = ((List<?>) addresses.getOrDefault("schema_registries", List.of())).stream().map(String.class::cast).toList();
     control = (String) addresses.get("control");
   }
 
@@ -94,6 +96,16 @@ public final class Ottla implements AutoCloseable {
   /** Serves {@code /metrics}. */
   public String http() {
     return http;
+  }
+
+  /** For {@code schema.registry.url}: the first broker's schema registry. Empty if the registry is off. */
+  public String schemaRegistry() {
+    return schemaRegistries.isEmpty() ? "" : schemaRegistries.get(0);
+  }
+
+  /** The registry URL of every broker, for tests that stop brokers. */
+  public List<String> schemaRegistries() {
+    return schemaRegistries;
   }
 
   /** Has requests go wrong: {@code fault(on("Produce").error("NOT_LEADER_OR_FOLLOWER").times(2))}. */

@@ -23,6 +23,8 @@ import org.junit.platform.commons.support.AnnotationSupport;
  * <p>It sets {@code spring.kafka.bootstrap-servers} and {@code spring.embedded.kafka.brokers}. With spring-kafka-test on
  * the class path there is also an {@code EmbeddedKafkaBroker} bean. Classes share a broker and its records, unless they
  * differ in {@code count}, in {@code brokerProperties}, or in the partitions of a topic.
+ *
+ * <p>To use the broker's schema registry, set {@code spring.kafka.properties.schema.registry.url=${ottla.schema.registry.url}}.
  */
 @Documented
 @Inherited

@@ -43,6 +43,8 @@ final class SharedBroker {
     var properties = new HashMap<String, Object>();
     properties.put("spring.embedded.kafka.brokers", ottla.bootstrap());
     properties.put(bootstrapServersProperty, ottla.bootstrap());
+    // Not Spring's own property, which a test's configuration may point to a mock or to another registry.
+    properties.put("ottla.schema.registry.url", ottla.schemaRegistry());
     return properties;
   }
 

@@ -122,6 +122,10 @@ class Broker:
     bootstrap: str
     #: Serves `/metrics`.
     http: str
+    #: For `schema.registry.url`: the first broker's schema registry. Empty if the registry is off.
+    schema_registry: str
+    #: The registry URL of every broker, for tests that stop brokers.
+    schema_registries: list[str]
 
     def __init__(self, settings: Mapping[str, object] | None = None, brokers: int = 1) -> None:
         command = [program(), "dev", "--port=0", "--print=json", "--exit-with-parent", "--control"]
@@ -137,6 +141,8 @@ class Broker:
             raise RuntimeError("the broker did not start; it says why on stderr")
         addresses = json.loads(ready)
         self.bootstrap, self.http = addresses["bootstrap"], addresses["http"]
+        self.schema_registry = addresses.get("schema_registry", "")
+        self.schema_registries = addresses.get("schema_registries", [])
         self._control = urlsplit(addresses["control"])
 
     def stop(self) -> None:

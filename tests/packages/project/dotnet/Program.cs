@@ -18,7 +18,7 @@ if (args is ["holds", var count])
 
 var (tests, atOnce) = args switch
 {
-    ["tests"] => ([.. Cases.All(), .. Controls.All, .. Lifetime.All], 4),
+    ["tests"] => ([.. Cases.All(), .. Controls.All, .. Lifetime.All, .. Schemas.All], 4),
     ["many"] => (Many.All.ToArray(), Many.AtOnce),
     _ => throw new ArgumentException("say tests, many or holds"),
 };

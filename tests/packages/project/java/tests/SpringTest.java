@@ -24,7 +24,7 @@ import ottla.Ottla;
 import ottla.OttlaKafka;
 
 /** What suites written for {@code @EmbeddedKafka} rely on. All classes have the same Spring configuration. */
-@SpringBootTest(classes = SpringTest.Shop.class)
+@SpringBootTest(classes = SpringTest.Shop.class, properties = "spring.kafka.properties.schema.registry.url=${ottla.schema.registry.url}")
 @OttlaKafka(topics = "invoices")
 class SpringTest {
   @ImportAutoConfiguration(KafkaAutoConfiguration.class)
@@ -85,6 +85,11 @@ class SpringTest {
     void getsItsOwnBroker(Ottla ottla, @Autowired KafkaTemplate<String, String> template) {
       assertNotEquals(outer, ottla.bootstrap());
       assertEquals(7, template.partitionsFor("created-on-demand").size());
+    }
+
+    @Test
+    void getsItsOwnSchemaRegistry(Ottla ottla, @Autowired KafkaTemplate<String, String> template) {
+      assertEquals(ottla.schemaRegistry(), template.getProducerFactory().getConfigurationProperties().get("schema.registry.url"));
     }
   }
 }
