@@ -1,4 +1,4 @@
-//! Builds the descriptor of a syntax tree, as JSON that encodes to the same bytes as in Confluent's registry.
+//! Builds the descriptor of a syntax tree, as JSON, in the layout of Confluent's registry.
 //!
 //! Unlike in `protoc`'s output, type names stay as written, members of oneofs come first, map entries come
 //! last, and groups are left out.
@@ -98,7 +98,8 @@ impl Builder<'_> {
                 };
                 (label, ty, Some(name.clone()))
             }
-            _ => (Some(Label::Repeated), None, Some(entry_name(&field.name))),
+            // Confluent's registry omits this type, and its Node deserializer then reads the map as doubles.
+            _ => (Some(Label::Repeated), Some("message"), Some(entry_name(&field.name))),
         };
         let default = match field.ty {
             Type::Scalar(Scalar::Bytes) => field.default.as_deref().map(escape_bytes),

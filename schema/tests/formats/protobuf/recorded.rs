@@ -7,8 +7,12 @@ use ottla_schema::{Json, Policy};
 use super::{TEXTS, VERDICTS, json, member, parse, serialized};
 
 /// A part of each input that is answered differently, and the reason.
-const DIFFERENCES: [(&str, &str); 1] =
-    [(r#"[default = "\001\xff"]"#, "Confluent refuses this default, which is valid Protobuf")];
+const DIFFERENCES: [(&str, &str); 3] = [
+    ("map<string, string> labels = 2; fixed64", UNTYPED_MAP),
+    ("map<int32, V> by_id = 2; message", UNTYPED_MAP),
+    (r#"[default = "\001\xff"]"#, "Confluent refuses this default, which is valid Protobuf"),
+];
+const UNTYPED_MAP: &str = "Confluent's descriptor omits a map's type, which Node needs";
 
 #[test]
 fn texts_and_descriptors_match() {

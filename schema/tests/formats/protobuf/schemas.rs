@@ -96,3 +96,15 @@ fn syntax_errors_give_their_position() {
     let error = parse("message M {\n  optional int32 a = 1 }").unwrap_err().to_string();
     assert_eq!(error, "invalid Protobuf at line 2, column 24: expected ';', found \"}\"");
 }
+
+#[test]
+fn a_map_has_the_descriptor_of_a_repeated_entry() {
+    for (name, entry) in [("labels", "labelsEntry"), ("by_id", "ByIdEntry")] {
+        let map = proto3(&format!("message M {{ map<int32, V> {name} = 1; message V {{}} }}"));
+        let repeated = proto3(&format!(
+            "message M {{ repeated {entry} {name} = 1; message V {{}}
+             message {entry} {{ option map_entry = true; int32 key = 1; V value = 2; }} }}"
+        ));
+        assert_eq!(serialized(&map), serialized(&repeated));
+    }
+}
