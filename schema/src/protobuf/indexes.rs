@@ -1,8 +1,9 @@
 //! Maps a record's message indexes to a message.
 //!
 //! Serializers disagree about nested messages. Java counts those in the stored text. Python counts those in
-//! `protoc`'s descriptor, which has one more for each map, at a position that the text does not keep. So
-//! indexes can have several readings. The text's comes first, and the payload decides between them.
+//! `protoc`'s descriptor, which has one more for each map, at a position that the text does not keep. Node
+//! counts no map entry, even if the text declares it. So indexes can have several readings. The text's comes
+//! first, and the payload decides between them.
 
 use super::binary::Reader;
 use super::symbols::MessageId;
@@ -49,14 +50,18 @@ fn candidates(tables: &Tables, indexes: &[u32]) -> Vec<MessageId> {
     let mut found = Vec::from_iter(tables.top_level.get(*first as usize).copied());
     for index in rest {
         let readings = found.iter().flat_map(|id| nested(&tables.messages[*id], *index as usize));
-        found = readings.take(CANDIDATES_MAX).collect();
+        found =
+            readings.filter(|id| !tables.messages[*id].is_map_entry).take(CANDIDATES_MAX).collect();
     }
     found
 }
 
 fn nested(parent: &Message, index: usize) -> impl Iterator<Item = MessageId> {
     let shifted = index.saturating_sub(parent.hidden_nested)..index.min(parent.nested.len());
-    [index].into_iter().chain(shifted).filter_map(|index| parent.nested.get(index).copied())
+    let in_text = parent.nested.get(index);
+    let in_node = parent.nested_without_entries.get(index).filter(|id| Some(*id) != in_text);
+    let in_descriptor = shifted.filter_map(|index| parent.nested.get(index));
+    in_text.into_iter().chain(in_descriptor).chain(in_node).copied()
 }
 
 fn declares_all_fields(message: &Message, payload: &[u8]) -> bool {

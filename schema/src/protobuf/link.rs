@@ -173,7 +173,11 @@ impl Linker {
                 pending.push((field, Owner::Message { id, oneof }, scope));
             }
         }
-        self.tables.messages[id].nested = self.declare(&message.definitions, scope, pending)?;
+        let nested = self.declare(&message.definitions, scope, pending)?;
+        let mut without_entries = nested.clone();
+        without_entries.retain(|id| !self.tables.messages[*id].is_map_entry);
+        self.tables.messages[id].nested = nested;
+        self.tables.messages[id].nested_without_entries = without_entries;
         Ok(id)
     }
 

@@ -66,6 +66,8 @@ pub(super) struct Message {
     pub fields: Vec<Field>,
     pub oneofs: Vec<String>,
     pub nested: Vec<MessageId>,
+    /// `nested` without the map entries that the text of a descriptor declares.
+    pub nested_without_entries: Vec<MessageId>,
     /// The number of maps and groups, for each of which `protoc` adds a nested message.
     pub hidden_nested: usize,
     /// The number of places that name this message.

@@ -137,6 +137,21 @@ fn nested_messages_are_found_with_and_without_counting_map_entries() {
 }
 
 #[test]
+fn a_declared_map_entry_may_or_may_not_be_counted() {
+    let schema = proto3(
+        "message M { repeated MEntry m = 1;
+                     message MEntry { option map_entry = true; int32 key = 1; bool value = 2; }
+                     message A { int32 a = 1; } message B { bool b = 2; } }",
+    );
+    for (node, payload, text) in [(0, [8, 1], r#"{"a":1}"#), (1, [16, 1], r#"{"b":true}"#)] {
+        for index in [node, node + 1] {
+            assert_eq!(schema.decode(&[0, index], &payload).unwrap().to_json(), json(text));
+        }
+    }
+    assert_eq!(schema.record_name(&[0, 0]).unwrap(), "M.A");
+}
+
+#[test]
 fn a_null_value_differs_from_an_absent_one() {
     let schema = proto3("message M { google.protobuf.Value v = 1; }");
     for text in ["{}", r#"{"v":null}"#] {
