@@ -243,6 +243,13 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/compat/secured", Broker::Debug),
     },
     Step {
+        name: "serializers",
+        about: "schema registry serializers in Python, Node and Go",
+        suite: Suite::Slow,
+        tools: &[PYTHON, NPM],
+        action: Action::Script("tests/schemas/serializers/run", Broker::Debug),
+    },
+    Step {
         name: "object-stores",
         about: "tiered storage and a restore, on an S3 server",
         suite: Suite::Slow,
