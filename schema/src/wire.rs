@@ -1,7 +1,7 @@
 //! Confluent's wire format: the schema id that serializers put in front of a payload or in a record header.
 //!
-//! The id is byte 0 and a big-endian 32-bit number, or byte 1 and a 16-byte GUID. For Protobuf, the indexes of
-//! the message follow the id.
+//! The id is byte 0 and a big-endian 32-bit number, or byte 1 and a 16-byte GUID. For Protobuf, the indexes
+//! of the message follow the id.
 
 use std::borrow::Cow;
 use std::fmt;

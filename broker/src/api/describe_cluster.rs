@@ -2,9 +2,9 @@
 //!
 //! Behaviour: returns the brokers' addresses for the client's listener, the controller and the cluster id
 //! (KIP-700). This is a broker endpoint, so a request for a controller endpoint (KIP-919) gets an error.
-//! Version 2 can include fenced brokers (KIP-1073). An Ottla tagged field requests the status of this
-//! broker's metadata backup (`ottla_backup::status`), and another carries a request for the balancer. Another carries a schema registry request from the CLI;
-//! the response then has only the registry's answer.
+//! Version 2 can include fenced brokers (KIP-1073). Ottla's tagged fields request the status of this broker's
+//! metadata backup (`ottla_backup::status`), or carry a request for the balancer or the schema registry.
+//! The response to a registry request has nothing else.
 //! Differences from Apache Kafka: none intended.
 
 mod balancer;

@@ -8,18 +8,18 @@
 //! therefore run twice, and fail the second time, e.g. with TOPIC_ALREADY_EXISTS.
 
 pub(crate) mod console;
+mod envelope;
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use ottla_console::SearchFilter;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::model::{NodeId, Offset};
+use ottla_protocol::model::NodeId;
 use ottla_replication::peer::ControlError;
-use serde::{Deserialize, Serialize};
 
+use self::envelope::{Envelope, ForwardedResponse, pack, unpack};
 use super::entry::ApiEntry;
 use super::handler::{ConnectionInfo, Dispatched, Outcome, RequestContext};
 use crate::client_session::ClientSession;
@@ -32,82 +32,6 @@ use crate::services::Services;
 /// The timeout of one attempt. It exceeds the controller's time for any request (AddRaftVoter: 20 s), because
 /// a request that times out is sent again.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(25);
-
-/// The request header and the client's identity, sent with the body.
-#[derive(Debug, Serialize, Deserialize)]
-struct Envelope {
-    key: i16,
-    version: i16,
-    correlation: i32,
-    client: Option<String>,
-    listener: String,
-    peer: SocketAddr,
-    local: SocketAddr,
-    /// The broker that the client is connected to.
-    #[serde(rename = "through")]
-    origin_node: i32,
-    /// The client's principal type and name. Older brokers omit it.
-    #[serde(default)]
-    principal: Option<(String, String)>,
-    /// Whether the client may request delegation tokens.
-    #[serde(default)]
-    may_delegate: bool,
-    /// Whether the response may include a throttle time.
-    #[serde(default)]
-    #[serde(rename = "takes_pause")]
-    supports_throttle: bool,
-    /// Whether the request is for the receiving broker, which need not be the controller.
-    #[serde(default)]
-    is_for_broker: bool,
-    /// The record filter of a console search.
-    ///
-    /// The serialized name changes whenever matching or its result does. A broker of another release then
-    /// ignores the field and returns whole batches, which the console's broker searches itself.
-    #[serde(default, rename = "search_v2", skip_serializing_if = "Option::is_none")]
-    filter: Option<SearchFilter>,
-    /// Replaces `filter` for a search that decodes records. A release that cannot decode ignores this field
-    /// and returns all batches, which the console's broker then searches.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    decoding_filter: Option<SearchFilter>,
-}
-
-/// The controller's response frame, with its metadata end offset and the client's throttle time.
-#[derive(Debug, PartialEq, Eq)]
-struct ForwardedResponse {
-    metadata_end: Offset,
-    throttle: Duration,
-    frame: Bytes,
-}
-
-impl ForwardedResponse {
-    /// Without a throttle time, this is the first release's format: the offset, then the frame. A throttle
-    /// time goes between them, and is flagged by inverting the offset's bits, which makes it negative.
-    fn pack(&self) -> Bytes {
-        let mut packed = BytesMut::with_capacity(16 + self.frame.len());
-        if self.throttle.is_zero() {
-            packed.put_i64(self.metadata_end.0);
-        } else {
-            packed.put_i64(!self.metadata_end.0);
-            packed.put_u64(u64::try_from(self.throttle.as_millis()).unwrap_or(u64::MAX));
-        }
-        packed.put_slice(&self.frame);
-        packed.freeze()
-    }
-
-    /// `None` if the controller sent no response.
-    fn unpack(mut packed: Bytes) -> Option<Self> {
-        let end = packed.try_get_i64().ok()?;
-        if end >= 0 {
-            return Some(Self {
-                metadata_end: Offset(end),
-                throttle: Duration::ZERO,
-                frame: packed,
-            });
-        }
-        let throttle = Duration::from_millis(packed.try_get_u64().ok()?);
-        Some(Self { metadata_end: Offset(!end), throttle, frame: packed })
-    }
-}
 
 /// Forwards a request, or runs it locally if this node becomes the controller meanwhile.
 pub(super) fn to_controller(
@@ -203,27 +127,6 @@ async fn attempt(
     }
 }
 
-fn pack(envelope: &Envelope, body: &Bytes) -> Bytes {
-    let head = serde_json::to_vec(envelope).unwrap_or_default();
-    let mut packed = BytesMut::with_capacity(4 + head.len() + body.len());
-    packed.put_u32(u32::try_from(head.len()).unwrap_or(u32::MAX));
-    packed.put_slice(&head);
-    packed.put_slice(body);
-    packed.freeze()
-}
-
-fn unpack(mut packed: Bytes) -> Option<(Envelope, Bytes)> {
-    if packed.len() < 4 {
-        return None;
-    }
-    let len = usize::try_from(packed.get_u32()).ok()?;
-    if packed.len() < len {
-        return None;
-    }
-    let head = packed.split_to(len);
-    Some((serde_json::from_slice(&head).ok()?, packed))
-}
-
 /// A request that another broker forwarded to this one.
 #[derive(Debug)]
 pub(crate) struct ForwardedRequest {
@@ -310,6 +213,7 @@ mod tests {
     use crate::platform::clock::{ManualClock, TimeSource};
     use crate::platform::host::Host;
     use crate::wiring::{Broker, BrokerOptions, Storage};
+    use bytes::{Buf, BytesMut};
     use kafka_protocol::messages::TopicName;
     use kafka_protocol::messages::create_topics_request::CreatableTopic;
     use kafka_protocol::messages::{
@@ -318,6 +222,7 @@ mod tests {
     };
     use kafka_protocol::protocol::{Decodable, HeaderVersion, Request, StrBytes};
     use ottla_config::loader::{self, Sources};
+    use ottla_protocol::model::Offset;
 
     /// The response to a controller request when there is no active controller.
     async fn without_controller<Q: Request>(request: Q, version: i16, secs: u64) -> Q::Response
