@@ -142,6 +142,20 @@ def cut(run: Run, kind: str, controller_is: str) -> None:
     cluster.wait_in_sync()
 
 
+def isolated_bootstrap(run: Run) -> None:
+    """Clients bootstrap at a broker that is isolated and fenced. Their startup has races, so there are many."""
+    run.start()
+    cluster = run.cluster
+    with cluster.firewall([link for n in cluster.others(1) for link in ((1, n), (n, 1))], ""):
+        cluster.wait("broker 1 is fenced", lambda: 1 not in cluster.metadata(2).brokers)
+        with run.live(FAILOVER_BOUND):
+            for index in range(150):
+                run.workload.add(f"new{index}", once=True, via=1)
+                if index % 10 == 9:
+                    time.sleep(2)
+    cluster.wait_in_sync()
+
+
 def hanging_disk(run: Run, device: bool, second: bool) -> None:
     """Broker 1's only or `second` disk hangs. If its `device` does, syncs block first; otherwise every write blocks at once."""
     cluster = run.cluster
@@ -397,6 +411,7 @@ CASES: dict[str, Callable[[Run], None]] = {
     **{kind: partial(cut, kind=kind, controller_is="b") for kind in CUTS},
     **{f"{kind}-controller": partial(cut, kind=kind, controller_is="v") for kind in CUTS},
     "one-way-to-controller": partial(cut, kind="one-way", controller_is="a"),
+    "isolated-bootstrap": isolated_bootstrap,
     "hanging-disk": partial(hanging_disk, device=True, second=False),
     "hanging-writes": partial(hanging_disk, device=False, second=False),
     "hanging-second-disk": partial(hanging_disk, device=True, second=True),

@@ -29,14 +29,14 @@ class Workload:
         self.records: set[Record] = set()
         self.first_sequence = 0
 
-    def add(self, label: str, once: bool) -> None:
-        """Starts a client of each library for each running broker, with only that broker as its bootstrap server."""
+    def add(self, label: str, once: bool, via: int | None = None) -> None:
+        """Starts a client of each library for `via` or else each running broker, with only that broker as its bootstrap server."""
         for library in self.commands:
             if library not in self.processes:
                 self.launch(library)
             stdin = self.processes[library][0].stdin
             assert stdin
-            for n in self.cluster.running:
+            for n in [via] if via else self.cluster.running:
                 # The name is the group id. Consecutive last characters hash to all three coordinators.
                 name = f"{library}-{label}-via{n}"
                 self.clients[name] = Client(name, time.monotonic(), once)
