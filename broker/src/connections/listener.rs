@@ -23,6 +23,10 @@ use crate::services::Services;
 /// The delay after `accept` fails for lack of descriptors or memory, so that the loop does not spin.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
+/// How long an isolated broker lets a new connection wait. A client that connects to several brokers then
+/// gets the majority's metadata before it has requests in flight here.
+const ISOLATED_DELAY: Duration = Duration::from_millis(300);
+
 /// Accepts until `stop` turns true, then drains: connections finish what they have accepted.
 pub(crate) async fn serve(listener: BoundListener, services: Arc<Services>, mut stop: StopSignal) {
     let stopping = stop.clone();
@@ -193,6 +197,9 @@ fn run(
     let mut stop = stop.clone();
     let services = Arc::clone(services);
     ottla_replication::movable::with_inline_scope(async move {
+        if services.leaders.is_isolated() {
+            tokio::time::sleep(ISOLATED_DELAY).await;
+        }
         let handshake = authentication::authenticate(&services, unauthenticated, stream, buffered);
         let authenticated = tokio::select! {
             biased;
