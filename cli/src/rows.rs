@@ -1,4 +1,4 @@
-//! Converts report items to JSON rows.
+//! Converts the items that a command prints, such as topics or groups, to one JSON value per row.
 //!
 //! The conversion cannot fail: an item that cannot be serialized becomes null, which never happens with our
 //! types.

@@ -1,7 +1,7 @@
 //! Detects whether a consumer fetches the same record repeatedly, or fetched it once and stopped.
 //!
-//! This module only interprets refetch counts. The brokers that serve a partition do the counting, and only
-//! while the console queries them.
+//! This module requests the refetch counts from the brokers and interprets them. The brokers that serve a
+//! partition do the counting, and only while the console queries them.
 
 use std::collections::BTreeMap;
 

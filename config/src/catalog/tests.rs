@@ -1,4 +1,5 @@
-//! Compares the catalog with responses recorded from a real Kafka 4.4 broker (`kafka-4.4.tsv`).
+//! Tests that the catalog of configuration keys is consistent and documented, and that it matches responses
+//! recorded from a real Kafka 4.4 broker (`kafka-4.4.tsv`).
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The ids of groups and replicas. They contain no network addresses.
+//! The ids of Raft groups and replicas. They contain no network addresses.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! The election driver: one task that monitors all peers and groups of a broker.
+//! The election driver: one task that monitors all peers and Raft groups of a broker.
 //!
 //! It ticks the failure detector and the election scheduler, and executes their decisions.
 

@@ -1,5 +1,5 @@
-//! Serves inbound peer connections: responds to the handshake, and dispatches requests to groups and to the
-//! control service.
+//! Serves inbound peer connections: responds to the handshake, and dispatches requests to Raft groups and to
+//! the control service.
 //!
 //! One task runs a connection. It reads requests, passes each to its group in arrival order, and awaits all
 //! of them concurrently. So each group's requests stay ordered, a slow group delays no other, and an idle

@@ -1,7 +1,7 @@
 //! Rejects writes when a log directory's disk is nearly full, to keep the last free bytes for metadata.
 //!
-//! Each kind of writer has its own limit. A reserve file provides space if another program fills the disk.
-//! This module never deletes data.
+//! Producers are rejected first, then followers and new logs, and replicas of internal topics last. A reserve
+//! file provides space if another program fills the disk. This module never deletes data.
 //!
 //! Invariants: far from the limit, a write costs one atomic subtraction. Free space is measured again before
 //! writes can use up the last measured amount.

@@ -1,5 +1,5 @@
-//! Tests with a store that rejects deletes, corrupt local segments, frequent leader changes, and records
-//! without timestamps.
+//! Tests uploads and remote retention with a store that rejects deletes or loses an object, corrupt local
+//! segments, frequent leader changes, and records without timestamps.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Authorizes the balancer's requests, which arrive in a tagged field of DescribeCluster.
 //!
 //! Reading needs Describe on the cluster, and a change needs Alter, as a reassignment does. The balancer
-//! executes the request.
+//! executes the request, and is told which topics the client may describe.
 
 use std::sync::Arc;
 

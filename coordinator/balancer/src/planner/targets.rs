@@ -1,4 +1,5 @@
-//! Chooses the broker for a new replica, and defines how full each rule may make a disk.
+//! Chooses the broker for a new replica, and defines how full a move may make its disk. That limit depends on
+//! the move's reason: a repair may use more space than evening out the load.
 
 use super::layout::{Layout, Role};
 use crate::plan::BlockerKind;

@@ -1,4 +1,4 @@
-//! Task ids, and sets of active, standby and warm-up tasks. Assignments are computed elsewhere.
+//! Kafka Streams task ids, and sets of active, standby and warm-up tasks. Assignments are computed elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

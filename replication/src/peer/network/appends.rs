@@ -1,4 +1,4 @@
-//! Pipelines and batches the AppendEntries requests of one group to one follower.
+//! Pipelines and batches the AppendEntries requests of one Raft group to one follower.
 //!
 //! Manages the in-flight window, splits large requests and delays commit notifications. `network.rs` handles
 //! frames and connections.

@@ -1,4 +1,4 @@
-//! Test brokers, fake groups, and an in-memory network with fault injection.
+//! Test brokers, fake Raft groups, and an in-memory network with fault injection.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,6 +1,7 @@
-//! The journal's in-memory state for each group.
+//! The in-memory copy of what the journal file stores for each Raft group: its vote, memberships, purge point
+//! and the offsets of Raft indexes.
 //!
-//! Applies records to the state, and converts the state back into records. It accesses no files.
+//! Applies journal records to the state, and converts the state back into records. It accesses no files.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,6 @@
-//! Checks the keys or the values of one batch against a registry state. It does no I/O and parses no schema.
+//! Checks the keys or the values of one batch against the topic's schema rule: each must have a schema id
+//! that is registered under the right subject and, if the rule asks for it, a payload that matches the
+//! schema. It does no I/O and parses no schema.
 
 use std::collections::{BTreeMap, BTreeSet};
 

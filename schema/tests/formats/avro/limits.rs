@@ -1,4 +1,4 @@
-//! Inputs at and past each limit. Rust's test threads have 2 MiB of stack, as the broker's do.
+//! Tests inputs at and past each limit. Rust's test threads have 2 MiB of stack, as the broker's do.
 
 use ottla_schema::limits::{
     AVRO_DECIMAL_DIGITS, AVRO_NAME_BYTES, DECODED_VALUES, IMPORTS, JSON_DEPTH, PAYLOAD_DEPTH,

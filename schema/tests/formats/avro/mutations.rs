@@ -1,4 +1,4 @@
-//! Seeded mutations of schemas and payloads. `OTTLA_SEED` selects the first seed.
+//! Tests seeded mutations of schemas and payloads. `OTTLA_SEED` selects the first seed.
 
 use std::{env, panic};
 

@@ -1,4 +1,4 @@
-//! The JSON that encoding accepts, and the payloads that validation refuses.
+//! Tests the JSON that encoding accepts, and the payloads that validation refuses.
 
 use ottla_schema::{TimeUnit, Value};
 

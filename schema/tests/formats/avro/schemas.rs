@@ -1,4 +1,4 @@
-//! References, lookups, error messages and the explanations of incompatibilities.
+//! Tests references, lookups, error messages and the explanations of incompatibilities.
 
 use ottla_schema::{Format, Schema, Strictness};
 

@@ -1,4 +1,4 @@
-//! Large inputs pass, and inputs beyond a limit are refused. A test's thread has a stack of 2 MiB.
+//! Tests that large inputs pass, and inputs beyond a limit are refused. A test's thread has a stack of 2 MiB.
 
 use ottla_schema::limits::{DECODED_VALUES, JSON_DEPTH, PAYLOAD_DEPTH};
 use ottla_schema::{Json, Policy};

@@ -1,4 +1,4 @@
-//! Compatibility beyond the recorded verdicts: paths, fixes, recursion and the matching of branches.
+//! Tests compatibility beyond the recorded verdicts: paths, fixes, recursion and the matching of branches.
 
 use serde_json::json;
 

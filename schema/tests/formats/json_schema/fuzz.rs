@@ -1,4 +1,4 @@
-//! Mutated schemas and payloads. `OTTLA_SEED` selects other mutations.
+//! Tests mutated schemas and payloads. `OTTLA_SEED` selects other mutations.
 
 use ottla_schema::{Format, Json, Policy, Schema, Strictness};
 use serde_json::json;

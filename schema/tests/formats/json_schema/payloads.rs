@@ -1,4 +1,4 @@
-//! Validation keyword by keyword, error messages, and decoding and encoding.
+//! Tests validation keyword by keyword, error messages, and decoding and encoding.
 
 use ottla_schema::{Json, Value};
 use serde_json::json;

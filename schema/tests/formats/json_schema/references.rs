@@ -1,4 +1,4 @@
-//! Resolution of `$ref` within a schema and across references, and that nothing is fetched.
+//! Tests resolution of `$ref` within a schema and across references, and that nothing is fetched.
 
 use std::io::ErrorKind;
 use std::net::TcpListener;

@@ -1,4 +1,4 @@
-//! Mutated schemas, descriptors and payloads. `OTTLA_SEED` selects other mutations.
+//! Tests mutated schemas, descriptors and payloads. `OTTLA_SEED` selects other mutations.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ottla_schema::{Policy, Schema};

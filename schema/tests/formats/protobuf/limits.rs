@@ -1,4 +1,4 @@
-//! Schemas and payloads at and past each limit. A test's thread has a stack of 2 MiB.
+//! Tests schemas and payloads at and past each limit. A test's thread has a stack of 2 MiB.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ottla_schema::limits::PAYLOAD_DEPTH;

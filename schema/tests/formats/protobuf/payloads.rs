@@ -1,4 +1,4 @@
-//! Validation, decoding and encoding of payloads, and the choice of the message.
+//! Tests validation, decoding and encoding of payloads, and the choice of the message.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 

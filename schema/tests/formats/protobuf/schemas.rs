@@ -1,4 +1,4 @@
-//! References, built-in imports, descriptors, lookups and the wording of refusals.
+//! Tests references, built-in imports, descriptors, lookups and the wording of refusals.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ottla_schema::{Format, Import, Policy, Schema, Strictness};

@@ -1,4 +1,4 @@
-//! Authorization rows for cluster-wide APIs, and for APIs that need no permission.
+//! Authorization test cases (rows) for cluster-wide APIs, and for APIs that need no permission.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Authorization rows for the config APIs, on topics, groups and brokers.
+//! Authorization test cases (rows) for the config APIs, on topics, groups and brokers.
 
 use serde_json::{Value, json};
 

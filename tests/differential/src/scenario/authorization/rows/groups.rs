@@ -1,4 +1,4 @@
-//! Authorization rows for the group and offset APIs.
+//! Authorization test cases (rows) for the group and offset APIs.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Authorization rows for the share group APIs, including the inter-broker share state APIs.
+//! Authorization test cases (rows) for the share group APIs, including the inter-broker share state APIs.
 
 use serde_json::{Value, json};
 

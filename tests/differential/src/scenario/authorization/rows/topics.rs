@@ -1,4 +1,4 @@
-//! Authorization rows for the topic APIs.
+//! Authorization test cases (rows) for the topic APIs.
 
 use serde_json::{Value, json};
 

@@ -1,5 +1,5 @@
-//! Authorization rows for the producer and transaction APIs. Markers come last, because they are written to
-//! topic "open".
+//! Authorization test cases (rows) for the producer and transaction APIs. Markers come last, because they are
+//! written to topic "open".
 
 use serde_json::{Value, json};
 
