@@ -89,6 +89,22 @@ impl Failure {
         self
     }
 
+    /// Names the topic and the permission that a denied producer lacks. Other failures are unchanged.
+    #[must_use]
+    pub(crate) fn explain_denied_write(self, topic: Option<&str>) -> Self {
+        // A user who may write to no topic is denied a producer id, with the cluster's error code.
+        let denials = [ErrorCode::TopicAuthorizationFailed, ErrorCode::ClusterAuthorizationFailed];
+        if denials.iter().all(|code| self.code != code.name()) {
+            return self;
+        }
+        let message = match topic {
+            Some(topic) => format!("you may not write to topic {topic}"),
+            None => "you may not write to any topic".to_owned(),
+        };
+        let command = format!("ottla acl grant USER --produce {}", topic.unwrap_or("TOPIC"));
+        Self { message, ..self }.fix(format!("an administrator can allow it with `{command}`"))
+    }
+
     /// Formats the failure for stderr.
     pub(crate) fn text(&self) -> String {
         let mut text = String::from("error: ");
@@ -155,7 +171,7 @@ impl From<ProduceError> for Failure {
                         "send smaller records or batches (-X batch.size), or raise \
                          max.message.bytes of the topic",
                     ),
-                    _ => failure,
+                    _ => failure.explain_denied_write(Some(&topic)),
                 }
             }
             ProduceError::NoPartition { topic, .. } => {

@@ -129,11 +129,15 @@ pub(crate) async fn run(context: &Context, args: &ProduceArgs) -> Result<Report,
     let lines = LineReader::new(args, context.format)?;
     let client = context.client().await?;
     let [keys, values] = args.schemas.encoders(&args.connection.open(context, &client)?);
+    let explain = |failure: Failure| failure.explain_denied_write(lines.topic.as_deref());
     let topic = match &lines.topic {
-        Some(name) => Some(existing_topic(&client, name).await?),
+        Some(name) => Some(existing_topic(&client, name).await.map_err(explain)?),
         None => None,
     };
-    let producer = Producer::open(Arc::clone(&client), settings).await?;
+    let producer = Producer::open(Arc::clone(&client), settings)
+        .await
+        .map_err(Failure::from)
+        .map_err(explain)?;
     let (until_commit, commit_every) = (args.commit_every, args.commit_every);
     let mut writer = Writer {
         client,

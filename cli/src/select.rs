@@ -26,15 +26,27 @@ pub(crate) struct Selection {
 
 /// Finds topics by name or glob; no name at all means every topic.
 pub(crate) async fn topics(client: &Client, names: &[String]) -> Result<Selection, ClientError> {
-    let patterns = names.is_empty() || names.iter().any(|name| Glob::is_pattern(name));
-    if !patterns {
-        let requested: Vec<&str> = names.iter().map(String::as_str).collect();
-        let view = client.metadata(Some(&requested)).await?;
-        if view.topics.iter().all(|topic| topic.error.is_none()) {
-            return Ok(filter_topics(view, names));
+    let exact: Vec<&str> =
+        names.iter().map(String::as_str).filter(|name| !Glob::is_pattern(name)).collect();
+    if exact.is_empty() {
+        return Ok(filter_topics(client.metadata(None).await?, names));
+    }
+    let named = client.metadata(Some(&exact)).await?;
+    if exact.len() == names.len() && named.topics.iter().all(|topic| topic.error.is_none()) {
+        return Ok(filter_topics(named, names));
+    }
+    let mut selection = filter_topics(client.metadata(None).await?, names);
+    // The list of all topics omits the denied ones, so they look as if they did not exist.
+    let denied = ErrorCode::TopicAuthorizationFailed;
+    for failure in &mut selection.failures {
+        if let Some(topic) =
+            named.topics.iter().find(|topic| topic.name == failure.target && topic.error == denied)
+        {
+            *failure = Failure::item(&topic.name, denied.name(), "you may not describe this topic")
+                .fix("check the name; an administrator can allow access with `ottla acl grant`");
         }
     }
-    Ok(filter_topics(client.metadata(None).await?, names))
+    Ok(selection)
 }
 
 /// Like `topics`, on metadata that was already fetched.

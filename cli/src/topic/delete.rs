@@ -48,7 +48,7 @@ pub(super) async fn run(context: &Context, args: &DeleteArgs) -> Result<Report, 
     let client = context.client().await?;
     let mut selection = select::topics(&client, &args.names).await?;
     if args.if_exists {
-        selection.failures.clear();
+        selection.failures.retain(|failure| failure.code != "UNKNOWN_TOPIC_OR_PARTITION");
     }
     let mut items = plan(&client, &selection).await?;
     let report = |items: &[Item]| Report::table("topic delete", COLUMNS, rows::from_items(items));

@@ -30,6 +30,11 @@ fn output_text(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr[..]].concat()).into_owned()
 }
 
+fn assert_fails_with(output: &Output, message: &str) {
+    let text = output_text(output);
+    assert!(!output.status.success() && text.contains(message), "{text}");
+}
+
 #[test]
 fn an_administrator_creates_a_user_and_grants_permissions() {
     let cluster = TestCluster::builder()
@@ -55,8 +60,14 @@ fn an_administrator_creates_a_user_and_grants_permissions() {
     assert!(!ann("topic list").status.success(), "the user does not exist");
     ok(admin("user set ann < anders\n"));
     assert!(ok(admin("user list")).contains("SCRAM-SHA-512"));
-    let denied = ann("produce orders < one\n");
-    assert!(!denied.status.success(), "{}", output_text(&denied));
+    for args in ["consume orders -e", "topic describe orders x*", "topic delete orders --if-exists"]
+    {
+        assert_fails_with(&ann(args), "orders: you may not describe this topic");
+    }
+    assert_fails_with(&ann("produce orders < one\n"), "acl grant USER --produce orders");
+    ok(admin("acl grant ann describe orders"));
+    assert_fails_with(&ann("produce orders < one\n"), "you may not write to topic orders");
+    ok(admin("acl revoke ann describe orders"));
 
     ok(admin("acl grant ann --produce orders"));
     ok(ann("produce orders < one\n"));
