@@ -30,7 +30,7 @@ pub(crate) struct DryRun {
 /// The options of destructive commands.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub(crate) struct ConfirmArgs {
-    /// Show what would be destroyed, and do nothing
+    /// Show what would be done, and do nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Do not ask for confirmation

@@ -22,6 +22,8 @@ const EXAMPLES: &[&str] = &[
     "ottla topic unset orders retention.ms",
     "ottla topic grow orders 6",
     "ottla topic trim orders:0 --before end --dry-run",
+    "ottla topic trim orders --before @2026-12-21T09:00:00Z --dry-run",
+    "ottla topic trim orders --before @-2h --dry-run",
     "ottla topic offsets orders",
     "echo ann:paid | ottla produce orders --key-separator :",
     "ottla consume orders --last 10 --format json",
@@ -44,6 +46,8 @@ const EXAMPLES: &[&str] = &[
     "ottla group describe app",
     "ottla group lag app --by partition",
     "ottla group seek app --to start --dry-run",
+    "ottla group seek app --to @2026-12-21T09:00:00Z --dry-run",
+    "ottla group seek app --to @-2h --dry-run",
     "ottla group delete app --dry-run",
     "ottla group delete-offsets app orders --dry-run",
     "ottla txn list --older-than 5m",
@@ -143,6 +147,13 @@ mod tests {
             let parsed = Cli::try_parse_from(words(example));
             assert!(parsed.is_ok(), "{example}: {parsed:?}");
             assert!(example.len() <= 78, "{example}");
+        }
+    }
+
+    #[test]
+    fn seek_and_trim_show_how_to_write_a_time() {
+        for name in ["group seek", "topic trim"] {
+            assert!(of(name).iter().any(|example| example.contains(" @")), "{name}");
         }
     }
 }
