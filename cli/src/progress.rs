@@ -21,6 +21,8 @@ const CLEAR_LINE: &str = "\r\x1b[2K";
 #[derive(Debug)]
 pub(crate) struct Progress {
     verb: &'static str,
+    /// What is counted, if not records and their bytes.
+    unit: Option<&'static str>,
     total: Option<u64>,
     records: u64,
     bytes: u64,
@@ -37,9 +39,17 @@ impl Progress {
         Self::started_at(verb, total, Instant::now())
     }
 
+    /// Progress through `total` items that have no size, such as "subjects".
+    pub(crate) fn of_items(verb: &'static str, total: usize, unit: &'static str) -> Self {
+        let mut progress = Self::new(verb, u64::try_from(total).ok());
+        progress.unit = Some(unit);
+        progress
+    }
+
     fn started_at(verb: &'static str, total: Option<u64>, started: Instant) -> Self {
         Self {
             verb,
+            unit: None,
             total,
             records: 0,
             bytes: 0,
@@ -101,6 +111,9 @@ impl Progress {
     }
 
     fn text(&self) -> String {
+        if let Some((total, unit)) = self.total.zip(self.unit) {
+            return format!("{} {} of {total} {unit}", self.verb, self.records);
+        }
         let seconds = self.now.duration_since(self.started).as_secs_f64().max(0.001);
         let bytes = |bytes: u64| units::bytes(i64::try_from(bytes).unwrap_or(i64::MAX));
         if self.records == 0 && self.total.is_none() {
@@ -218,5 +231,12 @@ mod tests {
         progress.add_now(12, 0);
         assert!(progress.line().starts_with(&format!("[{}] 100%", "#".repeat(30))));
         assert!(!after(Duration::ZERO, Some(0)).line().contains('['));
+    }
+
+    #[test]
+    fn items_are_counted_without_bytes() {
+        let mut progress = Progress::of_items("read", 4, "subjects");
+        progress.add_now(1, 0);
+        assert!(progress.line().ends_with("] 25% read 1 of 4 subjects"), "{}", progress.line());
     }
 }

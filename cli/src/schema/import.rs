@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use crate::context::{Context, DryRun};
 use crate::failure::Failure;
 use crate::output::{Column, Report};
+use crate::progress::Progress;
 use crate::registry::version::context_of;
 use crate::registry::{Registry, RegistryArgs, setting_path, versions_path};
 use crate::settings::{SettingSources, Settings};
@@ -101,9 +102,11 @@ pub(super) async fn run(context: &Context, args: &ImportArgs) -> Result<Report, 
             target.put(&format!("{}?force=true", scope.path), &json!({"mode": "IMPORT"})).await?;
             switched += 1;
         }
+        let mut progress = Progress::of_items("applied", steps.len(), "changes");
         for step in &steps {
             apply(&target, step).await.map_err(|failure| failure.with_target(step.scope()))?;
             done.push(item(step));
+            progress.add(1, 0);
         }
         Ok::<(), Failure>(())
     }
@@ -148,7 +151,9 @@ async fn mode_scopes(
     let changed: BTreeSet<&str> =
         steps.iter().flat_map(|step| [step.scope(), context_of(step.scope())]).collect();
     let mut scopes = Vec::new();
+    let mut progress = Progress::of_items("checked", source.scopes.len(), "modes");
     for name in &source.scopes {
+        progress.add(1, 0);
         let path = setting_path("mode", name);
         let own: Option<Value> = target.find(&path).await?;
         if own.is_none() && context_of(name) != name.as_str() {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value};
 
 use crate::failure::Failure;
+use crate::progress::Progress;
 use crate::registry::version::{LATEST, Version, Versions, context_of};
 use crate::registry::{Registry, encode, setting_path};
 
@@ -33,11 +34,19 @@ impl Snapshot {
             subjects.extend(list_subjects(registry, context).await?);
         }
         let mut snapshot = Self { scopes: contexts, ..Self::default() };
+        let mut progress = Progress::of_items("read", subjects.len(), "subjects");
         for subject in subjects {
             snapshot.read_versions(registry, &subject).await?;
             snapshot.scopes.extend([context_of(&subject).to_owned(), subject]);
+            progress.add(1, 0);
         }
+        progress = Progress::of_items(
+            "read",
+            snapshot.scopes.len() + usize::from(global.is_some()),
+            "configs",
+        );
         for scope in snapshot.scopes.iter().map(String::as_str).chain(global) {
+            progress.add(1, 0);
             if let Some(mut config) =
                 registry.find::<Config>(&setting_path("config", scope)).await?
             {
