@@ -14,6 +14,7 @@ mod list_offsets;
 mod offset_commit;
 mod offset_fetch;
 mod primitives;
+mod reserved_space;
 mod share_fetch;
 mod share_state;
 mod streams_groups;
@@ -39,6 +40,7 @@ pub use self::directory_stall::DirectoryStall;
 pub use self::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
 pub use self::offset_commit::OffsetCommitRequest;
 pub use self::offset_fetch::OffsetFetchRequest;
+pub use self::reserved_space::ReservedSpace;
 pub use self::share_fetch::{
     ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,
 };

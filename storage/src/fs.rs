@@ -83,6 +83,21 @@ pub enum EntryKind {
 pub struct DiskSpace {
     pub total: u64,
     pub available: u64,
+    /// Free space that only privileged processes may use. It is part of `total`.
+    pub reserved: u64,
+}
+
+impl DiskSpace {
+    /// Used plus available space, which `df` takes as 100 %.
+    #[must_use]
+    pub fn capacity(self) -> u64 {
+        self.total.saturating_sub(self.reserved)
+    }
+
+    #[must_use]
+    pub fn used(self) -> u64 {
+        self.capacity().saturating_sub(self.available)
+    }
 }
 
 /// Identifies a disk within one [`FileSystem`]. Not stable across restarts.

@@ -134,6 +134,7 @@ class Stage:
     def server(self, log: Path, *settings: str) -> Broker:
         """Starts `ottla serve` with the console on, and its log in a file."""
         words = [str(self.ottla), "serve", "--port", "0", "--print", "json", "--exit-with-parent", "--log", "warn"]
+        words += ["--set", "ottla.balance.disk.percent=100"]
         words += [word for setting in (f"log.dirs={log}.data", "ottla.console=on", *settings) for word in ("--set", setting)]
         with log.open("w") as file:
             return self.started(subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=file, text=True))

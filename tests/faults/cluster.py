@@ -78,6 +78,8 @@ class Cluster:
             "min.insync.replicas": 2,
             "broker.rack": self.racks.get(n),
             "ottla.balance": "off" if self.binaries[n] == self.ottla else None,
+            # How full the host's disk is must not decide a case. Cases with their own disks keep the default.
+            "ottla.balance.disk.percent": 100 if self.binaries[n] == self.ottla and self.log_dirs[n] == [self.work / f"n{n}"] else None,
             **self.overrides,
         }
 

@@ -94,9 +94,8 @@ impl NodeStatus {
                 continue;
             };
             let disk = status.disk.get_or_insert_default();
-            disk.total_bytes = disk.total_bytes.saturating_add(space.total);
-            disk.used_bytes =
-                disk.used_bytes.saturating_add(space.total.saturating_sub(space.available));
+            disk.total_bytes = disk.total_bytes.saturating_add(space.capacity());
+            disk.used_bytes = disk.used_bytes.saturating_add(space.used());
             for partition in &directory.partitions {
                 let Some((size, appended)) = partition.size_and_appended_bytes() else { continue };
                 let replica = ReplicaStatus { size, appended, ..ReplicaStatus::default() };

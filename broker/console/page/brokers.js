@@ -8,8 +8,8 @@ import { SettingsLink } from './broker-settings.js';
 
 /** @param {{disk: any}} props */
 const Disk = ({ disk }) => html`<div class="disk"><code>${disk.path}</code> ${disk.error ? html`<${State} kind="bad">${disk.error}</${State}>`
-  : html`<span>${bytes(disk.used)} of logs${disk.total > 0 ? `, ${bytes(disk.usable)} free` : ''}</span>
-    ${disk.total > 0 && html`<meter min="0" max=${disk.total} high=${disk.total * 0.9} value=${disk.total - disk.usable} aria-label=${`${disk.path} is ${Math.round(100 - (100 * disk.usable) / disk.total)} % full`}></meter>`}`}</div>`;
+  : html`<span>${bytes(disk.used)} of logs${disk.capacity > 0 ? `, ${bytes(disk.usable)} free` : ''}</span>
+    ${disk.capacity > 0 && html`<meter min="0" max=${disk.capacity} high=${disk.capacity * 0.9} value=${disk.capacity - disk.usable} aria-label=${`${disk.path} is ${Math.round(100 - (100 * disk.usable) / disk.capacity)} % full`}></meter>`}`}</div>`;
 
 export function Brokers() {
   const { answer, problem } = useAnswer('brokers');

@@ -22,8 +22,8 @@ export const GroupRows = ({ groups }) => groups.map((of) => html`
 
 /** How full the fullest disk is. @param {any[]} brokers */
 function disk(brokers) {
-  const disks = brokers.flatMap((broker) => broker.disks).filter((of) => of.total > 0);
-  const free = Math.min(...disks.map((of) => of.usable / of.total));
+  const disks = brokers.flatMap((broker) => broker.disks).filter((of) => of.capacity > 0);
+  const free = Math.min(...disks.map((of) => of.usable / of.capacity));
   const used = disks.reduce((sum, of) => sum + of.used, 0);
   return disks.length ? { used, free } : null;
 }

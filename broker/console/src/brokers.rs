@@ -26,6 +26,7 @@ pub(crate) fn row(broker: &Broker, sample: &Sample) -> Value {
             "path": disk.path,
             "total": disk.total,
             "usable": disk.usable,
+            "capacity": disk.total.saturating_sub(disk.reserved),
             "used": disk.used,
             "error": disk.error,
         })

@@ -17,6 +17,7 @@ use kafka_protocol::messages::{
     DescribeLogDirsRequest, ListGroupsRequest, ListOffsetsRequest, MetadataRequest,
     MetadataResponse, OffsetFetchRequest, TopicName,
 };
+use ottla_protocol::messages::ReservedSpace;
 use ottla_security::acl::{CLUSTER_NAME, ResourceKind};
 
 use self::share_offsets::SharePartition;
@@ -66,6 +67,7 @@ pub(crate) struct Disk {
     pub(crate) path: String,
     pub(crate) total: i64,
     pub(crate) usable: i64,
+    pub(crate) reserved: i64,
     /// Bytes used by partition logs.
     pub(crate) used: i64,
     pub(crate) error: Option<&'static str>,
@@ -277,7 +279,9 @@ pub(crate) async fn take(user: &KafkaClient) -> Result<Sample, ConsoleError> {
         [EARLIEST, LATEST].map(|timestamp| list_offsets(user, &sample, *leader, timestamp))
     });
     let sizes = nodes.iter().map(|node| {
-        let request = DescribeLogDirsRequest::default().with_topics(None);
+        let request = DescribeLogDirsRequest::default()
+            .with_topics(None)
+            .with_unknown_tagged_field(ReservedSpace::TAG, bytes::Bytes::new());
         async move { (*node, user.send_to(*node, 4, &request).await) }
     });
     let groups = nodes.iter().map(|node| list_groups(user, &sample, *node));
@@ -404,6 +408,7 @@ impl Sample {
                 path: dir.log_dir.to_string(),
                 total: dir.total_bytes,
                 usable: dir.usable_bytes,
+                reserved: ReservedSpace::read(&dir.unknown_tagged_fields).0,
                 used,
                 error: error::check(dir.error_code, None).err().map(|problem| problem.code),
             });

@@ -17,7 +17,7 @@ use kafka_protocol::messages::describe_log_dirs_response::{
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult, DirectoryStall,
-    TieredPartitionStatus,
+    ReservedSpace, TieredPartitionStatus,
 };
 use ottla_protocol::model::{TopicName, TopicPartition};
 use ottla_replication::partition::Partition;
@@ -46,6 +46,7 @@ impl ApiHandler for DescribeLogDirs {
         ctx: &RequestContext,
         request: DescribeLogDirsRequest,
     ) -> Reply<DescribeLogDirsResponse> {
+        let wants_reserved = request.unknown_tagged_fields.contains_key(&ReservedSpace::TAG);
         let requested: Option<BTreeSet<(String, i32)>> = request.topics.map(|topics| {
             topics
                 .iter()
@@ -59,7 +60,14 @@ impl ApiHandler for DescribeLogDirs {
             .replicas
             .directories()
             .iter()
-            .map(|directory| result(ctx, directory, requested.as_ref()))
+            .map(|directory| {
+                let mut described = result(ctx, directory, requested.as_ref());
+                if let Some(space) = directory.space.filter(|_| wants_reserved) {
+                    ReservedSpace(i64::try_from(space.reserved).unwrap_or_default())
+                        .write(&mut described.unknown_tagged_fields);
+                }
+                described
+            })
             .collect();
         Reply::message(DescribeLogDirsResponse::default().with_results(results))
     }

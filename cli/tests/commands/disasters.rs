@@ -74,6 +74,7 @@ impl Cluster {
                 "offsets.topic.num.partitions=1".to_owned(),
                 // These tests change the voters by hand.
                 "ottla.balance=off".to_owned(),
+                "ottla.balance.disk.percent=100".to_owned(),
             ];
             fs::write(self.path(format!("{id}.properties")), lines.join("\n")).unwrap();
         }

@@ -74,6 +74,7 @@ pub enum Liveness {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Disk {
+    /// Without the file system's reserved blocks.
     pub total_bytes: u64,
     /// Total minus free, so it includes other programs' files.
     pub used_bytes: u64,

@@ -222,7 +222,7 @@ impl FileSystem for MemoryFileSystem {
     }
 
     fn space(&self, _path: &Path) -> io::Result<DiskSpace> {
-        Ok(DiskSpace { total: REPORTED_SPACE, available: REPORTED_SPACE })
+        Ok(DiskSpace { total: REPORTED_SPACE, available: REPORTED_SPACE, reserved: 0 })
     }
 
     fn is_volatile(&self) -> bool {

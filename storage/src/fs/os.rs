@@ -174,6 +174,7 @@ impl FileSystem for OsFileSystem {
             total: found.f_blocks.saturating_mul(found.f_frsize),
             // The space available to an unprivileged process such as the broker.
             available: found.f_bavail.saturating_mul(found.f_frsize),
+            reserved: found.f_bfree.saturating_sub(found.f_bavail).saturating_mul(found.f_frsize),
         })
     }
 

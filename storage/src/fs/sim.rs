@@ -484,7 +484,7 @@ impl FileSystem for SimFileSystem {
     fn space(&self, _path: &Path) -> io::Result<DiskSpace> {
         let state = self.state.lock();
         let total = state.options.capacity.min(1 << 46);
-        Ok(DiskSpace { total, available: total.min(state.free_bytes()) })
+        Ok(DiskSpace { total, available: total.min(state.free_bytes()), reserved: 0 })
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {

@@ -54,7 +54,10 @@ impl SpaceLevel {
         };
         if is_below(min_free, self == Self::Full) {
             Self::Full
-        } else if is_below(min_free.saturating_mul(2).max(space.total / 20), self != Self::Enough) {
+        } else if is_below(
+            min_free.saturating_mul(2).max(space.capacity() / 20),
+            self != Self::Enough,
+        ) {
             Self::Low
         } else {
             Self::Enough
@@ -250,7 +253,10 @@ mod tests {
     #[test]
     fn a_big_disk_with_gigabytes_free_only_warns() {
         let level = |before: SpaceLevel, mib: u64| {
-            before.next(DiskSpace { total: 500 << 30, available: mib << 20 }, DEFAULT_MIN_FREE)
+            before.next(
+                DiskSpace { total: 500 << 30, available: mib << 20, reserved: 0 },
+                DEFAULT_MIN_FREE,
+            )
         };
         assert_eq!(level(SpaceLevel::Enough, 2_000), SpaceLevel::Low);
         assert_eq!(level(SpaceLevel::Low, 260), SpaceLevel::Low);
@@ -282,5 +288,12 @@ mod tests {
             while write().is_ok() {}
             assert_eq!((guard.ensure_space(block.len()), write().is_ok()), (has_space, has_space));
         }
+    }
+
+    #[test]
+    fn reserved_blocks_do_not_count_as_used() {
+        let space = DiskSpace { total: 500 << 30, available: 20 << 30, reserved: 400 << 30 };
+        assert_eq!((space.used(), space.capacity()), (80 << 30, 100 << 30));
+        assert_eq!(SpaceLevel::Enough.next(space, DEFAULT_MIN_FREE), SpaceLevel::Enough);
     }
 }

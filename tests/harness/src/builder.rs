@@ -267,6 +267,10 @@ impl Builder {
         };
         let mut settings: Vec<String> =
             DEFAULTS.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        if matches!(storage, Storage::Disk) {
+            // How full the host's disk is must not decide a test.
+            settings.push("ottla.balance.disk.percent=100".to_owned());
+        }
         let mut directories = directories.to_vec();
         if let Some(own) = controllers.get(usize::from(node) - 1) {
             directories.iter_mut().for_each(|path| path.push(node.to_string()));

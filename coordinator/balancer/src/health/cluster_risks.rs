@@ -61,7 +61,8 @@ fn absence(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
 fn filling_disk(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
     let limit = context.settings.disk_percent;
     let disk = broker.disk.filter(|disk| disk.used_bytes > disk.bytes_at(limit))?;
-    let message = format!("its disk is {} % full, over the limit of {limit} %", disk.percent());
+    let message =
+        format!("its disk is {} % full and has reached the limit of {limit} %", disk.percent());
     let advice = "enlarge the disk, add a broker, or lower the retention of the largest topics";
     Some(
         about(broker, RiskKind::DiskFilling, message)

@@ -107,3 +107,11 @@ fn json_of_a_later_release_is_readable() {
     let later = r#"{"steps":[{"action":{"type":"new","new":1},"reason":{"kind":"new"}}]}"#;
     assert_eq!(serde_json::from_str::<Plan>(later).unwrap().steps[0].action, Action::Unknown);
 }
+
+#[test]
+fn a_disk_just_over_the_limit_has_reached_it() {
+    let mut cluster = healthy();
+    cluster.brokers[0].disk = Some(Disk { total_bytes: 1_000 * GIB, used_bytes: 801 * GIB });
+    let risks = format!("{:?}", health(&cluster).risks);
+    assert!(risks.contains("80 % full and has reached the limit of 80 %"), "{risks}");
+}
