@@ -202,7 +202,9 @@ fn start(
     }
     let (current, desired) = (as_set(&state.replicas), as_set(target));
     let removing: Vec<NodeId> = current.difference(&desired).copied().collect();
-    let adding: Vec<NodeId> = desired.difference(&current).copied().collect();
+    // A replica that an unfinished reassignment added may still be empty.
+    let is_new = |node: &NodeId| !current.contains(node) || state.adding.contains(node);
+    let adding: Vec<NodeId> = desired.iter().copied().filter(is_new).collect();
     let replicas = target.iter().chain(&removing).copied().collect();
     Ok(Target { replicas, isr: state.isr.clone(), adding, removing })
 }

@@ -144,3 +144,15 @@ fn a_new_replica_is_waited_for_and_can_be_cancelled() {
     assert_eq!((after.replicas.clone(), after.isr.clone()), (nodes(&[1, 0]), nodes(&[0, 1])));
     assert!(!after.is_reassigning());
 }
+
+#[test]
+fn a_repeated_reassignment_still_waits_for_its_new_replicas() {
+    for target in [&[1, 2][..], &[0, 1, 2][..]] {
+        let mut cluster = cluster(&[0]);
+        alter(&mut cluster, ("t", 0), Some(target));
+        alter(&mut cluster, ("t", 0), Some(target));
+        assert_eq!(partition(&cluster).adding, nodes(&[1, 2]));
+        assert_eq!(alter(&mut cluster, ("t", 0), None).0, ErrorCode::None);
+        assert_eq!(partition(&cluster).replicas, nodes(&[0]));
+    }
+}
