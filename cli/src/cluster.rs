@@ -5,6 +5,7 @@
 //! Invariant: pure functions compute the health status from the brokers' responses.
 
 mod health_report;
+mod moving;
 mod quorum;
 mod recover;
 mod replication;
@@ -17,6 +18,7 @@ use std::collections::BTreeSet;
 
 use clap::Subcommand;
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
+use ottla_balancer::Mode;
 use ottla_client::error::ClientError;
 use ottla_client::metadata::ClusterView;
 use ottla_client::outage::Outage;
@@ -213,9 +215,16 @@ async fn health(context: &Context, args: HealthArgs) -> Result<Report, Failure> 
             finding: format!("{}; {}", problem.cause, problem.hint),
         }));
     }
+    // With balancing on, moves are routine. Listing them needs a controller, which a failed cluster may lack.
+    let is_balancing = cluster.as_ref().is_some_and(|cluster| cluster.mode != Mode::Off);
     // The checks above wait for a broker that is restarting. The first metadata may predate that restart,
     // and still list its replicas as in sync.
-    found.splice(..0, metadata_findings(&client.metadata(None).await?, controller));
+    let latest = if is_balancing && found.iter().all(|one| one.severity != "error") {
+        moving::metadata(&client).await?
+    } else {
+        client.metadata(None).await?
+    };
+    found.splice(..0, metadata_findings(&latest, controller));
     Ok(health_report::build(found, cluster.as_ref(), args, context.style))
 }
 
