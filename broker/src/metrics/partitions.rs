@@ -23,6 +23,8 @@ struct LeaderStats {
     high_watermark: i64,
     log_start: i64,
     replicas: usize,
+    /// How many of the replicas a reassignment is adding.
+    adding: usize,
     min_in_sync: usize,
     in_sync: usize,
     is_preferred: bool,
@@ -30,7 +32,7 @@ struct LeaderStats {
 
 impl LeaderStats {
     fn is_under_replicated(&self) -> bool {
-        self.in_sync < self.replicas
+        self.in_sync + self.adding < self.replicas
     }
 
     fn is_under_min_isr(&self) -> bool {
@@ -116,6 +118,7 @@ fn replicas(services: &Services, topic: &Arc<TopicEntry>) -> Vec<Replica> {
                 high_watermark: marks.high_watermark.get(),
                 log_start: marks.log_start.get(),
                 replicas: state.replicas.len(),
+                adding: state.adding.len(),
                 min_in_sync: topic.config.min_in_sync(state.replicas.len()),
                 in_sync: view.isr.len(),
                 is_preferred: state.preferred_leader() == Some(services.node_id),
@@ -186,5 +189,26 @@ fn offline_count(services: &Services, topics: &[Arc<TopicEntry>]) -> usize {
             .iter()
             .map(|topic| unserved(topic) + topic.partition_count() - topic.partitions().count())
             .sum(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::LeaderStats;
+
+    #[test]
+    fn a_replica_that_is_being_added_is_not_missing() {
+        let moving = |in_sync| LeaderStats {
+            leader: 1,
+            high_watermark: 0,
+            log_start: 0,
+            replicas: 4,
+            adding: 1,
+            min_in_sync: 2,
+            in_sync,
+            is_preferred: true,
+        };
+        assert!(!moving(3).is_under_replicated());
+        assert!(moving(2).is_under_replicated());
     }
 }

@@ -65,7 +65,10 @@ fn kinds(
     let excused = partition.isr.is_none() && context.elapsed(0) < context.settings.settle_ms();
     let up = members.iter().filter(|id| context.is_up(**id)).count();
     let offline = up < majority(members.len()) || partition.leader.is_none() && !excused;
-    let lagging = partition.isr.is_some() && members.iter().any(|id| !partition.is_in_sync(*id));
+    // An old replica leaves the ISR just before its move ends.
+    let lagging = partition.isr.is_some()
+        && members.iter().any(|id| !partition.is_in_sync(*id))
+        && partition.target().any(|id| !partition.is_in_sync(id));
     [
         (RiskKind::Offline, offline),
         (RiskKind::UnderReplicated, !offline && (lagging || up < members.len())),

@@ -115,3 +115,14 @@ fn a_disk_just_over_the_limit_has_reached_it() {
     let risks = format!("{:?}", health(&cluster).risks);
     assert!(risks.contains("80 % full and has reached the limit of 80 %"), "{risks}");
 }
+
+#[test]
+fn a_moving_partition_needs_its_old_or_its_new_replicas_in_sync() {
+    for (isr, expected) in [(vec![0, 1, 2], false), (vec![1, 2, 3], false), (vec![1, 2], true)] {
+        let mut cluster = healthy();
+        begin_move(first(&mut cluster), &[3, 1, 2], None, NOW);
+        first(&mut cluster).isr = Some(isr);
+        let risks = health(&cluster).risks;
+        assert_eq!(risks.iter().any(|risk| risk.kind == RiskKind::UnderReplicated), expected);
+    }
+}
