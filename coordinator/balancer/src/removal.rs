@@ -1,6 +1,6 @@
 //! Checks whether removing brokers can finish, by planning the whole removal on a copy of the cluster.
 
-use crate::cluster::{BrokerId, BrokerState, Cluster};
+use crate::cluster::{BrokerId, BrokerState, Cluster, majority};
 use crate::plan::{Blocker, BlockerKind};
 use crate::preview::converge;
 use crate::settings::{Mode, Settings};
@@ -56,9 +56,27 @@ pub fn check_removal(
         let topic = visible(&topic.name).then(|| topic.name.clone());
         return Err(RemovalError::TooFewBrokers { topic, replicas, remaining });
     }
+    undo_stuck_moves(&mut after);
     // Every broker that is down counts as lost, so the removal does not rely on its return.
     let settings = Settings { mode: Mode::Off, absent_ms: 0, ..*settings };
     let blockers = converge(after, &settings, cluster.observed_since).blockers;
     let blocker = blockers.into_iter().find(|blocker| blocker.kind != BlockerKind::Queued);
     blocker.map_or(Ok(()), |blocker| Err(RemovalError::Blocked(blocker)))
+}
+
+/// A preview assumes that running moves finish. One without a majority does not, and the balancer cancels its
+/// own if the target stays down.
+fn undo_stuck_moves(cluster: &mut Cluster) {
+    let up = cluster.up();
+    for partition in cluster.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        let Some(moving) = &partition.reassignment else { continue };
+        let lacks_target =
+            moving.reason.is_some() && moving.adding.iter().any(|id| !up.contains(id));
+        let original: Vec<BrokerId> = partition.original().collect();
+        let running = original.iter().filter(|id| up.contains(*id)).count();
+        if lacks_target || (partition.leader.is_none() && running < majority(original.len())) {
+            partition.replicas = original;
+            partition.reassignment = None;
+        }
+    }
 }

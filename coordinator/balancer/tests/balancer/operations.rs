@@ -60,3 +60,17 @@ fn a_removal_that_cannot_finish_is_refused_with_the_reason() {
         assert!(text.contains(expected), "{text:?} lacks {expected:?}");
     }
 }
+
+#[test]
+fn the_dead_target_of_a_move_can_be_removed_but_not_its_only_source() {
+    for (dead, leader) in [(1, Some(0)), (0, None)] {
+        let mut cluster = cluster("---", &[&[0]]);
+        let reason = Reason { kind: ReasonKind::ReplicaCount, broker: Some(0) };
+        begin_move(first(&mut cluster), &[1], Some(reason), NOW);
+        first(&mut cluster).leader = leader;
+        cluster.brokers[dead].liveness = Liveness::Down;
+        let ids = [cluster.brokers[dead].id];
+        let result = check_removal(&cluster, &Settings::default(), &ids, &|_| true);
+        assert_eq!(result.is_ok(), leader.is_some(), "{result:?}");
+    }
+}
