@@ -339,9 +339,16 @@ async fn move_to(context: &Context, args: &MoveArgs) -> Result<Report, Failure> 
     let client = context.client().await?;
     let (found, mut failures) =
         select_partitions(&client, std::slice::from_ref(&args.topic)).await?;
+    // The metadata also lists replicas that are not copied yet, or are being removed.
+    let mut ongoing = Vec::new();
+    if found.iter().any(|(_, info)| info.replicas == args.to) {
+        ongoing = replicas::list_reassignments(&client).await.unwrap_or_default();
+    }
     let steps: Vec<Reassignment> = found
         .into_iter()
-        .filter(|(_, info)| info.replicas != args.to)
+        .filter(|(partition, info)| {
+            info.replicas != args.to || ongoing.iter().any(|one| one.partition == *partition)
+        })
         .map(|(partition, info)| Reassignment {
             partition,
             from: info.replicas,

@@ -119,7 +119,7 @@ fn replicas(services: &Services, topic: &Arc<TopicEntry>) -> Vec<Replica> {
                 log_start: marks.log_start.get(),
                 replicas: state.replicas.len(),
                 adding: state.adding.len(),
-                min_in_sync: topic.config.min_in_sync(state.replicas.len()),
+                min_in_sync: topic.config.min_in_sync(state.replication_factor()),
                 in_sync: view.isr.len(),
                 is_preferred: state.preferred_leader() == Some(services.node_id),
             }

@@ -175,6 +175,12 @@ impl PartitionImage {
         !self.adding.is_empty() || !self.removing.is_empty()
     }
 
+    /// The number of replicas, without those that a reassignment is adding.
+    #[must_use]
+    pub fn replication_factor(&self) -> usize {
+        self.replicas.iter().filter(|node| !self.adding.contains(node)).count()
+    }
+
     /// The first replica, which leads whenever it can.
     #[must_use]
     pub fn preferred_leader(&self) -> Option<NodeId> {

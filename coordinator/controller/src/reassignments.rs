@@ -196,7 +196,7 @@ fn start(
     factor_change: FactorChange,
 ) -> Result<Target, ControllerError> {
     assignment::check(image, target, None)?;
-    let original = state.replicas.iter().filter(|node| !state.adding.contains(node)).count();
+    let original = state.replication_factor();
     if factor_change == FactorChange::Forbidden && original != target.len() {
         return Err(ControllerError::ReplicationFactorChanged { from: original, to: target.len() });
     }

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use kafka_protocol::messages::produce_response::NodeEndpoint;
+use ottla_coordinator::metadata::PartitionImage;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{LeaderEpoch, NodeId, PartitionId, Uuid};
 
@@ -52,11 +53,11 @@ impl<'a> LeaderHints<'a> {
     }
 }
 
-/// The effective `min.insync.replicas` of a partition.
+/// The effective `min.insync.replicas` of a partition. Replicas that are being added do not raise it.
 pub(super) fn effective_min_isr(services: &Services, topic: &TopicEntry, index: i32) -> usize {
     let image = services.metadata.image();
     let state = image.topic_by_id(topic.id).and_then(|topic| topic.partition(PartitionId(index)));
-    topic.config.min_in_sync(state.map_or(1, |state| state.replicas.len()))
+    topic.config.min_in_sync(state.map_or(1, PartitionImage::replication_factor))
 }
 
 /// Checks `min.insync.replicas`, which applies to acks=all only. A commit needs a majority regardless.

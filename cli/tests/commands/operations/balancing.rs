@@ -109,3 +109,16 @@ fn a_waiting_removal_survives_the_loss_of_the_controller_that_it_connected_to() 
     assert!(removal.wait().unwrap().success() && was_moving, "{rest:?}");
     assert!(rest.last().unwrap().contains("no replicas and no vote"), "{rest:?}");
 }
+
+#[test]
+fn a_partition_accepts_writes_while_it_waits_for_a_second_replica() {
+    let mut cluster = three_brokers().start_blocking().unwrap();
+    await_success(&cluster, "cluster health");
+    await_success(&cluster, "topic create t --assignment 1 -c min.insync.replicas=2");
+    cluster.kill(3);
+    await_success(&cluster, "partition move t --to 1,3");
+    run_until(&cluster, "partition list t", |output| output.out.contains("1,3"));
+    cluster.produce("t", 0, &[(b"k", b"v")]).unwrap();
+    let repeated = "partition move t --to 1,3 --wait --timeout 2s";
+    run_until(&cluster, repeated, |output| output.err.contains("still moving"));
+}
