@@ -465,6 +465,9 @@ impl MetadataService {
         if self.logs_changes.load(Ordering::Acquire) {
             change_log::log(&before, &image, &delta);
         }
+        if !delta.partitions.is_empty() || !delta.deleted_topics.is_empty() {
+            self.persist_commit().await;
+        }
         let now = self.parts.clock.now();
         let change = ImageChange { image: &image, delta: &delta, unseen, now };
         self.prepare(change).await;
@@ -479,6 +482,18 @@ impl MetadataService {
             self.log.truncate_before(snapshot).await;
         }
         Ok(())
+    }
+
+    /// After a crash, the first image must not be older than the replicas on disk. The node would otherwise
+    /// take a recreated topic's log for a stray one, and create replicas that have moved away.
+    async fn persist_commit(&self) {
+        /// A full disk must not hold up the deletion that frees it.
+        const TIMEOUT: Duration = Duration::from_secs(1);
+        let Some(group) = self.group.get() else { return };
+        let result = tokio::time::timeout(TIMEOUT, group.persist_applied()).await;
+        if !matches!(result, Ok(Ok(()))) {
+            tracing::debug!(?result, "the metadata's commit point is not durable yet");
+        }
     }
 
     async fn prepare(&self, change: ImageChange<'_>) {

@@ -545,6 +545,15 @@ impl Group {
         self.log.partition.leave_group();
     }
 
+    /// Makes the applied point durable, so that the high watermark is not lower after a crash.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub async fn persist_applied(&self) -> std::io::Result<()> {
+        self.log.write_anchor();
+        self.log.journal.commit(&[]).await
+    }
+
     /// How much longer a leader may hold a lease that this replica granted before its restart. openraft
     /// forgets leases on restart, which could make the leader's lease reads stale.
     pub(super) fn restart_lease_left(&self) -> Duration {

@@ -52,7 +52,10 @@ pub async fn run(
     let mut in_flight = InFlight::default();
     loop {
         let draining = transfer_for_maintenance(&cluster, &metadata.image(), &mut in_flight);
-        let busy = reconcile(&cluster, &metadata.image(), &client, &mut in_flight) || draining;
+        // Groups start before the first image is published. The image until then may have old assignments.
+        let busy = !metadata.is_loaded()
+            || reconcile(&cluster, &metadata.image(), &client, &mut in_flight)
+            || draining;
         let pause = if busy { BUSY_INTERVAL } else { IDLE_INTERVAL };
         let mut sleep = std::pin::pin!(stopping.pause(&clock, pause));
         loop {
