@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 use tokio::net::TcpSocket;
 
@@ -327,4 +328,20 @@ fn a_broker_with_a_full_disk_gives_up_leadership_restarts_and_deletes() {
     cluster.await_success("config set --broker 2 ottla.log.dir.min.free.bytes=-1");
     cluster.produce_to_all("third");
     assert_eq!(cluster.records(), "first second third ");
+}
+
+#[test]
+fn a_recreated_topic_keeps_its_records_after_a_crash() {
+    let mut cluster = Cluster::new();
+    // A clean stop records a commit point at which the first topic exists.
+    let mut node = cluster.nodes[0].take().unwrap();
+    kill_process(Pid::from_child(&node), Signal::TERM).unwrap();
+    node.wait().unwrap();
+    cluster.start(&[0]);
+    cluster.await_success("topic delete t --yes");
+    cluster.await_success("topic create t --assignment 0");
+    cluster.produce("second");
+    cluster.kill(&[0]);
+    cluster.start(&[0]);
+    assert_eq!(cluster.records(), "second ");
 }
