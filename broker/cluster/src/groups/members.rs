@@ -139,7 +139,7 @@ fn reconcile(
             settled &= !remove_learners(group, in_flight);
             continue;
         }
-        let Some(step) = next_step(&members(&group, voters), state) else {
+        let Some(step) = next_step(&members(&group, voters, image), state) else {
             settled = false;
             continue;
         };
@@ -243,13 +243,14 @@ fn transfer_from_full_disks(cluster: &Cluster, image: &MetadataImage, in_flight:
 }
 
 /// The group's membership as this replica, its leader, sees it.
-fn members(group: &Group, voters: BTreeSet<ReplicaId>) -> Members {
+fn members(group: &Group, voters: BTreeSet<ReplicaId>, image: &MetadataImage) -> Members {
     let (membership, now) = (group.membership(), group.now().mono);
     let recent = |at: MonoTime| now.since(at) < CAUGHT_UP_WITHIN;
     let followers = group.followers().into_iter();
     let caught_up = followers.filter(|follower| follower.caught_up.is_some_and(recent));
     Members {
         me: group.replica(),
+        inactive: voters.iter().copied().filter(|voter| !image.is_active(voter.node)).collect(),
         voters,
         changing: group.is_joint(),
         known: membership.nodes().map(|(id, _)| *id).collect(),

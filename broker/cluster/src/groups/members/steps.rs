@@ -22,6 +22,8 @@ pub(super) struct Members {
     pub(super) known: BTreeSet<ReplicaId>,
     /// Followers that were recently caught up.
     pub(super) caught_up: BTreeSet<ReplicaId>,
+    /// Voters whose brokers are starting or stopping. They may replicate, but must not get the leadership.
+    pub(super) inactive: BTreeSet<ReplicaId>,
 }
 
 /// The next step of a group.
@@ -62,7 +64,7 @@ pub(super) fn is_reconciled(
 
 /// The next step; `None` if the group has its target members, or cannot get them yet.
 pub(super) fn next_step(members: &Members, state: &PartitionImage) -> Option<Step> {
-    let Members { me, voters, changing, known, caught_up } = members;
+    let Members { me, voters, changing, known, caught_up, inactive } = members;
     if *changing {
         return Some(Step::FinishChange);
     }
@@ -103,7 +105,7 @@ pub(super) fn next_step(members: &Members, state: &PartitionImage) -> Option<Ste
     let next_leader = target
         .iter()
         .copied()
-        .filter(|replica| is_caught_up(replica))
+        .filter(|replica| is_caught_up(replica) && !inactive.contains(replica))
         .min_by_key(|replica| order(replica.node));
     Some(next_leader.map_or(Step::Wait, Step::TransferLeadership))
 }
@@ -144,7 +146,14 @@ mod tests {
 
     fn members(voters: &[i32], known: &[i32], caught_up: &[i32]) -> Members {
         let (voters, known) = (replicas(voters), replicas(known));
-        Members { me: replica(0), voters, changing: false, known, caught_up: replicas(caught_up) }
+        Members {
+            me: replica(0),
+            voters,
+            changing: false,
+            known,
+            caught_up: replicas(caught_up),
+            inactive: BTreeSet::new(),
+        }
     }
 
     #[test]
@@ -193,6 +202,9 @@ mod tests {
         assert_eq!(next(&[0, 1, 2], &[1, 2]), Some(Step::TransferLeadership(replica(1))));
         assert_eq!(next(&[0, 1, 2], &[2]), Some(Step::TransferLeadership(replica(2))));
         assert_eq!(next(&[0, 1, 2], &[]), Some(Step::Wait));
+        let starting =
+            Members { inactive: replicas(&[1]), ..members(&[0, 1, 2], &[0, 1, 2], &[1, 2]) };
+        assert_eq!(next_step(&starting, &wanted), Some(Step::TransferLeadership(replica(2))));
         let other = Members { me: replica(1), ..members(&[0, 1, 2], &[0, 1, 2], &[]) };
         assert_eq!(
             next_step(&other, &wanted),
