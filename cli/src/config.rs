@@ -224,6 +224,10 @@ pub(crate) async fn apply_changes(
         };
         if result.code.is_none() {
             notes.extend(no_effect_warnings(resource, changes, &before));
+            if matches!(resource, Resource::Broker(_)) {
+                let set = changes.iter().filter(|(_, change)| matches!(change, Change::Set(_)));
+                notes.extend(set.filter_map(|(key, _)| misspelling_warning(key)));
+            }
             items.extend(changes.iter().map(|(key, change)| {
                 let current = before.iter().find(|entry| entry.name == *key);
                 item(resource, key, change, current)
@@ -263,6 +267,15 @@ fn no_effect_warnings(
         ignored::warning_for_key(key?, value)
     });
     warnings.map(|warning| format!("warning: {}: {warning}", resource.title())).collect()
+}
+
+/// A broker stores any unknown key, as in Kafka, so a typo would pass unnoticed.
+fn misspelling_warning(key: &str) -> Option<String> {
+    if !key.starts_with("ottla.") || catalog::broker_key(key).is_some() {
+        return None;
+    }
+    let nearest = catalog::nearest_name(Scope::Broker, key)?;
+    Some(format!("warning: this release has no setting {key}; did you mean {nearest}?"))
 }
 
 /// The resource's name in an error. A bare broker id would be unclear, so brokers get their full title.
@@ -407,5 +420,11 @@ mod tests {
         let invalid = [("bb".to_owned(), Change::Delete)];
         assert_eq!(suggest_key(&invalid, &[entry]).as_deref(), Some("did you mean \"b\"?"));
         assert!(parse_changes(Scope::Topic, &["nothing".to_owned()]).is_err());
+    }
+
+    #[test]
+    fn a_misspelled_broker_key_gets_a_warning() {
+        assert!(misspelling_warning("ottla.balanse").unwrap().ends_with("ottla.balance?"));
+        assert_eq!(misspelling_warning("ottla.balance"), None);
     }
 }
