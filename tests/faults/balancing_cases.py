@@ -175,11 +175,12 @@ def full_disks(run: BalancingRun) -> None:
 
 
 def rolling_restart(run: BalancingRun) -> None:
-    """Broker 2 misses 15 MB, and returns on a link that needs 15 s for them. Broker 3 stops as soon as it is ready."""
+    """Broker 2 misses 15 MB, and returns on a link that needs 20 s for them. Broker 3 stops as soon as it is ready."""
     cluster, run.nodes = run.cluster, MACHINES
     run.start()
     run.create("bulk --assignment 1,2,3")
-    with cluster.slow_link(2, "8mbit"), run.live(PLANNED_BOUND), run.nothing_moves():
+    # At this rate, one window of appends takes longer than the timeout of an append.
+    with cluster.slow_link(2, "6mbit"), run.live(PLANNED_BOUND), run.nothing_moves():
         with late_leaders(run):
             for n in MACHINES:
                 cluster.stop(n)
