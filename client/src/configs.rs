@@ -196,11 +196,22 @@ pub async fn alter(
             .with_resources(vec![requested])
             .with_validate_only(effect == ApplyMode::ValidateOnly)
     };
-    let response = match resource {
-        Resource::Broker(Some(id)) | Resource::BrokerLogger(id) => {
-            client.send_to(*id, build).await?
+    let mut deadline = client.deadline();
+    let response = loop {
+        let response = match resource {
+            Resource::Broker(Some(id)) | Resource::BrokerLogger(id) => {
+                client.send_to(*id, build).await?
+            }
+            _ => client.send_any(build).await?,
+        };
+        // The controller changed during the request. Repeating a config change does no harm.
+        let interrupted = response
+            .responses
+            .iter()
+            .any(|result| result.error_code == ErrorCode::NotController.code());
+        if !interrupted || !deadline.pause().await {
+            break response;
         }
-        _ => client.send_any(build).await?,
     };
     let result = response.responses.into_iter().next().map_or_else(
         || AdminResult {

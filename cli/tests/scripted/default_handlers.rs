@@ -53,7 +53,9 @@ const VERSIONS: &[(ApiKey, i16)] = &[
     (ApiKey::CreateTopics, 7),
     (ApiKey::InitProducerId, 4),
     (ApiKey::OffsetForLeaderEpoch, 4),
+    (ApiKey::DescribeConfigs, 4),
     (ApiKey::DeleteGroups, 2),
+    (ApiKey::IncrementalAlterConfigs, 1),
     (ApiKey::AlterUserScramCredentials, 0),
 ];
 
@@ -160,6 +162,9 @@ pub(crate) fn reply(state: &mut MockState, received: &ReceivedRequest) -> Reply 
         ApiKey::InitProducerId => {
             let response = InitProducerIdResponse::default().with_producer_id(7.into());
             received.respond::<InitProducerIdRequest>(&response)
+        }
+        ApiKey::DescribeConfigs => {
+            received.respond::<DescribeConfigsRequest>(&DescribeConfigsResponse::default())
         }
         ApiKey::ListOffsets => list_offsets(state, received),
         ApiKey::Fetch => fetch(state, received),

@@ -15,6 +15,7 @@ use kafka_protocol::messages::alter_user_scram_credentials_response::AlterUserSc
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::describe_groups_response::DescribedGroup;
+use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
@@ -431,6 +432,22 @@ fn a_controller_change_is_followed() {
         received.map(|(broker, _)| *broker).collect::<Vec<i32>>()
     });
     assert_eq!(created, [1, 2]);
+}
+
+#[test]
+fn a_config_change_is_repeated_after_a_controller_change() {
+    let mut code = NOT_CONTROLLER;
+    let mock = MockCluster::start(1, move |_, received| {
+        received.is::<IncrementalAlterConfigsRequest>().then(|| {
+            let result =
+                AlterConfigsResourceResponse::default().with_error_code(std::mem::take(&mut code));
+            let response = IncrementalAlterConfigsResponse::default().with_responses(vec![result]);
+            received.respond::<IncrementalAlterConfigsRequest>(&response)
+        })
+    });
+    let (code, _, err) = run(&mock, "config set --broker default log.retention.ms=1000");
+    assert_eq!(code, 0, "{err}");
+    assert_eq!(mock.with_state(|state| state.count(ApiKey::IncrementalAlterConfigs)), 2);
 }
 
 #[test]
