@@ -21,7 +21,7 @@ class Release:
         self.stateful_set = f"/apis/apps/v1/namespaces/{namespace}/statefulsets/ottla"
         self.client = {"bootstrap.servers": f"ottla.{namespace}.svc.cluster.local:9092"}
         self.values: Json = {
-            "image": {"repository": "ottla"}, "restarts": {"minReadySeconds": 1, "mayStopSeconds": 5},
+            "image": {"repository": "ottla"}, "restarts": {"delaySeconds": 1, "mayStopSeconds": 5},
             # The pods share the host's disk, which may be nearly full.
             "config": {"ottla.balance.disk.percent": 100, "ottla.balance.interval.ms": 500,
                        "offsets.topic.num.partitions": 3, "group.initial.rebalance.delay.ms": 0},
@@ -32,8 +32,8 @@ class Release:
     def helm(self, *arguments: str) -> str:
         return run("helm", "--namespace", self.namespace, *arguments)
 
-    def try_upgrade(self, changes: Json) -> subprocess.CompletedProcess[str]:
-        command = ["helm", "upgrade", "--install", "--namespace", self.namespace, "ottla", str(self.chart), "--values=-"]
+    def try_upgrade(self, changes: Json, *options: str) -> subprocess.CompletedProcess[str]:
+        command = ["helm", "upgrade", "--install", "--namespace", self.namespace, "ottla", str(self.chart), "--values=-", *options]
         values = json.dumps(merged(self.values, changes))
         return subprocess.run(command, input=values, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
 

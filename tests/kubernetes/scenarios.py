@@ -73,10 +73,15 @@ def lifecycle(release: Release) -> None:
 def growth(release: Release) -> None:
     release.upgrade(replicas=1)
     workload = start_workload(release)
-    for brokers in (3, 4, 3, 4):
+    for brokers in (3, 4):
         scale(release, workload, brokers)
+    with workload.step("cancel an interrupted scale-down"):
+        release.ottla("broker remove 3 --yes --wait")
+        wait_for_placement(workload, 3)
+        release.helm("rollback", "ottla", "3")
+        wait_for_placement(workload, 4)
     with workload.step("roll back to 3"):
-        release.helm("rollback", "ottla")
+        release.helm("rollback", "ottla", "2")
         release.wait_for_rollout()
         wait_for_placement(workload, 3)
     with workload.step("add a pod that never starts, undo"):
@@ -86,6 +91,13 @@ def growth(release: Release) -> None:
         assert release.try_upgrade({"replicas": 5}).returncode == 0
         wait_for_placement(workload, 4)
         release.upgrade(replicas=3)
+    with workload.step("kubectl scale to 4, upgrade to 3"):
+        wait_for("the old registration to end", lambda: "leaving" not in release.ottla("broker list"))
+        run("kubectl", "--namespace", release.namespace, "scale", "statefulset", "ottla", "--replicas=4")
+        wait_for_placement(workload, 4)
+        assert release.try_upgrade({"replicas": 3}, "--force-conflicts").returncode == 0
+        release.wait_for_rollout()
+        wait_for_placement(workload, 3)
     with workload.step("change the volume template"):
         pods = release.pod_ids()
         run("kubectl", "--namespace", release.namespace, "delete", "statefulset", "ottla", "--cascade=orphan")

@@ -60,12 +60,12 @@ disruptionBudget:
   enabled: true
 
 restarts:
-  # How long a terminating broker keeps serving while partitions need it for their majority.
+  # How long a terminating broker keeps serving, so that clients can reconnect to the previous one.
+  delaySeconds: 10
+  # How much longer it keeps serving while partitions need it for their majority.
   mayStopSeconds: 120
   # How long it then has to hand over its partitions and exit.
   shutdownSeconds: 60
-  # The pause between two brokers of a rolling upgrade, in which clients reconnect.
-  minReadySeconds: 10
 
 # Access from outside Kubernetes: a Service for each broker, and one to bootstrap from.
 external:

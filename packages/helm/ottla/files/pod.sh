@@ -1,5 +1,5 @@
 #!/bin/bash
-# What the chart's containers run: pod.sh serve | wait-until-may-stop SECONDS | prepare REPLICAS
+# What the chart's containers run: pod.sh serve | wait-until-may-stop DELAY SECONDS | prepare REPLICAS
 # Values arrive as variables, arguments and files; Helm does not template this script.
 set -euo pipefail
 
@@ -75,8 +75,11 @@ is_needed() {
 
 # The wait is bounded because the last brokers of an uninstalled release never get a yes.
 wait_until_may_stop() {
+    local delay=$1 limit=$2
+    # Clients need time to reconnect to the previous broker. minReadySeconds would not delay an eviction.
+    sleep "$delay"
     while is_needed; do
-        ((SECONDS < $1)) || fail "stopping after $1 s although partitions still need this broker: see \`ottla cluster health\`"
+        ((SECONDS < delay + limit)) || fail "stopping after $limit s although partitions still need this broker: see \`ottla cluster health\`"
         sleep 1 # Paces a poll
     done
 }
@@ -105,26 +108,34 @@ check_settings() {
 
 # Runs before Helm changes anything, so a failure leaves the running release as it is.
 prepare() {
-    local wanted=$1 current=${CHART_CURRENT_REPLICAS:-$1} ids id
+    local wanted=$1 current=${CHART_CURRENT_REPLICAS-} brokers ids id address state
     check_settings
+    [[ -n $current ]] || return 0
 
     export OTTLA_COMMAND_CONFIG=$chart/client.properties
+    # An unreachable cluster must not prevent the upgrade that fixes it.
+    brokers=$(ottla broker list --format tsv --timeout 20s) || brokers=
+    while IFS=$'\t' read -r id address _ state _; do
+        if [[ $state == leaving ]] && ((id < wanted)); then
+            # An earlier scale-down was interrupted, or has only just ended. In that case the cluster
+            # may unregister the broker first.
+            ottla broker resume "$id" || [[ $address == - ]]
+        elif [[ $address == "$CHART_NAME-$id.$CHART_DOMAIN:9092" ]] && ((id >= current)); then
+            # `kubectl scale` has added this broker.
+            current=$((id + 1))
+        fi
+    done <<<"$brokers"
     if ((wanted < current)); then
         mapfile -t ids < <(seq "$wanted" $((current - 1)))
         echo "scaling from $current to $wanted brokers: removing ${ids[*]}"
         # A pod that was never scheduled has never joined.
         exec ottla broker remove "${ids[@]}" --yes --wait --if-exists
     fi
-    # A broker that was removed moments ago may still be registered as leaving. Other ids are unknown to
-    # the cluster, and an unreachable cluster must not prevent adding brokers.
-    for ((id = current; id < wanted; id++)); do
-        ottla broker resume "$id" --timeout 10s || true
-    done
 }
 
 case ${1-} in
     serve) serve ;;
-    wait-until-may-stop) wait_until_may_stop "$2" ;;
+    wait-until-may-stop) wait_until_may_stop "$2" "$3" ;;
     prepare) prepare "$2" ;;
     *) fail "unknown command: ${1-}" ;;
 esac

@@ -25,7 +25,6 @@ spec:
   replicas: {{ .Values.replicas }}
   # No broker is ready without a majority, so none may wait for another to start.
   podManagementPolicy: Parallel
-  minReadySeconds: {{ .Values.restarts.minReadySeconds }}
   selector:
     matchLabels: {{ toJson $selector }}
   # Nothing in the template depends on the number of brokers, so scaling restarts none.
@@ -37,7 +36,7 @@ spec:
     spec:
       {{- include "ottla.podSpec" . | nindent 6 }}
       serviceAccountName: {{ $name }}
-      terminationGracePeriodSeconds: {{ add .Values.restarts.mayStopSeconds .Values.restarts.shutdownSeconds }}
+      terminationGracePeriodSeconds: {{ add .Values.restarts.delaySeconds .Values.restarts.mayStopSeconds .Values.restarts.shutdownSeconds }}
       affinity:
         podAntiAffinity:
           {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $selector) }}
@@ -81,7 +80,9 @@ spec:
           lifecycle:
             preStop:
               exec:
-                command: [bash, /etc/ottla/chart/pod.sh, wait-until-may-stop, {{ quote .Values.restarts.mayStopSeconds }}]
+                {{- with .Values.restarts }}
+                command: [bash, /etc/ottla/chart/pod.sh, wait-until-may-stop, {{ quote .delaySeconds }}, {{ quote .mayStopSeconds }}]
+                {{- end }}
           resources: {{ toJson .Values.resources }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/ottla}

@@ -29,6 +29,10 @@ metadata:
     helm.sh/hook-output-log-policy: hook-failed
 spec:
   backoffLimit: 0
+  # A removal can take hours, so an evicted pod is replaced.
+  podFailurePolicy:
+    rules:
+      - {action: Ignore, onPodConditions: [{type: DisruptionTarget, status: "True"}]}
   ttlSecondsAfterFinished: 86400
   template:
     metadata:
