@@ -20,6 +20,19 @@ CONTAINER_FIELDS = {
 }
 
 
+def project(folder: Path, files: dict[str, str], mode: int) -> None:
+    """Writes a Secret or ConfigMap as a kubelet does: each file is a link through `..data`, which is replaced."""
+    version = folder / f"..{time.monotonic_ns()}"
+    version.mkdir()
+    for name, text in files.items():
+        (version / name).write_text(text)
+        (version / name).chmod(mode)
+        if not (folder / name).is_symlink():
+            (folder / name).symlink_to(f"..data/{name}")
+    (folder / "..new").symlink_to(version.name)
+    (folder / "..new").rename(folder / "..data")
+
+
 class Pod:
     def __init__(self, api: ControlPlane, image: Path, manifest: Json, number: int) -> None:
         self.api, self.image, self.number = api, image, number
@@ -71,10 +84,7 @@ class Pod:
             os.chown(folder, 0, group)
             folder.chmod(0o2775)
             if kind not in ("persistentVolumeClaim", "emptyDir"):
-                for key, text in self.data(f"{kind.lower()}s", volume[kind]).items():
-                    (folder / ".new").write_text(text)
-                    (folder / ".new").chmod(volume[kind]["defaultMode"])
-                    (folder / ".new").rename(folder / key)
+                project(folder, self.data(f"{kind.lower()}s", volume[kind]), volume[kind]["defaultMode"])
             folders[volume["name"]] = folder
         return folders
 
