@@ -111,6 +111,13 @@ async fn check_tcp(
 /// The suggested fix when a broker's advertised address is unreachable from this machine.
 pub(super) fn advertised_fix(broker: &BrokerView, bootstrap: &str) -> String {
     let host = bootstrap.rsplit_once(':').map_or(bootstrap, |(host, _)| host);
+    if host.trim_matches(['[', ']']) == broker.host {
+        return format!(
+            "broker {} tells clients to connect to port {}; if it is running, set the port in its \
+             advertised.listeners to the one that clients can reach",
+            broker.id, broker.port
+        );
+    }
     let local = broker
         .host
         .parse::<IpAddr>()
@@ -138,5 +145,6 @@ mod tests {
         assert!(advice.ends_with("advertised.listeners=PLAINTEXT://kafka.example:9092"));
         let broker = BrokerView { host: "10.0.0.7".to_owned(), ..broker };
         assert!(!advertised_fix(&broker, "h:1").contains("own machine"));
+        assert!(advertised_fix(&broker, "10.0.0.7:1").contains("to port 9092; if it is running"));
     }
 }

@@ -54,7 +54,8 @@ fn absence(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
             .run(format!("ottla broker remove {} --wait", broker.id)),
         (Liveness::Down, BrokerState::Leaving) => risk("down").advise("wait for its removal"),
         (Liveness::Down, _) => risk("down").advise("start it when its maintenance is done"),
-        _ => risk("cut off from the controller").advise("check the network between them"),
+        _ => risk("starting, stopping or cut off from the controller")
+            .advise("if this lasts, check its log and the network between them"),
     })
 }
 
