@@ -290,9 +290,9 @@ fn metadata_findings(view: &ClusterView, controller: i32) -> Vec<Finding> {
         let stuck = listed(|partition| partition.leader >= 0 && partition.lacks_majority());
         if !stuck.is_empty() {
             let text = format!(
-                "no majority of replicas for partitions {}: writes are not acknowledged until a \
-                 replica returns, or `ottla partition elect --unclean` continues with the \
-                 remaining ones",
+                "no majority of replicas for partitions {}: unless they were recovered, writes are \
+                 not acknowledged until a replica returns, or `ottla partition elect --unclean` \
+                 continues with the remaining ones",
                 format_ranges(&stuck)
             );
             add(format!("topic {}", topic.name), text);

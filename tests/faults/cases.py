@@ -308,6 +308,7 @@ def majority_lost(run: Run) -> None:
     cluster.start(1)
     cluster.wait_ready()
     cluster.cli("topic create afterwards:1:1")
+    cluster.wait("`cluster health` sees the leaders", lambda: "without a leader" not in cluster.cli("cluster health", check=False))
     run.expect(not run.workload.lost(), "the survivor does not serve all of its records")
     for n in (2, 3):
         shutil.rmtree(cluster.log_dirs[n][0])

@@ -521,8 +521,7 @@ impl MetadataService {
         names: Vec<String>,
     ) -> Result<Vec<(String, ErrorCode)>, ErrorCode> {
         let (image, settings) = (self.image(), &self.parts.settings);
-        let brokers =
-            image.brokers().filter(|broker| !image.is_cordoned(broker.registration.id)).count();
+        let brokers = image.usable_broker_count();
         let topics = names.iter().map(|name| settings.auto_created_topic(&image, name, brokers));
         let topics = topics.collect();
         let command = CreateTopics { topics, ..CreateTopics::default() };

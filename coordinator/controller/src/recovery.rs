@@ -50,6 +50,16 @@ impl MetadataImage {
         self.identity(RECOVERY) >= Some(number.into())
     }
 
+    /// How many brokers a default replication factor may count on. The lost ones stay registered after a
+    /// recovery, but a new partition on them would have no majority. The balancer adds replicas later.
+    #[must_use]
+    pub fn usable_broker_count(&self) -> usize {
+        let usable = || self.brokers().filter(|broker| !self.is_cordoned(broker.registration.id));
+        let is_sole_survivor =
+            self.has_recovery(1) && usable().filter(|broker| broker.is_active()).count() == 1;
+        if is_sole_survivor && self.has_balanced_defaults() { 1 } else { usable().count() }
+    }
+
     /// The outcome for a partition if the `lost` nodes are given up.
     #[must_use]
     pub fn recovery_of(&self, state: &PartitionImage, lost: &[NodeId]) -> PartitionRecovery {

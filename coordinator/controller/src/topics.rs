@@ -280,10 +280,9 @@ fn place_replicas(
 ) -> Result<Vec<Vec<NodeId>>, ControllerError> {
     let factor = match topic.replication_factor {
         -1 if context.settings.has_automatic_factor(image) => {
-            let usable =
-                image.brokers().filter(|broker| !image.is_cordoned(broker.registration.id));
+            let usable = image.usable_broker_count();
             // Never two: both would be needed for a majority.
-            if usable.count() >= usize::from(SAFE_FACTOR.unsigned_abs()) { SAFE_FACTOR } else { 1 }
+            if usable >= usize::from(SAFE_FACTOR.unsigned_abs()) { SAFE_FACTOR } else { 1 }
         }
         -1 => context.settings.default_replication_factor,
         factor if factor > 0 => factor,

@@ -64,7 +64,12 @@ fn kinds(
     // A new controller has not heard from the leaders yet. That is no outage.
     let excused = partition.isr.is_none() && context.elapsed(0) < context.settings.settle_ms();
     let up = members.iter().filter(|id| context.is_up(**id)).count();
-    let offline = up < majority(members.len()) || partition.leader.is_none() && !excused;
+    // After a recovery the survivor is its only voter. Any other leader without a majority steps down.
+    let leads_alone = partition.leader.is_some_and(|leader| {
+        context.is_up(leader) && partition.isr.as_deref() == Some(&[leader][..])
+    });
+    let offline =
+        up < majority(members.len()) && !leads_alone || partition.leader.is_none() && !excused;
     // An old replica leaves the ISR just before its move ends.
     let lagging = partition.isr.is_some()
         && members.iter().any(|id| !partition.is_in_sync(*id))

@@ -67,6 +67,9 @@ fn the_default_factor_is_one_or_three_unless_it_is_configured() {
     assert_eq!(factors(Cluster::new(3)), (1, None), "created without balancing");
     let explicit = [("ottla.balance", "on"), ("default.replication.factor", "1")];
     assert_eq!(factors(Cluster::with_settings(3, &explicit)), (1, None));
+    let mut recovered = balanced(3);
+    recovered.run(crate::recovery::RecoverCluster { number: 1, lost: vec![NodeId(1), NodeId(2)] });
+    assert_eq!(factors(recovered), (1, Some(3)));
     let two = balanced(2);
     let offsets = two.settings.auto_created_topic(&two.image, "__consumer_offsets", 2);
     assert_eq!(offsets.replication_factor, 1);
