@@ -119,7 +119,7 @@ impl ScenarioConfig {
         if self.transactions {
             60_000
         } else if self.loses_node || self.share_group || self.tiered_storage {
-            40_000
+            80_000
         } else {
             20_000
         }
