@@ -15,7 +15,7 @@ TOPIC, PARTITIONS = "orders", 6
 class Workload:
     def __init__(self, client: Json) -> None:
         # The test's balancer gives leadership back twenty times sooner than by default, so clients must reconnect sooner too.
-        self.client = client | {"log_level": 0, "reconnect.backoff.max.ms": 500}
+        self.client = client | {"log_level": 0, "reconnect.backoff.max.ms": 500, "socket.connection.setup.timeout.ms": 1500}
         self.producer = Producer(self.client | {"enable.idempotence": True})
         #: The times of these events, by the record's sequence number.
         self.sent: list[float] = []
