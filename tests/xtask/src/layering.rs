@@ -233,8 +233,7 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     (CONTROLLER, "getrandom", "through the security crate"),
     (COORDINATOR, "getrandom", "through the security crate"),
     (SHARE, "getrandom", "through the security crate"),
-    (SCHEMA, "getrandom", "jsonschema seeds its hash maps with it"),
-    (REGISTRY, "getrandom", "through the schema crate"),
+    (REGISTRY, "getrandom", "the hash traits below md-5 can generate keys, and MD5 has none"),
 ];
 
 /// Returns all layering violations.
