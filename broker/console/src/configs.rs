@@ -105,7 +105,11 @@ pub(crate) async fn set(
         .with_resource_name(name)
         .with_configs(vec![setting]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    for result in context.user.send(1, &request).await?.responses {
+    let response = match args.resource {
+        Resource::Topic(_) => context.user.send(1, &request).await?,
+        Resource::Broker(id) => context.user.send_to(id, 1, &request).await?,
+    };
+    for result in response.responses {
         error::check(result.error_code, result.error_message.as_deref())?;
     }
     Ok(json!({}))

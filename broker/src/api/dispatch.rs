@@ -119,7 +119,7 @@ pub(crate) fn forwarded_request(ctx: &RequestContext, key: i16, body: Bytes) -> 
     entry.dispatch(ctx, body)
 }
 
-/// Runs a request that a broker sent on its own behalf.
+/// Runs a request that a broker sent on its own behalf, or for a user of its console.
 ///
 /// # Errors
 /// This release does not support the API or its version.
@@ -132,6 +132,8 @@ pub(crate) fn broker_request(
     let served = entry.filter(|entry| entry.versions.contains(&ctx.version));
     let Some(entry) = served else { return Err(format!("API key {key} v{}", ctx.version)) };
     Ok(match guard::check(key, ctx.version, &body) {
+        // A console user's request may have to go on to the controller.
+        Ok(_) if ctx.from_broker.is_none() => routing::route_request(ctx, entry, body),
         Ok(_) => entry.dispatch(ctx, body),
         Err(error) => disconnect(format!("{} v{}: {error}", entry.name, ctx.version)),
     })

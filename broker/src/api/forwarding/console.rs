@@ -45,7 +45,8 @@ pub(crate) async fn to_broker(
         listener: connection.listener.to_string(),
         peer: connection.peer,
         local: connection.local,
-        origin_node: services.node_id.0,
+        // The request counts as if the user had connected to that broker.
+        origin_node: node.0,
         principal: Some(connection.client.principal_parts()),
         may_delegate: connection.client.session().may_delegate(),
         supports_throttle: true,
