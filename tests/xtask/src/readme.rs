@@ -22,6 +22,9 @@ use crate::steps::print_line;
 /// How long a server may take to print the documented output, and to stop.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// This page needs a second registry, so the CLI's test `the_manual_runs_as_printed` runs it.
+const SCHEMAS_PAGE: &str = "docs/schemas.md";
+
 /// One command and the output that a page shows for it.
 #[derive(Debug, PartialEq, Eq)]
 struct Example {
@@ -46,7 +49,7 @@ pub(crate) fn check(root: &Path, ottla: &Path) -> Result<Vec<String>> {
         std::fs::remove_dir_all(&dir)?;
     }
     let mut problems = Vec::new();
-    for page in pages(root)? {
+    for page in pages(root)?.into_iter().filter(|page| page.name != SCHEMAS_PAGE) {
         let dir = dir.join(page.name.replace(['/', '.'], "-"));
         std::fs::create_dir_all(&dir)?;
         let bin_dir = ottla.parent().map(PathBuf::from);
