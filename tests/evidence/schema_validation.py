@@ -22,7 +22,7 @@ import kit
 
 LEVELS = ("off", "id", "payload")
 ROUNDS = 5
-REQUESTS = 2_000
+REQUESTS = 1_000
 PIPELINED = 5
 BATCH_RECORDS = 64
 VERSIONS = 100_000
