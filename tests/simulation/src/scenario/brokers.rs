@@ -118,8 +118,11 @@ impl ScenarioConfig {
     const fn recovery_millis(self) -> u64 {
         if self.transactions {
             60_000
-        } else if self.loses_node || self.share_group || self.tiered_storage {
+        } else if self.share_group {
+            // A record's last delivery is not batched.
             80_000
+        } else if self.loses_node || self.tiered_storage {
+            40_000
         } else {
             20_000
         }
