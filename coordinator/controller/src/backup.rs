@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::error::ApplyError;
 use super::image::MetadataImage;
 use super::record::{MetadataRecord, RecordError, ResourceType};
+use super::schema_losses;
 
 /// The newest backup version that this code reads and writes. Each record after the header has its own
 /// version.
@@ -69,8 +70,8 @@ impl Backup {
         taken: Timestamp,
         release: &str,
     ) -> Result<Vec<u8>, RecordError> {
-        let records: Vec<MetadataRecord> =
-            image.to_records().into_iter().filter_map(for_backup).collect();
+        let records = image.to_records().into_iter().filter_map(for_backup);
+        let records: Vec<_> = records.chain(schema_losses::for_backup(image)).collect();
         let header = Header {
             format: FORMAT.to_owned(),
             v: BACKUP_VERSION,

@@ -3,14 +3,15 @@
 //! `store_identity` defines their meaning.
 //!
 //! All are config records of a broker resource whose name is not a node id. No request can read or change
-//! such a resource, backups omit it, and older releases keep and ignore it, so it needs no new format
-//! version.
+//! such a resource, and older releases keep and ignore it, so it needs no new format version. Backups have
+//! only the record of `schema_losses`.
 
 use super::record::{MetadataRecord, ResourceType};
 
 pub(super) const RESOURCE: &str = "ottla-cluster";
 pub(super) const INCARNATION: &str = "incarnation";
 pub(super) const RECOVERY: &str = "recovery";
+pub(super) const SCHEMA_LOSSES: &str = "schema.losses";
 pub(super) const STORE_MARKER: &str = "store.marker";
 
 pub(super) fn record(key: &str, id: u64) -> MetadataRecord {

@@ -46,6 +46,7 @@ mod recovery;
 mod remote_deletion;
 mod restore;
 mod restore_point;
+mod schema_losses;
 mod schema_validation;
 mod scram;
 mod security;

@@ -11,6 +11,7 @@ use super::decide::{Command, DecideContext, Decision};
 use super::identity_records::{RECOVERY, record};
 use super::image::{MetadataImage, PartitionImage};
 use super::record::{Formation, MetadataRecord, PartitionChange};
+use super::schema_losses;
 
 /// How far a recovery advances leader epochs and formation numbers.
 const EPOCH_GAP: u32 = 1_000_000;
@@ -97,6 +98,7 @@ impl Command for RecoverCluster {
         let next = ProducerId(image.next_producer_id().0.saturating_add(PRODUCER_ID_GAP));
         let mut records =
             vec![record(RECOVERY, self.number.into()), MetadataRecord::ProducerIds { next }];
+        records.extend(schema_losses::for_recovery(image));
         for broker in self.lost.iter().filter_map(|id| image.broker(*id)) {
             let (id, epoch) = (broker.registration.id, broker.registration.epoch);
             let fence = ChangeBrokerState { id, epoch, state: BrokerState::Fenced };

@@ -21,6 +21,7 @@ use super::image::{ConfigMap, ConfigResource, MetadataImage};
 use super::producer_ids;
 use super::record::{MetadataRecord, ResourceType};
 use super::restore_point::RestorePoint;
+use super::schema_losses;
 use super::schema_validation;
 use super::topic_name;
 
@@ -116,6 +117,7 @@ impl Command for RestoreCluster {
                 }
             },
         ));
+        records.push(schema_losses::for_restore(image, &self.lost));
         // Not the lost cluster's counter: it may have given out more blocks after its last backup.
         let next = producer_ids::next_block(image, &mut context.random);
         if next > image.next_producer_id() {

@@ -47,6 +47,7 @@ fn time(state: &State, method: &str, path: &str) -> Result<(Duration, Duration)>
         cluster_id: "",
         batch_bytes_max: 1 << 20,
         unclean_elections: 0,
+        earlier_losses: 0,
         authorizer: &|_| true,
     };
     let mut times = [(); 21].map(|()| {

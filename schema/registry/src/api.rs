@@ -35,6 +35,9 @@ pub struct Environment<'a> {
     pub batch_bytes_max: usize,
     /// How many unclean elections `_schemas` has had, including cluster recoveries.
     pub unclean_elections: u32,
+    /// How many restores and other losses came before this `_schemas` topic. No context assigns the ids
+    /// that they skip, because it may have existed before them.
+    pub earlier_losses: u32,
     /// Whether the caller has a permission. It also filters lists, so `false` is not an event to log.
     pub authorizer: &'a dyn Fn(Permission<'_>) -> bool,
 }
@@ -87,6 +90,7 @@ pub fn handle(state: &State, request: &Request, environment: &Environment<'_>) -
         subject: &subject,
         access: Access(environment.authorizer),
         unclean_elections: environment.unclean_elections,
+        earlier_losses: environment.earlier_losses,
     };
     let result = dispatch(&call, environment)
         .and_then(|reply| check_size(reply, environment.batch_bytes_max));

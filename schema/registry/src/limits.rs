@@ -23,8 +23,10 @@ pub const COMPARED_BYTES: usize = 64 << 20;
 pub const EQUIVALENCE_VERSIONS: usize = 1_000;
 pub const EQUIVALENCE_BYTES: usize = 32 << 20;
 
-/// How many ids are skipped after a restore or an unclean election, which may lose the newest schemas.
-pub const RESTORE_ID_GAP: i32 = 10_000;
+/// How many ids are skipped for this many restores or unclean elections, which may lose the newest schemas.
+pub fn id_gap(losses: u32) -> i32 {
+    i32::try_from(losses).unwrap_or(i32::MAX).saturating_mul(10_000)
+}
 
 /// A lookup in an unqualified subject tries at most this many contexts that have a subject of that name.
 pub const LOOKUP_CONTEXTS: usize = 16;

@@ -7,7 +7,7 @@ use rpds::{RedBlackTreeMapSync as Map, RedBlackTreeSetSync as Set};
 
 use crate::config::{Config, Mode};
 use crate::content::{Content, Guid, Version, VersionKey};
-use crate::limits::RESTORE_ID_GAP;
+use crate::limits::id_gap;
 use crate::record::Key;
 use crate::subject::{self, DEFAULT_CONTEXT, GLOBAL_SCOPE};
 
@@ -182,8 +182,7 @@ impl State {
     pub(crate) fn pending_id_gap(&self, context: &str, unclean_elections: u32) -> i32 {
         let handled = self.context(context).map_or(0, |context| context.unclean_elections);
         // The recorded number is the higher one in a log that was copied from another cluster.
-        let pending = i32::try_from(unclean_elections.abs_diff(handled)).unwrap_or(i32::MAX);
-        pending.saturating_mul(RESTORE_ID_GAP)
+        id_gap(unclean_elections.abs_diff(handled))
     }
 
     /// Where a read looks: in `subject` and then, if it is unqualified, under that name in each context.

@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use ottla_coordinator::metadata::PartitionImage;
-use ottla_protocol::model::PartitionId;
 use ottla_registry::{
     Environment, Operation, Outcome, Permission, Request, Resource, State, TOPIC,
 };
@@ -72,12 +70,12 @@ fn evaluate(parts: &RegistryParts, state: &State, caller: &Caller, request: &Req
     // Without a topic there is no limit yet; the leader evaluates the request again.
     let topic = parts.topics.by_name(TOPIC);
     let limit = topic.map_or(usize::MAX, |topic| topic.config.max_message_bytes.to_usize());
-    let partition = image.topic(TOPIC).and_then(|topic| topic.partition(PartitionId(0)));
     let environment = Environment {
         now_ms: parts.clock.now().wall.0,
         cluster_id: image.cluster_id(),
         batch_bytes_max: limit.saturating_sub(BATCH_OVERHEAD),
-        unclean_elections: partition.map_or(0, PartitionImage::unclean_elections),
+        unclean_elections: image.unclean_schema_elections(),
+        earlier_losses: image.earlier_schema_losses(),
         authorizer: &authorizer,
     };
     ottla_registry::handle(state, request, &environment)

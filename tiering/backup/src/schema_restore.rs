@@ -9,7 +9,7 @@ use ottla_object_store::ObjectStore;
 use ottla_platform::host::Host;
 use ottla_protocol::model::Timestamp;
 use ottla_registry::Record;
-use ottla_registry::limits::RESTORE_ID_GAP;
+use ottla_registry::limits::id_gap;
 use ottla_registry_server::{Registry, RegistryError};
 
 use crate::error::RestoreError;
@@ -19,16 +19,17 @@ use crate::{schema_backup, succession};
 pub(crate) struct LostSchemas {
     count: usize,
     export: Vec<Record>,
+    gap: i32,
     /// The first backup of the restored registry, which includes the gap.
     next_backup: Bytes,
 }
 
 impl LostSchemas {
-    fn decode(object: &[u8]) -> io::Result<Self> {
+    fn decode(object: &[u8], gap: i32) -> io::Result<Self> {
         let state = schema_backup::decode(object)?;
-        let next_backup = schema_backup::encode(&state.restore_records(RESTORE_ID_GAP))?;
+        let next_backup = schema_backup::encode(&state.restore_records(gap))?;
         let export = state.export().collect();
-        Ok(Self { count: state.counts().schemas, export, next_backup })
+        Ok(Self { count: state.counts().schemas, export, gap, next_backup })
     }
 }
 
@@ -46,7 +47,9 @@ impl SchemaRestorer<'_> {
         &self,
         lost: &mut LostCluster,
     ) -> Result<Option<LostSchemas>, RestoreError> {
-        let Some(schemas) = self.newest(&mut lost.notes).await? else { return Ok(None) };
+        // Earlier losses count again: the backup may predate the first id that skipped them.
+        let gap = id_gap(lost.image.schema_losses_after_restore());
+        let Some(schemas) = self.newest(gap, &mut lost.notes).await? else { return Ok(None) };
         let (cluster, me) = self.lineage;
         // A successor's schemas may be those of an interrupted restore. The registry checks that.
         if self.registry.state().counts().schemas > 0
@@ -55,9 +58,8 @@ impl SchemaRestorer<'_> {
             return Err(restore_error(&RegistryError::NotEmpty));
         }
         lost.schemas = Some(schemas.count);
-        lost.notes.push(format!(
-            "new schemas skip {RESTORE_ID_GAP} ids, so that none gets the id of a lost one"
-        ));
+        lost.notes
+            .push(format!("new schemas skip {gap} ids, so that none gets the id of a lost one"));
         if !self.registry.is_enabled() {
             let note = "the schema registry is off: set ottla.schema.registry.listener to serve \
                         the restored schemas; until then, topics with validation refuse records";
@@ -66,12 +68,16 @@ impl SchemaRestorer<'_> {
         Ok(Some(schemas))
     }
 
-    async fn newest(&self, notes: &mut Vec<String>) -> Result<Option<LostSchemas>, RestoreError> {
+    async fn newest(
+        &self,
+        gap: i32,
+        notes: &mut Vec<String>,
+    ) -> Result<Option<LostSchemas>, RestoreError> {
         let mut backups = schema_backup::list(self.store, self.lineage.0).await?;
         let mut skipped = Vec::new();
         while let Some((_, name)) = backups.pop() {
             let object = self.store.get_small(&name).await?;
-            let decoded = self.host.run_blocking(move || LostSchemas::decode(&object)).await;
+            let decoded = self.host.run_blocking(move || LostSchemas::decode(&object, gap)).await;
             match decoded.unwrap_or_else(|error| Err(io::Error::other(error.to_string()))) {
                 Ok(schemas) => {
                     notes.append(&mut skipped);
@@ -94,7 +100,7 @@ impl SchemaRestorer<'_> {
         schemas: LostSchemas,
         now: Timestamp,
     ) -> Result<(), RestoreError> {
-        let restored = self.registry.restore(schemas.export, RESTORE_ID_GAP).await;
+        let restored = self.registry.restore(schemas.export, schemas.gap).await;
         restored.map_err(|error| restore_error(&error))?;
         // The next restore looks only in this cluster's backup, and a registry that is off writes none.
         if schema_backup::list(self.store, self.lineage.1).await?.is_empty() {

@@ -48,6 +48,7 @@ impl MockRegistry {
             cluster_id: "",
             batch_bytes_max: 1 << 20,
             unclean_elections: 0,
+            earlier_losses: 0,
             authorizer: &authorizer,
         };
         ottla_registry::handle(&self.0, &Request::parse(&http).unwrap(), &environment)

@@ -82,7 +82,8 @@ fn a_restored_cluster_decodes_its_records_and_reuses_no_schema_id() {
         Schema::parse(Format::Avro, found["schema"].as_str().unwrap(), &[], Strictness::Stored);
     let (message, payload) = framed.split(Format::Avro).unwrap();
     assert!(format!("{:?}", schema.unwrap().decode(&message, payload).unwrap()).contains("hello"));
-    assert_eq!(register(&third, "new", "long"), 20_003, "each restore skips 10,000 ids");
+    assert_eq!(register(&third, "new", "long"), 30_003, "the restores skip 10,000 and 20,000");
+    assert_eq!(register(&third, ":.not-in-backup:new", "long"), 20_001);
     third.produce("orders", 0, &[(b"k", &value[..])]).unwrap();
     let refused = third.produce("orders", 0, &[(b"k", b"plain")]);
     assert!(matches!(refused, Err(HarnessError::Refused { code: ErrorCode::InvalidRecord, .. })));
@@ -92,4 +93,18 @@ fn a_restored_cluster_decodes_its_records_and_reuses_no_schema_id() {
     assert_eq!(register(&used, "other", "float"), 1);
     let refused = expect_failure(used.bootstrap(), "cluster restore --dry-run");
     assert!(refused.contains("already has other schemas"), "{refused}");
+}
+
+#[test]
+fn ids_are_skipped_even_if_no_schema_was_backed_up() {
+    let store = TempDir::new().unwrap();
+    create_lost_cluster(store.path());
+    for path in files(store.path()) {
+        if path.to_string_lossy().contains("/schemas-") {
+            std::fs::remove_file(path).unwrap();
+        }
+    }
+    let restored = brokers(store.path()).start_blocking().unwrap();
+    ok(restored.bootstrap(), "cluster restore --yes");
+    assert_eq!(register(&restored, "new", "long"), 10_001);
 }

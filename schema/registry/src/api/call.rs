@@ -21,6 +21,7 @@ pub(super) struct Call<'a> {
     pub(super) subject: &'a str,
     pub(super) access: Access<'a>,
     pub(super) unclean_elections: u32,
+    pub(super) earlier_losses: u32,
 }
 
 impl<'a> Call<'a> {

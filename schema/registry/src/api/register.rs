@@ -10,6 +10,7 @@ use crate::config::{Config, Mode};
 use crate::content::{Content, Version};
 use crate::equivalence::Tolerance;
 use crate::error::{ApiResult, ErrorCode};
+use crate::limits::id_gap;
 use crate::metadata::VERSION_PROPERTY;
 use crate::permission::Operation;
 use crate::record::{Key, Record};
@@ -110,9 +111,10 @@ fn next_version(
         )));
     }
     let gap = state.pending_id_gap(call.context(), call.unclean_elections);
+    let highest = state.highest_id(call.context()).max(id_gap(call.earlier_losses));
     let id = state
         .id_of(call.context(), &new.content)
-        .or_else(|| state.highest_id(call.context()).checked_add(gap)?.checked_add(1))
+        .or_else(|| highest.checked_add(gap)?.checked_add(1))
         .ok_or_else(|| call.error(ErrorCode::NotPermitted, "is in a context with no ids left"))?;
     Ok(Version::new(subject, number, id, new.content))
 }

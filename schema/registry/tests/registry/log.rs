@@ -107,3 +107,15 @@ fn each_unclean_election_leaves_one_gap_in_every_context() {
         assert_eq!(Server::load(server.export()).register("t", &schema(6))["id"], gap + 12);
     }
 }
+
+#[test]
+fn a_context_that_the_backup_lacks_skips_ids_too() {
+    let backup = Server::load([version("s", 1, &with(schema(1), "id", 7))]);
+    let restored = Server::load(backup.state.restore_records(10_000));
+    for (unclean_elections, gap) in [(0, 10_000), (1, 20_000)] {
+        let mut server = Server { earlier_losses: 1, unclean_elections, ..restored.clone() };
+        assert_eq!(server.register("t", &schema(2))["id"], gap + 8);
+        assert_eq!(server.register(":.lost:t", &schema(1))["id"], gap + 1);
+        assert_eq!(server.register(":.lost:u", &schema(2))["id"], gap + 2);
+    }
+}

@@ -16,6 +16,7 @@ pub(crate) struct Server {
     /// `None` allows everything.
     pub(crate) authorizer: Option<fn(Permission<'_>) -> bool>,
     pub(crate) unclean_elections: u32,
+    pub(crate) earlier_losses: u32,
     /// Of the last request.
     pub(crate) audit: Option<Audit>,
     pub(crate) provisional: bool,
@@ -44,7 +45,11 @@ impl Server {
             .rev()
             .filter(|record| seen.insert(&record.key) && record.value.is_some());
         let loaded = Self::load(newest.cloned().collect::<Vec<_>>().into_iter().rev());
-        *self = Self { unclean_elections: self.unclean_elections, ..loaded };
+        *self = Self {
+            unclean_elections: self.unclean_elections,
+            earlier_losses: self.earlier_losses,
+            ..loaded
+        };
     }
 
     pub(crate) fn export(&self) -> Vec<Record> {
@@ -64,6 +69,7 @@ impl Server {
             cluster_id: "test",
             batch_bytes_max: 1 << 20,
             unclean_elections: self.unclean_elections,
+            earlier_losses: self.earlier_losses,
             authorizer,
         };
         let outcome = handle(&self.state, &request, &environment);
