@@ -174,7 +174,7 @@ pub(crate) enum Command {
     /// Settings of topics, brokers and groups: get, set, unset, list, explain, show, check
     #[command(subcommand, alias = "configs")]
     Config(ConfigCommand),
-    /// The cluster: info, health, quorum, recover, restore, secret
+    /// The cluster: info, health, quorum, recover, backup, restore, secret
     #[command(subcommand, alias = "clusters")]
     Cluster(ClusterCommand),
     /// Partitions: list, move, rebalance, elect, moves, cancel, unpin

@@ -1,9 +1,10 @@
 //! `ottla cluster`: dispatches the subcommands, and implements `cluster info` and `cluster health`.
 //!
-//! Both are read-only. `cluster quorum`, `cluster recover` and `cluster restore` can change the cluster, and
-//! `cluster secret` writes a file.
+//! Both are read-only. `cluster quorum`, `cluster recover` and `cluster restore` can change the cluster,
+//! `cluster backup` writes to the object store, and `cluster secret` writes a file.
 //! Invariant: pure functions compute the health status from the brokers' responses.
 
+mod backup;
 mod health_report;
 mod moving;
 mod quorum;
@@ -47,6 +48,8 @@ pub(crate) enum ClusterCommand {
     Quorum(QuorumArgs),
     /// On a stopped node: continue from its data after most controllers are lost for good
     Recover(RecoverArgs),
+    /// Back up the metadata, schemas and group offsets to the object store now
+    Backup,
     /// Restore a lost cluster from its tiered storage into an empty cluster
     Restore(RestoreArgs),
     /// Generate the shared secret with which brokers authenticate each other
@@ -92,6 +95,7 @@ impl ClusterCommand {
             Self::Health(_) => "cluster health",
             Self::Quorum(args) => args.name(),
             Self::Recover(_) => recover::NAME,
+            Self::Backup => backup::NAME,
             Self::Restore(_) => "cluster restore",
             Self::Secret(_) => "cluster secret",
         }
@@ -103,6 +107,7 @@ impl ClusterCommand {
             Self::Health(_) => FINDING_COLUMNS,
             Self::Quorum(_) => quorum::COLUMNS,
             Self::Recover(_) => recover::COLUMNS,
+            Self::Backup => backup::COLUMNS,
             Self::Restore(_) => restore::COLUMNS,
             Self::Secret(_) => secret::COLUMNS,
         }
@@ -114,6 +119,7 @@ impl ClusterCommand {
             Self::Health(args) => health(context, *args).await,
             Self::Quorum(args) => args.run(context).await,
             Self::Recover(args) => recover::run(context, args).await,
+            Self::Backup => backup::run(context).await,
             Self::Restore(args) => restore::run(context, args).await,
             Self::Secret(args) => secret::run(args),
         }
@@ -209,10 +215,12 @@ async fn health(context: &Context, args: HealthArgs) -> Result<Report, Failure> 
     }
     found.extend(stalled_disks::findings(&client, &view).await);
     for (broker, status) in store_status::fetch_all(&client, &view).await {
+        let retry =
+            if status.replaced_by.is_none() { "; then run `ottla cluster backup`" } else { "" };
         found.extend(status.problem().map(|problem| Finding {
             severity: if problem.is_error { "error" } else { "warning" },
             subject: format!("broker {broker}"),
-            finding: format!("{}; {}", problem.cause, problem.hint),
+            finding: format!("{}; {}{retry}", problem.cause, problem.hint),
         }));
     }
     // With balancing on, moves are routine. Listing them needs a controller, which a failed cluster may lack.

@@ -1,8 +1,8 @@
-//! Fetches the status of each broker's metadata backup and store lease, for `cluster health` and `doctor`.
+//! Fetches the status of each broker's metadata backup and store lease.
 //!
 //! This module does not decide whether a status is a problem.
 
-use ottla_broker::backup_status::BackupStatus;
+use ottla_broker::backup_status::{BackupRequest, BackupStatus};
 use ottla_client::Client;
 use ottla_client::metadata::ClusterView;
 
@@ -10,7 +10,7 @@ use ottla_client::metadata::ClusterView;
 pub(crate) async fn fetch_all(client: &Client, view: &ClusterView) -> Vec<(i32, BackupStatus)> {
     let mut statuses = Vec::new();
     for broker in &view.brokers {
-        let response = client.send_to(broker.id, |_| BackupStatus::request()).await;
+        let response = client.send_to(broker.id, |_| BackupRequest::Status.to_kafka()).await;
         statuses.extend(
             response
                 .ok()

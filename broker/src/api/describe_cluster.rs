@@ -2,11 +2,12 @@
 //!
 //! Behaviour: returns the brokers' addresses for the client's listener, the controller and the cluster id
 //! (KIP-700). This is a broker endpoint, so a request for a controller endpoint (KIP-919) gets an error.
-//! Version 2 can include fenced brokers (KIP-1073). Ottla's tagged fields request the status of this broker's
-//! metadata backup (`ottla_backup::status`), or carry a request for the balancer or the schema registry.
+//! Version 2 can include fenced brokers (KIP-1073). Ottla's tagged fields carry a request for this broker's
+//! backup (`ottla_backup::status`), the balancer or the schema registry.
 //! The response to a registry request has nothing else.
 //! Differences from Apache Kafka: none intended.
 
+mod backup;
 mod balancer;
 
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use ottla_security::Principal;
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
-use crate::backup_status::BackupStatus;
+use crate::backup_status::BackupRequest;
 
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
@@ -82,17 +83,14 @@ impl ApiHandler for DescribeCluster {
         } else {
             wire::OPERATIONS_OMITTED
         };
-        let mut response = DescribeClusterResponse::default();
-        if let Some(backup) =
-            ctx.services.backup.as_ref().filter(|_| BackupStatus::is_requested(&request))
-        {
-            backup.status().add_to(&mut response);
-        }
-        let response = response
+        let response = DescribeClusterResponse::default()
             .with_cluster_id(wire::text(image.cluster_id()))
             .with_controller_id(BrokerId(ctx.services.controller_id().0))
             .with_brokers(brokers)
             .with_cluster_authorized_operations(operations);
+        if let Some(request) = BackupRequest::from_kafka(&request) {
+            return backup::respond(ctx, request, response);
+        }
         match request.unknown_tagged_fields.get(&ottla_balancer::admin::TAG) {
             Some(field) => balancer::respond(ctx, field, response),
             None => Reply::message(response),

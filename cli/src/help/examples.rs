@@ -69,6 +69,7 @@ const EXAMPLES: &[&str] = &[
     "ottla cluster quorum add 4",
     "ottla cluster quorum remove 3 --dry-run",
     "ottla cluster recover -c server.properties --dry-run",
+    "ottla cluster backup",
     "ottla cluster restore --dry-run",
     "ottla cluster secret cluster.secret",
     "ottla partition list orders",

@@ -1,4 +1,4 @@
-//! The state of one broker's backup and lease, for metrics, `cluster health` and `doctor`.
+//! The state of one broker's backup and lease, for metrics and the CLI.
 //!
 //! Defines [`BackupStatus`] and when it is a problem. The status is sent in a tagged field of
 //! DescribeCluster, which each broker handles locally and other implementations ignore. This module does not
@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
+use ottla_protocol::model::Offset;
 use serde::{Deserialize, Serialize};
 
 /// The field's tag: "os". Kafka numbers its own tags from 0.
@@ -30,6 +31,59 @@ pub struct BackupStatus {
     pub failure: Option<(String, String)>,
     /// The failure is that the broker sees another store than the cluster's.
     pub is_wrong_store: bool,
+    /// The end offset of the broker's metadata.
+    pub metadata_end: i64,
+    /// The answer to [`BackupRequest::Write`]. Earlier releases omit it.
+    pub written: Option<Written>,
+}
+
+/// What a broker has backed up on request. The leader of `_schemas` also writes the schemas.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Written {
+    /// The cluster has no topic yet.
+    Nothing,
+    /// The offsets of its groups and partitions.
+    Offsets,
+    /// Those offsets and the metadata.
+    Metadata,
+    #[default]
+    #[serde(other)]
+    Failed,
+}
+
+/// A request that a broker answers with its [`BackupStatus`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum BackupRequest {
+    Status,
+    /// Writes a backup first, which includes the metadata up to this offset.
+    Write {
+        metadata_end: Offset,
+    },
+}
+
+impl BackupRequest {
+    /// The status requires permission to describe the cluster, which is checked together with the authorized
+    /// operations.
+    #[must_use]
+    pub fn to_kafka(self) -> DescribeClusterRequest {
+        let field = match self {
+            Self::Status => Bytes::new(),
+            Self::Write { metadata_end } => Bytes::copy_from_slice(&metadata_end.0.to_be_bytes()),
+        };
+        DescribeClusterRequest::default()
+            .with_include_cluster_authorized_operations(true)
+            .with_unknown_tagged_field(TAG, field)
+    }
+
+    #[must_use]
+    pub fn from_kafka(request: &DescribeClusterRequest) -> Option<Self> {
+        let field = request.unknown_tagged_fields.get(&TAG)?;
+        request.include_cluster_authorized_operations.then(|| match field.first_chunk() {
+            Some(end) => Self::Write { metadata_end: Offset(i64::from_be_bytes(*end)) },
+            None => Self::Status,
+        })
+    }
 }
 
 /// A backup or lease problem, described for the operator.
@@ -42,21 +96,6 @@ pub struct Problem {
 }
 
 impl BackupStatus {
-    /// The request for a broker's status. It requires permission to describe the cluster, which is checked
-    /// together with the authorized operations.
-    #[must_use]
-    pub fn request() -> DescribeClusterRequest {
-        DescribeClusterRequest::default()
-            .with_include_cluster_authorized_operations(true)
-            .with_unknown_tagged_field(TAG, Bytes::new())
-    }
-
-    #[must_use]
-    pub fn is_requested(request: &DescribeClusterRequest) -> bool {
-        request.include_cluster_authorized_operations
-            && request.unknown_tagged_fields.contains_key(&TAG)
-    }
-
     pub fn add_to(&self, response: &mut DescribeClusterResponse) {
         // Serializing strings and numbers cannot fail.
         let text = serde_json::to_vec(self).unwrap_or_default();

@@ -4,6 +4,7 @@
 //! groups and partitions. The task blocks no other work, and retries while the store is unavailable.
 //! Invariant: a cluster that has been replaced by a successor writes nothing more.
 
+mod on_demand;
 mod schemas;
 
 use std::collections::BTreeSet;
@@ -36,7 +37,7 @@ use crate::node_backup::{NodeBackup, OffsetKey, PartitionPosition, SavedOffset};
 use crate::paths::{self, BackupObject};
 use crate::plan::is_tiered;
 use crate::renewal::{self, Renewal};
-use crate::status::BackupStatus;
+use crate::status::{BackupStatus, Written};
 use crate::store_marker::{self, StoreMarker};
 use crate::versions::{self, SPARE_VERSIONS};
 
@@ -78,6 +79,7 @@ pub struct BackupWriter {
 pub struct BackupState {
     state: Mutex<State>,
     is_renewer: AtomicBool,
+    requests: on_demand::Requests,
 }
 
 #[derive(Debug, Default)]
@@ -123,6 +125,8 @@ struct WriterProgress {
     marker: StoreMarker,
     /// The marker that the metadata named at the last renewal.
     marker_id: Option<u64>,
+    /// The number of the operator's request that this tick answers. Nothing waits until it is due then.
+    request: Option<u64>,
     backup: LastWrite,
     /// The end offset of the last metadata image that was considered for a backup.
     image_end: Offset,
@@ -167,19 +171,24 @@ impl BackupWriter {
     pub async fn run(self: Arc<Self>, mut stopping: StopSignal) {
         let (mut progress, mut retry_after) = (WriterProgress::default(), FIRST_RETRY_AFTER);
         self.mark_saved(self.clock.now().mono);
+        let requests = &self.backup_state.requests;
         loop {
+            progress.request = requests.pending();
             let result = self.tick(&mut progress).await;
             let failure = result.clone().err();
             let was_failing =
                 std::mem::replace(&mut self.backup_state.state.lock().failure, failure).is_some();
+            if let Some(request) = progress.request {
+                requests.answer(request, result.clone().unwrap_or(Written::Failed));
+            }
             let pause = if result.is_ok() { POLL_INTERVAL } else { retry_after };
             retry_after =
                 if result.is_ok() { FIRST_RETRY_AFTER } else { POLL_INTERVAL.min(2 * pause) };
             match result {
-                Ok(()) if was_failing => {
+                Ok(_) if was_failing => {
                     tracing::info!("the cluster backup to the object store has resumed");
                 }
-                Ok(()) => {}
+                Ok(_) => {}
                 Err(error) if was_failing => {
                     tracing::debug!(%error, "still cannot write the cluster backup");
                 }
@@ -187,8 +196,10 @@ impl BackupWriter {
                     tracing::warn!(%error, "cannot write the cluster backup to the object store");
                 }
             }
-            if stopping.pause(&self.clock, pause).await.is_break() {
-                break;
+            tokio::select! {
+                biased;
+                flow = stopping.pause(&self.clock, pause) => if flow.is_break() { break },
+                () = requests.arrived.notified() => {}
             }
         }
         self.save_schemas_at_shutdown().await;
@@ -213,6 +224,8 @@ impl BackupWriter {
             replaced_by: state.replaced_by.clone(),
             failure: failure.map(|error| (error.cause.clone(), error.hint.clone())),
             is_wrong_store: failure.is_some_and(|error| error.kind == StoreErrorKind::WrongStore),
+            metadata_end: self.metadata.image().end().0,
+            written: None,
         }
     }
 
@@ -299,7 +312,7 @@ impl BackupWriter {
     }
 
     /// Renews the lease and writes the backups that are due.
-    async fn tick(&self, progress: &mut WriterProgress) -> Result<(), StoreError> {
+    async fn tick(&self, progress: &mut WriterProgress) -> Result<Written, StoreError> {
         let (image, now) = (self.metadata.image(), self.clock.now());
         let cluster = paths::backup_name(&image);
         let is_replaced = || self.backup_state.state.lock().replaced_by.is_some();
@@ -311,20 +324,18 @@ impl BackupWriter {
             self.renew_lease(&cluster, progress).await?;
         }
         if is_replaced() {
-            return Ok(());
+            return Ok(Written::Failed);
         }
         // The renewal may have taken long.
         let (image, now) = (self.metadata.image(), self.clock.now());
         if !has_topics(&image, progress) {
             self.mark_saved(now.mono);
-            return Ok(());
+            return Ok(Written::Nothing);
         }
         if self.backup_state.is_renewer() {
             let has_changed = image.end() != progress.image_end;
-            if progress
-                .backup
-                .is_due(now.mono, if has_changed { DEBOUNCE } else { REFRESH_INTERVAL })
-            {
+            let interval = if has_changed { DEBOUNCE } else { REFRESH_INTERVAL };
+            if progress.request.is_some() || progress.backup.is_due(now.mono, interval) {
                 self.write_metadata(&image, now, progress).await?;
             }
         }
@@ -338,7 +349,11 @@ impl BackupWriter {
         }
         progress.offsets_partitions = offsets_partitions;
         progress.track_tiered_topics(tiered_topics(&image), now.mono);
-        if now.mono >= progress.node_due {
+        if progress.request.is_some() {
+            // Unchanged offsets are written too, to show that the store takes writes.
+            progress.node.hash = 0;
+        }
+        if progress.request.is_some() || now.mono >= progress.node_due {
             // Right after startup the broker may not have loaded its groups yet.
             let before = match progress.node.at {
                 None => self.read_node_backup(&cluster).await,
@@ -346,7 +361,8 @@ impl BackupWriter {
             };
             self.write_node_backup(&image, now, progress, before).await?;
         }
-        Box::pin(self.save_schemas()).await
+        Box::pin(self.save_schemas()).await?;
+        Ok(if self.backup_state.is_renewer() { Written::Metadata } else { Written::Offsets })
     }
 
     /// Renews the lease, also where there is no topic yet: the cluster may be about to restore some.
@@ -455,7 +471,10 @@ impl BackupWriter {
             versions::write_node(&*self.store, (&cluster, self.me), compressed, now.wall).await?;
             progress.node = written;
         }
-        progress.node_due = now.mono.plus(OFFSETS_INTERVAL);
+        // A request does not postpone the write that follows a change of coordinators.
+        if now.mono >= progress.node_due {
+            progress.node_due = now.mono.plus(OFFSETS_INTERVAL);
+        }
         self.backup_state.state.lock().offsets_saved = now.mono;
         Ok(())
     }

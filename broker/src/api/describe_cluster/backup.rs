@@ -1,0 +1,32 @@
+//! Answers the tagged field of DescribeCluster that asks for the backup's status, or for a backup now.
+//!
+//! A backup needs Alter on the cluster, as a restore does. `ottla_authorization` removes the status from the
+//! response of a client that may not describe the cluster.
+
+use kafka_protocol::messages::DescribeClusterResponse;
+use ottla_protocol::error_code::ErrorCode;
+use ottla_security::acl::Operation;
+
+use crate::api::handler::{Reply, RequestContext};
+use crate::backup_status::BackupRequest;
+
+pub(super) fn respond(
+    ctx: &RequestContext,
+    request: BackupRequest,
+    mut response: DescribeClusterResponse,
+) -> Reply<DescribeClusterResponse> {
+    let Some(backup) = ctx.services.backup.clone() else { return Reply::message(response) };
+    let BackupRequest::Write { metadata_end } = request else {
+        backup.status().add_to(&mut response);
+        return Reply::message(response);
+    };
+    if ctx.permissions().is_some_and(|permissions| !permissions.may_cluster(Operation::Alter)) {
+        return Reply::message(
+            response.with_error_code(ErrorCode::ClusterAuthorizationFailed.code()),
+        );
+    }
+    Reply::staged(async move {
+        backup.write_now(metadata_end).await.add_to(&mut response);
+        response
+    })
+}

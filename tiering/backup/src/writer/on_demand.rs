@@ -1,0 +1,102 @@
+//! Lets an operator have this broker write its part of the backup now.
+//!
+//! Invariant: a request is answered only by a round of the writer that began after it.
+
+use std::time::Duration;
+
+use ottla_protocol::model::Offset;
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout};
+
+use super::BackupWriter;
+use crate::status::{BackupStatus, Written};
+
+/// Together these stay below the clients' default request timeout.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(8);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Numbers the requests. Those that wait at the same time share a round.
+#[derive(Debug, Default)]
+pub(super) struct Requests {
+    pub(super) arrived: Notify,
+    numbers: watch::Sender<Numbers>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Numbers {
+    requested: u64,
+    answered: u64,
+    written: Written,
+}
+
+impl Requests {
+    /// The newest request, if it has no answer yet.
+    pub(super) fn pending(&self) -> Option<u64> {
+        let numbers = *self.numbers.borrow();
+        (numbers.requested > numbers.answered).then_some(numbers.requested)
+    }
+
+    pub(super) fn answer(&self, request: u64, written: Written) {
+        self.numbers.send_modify(|last| *last = Numbers { answered: request, written, ..*last });
+    }
+
+    async fn request(&self) -> Written {
+        let (mut numbers, mut own) = (self.numbers.subscribe(), 0);
+        self.numbers.send_modify(|numbers| {
+            numbers.requested += 1;
+            own = numbers.requested;
+        });
+        self.arrived.notify_one();
+        let answered = numbers.wait_for(|numbers| numbers.answered >= own).await;
+        answered.map_or(Written::Failed, |numbers| numbers.written)
+    }
+}
+
+impl BackupWriter {
+    /// Writes this broker's part of the backup, once its metadata has reached `metadata_end`.
+    pub async fn write_now(&self, metadata_end: Offset) -> BackupStatus {
+        let failed = |cause: &str, hint: &str| BackupStatus {
+            written: Some(Written::Failed),
+            failure: Some((cause.to_owned(), hint.to_owned())),
+            ..self.status()
+        };
+        let loaded = async {
+            while self.metadata.image().end() < metadata_end
+                || self.groups.runtime().counts().loading > 0
+            {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        if timeout(LOAD_TIMEOUT, loaded).await.is_err() {
+            return failed("the broker is still loading metadata or groups", "try again");
+        }
+        match timeout(WRITE_TIMEOUT, self.backup_state.requests.request()).await {
+            Ok(written) => BackupStatus { written: Some(written), ..self.status() },
+            Err(_) => failed("the object store does not respond", "see the broker's log"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Poll, Waker};
+
+    use super::*;
+
+    #[test]
+    fn a_round_that_began_earlier_does_not_answer_a_request() {
+        let (requests, mut context) = (Requests::default(), Context::from_waker(Waker::noop()));
+        let (mut early, mut late) = (pin!(requests.request()), pin!(requests.request()));
+        assert!(early.as_mut().poll(&mut context).is_pending());
+        let round = requests.pending().unwrap();
+        assert!(late.as_mut().poll(&mut context).is_pending());
+        requests.answer(round, Written::Offsets);
+        assert_eq!(early.poll(&mut context), Poll::Ready(Written::Offsets));
+        assert!(late.as_mut().poll(&mut context).is_pending());
+        requests.answer(requests.pending().unwrap(), Written::Failed);
+        assert_eq!(late.poll(&mut context), Poll::Ready(Written::Failed));
+        assert_eq!(requests.pending(), None);
+    }
+}
