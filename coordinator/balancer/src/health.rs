@@ -2,6 +2,7 @@
 
 mod cluster_risks;
 mod context;
+mod fixes;
 mod moves;
 mod topic_risks;
 

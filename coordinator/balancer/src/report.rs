@@ -131,7 +131,8 @@ pub struct Risk {
     pub message: String,
     /// What to do, in words.
     pub advice: String,
-    /// The command for `advice`, quoted for a shell, without connection flags.
+    /// The command for `advice`, quoted for a shell, without connection flags. `None` only in the report
+    /// of an earlier release.
     pub command: Option<String>,
 }
 

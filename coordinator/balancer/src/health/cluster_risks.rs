@@ -1,8 +1,9 @@
 //! Finds the risks of brokers, metadata voters, the backup and the balancer itself.
 
-use super::context::{Context, ENABLE_BALANCING};
+use super::context::Context;
+use super::fixes::{Fix, Problem};
 use crate::cluster::{Broker, BrokerState, Liveness, Millis};
-use crate::plan::BlockerKind;
+use crate::plan::{Blocker, BlockerKind};
 use crate::report::{Report, Risk, RiskKind, Severity};
 use crate::text;
 
@@ -14,49 +15,77 @@ pub(super) fn find(context: &Context<'_>, report: &Report) -> Vec<Risk> {
         let Some(broker) = context.broker(row.id) else { continue };
         if row.state != BrokerState::Leaving || row.replicas > 0 || row.voter {
             let checks = [absence, filling_disk, long_maintenance, missing_rack];
-            risks.extend(checks.iter().filter_map(|check| check(context, broker)));
+            let found = checks.iter().filter_map(|check| check(context, broker));
+            risks.extend(found.map(|risk| Risk { broker: Some(broker.id), ..risk }));
         }
     }
     let checks = [few_voters, unavailable_voters, voter_racks, stale_backup, balancing_off];
     risks.extend(checks.iter().filter_map(|check| check(context)));
-    if report.moves_stalled > 0 {
-        let message = format!("no progress in {}", text::count(report.moves_stalled, "move"));
-        let risk = Risk::warning(RiskKind::MoveStalled, "cluster", message);
-        let risk = risk
-            .advise("fix the cause that each move names, or cancel it")
-            .run("ottla partition moves");
-        risks.push(Risk { partitions: report.moves_stalled, ..risk });
-    }
-    let blocked = report.blockers.iter().filter(|one| one.kind.needs_operator());
-    for blocker in blocked.filter(|one| one.kind != BlockerKind::PartialRacks) {
-        let (message, advice) = blocker.message.rsplit_once("; ").unwrap_or((&blocker.message, ""));
-        let risk = Risk::warning(RiskKind::BalancingBlocked, "cluster", message).advise(advice);
-        risks.push(Risk { broker: blocker.broker, partitions: blocker.partitions, ..risk });
-    }
+    risks.extend(stalled_moves(report));
+    risks.extend(report.blockers.iter().filter_map(|blocker| blocked(context, blocker)));
     risks
 }
 
-fn about(broker: &Broker, kind: RiskKind, message: String) -> Risk {
-    Risk {
-        broker: Some(broker.id),
-        ..Risk::warning(kind, &format!("broker {}", broker.id), message)
-    }
+fn stalled_moves(report: &Report) -> Option<Risk> {
+    let fix = match report.moves.iter().find(|one| one.stalled.is_some()) {
+        Some(first) => Fix::new(
+            "fix the cause that each move names, or cancel the moves of its topic",
+            format!("ottla partition cancel {}", text::last_argument(&first.topic)),
+        ),
+        None => Fix::new("list them as a user who may see their topics", "ottla partition moves"),
+    };
+    let message = format!("no progress in {}", text::count(report.moves_stalled, "move"));
+    let risk = Problem::warning(RiskKind::MoveStalled, "cluster", message).with(fix);
+    (report.moves_stalled > 0).then_some(Risk { partitions: report.moves_stalled, ..risk })
+}
+
+fn blocked(context: &Context<'_>, blocker: &Blocker) -> Option<Risk> {
+    let start = || Fix::start(context, context.cluster.staying().map(|broker| broker.id));
+    let fix = match blocker.kind {
+        // A missing rack is a risk of its broker.
+        kind if kind == BlockerKind::PartialRacks || !kind.needs_operator() => return None,
+        BlockerKind::TooFewRacks => Fix::add_rack(context),
+        BlockerKind::TooFewBrokers => start().unwrap_or_else(|| Fix::add_broker(context)),
+        BlockerKind::NoRoom => {
+            Fix::add_broker(context).or("free disk space, raise ottla.balance.disk.percent")
+        }
+        _ if blocker.partitions > 0 => start().unwrap_or_else(|| {
+            let command = "ottla partition elect --unclean --dry-run";
+            Fix::new("see what an unclean election loses", command)
+        }),
+        _ => start().unwrap_or_else(|| Fix::new("check the links between them", "ottla doctor")),
+    };
+    // The blocker's own advice follows its last semicolon.
+    let message = blocker.message.rsplit_once("; ").map_or(&*blocker.message, |(cause, _)| cause);
+    let risk = Problem::warning(RiskKind::BalancingBlocked, "cluster", message).with(fix);
+    Some(Risk { broker: blocker.broker, partitions: blocker.partitions, ..risk })
+}
+
+fn about(broker: &Broker, kind: RiskKind, message: impl Into<String>) -> Problem {
+    Problem::warning(kind, &format!("broker {}", broker.id), message)
 }
 
 fn absence(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
+    if broker.liveness == Liveness::Up {
+        return None;
+    }
     let time = text::duration(context.elapsed(broker.changed_at));
-    let risk =
+    let problem =
         |state| about(broker, RiskKind::BrokerAbsent, format!("{state} for at least {time}"));
-    Some(match (broker.liveness, broker.state) {
-        (Liveness::Up, _) => return None,
-        (Liveness::Down, BrokerState::Active) => Risk { severity: Severity::Error, ..risk("down") }
-            .advise("start it, or remove it if it is lost")
-            .run(format!("ottla broker remove {} --wait", broker.id)),
-        (Liveness::Down, BrokerState::Leaving) => risk("down").advise("wait for its removal"),
-        (Liveness::Down, _) => risk("down").advise("start it when its maintenance is done"),
-        _ => risk("starting, stopping or cut off from the controller")
-            .advise("if this lasts, check its log and the network between them"),
-    })
+    let Some(start) = Fix::start(context, [broker.id]) else {
+        let fix = Fix::new("if this lasts, check its log and its network", "ottla doctor");
+        return Some(problem("starting, stopping or cut off from the controller").with(fix));
+    };
+    let remove = |advice| Fix::new(advice, format!("ottla broker remove {} --wait", broker.id));
+    let (severity, fix) = match broker.state {
+        BrokerState::Active if context.running_brokers_suffice => {
+            (Severity::Error, remove("start it, or remove it if it is lost"))
+        }
+        BrokerState::Active => (Severity::Error, start),
+        BrokerState::Leaving => (Severity::Warning, remove("wait for its removal")),
+        _ => (Severity::Warning, start),
+    };
+    Some(Risk { severity, ..problem("down").with(fix) })
 }
 
 fn filling_disk(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
@@ -64,12 +93,21 @@ fn filling_disk(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
     let disk = broker.disk.filter(|disk| disk.used_bytes > disk.bytes_at(limit))?;
     let message =
         format!("its disk is {} % full and has reached the limit of {limit} %", disk.percent());
-    let advice = "enlarge the disk, add a broker, or lower the retention of the largest topics";
-    Some(
-        about(broker, RiskKind::DiskFilling, message)
-            .advise(advice)
-            .run("ottla topic list --sort size"),
-    )
+    let others = context.cluster.staying().filter(|one| one.is_active_and_up() && !one.cordoned);
+    let with_space: Vec<_> = others
+        .filter(|one| one.disk.is_some_and(|disk| disk.used_bytes < disk.bytes_at(limit)))
+        .collect();
+    let can_move = context.cluster.partitions().any(|(_, partition)| {
+        !partition.pinned
+            && partition.replicas.contains(&broker.id)
+            && with_space.iter().any(|other| !partition.original().any(|id| id == other.id))
+    });
+    let fix = if can_move {
+        Fix::by_balancer(context)
+    } else {
+        Fix::add_broker(context).or("enlarge the disk, lower the retention of the largest topics")
+    };
+    Some(about(broker, RiskKind::DiskFilling, message).with(fix))
 }
 
 fn long_maintenance(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
@@ -80,15 +118,14 @@ fn long_maintenance(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
             text::duration(time)
         );
         about(broker, RiskKind::LongMaintenance, message)
-            .advise("end the maintenance")
-            .run(format!("ottla broker resume {}", broker.id))
+            .with(Fix::new("end the maintenance", format!("ottla broker resume {}", broker.id)))
     })
 }
 
 fn missing_rack(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
     (context.racks > 0 && broker.rack.is_none() && !broker.controller_only).then(|| {
-        about(broker, RiskKind::MissingRack, "it has no rack, but other brokers do".to_owned())
-            .advise("set broker.rack and restart it")
+        about(broker, RiskKind::MissingRack, "it has no rack, but other brokers do")
+            .with(Fix::set_rack())
     })
 }
 
@@ -102,19 +139,20 @@ fn few_voters(context: &Context<'_>) -> Option<Risk> {
         text::count(cluster.voters.len() as u64, "voter"),
         text::join(&cluster.voters, " or node ")
     );
-    let risk = Risk::warning(RiskKind::FewVoters, "controller", message);
-    let others = cluster
-        .brokers
-        .iter()
-        .filter(|one| one.is_active_and_up() && !cluster.voters.contains(&one.id));
-    Some(match others.min_by_key(|one| one.never_voter).filter(|_| cluster.brokers.len() > 2) {
-        Some(next) => risk
-            .advise("add voters until there are three")
-            .run(format!("ottla cluster quorum add {}", next.id)),
-        None if cluster.brokers.len() == 1 => {
-            Risk { severity: Severity::Info, ..risk }.advise("run three brokers")
-        }
-        None => risk.advise("run three brokers"),
+    let others = || cluster.brokers.iter().filter(|one| !cluster.voters.contains(&one.id));
+    let next = others().filter(|one| one.is_active_and_up()).min_by_key(|one| one.never_voter);
+    let fix = match next.filter(|_| cluster.brokers.len() > 2) {
+        Some(next) => Fix::new(
+            "add voters until there are three",
+            format!("ottla cluster quorum add {}", next.id),
+        ),
+        None => Fix::start(context, others().map(|one| one.id))
+            .unwrap_or_else(|| Fix::add_broker(context)),
+    };
+    let severity = if cluster.brokers.len() == 1 { Severity::Info } else { Severity::Warning };
+    Some(Risk {
+        severity,
+        ..Problem::warning(RiskKind::FewVoters, "controller", message).with(fix)
     })
 }
 
@@ -124,21 +162,19 @@ fn unavailable_voters(context: &Context<'_>) -> Option<Risk> {
     (!voters.is_empty()).then(|| {
         let message =
             format!("metadata voters that are down or behind: {}", text::join(&voters, ", "));
-        Risk::warning(RiskKind::VoterUnavailable, "controller", message)
-            .advise("start them, and stop no other voter until they have caught up")
-            .run("ottla cluster quorum")
+        let fix = Fix::start(context, voters).unwrap_or_else(|| {
+            let advice = "stop no other voter until they have caught up";
+            Fix::new(advice, "ottla cluster quorum --watch")
+        });
+        Problem::warning(RiskKind::VoterUnavailable, "controller", message).with(fix)
     })
 }
 
 fn voter_racks(context: &Context<'_>) -> Option<Risk> {
     let rack = context.critical_rack(&context.cluster.voters)?;
     let message = format!("the metadata voters have no majority without rack {rack}");
-    let risk = Risk::warning(RiskKind::VoterRackMajority, "controller", message);
-    Some(if context.racks < 3 {
-        risk.advise("add a broker in a third rack")
-    } else {
-        context.fixed_by_balancer(risk)
-    })
+    let fix = if context.racks < 3 { Fix::add_rack(context) } else { Fix::by_balancer(context) };
+    Some(Problem::warning(RiskKind::VoterRackMajority, "controller", message).with(fix))
 }
 
 fn stale_backup(context: &Context<'_>) -> Option<Risk> {
@@ -147,9 +183,8 @@ fn stale_backup(context: &Context<'_>) -> Option<Risk> {
         context.now.saturating_sub(backup.succeeded_at.unwrap_or(context.cluster.observed_since));
     (age > backup.max_age_ms).then(|| {
         let message = format!("no metadata backup has succeeded for {}", text::duration(age));
-        Risk::warning(RiskKind::StaleBackup, "cluster", message).advise(
-            "check that the brokers can write to the object store; their logs have the error",
-        )
+        let fix = Fix::new("back up now, or see why that fails", "ottla cluster backup");
+        Problem::warning(RiskKind::StaleBackup, "cluster", message).with(fix)
     })
 }
 
@@ -157,11 +192,7 @@ fn balancing_off(context: &Context<'_>) -> Option<Risk> {
     (!context.settings.mode.repairs() && context.cluster.staying().count() > 1).then(|| {
         let message =
             "balancing is off: lost replicas are not replaced, and nothing moves to new brokers";
-        Risk {
-            severity: Severity::Info,
-            ..Risk::warning(RiskKind::BalancingOff, "cluster", message)
-        }
-        .advise("switch it on")
-        .run(ENABLE_BALANCING)
+        let problem = Problem::warning(RiskKind::BalancingOff, "cluster", message);
+        Risk { severity: Severity::Info, ..problem.with(Fix::enable_balancing()) }
     })
 }

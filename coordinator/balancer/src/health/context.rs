@@ -2,12 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::cluster::{Broker, BrokerId, Cluster, Millis};
+use crate::cluster::{Broker, BrokerId, Cluster, Liveness, Millis};
 use crate::racks;
-use crate::report::{Risk, RiskKind, Severity};
 use crate::settings::Settings;
-
-pub(super) const ENABLE_BALANCING: &str = "ottla config set --broker default ottla.balance=on";
 
 pub(super) struct Context<'a> {
     pub(super) cluster: &'a Cluster,
@@ -15,6 +12,8 @@ pub(super) struct Context<'a> {
     pub(super) now: Millis,
     pub(super) visible: &'a dyn Fn(&str) -> bool,
     pub(super) racks: usize,
+    /// Whether the brokers that are up can hold every partition, so that one that is down can be removed.
+    pub(super) running_brokers_suffice: bool,
     brokers: BTreeMap<BrokerId, &'a Broker>,
 }
 
@@ -27,7 +26,19 @@ impl<'a> Context<'a> {
     ) -> Self {
         let racks: BTreeSet<_> = cluster.staying().filter_map(|one| one.rack.as_ref()).collect();
         let brokers = cluster.brokers.iter().map(|broker| (broker.id, broker)).collect();
-        Self { cluster, settings, now, visible, racks: racks.len(), brokers }
+        let running = cluster.staying().filter(|broker| broker.is_up()).count();
+        let running_brokers_suffice = cluster.partitions().all(|(_, partition)| {
+            partition.leader.is_some() && partition.target().count() <= running
+        });
+        Self {
+            cluster,
+            settings,
+            now,
+            visible,
+            racks: racks.len(),
+            running_brokers_suffice,
+            brokers,
+        }
     }
 
     pub(super) fn broker(&self, id: BrokerId) -> Option<&'a Broker> {
@@ -36,6 +47,10 @@ impl<'a> Context<'a> {
 
     pub(super) fn is_up(&self, id: BrokerId) -> bool {
         self.broker(id).is_some_and(Broker::is_up)
+    }
+
+    pub(super) fn is_down(&self, id: BrokerId) -> bool {
+        self.broker(id).is_some_and(|broker| broker.liveness == Liveness::Down)
     }
 
     pub(super) fn rack(&self, id: BrokerId) -> Option<&'a str> {
@@ -54,28 +69,5 @@ impl<'a> Context<'a> {
         let all: Vec<&str> = members.iter().filter_map(|id| self.rack(*id)).collect();
         let allowed = racks::allowed(members.len());
         all.iter().copied().find(|rack| all.iter().filter(|other| *other == rack).count() > allowed)
-    }
-
-    /// Completes a risk that the balancer fixes if it is on.
-    pub(super) fn fixed_by_balancer(&self, risk: Risk) -> Risk {
-        if self.settings.mode.repairs() {
-            return risk.advise("wait for the balancer, or resolve what blocks it");
-        }
-        risk.advise("switch balancing on").run(ENABLE_BALANCING)
-    }
-}
-
-impl Risk {
-    pub(super) fn warning(kind: RiskKind, subject: &str, message: impl Into<String>) -> Self {
-        let (subject, message) = (subject.to_owned(), message.into());
-        Self { kind, severity: Severity::Warning, subject, message, ..Self::default() }
-    }
-
-    pub(super) fn advise(self, advice: &str) -> Self {
-        Self { advice: advice.to_owned(), ..self }
-    }
-
-    pub(super) fn run(self, command: impl Into<String>) -> Self {
-        Self { command: Some(command.into()), ..self }
     }
 }

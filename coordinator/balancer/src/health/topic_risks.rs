@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::context::Context;
+use super::fixes::{Fix, Problem};
 use crate::cluster::{BrokerId, Partition, Topic, majority};
 use crate::report::{Risk, RiskKind, Severity};
 use crate::text;
@@ -28,14 +29,10 @@ pub(super) fn find(context: &Context<'_>) -> Vec<Risk> {
         for (kind, partitions) in affected {
             let summary = summaries.entry(kind).or_default();
             if summary.listed.len() < MAX_LISTED_TOPICS && (context.visible)(&topic.name) {
-                let risk = describe(
-                    context,
-                    kind,
-                    &format!("topic {}", topic.name),
-                    partitions.len() as u64,
-                );
-                let risk = Risk { topic: Some(topic.name.clone()), ..risk };
-                summary.listed.push(with_fix(context, risk, topic, &partitions));
+                let Some(fix) = fix(context, kind, topic, &partitions) else { continue };
+                let subject = format!("topic {}", topic.name);
+                let risk = describe(context, kind, &subject, partitions.len() as u64, fix);
+                summary.listed.push(Risk { topic: Some(topic.name.clone()), ..risk });
             } else {
                 summary.other_topics += 1;
                 summary.other_partitions += partitions.len() as u64;
@@ -48,8 +45,8 @@ pub(super) fn find(context: &Context<'_>) -> Vec<Risk> {
             text::count(other_topics, if listed.is_empty() { "topic" } else { "other topic" });
         risks.extend(listed);
         if other_topics > 0 {
-            let risk = describe(context, kind, &subject, other_partitions);
-            risks.push(risk.advise("list the partitions").run("ottla partition list"));
+            let fix = Fix::new("list their partitions", "ottla partition list");
+            risks.push(describe(context, kind, &subject, other_partitions, fix));
         }
     }
     risks
@@ -86,7 +83,13 @@ fn kinds(
     .filter_map(|(kind, applies)| applies.then_some(kind))
 }
 
-fn describe(context: &Context<'_>, kind: RiskKind, subject: &str, partitions: u64) -> Risk {
+fn describe(
+    context: &Context<'_>,
+    kind: RiskKind,
+    subject: &str,
+    partitions: u64,
+    fix: Fix,
+) -> Risk {
     let state = match kind {
         RiskKind::Offline => "without a leader",
         RiskKind::UnderReplicated => "with a replica that is down or out of sync",
@@ -101,59 +104,66 @@ fn describe(context: &Context<'_>, kind: RiskKind, subject: &str, partitions: u6
         _ => Severity::Warning,
     };
     let message = format!("{} {state}", text::count(partitions, "partition"));
-    Risk { severity, partitions, ..Risk::warning(kind, subject, message) }
+    Risk { severity, partitions, ..Problem::warning(kind, subject, message).with(fix) }
 }
 
-fn with_fix(context: &Context<'_>, risk: Risk, topic: &Topic, partitions: &[&Partition]) -> Risk {
-    let Some(first) = partitions.iter().min_by_key(|partition| !partition.pinned) else {
-        return risk;
-    };
+/// Returns `None` only if there are no partitions.
+fn fix(
+    context: &Context<'_>,
+    kind: RiskKind,
+    topic: &Topic,
+    partitions: &[&Partition],
+) -> Option<Fix> {
+    let first = partitions.iter().min_by_key(|partition| !partition.pinned)?;
     let name = text::last_argument(&topic.name);
     let factor = first.original().count();
-    match risk.kind {
-        RiskKind::Offline => risk
-            .advise(
-                "start the replicas' brokers; if they are lost, see what an unclean election loses",
-            )
-            .run(format!("ottla partition elect --unclean --dry-run {name}")),
-        RiskKind::UnderReplicated => risk
-            .advise("start the replicas' brokers, or wait for them to catch up")
-            .run(format!("ottla partition list --unhealthy {name}")),
-        RiskKind::MinInsyncReplicas => risk
-            .advise("lower it, so that writes continue while a broker is down")
-            .run(format!("ottla topic set {name} min.insync.replicas={}", majority(factor))),
-        RiskKind::RackMajority if context.racks < 3 => risk.advise("add a broker in a third rack"),
-        _ if context.cluster.staying().count() < 3 => risk.advise("run three brokers"),
+    Some(match kind {
+        RiskKind::Offline => Fix::new(
+            "start the replicas' brokers; if they are lost, see what an unclean election loses",
+            format!("ottla partition elect --unclean --dry-run {name}"),
+        ),
+        RiskKind::UnderReplicated => {
+            let command = format!("ottla partition list --watch --unhealthy {name}");
+            Fix::start(context, partitions.iter().flat_map(|partition| partition.original()))
+                .unwrap_or_else(|| Fix::new("wait for the replicas to catch up", command))
+        }
+        RiskKind::MinInsyncReplicas => Fix::new(
+            "lower it, so that writes continue while a broker is down",
+            format!("ottla topic set {name} min.insync.replicas={}", majority(factor)),
+        ),
+        RiskKind::RackMajority if context.racks < 3 => Fix::add_rack(context),
+        _ if context.cluster.staying().count() < 3 => Fix::add_broker(context),
         RiskKind::RackMajority
             if !first.pinned
                 && context.critical_rack(&spread(context, first, factor)).is_none() =>
         {
-            context.fixed_by_balancer(risk)
+            Fix::by_balancer(context)
         }
         _ if !first.pinned && factor < 3 && topic.wanted_replicas >= Some(3) => {
-            context.fixed_by_balancer(risk)
+            Fix::by_balancer(context)
         }
-        _ => with_move(context, risk, topic, first),
-    }
+        _ if partitions.len() == topic.partitions.len() => {
+            reassign(context, kind, first, &topic.name)
+        }
+        _ => reassign(context, kind, first, &format!("{}:{}", topic.name, first.index)),
+    })
 }
 
-fn with_move(context: &Context<'_>, risk: Risk, topic: &Topic, first: &Partition) -> Risk {
+fn reassign(context: &Context<'_>, kind: RiskKind, first: &Partition, selector: &str) -> Fix {
     let factor = first.original().count().max(3);
     let to = spread(context, first, factor);
     if to.len() < factor {
-        return risk.advise("start or add brokers that can take the replicas");
+        return Fix::start(context, context.cluster.staying().map(|broker| broker.id))
+            .unwrap_or_else(|| Fix::add_broker(context));
     }
-    if risk.kind == RiskKind::RackMajority && context.critical_rack(&to).is_some() {
-        return risk.advise("add brokers in other racks, or use three replicas");
+    if kind == RiskKind::RackMajority && context.critical_rack(&to).is_some() {
+        return Fix::add_rack(context).or("use three replicas");
     }
-    let (advice, subject) = if risk.partitions == topic.partitions.len() as u64 {
-        ("reassign the topic's partitions", topic.name.clone())
-    } else {
-        ("reassign each of these partitions", format!("{}:{}", topic.name, first.index))
-    };
-    let (to, subject) = (text::join(&to, ","), text::last_argument(&subject));
-    let advice = format!("{advice}; `ottla partition unpin` then lets the balancer move them");
-    risk.advise(&advice).run(format!("ottla partition move --to {to} {subject}"))
+    let (to, selector) = (text::join(&to, ","), text::last_argument(selector));
+    Fix::new(
+        "reassign these partitions; `ottla partition unpin` then lets the balancer move them",
+        format!("ottla partition move --to {to} {selector}"),
+    )
 }
 
 /// Up to `factor` brokers in as many racks as possible, the partition's own first.

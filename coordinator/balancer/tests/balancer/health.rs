@@ -24,14 +24,14 @@ fn every_risk_is_found_and_has_its_fix() {
         let mut cluster = healthy();
         change(&mut cluster);
         let risk = health(&cluster).risks.into_iter().find(|risk| risk.kind == kind).unwrap();
-        assert_eq!(risk.command, (!command.is_empty()).then(|| format!("ottla {command}")));
+        assert_eq!(risk.command, Some(format!("ottla {command}")));
         assert_ne!(risk.advice, "");
         kinds.push(kind);
     };
     let enable = "config set --broker default ottla.balance=on";
     check(BrokerAbsent, "broker remove 3 --wait", |one| one.brokers[3].liveness = Liveness::Down);
     check(Offline, "partition elect --unclean --dry-run orders", |one| first(one).leader = None);
-    check(UnderReplicated, "partition list --unhealthy orders", |one| {
+    check(UnderReplicated, "partition list --watch --unhealthy orders", |one| {
         first(one).isr = Some(vec![0, 1])
     });
     check(OneReplica, "partition move --to 3,1,2 orders", |one| first(one).replicas = vec![3]);
@@ -41,16 +41,21 @@ fn every_risk_is_found_and_has_its_fix() {
     });
     check(RackMajority, enable, |one| first(one).replicas = vec![0, 1, 3]);
     check(FewVoters, "cluster quorum add 1", |one| one.voters = vec![0]);
-    check(VoterUnavailable, "cluster quorum", |one| one.brokers[1].metadata_lagging = true);
+    check(VoterUnavailable, "cluster quorum --watch", |one| one.brokers[1].metadata_lagging = true);
     check(VoterRackMajority, enable, |one| one.voters = vec![0, 1, 3]);
-    check(MissingRack, "", |one| one.brokers[3].rack = None);
-    check(DiskFilling, "topic list --sort size", |one| fill(one, 0, 81));
-    check(StaleBackup, "", |one| one.backup = Some(Backup::default()));
+    check(MissingRack, "serve -c server.properties --set broker.rack=RACK", |one| {
+        one.brokers[3].rack = None
+    });
+    check(DiskFilling, enable, |one| fill(one, 0, 81));
+    check(StaleBackup, "cluster backup", |one| one.backup = Some(Backup::default()));
     check(LongMaintenance, "broker resume 1", |one| {
         one.brokers[1].state = BrokerState::Maintenance
     });
-    check(MoveStalled, "partition moves", |one| begin_move(first(one), &[3, 1, 2], None, 0));
-    check(BalancingBlocked, "", |one| one.brokers[1].state = BrokerState::Leaving);
+    check(MoveStalled, "partition cancel orders", |one| {
+        begin_move(first(one), &[3, 1, 2], None, 0)
+    });
+    let add = "serve -c server.properties --set node.id=4 --set broker.rack=RACK";
+    check(BalancingBlocked, add, |one| one.brokers[1].state = BrokerState::Leaving);
     check(BalancingOff, enable, |_| ());
     assert_eq!(kinds, RiskKind::ALL);
 }
@@ -125,4 +130,18 @@ fn a_moving_partition_needs_its_old_or_its_new_replicas_in_sync() {
         let risks = health(&cluster).risks;
         assert_eq!(risks.iter().any(|risk| risk.kind == RiskKind::UnderReplicated), expected);
     }
+}
+
+#[test]
+fn a_fix_is_one_that_this_cluster_can_carry_out() {
+    let mut cluster = cluster("---", &[&[0, 1, 2]]);
+    fill(&mut cluster, 0, 81);
+    cluster.brokers[2].liveness = Liveness::Down;
+    let risks = health(&cluster).risks;
+    let command = |kind| risks.iter().find(|risk| risk.kind == kind).unwrap().command.as_deref();
+    // No broker is left to take the replicas, so neither a removal nor the balancer helps.
+    let start = "ottla serve -c server.properties";
+    assert_eq!(command(RiskKind::BrokerAbsent), Some(start));
+    assert_eq!(command(RiskKind::UnderReplicated), Some(start));
+    assert_eq!(command(RiskKind::DiskFilling), Some(&*format!("{start} --set node.id=3")));
 }
