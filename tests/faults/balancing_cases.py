@@ -349,6 +349,24 @@ def upgrade(run: BalancingRun) -> None:
         run.wait_balanced()
 
 
+def many_partitions(run: BalancingRun) -> None:
+    """With 500 partitions in 20 topics: from three brokers to five, a rolling restart, and a removal."""
+    cluster = run.cluster
+    run.launch()
+    run.create(" ".join(f"topic-{n}:25" for n in range(20)))
+    with run.live(PLANNED_BOUND):
+        cluster.start(4, 5)
+        run.wait_balanced()
+    with run.live(PLANNED_BOUND), run.nothing_moves():
+        with late_leaders(run):
+            roll(run)
+        run.wait_balanced()
+    with run.live(PLANNED_BOUND):
+        cluster.cli("broker remove 5 --yes --wait")
+        cluster.stop(5)
+        run.wait_balanced()
+
+
 LASTING_FAULTS = ("isolated", "isolated-controller", "link", "link-controller", "one-way", "one-way-to-controller", "blocked-port", "hanging-disk")
 
 CASES: dict[str, Callable[[BalancingRun], None]] = {
@@ -367,5 +385,6 @@ CASES: dict[str, Callable[[BalancingRun], None]] = {
     "controller-killed": controller_killed,
     "manual-reassignment": manual_reassignment,
     "maintenance": maintenance,
+    "many-partitions": many_partitions,
     "upgrade": upgrade,
 }
