@@ -4,7 +4,8 @@
 //!
 //! An attempt is never rejected. Behind a proxy all clients share an address, and any client can send any
 //! name, so a lockout would let an attacker keep a user out. Attempts wait in order of arrival instead, so
-//! the right password waits at most a second for each connection that is guessing at its name or address.
+//! the right password waits a second, or for a slower check, for each connection that is guessing at its name
+//! or address. A successful login adds no delay.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use ottla_protocol::model::MonoTime;
 use parking_lot::Mutex;
+use tokio::sync::OwnedMutexGuard;
 
 use crate::clock::Clock;
 use crate::keyed_lock::KeyedLock;
@@ -40,10 +42,15 @@ pub struct SignInDelay {
     queues: KeyedLock<Source>,
 }
 
-/// An attempt that has waited. It counts as failed until [`SignInDelay::succeeded`] is called, so parallel
-/// and abandoned attempts count too.
+/// An attempt that has waited. It counts as failed until [`SignInDelay::succeeded`] is called, so abandoned
+/// attempts count too.
 #[derive(Debug)]
-pub struct Attempt(Vec<Source>);
+pub struct Attempt {
+    /// Each source, with the time of its previous failure.
+    sources: Vec<(Source, MonoTime)>,
+    /// The next attempt's delay depends on this one's result.
+    _guards: Vec<OwnedMutexGuard<()>>,
+}
 
 pub fn truncate_name(name: &str) -> String {
     name.chars().take(NAME_CHARS_MAX).collect()
@@ -75,8 +82,7 @@ impl SignInDelay {
         if let Some(earliest) = self.earliest(&sources).filter(|at| *at > clock.now().mono) {
             clock.sleep_until(earliest).await;
         }
-        self.count_failure(&sources, clock.now().mono);
-        Attempt(sources)
+        Attempt { sources: self.count_failure(&sources, clock.now().mono), _guards: guards }
     }
 
     fn earliest(&self, sources: &[Source]) -> Option<MonoTime> {
@@ -85,11 +91,13 @@ impl SignInDelay {
         known.map(|(count, last)| last.plus(delay_after(*count))).max()
     }
 
-    fn count_failure(&self, sources: &[Source], now: MonoTime) {
+    fn count_failure(&self, sources: &[Source], now: MonoTime) -> Vec<(Source, MonoTime)> {
         let mut failures = self.failures.lock();
         failures.retain(|_, (_, last)| now.since(*last) < FAILURE_TTL);
+        let mut previous = Vec::new();
         for source in sources {
             let (count, last) = failures.entry(source.clone()).or_insert((0, now));
+            previous.push((source.clone(), *last));
             (*count, *last) = (count.saturating_add(1), now);
         }
         while failures.len() > SOURCES_MAX {
@@ -97,15 +105,16 @@ impl SignInDelay {
             let Some(least) = least.map(|(source, _)| source.clone()) else { break };
             failures.remove(&least);
         }
+        previous
     }
 
     /// Removes only this attempt from the counts: logging in to a valid account must not reset the count of
     /// guesses at other accounts.
-    pub fn succeeded(&self, Attempt(sources): Attempt) {
+    pub fn succeeded(&self, attempt: Attempt) {
         let mut failures = self.failures.lock();
-        for source in sources {
-            if let Some((count, _)) = failures.get_mut(&source) {
-                *count = count.saturating_sub(1);
+        for (source, previous) in attempt.sources {
+            if let Some((count, last)) = failures.get_mut(&source) {
+                (*count, *last) = (count.saturating_sub(1), previous);
             }
         }
     }
@@ -144,6 +153,24 @@ mod tests {
         assert!(at_once("192.0.2.1", "bob").is_some());
         manual.advance(FAILURE_TTL);
         assert!(at_once("2001:db8::1", "ann").is_some() && at_once("2001:db8::1", "ann").is_some());
+    }
+
+    #[tokio::test]
+    async fn successful_logins_neither_delay_others_nor_keep_failures_from_expiring() {
+        let ((manual, clock), delay) = (clocks(), SignInDelay::default());
+        let attempt = || Box::pin(delay.wait(&clock, address("10.0.0.1"), "ann"));
+        // The second round's failures are free only if the first round's have expired.
+        for _ in 0..2 {
+            for _ in 0..FREE_FAILURES {
+                assert!(attempt().now_or_never().is_some());
+            }
+            manual.advance(FAILURE_TTL / 2);
+            let (first, mut second) = (attempt().now_or_never().unwrap(), attempt());
+            assert!(second.as_mut().now_or_never().is_none());
+            delay.succeeded(first);
+            delay.succeeded(second.now_or_never().expect("no delay after a success"));
+            manual.advance(FAILURE_TTL / 2);
+        }
     }
 
     #[tokio::test]
