@@ -1,7 +1,7 @@
 //! Tests of `ottla schema`, of records with schemas, and of the commands in `docs/schemas.md`.
 
 use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -29,7 +29,10 @@ impl Drop for Dev {
 
 impl Dev {
     fn start(flags: &[&str]) -> Self {
-        let mut command = Command::new(OTTLA);
+        Self::start_with(Command::new(OTTLA), flags)
+    }
+
+    fn start_with(mut command: Command, flags: &[&str]) -> Self {
         command.args(["dev", "--port", "0", "--print", "json"]).args(flags).env_clear();
         let mut dev = Self {
             child: command.stdout(Stdio::piped()).spawn().unwrap(),
@@ -283,4 +286,15 @@ fn a_failed_import_keeps_clients_from_taking_the_remaining_ids() {
     new.run("ottla topic set _schemas max.message.bytes=100000", 0);
     new.run(&import, 0);
     assert_eq!(new.schema("register other text.avsc"), "other\t1\t3\tregistered\n");
+}
+
+#[test]
+fn idle_registry_connections_leave_file_descriptors_for_kafka_clients() {
+    let mut limited = Command::new("/bin/sh");
+    limited.args(["-c", r#"ulimit -n 128 && exec "$0" "$@""#, OTTLA]);
+    let dev = Dev::start_with(limited, &[]);
+    let address = dev.url.trim_start_matches("http://");
+    let _idle = [(); 150].map(|()| TcpStream::connect(address).unwrap());
+    dev.schema(&format!("list --registry {}", dev.url));
+    dev.run("ottla topic create t", 0);
 }

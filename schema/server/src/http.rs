@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use ottla_authentication::Authenticator;
 use ottla_platform::sockets::BoundListener;
+use ottla_storage::fs::os::DescriptorBudget;
 use tokio::task::{AbortHandle, Id, JoinSet};
 
 use self::body::BodyBudget;
@@ -42,6 +43,9 @@ pub async fn serve(
         browsers: BrowserPolicy::new(&config, listener.address.ip()),
         budget: BodyBudget::default(),
     });
+    // Logs and Kafka clients need file descriptors too.
+    let connections_max =
+        config.connections_max.min(DescriptorBudget::for_process().connections / 2);
     let (mut tasks, mut stopping) = (JoinSet::new(), parts.stopping.clone());
     let mut open: HashMap<Id, (Arc<Connection>, AbortHandle)> = HashMap::new();
     loop {
@@ -57,7 +61,7 @@ pub async fn serve(
         };
         match accepted {
             Ok(incoming) => {
-                if open.len() >= config.connections_max as usize {
+                if open.len() >= connections_max as usize {
                     evict(&mut open);
                 }
                 let connection = Arc::new(Connection::new(&server, incoming.peer));
