@@ -5,7 +5,11 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use ottla_harness::blocking::TestCluster;
+use ring::rand::SystemRandom;
+use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
 use serde_json::Value;
 
 const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
@@ -255,6 +259,39 @@ fn credentials_are_sent_and_never_printed() {
         assert!(text.contains("AUTHENTICATION_FAILED") && !text.contains("secret"), "{text}");
         let head = server.join().unwrap();
         assert!(head.starts_with("GET /base/subjects?") && head.contains(header), "{head}");
+    }
+}
+
+#[test]
+fn a_bearer_token_has_its_subjects_permissions_unless_it_has_expired() {
+    let (kind, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
+    let document = EcdsaKeyPair::generate_pkcs8(kind, &random).unwrap();
+    let key = EcdsaKeyPair::from_pkcs8(kind, document.as_ref(), &random).unwrap();
+    let [x, y] = [1, 33].map(|at| BASE64.encode(&key.public_key().as_ref()[at..at + 32]));
+    let keys =
+        format!(r#"{{"keys":[{{"kty":"EC","crv":"P-256","kid":"a","x":"{x}","y":"{y}"}}]}}"#);
+    let jwks = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(jwks.path(), keys).unwrap();
+    let dev = Dev::start(&[
+        "--set=listeners=SASL_PLAINTEXT://127.0.0.1:0",
+        "--set=security.inter.broker.protocol=SASL_PLAINTEXT",
+        "--set=sasl.enabled.mechanisms=OAUTHBEARER",
+        &format!("--set=sasl.oauthbearer.jwks.endpoint.url=file://{}", jwks.path().display()),
+        "--set=authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "--set=super.users=User:ann",
+    ]);
+    let header = BASE64.encode(r#"{"alg":"ES256","kid":"a"}"#);
+    let line =
+        format!("ottla schema register s long.avsc --registry {} --registry-auth token", dev.url);
+    for (user, expiry, exit, expected) in [
+        ("ann", u32::MAX, 0, "registered"),
+        ("bob", u32::MAX, 1, "Not authorized"),
+        ("ann", 1, 1, "AUTHENTICATION_FAILED"),
+    ] {
+        let claims = BASE64.encode(format!(r#"{{"sub":"{user}","iat":0,"exp":{expiry}}}"#));
+        let signature = key.sign(&random, format!("{header}.{claims}").as_bytes()).unwrap();
+        dev.write("token", format!("Bearer {header}.{claims}.{}", BASE64.encode(signature)));
+        dev.prints(&line, exit, expected);
     }
 }
 
