@@ -90,9 +90,14 @@ impl HttpClient {
             Ok(Err(error)) => format!("{error:#}"),
             Err(_) => "no response in time".to_owned(),
         };
+        let fix = if self.tls.is_some() {
+            "check the registry's URL, and the CA and the client certificate in the ssl.* settings"
+        } else {
+            "check the registry's URL, and whether it needs http:// or https://"
+        };
         Err(Failure::new("REGISTRY_UNAVAILABLE", cause, Exit::Unreachable)
             .with_target(self.address())
-            .fix("check the registry's URL, and whether it needs http:// or https://"))
+            .fix(fix))
     }
 
     async fn send(&self, request: &RestRequest) -> anyhow::Result<(u16, Bytes)> {

@@ -296,6 +296,24 @@ fn a_bearer_token_has_its_subjects_permissions_unless_it_has_expired() {
 }
 
 #[test]
+fn an_https_registry_is_reached_with_the_ssl_settings() {
+    let client = Dev::start(&[]);
+    client.run("ottla cert dev --dir certs", 0);
+    let config = client.directory.path().join("certs/broker.properties");
+    let server = Dev::start(&[
+        "--config",
+        config.to_str().unwrap(),
+        "--set=listeners=SSL://localhost:0",
+        "--set=ottla.schema.registry.listener=https://127.0.0.1:0",
+        "--set=listener.name.registry.ssl.client.auth=required",
+    ]);
+    let line = format!("ottla schema register s long.avsc --registry {}", server.url);
+    client.prints(&format!("{line} -X ssl.ca.location=certs/client.pem"), 4, "trusted CA");
+    client.prints(&format!("{line} -X ssl.ca.location=certs/ca.pem"), 4, "ssl.* settings");
+    client.prints(&format!("{line} --command-config certs/client.properties"), 0, "registered");
+}
+
+#[test]
 fn blank_lines_are_skipped_only_if_they_cannot_be_records() {
     let dev = Dev::start(&[]);
     dev.run("ottla topic create orders plain --partitions 1", 0);
