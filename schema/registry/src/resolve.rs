@@ -28,28 +28,31 @@ impl State {
     /// context, as a deserializer's request does. Soft-deleted versions count.
     pub fn schema_in_subject(&self, subject: &str, id: SchemaId) -> Option<SchemaRef<'_>> {
         let subject = self.resolve_alias(&subject::qualify(DEFAULT_CONTEXT, subject));
-        let version = self.search_path(&subject).find_map(|subject| match id {
-            SchemaId::Number(id) => self.version_with_id(&subject, id),
+        self.search_path(&subject).find_map(|subject| self.schema_in_exact_subject(&subject, id))
+    }
+
+    fn schema_in_exact_subject(&self, subject: &str, id: SchemaId) -> Option<SchemaRef<'_>> {
+        let version = match id {
+            SchemaId::Number(id) => self.version_with_id(subject, id),
             SchemaId::Guid(guid) => {
-                self.versions(&subject).next()?;
+                self.versions(subject).next()?;
                 self.ids_with_guid(guid)
-                    .filter_map(|(_, id)| self.version_with_id(&subject, id))
+                    .filter_map(|(_, id)| self.version_with_id(subject, id))
                     .find(|version| version.guid == guid)
             }
-        })?;
-        Some(SchemaRef { state: self, version })
+        };
+        Some(SchemaRef { state: self, version: version? })
     }
 
     /// Like [`Self::schema_in_subject`], but other contexts count only if the subject has no live version.
     /// Their schemas have not passed its compatibility level or its mode.
     pub fn schema_allowed_by(&self, subject: &str, id: SchemaId) -> Option<SchemaRef<'_>> {
-        self.schema_in_subject(subject, id).filter(|found| {
-            if &*found.version.subject == subject {
-                return true;
-            }
-            let own = self.resolve_alias(&subject::qualify(DEFAULT_CONTEXT, subject));
-            &*found.version.subject == own.as_str() || !self.is_live(&own)
-        })
+        let own = self.resolve_alias(&subject::qualify(DEFAULT_CONTEXT, subject));
+        let found = self.schema_in_exact_subject(&own, id);
+        if found.is_some() || self.is_live(&own) {
+            return found;
+        }
+        self.schema_in_subject(subject, id)
     }
 }
 
