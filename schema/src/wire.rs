@@ -46,7 +46,7 @@ pub struct Framed<'a> {
 
 impl<'a> Framed<'a> {
     /// `header` is the value of the record's last [`KEY_HEADER`] or [`VALUE_HEADER`], which takes precedence.
-    #[inline]
+    #[inline(always)]
     pub fn parse(data: &'a [u8], header: Option<&'a [u8]>) -> Result<Self, PayloadError> {
         let parsed = match header.unwrap_or(data) {
             [0, rest @ ..] => rest

@@ -28,6 +28,7 @@ pub(super) struct Cursor<'a> {
     rest: &'a [u8],
 }
 
+// The release build ignores a plain `#[inline]` here, and a call costs more than reading a field.
 impl<'a> Cursor<'a> {
     pub(super) const fn new(bytes: &'a [u8]) -> Self {
         Self { rest: bytes }
@@ -37,21 +38,21 @@ impl<'a> Cursor<'a> {
         self.rest
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn byte(&mut self) -> Result<u8, MalformedRecord> {
         let (&byte, rest) = self.rest.split_first().ok_or(MalformedRecord::Truncated)?;
         self.rest = rest;
         Ok(byte)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn take(&mut self, len: usize) -> Result<&'a [u8], MalformedRecord> {
         let (taken, rest) = self.rest.split_at_checked(len).ok_or(MalformedRecord::Truncated)?;
         self.rest = rest;
         Ok(taken)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn varint(&mut self) -> Result<i32, MalformedRecord> {
         // Most integers of a record take one byte.
         let first = self.byte()?;
@@ -69,7 +70,7 @@ impl<'a> Cursor<'a> {
         Err(MalformedRecord::Overlong)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn varlong(&mut self) -> Result<i64, MalformedRecord> {
         let first = self.byte()?;
         if first < 0x80 {
@@ -87,7 +88,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads length-prefixed bytes. As in Kafka, any negative length means null.
-    #[inline]
+    #[inline(always)]
     pub(super) fn nullable_bytes(&mut self) -> Result<Option<&'a [u8]>, MalformedRecord> {
         match usize::try_from(self.varint()?) {
             Ok(len) => self.take(len).map(Some),

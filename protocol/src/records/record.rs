@@ -130,7 +130,7 @@ impl<'a> RecordIter<'a> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn read(&mut self) -> Result<Record<'a>, MalformedRecord> {
         let declared = self.cursor.varint()?;
         let Ok(len) = usize::try_from(declared) else {
@@ -177,7 +177,8 @@ impl<'a> RecordIter<'a> {
 impl<'a> Iterator for RecordIter<'a> {
     type Item = Result<Record<'a>, MalformedRecord>;
 
-    #[inline]
+    // Inlined so that a loop computes only the fields that it uses.
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         if self.left == 0 {
             if let Some(count) = self.invalid_count.take() {

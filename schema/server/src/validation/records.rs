@@ -39,7 +39,7 @@ impl Part {
     }
 
     /// Reads the schema id. Returns `None` for null.
-    #[inline]
+    #[inline(always)]
     fn read(
         self,
         record: Result<Record<'_>, MalformedRecord>,
