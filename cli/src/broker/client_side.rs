@@ -117,7 +117,11 @@ pub(super) async fn remove(context: &Context, args: &RemoveArgs) -> Result<Repor
         .into_iter()
         .filter(|step| step.from.contains(&id) && !step.to.contains(&id))
         .collect();
-    let report = moves_report("broker remove", &plan);
+    let mut report = moves_report("broker remove", &plan);
+    // Metadata omits stopped brokers, so an empty one looks like an id that never joined.
+    if args.danger.dry_run && !alive && replica_count(id) == 0 {
+        report = report.note(format!("warning: broker {id} is stopped and empty, or never joined"));
+    }
     if replica_count(id) > plan.len() {
         let message = format!(
             "broker {} holds {} partitions, and only {} of them fit on the others",
@@ -152,12 +156,21 @@ pub(super) async fn remove(context: &Context, args: &RemoveArgs) -> Result<Repor
     if alive {
         return Ok(report.note("the broker has no replicas left; stop it and repeat this command"));
     }
-    let (code, error_message) = replicas::unregister(&client, id).await?;
+    unregister(&client, id, args, report).await
+}
+
+async fn unregister(
+    client: &Client,
+    id: i32,
+    args: &RemoveArgs,
+    report: Report,
+) -> Result<Report, Failure> {
+    let (code, error_message) = replicas::unregister(client, id).await?;
     if code.is_none() {
         let report = report.note(format!("broker {id} was removed from the cluster"));
         // Unregistering a broker does not remove its vote. Without this note it would remain as a missing
         // voter.
-        let quorum = quorum::describe(&client).await;
+        let quorum = quorum::describe(client).await;
         let is_voter = |quorum: Quorum| quorum.voter(id).is_some();
         let voter_note = format!(
             "the node is still a metadata voter; remove it with `ottla cluster quorum remove {id}`"

@@ -149,6 +149,9 @@ pub(super) async fn remove(context: &Context, args: &RemoveArgs) -> Result<Repor
             Ok(None) => return client_side::remove(context, args).await,
             Err(failure) => return Err(explain_refusal(&client, ids, failure).await?),
         };
+    if args.danger.dry_run && !args.if_exists {
+        require_known(&client, ids).await?;
+    }
     let steps: Vec<_> = plan.steps.iter().filter_map(Reassignment::from_step).collect();
     let mut report = moves_report("broker remove", &steps);
     let names: Vec<String> = ids.iter().map(|id| format!("broker {id}")).collect();
@@ -182,6 +185,19 @@ pub(super) async fn remove(context: &Context, args: &RemoveArgs) -> Result<Repor
         report = report.note(format!("broker {id} {outcome}"));
     }
     Ok(report)
+}
+
+/// Fails for an id that never joined. The cluster checks that in a removal, but not in its preview.
+async fn require_known(client: &Client, ids: &[i32]) -> Result<(), Failure> {
+    let Some(cluster) = balancer::report(client).await? else { return Ok(()) };
+    for id in ids {
+        let is_registered = cluster.brokers.iter().any(|broker| broker.id == *id);
+        if !is_registered && !cluster.removed_brokers.contains(id) {
+            let code = ErrorCode::BrokerIdNotRegistered.name().to_owned();
+            return Err(Failure { code, ..no_such_broker(*id) });
+        }
+    }
+    Ok(())
 }
 
 /// Scripts expect an empty, stopped broker to be unregistered when the command ends, also without `--wait`.

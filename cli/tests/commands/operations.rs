@@ -164,11 +164,14 @@ fn a_broker_that_is_stopped_can_be_removed() {
     assert_eq!(again.code, 0, "it is repeatable: {}", again.err);
     for (line, code) in [
         ("broker remove 9 --yes", "[BROKER_ID_NOT_REGISTERED]"),
+        ("broker remove 9 --dry-run", "[BROKER_ID_NOT_REGISTERED]"),
         ("cluster quorum remove 9 --yes", "[VOTER_NOT_FOUND]"),
     ] {
         let mistyped = ottla(&cluster, line);
         assert!(mistyped.code == 1 && mistyped.err.contains(code), "{line}: {}", mistyped.err);
     }
+    await_success(&cluster, "broker remove 3 --dry-run");
+    await_success(&cluster, "broker remove 9 --dry-run --if-exists");
     await_success(&cluster, "broker remove 3 9 --yes --wait --if-exists");
 }
 

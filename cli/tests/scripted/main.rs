@@ -509,6 +509,7 @@ fn without_a_balancer_commands_use_metadata_and_may_stop_never_says_yes() {
         ("broker drain 1 --maintenance", 2, "needs broker states"),
         ("broker resume 1", 0, "no broker states"),
         ("broker may-stop 1", 1, "UNSUPPORTED"),
+        ("broker remove 9 --dry-run", 0, "or never joined"),
         ("broker remove 1 2 --yes", 2, "one broker at a time"),
     ] {
         let (code, _, err) = run(&mock, line);
