@@ -3,6 +3,7 @@
 //! The cluster plans a rebalance if it can, and `partition/plan.rs` otherwise. Every reassignment can be
 //! previewed before it is made.
 
+pub(crate) mod copying;
 pub(crate) mod plan;
 mod rebalance;
 mod unpin;
@@ -19,9 +20,10 @@ use serde::Serialize;
 use crate::context::{ConfirmArgs, Confirmation, Context, DryRun, Wait, warn};
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::output::{CellKind, Column, Report};
+use crate::output::{CellKind, Column, Format, Report};
 use crate::select::PartitionSelector;
 use crate::{balancer, rows, select, units};
+use copying::AddingReplicas;
 use plan::{PartitionSizes, Reassignment};
 
 #[derive(Subcommand, Debug)]
@@ -154,7 +156,9 @@ struct Item {
     epoch: Option<i32>,
     replicas: String,
     in_sync: String,
-    state: &'static str,
+    state: String,
+    /// The new replicas of a reassignment that are not in sync yet; `None` if that is unknown.
+    copying_to: Option<String>,
 }
 
 #[derive(Serialize, Debug)]
@@ -271,20 +275,30 @@ async fn select_partitions(
 async fn list(context: &Context, args: &ListArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
     let (found, failures) = select_partitions(&client, &args.topics).await?;
-    let items: Vec<Item> = found
+    let adding = AddingReplicas::fetch(&client, found.iter().map(|(_, info)| info).collect()).await;
+    let mut items: Vec<Item> = found
         .into_iter()
         .filter(|(_, info)| args.broker.is_none_or(|id| info.replicas.contains(&id)))
         .map(|((topic, partition), info)| Item {
+            copying_to: adding.copying_to(&topic, &info).map(|ids| join_ids(&ids)),
             topic,
             partition,
             leader: (info.leader >= 0).then_some(info.leader),
             epoch: (info.leader_epoch >= 0).then_some(info.leader_epoch),
             replicas: join_ids(&info.replicas),
             in_sync: join_ids(&info.in_sync),
-            state: state(&info),
+            state: state(&info).to_owned(),
         })
-        .filter(|item| !args.unhealthy || ["leaderless", "behind"].contains(&item.state))
+        .filter(|item| !args.unhealthy || ["leaderless", "behind"].contains(&item.state.as_str()))
         .collect();
+    // Scripts compare the state, so only tables extend it.
+    if matches!(context.format, Format::Table | Format::Wide) {
+        for item in &mut items {
+            if let Some(ids) = item.copying_to.as_ref().filter(|ids| !ids.is_empty()) {
+                item.state = format!("{} (moving to {ids})", item.state);
+            }
+        }
+    }
     Ok(Report::table("partition list", LIST_COLUMNS, rows::from_items(&items))
         .with_errors(failures))
 }

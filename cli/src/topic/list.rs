@@ -9,7 +9,8 @@ use serde::Serialize;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output::{CellKind, Column, Report};
-use crate::{rows, select};
+use crate::partition::copying::AddingReplicas;
+use crate::{rows, select, units};
 
 pub(super) const COLUMNS: &[Column] = &[
     Column::text("NAME", "name"),
@@ -57,6 +58,8 @@ struct Item {
     under_replicated: usize,
     offline: usize,
     internal: bool,
+    /// The under-replicated partitions that a reassignment is copying; `None` if that is unknown.
+    copying: Option<usize>,
 }
 
 pub(super) async fn run(context: &Context, args: &ListArgs) -> Result<Report, Failure> {
@@ -64,6 +67,8 @@ pub(super) async fn run(context: &Context, args: &ListArgs) -> Result<Report, Fa
     let selection = select::topics(&client, &args.names).await?;
     // Sizes are optional, so a failure to fetch them does not fail the command.
     let sizes = admin::leader_sizes(&client, &selection.view).await.ok();
+    let partitions = selection.topics.iter().flat_map(|topic| &topic.partitions).collect();
+    let adding = AddingReplicas::fetch(&client, partitions).await;
     let mut items: Vec<Item> = selection
         .topics
         .iter()
@@ -73,17 +78,25 @@ pub(super) async fn run(context: &Context, args: &ListArgs) -> Result<Report, Fa
                 let size = |index: i32| sizes.get(&(topic.name.clone(), index)).copied();
                 topic.partitions.iter().map(|partition| size(partition.index)).sum()
             });
-            item(topic, size)
+            item(topic, size, &adding)
         })
         .filter(|item| !args.unhealthy || item.under_replicated + item.offline > 0)
         .collect();
     sort(&mut items, args.sort);
     let mut report = Report::table("topic list", COLUMNS, rows::from_items(&items));
+    let copying: usize = items.iter().filter_map(|item| item.copying).sum();
+    if copying > 0 {
+        let count = units::count(copying, "under-replicated partition");
+        report = report.note(format!("moving {count}; see `ottla partition moves`"));
+    }
     report.condition_failed = args.unhealthy && !items.is_empty();
     Ok(report.with_errors(selection.failures))
 }
 
-fn item(topic: &TopicView, size: Option<i64>) -> Item {
+fn item(topic: &TopicView, size: Option<i64>, adding: &AddingReplicas) -> Item {
+    let copying = topic.partitions.iter().map(|partition| {
+        adding.copying_to(&topic.name, partition).map(|ids| usize::from(!ids.is_empty()))
+    });
     let count = |wanted: fn(&ottla_client::metadata::PartitionView) -> bool| {
         topic.partitions.iter().filter(|partition| wanted(partition)).count()
     };
@@ -96,6 +109,7 @@ fn item(topic: &TopicView, size: Option<i64>) -> Item {
         under_replicated: count(|partition| partition.under_replicated()),
         offline: count(|partition| partition.leader < 0),
         internal: topic.internal,
+        copying: copying.sum(),
     }
 }
 

@@ -247,6 +247,15 @@ fn an_ongoing_reassignment_is_cancelled() {
     await_success(&cluster, "partition move t --to 3,1");
     let moving = ottla(&cluster, "partition moves --format tsv");
     assert!(moving.out.starts_with("t\t0\t"), "{}{}", moving.out, moving.err);
+    for (line, expected) in [
+        ("partition list t", "behind (moving to 3)"),
+        ("partition list t --format tsv", "\tbehind\n"),
+        ("partition list t --format json", "\"copying_to\": \"3\""),
+        ("topic list t --format json", "\"copying\": 1"),
+    ] {
+        run_until(&cluster, line, |output| output.out.contains(expected));
+    }
+    run_until(&cluster, "topic list t", |output| output.err.contains("moving 1 under-replicated"));
     let cancelled = ottla(&cluster, "partition cancel --format tsv");
     assert_eq!(cancelled.code, 0, "{}", cancelled.err);
     assert!(cancelled.out.starts_with("t\t0\t"), "{}", cancelled.out);
