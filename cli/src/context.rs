@@ -17,7 +17,7 @@ use crate::position::Clock;
 use crate::settings::Settings;
 
 /// The poll interval of `--wait`.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The options of commands that change something.
 #[derive(Args, Clone, Copy, Debug, Default)]

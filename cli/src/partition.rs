@@ -5,6 +5,7 @@
 
 pub(crate) mod copying;
 pub(crate) mod plan;
+mod propagation;
 mod rebalance;
 mod unpin;
 
@@ -345,6 +346,9 @@ pub(crate) async fn execute_plan(
         let timed_out =
             Failure::new("TIMED_OUT", "replicas are still moving", Exit::ConditionNotMet);
         failures.push(timed_out.fix("`ottla partition moves` shows the progress"));
+    }
+    if failures.is_empty() {
+        propagation::wait_for_isr(client, steps, wait).await;
     }
     Ok(failures)
 }

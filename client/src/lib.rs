@@ -202,6 +202,16 @@ impl Client {
         Ok(view)
     }
 
+    /// The cluster's brokers and `topics`, as broker `id` sees them.
+    pub async fn metadata_from(
+        &self,
+        id: i32,
+        topics: &[&str],
+    ) -> Result<ClusterView, ClientError> {
+        let build = |version| metadata::request(Some(topics), version);
+        Ok(ClusterView::from_response(self.send_to::<MetadataRequest>(id, build).await?))
+    }
+
     /// Waits briefly until all of these new topics are usable: a broker may respond before its own metadata
     /// has the topic. A topic that takes longer is not an error.
     pub async fn await_topics(&self, names: &[&str]) -> Result<(), ClientError> {

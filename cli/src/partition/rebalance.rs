@@ -10,7 +10,7 @@ use ottla_client::{Client, replicas};
 use serde_json::{Value, json};
 
 use super::plan::Reassignment;
-use super::{PLAN_COLUMNS, RebalanceArgs, join_ids};
+use super::{PLAN_COLUMNS, RebalanceArgs, join_ids, propagation};
 use crate::balancer::{self, Poller};
 use crate::context::{Context, Wait};
 use crate::failure::Failure;
@@ -103,14 +103,15 @@ fn item(step: &Step) -> Option<Value> {
 /// than the plan has: a request that was repeated after a failover finds its moves already running.
 async fn wait_for_moves(client: &Client, wait: Wait, plan: &Plan) -> Result<(), Failure> {
     let Some(mut poller) = Poller::new(wait) else { return Ok(()) };
-    let planned: BTreeSet<_> =
-        plan.steps.iter().filter_map(Reassignment::from_step).map(|step| step.partition).collect();
+    let steps: Vec<_> = plan.steps.iter().filter_map(Reassignment::from_step).collect();
+    let planned: BTreeSet<_> = steps.iter().map(|step| step.partition.clone()).collect();
     loop {
         let cluster = balancer::progress(client).await?;
         if cluster.moves.iter().all(|one| one.kind.is_none()) {
             // The report lists only the first moves.
             let ongoing = replicas::list_reassignments(client).await?;
             if !ongoing.iter().any(|one| planned.contains(&one.partition)) {
+                propagation::wait_for_isr(client, &steps, wait).await;
                 return Ok(());
             }
         }

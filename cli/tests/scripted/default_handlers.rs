@@ -56,6 +56,8 @@ const VERSIONS: &[(ApiKey, i16)] = &[
     (ApiKey::DescribeConfigs, 4),
     (ApiKey::DeleteGroups, 2),
     (ApiKey::IncrementalAlterConfigs, 1),
+    (ApiKey::AlterPartitionReassignments, 0),
+    (ApiKey::ListPartitionReassignments, 0),
     (ApiKey::AlterUserScramCredentials, 0),
 ];
 
@@ -165,6 +167,14 @@ pub(crate) fn reply(state: &mut MockState, received: &ReceivedRequest) -> Reply 
         }
         ApiKey::DescribeConfigs => {
             received.respond::<DescribeConfigsRequest>(&DescribeConfigsResponse::default())
+        }
+        ApiKey::AlterPartitionReassignments => {
+            let response = AlterPartitionReassignmentsResponse::default();
+            received.respond::<AlterPartitionReassignmentsRequest>(&response)
+        }
+        ApiKey::ListPartitionReassignments => {
+            let response = ListPartitionReassignmentsResponse::default();
+            received.respond::<ListPartitionReassignmentsRequest>(&response)
         }
         ApiKey::ListOffsets => list_offsets(state, received),
         ApiKey::Fetch => fetch(state, received),

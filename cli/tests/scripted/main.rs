@@ -516,3 +516,26 @@ fn without_a_balancer_commands_use_metadata_and_may_stop_never_says_yes() {
         assert!(code == expected && err.contains(message), "{line}: {code} {err}");
     }
 }
+
+#[test]
+fn a_move_waits_until_every_broker_shows_the_new_isr() {
+    fn polls_of_broker_2(state: &default_handlers::MockState) -> usize {
+        state.requests.iter().filter(|request| **request == (2, ApiKey::Metadata)).count()
+    }
+    let mock = MockCluster::start(2, |state, received| {
+        let has_moved = state.count(ApiKey::AlterPartitionReassignments) > 0;
+        if !received.is::<MetadataRequest>() || !has_moved {
+            return None;
+        }
+        let mut response = metadata(state);
+        let partition = &mut response.topics[0].partitions[0];
+        partition.replica_nodes.push(BrokerId(2));
+        if received.broker == 1 || polls_of_broker_2(state) >= 3 {
+            partition.isr_nodes.push(BrokerId(2));
+        }
+        Some(received.respond::<MetadataRequest>(&response))
+    });
+    let (code, _, err) = run(&mock, "partition move t --to 1,2 --wait");
+    assert_eq!((code, err.as_str()), (0, "the reassignment is complete\n"));
+    assert!(mock.with_state(|state| polls_of_broker_2(state) >= 3));
+}
