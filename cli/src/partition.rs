@@ -430,11 +430,13 @@ async fn rebalance(context: &Context, args: &RebalanceArgs) -> Result<Report, Fa
             report.note("replicas and preferred leaders are already balanced; nothing to do")
         );
     }
+    let size =
+        |bytes| if sizes.is_empty() { "an unknown size".to_owned() } else { units::bytes(bytes) };
     for (id, (before, after)) in plan::broker_usage(&view, &sizes, &steps) {
         let share = |usage: plan::BrokerUsage| {
             format!(
                 "{} and is the preferred leader of {}",
-                units::bytes(usage.bytes),
+                size(usage.bytes),
                 units::count(usage.preferred_leaders, "partition")
             )
         };

@@ -224,6 +224,7 @@ pub struct ReplicaSizes {
     bytes: BTreeMap<(Partition, i32), i64>,
     /// Tiered storage state, as reported by the leaders.
     tiers: BTreeMap<Partition, TieredPartitionStatus>,
+    /// The brokers that listed all their replicas.
     responded: BTreeSet<i32>,
     /// The errors of the brokers that did not report.
     errors: Vec<ClientError>,
@@ -280,7 +281,10 @@ pub async fn replica_sizes(client: &Client, view: &ClusterView) -> ReplicaSizes 
                 continue;
             }
         };
-        sizes.responded.insert(broker.id);
+        // An offline directory lists no replicas, which does not make them empty.
+        if response.results.iter().all(|directory| directory.error_code == 0) {
+            sizes.responded.insert(broker.id);
+        }
         for topic in response.results.into_iter().flat_map(|directory| directory.topics) {
             for found in topic.partitions.iter().filter(|found| !found.is_future_key) {
                 let partition = (topic.name.0.to_string(), found.partition_index);
@@ -300,5 +304,13 @@ pub async fn log_dirs(
 ) -> Result<DescribeLogDirsResponse, ClientError> {
     let request = |_| DescribeLogDirsRequest::default().with_topics(None);
     let timeout = LOG_DIRS_TIMEOUT.min(client.options().api_timeout);
-    client.send_on(ConnectionKind::Requests, broker, request, timeout).await
+    let response: DescribeLogDirsResponse =
+        client.send_on(ConnectionKind::Requests, broker, request, timeout).await?;
+    let code = match ErrorCode::from_code(response.error_code) {
+        // Before version 3 there is no error code, and a denied request gets no directories.
+        ErrorCode::None if response.results.is_empty() => ErrorCode::ClusterAuthorizationFailed,
+        ErrorCode::None => return Ok(response),
+        code => code,
+    };
+    Err(ClientError::rejected(format!("the log directories of broker {broker}"), code))
 }

@@ -42,6 +42,13 @@ fn from_report(broker: &BrokerReport, view: &ClusterView) -> Value {
     let mut item = rows::from_item(broker);
     item["address"] = json!(running.map(BrokerView::address));
     item["disk_percent"] = json!(broker.disk.map(Disk::percent));
+    // The sum lacks the partitions whose replicas are all offline.
+    let mut partitions = view.topics.iter().flat_map(|topic| &topic.partitions);
+    if partitions
+        .any(|one| one.offline.len() == one.replicas.len() && one.offline.contains(&broker.id))
+    {
+        item["replica_bytes"] = Value::Null;
+    }
     item
 }
 

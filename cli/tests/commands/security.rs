@@ -71,6 +71,10 @@ fn an_administrator_creates_a_user_and_grants_permissions() {
 
     ok(admin("acl grant ann --produce orders"));
     ok(ann("produce orders < one\n"));
+    for args in ["topic list --format json", "topic delete orders --dry-run --format json"] {
+        assert!(ok(ann(args)).contains("\"size\": null"), "{args}");
+        assert!(!ok(admin(args)).contains("\"size\": null"), "{args}");
+    }
     assert!(ok(admin("acl check ann write orders")).contains("allow User:ann write topic:orders"));
     assert!(!admin("acl check ann read orders").status.success());
     ok(admin("acl revoke ann --produce orders"));

@@ -310,6 +310,7 @@ fn losses() {
     session.run_until("partition list snap-l --format tsv", "\t3\t3\tleaderless");
     // Node 3 may have been the controller, and the next timeout leaves no time for an election.
     session.run_until("cluster quorum", "exit 0");
+    session.run_until("broker list --format json", "\"replica_bytes\": null");
     session.run("partition move snap-l:0 --to 1 --wait --timeout 1s");
     session.run("partition cancel");
     // The replica could move to either of the other brokers, so the output is not compared.
