@@ -310,6 +310,7 @@ pub(crate) fn is_read_only(name: &str) -> bool {
         "may-stop",
         "quorum",
         "moves",
+        "dirs",
         "apis",
         "producers",
         "hanging",

@@ -4,6 +4,7 @@
 //! previewed before it is made.
 
 pub(crate) mod copying;
+mod dirs;
 pub(crate) mod plan;
 mod propagation;
 mod rebalance;
@@ -31,6 +32,8 @@ use plan::{PartitionSizes, Reassignment};
 pub(crate) enum PartitionCommand {
     /// List partitions with their leaders and replicas
     List(ListArgs),
+    /// Show the log directory and the size of each replica
+    Dirs(dirs::DirsArgs),
     /// Reassign partitions to the given brokers and pin them; the first one is the preferred leader
     Move(MoveArgs),
     /// Balance replicas and preferred leaders across brokers; only shows the plan without --apply
@@ -188,6 +191,7 @@ impl PartitionCommand {
     pub(crate) const fn name(&self) -> &'static str {
         match self {
             Self::List(_) => "partition list",
+            Self::Dirs(_) => "partition dirs",
             Self::Move(_) => "partition move",
             Self::Rebalance(_) => "partition rebalance",
             Self::Elect(_) => "partition elect",
@@ -200,6 +204,7 @@ impl PartitionCommand {
     pub(crate) const fn columns(&self) -> &'static [Column] {
         match self {
             Self::List(_) => LIST_COLUMNS,
+            Self::Dirs(_) => dirs::COLUMNS,
             Self::Move(_) | Self::Rebalance(_) => PLAN_COLUMNS,
             Self::Elect(args) if args.unclean => UNCLEAN_COLUMNS,
             Self::Elect(_) => ELECT_COLUMNS,
@@ -211,6 +216,7 @@ impl PartitionCommand {
     pub(crate) async fn run(&self, context: &Context) -> Result<Report, Failure> {
         match self {
             Self::List(args) => list(context, args).await,
+            Self::Dirs(args) => dirs::run(context, args).await,
             Self::Move(args) => move_to(context, args).await,
             Self::Rebalance(args) => rebalance(context, args).await,
             Self::Elect(args) if args.unclean => elect_unclean(context, args).await,

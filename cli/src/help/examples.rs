@@ -73,6 +73,7 @@ const EXAMPLES: &[&str] = &[
     "ottla cluster restore --dry-run",
     "ottla cluster secret cluster.secret",
     "ottla partition list orders",
+    "ottla partition dirs orders --broker 1",
     "ottla partition move orders:0 --to 1,2,3 --wait",
     "ottla partition rebalance",
     "ottla partition elect orders",

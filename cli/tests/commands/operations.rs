@@ -226,7 +226,14 @@ fn a_dead_broker_does_not_block_reassignment() {
         three_brokers().config("broker.session.timeout.ms", "600000").start_blocking().unwrap();
     await_success(&cluster, "topic create t:1:2");
     await_success(&cluster, "partition move t --to 1,3 --wait");
+    await_success(&cluster, "topic create other:1:3");
+    let dirs = await_success(&cluster, "partition dirs t --broker 3 --format tsv").out;
+    assert!(dirs.starts_with("t\t0\t3\t/") && dirs.lines().count() == 1, "{dirs}");
     cluster.kill(3);
+    let dirs = run_until(&cluster, "partition dirs t --format tsv", |output| {
+        output.out.starts_with("t\t0\t1\t/")
+    });
+    assert!(dirs.code != 0 && dirs.err.contains("broker 3"), "{}", dirs.err);
     let plan = await_success(&cluster, "partition move t --to 1,2 --dry-run --format tsv");
     assert_eq!(plan.out, "t\t0\t1,3\t1,2\t0\n");
     await_success(&cluster, "partition rebalance");
