@@ -19,6 +19,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Decodable, Encodable};
 use ottla_protocol::error_code::ErrorCode;
+use tokio::time::Instant;
 
 use crate::error::ClientError;
 use crate::groups::{
@@ -84,6 +85,7 @@ impl Member {
 
     /// Joins or rejoins the group, and returns the partitions assigned to this member.
     pub async fn join(&mut self) -> Result<Vec<Partition>, ClientError> {
+        let mut unavailable_since: Option<Instant> = None;
         loop {
             let group = CoordinatorKey::Group(&self.settings.group);
             self.coordinator = self.client.coordinator(group).await?;
@@ -93,6 +95,13 @@ impl Member {
                 other => other?,
             };
             let code = ErrorCode::from_code(joined.error_code);
+            // FindCoordinator may keep naming a broker that cannot serve the group.
+            unavailable_since =
+                code.retriable().then(|| unavailable_since.unwrap_or_else(Instant::now));
+            let timeout = self.client.options().delivery_timeout;
+            if unavailable_since.is_some_and(|since| since.elapsed() >= timeout) {
+                return Err(self.group_error(ErrorCode::CoordinatorNotAvailable));
+            }
             match code {
                 ErrorCode::None => {}
                 ErrorCode::MemberIdRequired => {

@@ -11,10 +11,12 @@ use std::time::Duration;
 
 use ottla_client::Client;
 use ottla_client::backoff::Backoff;
+use ottla_client::error::ClientError;
 use ottla_client::fetcher::{FetchPosition, FetchRange, Fetcher};
 use ottla_client::groups::Committed;
 use ottla_client::member::{Member, MemberSettings, MemberStatus};
 use ottla_client::offsets::Partition;
+use ottla_protocol::error_code::ErrorCode;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
 use super::ConsumePlan;
@@ -33,6 +35,24 @@ pub(super) struct GroupSettings {
     commit_interval: Option<Duration>,
     /// How often the group leader checks for new partitions.
     metadata_age: Duration,
+    /// The value of `--timeout`.
+    timeout: Option<Duration>,
+}
+
+impl GroupSettings {
+    /// How long to keep trying to join after `error`.
+    fn retry_limit(&self, error: &ClientError) -> Duration {
+        // After the session timeout, the group has removed the member anyway.
+        let session_timeout = self.member.session_timeout;
+        let Some(timeout) = self.timeout else { return session_timeout };
+        match error {
+            // The client has already retried this for the whole timeout.
+            ClientError::Rejected { code: ErrorCode::CoordinatorNotAvailable, .. } => {
+                Duration::ZERO
+            }
+            _ => timeout.min(session_timeout),
+        }
+    }
 }
 
 pub(super) fn settings(
@@ -57,6 +77,7 @@ pub(super) fn settings(
         metadata_age: settings
             .millis("metadata.max.age.ms", 300_000)?
             .max(Duration::from_millis(1)),
+        timeout: settings.timeout,
     })
 }
 
@@ -140,8 +161,7 @@ pub(super) async fn run(
                 let now = Instant::now();
                 let retry = Backoff::after_failure(backoff, now);
                 backoff = Some(retry);
-                // After the session timeout, the group has removed the member anyway.
-                if retry.failing_for(now) > settings.member.session_timeout {
+                if retry.failing_for(now) >= settings.retry_limit(&error) {
                     return Err(error.into());
                 }
                 tokio::time::sleep_until(retry.retry_at()).await;

@@ -27,6 +27,7 @@ use mock::{MockCluster, Reply};
 
 const NOT_LEADER: i16 = 6;
 const LOADING: i16 = 14;
+const COORDINATOR_NOT_AVAILABLE: i16 = 15;
 const NOT_COORDINATOR: i16 = 16;
 const NOT_CONTROLLER: i16 = 41;
 const FENCED_LEADER_EPOCH: i16 = 74;
@@ -538,4 +539,25 @@ fn a_move_waits_until_every_broker_shows_the_new_isr() {
     let (code, _, err) = run(&mock, "partition move t --to 1,2 --wait");
     assert_eq!((code, err.as_str()), (0, "the reassignment is complete\n"));
     assert!(mock.with_state(|state| polls_of_broker_2(state) >= 3));
+}
+
+#[test]
+fn a_group_without_a_coordinator_fails_at_the_timeout() {
+    // Each mock recovers after more retries than fit in the timeout, so waiting too long succeeds.
+    let not_found = MockCluster::start(1, |state, received| {
+        let response =
+            FindCoordinatorResponse::default().with_error_code(COORDINATOR_NOT_AVAILABLE);
+        (received.is::<FindCoordinatorRequest>() && state.count(ApiKey::FindCoordinator) < 12)
+            .then(|| received.respond::<FindCoordinatorRequest>(&response))
+    });
+    let not_joined = MockCluster::start(1, |state, received| {
+        let response = JoinGroupResponse::default().with_error_code(NOT_COORDINATOR);
+        (received.is::<JoinGroupRequest>() && state.count(ApiKey::JoinGroup) < 50)
+            .then(|| received.respond::<JoinGroupRequest>(&response))
+    });
+    let line = "consume t -g g -e --timeout 3s";
+    for consumer in [start(&not_found, line), start(&not_joined, line)] {
+        let (code, _, err) = consumer.output();
+        assert!(code == 1 && err.contains("COORDINATOR_NOT_AVAILABLE"), "{code} {err}");
+    }
 }
