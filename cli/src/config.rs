@@ -234,7 +234,8 @@ pub(crate) async fn apply_changes(
             }));
         } else {
             let failure = Failure::rejected(title, result.code, result.message.as_deref());
-            failures.push(match suggest_key(changes, &before) {
+            let hint = restart_hint(&failure).or_else(|| suggest_key(changes, &before));
+            failures.push(match hint {
                 Some(hint) => failure.fix(hint),
                 None => failure,
             });
@@ -306,6 +307,12 @@ fn check_unset_keys(
         Some(hint) => failure.fix(hint),
         None => failure,
     })
+}
+
+/// The fix for read-only keys. Their error has no code of its own, but Kafka and Ottla word it alike.
+fn restart_hint(failure: &Failure) -> Option<String> {
+    let hint = "set them in the broker's configuration file, and restart the broker";
+    failure.message.contains("Cannot update these configs dynamically").then(|| hint.to_owned())
 }
 
 /// A suggestion for the first changed key that the resource does not have.
