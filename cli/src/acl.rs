@@ -17,7 +17,7 @@ use ottla_security::acl::{
 };
 use serde_json::{Value, json};
 
-use crate::context::{Context, DryRun};
+use crate::context::{Context, DryRun, warn};
 use crate::failure::Failure;
 use crate::output::{Column, Report};
 use crate::suggest;
@@ -309,6 +309,8 @@ async fn revoke(context: &Context, args: &RuleArgs) -> Result<Report, Failure> {
     let request = DeleteAclsRequest::default().with_filters(filters.collect());
     let response = context.client().await?.send_any(|_| request.clone()).await?;
     require_authorizer(response.filter_results.iter().map(|result| result.error_code))?;
+    // If nothing matches, a name is probably mistyped and the user still has the access.
+    let has_match = response.filter_results.iter().any(|result| !result.matching_acls.is_empty());
     let (mut deleted, mut errors) = (Vec::new(), Vec::new());
     for (acl, result) in acls.iter().zip(&response.filter_results) {
         if result.error_code != 0 {
@@ -323,7 +325,11 @@ async fn revoke(context: &Context, args: &RuleArgs) -> Result<Report, Failure> {
                 "no matching ACL for the operation {}",
                 acl.operation.name().to_lowercase()
             );
-            errors.push(Failure::item(resource_text(acl), "RESOURCE_NOT_FOUND", message));
+            if has_match {
+                warn(&format!("{}: {message}", resource_text(acl)));
+            } else {
+                errors.push(Failure::item(resource_text(acl), "RESOURCE_NOT_FOUND", message));
+            }
         } else {
             deleted.push(row(acl));
         }

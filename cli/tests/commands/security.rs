@@ -78,7 +78,9 @@ fn an_administrator_creates_a_user_and_grants_permissions() {
     assert_fails_with(&ann("partition dirs orders"), "CLUSTER_AUTHORIZATION_FAILED");
     assert!(ok(admin("acl check ann write orders")).contains("allow User:ann write topic:orders"));
     assert!(!admin("acl check ann read orders").status.success());
-    ok(admin("acl revoke ann --produce orders"));
+    ok(admin("acl revoke ann write orders"));
+    assert!(ok(admin("acl revoke ann --produce orders")).contains("warning: topic:orders"));
+    assert_fails_with(&admin("acl revoke ann --produce orders"), "RESOURCE_NOT_FOUND");
     assert!(!ok(admin("acl list ann")).contains("orders"));
 
     assert!(ok(admin("acl grant ann create-tokens user:bob")).contains("user:bob"));
