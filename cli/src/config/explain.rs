@@ -1,5 +1,5 @@
 //! `ottla config explain KEY`: shows a config's documentation, value, synonyms in order of precedence, and
-//! whether it can change at run time. Read-only.
+//! whether it can change at run time. Without a broker it shows the catalog's entry. Read-only.
 
 use clap::Args;
 use ottla_client::configs::{self, ConfigEntry, Resource};
@@ -7,9 +7,10 @@ use ottla_config::catalog;
 use ottla_config::key::Scope;
 use serde_json::Value;
 
+use super::list::catalog_entry;
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::output::{Column, Report};
+use crate::output::{Column, Format, Report};
 use crate::{rows, suggest};
 
 pub(super) const COLUMNS: &[Column] = &[
@@ -37,7 +38,16 @@ pub(crate) struct ExplainArgs {
 }
 
 pub(super) async fn run(context: &Context, args: &ExplainArgs) -> Result<Report, Failure> {
-    let client = context.client().await?;
+    // A default must not pass for the value of a named resource, nor reach a script as the cluster's value.
+    let has_target = args.topic.is_some() || args.broker.is_some() || args.group.is_some();
+    let allows_default = !has_target && matches!(context.format, Format::Table | Format::Wide);
+    let client = match context.client().await {
+        Err(failure) if allows_default && failure.code == "UNREACHABLE" => {
+            let note = format!("warning: showing the default, because {}", failure.message);
+            return Ok(explain_offline(&args.key)?.note(note));
+        }
+        result => result?,
+    };
     let resource = match (&args.topic, args.broker, &args.group) {
         (Some(topic), ..) => Resource::Topic(topic.clone()),
         (_, Some(id), _) => Resource::Broker(Some(id)),
@@ -57,11 +67,30 @@ pub(super) async fn run(context: &Context, args: &ExplainArgs) -> Result<Report,
         });
     };
     let mut report = Report::table("config explain", COLUMNS, vec![rows::from_item(entry)]);
-    report.text = Some(render_page(entry, &resource));
+    report.text = Some(render_page(entry, &resource.title()));
     if let Some(item) = report.items.first_mut().and_then(Value::as_object_mut) {
         item.insert("resource".to_owned(), Value::String(resource.title()));
     }
     Ok(report)
+}
+
+/// Explains a key from the catalog, once for each type of resource that has it.
+fn explain_offline(name: &str) -> Result<Report, Failure> {
+    let scopes = [(Scope::Broker, "brokers"), (Scope::Topic, "topics"), (Scope::Group, "groups")];
+    let mut pages = Vec::new();
+    for (scope, title) in scopes {
+        let Some(key) = catalog::lookup(scope, name) else { continue };
+        let documentation = Some(key.documentation());
+        let entry = ConfigEntry { source: "DEFAULT_CONFIG", documentation, ..catalog_entry(key) };
+        pages.push(render_page(&entry, title));
+    }
+    if pages.is_empty() {
+        let keys = scopes.into_iter().flat_map(|(scope, _)| catalog::keys(scope));
+        let fix = suggest::did_you_mean(name, keys.map(|key| key.name));
+        let failure = Failure::item(name, "UNKNOWN_CONFIG", "this release has no such setting");
+        return Err(Failure { fix, ..failure });
+    }
+    Ok(Report { command: "config explain", text: Some(pages.join("\n")), ..Report::default() })
 }
 
 /// A hint for an unknown key: the resource type that has the key, or else the most similar key.
@@ -78,7 +107,7 @@ fn hint(key: &str, resource: &Resource, entries: &[ConfigEntry]) -> Option<Strin
     suggest::did_you_mean(key, topic_keys.chain(names))
 }
 
-fn render_page(entry: &ConfigEntry, resource: &Resource) -> String {
+fn render_page(entry: &ConfigEntry, resource: &str) -> String {
     let shown = |value: &Option<String>| match value {
         Some(value) if value.is_empty() => "\"\"".to_owned(),
         Some(value) => value.clone(),
@@ -89,7 +118,7 @@ fn render_page(entry: &ConfigEntry, resource: &Resource) -> String {
         "{} = {}\n  for {}, from {}; type {}{}\n",
         entry.name,
         shown(&entry.value),
-        resource.title(),
+        resource,
         source_text(entry.source),
         entry.kind.to_lowercase(),
         if entry.read_only { "; takes effect on restart" } else { "; can be changed at any time" },
@@ -197,7 +226,7 @@ mod tests {
             ],
             documentation: Some("How <code>long</code>; 1 &lt; 2.<p>More.".to_owned()),
         };
-        let page = render_page(&entry, &Resource::Topic("t".to_owned()));
+        let page = render_page(&entry, "topic t");
         assert!(page.contains("How long; 1 < 2.\n  More."), "{page}");
         assert!(page.contains("  * retention.ms = 5 (this topic)"), "{page}");
         assert!(page.contains("    log.retention.hours = 168 (the default)"), "{page}");

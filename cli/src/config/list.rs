@@ -55,7 +55,7 @@ pub(super) async fn run(context: &Context, args: &ListArgs) -> Result<Report, Fa
 }
 
 /// The entry for a key, built from its declaration in the catalog.
-fn catalog_entry(key: &ConfigKey) -> ConfigEntry {
+pub(super) fn catalog_entry(key: &ConfigKey) -> ConfigEntry {
     let source = match key.scope {
         Scope::Broker => "BROKER_DEFAULT",
         Scope::Topic => "TOPIC_DEFAULT",

@@ -561,3 +561,20 @@ fn a_group_without_a_coordinator_fails_at_the_timeout() {
         assert!(code == 1 && err.contains("COORDINATOR_NOT_AVAILABLE"), "{code} {err}");
     }
 }
+
+#[test]
+fn a_config_is_explained_without_a_broker() {
+    let mut mock = MockCluster::start(1, no_script);
+    mock.stop(1);
+    for (line, expected, text) in [
+        ("config explain retention.ms", 0, "= 604800000\n  for topics, from the default"),
+        ("config explain node.id", 0, "warning: showing the default"),
+        ("config explain retention.mz", 1, "did you mean \"retention.ms\""),
+        ("config explain retention.ms --topic t", 4, "UNREACHABLE"),
+        ("config explain node.id --format json", 4, "UNREACHABLE"),
+    ] {
+        let (code, out, err) = run(&mock, line);
+        let printed = out + &err;
+        assert!(code == expected && printed.contains(text), "{line}: {code} {printed}");
+    }
+}
