@@ -208,7 +208,7 @@ pub(crate) enum Command {
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct HelpArgs {
-    /// The command, or `settings`
+    /// The command, `settings` or `units`
     pub(crate) command: Vec<String>,
     /// Every command with its options, as one JSON document
     #[arg(long)]

@@ -1,4 +1,4 @@
-//! `ottla help`: prints a command's help, the client settings, or the whole command tree as JSON.
+//! `ottla help`: prints a command's help, the client settings, the units, or the whole command tree as JSON.
 //!
 //! The help texts themselves are the doc comments of the arguments. Examples are added, and options that do
 //! not apply are hidden, only when help is printed, so that running a command does not pay for it.
@@ -18,6 +18,13 @@ use crate::args::{Cli, HelpArgs};
 use crate::failure::Failure;
 use crate::{settings, suggest};
 
+const UNITS: &str = "\
+Durations: ms, s, m, h, d, w
+Sizes: KiB, MiB, GiB and TiB are powers of 1024 everywhere. KB, MB, GB and TB are not:
+  1MB is 1000000 bytes in topic and broker settings
+  1MB is 1048576 bytes in quotas and client settings (-X)
+";
+
 /// Returns the text to print.
 pub(crate) fn run(args: &HelpArgs) -> Result<String, Failure> {
     let mut root = Cli::command();
@@ -31,6 +38,9 @@ pub(crate) fn run(args: &HelpArgs) -> Result<String, Failure> {
             "Client settings for -X KEY=VALUE, --command-config and OTTLA_KEY_NAME:\n{}",
             settings::documentation()
         ));
+    }
+    if args.command.first().is_some_and(|first| first == "units") {
+        return Ok(UNITS.to_owned());
     }
     let mut root = decorate(root, "");
     let mut command = &mut root;
@@ -153,5 +163,14 @@ mod tests {
         let wrong = HelpArgs { command: vec!["topik".to_owned()], json: false };
         let failure = run(&wrong).expect_err("unknown");
         assert_eq!(failure.fix.as_deref(), Some("did you mean \"topic\"?"));
+    }
+
+    #[test]
+    fn the_help_on_units_matches_the_parsers() {
+        let help = run(&HelpArgs { command: vec!["units".to_owned()], json: false }).unwrap();
+        let (_, setting) = crate::config::parse_topic_setting("retention.bytes=1MB").unwrap();
+        assert!(help.contains(&format!("1MB is {setting} bytes in topic")), "{help}");
+        let quota = crate::units::parse_bytes("1MB").unwrap();
+        assert!(help.contains(&format!("1MB is {quota} bytes in quotas")), "{help}");
     }
 }

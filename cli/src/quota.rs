@@ -23,7 +23,7 @@ use crate::{suggest, units};
 pub(crate) enum QuotaCommand {
     /// List the quotas
     List,
-    /// Set quotas: `quota set --user ann produce=10MB consume=50MB`
+    /// Set quotas: `quota set --user ann produce=10MiB consume=50MiB`; see `ottla help units`
     Set(SetArgs),
     /// Remove quotas: `quota unset --user ann produce`
     Unset(UnsetArgs),
@@ -165,9 +165,9 @@ fn parse_kind(name: &str) -> Result<QuotaKind, Failure> {
 }
 
 fn parse_limit(text: &str) -> Result<(QuotaKind, f64), Failure> {
-    let (name, value) = text
-        .split_once('=')
-        .ok_or_else(|| Failure::usage(format!("{text}: write KIND=LIMIT, such as produce=10MB")))?;
+    let (name, value) = text.split_once('=').ok_or_else(|| {
+        Failure::usage(format!("{text}: write KIND=LIMIT, such as produce=10MiB"))
+    })?;
     let kind = parse_kind(name)?;
     let bytes = || units::parse_bytes(value).map(|bytes| bytes as f64);
     let number = value.parse().ok().or_else(|| match kind {

@@ -100,7 +100,7 @@ const EXAMPLES: &[&str] = &[
     "ottla acl revoke ann --produce orders",
     "ottla acl check ann read orders",
     "ottla quota list",
-    "ottla quota set --user ann produce=10MB",
+    "ottla quota set --user ann produce=10MiB",
     "ottla quota unset --user ann produce",
     "ottla quota resolve --user ann --client-id app",
     "ottla cert dev --dir certs",
@@ -108,6 +108,7 @@ const EXAMPLES: &[&str] = &[
     "ottla completion bash",
     "ottla help topic create",
     "ottla help settings",
+    "ottla help units",
 ];
 
 /// The examples of the command with this full name, which is empty for the root.
