@@ -121,20 +121,26 @@ impl<'a> Conditions<'a> {
 
     fn check_absences(&mut self) {
         let cluster = self.cluster;
-        if let Some(cause) = outage(cluster) {
+        let is_away = |one: &Broker| !one.is_up();
+        // A broker that joins or restarts is heard before it is active.
+        let is_starting = |one: &Broker| {
+            one.liveness == Liveness::Unreachable
+                && cluster.elapsed(one.changed_at, self.now) < self.settings.stall_ms()
+        };
+        if let Some(cause) = outage(cluster, &|one| is_away(one) && !is_starting(one)) {
             let message = format!(
                 "nothing moves while {cause}; start those brokers, or remove them if they are lost"
             );
             return self.block(BlockerKind::Outage, None, None, message);
         }
-        self.may_repair = true;
+        self.may_repair = outage(cluster, &is_away).is_none();
         for broker in cluster.staying().filter(|broker| !broker.is_active_and_up()) {
             let (id, left) = (broker.id, self.time_until_lost(broker));
             let (kind, cause) = match left {
                 Some(0) => continue,
                 Some(_) => (BlockerKind::BrokerAway, "down; it is replaced unless it returns"),
                 None if broker.is_in_maintenance() => (BlockerKind::Maintenance, "in maintenance"),
-                None => (BlockerKind::BrokerAway, "cut off from the controller"),
+                None => (BlockerKind::BrokerAway, "starting, or cut off from the controller"),
             };
             self.block(kind, Some(id), left, format!("balancing waits: broker {id} is {cause}"));
         }
@@ -152,7 +158,7 @@ impl<'a> Conditions<'a> {
 }
 
 /// A failure so large that its brokers probably return, and that replacing them would overload the rest.
-fn outage(cluster: &Cluster) -> Option<String> {
+fn outage(cluster: &Cluster, is_away: &dyn Fn(&Broker) -> bool) -> Option<String> {
     let mut racks: BTreeMap<&str, Vec<&Broker>> = BTreeMap::new();
     for broker in cluster.staying() {
         if let Some(rack) = &broker.rack {
@@ -163,11 +169,11 @@ fn outage(cluster: &Cluster) -> Option<String> {
         // Where every broker has a rack of its own, a dead broker would otherwise never be replaced.
         let replaceable = brokers.len() == 1 && racks.len() > 3;
         let planned = brokers.iter().all(|broker| broker.is_in_maintenance());
-        if !replaceable && !planned && brokers.iter().all(|broker| !broker.is_up()) {
+        if !replaceable && !planned && brokers.iter().all(|broker| is_away(broker)) {
             return Some(format!("rack {rack} is away"));
         }
     }
-    let away: Vec<_> = cluster.staying().filter(|one| !one.is_up()).map(|one| one.id).collect();
+    let away: Vec<_> = cluster.staying().filter(|one| is_away(one)).map(|one| one.id).collect();
     (away.len() > 1 && away.len() * 3 >= cluster.staying().count())
         .then(|| format!("a third or more of the cluster is away ({})", text::brokers(&away)))
 }

@@ -254,3 +254,14 @@ fn maintenance_moves_only_leadership_and_it_returns_afterwards() {
     cluster.brokers[0].state = BrokerState::Active;
     assert_eq!(next(&cluster).steps[0].action, transfer(0));
 }
+
+#[test]
+fn starting_brokers_delay_repairs_but_are_no_outage() {
+    let mut cluster = cluster("------", &[&[0, 1, 2]]);
+    cluster.brokers[2].liveness = Liveness::Down;
+    cluster.brokers[5].liveness = Liveness::Unreachable;
+    assert_waits(&cluster, BlockerKind::Outage);
+    cluster.brokers[5].changed_at = NOW - 60_000;
+    assert_waits(&cluster, BlockerKind::BrokerAway);
+    assert!(next(&cluster).blockers.iter().all(|blocker| !blocker.kind.needs_operator()));
+}
