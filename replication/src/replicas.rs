@@ -27,7 +27,7 @@ use ottla_protocol::model::{
 };
 use ottla_storage::activity::DiskCondition;
 use ottla_storage::flush::FlushOptions;
-use ottla_storage::fs::FileSystem;
+use ottla_storage::fs::{DiskId, FileSystem};
 use ottla_storage::log_dir::{DirStage, LogDirError, PartitionDirName};
 use ottla_storage::{
     LogError, LogResources, LogSettings, OpenContext, PartitionLog, RemoteStateFile, Shutdown,
@@ -137,6 +137,8 @@ pub struct DirectoryReport {
     /// Why the directory is offline.
     pub offline: Option<String>,
     pub condition: DiskCondition,
+    /// Directories on the same file system have the same id, and report the same space.
+    pub disk: Option<DiskId>,
     pub space: Option<ottla_storage::fs::DiskSpace>,
     pub partitions: Vec<Arc<Partition>>,
     /// Replicas that are being moved here.
@@ -585,6 +587,7 @@ impl Replicas {
                 id: directory.id(),
                 offline: directory.log_dir().health().reason().map(str::to_owned),
                 condition: directory.activity().condition(),
+                disk: directory.disk(),
                 space: (!directory.activity().hangs())
                     .then(|| directory.log_dir().space().ok())
                     .flatten(),
@@ -597,6 +600,7 @@ impl Replicas {
             id: Uuid::nil(),
             offline: Some(reason.clone()),
             condition: DiskCondition::Normal,
+            disk: None,
             space: None,
             partitions: Vec::new(),
             futures: Vec::new(),

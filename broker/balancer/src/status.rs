@@ -88,14 +88,17 @@ impl NodeStatus {
             topics.iter().map(|topic| topic.metrics.bytes_in.get()).sum(),
             topics.iter().map(|topic| topic.metrics.bytes_out.get()).sum(),
         ));
+        let mut counted = BTreeSet::new();
         for directory in parts.replicas.directories() {
             // A hanging disk reports no space.
             let Some(space) = directory.space.filter(|_| directory.offline.is_none()) else {
                 continue;
             };
-            let disk = status.disk.get_or_insert_default();
-            disk.total_bytes = disk.total_bytes.saturating_add(space.capacity());
-            disk.used_bytes = disk.used_bytes.saturating_add(space.used());
+            if directory.disk.is_none_or(|id| counted.insert(id)) {
+                let disk = status.disk.get_or_insert_default();
+                disk.total_bytes = disk.total_bytes.saturating_add(space.capacity());
+                disk.used_bytes = disk.used_bytes.saturating_add(space.used());
+            }
             for partition in &directory.partitions {
                 let Some((size, appended)) = partition.size_and_appended_bytes() else { continue };
                 let replica = ReplicaStatus { size, appended, ..ReplicaStatus::default() };

@@ -31,6 +31,7 @@ use crate::raft::journal::{FILE_NAME as JOURNAL_FILE, Journal, JournalError};
 pub(super) struct Directory {
     log_dir: LogDir,
     dir_handle: LogDirHandle,
+    disk: Option<DiskId>,
     /// Its failure was dealt with.
     failure_handled: AtomicBool,
     /// The contents of the checkpoint files.
@@ -63,6 +64,10 @@ impl Directory {
 
     pub(super) fn dir_handle(&self) -> &LogDirHandle {
         &self.dir_handle
+    }
+
+    pub(super) fn disk(&self) -> Option<DiskId> {
+        self.disk
     }
 
     pub(super) fn is_online(&self) -> bool {
@@ -401,6 +406,7 @@ fn load_directory(
         log_starts: Mutex::new(load_checkpoint(&dir, CheckpointKind::LogStart)),
         cleaned: Mutex::new(load_checkpoint(&dir, CheckpointKind::Cleaner)),
         uncleanable: Mutex::default(),
+        disk: fs.disk_id(dir.path()).ok(),
         log_dir: dir,
         dir_handle,
         failure_handled: AtomicBool::new(false),

@@ -2,6 +2,7 @@
 //!
 //! The planner's rules are tested in its crate.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use ottla_balancer::{BrokerReport, BrokerState};
 use ottla_client::{Client, ClientOptions};
 use ottla_harness::TestCluster;
 use ottla_integration::{assert_served, http, start_with_retries, wait_until};
+use ottla_storage::fs::{FileSystem, MemoryFileSystem};
 use serde_json::json;
 
 use crate::quorum::{create_with_retries, free_address};
@@ -165,4 +167,16 @@ async fn a_viewer_changes_nothing_and_sees_no_hidden_topic() {
     assert!(matches!(denied, Response::Refused { code: CLUSTER_AUTHORIZATION_FAILED, .. }));
     let malformed = Box::pin(send(at, Bytes::from_static(b"{"))).await;
     assert!(matches!(malformed, Response::Refused { code: INVALID_REQUEST, .. }));
+}
+
+#[tokio::test]
+async fn directories_on_one_file_system_count_its_space_once() {
+    let fs: Arc<dyn FileSystem> = Arc::new(MemoryFileSystem::default());
+    let builder = TestCluster::builder().file_system(Arc::clone(&fs), &["/d1", "/d2"]);
+    let cluster = builder.start().await.unwrap();
+    let capacity = fs.space("/d1".as_ref()).unwrap().capacity();
+    await_brokers(cluster.bootstrap(), |all| {
+        all[0].disk.is_some_and(|disk| disk.total_bytes == capacity)
+    })
+    .await;
 }
