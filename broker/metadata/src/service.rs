@@ -182,6 +182,12 @@ impl MetadataService {
         }))
     }
 
+    /// The replication factor that a new topic gets now if it names none.
+    #[must_use]
+    pub fn default_factor(&self) -> i16 {
+        self.parts.settings.default_factor(&self.image())
+    }
+
     /// The newest published image.
     #[must_use]
     pub fn image(&self) -> Arc<MetadataImage> {

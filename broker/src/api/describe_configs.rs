@@ -4,7 +4,7 @@
 //! its source (KIP-226), its type and, on request, its documentation (KIP-569). An empty broker name means
 //! the dynamic defaults of all brokers. Sensitive values are withheld, and unknown keys are omitted.
 //! Differences from Apache Kafka: keys are sorted, the documentation is Ottla's, and the loggers are those of
-//! `crate::loggers`.
+//! `crate::loggers`. An unset `default.replication.factor` shows what a new topic gets.
 
 use std::collections::BTreeSet;
 
@@ -96,7 +96,8 @@ fn describe(
         }
         ResourceType::Broker if name.is_empty() => Ok(describe::broker_defaults(layers)),
         ResourceType::Broker => match name.parse::<i32>() {
-            Ok(id) if id == own => stored(describe::broker(layers)),
+            Ok(id) if id == own => stored(describe::broker(layers))
+                .map(|all| with_default_factor(all, ctx.services.metadata.default_factor())),
             Ok(_) => Err(invalid(format!(
                 "Unexpected broker id, expected {own} or empty string, but received {name}"
             ))),
@@ -122,6 +123,18 @@ fn describe(
         }
         ResourceType::ClientMetrics => stored(describe::client_metrics(&overrides())),
     }
+}
+
+/// The default depends on the number of brokers, which the config catalog does not know.
+fn with_default_factor(mut configs: Vec<DescribedConfig>, factor: i16) -> Vec<DescribedConfig> {
+    let found = configs.iter_mut().find(|config| config.name == "default.replication.factor");
+    if let Some(config) = found.filter(|config| config.source == ConfigSource::Default) {
+        config.value = Some(factor.to_string());
+        for synonym in &mut config.synonyms {
+            synonym.value = Some(factor.to_string());
+        }
+    }
+    configs
 }
 
 fn logger((name, level): (&str, &str)) -> DescribedConfig {

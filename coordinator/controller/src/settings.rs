@@ -112,6 +112,17 @@ impl ControllerSettings {
             && !self.static_values().contains_key("default.replication.factor")
     }
 
+    /// The replication factor that a new topic gets now if it names none.
+    #[must_use]
+    pub fn default_factor(&self, image: &MetadataImage) -> i16 {
+        if !self.has_automatic_factor(image) {
+            return self.default_replication_factor;
+        }
+        let usable = image.usable_broker_count();
+        // Never two: both would be needed for a majority.
+        if usable >= usize::from(SAFE_FACTOR.unsigned_abs()) { SAFE_FACTOR } else { 1 }
+    }
+
     /// Whether share groups may auto-create a dead letter topic with this name.
     fn is_auto_dead_letter_topic(&self, image: &MetadataImage, name: &str) -> bool {
         let config = BrokerConfig::from_layers(&self.layers(image, self.node_id));

@@ -279,12 +279,7 @@ fn place_replicas(
     topic: &NewTopic,
 ) -> Result<Vec<Vec<NodeId>>, ControllerError> {
     let factor = match topic.replication_factor {
-        -1 if context.settings.has_automatic_factor(image) => {
-            let usable = image.usable_broker_count();
-            // Never two: both would be needed for a majority.
-            if usable >= usize::from(SAFE_FACTOR.unsigned_abs()) { SAFE_FACTOR } else { 1 }
-        }
-        -1 => context.settings.default_replication_factor,
+        -1 => context.settings.default_factor(image),
         factor if factor > 0 => factor,
         _ => return Err(ControllerError::ReplicationFactorNotPositive),
     };

@@ -19,6 +19,7 @@ use crate::quorum::{create_with_retries, free_address};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const CREATE_ACLS: i16 = 30;
+const DESCRIBE_CONFIGS: i16 = 32;
 const REQUEST_TIMED_OUT: i16 = 7;
 const CLUSTER_AUTHORIZATION_FAILED: i16 = 31;
 const NOT_CONTROLLER: i16 = 41;
@@ -69,6 +70,16 @@ fn broker(all: &[BrokerReport], id: i32) -> &BrokerReport {
     all.iter().find(|broker| broker.id == id).unwrap()
 }
 
+fn describes_default_factor(address: &str, broker: &str, factor: &str) -> bool {
+    let body = json!({"IncludeSynonyms": true, "Resources": [{
+        "ResourceType": 4, "ResourceName": broker,
+        "ConfigurationKeys": ["default.replication.factor"],
+    }]});
+    let response = assert_served(address, DESCRIBE_CONFIGS, 2, &body);
+    let config = &response["Results"][0]["Configs"][0];
+    config["Value"] == factor && config["Synonyms"][0]["Value"] == factor
+}
+
 async fn start_node(id: i32, controller: &str, bootstrap: &str) -> TestCluster {
     let builder = TestCluster::builder()
         .config("node.id", &id.to_string())
@@ -87,6 +98,7 @@ async fn one_broker_grows_to_three_and_is_then_replaced() {
     let first = start_node(1, &controller, &controller).await;
     create_with_retries(first.bootstrap(), "orders", -1);
     first.produce("orders", 0, &[(b"k", b"v")]).await.unwrap();
+    assert!(describes_default_factor(first.bootstrap(), "1", "1"));
     let second = start_node(2, &free_address(), &controller).await;
     let _third = start_node(3, &free_address(), &controller).await;
     let at = second.bootstrap();
@@ -94,6 +106,7 @@ async fn one_broker_grows_to_three_and_is_then_replaced() {
         all.len() == 3 && all.iter().all(|broker| broker.voter && broker.replicas == 1)
     };
     await_brokers(at, is_safe).await;
+    assert!(describes_default_factor(at, "2", "3"));
 
     let remove = || Request::Remove { brokers: vec![1], if_exists: false };
     let refused = ask(at, remove()).await;
