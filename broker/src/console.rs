@@ -318,6 +318,7 @@ fn context(
         now: services.clock.now(),
         origin_node: me,
         controller_error: None,
+        retry: None,
         from_broker: Some(me),
     }
 }

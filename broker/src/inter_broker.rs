@@ -104,6 +104,7 @@ async fn handle_broker_request(
         now: services.clock.now(),
         origin_node: from,
         controller_error: None,
+        retry: None,
         from_broker: Some(from),
     };
     let dispatched = dispatch::broker_request(&ctx, key, packed)

@@ -3,6 +3,7 @@
 //! It sets the deadline of a metadata change. The metadata service executes the change.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ottla_coordinator::metadata::Command;
@@ -14,18 +15,35 @@ use crate::services::Services;
 /// The timeout of a metadata change if the client sets none.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Set if a command failed because this node is no longer the controller. Each API encodes that error in its
+/// own way, so forwarding cannot read it from the response.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RetryFlag(Arc<AtomicBool>);
+
+impl RetryFlag {
+    pub(super) fn is_set(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
 /// The active controller, for handlers with [`Route::Controller`].
 #[derive(Clone, Debug)]
 pub(crate) struct ActiveController {
     services: Arc<Services>,
     error: Option<ErrorCode>,
+    retry: Option<RetryFlag>,
     deadline: MonoTime,
 }
 
 impl ActiveController {
-    pub(super) fn new(services: &Arc<Services>, error: Option<ErrorCode>, now: Now) -> Self {
+    pub(super) fn new(
+        services: &Arc<Services>,
+        error: Option<ErrorCode>,
+        retry: Option<RetryFlag>,
+        now: Now,
+    ) -> Self {
         let deadline = now.mono.plus(DEFAULT_TIMEOUT);
-        Self { services: Arc::clone(services), error, deadline }
+        Self { services: Arc::clone(services), error, retry, deadline }
     }
 
     /// Shortens the deadline to the request's timeout. Without one (librdkafka sends 0 by default), the
@@ -47,7 +65,11 @@ impl ActiveController {
         C: Command + Send + 'static,
         C::Reply: Send + 'static,
     {
-        self.services()?.metadata.submit_until(command, self.deadline).await
+        let result = self.services()?.metadata.submit_until(command, self.deadline).await;
+        if let (Err(ErrorCode::NotController), Some(retry)) = (&result, &self.retry) {
+            retry.0.store(true, Ordering::Relaxed);
+        }
+        result
     }
 
     /// This node's services, for acting as the controller.

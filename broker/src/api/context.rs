@@ -10,7 +10,7 @@ use ottla_authorization::Permissions;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, Now};
 
-use super::active_controller::ActiveController;
+use super::active_controller::{ActiveController, RetryFlag};
 use crate::client_session::ConnectionInfo;
 use crate::endpoints::BrokerAddress;
 use crate::services::Services;
@@ -32,6 +32,8 @@ pub(crate) struct RequestContext {
     /// Set if no controller responded. The handler must return this code in its API's response format, and
     /// gets it through [`Self::controller`].
     pub controller_error: Option<ErrorCode>,
+    /// Only for a request that was forwarded to the controller.
+    pub retry: Option<RetryFlag>,
     /// Set if a broker sent the request on its own behalf, over a peer link.
     pub from_broker: Option<NodeId>,
 }
@@ -39,7 +41,7 @@ pub(crate) struct RequestContext {
 impl RequestContext {
     /// The controller that executes metadata changes.
     pub(crate) fn controller(&self) -> ActiveController {
-        ActiveController::new(&self.services, self.controller_error, self.now)
+        ActiveController::new(&self.services, self.controller_error, self.retry.clone(), self.now)
     }
 
     /// The client's permissions; `None` if the request needs no authorization.

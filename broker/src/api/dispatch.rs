@@ -63,6 +63,7 @@ pub(crate) fn client_request(
         now,
         origin_node: services.node_id,
         controller_error: None,
+        retry: None,
         from_broker: None,
     };
     services.metrics.count_request(row);

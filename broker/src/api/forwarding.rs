@@ -4,8 +4,9 @@
 //! broker would. Before responding, the broker applies the controller's throttle time and waits until its
 //! local metadata has the change, so that the client's next request sees it.
 //!
-//! A request is retried if the response is lost, as in Kafka's `NodeToControllerChannelManager`. It may
-//! therefore run twice, and fail the second time, e.g. with TOPIC_ALREADY_EXISTS.
+//! A request is retried if the response is lost or the controller changes, as in Kafka's
+//! `NodeToControllerChannelManager`. It may therefore run twice, and fail the second time, e.g. with
+//! TOPIC_ALREADY_EXISTS.
 
 pub(crate) mod console;
 mod envelope;
@@ -20,6 +21,7 @@ use ottla_protocol::model::NodeId;
 use ottla_replication::peer::ControlError;
 
 use self::envelope::{Envelope, ForwardedResponse, pack, unpack};
+use super::active_controller::RetryFlag;
 use super::entry::ApiEntry;
 use super::handler::{ConnectionInfo, Dispatched, Outcome, RequestContext};
 use crate::client_session::ClientSession;
@@ -103,7 +105,10 @@ async fn attempt(
             if !controller.is_local {
                 return None;
             }
-            Some(api.dispatch(ctx, body.clone()).outcome().await)
+            let retry = RetryFlag::default();
+            let ctx = RequestContext { retry: Some(retry.clone()), ..ctx.clone() };
+            let outcome = api.dispatch(&ctx, body.clone()).outcome().await;
+            (!retry.is_set()).then_some(outcome)
         }
         Some(node) => {
             let called = cluster.peers.call(node, FORWARD, packed.clone(), attempt_timeout).await;
@@ -173,6 +178,7 @@ impl ForwardedRequest {
             now: services.clock.now(),
             origin_node: NodeId(envelope.origin_node),
             controller_error: None,
+            retry: (!envelope.is_for_broker).then(RetryFlag::default),
             from_broker: None,
         };
         let Envelope { key, supports_throttle, is_for_broker, .. } = envelope;
@@ -184,12 +190,15 @@ impl ForwardedRequest {
 /// Encodes the response for the broker that forwarded a request.
 ///
 /// # Errors
-/// The request is not one that can be forwarded.
+/// The request is not one that can be forwarded, or has to be sent to the next controller.
 pub(crate) async fn encode_response(
     ctx: &RequestContext,
     supports_throttle: bool,
     outcome: Outcome,
 ) -> Result<Bytes, ControlError> {
+    if ctx.retry.as_ref().is_some_and(RetryFlag::is_set) {
+        return Err(control_error(ErrorCode::NotController, ErrorCode::NotController.message()));
+    }
     match outcome {
         Outcome::Write(frame) => {
             let frame = frame.into_bytes(&ctx.services.host).await;
@@ -257,6 +266,7 @@ mod tests {
             now: clock.now(),
             origin_node: NodeId(1),
             controller_error: None,
+            retry: None,
             from_broker: None,
         };
         let mut body = BytesMut::new();

@@ -19,6 +19,7 @@ use crate::cluster::{is_established_leader, wait_until_in_sync};
 const TIMEOUT: Duration = Duration::from_secs(60);
 const METADATA: i16 = 3;
 const CREATE_TOPICS: i16 = 19;
+const ALTER_CONFIGS: i16 = 33;
 const DESCRIBE_QUORUM: i16 = 55;
 const UNREGISTER_BROKER: i16 = 64;
 const ADD_RAFT_VOTER: i16 = 80;
@@ -380,4 +381,39 @@ fn all_topics_request() -> Value {
         "IncludeClusterAuthorizedOperations": false,
         "IncludeTopicAuthorizedOperations": false,
     })
+}
+
+#[tokio::test]
+async fn forwarded_requests_are_retried_across_a_change_of_controller() {
+    let cluster = TestCluster::builder().brokers(3).topic("t", 1).start().await.unwrap();
+    // An observer never becomes the controller, so it forwards every request.
+    let at = cluster.address_of(3);
+    let remove = |node: i64| {
+        wait_until("the vote to end", || {
+            let voter = quorum(at).0.into_iter().find(|(id, _)| *id == node);
+            voter.map(|voter| remove_voter(at, &voter)).is_none().then_some(())
+        });
+        wait_until("another controller", || {
+            describe(at)["LeaderId"].as_i64().filter(|id| *id > 0 && *id != node)
+        })
+    };
+    let controller = remove(3);
+    let alter = |client: i64| {
+        let configs = json!([{"Name": "retention.ms", "Value": client.to_string()}]);
+        let resource = json!({"ResourceType": 2, "ResourceName": "t", "Configs": configs});
+        let body = json!({"Resources": [resource], "ValidateOnly": false});
+        assert_eq!(call(at, ALTER_CONFIGS, 1, &body)["Responses"][0]["ErrorCode"], 0);
+    };
+    std::thread::scope(|scope| {
+        let handover = Arc::new(scope.spawn(|| remove(controller)));
+        // With several clients, some requests are queued on the controller when it steps down.
+        for client in 1..=8 {
+            let handover = Arc::clone(&handover);
+            scope.spawn(move || {
+                while !handover.is_finished() {
+                    alter(client);
+                }
+            });
+        }
+    });
 }
