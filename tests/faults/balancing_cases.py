@@ -11,7 +11,7 @@ from functools import partial
 
 import cases
 from balancing_run import FAILURE_BOUND, MB, PLANNED_BOUND, QUIET, BalancingRun
-from cluster import MACHINES, NODES
+from cluster import MACHINES, NODES, frozen
 from placement import sharing_racks, unrepaired
 from workload import TOPICS
 
@@ -92,6 +92,24 @@ def dead_broker(run: BalancingRun) -> None:
             cluster.kill(victim)
             run.watch(SESSION)
         run.wait_balanced()
+
+
+def dead_disk(run: BalancingRun, second: bool) -> None:
+    """Broker 1's only or `second` disk hangs for longer than the wait. The broker is replaced, and refilled when it recovers."""
+    cluster = run.cluster
+    run.nodes = MACHINES
+    disk = cluster.disk(cluster.work / "dead", 1024)
+    cluster.log_dirs[1] = [*(cluster.log_dirs[1] if second else []), disk / "data"]
+    run.start()
+    run.configure(f"ottla.balance.absent.ms={ABSENT * 1000}")
+
+    def is_replaced() -> bool:
+        partitions = cluster.metadata(2).partitions.values()
+        return bool(partitions) and all(1 not in p.replicas for p in partitions)
+
+    with frozen(disk):
+        run.expect(cluster.eventually(is_replaced, 60), "broker 1 keeps its replicas")
+    run.wait_balanced()
 
 
 def replaced_disks(run: BalancingRun) -> None:
@@ -216,9 +234,9 @@ def remove_controller(run: BalancingRun) -> None:
 
 
 def lasting_fault(run: BalancingRun, name: str) -> None:
-    """Of five brokers, one that some peer can reach is never replaced. One that none can reach stays until the wait is over."""
+    """Of five brokers, one that some peer can reach is never replaced. One that none can reach, or whose disk hangs, stays until the wait is over."""
     run.nodes = MACHINES
-    if not name.startswith(("isolated", "blocked-port")):
+    if not name.startswith(("isolated", "blocked-port", "hanging-disk")):
         run.cluster.overrides["ottla.balance.absent.ms"] = ABSENT * 1000
     cases.CASES[name](run)
     with run.nothing_moves():
@@ -372,6 +390,8 @@ LASTING_FAULTS = ("isolated", "isolated-controller", "link", "link-controller", 
 CASES: dict[str, Callable[[BalancingRun], None]] = {
     "grow": grow,
     "dead-broker": dead_broker,
+    "dead-disk": partial(dead_disk, second=False),
+    "dead-second-disk": partial(dead_disk, second=True),
     "replaced-disks": replaced_disks,
     "majority-lost": majority_lost,
     "racks": racks,

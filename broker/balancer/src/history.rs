@@ -6,9 +6,11 @@
 use std::collections::BTreeMap;
 
 use ottla_balancer::{
-    Broker, BrokerId, BrokerState, Cluster, Liveness, Millis, Partition, Settings,
+    Broker, BrokerId, BrokerState, Cluster, DiskFault, Liveness, Millis, Partition, Settings,
 };
 use ottla_replication::raft::GroupId;
+
+use crate::status::NodeStatus;
 
 /// Over a shorter time, a rate would show single batches.
 const SAMPLE_MIN: Millis = 1_000;
@@ -61,6 +63,7 @@ struct BrokerHistory {
     /// The broker epoch shows a restart between two observations.
     process: Unchanged<(i64, Liveness)>,
     state: Unchanged<BrokerState>,
+    disk_fault: Unchanged<Option<DiskFault>>,
     bytes_in: Rate,
     bytes_out: Rate,
 }
@@ -87,12 +90,12 @@ impl History {
         Self { since, has_observed: false, brokers: BTreeMap::new(), partitions: BTreeMap::new() }
     }
 
-    /// Fills in a broker's times and rates.
+    /// Fills in a broker's times, rates and disk fault.
     pub(crate) fn observe_broker(
         &mut self,
         broker: &mut Broker,
         epoch: i64,
-        traffic: Option<(u64, u64)>,
+        status: Option<&NodeStatus>,
         now: Millis,
     ) {
         // With balancing off, the first observation may come long after the election.
@@ -101,12 +104,16 @@ impl History {
         let known = self.brokers.entry(broker.id).or_insert_with(|| BrokerHistory {
             process: Unchanged((epoch, broker.liveness), first),
             state: Unchanged(broker.state, now),
+            disk_fault: Unchanged(None, now),
             bytes_in: Rate::default(),
             bytes_out: Rate::default(),
         });
         broker.changed_at = known.process.since((epoch, broker.liveness), now);
         broker.state_since = known.state.since(broker.state, now);
-        if let Some((bytes_in, bytes_out)) = traffic {
+        // A missed response does not restart the wait.
+        broker.disk_fault = status.map_or(known.disk_fault.0, NodeStatus::disk_fault);
+        broker.disk_fault_since = known.disk_fault.since(broker.disk_fault, now);
+        if let Some((bytes_in, bytes_out)) = status.and_then(|status| status.traffic) {
             known.bytes_in.update((epoch, bytes_in), 0, now);
             known.bytes_out.update((epoch, bytes_out), 0, now);
             broker.bytes_in_per_second = known.bytes_in.per_second;
@@ -182,5 +189,19 @@ mod tests {
             broker.changed_at
         };
         assert_eq!([down_since(1, 50), down_since(1, 60), down_since(2, 70)], [50, 50, 70]);
+    }
+
+    #[test]
+    fn a_disk_hangs_until_its_broker_reports_otherwise() {
+        let mut history = History::new(0);
+        let mut since = |hanging: Option<usize>, now| {
+            let mut broker = Broker::default();
+            let status = hanging
+                .map(|count| NodeStatus { hanging_directories: count, ..NodeStatus::default() });
+            history.observe_broker(&mut broker, 1, status.as_ref(), now);
+            broker.disk_fault.map(|_| broker.disk_fault_since)
+        };
+        let seen = [since(Some(1), 5), since(None, 6), since(Some(0), 7), since(Some(1), 8)];
+        assert_eq!(seen, [Some(5), Some(5), None, Some(8)]);
     }
 }

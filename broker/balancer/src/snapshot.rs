@@ -180,8 +180,8 @@ impl<'a> Sources<'a> {
         broker.cordoned = self.image.is_cordoned(id) || self.image.has_full_disk(id);
         broker.disk = status.and_then(|status| status.disk);
         broker.max_replicas = BrokerLimits::from_features(&registration.features).replicas_max();
-        let traffic = status.and_then(|status| status.traffic);
-        history.observe_broker(&mut broker, registration.epoch, traffic, self.now);
+        history.observe_broker(&mut broker, registration.epoch, status, self.now);
+        broker.cordoned |= broker.disk_fault.is_some();
         broker
     }
 
@@ -239,12 +239,17 @@ impl<'a> Sources<'a> {
             })
         });
         let largest = || state.replicas.iter().filter_map(size_on).max();
+        let failed = state.replicas.iter().copied().filter(|node| {
+            self.statuses.get(node).is_some_and(|status| status.failed_directories > 0)
+                && !self.image.is_directory_online(state, *node)
+        });
         let mut partition = Partition {
             index: id.partition.0,
             replicas: ids(&state.replicas),
             reassignment,
             leader: view.leader.map(|node| node.0),
             isr: Some(ids(&view.isr)),
+            failed_replicas: failed.map(|node| node.0).collect(),
             size_bytes: led.map(|leader| leader.size).or_else(largest),
             ..Partition::default()
         };

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use ottla_balancer::{Disk, Millis};
+use ottla_balancer::{Disk, DiskFault, Millis};
 use ottla_broker_cluster::{Cluster, NODE_STATUS};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::NodeId;
@@ -36,6 +36,8 @@ pub(crate) struct NodeStatus {
     /// The bytes that clients have produced and fetched.
     pub(crate) traffic: Option<(u64, u64)>,
     pub(crate) disk: Option<Disk>,
+    pub(crate) hanging_directories: usize,
+    pub(crate) failed_directories: usize,
     /// The replicas that can be read, by topic id and partition. Empty if the measurement timed out.
     pub(crate) replicas: BTreeMap<u128, BTreeMap<i32, ReplicaStatus>>,
     /// From the active controller: the nodes that have the committed metadata.
@@ -62,6 +64,13 @@ impl NodeStatus {
         self.replicas.get(&id.topic.as_u128())?.get(&id.partition.0)
     }
 
+    pub(crate) fn disk_fault(&self) -> Option<DiskFault> {
+        if self.hanging_directories > 0 {
+            return Some(DiskFault::Hanging);
+        }
+        (self.failed_directories > 0).then_some(DiskFault::Failed)
+    }
+
     fn replica_mut(&mut self, id: GroupId) -> Option<&mut ReplicaStatus> {
         self.replicas.get_mut(&id.topic.as_u128())?.get_mut(&id.partition.0)
     }
@@ -77,6 +86,8 @@ impl NodeStatus {
             may_vote: parts.config.get().broker.node.quorum.is_controller,
             alive: alive.into_iter().map(|node| node.0).collect(),
             backup_age_ms: parts.backup_age.as_ref().map(|age| millis(age())),
+            hanging_directories: parts.replicas.hanging_directories(),
+            failed_directories: parts.replicas.offline_directories().len(),
             ..Self::default()
         }
     }

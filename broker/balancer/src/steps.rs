@@ -131,7 +131,7 @@ impl Balancer {
         let results = request_transfers(cluster, transfers).await;
         let partitions = results.iter().filter(|(_, code)| *code == ErrorCode::None.code()).count();
         if partitions > 0 {
-            tracing::info!(partitions, "transferred leadership to preferred replicas");
+            tracing::info!(partitions, "transferred leadership");
         }
         partitions > 0
     }

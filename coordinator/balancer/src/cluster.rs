@@ -92,6 +92,15 @@ impl Disk {
     }
 }
 
+/// What is wrong with one of a broker's log directories.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskFault {
+    /// It is offline. Only its own replicas are replaced.
+    Failed,
+    /// The whole broker is replaced: it stops applying metadata once a replica on that disk changes.
+    Hanging,
+}
+
 /// A registered broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Broker {
@@ -103,7 +112,7 @@ pub struct Broker {
     pub liveness: Liveness,
     /// When it last joined, restarted or changed `liveness` or `rack`.
     pub changed_at: Millis,
-    /// It takes no new replicas: its log directories are cordoned, failed or full.
+    /// It takes no new replicas: its log directories are cordoned, failed, hanging or full.
     pub cordoned: bool,
     /// A dedicated controller: it holds no replicas. Where one votes, the operator chooses the voters.
     pub controller_only: bool,
@@ -113,6 +122,9 @@ pub struct Broker {
     pub metadata_lagging: bool,
     /// A broker whose disk is unknown gets no replicas.
     pub disk: Option<Disk>,
+    pub disk_fault: Option<DiskFault>,
+    /// When `disk_fault` last changed.
+    pub disk_fault_since: Millis,
     /// The most replicas that it may hold.
     pub max_replicas: Option<u64>,
     /// Client traffic, only for the report.
@@ -123,6 +135,10 @@ pub struct Broker {
 impl Broker {
     pub(crate) fn is_up(&self) -> bool {
         self.liveness == Liveness::Up
+    }
+
+    pub(crate) fn disk_hangs(&self) -> bool {
+        self.disk_fault == Some(DiskFault::Hanging)
     }
 
     pub(crate) fn is_active_and_up(&self) -> bool {
@@ -160,6 +176,8 @@ pub struct Partition {
     pub leader: Option<BrokerId>,
     /// The replicas that have everything committed.
     pub isr: Option<Vec<BrokerId>>,
+    /// The replicas in failed log directories.
+    pub failed_replicas: Vec<BrokerId>,
     /// The local bytes of one replica, without those only in tiered storage.
     pub size_bytes: Option<u64>,
     /// Averaged over several intervals; 0 if unknown.

@@ -29,7 +29,7 @@ mod settings;
 mod text;
 
 pub use cluster::{
-    Backup, Broker, BrokerId, BrokerState, Cluster, Disk, Liveness, Millis, Partition,
+    Backup, Broker, BrokerId, BrokerState, Cluster, Disk, DiskFault, Liveness, Millis, Partition,
     Reassignment, Topic,
 };
 pub use health::report;

@@ -87,6 +87,8 @@ pub enum BlockerKind {
     MissingData,
     /// A broker is down or unreachable, and may return.
     BrokerAway,
+    /// A broker whose disk hangs still leads the partitions, or is the controller.
+    DiskHangs,
     Maintenance,
     /// A rack or a third of the brokers is away.
     Outage,

@@ -38,6 +38,8 @@ pub(crate) fn plan_at(pace: Pace, cluster: &Cluster, settings: &Settings, now: M
     let mut draft = Draft::new(conditions::Conditions::new(pace, cluster, settings, now));
     if draft.conditions.controller_settled {
         voters::adjust(&mut draft);
+    }
+    if draft.conditions.controller_settled && draft.conditions.require_controller_disks() {
         cancellations::cancel(&mut draft);
         if draft.conditions.may_repair {
             repairs::replace_lost(&mut draft);

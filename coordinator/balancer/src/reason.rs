@@ -57,7 +57,7 @@ impl fmt::Display for Reason {
             }
             ReasonKind::ReplicationFactor => f.write_str("the partition has too few replicas"),
             ReasonKind::BrokerLost => {
-                write!(f, "{broker} was down for longer than ottla.balance.absent.ms")
+                write!(f, "{broker} or its disk was down for longer than ottla.balance.absent.ms")
             }
             ReasonKind::Rack => write!(f, "there is no majority without the rack of {broker}"),
             ReasonKind::DiskFull => {

@@ -58,7 +58,7 @@ impl<'a> Conditions<'a> {
         }
         if settings.mode.repairs() {
             this.check_absences();
-            this.stable = this.blockers.is_empty();
+            this.stable = this.may_repair && this.blockers.is_empty();
             this.check_racks();
         }
         this
@@ -80,12 +80,21 @@ impl<'a> Conditions<'a> {
         self.time_until_lost(broker) == Some(0)
     }
 
+    /// The time until the replicas on a failed or hanging disk are replaced.
+    pub(super) fn time_until_disk_lost(&self, broker: &Broker) -> Option<Millis> {
+        let elapsed = self.cluster.elapsed(broker.disk_fault_since, self.now);
+        (broker.disk_fault.is_some() && broker.state == BrokerState::Active)
+            .then_some(self.settings.absent_ms.saturating_sub(elapsed))
+    }
+
     fn time_until_lost(&self, broker: &Broker) -> Option<Millis> {
-        if broker.liveness != Liveness::Down || broker.state != BrokerState::Active {
+        let is_down = broker.liveness == Liveness::Down || broker.disk_hangs();
+        if !is_down || broker.state != BrokerState::Active {
             return None;
         }
         let absent_ms = self.settings.absent_ms;
-        let own = absent_ms.saturating_sub(self.cluster.elapsed(broker.changed_at, self.now));
+        let since = if broker.disk_hangs() { broker.disk_fault_since } else { broker.changed_at };
+        let own = absent_ms.saturating_sub(self.cluster.elapsed(since, self.now));
         // After a long outage brokers return one by one. The first must not get the others replaced.
         let started = self.cluster.staying().filter(|one| one.is_up()).map(|one| one.changed_at);
         let grace = self.settings.settle_ms().saturating_mul(4).min(absent_ms);
@@ -100,6 +109,19 @@ impl<'a> Conditions<'a> {
         message: String,
     ) {
         self.blockers.push(Blocker { kind, broker, partitions: 0, message, remaining_ms });
+    }
+
+    /// Whether the controller's disks respond. Adds a blocker if not: applying a move could block the
+    /// controller, and with it every metadata change.
+    pub(super) fn require_controller_disks(&mut self) -> bool {
+        let controller = self.cluster.controller;
+        let broker = controller.and_then(|id| self.cluster.broker(id));
+        let hangs = self.pace == Pace::Gradual && broker.is_some_and(Broker::disk_hangs);
+        if hangs {
+            let message = "nothing moves while a disk of the controller hangs";
+            self.block(BlockerKind::DiskHangs, controller, None, message.to_owned());
+        }
+        !hangs
     }
 
     fn check_settled(&mut self) {
@@ -121,7 +143,7 @@ impl<'a> Conditions<'a> {
 
     fn check_absences(&mut self) {
         let cluster = self.cluster;
-        let is_away = |one: &Broker| !one.is_up();
+        let is_away = |one: &Broker| !one.is_up() || one.disk_hangs();
         // A broker that joins or restarts is heard before it is active.
         let is_starting = |one: &Broker| {
             one.liveness == Liveness::Unreachable
@@ -134,10 +156,18 @@ impl<'a> Conditions<'a> {
             return self.block(BlockerKind::Outage, None, None, message);
         }
         self.may_repair = outage(cluster, &is_away).is_none();
-        for broker in cluster.staying().filter(|broker| !broker.is_active_and_up()) {
-            let (id, left) = (broker.id, self.time_until_lost(broker));
+        for broker in cluster.staying() {
+            let (id, mut left) = (broker.id, self.time_until_lost(broker));
+            if !is_away(broker) {
+                left = self.time_until_disk_lost(broker);
+            }
             let (kind, cause) = match left {
                 Some(0) => continue,
+                None if broker.is_active_and_up() => continue,
+                Some(_) if broker.liveness != Liveness::Down => (
+                    BlockerKind::BrokerAway,
+                    "running with a failed or hanging disk; its replicas move unless it recovers",
+                ),
                 Some(_) => (BlockerKind::BrokerAway, "down; it is replaced unless it returns"),
                 None if broker.is_in_maintenance() => (BlockerKind::Maintenance, "in maintenance"),
                 None => (BlockerKind::BrokerAway, "starting, or cut off from the controller"),

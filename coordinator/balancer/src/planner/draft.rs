@@ -194,6 +194,9 @@ fn explain(kind: BlockerKind) -> &'static str {
         BlockerKind::ManualReassignment => {
             "a manual reassignment must finish or be cancelled first"
         }
+        BlockerKind::DiskHangs => {
+            "its disk hangs, and it is still their leader; stop it if this lasts"
+        }
         BlockerKind::NoMajority => {
             "no majority of the replicas is up; start their brokers, or run an unclean election"
         }

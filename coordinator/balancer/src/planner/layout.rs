@@ -38,6 +38,8 @@ pub(super) struct Node<'a> {
     /// The position of the rack's first broker. A broker without a rack is alone in one.
     pub(super) rack: usize,
     pub(super) lost: bool,
+    /// Its replicas in failed log directories are replaced.
+    pub(super) disk_lost: bool,
     /// It may get replicas and leaders now.
     pub(super) ready: bool,
     pub(super) incoming_bytes: u64,
@@ -131,6 +133,7 @@ impl<'a> Layout<'a> {
                 .position(|one| one.rack.is_some() && one.rack == broker.rack)
                 .unwrap_or(position),
             lost: conditions.is_lost(broker),
+            disk_lost: conditions.time_until_disk_lost(broker) == Some(0),
             ready: broker.is_active_and_up()
                 && !(broker.cordoned || broker.controller_only)
                 && conditions.has_settled(broker.changed_at),
@@ -165,7 +168,10 @@ impl<'a> Layout<'a> {
             node.hosted += 1;
             if partition.adding().contains(id) {
                 node.incoming_bytes = node.incoming_bytes.saturating_add(partition.bytes_left());
-            } else if node.broker.is_up() {
+            } else if node.broker.is_up()
+                && !node.broker.disk_hangs()
+                && !partition.failed_replicas.contains(id)
+            {
                 up += 1;
                 in_sync += usize::from(partition.is_in_sync(*id));
             }

@@ -1,28 +1,40 @@
 //! Replaces replicas on lost and leaving brokers, raises replication factors and spreads replicas over racks.
 
+use super::conditions::Pace;
 use super::draft::Draft;
 use super::layout::{Node, Role};
 use super::targets;
+use crate::cluster::Partition;
 use crate::plan::BlockerKind;
 use crate::racks;
 use crate::reason::{Reason, ReasonKind};
 
 pub(super) fn replace_lost(draft: &mut Draft<'_>) {
-    replace_all(draft, ReasonKind::BrokerLost, |node| node.lost);
+    replace_all(draft, ReasonKind::BrokerLost, |node, partition| {
+        node.lost || (node.disk_lost && partition.failed_replicas.contains(&node.broker.id))
+    });
 }
 
 pub(super) fn empty_leaving(draft: &mut Draft<'_>) {
-    replace_all(draft, ReasonKind::BrokerLeaving, |node| node.is_leaving());
+    replace_all(draft, ReasonKind::BrokerLeaving, |node, _| node.is_leaving());
 }
 
 /// Replaces one replica of each partition, pinned or not, and keeps the others in their order.
-fn replace_all(draft: &mut Draft<'_>, kind: ReasonKind, must_go: fn(&Node<'_>) -> bool) {
+fn replace_all(
+    draft: &mut Draft<'_>,
+    kind: ReasonKind,
+    must_go: fn(&Node<'_>, &Partition) -> bool,
+) {
     for at in 0..draft.layout.groups.len() {
         if draft.is_queue_full() {
             return;
         }
         let (layout, group) = (&draft.layout, &draft.layout.groups[at]);
-        let going = group.replicas.iter().copied().filter(|node| must_go(&layout.nodes[*node]));
+        let going = group
+            .replicas
+            .iter()
+            .copied()
+            .filter(|node| must_go(&layout.nodes[*node], group.partition));
         let Some(from) = going.min_by_key(|node| layout.nodes[*node].broker.is_up()) else {
             continue;
         };
@@ -46,10 +58,17 @@ fn replacement(
     kind: ReasonKind,
 ) -> Result<usize, BlockerKind> {
     let (layout, members) = (&draft.layout, &draft.layout.groups[at].replicas);
+    let broker = layout.nodes[from].broker;
+    let leads = layout.groups[at].partition.leader == Some(broker.id);
+    // Such a leader would block while it applies the move, and never finish it.
+    if leads && broker.disk_hangs() && draft.conditions.pace == Pace::Gradual {
+        return Err(BlockerKind::DiskHangs);
+    }
     // A partition that survives the loss of a rack today must still do so afterwards.
     let survives = members.len() > 2
         && layout.rack_excess(members) == 0
-        && layout.nodes[from].broker.is_up()
+        && kind != ReasonKind::BrokerLost
+        && broker.is_up()
         && members.iter().all(|node| layout.nodes[*node].broker.rack.is_some());
     let cost =
         |to| Some(layout.rack_change(members, from, to)).filter(|change| !survives || *change <= 0);

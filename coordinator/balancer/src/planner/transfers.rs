@@ -1,4 +1,4 @@
-//! Transfers leadership away from brokers in maintenance, and back to preferred leaders.
+//! Transfers leadership from brokers in maintenance or with a hanging disk, and back to preferred leaders.
 
 use std::collections::BTreeSet;
 
@@ -25,13 +25,18 @@ pub(super) fn transfer(draft: &mut Draft<'_>) {
 
 fn next_leader(draft: &Draft<'_>, group: &Group<'_>) -> Option<(i32, Reason)> {
     let (layout, partition) = (&draft.layout, group.partition);
-    let leader = layout.node(partition.leader?)?.broker;
-    if leader.is_up() && leader.is_in_maintenance() {
+    let node = layout.node(partition.leader?)?;
+    let leader = node.broker;
+    let is_replaced =
+        leader.disk_hangs() && (node.is_leaving() || (node.lost && draft.conditions.may_repair));
+    if is_replaced || (leader.is_up() && leader.is_in_maintenance()) {
         let in_sync = partition.original().filter(|id| partition.is_in_sync(*id));
-        let active =
-            in_sync.filter_map(|id| layout.node(id)).filter(|node| node.broker.is_active_and_up());
+        let active = in_sync
+            .filter_map(|id| layout.node(id))
+            .filter(|node| node.broker.is_active_and_up() && !node.broker.disk_hangs());
         let to = active.min_by_key(|node| node.broker.cordoned)?.broker.id;
-        return Some((to, Reason { kind: ReasonKind::Maintenance, broker: Some(leader.id) }));
+        let kind = if is_replaced { ReasonKind::BrokerLost } else { ReasonKind::Maintenance };
+        return Some((to, Reason { kind, broker: Some(leader.id) }));
     }
     let preferred = &layout.nodes[*group.replicas.first()?];
     let to = preferred.broker.id;

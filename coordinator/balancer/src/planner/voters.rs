@@ -127,6 +127,7 @@ impl<'a> Quorum<'a> {
         ready.retain(|node| {
             let broker = self.layout.nodes[*node].broker;
             broker.is_active_and_up()
+                && !broker.disk_hangs()
                 && self.is_current(*node)
                 && self.draft.conditions.has_settled(broker.changed_at)
         });

@@ -265,3 +265,34 @@ fn starting_brokers_delay_repairs_but_are_no_outage() {
     assert_waits(&cluster, BlockerKind::BrokerAway);
     assert!(next(&cluster).blockers.iter().all(|blocker| !blocker.kind.needs_operator()));
 }
+
+fn break_disk(broker: &mut Broker, fault: DiskFault, since: Millis) {
+    (broker.disk_fault, broker.disk_fault_since, broker.cordoned) = (Some(fault), since, true);
+}
+
+#[test]
+fn only_the_replicas_of_a_failed_directory_are_replaced_after_the_wait() {
+    let mut cluster = cluster("----", &[&[0, 1, 2], &[0, 1, 2]]);
+    partitions_mut(&mut cluster).for_each(|one| one.pinned = true);
+    first(&mut cluster).failed_replicas = vec![1];
+    break_disk(&mut cluster.brokers[1], DiskFault::Failed, NOW - 899_999);
+    assert_waits(&cluster, BlockerKind::BrokerAway);
+    cluster.brokers[1].disk_fault_since -= 1;
+    assert_eq!(targets(&next(&cluster)), [(ReasonKind::BrokerLost, vec![0, 3, 2])]);
+}
+
+#[test]
+fn a_broker_whose_disk_hangs_is_replaced_once_it_leads_nothing() {
+    let mut cluster = cluster("----", &[&[0, 1, 2]]);
+    break_disk(&mut cluster.brokers[0], DiskFault::Hanging, NOW - 899_999);
+    assert_waits(&cluster, BlockerKind::BrokerAway);
+    cluster.brokers[0].disk_fault_since -= 1;
+    assert_waits(&cluster, BlockerKind::DiskHangs);
+    let transfer = next(&cluster).steps.remove(0);
+    apply(&mut cluster, &transfer, NOW);
+    assert_eq!(targets(&next(&cluster)), [(ReasonKind::BrokerLost, vec![3, 1, 2])]);
+    cluster.controller = Some(0);
+    assert_eq!(voter_changes(cluster.clone(), &[0, 1, 2], &Settings::default()), "+3-0");
+    break_disk(&mut cluster.brokers[3], DiskFault::Hanging, 0);
+    assert_waits(&cluster, BlockerKind::Outage);
+}
