@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_balancer::admin::{Rebalance, Request, Response};
-use ottla_balancer::{Action, BrokerId, BrokerState, Plan, Step};
+use ottla_balancer::{Action, BrokerId, BrokerState, Plan, Step, name_leaderless};
 use ottla_broker_cluster::groups::{preferred_transfer, request_transfers};
 use ottla_coordinator::metadata::{
     AdminState, ControllerError, PartitionImage, SetAdminState, UnpinPartitions,
@@ -79,8 +79,9 @@ fn require_broker(snapshot: &Snapshot, id: BrokerId) -> Result<(), Failure> {
 
 fn report(snapshot: &Snapshot, visible: &VisibleTopics) -> Response {
     let Snapshot { cluster, settings, now, .. } = snapshot;
-    let blockers = ottla_balancer::plan(cluster, settings, *now).blockers;
+    let mut blockers = ottla_balancer::plan(cluster, settings, *now).blockers;
     let visible = |topic: &str| visible.contains(topic);
+    name_leaderless(&mut blockers, cluster, settings, &visible);
     let mut report = ottla_balancer::report(cluster, settings, &blockers, *now, &visible);
     report.removed_brokers = snapshot.image.removed_brokers().iter().map(|id| id.0).collect();
     Response::Report(report)
@@ -128,6 +129,7 @@ fn preview(
         broker.state = BrokerState::Active;
     }
     let mut plan = ottla_balancer::preview(cluster, settings, *now);
+    name_leaderless(&mut plan.blockers, cluster, settings, &|topic| visible.contains(topic));
     plan.steps.retain(|step| matches!(step.action, Action::Move { .. } | Action::Reorder { .. }));
     plan.steps.truncate(scope.max_moves.unwrap_or(usize::MAX));
     Ok(plan)

@@ -73,6 +73,7 @@ struct PartitionHistory {
     written: Rate,
     copied: Option<Unchanged<u64>>,
     moved_at: Option<Millis>,
+    leaderless_since: Option<Millis>,
 }
 
 #[derive(Debug)]
@@ -81,7 +82,7 @@ pub(crate) struct History {
     pub(crate) since: Millis,
     has_observed: bool,
     brokers: BTreeMap<BrokerId, BrokerHistory>,
-    /// Only partitions that were written or moved.
+    /// Only partitions that were written, were moved or had no leader.
     partitions: BTreeMap<GroupId, PartitionHistory>,
 }
 
@@ -131,7 +132,7 @@ impl History {
         now: Millis,
     ) {
         let is_idle = partition.reassignment.is_none() && appended.is_none_or(|(_, all)| all == 0);
-        if is_idle && !self.partitions.contains_key(&id) {
+        if is_idle && partition.leader.is_some() && !self.partitions.contains_key(&id) {
             return;
         }
         let known = self.partitions.entry(id).or_default();
@@ -146,6 +147,13 @@ impl History {
         }
         partition.written_bytes_per_second = known.written.per_second.unwrap_or(0);
         partition.moved_at = known.moved_at;
+        match partition.leader {
+            Some(_) => known.leaderless_since = None,
+            None => {
+                partition.leaderless_ms =
+                    now.saturating_sub(*known.leaderless_since.get_or_insert(now))
+            }
+        }
     }
 
     /// Ends an observation, and forgets removed brokers and deleted partitions.
@@ -164,6 +172,8 @@ impl History {
 
 #[cfg(test)]
 mod tests {
+    use ottla_protocol::model::{PartitionId, Uuid};
+
     use super::*;
 
     #[test]
@@ -203,5 +213,17 @@ mod tests {
         };
         let seen = [since(Some(1), 5), since(None, 6), since(Some(0), 7), since(Some(1), 8)];
         assert_eq!(seen, [Some(5), Some(5), None, Some(8)]);
+    }
+
+    #[test]
+    fn an_election_ends_the_time_without_a_leader() {
+        let mut history = History::new(0);
+        let id = GroupId { topic: Uuid::nil(), partition: PartitionId(0) };
+        let mut time = |leader, now| {
+            let mut partition = Partition { leader, ..Partition::default() };
+            history.observe_partition(id, &mut partition, None, &Settings::default(), now);
+            partition.leaderless_ms
+        };
+        assert_eq!([time(None, 5), time(None, 7), time(Some(1), 8), time(None, 9)], [0, 2, 0, 0]);
     }
 }

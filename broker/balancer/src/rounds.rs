@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use ottla_balancer::{Blocker, BlockerKind, BrokerId};
+use ottla_balancer::{Blocker, BlockerKind, BrokerId, name_leaderless};
 use ottla_broker_cluster::Cluster;
 use ottla_config::balance::BalanceMode;
 use ottla_coordinator::metadata::{AdminState, CompleteRemoval, MetadataImage};
@@ -109,10 +109,10 @@ impl Balancer {
     ) -> Result<bool, ErrorCode> {
         let mut has_acted = self.unregister_removed(cluster).await?;
         let plan = |snapshot: Snapshot| {
-            (
-                ottla_balancer::plan(&snapshot.cluster, &snapshot.settings, snapshot.now),
-                snapshot.image,
-            )
+            let Snapshot { cluster, settings, now, image, .. } = snapshot;
+            let mut plan = ottla_balancer::plan(&cluster, &settings, now);
+            name_leaderless(&mut plan.blockers, &cluster, &settings, &|_| true);
+            (plan, image)
         };
         let (plan, image) = self.observe(Purpose::Planning, plan).await?;
         log_new_blockers(&plan.blockers, logged);

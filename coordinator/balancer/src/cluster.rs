@@ -174,6 +174,8 @@ pub struct Partition {
     pub replicas: Vec<BrokerId>,
     pub reassignment: Option<Box<Reassignment>>,
     pub leader: Option<BrokerId>,
+    /// How long it has been without a leader; 0 if it has one.
+    pub leaderless_ms: Millis,
     /// The replicas that have everything committed.
     pub isr: Option<Vec<BrokerId>>,
     /// The replicas in failed log directories.

@@ -17,6 +17,7 @@
 pub mod admin;
 mod cluster;
 mod health;
+mod leaderless;
 mod may_stop;
 mod plan;
 mod planner;
@@ -33,6 +34,7 @@ pub use cluster::{
     Reassignment, Topic,
 };
 pub use health::report;
+pub use leaderless::name_leaderless;
 pub use may_stop::{StopVerdict, may_stop};
 pub use plan::{Action, Blocker, BlockerKind, Plan, Step};
 pub use planner::plan;

@@ -99,6 +99,8 @@ pub enum BlockerKind {
     /// A person's reassignment has to finish first.
     ManualReassignment,
     NoMajority,
+    /// The brokers of a majority run but elect no leader, for example because one has an empty disk.
+    NoLeader,
     TooFewBrokers,
     /// No broker has the disk space, or is below its partition limit.
     NoRoom,
@@ -120,6 +122,7 @@ impl BlockerKind {
             Self::Outage
                 | Self::PartialRacks
                 | Self::NoMajority
+                | Self::NoLeader
                 | Self::TooFewBrokers
                 | Self::NoRoom
                 | Self::TooFewRacks
@@ -127,7 +130,7 @@ impl BlockerKind {
     }
 }
 
-/// Work that is waiting or blocked. It names no topic, so every caller may see it.
+/// Work that is waiting or blocked. The planner names no topic in it, so every caller may see it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Blocker {

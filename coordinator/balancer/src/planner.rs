@@ -57,6 +57,7 @@ pub(crate) fn plan_at(pace: Pace, cluster: &Cluster, settings: &Settings, now: M
 }
 
 fn balance(draft: &mut Draft<'_>) {
+    draft.explain_leaderless();
     if draft.has_queued_moves() || !draft.require_complete_data() {
         return;
     }

@@ -1,6 +1,7 @@
 //! Checks whether removing brokers can finish, by planning the whole removal on a copy of the cluster.
 
 use crate::cluster::{BrokerId, BrokerState, Cluster, majority};
+use crate::leaderless::name_leaderless;
 use crate::plan::{Blocker, BlockerKind};
 use crate::preview::converge;
 use crate::settings::{Mode, Settings};
@@ -59,7 +60,8 @@ pub fn check_removal(
     undo_stuck_moves(&mut after);
     // Every broker that is down counts as lost, so the removal does not rely on its return.
     let settings = Settings { mode: Mode::Off, absent_ms: 0, ..*settings };
-    let blockers = converge(after, &settings, cluster.observed_since).blockers;
+    let mut blockers = converge(after, &settings, cluster.observed_since).blockers;
+    name_leaderless(&mut blockers, cluster, &settings, visible);
     let blocker = blockers.into_iter().find(|blocker| blocker.kind != BlockerKind::Queued);
     blocker.map_or(Ok(()), |blocker| Err(RemovalError::Blocked(blocker)))
 }

@@ -65,6 +65,11 @@ impl Settings {
         self.interval_ms.saturating_mul(60)
     }
 
+    /// How long a partition may have no leader before balancing goes on without it.
+    pub(crate) fn election_ms(&self) -> Millis {
+        self.settle_ms().max(10_000)
+    }
+
     /// How long a move may make no progress before it is reported as stalled.
     #[must_use]
     pub fn stall_ms(&self) -> Millis {

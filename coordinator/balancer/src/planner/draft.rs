@@ -11,7 +11,7 @@ use super::layout::{Layout, difference};
 use crate::cluster::BrokerId;
 use crate::plan::{Action, Blocker, BlockerKind, Plan, Step};
 use crate::reason::{Reason, ReasonKind};
-use crate::text;
+use crate::{leaderless, text};
 
 /// Bounds the metadata batch and the elections that one plan causes.
 const MAX_STEPS: usize = 1_000;
@@ -143,6 +143,23 @@ impl<'a> Draft<'a> {
         *self.blocked.entry((kind, reason.kind, reason.broker)).or_default() += partitions;
     }
 
+    /// Reports the partitions that balancing leaves out because they have no leader.
+    pub(super) fn explain_leaderless(&mut self) {
+        let kind = BlockerKind::NoLeader;
+        let groups = self.layout.groups.iter();
+        let partitions = groups.filter(|group| group.blocked == Some(kind)).count() as u64;
+        if partitions > 0 {
+            let count = text::count(partitions, "partition");
+            let message = format!("{count} cannot move: {}", explain(kind));
+            self.conditions.blockers.push(Blocker {
+                kind,
+                partitions,
+                message,
+                ..Blocker::default()
+            });
+        }
+    }
+
     /// Whether all disks, sizes and ISRs are known. Adds a blocker if not.
     pub(super) fn require_complete_data(&mut self) -> bool {
         let kind = BlockerKind::MissingData;
@@ -200,6 +217,7 @@ fn explain(kind: BlockerKind) -> &'static str {
         BlockerKind::NoMajority => {
             "no majority of the replicas is up; start their brokers, or run an unclean election"
         }
+        BlockerKind::NoLeader => leaderless::EXPLANATION,
         BlockerKind::TooFewBrokers => {
             "every other broker has a replica, is down or is cordoned; add or start a broker"
         }

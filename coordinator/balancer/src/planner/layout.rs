@@ -11,6 +11,7 @@ use super::conditions::Conditions;
 use crate::cluster::{Broker, BrokerId, BrokerState, Partition, majority};
 use crate::plan::BlockerKind;
 use crate::racks;
+use crate::settings::Settings;
 
 /// Topics up to this size are counted on demand: a table for each would cost more than it saves.
 const SMALL_TOPIC: usize = 4;
@@ -153,13 +154,13 @@ impl<'a> Layout<'a> {
             let rows = if groups.len() > SMALL_TOPIC { brokers.len() } else { 0 };
             layout.topics.push(TopicLayout { groups, counts: vec![[0; 2]; rows] });
             for partition in &topic.partitions {
-                layout.insert(index, partition);
+                layout.insert(index, partition, conditions.settings);
             }
         }
         layout
     }
 
-    fn insert(&mut self, topic: usize, partition: &'a Partition) {
+    fn insert(&mut self, topic: usize, partition: &'a Partition, settings: &Settings) {
         let mut replicas = Vec::with_capacity(partition.replicas.len());
         let (mut up, mut in_sync) = (0, 0);
         for id in &partition.replicas {
@@ -186,6 +187,8 @@ impl<'a> Layout<'a> {
         let reported = partition.leader.is_some() && partition.size_bytes.is_some();
         let blocked = if up < needed {
             Some(BlockerKind::NoMajority)
+        } else if partition.leaderless_ms >= settings.election_ms() {
+            Some(BlockerKind::NoLeader)
         } else {
             (!reported || in_sync < needed).then_some(BlockerKind::MissingData)
         };

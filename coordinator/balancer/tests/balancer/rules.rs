@@ -296,3 +296,20 @@ fn a_broker_whose_disk_hangs_is_replaced_once_it_leads_nothing() {
     break_disk(&mut cluster.brokers[3], DiskFault::Hanging, 0);
     assert_waits(&cluster, BlockerKind::Outage);
 }
+
+#[test]
+fn a_partition_that_stays_without_a_leader_is_named_and_holds_up_no_other() {
+    let (mut cluster, settings) = (cluster("---", &[&[0, 1], &[0]]), Settings::default());
+    first(&mut cluster).leader = None;
+    assert_waits(&cluster, BlockerKind::MissingData);
+    first(&mut cluster).leaderless_ms = 30_000;
+    let mut plan = next(&cluster);
+    assert_eq!(targets(&plan), [(ReasonKind::ReplicaCount, vec![2])]);
+    let command = "`ottla partition elect --unclean orders:0`";
+    for is_visible in [false, true] {
+        name_leaderless(&mut plan.blockers, &cluster, &settings, &|_| is_visible);
+        assert_eq!(plan.blockers[0].message.contains(command), is_visible, "{plan:?}");
+    }
+    let refusal = check_removal(&cluster, &settings, &[1], &|_| true).unwrap_err().to_string();
+    assert!(refusal.contains(command), "{refusal}");
+}

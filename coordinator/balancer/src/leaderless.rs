@@ -1,0 +1,37 @@
+//! Explains why partitions without a leader cannot move, and names one for callers who may see its topic.
+
+use crate::cluster::{Cluster, majority};
+use crate::plan::{Blocker, BlockerKind};
+use crate::settings::Settings;
+use crate::text;
+
+pub(crate) const EXPLANATION: &str =
+    "there is no leader; if a replica's disk was emptied, run `ottla partition elect --unclean`";
+
+/// Adds a partition's name to each [`BlockerKind::NoLeader`]. Topics that `visible` rejects are not named.
+pub fn name_leaderless(
+    blockers: &mut [Blocker],
+    cluster: &Cluster,
+    settings: &Settings,
+    visible: &dyn Fn(&str) -> bool,
+) {
+    for blocker in blockers.iter_mut().filter(|blocker| blocker.kind == BlockerKind::NoLeader) {
+        let up = cluster.up();
+        let found = cluster.partitions().find(|(topic, partition)| {
+            let running = partition.original().filter(|id| up.contains(id));
+            partition.leaderless_ms >= settings.election_ms()
+                && running.count() >= majority(partition.original().count())
+                && blocker.broker.is_none_or(|id| partition.replicas.contains(&id))
+                && visible(&topic.name)
+        });
+        let Some((topic, partition)) = found else { continue };
+        let name = format!("{}:{}", topic.name, partition.index);
+        let verb = if blocker.partitions > 1 { "and others have" } else { "has" };
+        let named = format!(
+            "{name} {verb} no leader; if a replica's disk was emptied, run \
+             `ottla partition elect --unclean {}`",
+            text::last_argument(&name)
+        );
+        blocker.message = blocker.message.replace(EXPLANATION, &named);
+    }
+}
