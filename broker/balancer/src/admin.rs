@@ -282,7 +282,12 @@ impl Balancer {
         visible: VisibleTopics,
     ) -> Result<Response, Failure> {
         let plan = move |mut snapshot: Snapshot| {
-            preview(&mut snapshot, &scope, &visible).map(|plan| (plan, snapshot.image, visible))
+            // Running moves of topics outside the scope need their space too.
+            let whole = snapshot.cluster.clone();
+            preview(&mut snapshot, &scope, &visible).map(|mut plan| {
+                ottla_balancer::retain_startable(&mut plan, &whole, &snapshot.settings);
+                (plan, snapshot.image, visible)
+            })
         };
         let (mut plan, image, visible) = self.observe(Purpose::Planning, plan).await??;
         plan.steps = self.reassign(&image, &plan.steps).await?;

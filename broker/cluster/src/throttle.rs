@@ -20,6 +20,7 @@ const FOLLOWERS: &str = "follower.replication.throttled.replicas";
 /// A repair gets this many times the bandwidth of another move into the same broker.
 const REPAIR_WEIGHT: u64 = 10;
 /// At a lower rate, the connection for a snapshot would be closed as idle between two chunks.
+/// The planner has the same constant.
 const MOVE_RATE_MIN: u64 = 16 << 10;
 
 /// Applies the throttle configs of the image.
@@ -41,13 +42,17 @@ pub(crate) fn apply_to_moves(cluster: &Cluster, image: &MetadataImage, bytes_per
 }
 
 fn shares(weights: &[(NewReplica, u64)], bytes_per_second: u64) -> BTreeMap<NewReplica, u64> {
-    let mut totals: BTreeMap<NodeId, u64> = BTreeMap::new();
+    let mut totals: BTreeMap<NodeId, (u64, u64)> = BTreeMap::new();
     for ((_, node), weight) in weights {
-        *totals.entry(*node).or_default() += weight;
+        let (moves, total) = totals.entry(*node).or_default();
+        *moves += 1;
+        *total += weight;
     }
     let share = |&(replica, weight): &(NewReplica, u64)| {
-        let total = totals.get(&replica.1).copied().unwrap_or(weight);
-        (replica, (bytes_per_second / total * weight).max(MOVE_RATE_MIN))
+        let (moves, total) = totals.get(&replica.1).copied().unwrap_or((1, weight));
+        // Only what the minimum rates leave is divided by weight, or the sum could exceed the rate.
+        let rest = bytes_per_second.saturating_sub(moves * MOVE_RATE_MIN);
+        (replica, MOVE_RATE_MIN + rest / total * weight)
     };
     weights.iter().map(share).collect()
 }
@@ -106,8 +111,8 @@ mod tests {
         let to = |index, node| {
             (GroupId { topic: Uuid::nil(), partition: PartitionId(index) }, NodeId(node))
         };
-        let rates = shares(&[(to(0, 1), REPAIR_WEIGHT), (to(1, 1), 1), (to(2, 2), 1)], 11 << 20);
-        assert_eq!(rates.into_values().collect::<Vec<_>>(), [10 << 20, 1 << 20, 11 << 20]);
+        let rates = shares(&[(to(0, 1), REPAIR_WEIGHT), (to(1, 1), 1), (to(2, 2), 1)], 43 << 10);
+        assert_eq!(rates.into_values().collect::<Vec<_>>(), [26 << 10, 17 << 10, 43 << 10]);
     }
 
     #[test]

@@ -15,6 +15,7 @@
 //! read unknown kinds as `Unknown`.
 
 pub mod admin;
+mod admission;
 mod cluster;
 mod health;
 mod leaderless;
@@ -29,6 +30,7 @@ mod report;
 mod settings;
 mod text;
 
+pub use admission::retain_startable;
 pub use cluster::{
     Backup, Broker, BrokerId, BrokerState, Cluster, Disk, DiskFault, Liveness, Millis, Partition,
     Reassignment, Topic,

@@ -1,4 +1,4 @@
-//! Stopping and removing brokers.
+//! Stopping and removing brokers, and rebalancing by hand.
 
 use ottla_balancer::*;
 
@@ -73,4 +73,32 @@ fn the_dead_target_of_a_move_can_be_removed_but_not_its_only_source() {
         let result = check_removal(&cluster, &Settings::default(), &ids, &|_| true);
         assert_eq!(result.is_ok(), leader.is_some(), "{result:?}");
     }
+}
+
+/// How many moves a rebalance plans, and how many of them it leaves for later.
+fn planned_and_deferred(cluster: &Cluster, settings: &Settings) -> (usize, usize) {
+    let mut plan = preview(cluster, settings, NOW);
+    let planned = plan.steps.len();
+    retain_startable(&mut plan, cluster, settings);
+    let deferred = planned - plan.steps.len();
+    assert_eq!(plan.blockers.iter().any(|one| one.kind == BlockerKind::Queued), deferred > 0);
+    (planned, deferred)
+}
+
+#[test]
+fn a_rebalance_starts_no_more_moves_than_the_rate_allows() {
+    let cluster = cluster("--", &[&[0][..]; 20]);
+    let slow = Settings { bytes_per_second: 64 << 10, ..Settings::default() };
+    assert_eq!(planned_and_deferred(&cluster, &Settings::default()), (10, 0));
+    assert_eq!(planned_and_deferred(&cluster, &slow), (10, 6));
+}
+
+#[test]
+fn a_rebalance_does_not_count_on_space_that_is_not_free_yet() {
+    let mut cluster = cluster("---", &[&[1], &[0]]);
+    partitions_mut(&mut cluster).for_each(|one| one.size_bytes = Some(600 * GIB));
+    (0..2).for_each(|broker| fill(&mut cluster, broker, 60));
+    begin_move(first(&mut cluster), &[2], None, NOW);
+    cluster.brokers[0].state = BrokerState::Leaving;
+    assert_eq!(planned_and_deferred(&cluster, &Settings::default()), (1, 1));
 }
