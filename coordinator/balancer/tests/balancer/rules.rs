@@ -313,3 +313,13 @@ fn a_partition_that_stays_without_a_leader_is_named_and_holds_up_no_other() {
     let refusal = check_removal(&cluster, &settings, &[1], &|_| true).unwrap_err().to_string();
     assert!(refusal.contains(command), "{refusal}");
 }
+
+#[test]
+fn a_move_that_waits_behind_another_is_not_cancelled() {
+    let mut cluster = cluster("--", &[&[0], &[0]]);
+    partitions_mut(&mut cluster).for_each(|one| begin_move(one, &[1], Some(Reason::default()), 0));
+    assert_eq!(next(&cluster).steps.len(), 2);
+    let moving = first(&mut cluster).reassignment.as_mut().unwrap();
+    (moving.copied_bytes, moving.progressed_at) = (1, NOW);
+    assert_eq!(next(&cluster).steps, []);
+}
