@@ -43,6 +43,7 @@ pub(crate) fn plan_at(pace: Pace, cluster: &Cluster, settings: &Settings, now: M
         cancellations::cancel(&mut draft);
         if draft.conditions.may_repair {
             repairs::replace_lost(&mut draft);
+            repairs::replace_unregistered(&mut draft);
             repairs::add_missing(&mut draft);
             repairs::spread_over_racks(&mut draft);
             disks::relieve(&mut draft);

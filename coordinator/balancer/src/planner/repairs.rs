@@ -75,6 +75,24 @@ fn replacement(
     targets::choose(layout, draft.conditions.settings, at, members, kind, cost)
 }
 
+/// Kafka's tools unregister a stopped broker even if it has replicas. The layout leaves those out.
+pub(super) fn replace_unregistered(draft: &mut Draft<'_>) {
+    let reason = Reason { kind: ReasonKind::ReplicationFactor, broker: None };
+    for at in 0..draft.layout.groups.len() {
+        let group = &draft.layout.groups[at];
+        let wanted = group.partition.replicas.len();
+        if group.replicas.len() < wanted
+            && group.partition.reassignment.is_none()
+            && !draft.is_queue_full()
+        {
+            match group.blocked.map_or_else(|| grown(draft, at, wanted), Err) {
+                Ok(replicas) => draft.reassign(at, replicas, reason),
+                Err(blocked) => draft.block(blocked, reason),
+            }
+        }
+    }
+}
+
 /// Adds all missing replicas in one move, because two replicas are less available than one.
 pub(super) fn add_missing(draft: &mut Draft<'_>) {
     if !draft.conditions.settled {

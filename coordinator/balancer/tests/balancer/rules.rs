@@ -323,3 +323,11 @@ fn a_move_that_waits_behind_another_is_not_cancelled() {
     (moving.copied_bytes, moving.progressed_at) = (1, NOW);
     assert_eq!(next(&cluster).steps, []);
 }
+
+#[test]
+fn a_replica_on_an_unregistered_broker_is_replaced() {
+    assert_waits(&cluster("--", &[&[0, 9, 1]]), BlockerKind::TooFewBrokers);
+    assert_waits(&cluster("--", &[&[9]]), BlockerKind::NoMajority);
+    let plan = next(&cluster("---", &[&[0, 9, 1]]));
+    assert_eq!(targets(&plan), [(ReasonKind::ReplicationFactor, vec![0, 1, 2])]);
+}
