@@ -152,10 +152,12 @@ impl Balancer {
             _ => return false,
         };
         let reason = step.reason;
+        let change = if matches!(step.action, Action::AddVoter { .. }) { "add" } else { "remove" };
         match &result {
-            Ok(()) => tracing::info!(broker, %reason, "changed the metadata voters"),
+            Ok(()) => tracing::info!(change, broker, %reason, "changed the metadata voters"),
             Err(error) => {
-                tracing::warn!(broker, %reason, %error, "cannot change the metadata voters yet")
+                tracing::warn!(change, broker, %reason, %error,
+                    "cannot change the metadata voters yet")
             }
         }
         result.is_ok()

@@ -144,10 +144,11 @@ impl<'a> Conditions<'a> {
     fn check_absences(&mut self) {
         let cluster = self.cluster;
         let is_away = |one: &Broker| !one.is_up() || one.disk_hangs();
-        // A broker that joins or restarts is heard before it is active.
+        // A broker that joins or restarts is first registered, then heard, and only then active.
         let is_starting = |one: &Broker| {
-            one.liveness == Liveness::Unreachable
-                && cluster.elapsed(one.changed_at, self.now) < self.settings.stall_ms()
+            let is_heard = one.liveness == Liveness::Unreachable;
+            let wait = if is_heard { self.settings.stall_ms() } else { self.settings.settle_ms() };
+            cluster.elapsed(one.changed_at, self.now) < wait
         };
         if let Some(cause) = outage(cluster, &|one| is_away(one) && !is_starting(one)) {
             let message = format!(

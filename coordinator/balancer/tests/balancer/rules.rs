@@ -261,9 +261,11 @@ fn starting_brokers_delay_repairs_but_are_no_outage() {
     cluster.brokers[2].liveness = Liveness::Down;
     cluster.brokers[5].liveness = Liveness::Unreachable;
     assert_waits(&cluster, BlockerKind::Outage);
-    cluster.brokers[5].changed_at = NOW - 60_000;
-    assert_waits(&cluster, BlockerKind::BrokerAway);
-    assert!(next(&cluster).blockers.iter().all(|blocker| !blocker.kind.needs_operator()));
+    for (liveness, time) in [(Liveness::Down, 1_000), (Liveness::Unreachable, 60_000)] {
+        (cluster.brokers[5].liveness, cluster.brokers[5].changed_at) = (liveness, NOW - time);
+        assert_waits(&cluster, BlockerKind::BrokerAway);
+        assert!(next(&cluster).blockers.iter().all(|blocker| !blocker.kind.needs_operator()));
+    }
 }
 
 fn break_disk(broker: &mut Broker, fault: DiskFault, since: Millis) {
