@@ -19,6 +19,10 @@ use ottla_replication::raft::{GroupId, ReplicaId};
 
 use crate::{Balancer, planner_time};
 
+// The planner admits as many moves as the throttle can serve.
+const _: () =
+    assert!(ottla_balancer::MOVE_RATE_MIN == ottla_broker_cluster::throttle::MOVE_RATE_MIN);
+
 /// The most changes in one batch of the metadata log, and the most transfers in one round.
 const BATCH_MAX: usize = 1_000;
 /// Further steps of one batch are counted by reason.

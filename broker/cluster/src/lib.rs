@@ -37,7 +37,7 @@ pub mod replica_directories;
 pub mod request_handler;
 mod restored;
 pub mod start;
-mod throttle;
+pub mod throttle;
 pub mod token_expiry;
 pub mod topic_loader;
 pub mod unclean_election;

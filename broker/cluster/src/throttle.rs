@@ -20,8 +20,7 @@ const FOLLOWERS: &str = "follower.replication.throttled.replicas";
 /// A repair gets this many times the bandwidth of another move into the same broker.
 const REPAIR_WEIGHT: u64 = 10;
 /// At a lower rate, the connection for a snapshot would be closed as idle between two chunks.
-/// The planner has the same constant.
-const MOVE_RATE_MIN: u64 = 16 << 10;
+pub const MOVE_RATE_MIN: u64 = 16 << 10;
 
 /// Applies the throttle configs of the image.
 pub(crate) fn apply(cluster: &Cluster, image: &MetadataImage) {

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use ottla_balancer::admin::{Rebalance, Request, Response};
-use ottla_balancer::{Action, Liveness, Mode, Plan, Step};
+use ottla_balancer::{Action, BlockerKind, Liveness, Mode, Plan, Step};
 use ottla_client::{Client, replicas};
 use serde_json::{Value, json};
 
@@ -54,12 +54,13 @@ pub(super) async fn run(
     if cluster.mode == Mode::On && !scope.exclude_brokers.is_empty() {
         notes.push("warning: balancing refills excluded brokers; see `ottla broker remove`".into());
     }
-    let request = if args.apply { Request::Apply(scope) } else { Request::Preview(scope) };
-    let (plan, hidden) = match balancer::send(client, &request).await? {
-        Some(Response::Plan { plan, hidden }) => (plan, hidden),
-        Some(_) => return Err(balancer::bad_response()),
-        None => return Ok(None),
+    let wait = context.wait(args.wait);
+    let planned = if args.apply {
+        apply(client, scope, wait).await?
+    } else {
+        request_plan(client, Request::Preview(scope)).await?
     };
+    let Some((plan, hidden)) = planned else { return Ok(None) };
     // Scripts read TSV by position, so it has the same columns on every cluster.
     let columns = if context.format == Format::Tsv { PLAN_COLUMNS } else { COLUMNS };
     let items = plan.steps.iter().filter_map(item).collect();
@@ -81,8 +82,51 @@ pub(super) async fn run(
     } else if cluster.mode != Mode::On {
         report = report.note("after the moves, `ottla partition elect` elects the new leaders");
     }
-    report.errors.extend(wait_for_moves(client, context.wait(args.wait), &plan).await.err());
+    report.errors.extend(wait_for_moves(client, wait, &plan).await.err());
+    if args.apply && has_deferred_moves(&plan) {
+        let failure = Failure::item("rebalance", "INCOMPLETE", "some moves have not started");
+        report.errors.push(failure.fix("with --wait, they start as the others finish"));
+    }
     Ok(Some(report))
+}
+
+/// Returns the plan and the number of its hidden steps.
+async fn request_plan(client: &Client, request: Request) -> Result<Option<(Plan, usize)>, Failure> {
+    match balancer::send(client, &request).await? {
+        Some(Response::Plan { plan, hidden }) => Ok(Some((plan, hidden))),
+        Some(_) => Err(balancer::bad_response()),
+        None => Ok(None),
+    }
+}
+
+fn has_deferred_moves(plan: &Plan) -> bool {
+    plan.blockers.iter().any(|blocker| blocker.kind == BlockerKind::Queued)
+}
+
+/// The cluster starts only the moves that fit at once. With `--wait`, the others follow in further rounds.
+async fn apply(
+    client: &Client,
+    mut scope: Rebalance,
+    wait: Wait,
+) -> Result<Option<(Plan, usize)>, Failure> {
+    let (mut all, mut all_hidden, mut is_first) = (Plan::default(), 0, true);
+    loop {
+        let Some((plan, hidden)) = request_plan(client, Request::Apply(scope.clone())).await?
+        else {
+            return Ok(None);
+        };
+        let started = plan.steps.len() + hidden;
+        all.steps.extend(plan.steps);
+        (all.blockers, all_hidden) = (plan.blockers, all_hidden + hidden);
+        // The first round may start nothing because an earlier command's moves are running.
+        let can_continue = matches!(wait, Wait::Until(_)) && (started > 0 || is_first);
+        if !can_continue || !has_deferred_moves(&all) {
+            return Ok(Some((all, all_hidden)));
+        }
+        wait_for_moves(client, wait, &all).await?;
+        scope.max_moves = scope.max_moves.map(|most| most.saturating_sub(started));
+        is_first = false;
+    }
 }
 
 fn item(step: &Step) -> Option<Value> {

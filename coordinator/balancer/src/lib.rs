@@ -44,4 +44,4 @@ pub use preview::preview;
 pub use reason::{Reason, ReasonKind};
 pub use removal::{RemovalError, check_removal};
 pub use report::{BrokerReport, MoveReport, Report, Risk, RiskKind, Severity};
-pub use settings::{Mode, Settings};
+pub use settings::{MOVE_RATE_MIN, Mode, Settings};

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::Millis;
 
 /// The bytes per second that the brokers' throttle gives each move at least.
-pub(crate) const MOVE_RATE_MIN: u64 = 16 << 10;
+pub const MOVE_RATE_MIN: u64 = 16 << 10;
 
 /// `ottla.balance`. Brokers that are leaving or in maintenance are served in every mode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

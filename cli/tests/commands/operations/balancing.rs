@@ -122,3 +122,22 @@ fn a_partition_accepts_writes_while_it_waits_for_a_second_replica() {
     let repeated = "partition move t --to 1,3 --wait --timeout 2s";
     run_until(&cluster, repeated, |output| output.err.contains("still moving"));
 }
+
+#[test]
+fn a_rebalance_that_needs_several_rounds_succeeds_only_when_it_has_run_them() {
+    // This rate admits one move into a broker at a time.
+    let builder = three_brokers().config("ottla.balance.bytes.per.second", "16384");
+    let cluster = builder.start_blocking().unwrap();
+    await_success(&cluster, "topic create t --assignment 1:1:1:1:1:1:1:1:1");
+    for partition in 0..9 {
+        cluster.produce("t", partition, &[(b"k", b"v")]).unwrap();
+    }
+    run_until(&cluster, "partition rebalance --format tsv", |output| {
+        output.out.lines().count() == 6
+    });
+    let partial = ottla(&cluster, "partition rebalance --apply");
+    assert!(partial.code == 1 && partial.err.contains("INCOMPLETE"), "{}", partial.err);
+    let rest = ottla(&cluster, "partition rebalance --apply --wait --timeout 60s");
+    assert_eq!(rest.code, 0, "{}", rest.err);
+    assert!(items(&cluster, "broker list").iter().all(|broker| broker["replicas"] == 3));
+}
