@@ -16,6 +16,7 @@
 
 pub mod admin;
 mod admission;
+mod busy_links;
 mod cluster;
 mod health;
 mod leaderless;

@@ -109,6 +109,7 @@ risk_kinds! {
     VoterRackMajority = "voter_rack_majority",
     MissingRack = "missing_rack",
     DiskFilling = "disk_filling",
+    DiskFault = "disk_fault",
     StaleBackup = "stale_backup",
     LongMaintenance = "long_maintenance",
     MoveStalled = "move_stalled",

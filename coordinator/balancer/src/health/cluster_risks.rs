@@ -2,7 +2,7 @@
 
 use super::context::Context;
 use super::fixes::{Fix, Problem};
-use crate::cluster::{Broker, BrokerState, Liveness, Millis};
+use crate::cluster::{Broker, BrokerState, DiskFault, Liveness, Millis};
 use crate::plan::{Blocker, BlockerKind};
 use crate::report::{Report, Risk, RiskKind, Severity};
 use crate::text;
@@ -14,7 +14,7 @@ pub(super) fn find(context: &Context<'_>, report: &Report) -> Vec<Risk> {
     for row in &report.brokers {
         let Some(broker) = context.broker(row.id) else { continue };
         if row.state != BrokerState::Leaving || row.replicas > 0 || row.voter {
-            let checks = [absence, filling_disk, long_maintenance, missing_rack];
+            let checks = [absence, disk_fault, filling_disk, long_maintenance, missing_rack];
             let found = checks.iter().filter_map(|check| check(context, broker));
             risks.extend(found.map(|risk| Risk { broker: Some(broker.id), ..risk }));
         }
@@ -41,6 +41,9 @@ fn stalled_moves(report: &Report) -> Option<Risk> {
 
 fn blocked(context: &Context<'_>, blocker: &Blocker) -> Option<Risk> {
     let start = || Fix::start(context, context.cluster.staying().map(|broker| broker.id));
+    let elect = || {
+        Fix::new("see what an unclean election loses", "ottla partition elect --unclean --dry-run")
+    };
     let fix = match blocker.kind {
         // A missing rack is a risk of its broker.
         kind if kind == BlockerKind::PartialRacks || !kind.needs_operator() => return None,
@@ -49,10 +52,8 @@ fn blocked(context: &Context<'_>, blocker: &Blocker) -> Option<Risk> {
         BlockerKind::NoRoom => {
             Fix::add_broker(context).or("free disk space, raise ottla.balance.disk.percent")
         }
-        _ if blocker.partitions > 0 => start().unwrap_or_else(|| {
-            let command = "ottla partition elect --unclean --dry-run";
-            Fix::new("see what an unclean election loses", command)
-        }),
+        BlockerKind::NoLeader => elect(),
+        _ if blocker.partitions > 0 => start().unwrap_or_else(elect),
         _ => start().unwrap_or_else(|| Fix::new("check the links between them", "ottla doctor")),
     };
     // The blocker's own advice follows its last semicolon.
@@ -86,6 +87,17 @@ fn absence(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
         _ => (Severity::Warning, start),
     };
     Some(Risk { severity, ..problem("down").with(fix) })
+}
+
+fn disk_fault(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
+    let state = match broker.disk_fault.filter(|_| !context.is_down(broker.id))? {
+        DiskFault::Failed => "offline",
+        DiskFault::Hanging => "hanging",
+    };
+    let time = text::duration(context.elapsed(broker.disk_fault_since));
+    let message = format!("a log directory has been {state} for at least {time}");
+    let risk = about(broker, RiskKind::DiskFault, message).with(Fix::replace_disk());
+    Some(Risk { severity: Severity::Error, ..risk })
 }
 
 fn filling_disk(context: &Context<'_>, broker: &Broker) -> Option<Risk> {

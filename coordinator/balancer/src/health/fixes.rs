@@ -70,6 +70,10 @@ impl Fix {
         (!down.is_empty()).then(|| Self::new(advice, SERVE))
     }
 
+    pub(super) fn replace_disk() -> Self {
+        Self::new("stop the broker, repair or replace the disk, and start it", SERVE)
+    }
+
     pub(super) fn set_rack() -> Self {
         Self::new("restart it with its rack", format!("{SERVE} --set broker.rack=RACK"))
     }

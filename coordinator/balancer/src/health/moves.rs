@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::context::Context;
+use crate::busy_links::BusyLinks;
 use crate::cluster::{BrokerId, Millis, Partition, Reassignment, majority};
 use crate::plan::BlockerKind;
 use crate::report::{MoveReport, Report};
@@ -13,13 +14,16 @@ const MAX_LISTED_MOVES: usize = 200;
 pub(super) fn describe(context: &Context<'_>, report: &mut Report) {
     let mut moves = Vec::new();
     let mut incoming: BTreeMap<BrokerId, Vec<u64>> = BTreeMap::new();
+    let busy = BusyLinks::new(context.cluster, |moving| {
+        context.elapsed(moving.progressed_at) < context.settings.stall_ms()
+    });
     for (topic, partition) in context.cluster.partitions() {
         let Some(moving) = &partition.reassignment else { continue };
         for id in &moving.adding {
             incoming.entry(*id).or_default().push(partition.bytes_left());
             report.bytes_left = report.bytes_left.saturating_add(partition.bytes_left());
         }
-        moves.push((topic, partition, moving, stall(context, partition, moving)));
+        moves.push((topic, partition, moving, stall(context, &busy, partition, moving)));
     }
     // Moves into one broker share its rate equally, so each of the others copies at most `bytes` meanwhile.
     let time = |id: &BrokerId, bytes: u64| -> Option<Millis> {
@@ -58,7 +62,12 @@ pub(super) fn describe(context: &Context<'_>, report: &mut Report) {
     }
 }
 
-fn stall(context: &Context<'_>, partition: &Partition, moving: &Reassignment) -> Option<String> {
+fn stall(
+    context: &Context<'_>,
+    busy: &BusyLinks,
+    partition: &Partition,
+    moving: &Reassignment,
+) -> Option<String> {
     if let Some(id) = moving.adding.iter().find(|id| !context.is_up(**id)) {
         return Some(format!("broker {id}, which gets the new replica, is away"));
     }
@@ -68,7 +77,7 @@ fn stall(context: &Context<'_>, partition: &Partition, moving: &Reassignment) ->
         return Some("no majority of the replicas is up".to_owned());
     }
     let idle = context.elapsed(moving.progressed_at);
-    if idle < context.settings.stall_ms() {
+    if idle < context.settings.stall_ms() || busy.is_queued(partition, moving) {
         return None;
     }
     let is_full = |id: &&BrokerId| {

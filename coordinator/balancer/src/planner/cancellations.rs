@@ -1,39 +1,23 @@
 //! Cancels the balancer's own moves that can no longer finish. A later plan chooses a target again.
 
-use std::collections::BTreeSet;
-
 use super::draft::Draft;
 use super::layout::Group;
 use super::targets;
-use crate::cluster::{BrokerId, Reassignment};
+use crate::busy_links::BusyLinks;
+use crate::cluster::Reassignment;
 use crate::plan::Action;
 use crate::reason::{Reason, ReasonKind};
 
 /// A move is cancelled after this many times [`crate::Settings::stall_ms`] without progress.
 const STALL_PERIODS: u64 = 5;
 
-/// Pairs of a leader and a broker to which it copies a replica.
-type Links = BTreeSet<(Option<BrokerId>, BrokerId)>;
-
 fn is_stalled(draft: &Draft<'_>, moving: &Reassignment) -> bool {
     let timeout = draft.conditions.settings.stall_ms().saturating_mul(STALL_PERIODS);
     draft.conditions.remaining(moving.progressed_at, timeout) == 0
 }
 
-/// A leader sends only a few snapshots to a broker at a time, so other moves on these links may be queued.
-fn busy_links(draft: &Draft<'_>) -> Links {
-    let mut links = Links::new();
-    for group in &draft.layout.groups {
-        let Some(moving) = &group.partition.reassignment else { continue };
-        if moving.copied_bytes > 0 && !is_stalled(draft, moving) {
-            links.extend(moving.adding.iter().map(|id| (group.partition.leader, *id)));
-        }
-    }
-    links
-}
-
 pub(super) fn cancel(draft: &mut Draft<'_>) {
-    let busy = busy_links(draft);
+    let busy = BusyLinks::new(draft.conditions.cluster, |moving| !is_stalled(draft, moving));
     for at in 0..draft.layout.groups.len() {
         if let Some(reason) = reason_to_cancel(draft, &draft.layout.groups[at], &busy) {
             let (topic, partition) = draft.name(at);
@@ -42,7 +26,7 @@ pub(super) fn cancel(draft: &mut Draft<'_>) {
     }
 }
 
-fn reason_to_cancel(draft: &Draft<'_>, group: &Group<'_>, busy: &Links) -> Option<Reason> {
+fn reason_to_cancel(draft: &Draft<'_>, group: &Group<'_>, busy: &BusyLinks) -> Option<Reason> {
     let moving = group.partition.reassignment.as_ref()?;
     let started_for = moving.reason?.kind;
     // The old replicas must be able to go on alone.
@@ -69,8 +53,6 @@ fn reason_to_cancel(draft: &Draft<'_>, group: &Group<'_>, busy: &Links) -> Optio
         yields_to_repairs |=
             !started_for.is_repair() && draft.budget.is_repairing(draft.layout.position(id)?);
     }
-    let is_queued = moving.copied_bytes == 0
-        && moving.adding.iter().any(|id| busy.contains(&(group.partition.leader, *id)));
-    let stalled = is_stalled(draft, moving) && !is_queued;
+    let stalled = is_stalled(draft, moving) && !busy.is_queued(group.partition, moving);
     (stalled && !yields_to_repairs).then_some(Reason { kind: ReasonKind::Stalled, broker: None })
 }

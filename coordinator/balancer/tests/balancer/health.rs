@@ -47,6 +47,9 @@ fn every_risk_is_found_and_has_its_fix() {
         one.brokers[3].rack = None
     });
     check(DiskFilling, enable, |one| fill(one, 0, 81));
+    check(DiskFault, "serve -c server.properties", |one| {
+        one.brokers[0].disk_fault = Some(ottla_balancer::DiskFault::Failed)
+    });
     check(StaleBackup, "cluster backup", |one| one.backup = Some(Backup::default()));
     check(LongMaintenance, "broker resume 1", |one| {
         one.brokers[1].state = BrokerState::Maintenance
@@ -144,4 +147,14 @@ fn a_fix_is_one_that_this_cluster_can_carry_out() {
     assert_eq!(command(RiskKind::BrokerAbsent), Some(start));
     assert_eq!(command(RiskKind::UnderReplicated), Some(start));
     assert_eq!(command(RiskKind::DiskFilling), Some(&*format!("{start} --set node.id=3")));
+}
+
+#[test]
+fn a_move_that_waits_behind_another_is_not_stalled() {
+    let mut cluster = cluster("--", &[&[0], &[0]]);
+    partitions_mut(&mut cluster).for_each(|one| begin_move(one, &[1], None, 0));
+    assert_eq!(health(&cluster).moves_stalled, 2);
+    let moving = first(&mut cluster).reassignment.as_mut().unwrap();
+    (moving.copied_bytes, moving.progressed_at) = (1, NOW);
+    assert_eq!(health(&cluster).moves_stalled, 0);
 }
