@@ -5,8 +5,7 @@ use crate::plan::{Blocker, BlockerKind};
 use crate::settings::Settings;
 use crate::text;
 
-pub(crate) const EXPLANATION: &str =
-    "there is no leader; if a replica's disk was emptied, run `ottla partition elect --unclean`";
+pub(crate) const EXPLANATION: &str = "there is no leader; if a replica's disk was emptied, run `ottla partition elect --unclean TOPIC`";
 
 /// Adds a partition's name to each [`BlockerKind::NoLeader`]. Topics that `visible` rejects are not named.
 pub fn name_leaderless(

@@ -42,7 +42,10 @@ fn stalled_moves(report: &Report) -> Option<Risk> {
 fn blocked(context: &Context<'_>, blocker: &Blocker) -> Option<Risk> {
     let start = || Fix::start(context, context.cluster.staying().map(|broker| broker.id));
     let elect = || {
-        Fix::new("see what an unclean election loses", "ottla partition elect --unclean --dry-run")
+        Fix::new(
+            "see what an unclean election loses",
+            "ottla partition elect --unclean --dry-run '*'",
+        )
     };
     let fix = match blocker.kind {
         // A missing rack is a risk of its broker.
