@@ -12,6 +12,7 @@ mod group_log;
 pub mod journal;
 mod leadership_transfer;
 mod log_store;
+mod lost_entries;
 mod membership;
 mod partition_link;
 mod proposer;

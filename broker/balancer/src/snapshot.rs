@@ -217,6 +217,7 @@ impl<'a> Sources<'a> {
     fn partition(&self, id: GroupId, state: &PartitionImage, history: &mut History) -> Partition {
         let mut view = self.parts.leaders.view(id.topic, id.partition, state);
         let led = view.leader.and_then(|node| self.replica(id, node));
+        view.isr.retain(|node| self.replica(id, *node).is_none_or(|replica| !replica.lacks_vote));
         if self.purpose == Purpose::Stopping {
             view.isr.retain(|node| {
                 self.statuses

@@ -51,6 +51,9 @@ pub(crate) struct NodeStatus {
 pub(crate) struct ReplicaStatus {
     pub(crate) size: u64,
     pub(crate) appended: u64,
+    /// It lost entries, and cannot vote yet. Its leader may count it as in sync.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) lacks_vote: bool,
     /// From the leader: the followers that lack committed records. The ISR keeps them for a while.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) lagging: Vec<i32>,
@@ -112,7 +115,9 @@ impl NodeStatus {
             }
             for partition in &directory.partitions {
                 let Some((size, appended)) = partition.size_and_appended_bytes() else { continue };
-                let replica = ReplicaStatus { size, appended, ..ReplicaStatus::default() };
+                let lacks_vote = partition.group().is_some_and(|group| !group.may_vote());
+                let replica =
+                    ReplicaStatus { size, appended, lacks_vote, ..ReplicaStatus::default() };
                 let topic = status.replicas.entry(partition.topic_id().as_u128()).or_default();
                 topic.insert(partition.name().partition.0, replica);
             }

@@ -16,8 +16,8 @@ use crate::controller::ControllerService;
 use crate::leaders::Leaders;
 use crate::request_handler::{RequestHandler, ResponseFuture, control_error};
 use crate::{
-    BALANCER_REQUEST, BROKER_REQUEST, COMMAND, Cluster, FORWARD, NODE_STATUS, REPLICA_STATUS,
-    SCHEMA_REGISTRY, TRANSFER, groups, unclean_election,
+    BALANCER_REQUEST, BROKER_REQUEST, COMMAND, Cluster, FORWARD, LAST_ENTRY, NODE_STATUS,
+    REPLICA_STATUS, SCHEMA_REGISTRY, TRANSFER, groups, unclean_election,
 };
 
 /// The handlers of control calls. The references are weak, because the peer links hold them and must not keep
@@ -87,6 +87,7 @@ impl ControlHandlers {
                 NODE_STATUS | BALANCER_REQUEST => requests.handle_balancer_call(kind, body).await,
                 COMMAND => controller.serve(from, &body).await,
                 TRANSFER => groups::serve_transfer(&cluster, &body).await,
+                LAST_ENTRY => groups::lost_entries::serve(&cluster, &body),
                 REPLICA_STATUS => unclean_election::serve(&cluster, &leaders.image(), &body),
                 ControlKind(other) => {
                     let text = format!("a call of kind {other} is not known to this version");

@@ -5,6 +5,7 @@
 //! The replicas assigned when the partition was created initialize the group's voters. The leader adds any
 //! later replica, whether on a new disk or from a reassignment.
 
+pub mod lost_entries;
 mod members;
 mod transfers;
 
@@ -106,6 +107,7 @@ pub struct LocalGroups {
     settings: GroupSettings,
     parts: OnceLock<(Arc<Peers>, Arc<Replicas>)>,
     slots: Mutex<BTreeMap<GroupId, Arc<Slot>>>,
+    started_without_vote: tokio::sync::Notify,
 }
 
 impl std::fmt::Debug for LocalGroups {
@@ -128,6 +130,7 @@ impl LocalGroups {
             settings,
             parts: OnceLock::new(),
             slots: Mutex::default(),
+            started_without_vote: tokio::sync::Notify::new(),
         })
     }
 
@@ -224,6 +227,9 @@ impl LocalGroups {
             Ok(group) => {
                 group.set_preference(slot.spec.lock().preference.clone());
                 *slot.group.lock() = Some(Arc::clone(&group));
+                if !group.may_vote() {
+                    self.started_without_vote.notify_one();
+                }
                 self.registry.insert(id, Arc::clone(&group) as _);
                 // Last, so that the driver already knows the group if it is notified of an early failure.
                 notify_driver_of_changes(&group, &self.registry);

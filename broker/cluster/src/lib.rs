@@ -70,6 +70,8 @@ pub const BROKER_REQUEST: ControlKind = ControlKind(5);
 pub const NODE_STATUS: ControlKind = ControlKind(6);
 /// Carries an operator's request to the balancer on the active controller.
 pub const BALANCER_REQUEST: ControlKind = ControlKind(7);
+/// Queries a leader's last entry for a replica that lost entries.
+pub(crate) const LAST_ENTRY: ControlKind = ControlKind(8);
 /// Carries a schema registry's call to the leader of `_schemas`.
 pub const SCHEMA_REGISTRY: ControlKind = ControlKind(16);
 

@@ -7,6 +7,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use ottla_replication::raft::GroupId;
+
 use crate::leaders::Leaders;
 
 /// Remembers that the replicas have caught up. Later lag does not make a broker unready: under a heavy load
@@ -46,7 +48,11 @@ impl CatchUp {
                 // During an election the last ISR counts.
                 let alive =
                     partition.replicas.iter().filter(|node| cluster.is_alive(**node)).count();
-                if alive * 2 > partition.replicas.len() && !view.isr.contains(&me) {
+                // The leader does not know that a replica which lost entries cannot vote yet.
+                let group = cluster.groups.get(&GroupId { topic: topic.id, partition: index });
+                let lacks_vote =
+                    view.leader.is_some() && group.is_some_and(|group| !group.may_vote());
+                if alive * 2 > partition.replicas.len() && (lacks_vote || !view.isr.contains(&me)) {
                     return false;
                 }
                 all_have_leaders &= view.leader.is_some();

@@ -301,6 +301,11 @@ fn spawn_cluster_tasks(layers: &Layers, cluster: &Arc<Cluster>, tasks: &mut Join
         Arc::clone(clock),
         stopping.clone(),
     )));
+    tasks.spawn(movable(groups::lost_entries::run(
+        Arc::clone(cluster),
+        Arc::clone(clock),
+        stopping.clone(),
+    )));
     let leaderships = cluster.peers.leaderships().subscribe();
     let groups_here = Arc::clone(layers.groups.runtime());
     tasks.spawn(movable(groups_here.follow_leadership(leaderships.clone(), stopping.clone())));

@@ -195,6 +195,7 @@ pub struct Group {
     /// Until this time a leader may hold a lease that this replica granted before its restart.
     pub(super) restart_lease_end: MonoTime,
     pub(super) runtime: tokio::runtime::Handle,
+    pub(super) is_stopped: crate::executor::lock::Mutex<bool>,
 }
 
 impl std::fmt::Debug for Group {
@@ -265,6 +266,7 @@ impl Group {
             lease,
             restart_lease_end,
             runtime,
+            is_stopped: crate::executor::lock::Mutex::new(false),
         });
         group.log.partition.set_group(&group);
         Ok(group)
@@ -536,6 +538,7 @@ impl Group {
 
     /// Stops the instance. All durable state is available when the group is restarted.
     pub async fn stop(&self) {
+        *self.is_stopped.lock() = true;
         self.proposer.close();
         if let Err(error) = self.raft.shutdown().await {
             tracing::debug!(group = %self.id(), %error, "the Raft instance had already stopped");
@@ -582,14 +585,15 @@ impl Group {
         Some(VoteResponse::new(vote, last, false))
     }
 
-    /// Whether this replica has all entries that it ever acknowledged, and so may lead.
-    pub(super) fn may_lead(&self) -> bool {
+    /// Whether this replica has all entries that it ever acknowledged, and so may vote and lead.
+    #[must_use]
+    pub fn may_vote(&self) -> bool {
         self.log.may_vote()
     }
 
     /// Whether this replica may campaign on its own, without a leadership transfer.
     pub(super) fn may_campaign(&self) -> bool {
-        self.may_lead() && self.restart_lease_left().is_zero() && !self.disk.hangs()
+        self.may_vote() && self.restart_lease_left().is_zero() && !self.disk.hangs()
     }
 
     /// Purges the entries whose records all lie below `offset`, provided that they are applied. A follower

@@ -12,6 +12,7 @@ mod follower_append;
 pub(super) mod install_marker;
 mod leadership;
 mod recovery;
+mod voting;
 
 use std::collections::VecDeque;
 use std::io;
@@ -120,7 +121,7 @@ pub(crate) struct GroupLog {
     /// The snapshot that was built last.
     pub(super) last_snapshot: Mutex<Option<(Point, StoredMembership)>>,
     /// This replica may have lost acknowledged entries of terms up to this one.
-    lost_term: Option<u64>,
+    lost_term: Mutex<Option<u64>>,
     /// This replica had acknowledged entries up to this point before it was removed and added again.
     removed_at: Option<Point>,
     /// The journal position of the newest entry without a batch.
@@ -221,7 +222,7 @@ impl GroupLog {
             announce_lock: Mutex::default(),
             snapshot_target: Mutex::new(None),
             last_snapshot: Mutex::new(None),
-            lost_term: records.lost_term,
+            lost_term: Mutex::new(records.lost_term),
             removed_at: records.removed_at,
             last_recordless: Mutex::default(),
             failure: Mutex::new(None),
@@ -580,19 +581,6 @@ impl GroupLog {
                 tracing::debug!(group = %self.id, %error, "cannot write the recovery point to the journal");
             }
         }
-    }
-
-    /// Whether this replica has all entries that it ever acknowledged.
-    pub(super) fn may_vote(&self) -> bool {
-        let last = self.map.lock().last();
-        let later = |term| last.is_some_and(|last| last.term > term);
-        let has_reached = |left: Point| {
-            last.is_some_and(|last| {
-                last.term == left.term && last.index >= left.index && last.end >= left.end
-            })
-        };
-        self.lost_term.is_none_or(later)
-            && self.removed_at.is_none_or(|left| later(left.term) || has_reached(left))
     }
 
     /// Removes the entries from `first` on. Durable on return.

@@ -286,7 +286,7 @@ impl Group {
             log_end: marks.log_end,
             committed: marks.high_watermark,
             epoch: self.leadership().epoch,
-            is_complete: self.may_lead(),
+            is_complete: self.may_vote(),
             voters: self.membership().voter_ids().collect(),
         }
     }

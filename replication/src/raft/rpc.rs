@@ -133,7 +133,7 @@ impl GroupRpc for Group {
         &self,
         request: TransferLeaderRequest<TypeConfig>,
     ) -> GroupFuture<TransferLeaderResponse<TypeConfig>> {
-        if !self.may_lead() {
+        if !self.may_vote() {
             let fault = fault("this replica has to get back what it lost before it may lead");
             return Box::pin(std::future::ready(Err(fault)));
         }

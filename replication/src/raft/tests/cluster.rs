@@ -324,7 +324,12 @@ impl Cluster {
         for step in CloseStep::ALL {
             running.partition.close_step(step, self.now()).unwrap();
         }
-        running.tasks.iter().for_each(JoinHandle::abort);
+        // The instance's last task still writes a hint. That must not happen after the next start has opened
+        // the journal, as it could not after a process's exit.
+        for task in running.tasks {
+            task.abort();
+            let _cancelled = task.await;
+        }
     }
 
     pub(super) fn is_up(&self, node: usize) -> bool {

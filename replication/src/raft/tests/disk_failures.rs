@@ -189,9 +189,20 @@ async fn recover_lost_directory(seed: u64, retained: Option<u64>) {
     cluster.stop(lost).await;
     delete_partition_dir(&cluster, lost);
     cluster.start(lost).await.unwrap();
-    assert!(!cluster.group(lost).may_lead(), "it forgot what it acknowledged");
+    let target = cluster.group(leader).last_entry_as_leader().unwrap();
+    cluster.group(lost).regain_vote(target).unwrap();
+    assert!(!cluster.group(lost).may_vote(), "it forgot what it acknowledged");
     cluster.produce(leader, "more").await;
     cluster.converge().await;
+    assert_eq!(cluster.group(lost).last_entry_as_leader(), None);
+    // Simulated time, in which the replica flushes.
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    cluster.group(lost).regain_vote(target).unwrap();
+    cluster.stop(lost).await;
+    cluster.crash(leader);
+    cluster.start(lost).await.unwrap();
+    assert!(cluster.group(lost).may_vote(), "it has everything again, in the same term");
+    assert_ne!(cluster.leader().await, leader);
 }
 
 #[test]
@@ -264,10 +275,10 @@ fn a_replica_that_was_removed_comes_back_to_the_same_directory() {
         cluster.produce(leader, "meanwhile").await;
         cluster.start(removed).await.unwrap();
         assert_eq!(cluster.partition(removed).log_end(), Offset::ZERO, "the log of another time");
-        assert!(!cluster.group(removed).may_lead(), "it forgot what it acknowledged");
+        assert!(!cluster.group(removed).may_vote(), "it forgot what it acknowledged");
         group.add_learner(cluster.nodes[removed].id).await.unwrap();
         cluster.converge().await;
-        assert!(cluster.group(removed).may_lead(), "it has it all again, in the same term");
+        assert!(cluster.group(removed).may_vote(), "it has it all again, in the same term");
         let all: BTreeSet<_> = cluster.nodes.iter().map(|node| node.id).collect();
         group.change_voters(all).await.unwrap();
         cluster.produce(leader, "more").await;

@@ -306,7 +306,7 @@ async fn power_cut_at(call: u64) -> bool {
     }
     cluster.crash(lagging);
     cluster.start(lagging).await.unwrap_or_else(|error| panic!("call {call}: {error}"));
-    assert!(cluster.group(lagging).may_lead(), "call {call}: it takes the log for a damaged one");
+    assert!(cluster.group(lagging).may_vote(), "call {call}: it takes the log for a damaged one");
     let leader = cluster.leader().await;
     fill(&cluster, leader, 1).await;
     cluster.converge().await;

@@ -8,7 +8,7 @@ use ottla_harness::TestCluster;
 use ottla_integration::group::{
     JOIN_GROUP, Member, REBALANCE_IN_PROGRESS, UNKNOWN_MEMBER_ID, coordinator_of, two_members,
 };
-use ottla_integration::{assert_served, init_logging, start_with_retries, wait_until};
+use ottla_integration::{assert_served, http, init_logging, start_with_retries, wait_until};
 use serde_json::{Value, json};
 
 async fn three_brokers() -> TestCluster {
@@ -72,6 +72,28 @@ async fn acknowledged_records_survive_the_loss_of_the_leader() {
     cluster.produce("t", 0, &[(b"k", b"c")]).await.unwrap();
     wait_until_in_sync(&cluster, "t");
     assert_eq!(values(&cluster, "t").await, ["a", "b", "c"]);
+}
+
+#[tokio::test]
+async fn a_replica_that_lost_its_log_helps_to_replace_the_leader_once_it_is_ready() {
+    init_logging();
+    let builder =
+        TestCluster::builder().brokers(3).disk().config("ottla.http.listener", "127.0.0.1:0");
+    let mut cluster = builder.topic_with("t", |topic| topic.replicas(3)).start().await.unwrap();
+    cluster.produce("t", 0, &[(b"k", b"a")]).await.unwrap();
+    wait_until_in_sync(&cluster, "t");
+    let leader = cluster.leader("t", 0).await.unwrap();
+    let follower = other_than(&cluster, &[leader]);
+    cluster.stop_node(follower);
+    std::fs::remove_dir_all(cluster.data_dir_of(follower).join("t-0")).unwrap();
+    cluster.start_node(follower).await.unwrap();
+    wait_until("the follower to be ready", || {
+        let response = http::get(cluster.http_address_of(follower)?, "/readyz");
+        response.starts_with("HTTP/1.1 200").then_some(())
+    });
+    cluster.kill(leader);
+    cluster.produce("t", 0, &[(b"k", b"b")]).await.unwrap();
+    assert_eq!(values(&cluster, "t").await, ["a", "b"]);
 }
 
 const PRODUCE: i16 = 0;
