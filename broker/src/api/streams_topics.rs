@@ -46,10 +46,8 @@ pub(super) async fn create(ctx: &RequestContext, heartbeat: &mut StreamsReply) {
 /// The topics that the client may not create.
 fn unauthorized_topics(ctx: &RequestContext, topics: &[InternalTopic]) -> Option<String> {
     let permissions = ctx.permissions()?;
-    if permissions.may_cluster(Operation::Create) {
-        return None;
-    }
-    let is_allowed = |topic: &&InternalTopic| permissions.may_topic(Operation::Create, &topic.name);
+    let is_allowed =
+        |topic: &&InternalTopic| permissions.may_cluster_or_topic(Operation::Create, &topic.name);
     let denied: Vec<&str> =
         topics.iter().filter(|topic| !is_allowed(topic)).map(|topic| &*topic.name).collect();
     (!denied.is_empty()).then(|| denied.join(", "))

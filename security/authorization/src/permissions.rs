@@ -165,6 +165,37 @@ impl Permissions {
         self.may(operation, ResourceKind::Cluster, CLUSTER_NAME)
     }
 
+    /// Checks a cluster permission that the request can do without. Its absence is not audited as a denial.
+    pub(crate) fn has_optional_cluster(&self, operation: Operation) -> bool {
+        self.decide(operation, ResourceKind::Cluster, CLUSTER_NAME, None)
+            && self.may_cluster(operation)
+    }
+
+    /// Whether the operation is allowed on the cluster or else on the topic. Either way the audit log names
+    /// the topic.
+    #[must_use]
+    pub fn may_cluster_or_topic(&self, operation: Operation, name: &str) -> bool {
+        if !self.has_optional_cluster(operation) {
+            return self.may_topic(operation, name);
+        }
+        self.audit_topic(operation, name, (operation, ResourceKind::Cluster, CLUSTER_NAME));
+        true
+    }
+
+    /// Audits an operation on a topic that another permission decided. The decision is not cached, because it
+    /// holds for one API only: Delete on the cluster allows DeleteTopics, but not DeleteRecords.
+    pub(crate) fn audit_topic(
+        &self,
+        operation: Operation,
+        topic: &str,
+        (checked, resource, name): (Operation, ResourceKind, &str),
+    ) {
+        let Some(audit) = self.audit.as_ref().filter(|_| !self.skips_checks) else { return };
+        let verdict = self.authorizer.authorize(&self.acls, self.query(checked, resource, name));
+        let query = self.query(operation, ResourceKind::Topic, topic);
+        audit.record(&AuditEvent { query, verdict });
+    }
+
     /// Whether the operation is allowed on any resource of this kind.
     #[must_use]
     pub fn may_any(&self, operation: Operation, resource: ResourceKind) -> bool {

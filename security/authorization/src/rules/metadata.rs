@@ -88,8 +88,7 @@ fn is_topic_allowed(
     permissions.may_topic(Operation::Describe, name)
         && (!auto_create
             || !context.topics.would_auto_create(name)
-            || permissions.may_cluster(Operation::Create)
-            || permissions.may_topic(Operation::Create, name))
+            || permissions.may_cluster_or_topic(Operation::Create, name))
 }
 
 impl Authorize for DescribeTopicPartitionsRequest {

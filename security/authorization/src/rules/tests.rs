@@ -32,7 +32,7 @@ use ottla_security::acl::{
 };
 
 use super::*;
-use crate::{AuthzContext, Permissions, TopicLookup, api_keys, authorize};
+use crate::{Audit, AuditEvent, AuthzContext, Permissions, TopicLookup, api_keys, authorize};
 
 const TOPIC_ID: Uuid = Uuid::from_u128(7);
 
@@ -57,6 +57,13 @@ fn one_topic() -> Arc<dyn TopicLookup> {
 }
 
 fn permissions_with(acls: &[(Permission, O, K)]) -> Arc<Permissions> {
+    audited_permissions(acls, None)
+}
+
+fn audited_permissions(
+    acls: &[(Permission, O, K)],
+    audit: Option<Arc<dyn Audit>>,
+) -> Arc<Permissions> {
     let mut set = AclSet::default();
     for (permission, operation, resource) in acls {
         set.insert(Acl {
@@ -70,7 +77,7 @@ fn permissions_with(acls: &[(Permission, O, K)]) -> Arc<Permissions> {
         });
     }
     let ann = Arc::new(Principal::user("ann"));
-    Arc::new(Permissions::new(ann, "::1".to_owned(), Arc::default(), Arc::new(set), None))
+    Arc::new(Permissions::new(ann, "::1".to_owned(), Arc::default(), Arc::new(set), audit))
 }
 
 /// Whether the request passes authorization unchanged.
@@ -416,4 +423,63 @@ fn super_users_bypass_acls() {
         AuthzContext { permissions: &Arc::new(permissions), version: 1, topics: &one_topic() };
     let admitted = authorize(&mut ours::WriteTxnMarkersRequest::default(), &context);
     assert!(matches!(admitted, Authorization::Allowed));
+}
+
+#[derive(Debug, Default)]
+struct AuditLines(parking_lot::Mutex<Vec<String>>);
+
+impl Audit for AuditLines {
+    fn record(&self, AuditEvent { query, verdict }: &AuditEvent<'_>) {
+        self.0.lock().push(format!("{:?} {} {}", query.operation, query.name, verdict.allowed));
+    }
+}
+
+/// The decisions that are audited for a request from a client with these permissions.
+fn audited<R>(request: &R, granted: &[(O, K)]) -> Vec<String>
+where
+    R: Request + Clone + 'static,
+    R::Response: 'static,
+{
+    let acls: Vec<_> =
+        granted.iter().map(|(operation, kind)| (Permission::Allow, *operation, *kind)).collect();
+    let lines = Arc::new(AuditLines::default());
+    let audit: Arc<dyn Audit> = Arc::<AuditLines>::clone(&lines);
+    let permissions = audited_permissions(&acls, Some(audit));
+    let context = AuthzContext { permissions: &permissions, version: 6, topics: &one_topic() };
+    drop(authorize(&mut request.clone(), &context));
+    lines.0.lock().clone()
+}
+
+#[test]
+fn creations_and_deletions_are_audited_with_the_topic_name() {
+    let create = CreatableTopic::default().with_name(topic());
+    let create = kafka::CreateTopicsRequest::default().with_topics(vec![create]);
+    let by_cluster = audited(&create, &[(O::Create, K::Cluster)]);
+    assert_eq!(by_cluster, ["Create kafka-cluster true", "Create x true"]);
+    assert_eq!(audited(&create, &[(O::Create, K::Topic)]), ["Create x true"]);
+    assert_eq!(audited(&create, &[]), ["Create x false"]);
+
+    let by_id = DeleteTopicState::default().with_name(None).with_topic_id(TOPIC_ID);
+    let by_id = kafka::DeleteTopicsRequest::default().with_topics(vec![by_id]);
+    let by_name = kafka::DeleteTopicsRequest::default().with_topic_names(vec![topic()]);
+    for delete in [by_id, by_name] {
+        let by_cluster = audited(&delete, &[(O::Delete, K::Cluster)]);
+        assert_eq!(by_cluster, ["Delete kafka-cluster true", "Delete x true"]);
+        let by_topic = audited(&delete, &[(O::Delete, K::Topic)]);
+        assert_eq!(by_topic, ["Describe x true", "Delete x true"]);
+        assert_eq!(audited(&delete, &[]), ["Describe x false", "Delete x false"]);
+    }
+}
+
+#[test]
+fn a_missing_cluster_permission_is_audited_only_if_the_request_is_denied() {
+    let init = kafka::InitProducerIdRequest::default().with_transactional_id(None);
+    assert!(audited(&init, &[(O::Write, K::Topic)]).is_empty());
+    assert_eq!(audited(&init, &[]), ["IdempotentWrite kafka-cluster false"]);
+    let markers = ours::WriteTxnMarkersRequest::default();
+    let as_broker = audited(&markers, &[(O::ClusterAction, K::Cluster)]);
+    assert_eq!(as_broker, ["ClusterAction kafka-cluster true"]);
+    assert_eq!(audited(&markers, &[]), ["Alter kafka-cluster false"]);
+    assert!(audited(&kafka::ListGroupsRequest::default(), &[]).is_empty());
+    assert!(audited(&kafka::OffsetForLeaderEpochRequest::default(), &[]).is_empty());
 }

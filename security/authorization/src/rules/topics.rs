@@ -113,9 +113,8 @@ impl Authorize for ListOffsetsRequest {
 
 impl Authorize for CreateTopicsRequest {
     fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<CreateTopicsResponse> {
-        let may_create = context.permissions.may_cluster(Operation::Create);
         let denied = take_denied(&mut self.topics, |topic| {
-            may_create || context.permissions.may_topic(Operation::Create, topic_str(&topic.name))
+            context.permissions.may_cluster_or_topic(Operation::Create, topic_str(&topic.name))
         });
         let permissions = Arc::clone(context.permissions);
         Authorization::Partial(Box::new(move |response: &mut CreateTopicsResponse| {
@@ -139,14 +138,7 @@ impl Authorize for CreateTopicsRequest {
 impl Authorize for DeleteTopicsRequest {
     fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<DeleteTopicsResponse> {
         let permissions = context.permissions;
-        if permissions.may_cluster(Operation::Delete) {
-            return Authorization::Allowed;
-        }
-        // Describe permission is enough to learn that a topic does not exist.
-        let is_allowed = |name: &str| {
-            permissions.may_topic(Operation::Describe, name)
-                && (permissions.may_topic(Operation::Delete, name) || !context.topics.exists(name))
-        };
+        let is_allowed = |name: &str| may_delete(name, context);
         let result = |name: Option<TopicName>, id: Uuid| {
             DeletableTopicResult::default()
                 .with_name(name)
@@ -175,6 +167,19 @@ impl Authorize for DeleteTopicsRequest {
     }
 }
 
+fn may_delete(name: &str, context: &AuthzContext<'_>) -> bool {
+    let permissions = context.permissions;
+    if !permissions.has_optional_cluster(Operation::Delete)
+        && !permissions.may_topic(Operation::Describe, name)
+    {
+        let missing = (Operation::Describe, ResourceKind::Topic, name);
+        permissions.audit_topic(Operation::Delete, name, missing);
+        return false;
+    }
+    // Describe permission is enough to learn that a topic does not exist.
+    permissions.may_cluster_or_topic(Operation::Delete, name) || !context.topics.exists(name)
+}
+
 impl Authorize for DeleteRecordsRequest {
     fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<DeleteRecordsResponse> {
         let denied = take_denied(&mut self.topics, |topic| {
@@ -201,7 +206,7 @@ impl Authorize for OffsetForLeaderEpochRequest {
         &mut self,
         context: &AuthzContext<'_>,
     ) -> Authorization<OffsetForLeaderEpochResponse> {
-        if context.permissions.may_cluster(Operation::ClusterAction) {
+        if context.permissions.has_optional_cluster(Operation::ClusterAction) {
             return Authorization::Allowed;
         }
         let denied = take_denied(&mut self.topics, |topic| {

@@ -45,8 +45,10 @@ impl Authorize for InitProducerIdRequest {
             Some(id) => (may_transact(permissions, Operation::Write, id), TRANSACTION_DENIED),
             // Write permission on any topic is enough for an idempotent producer (KIP-679).
             None => {
-                let is_allowed = permissions.may_cluster(Operation::IdempotentWrite)
-                    || permissions.may_any(Operation::Write, ResourceKind::Topic);
+                // The last check only audits the denial.
+                let is_allowed = permissions.has_optional_cluster(Operation::IdempotentWrite)
+                    || permissions.may_any(Operation::Write, ResourceKind::Topic)
+                    || permissions.may_cluster(Operation::IdempotentWrite);
                 (is_allowed, CLUSTER_DENIED)
             }
         };
@@ -129,8 +131,10 @@ impl Authorize for EndTxnRequest {
 impl Authorize for WriteTxnMarkersRequest {
     fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<WriteTxnMarkersResponse> {
         let permissions = context.permissions;
-        if permissions.may_cluster(Operation::Alter)
-            || permissions.may_cluster(Operation::ClusterAction)
+        // The last check only audits the denial. Alter is audited for every request, ClusterAction only once.
+        if permissions.has_optional_cluster(Operation::Alter)
+            || permissions.has_optional_cluster(Operation::ClusterAction)
+            || permissions.may_cluster(Operation::Alter)
         {
             return Authorization::Allowed;
         }

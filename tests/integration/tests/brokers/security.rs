@@ -461,6 +461,7 @@ async fn the_audit_log_records_operations_and_rejected_clients() {
     assert_eq!(count("login null null null false"), 1, "{said:?}");
     assert_eq!(count("login User:ann null null true"), 1, "{said:?}");
     assert_eq!(count("access User:admin CREATE CLUSTER true"), 1, "{said:?}");
+    assert_eq!(count("access User:admin CREATE TOPIC true"), 1, "{said:?}");
     assert_eq!(count("access User:ann CREATE TOPIC false"), 2, "every attempt: {said:?}");
 }
 
