@@ -35,7 +35,8 @@ mod state;
 
 pub use defects::PlantedBug;
 pub use markers::{
-    MarkerBatch, MarkerBatchId, MarkerDestination, MarkerOutcome, MarkerTracker, ShardEpoch,
+    MarkerBatch, MarkerBatchId, MarkerDestination, MarkerOutcome, MarkerTracker, MetadataSync,
+    ShardEpoch,
 };
 pub use queries::unknown_states;
 pub use reply::{

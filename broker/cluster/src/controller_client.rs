@@ -119,6 +119,23 @@ impl ControllerClient {
         }
     }
 
+    /// Waits until the local metadata has every change that was committed before this call.
+    ///
+    /// # Errors
+    /// As `ControllerClient::submit`, or `RequestTimedOut` if the local metadata still lags.
+    pub async fn sync_metadata(&self) -> Result<(), ErrorCode> {
+        let Some(cluster) = &self.cluster else { return Ok(()) };
+        // Only a write proves that the controller has not been replaced. Every release knows this one, and
+        // unused producer ids do no harm.
+        let written = self.send(cluster, &ControllerCommand::ProducerIds, COMMAND_TIMEOUT).await?;
+        let end = Offset(written.offset);
+        self.metadata.applied(end).await;
+        if self.metadata.image().end() < end {
+            return Err(ErrorCode::RequestTimedOut);
+        }
+        Ok(())
+    }
+
     /// Allocates a block of producer ids. Returns the first id and the count.
     ///
     /// # Errors

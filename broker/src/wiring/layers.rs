@@ -348,6 +348,7 @@ impl Layers {
         MarkerSender {
             transactions: Arc::clone(&self.transactions),
             leaders: Arc::clone(&self.leaders),
+            commands: Arc::clone(&self.commands),
             requests: Arc::clone(&self.requests),
             clock: Arc::clone(&self.base.clock),
         }

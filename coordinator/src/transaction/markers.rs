@@ -2,19 +2,16 @@
 //!
 //! It never sends or waits.
 //!
-//! Invariant: each marker is in exactly one state: unrouted, deferred, outgoing, in flight or done.
+//! Invariants: each marker is in exactly one state: unrouted, deferred, outgoing, in flight or done.
+//! A missing partition counts as deleted only if the metadata was synced after its transaction was added,
+//! because the previous coordinator may have known partitions that this broker does not know yet.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, ProducerId, TopicPartition};
+use ottla_protocol::model::{LeaderEpoch, NodeId, ProducerId, TopicPartition};
 
 use super::request::MarkersAction;
 use super::state::Partitions;
-
-/// A partition that is missing for this long counts as deleted. Before that, the local metadata may only be
-/// lagging.
-const MISSING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The maximum number of in-flight batches per broker. With only one, a marker would wait for the previous
 /// batch's fsync and then for its own.
@@ -55,6 +52,10 @@ pub struct MarkerBatchId {
     number: u64,
 }
 
+/// A request to catch up with the controller's metadata. It covers the actions that were added before it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct MetadataSync(u64);
+
 /// The pending markers of all shards on a broker.
 #[derive(Debug, Default)]
 pub struct MarkerTracker {
@@ -62,14 +63,17 @@ pub struct MarkerTracker {
     transactions: BTreeMap<ProducerId, PendingTransaction>,
     unrouted: BTreeSet<Marker>,
     deferred: BTreeSet<Marker>,
-    missing_since: BTreeMap<TopicPartition, MonoTime>,
     outgoing: BTreeMap<NodeId, BTreeSet<Marker>>,
     in_flight: BTreeMap<MarkerBatchId, BTreeSet<Marker>>,
     batches_sent: u64,
+    actions_added: u64,
+    /// The local metadata is newer than the actions up to this number.
+    synced: u64,
 }
 
 #[derive(Debug)]
 struct PendingTransaction {
+    number: u64,
     shard: ShardEpoch,
     action: MarkersAction,
     remaining: BTreeSet<TopicPartition>,
@@ -90,17 +94,20 @@ impl MarkerTracker {
         let id = action.producer.id;
         self.remove(id);
         self.unrouted.extend(remaining.iter().map(|partition| (id, partition.clone())));
-        self.transactions.insert(id, PendingTransaction { shard, action, remaining });
+        self.actions_added += 1;
+        let number = self.actions_added;
+        self.transactions.insert(id, PendingTransaction { number, shard, action, remaining });
     }
 
-    /// Looks up the leader for each unrouted marker.
-    pub fn route(&mut self, find: impl Fn(&TopicPartition) -> MarkerDestination, now: MonoTime) {
+    /// Looks up the leader for each unrouted marker. If a partition is missing and the local metadata may be
+    /// lagging, returns a sync for the caller to run and pass to [`Self::on_metadata_synced`].
+    pub fn route(
+        &mut self,
+        find: impl Fn(&TopicPartition) -> MarkerDestination,
+    ) -> Option<MetadataSync> {
+        let mut sync = None;
         for (id, partition) in std::mem::take(&mut self.unrouted) {
-            let found = find(&partition);
-            if found != MarkerDestination::Missing {
-                self.missing_since.remove(&partition);
-            }
-            match found {
+            match find(&partition) {
                 MarkerDestination::LedBy(node) => {
                     self.outgoing.entry(node).or_default().insert((id, partition));
                 }
@@ -108,16 +115,21 @@ impl MarkerTracker {
                     self.deferred.insert((id, partition));
                 }
                 MarkerDestination::Missing => {
-                    let since = *self.missing_since.entry(partition.clone()).or_insert(now);
-                    if now.since(since) < MISSING_TIMEOUT {
-                        self.deferred.insert((id, partition));
-                    } else {
-                        self.missing_since.remove(&partition);
+                    if self.transactions.get(&id).is_none_or(|txn| txn.number <= self.synced) {
                         self.mark_done(id, &partition);
+                    } else {
+                        sync = Some(MetadataSync(self.actions_added));
+                        self.deferred.insert((id, partition));
                     }
                 }
             }
         }
+        sync
+    }
+
+    /// Notes that the local metadata has everything that was committed when `sync` was returned.
+    pub fn on_metadata_synced(&mut self, sync: MetadataSync) {
+        self.synced = self.synced.max(sync.0);
     }
 
     /// Takes the batches for the brokers that are below the in-flight limit.

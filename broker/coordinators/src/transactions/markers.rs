@@ -16,6 +16,7 @@ use kafka_protocol::messages::write_txn_markers_request::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_broker_cluster::broker_client::{BrokerClient, BrokerRequestError};
+use ottla_broker_cluster::controller_client::ControllerClient;
 use ottla_broker_cluster::leaders::Leaders;
 use ottla_coordinator::shard::TransactionResult;
 use ottla_coordinator::transaction::{
@@ -48,6 +49,7 @@ type BatchResult = (MarkerBatchId, Result<WriteTxnMarkersResponse, BrokerRequest
 pub struct MarkerSender {
     pub transactions: Arc<TransactionService>,
     pub leaders: Arc<Leaders>,
+    pub commands: Arc<ControllerClient>,
     pub requests: Arc<BrokerClient>,
     pub clock: Clock,
 }
@@ -58,9 +60,14 @@ impl MarkerSender {
         let Some(mut actions) = self.transactions.take_actions() else { return };
         let mut tracker = MarkerTracker::default();
         let mut in_flight = FuturesUnordered::new();
+        let mut syncing = FuturesUnordered::new();
         let mut retry_at: Option<MonoTime> = None;
         loop {
-            tracker.route(|partition| self.destination(partition), self.clock.now().mono);
+            let sync = tracker.route(|partition| self.destination(partition));
+            if let Some(sync) = sync.filter(|_| syncing.is_empty()) {
+                let commands = &self.commands;
+                syncing.push(async move { commands.sync_metadata().await.map(|()| sync) });
+            }
             for (id, batch) in tracker.take_batches() {
                 let request = build_request(&batch);
                 let requests = &self.requests;
@@ -84,6 +91,12 @@ impl MarkerSender {
                 biased;
                 () = stopping.stopped() => return,
                 Some(finished) = in_flight.next() => on_response(&mut tracker, finished),
+                Some(synced) = syncing.next() => match synced {
+                    Ok(sync) => tracker.on_metadata_synced(sync),
+                    Err(code) => {
+                        tracing::warn!(%code, "cannot sync metadata for transaction markers");
+                    }
+                },
                 action = actions.recv() => match action {
                     Some(action) => drain_actions(&mut tracker, action, &mut actions),
                     None => return,

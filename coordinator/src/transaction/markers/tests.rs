@@ -45,9 +45,8 @@ const fn nth(number: u64, node: NodeId) -> MarkerBatchId {
 #[test]
 fn a_transaction_completes_once_all_markers_are_written() {
     let mut tracker = MarkerTracker::default();
-    let now = MonoTime::default();
     tracker.add(SHARD, action(5, &[0, 1]));
-    tracker.route(by_index, now);
+    tracker.route(by_index);
     let first = vec![(SHARD.1, action(5, &[0]))];
     let second = vec![(SHARD.1, action(5, &[1]))];
     assert_eq!(tracker.take_batches(), [(nth(1, NODE_A), first), (nth(2, NODE_B), second)]);
@@ -63,7 +62,7 @@ fn markers_beyond_the_in_flight_limit_share_one_batch() {
     let mut tracker = MarkerTracker::default();
     let mut send = |id| {
         tracker.add(SHARD, action(id, &[0]));
-        tracker.route(by_index, MonoTime::default());
+        tracker.route(by_index);
         tracker.take_batches().len()
     };
     assert_eq!((1..=10).map(&mut send).collect::<Vec<_>>(), [1, 1, 1, 1, 1, 1, 1, 1, 0, 0]);
@@ -79,7 +78,7 @@ fn failed_markers_are_retried() {
     for silent in [true, false] {
         let mut tracker = MarkerTracker::default();
         tracker.add(SHARD, action(5, &[0]));
-        tracker.route(by_index, MonoTime::default());
+        tracker.route(by_index);
         let (id, sent) = tracker.take_batches().remove(0);
         match silent {
             true => tracker.on_failure(id),
@@ -87,7 +86,7 @@ fn failed_markers_are_retried() {
         }
         assert!(tracker.deferred() == 1 && tracker.take_completed().is_empty());
         tracker.retry_deferred();
-        tracker.route(by_index, MonoTime::default());
+        tracker.route(by_index);
         assert_eq!(tracker.take_batches(), [(nth(2, NODE_A), sent)]);
     }
 }
@@ -95,55 +94,70 @@ fn failed_markers_are_retried() {
 #[test]
 fn partitions_without_a_leader_are_waited_for_and_deleted_ones_are_not() {
     let mut tracker = MarkerTracker::default();
-    let now = MonoTime::default();
     tracker.add(SHARD, action(5, &[2]));
     tracker.add(SHARD, action(6, &[3]));
-    tracker.route(by_index, now);
+    let sync = tracker.route(by_index).unwrap();
     assert!(tracker.take_batches().is_empty() && tracker.take_completed().is_empty());
+    tracker.on_metadata_synced(sync);
     tracker.retry_deferred();
-    tracker.route(by_index, now.plus(MISSING_TIMEOUT));
+    tracker.route(by_index);
     assert_eq!(tracker.take_completed(), [(SHARD, action(6, &[3]))]);
     assert_eq!(tracker.deferred(), 1, "for a leader");
+}
+
+#[test]
+fn a_partition_that_lagging_metadata_lacks_gets_its_marker() {
+    let mut tracker = MarkerTracker::default();
+    tracker.add(SHARD, action(5, &[3]));
+    let sync = tracker.route(by_index).unwrap();
+    // This transaction's partition may have been created after the sync began.
+    tracker.add(SHARD, action(6, &[0]));
+    tracker.on_metadata_synced(sync);
+    tracker.retry_deferred();
+    assert!(tracker.route(|_| MarkerDestination::Missing).is_some());
+    assert_eq!(tracker.take_completed(), [(SHARD, action(5, &[3]))]);
+    tracker.retry_deferred();
+    assert_eq!(tracker.route(by_index), None);
+    assert_eq!(tracker.take_batches(), [(nth(1, NODE_A), vec![(SHARD.1, action(6, &[0]))])]);
 }
 
 #[test]
 fn a_later_coordinator_takes_over() {
     let mut tracker = MarkerTracker::default();
     tracker.add(SHARD, action(5, &[0]));
-    tracker.route(by_index, MonoTime::default());
+    tracker.route(by_index);
     tracker.take_batches();
     tracker.on_response(nth(1, NODE_A), response(5, 0, MarkerOutcome::CoordinatorFenced));
     assert!(tracker.take_completed().is_empty() && tracker.deferred() == 0);
     // This broker becomes the coordinator again while its last batch is in flight.
     tracker.add(SHARD, action(5, &[0]));
-    tracker.route(by_index, MonoTime::default());
+    tracker.route(by_index);
     assert_eq!(tracker.take_batches().len(), 1);
     let later = (3, LeaderEpoch(9));
     tracker.add(later, action(5, &[0]));
     tracker.on_response(nth(2, NODE_A), response(5, 0, MarkerOutcome::Done));
     assert!(tracker.take_completed().is_empty(), "the answer was to the first order");
-    tracker.route(by_index, MonoTime::default());
+    tracker.route(by_index);
     assert_eq!(tracker.take_batches(), [(nth(3, NODE_A), vec![(later.1, action(5, &[0]))])]);
 }
 
 #[test]
 fn a_response_for_an_earlier_epoch_is_ignored() {
     let mut tracker = MarkerTracker::default();
-    let now = MonoTime::default();
     tracker.add(SHARD, action(5, &[0]));
-    tracker.route(by_index, now);
+    tracker.route(by_index);
     assert_eq!(tracker.take_batches().len(), 1);
     // Another broker was the coordinator meanwhile, and now this one is again.
     let later = (SHARD.0, LeaderEpoch(9));
     tracker.add(later, action(5, &[0]));
     tracker.on_response(nth(1, NODE_A), response(5, 0, MarkerOutcome::CoordinatorFenced));
-    tracker.route(by_index, now);
+    tracker.route(by_index);
     let present = |number| [(nth(number, NODE_A), vec![(later.1, action(5, &[0]))])];
     assert_eq!(tracker.take_batches(), present(2));
     // A late action of the earlier epoch does not replace the current one.
     tracker.add(SHARD, action(5, &[0]));
     tracker.on_failure(nth(2, NODE_A));
     tracker.retry_deferred();
-    tracker.route(by_index, now);
+    tracker.route(by_index);
     assert_eq!(tracker.take_batches(), present(3));
 }

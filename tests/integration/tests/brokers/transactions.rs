@@ -11,6 +11,7 @@ const PRODUCE: i16 = 0;
 const LIST_OFFSETS: i16 = 2;
 const OFFSET_FETCH: i16 = 9;
 const FIND_COORDINATOR: i16 = 10;
+const DELETE_TOPICS: i16 = 20;
 const INIT_PRODUCER_ID: i16 = 22;
 const ADD_PARTITIONS_TO_TXN: i16 = 24;
 const END_TXN: i16 = 26;
@@ -300,4 +301,23 @@ async fn requests_before_the_coordinator_is_ready_get_retriable_errors() {
         let expected = if address == at { NONE } else { NOT_COORDINATOR };
         assert_eq!(code, Some(expected), "node {node}");
     }
+}
+
+#[tokio::test]
+async fn a_transaction_completes_after_its_topic_is_deleted() {
+    init_logging();
+    let builder = TestCluster::builder().config("transaction.state.log.num.partitions", "1");
+    let cluster = builder.brokers(3).topic("t", 1).start().await.unwrap();
+    let leader = cluster.address_of(cluster.leader("t", 0).await.unwrap());
+    let address = cluster.address_of(coordinator(leader, TRANSACTIONS, ID));
+    let producer = init(address);
+    wait_until("the leader serves", || (last_stable(leader) >= 0).then_some(()));
+    assert_eq!(produce(leader, producer, 0), NONE);
+    let delete = json!({"TopicNames": ["t"], "TimeoutMs": 20_000});
+    let response = assert_served(address, DELETE_TOPICS, 5, &delete);
+    assert_eq!(response["Responses"][0]["ErrorCode"], NONE, "{response}");
+    assert_eq!(end(address, producer, true).0, NONE);
+    wait_until("completion", || {
+        (state(address)["TransactionState"] == "CompleteCommit").then_some(())
+    });
 }
