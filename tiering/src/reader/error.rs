@@ -82,11 +82,22 @@ impl KafkaError for RemoteReadError {
             // Consumers retry this code. Some exit at UNKNOWN_SERVER_ERROR, which is right only for records
             // that will not come back.
             Self::Store(error) if !error.is_not_found() => ErrorCode::KafkaStorageError,
-            Self::Store(_)
-            | Self::Corrupt { .. }
-            | Self::UploadState(_)
-            | Self::Disk(_)
-            | Self::Stopped => ErrorCode::UnknownServerError,
+            Self::Disk(_) | Self::Stopped => ErrorCode::KafkaStorageError,
+            Self::Store(_) | Self::Corrupt { .. } | Self::UploadState(_) => {
+                ErrorCode::UnknownServerError
+            }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn consumers_retry_after_a_cache_failure_or_a_shutdown() {
+        let cache = RemoteReadError::disk(io::ErrorKind::UnexpectedEof.into());
+        assert_eq!(cache.code(), ErrorCode::KafkaStorageError);
+        assert_eq!(RemoteReadError::Stopped.code(), ErrorCode::KafkaStorageError);
     }
 }
