@@ -44,10 +44,8 @@ pub struct RemoteConfig {
     pub retry: RetryConfig,
     pub upload_rate: RateConfig,
     pub fetch_rate: RateConfig,
-    /// The maximum number of concurrent object store reads. The next field is the configured limit on queued
-    /// reads.
+    /// The maximum number of concurrent object store reads.
     pub reads_max: u32,
-    pub reads_waiting_max: u32,
     /// How long a fetch waits for the object store.
     pub fetch_wait_max: Duration,
     /// How long ListOffsets waits for the object store if the request sets no timeout.
@@ -145,7 +143,6 @@ impl RemoteConfig {
             upload_rate,
             fetch_rate: RateConfig::from_typed(typed, "fetch")?,
             reads_max: typed.count("remote.log.reader.threads")?,
-            reads_waiting_max: typed.count("remote.log.reader.max.pending.tasks")?,
             fetch_wait_max: typed.millis("remote.fetch.max.wait.ms")?,
             list_offsets_wait_max: typed.millis("remote.list.offsets.request.timeout.ms")?,
             replicas_skip_uploaded: typed.boolean("follower.fetch.last.tiered.offset.enable")?,

@@ -90,6 +90,9 @@ pub(super) const TIER_PLUGIN_CLASS: Reason = Reason::data(TIER_PLUGIN.text)
     .satisfied_by(&["", "io.aiven.kafka.tieredstorage.RemoteStorageManager"]);
 pub(super) const TIER_PLUGIN_PREFIX: Reason =
     Reason::data("tiered storage plugin settings are read only with the prefix `rsm.config.`.");
+pub(super) const TIER_READ_QUEUE: Reason = Reason::harmless(
+    "tiered storage reads beyond `remote.log.reader.threads` wait, and are never rejected.",
+);
 pub(super) const TLS: Reason =
     Reason::security("the built-in TLS implementation does not have this option.");
 pub(super) const TOPOLOGY_PLUGIN: Reason = Reason::harmless(

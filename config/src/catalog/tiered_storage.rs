@@ -53,13 +53,13 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .cluster_wide()
         .used("Maximum bytes per second uploaded to tiered storage."),
     broker("remote.log.manager.copy.quota.window.num", Int).default("11").at_least(1).used(
-        "Number of sample windows for the tiered storage read quota, including the current \
+        "Number of sample windows for the tiered storage upload quota, including the current \
              one.",
     ),
     broker("remote.log.manager.copy.quota.window.size.seconds", Int)
         .default("1")
         .at_least(1)
-        .used("Length of each sample window for the tiered storage read quota."),
+        .used("Length of each sample window for the tiered storage upload quota."),
     broker("remote.log.manager.expiration.thread.pool.size", Int)
         .default("10")
         .at_least(1)
@@ -130,7 +130,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("remote.log.reader.max.pending.tasks", Int)
         .default("100")
         .at_least(1)
-        .used("Maximum number of queued tiered storage reads; further reads are rejected."),
+        .ignored(reason::TIER_READ_QUEUE),
     broker("remote.log.reader.threads", Int)
         .default("10")
         .at_least(1)

@@ -211,6 +211,13 @@ fn keys_without_effect_are_noted() {
 }
 
 #[test]
+fn the_limit_on_queued_remote_reads_is_noted_as_without_effect() {
+    let text = "remote.log.reader.max.pending.tasks=5\n";
+    let notes = load(&sources("s.properties", text)).unwrap().notes;
+    assert!(notes.iter().any(|note| note.contains("has no effect")), "{notes:?}");
+}
+
+#[test]
 fn plugin_keys_and_listener_overrides_are_accepted() {
     let text = "listener.name.client.ssl.keystore.location=/x\nrsm.config.a=b\n";
     assert_eq!(load(&sources("s.properties", text)).unwrap().notes.len(), 1);
