@@ -58,7 +58,7 @@ groups:
           and sum by (consumergroup, topic) (delta(kafka_consumergroup_current_offset[15m])) == 0
         for: 15m
         labels: {severity: ticket}
-        annotations: {summary: "{{ $labels.consumergroup }} has records to read in {{ $labels.topic }} and commits none"}
+        annotations: {summary: "Consumer group {{ $labels.consumergroup }} is stalled: it has lag on {{ $labels.topic }} and its offsets do not advance; see `ottla group lag`"}
       - alert: OttlaGroupLagUnknown
         expr: sum by (consumergroup, topic) (ottla_consumergroup_lag_unknown_partitions) > 0
         for: 15m
@@ -75,7 +75,7 @@ groups:
           and sum by (topic) (increase(kafka_server_brokertopicmetrics_remotecopybytes_total[1h])) == 0
         for: 15m
         labels: {severity: ticket}
-        annotations: {summary: "{{ $labels.topic }} has closed segments, and none was copied to the object store for an hour: see `ottla doctor`"}
+        annotations: {summary: "Tiered storage uploads of {{ $labels.topic }} are stalled: no closed segment was uploaded for an hour; see `ottla doctor`"}
       - alert: OttlaMetadataBackupOld
         expr: ottla_remote_backup_age_seconds > 900
         for: 5m
