@@ -107,6 +107,9 @@ impl<'a> Sources<'a> {
         let mut nodes: BTreeSet<NodeId> =
             self.image.brokers().map(|broker| broker.registration.id).collect();
         nodes.extend(&voters);
+        let observers =
+            self.statuses.iter().filter(|(id, status)| status.may_vote && !nodes.contains(*id));
+        let observer_controllers = observers.map(|(id, _)| id.0).collect();
         let brokers = nodes.into_iter().map(|id| Broker {
             never_voter: !voters.contains(&id) && !self.may_get_vote(id),
             metadata_lagging: !self.has_current_metadata(id, controller),
@@ -118,6 +121,7 @@ impl<'a> Sources<'a> {
             brokers,
             topics: self.image.topics().map(|topic| self.topic(topic, history)).collect(),
             voters: voters.iter().map(|node| node.0).collect(),
+            observer_controllers,
             voters_changing: member.is_some_and(|member| member.metadata.is_joint()),
             controller: controller.map(|node| node.0),
             observed_since: history.since,

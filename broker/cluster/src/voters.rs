@@ -21,6 +21,7 @@ use ottla_platform::live_config::LiveConfig;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{MonoTime, NodeId, TopicPartition};
+use ottla_replication::peer::AddressBook;
 use ottla_replication::raft::{Group, GroupError, RemovedVoters, ReplicaId};
 use ottla_replication::replicas::Replicas;
 
@@ -51,7 +52,7 @@ pub enum VoterChangeError {
 pub struct VoterAddition {
     pub key: VoterKey,
     pub cluster_id: Option<String>,
-    /// Listener names with `host:port`. If empty, the node's registered listeners are used.
+    /// Listener names with `host:port`. If empty, the node's known address is used.
     pub listeners: Vec<(String, String)>,
     pub timeout: Duration,
     pub ack: AckWhen,
@@ -223,7 +224,7 @@ impl Voters {
         }
     }
 
-    /// The node's controller address from the request, or `None` to use the registered one. If there is
+    /// The node's controller address from the request, or `None` to use the known one. If there is
     /// neither, the error is the name of the missing listener.
     fn listener(&self, addition: &VoterAddition) -> Result<Option<String>, String> {
         let names = controller_listeners(&self.config.get().broker);
@@ -231,11 +232,15 @@ impl Voters {
         if let Some((_, address)) = given {
             return Ok(Some(address.clone()));
         }
-        let image = self.metadata.image();
-        let registered = image.broker(addition.key.node).is_some_and(|broker| {
-            broker.registration.endpoints.iter().any(|endpoint| names.contains(&endpoint.listener))
-        });
-        if addition.listeners.is_empty() && registered {
+        let (image, node) = (self.metadata.image(), addition.key.node);
+        let is_known = match image.broker(node) {
+            Some(broker) => {
+                broker.registration.endpoints.iter().any(|one| names.contains(&one.listener))
+            }
+            // A dedicated controller does not register. It announces its address when it connects.
+            None => self.cluster.as_ref().is_some_and(|one| one.addresses.address(node).is_some()),
+        };
+        if addition.listeners.is_empty() && is_known {
             return Ok(None);
         }
         Err(names.first().cloned().unwrap_or_default())

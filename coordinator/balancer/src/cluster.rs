@@ -22,6 +22,8 @@ pub struct Cluster {
     pub topics: Vec<Topic>,
     /// The metadata voters. The planner leaves them alone if there are none, or one is not in `brokers`.
     pub voters: Vec<BrokerId>,
+    /// The dedicated controllers that run without a vote. They are not in `brokers`.
+    pub observer_controllers: Vec<BrokerId>,
     /// A voter change is under way.
     pub voters_changing: bool,
     /// The active controller. Of two equal voters, the other one is removed first.

@@ -1,6 +1,7 @@
 //! Tests of the commands that use the balancer: broker states, the may-stop check, plans and risks.
 
 use std::io::{BufRead, BufReader};
+use std::net::TcpListener;
 use std::process::{Command, Stdio};
 
 use ottla_harness::blocking::TestCluster;
@@ -140,4 +141,25 @@ fn a_rebalance_that_needs_several_rounds_succeeds_only_when_it_has_run_them() {
     let rest = ottla(&cluster, "partition rebalance --apply --wait --timeout 60s");
     assert_eq!(rest.code, 0, "{}", rest.err);
     assert!(items(&cluster, "broker list").iter().all(|broker| broker["replicas"] == 3));
+}
+
+#[test]
+fn a_dedicated_controller_is_suggested_as_a_voter_and_added_without_its_listener() {
+    let free_address = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let first = free_address().to_string();
+    let start = |id: &str, roles: &str, listeners: &str| {
+        TestCluster::builder()
+            .config("node.id", id)
+            .config("process.roles", roles)
+            .config("listeners", listeners)
+            .config("controller.listener.names", "CONTROLLER")
+            .config("controller.quorum.bootstrap.servers", &first)
+            .start_blocking()
+            .unwrap()
+    };
+    let _voter = start("101", "controller", &format!("CONTROLLER://{first}"));
+    let _observer = start("104", "controller", &format!("CONTROLLER://{}", free_address()));
+    let broker = start("1", "broker", "PLAINTEXT://127.0.0.1:0");
+    run_until(&broker, "cluster health", |output| output.out.contains("quorum add 104"));
+    await_success(&broker, "cluster quorum add 104");
 }

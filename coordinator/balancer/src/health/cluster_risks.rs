@@ -156,10 +156,15 @@ fn few_voters(context: &Context<'_>) -> Option<Risk> {
     );
     let others = || cluster.brokers.iter().filter(|one| !cluster.voters.contains(&one.id));
     let next = others().filter(|one| one.is_active_and_up()).min_by_key(|one| one.never_voter);
-    let fix = match next.filter(|_| cluster.brokers.len() > 2) {
-        Some(next) => Fix::new(
-            "add voters until there are three",
-            format!("ottla cluster quorum add {}", next.id),
+    let is_dedicated = cluster.brokers.iter().any(|one| one.controller_only);
+    let next = next.filter(|one| cluster.brokers.len() > 2 && !(is_dedicated && one.never_voter));
+    let fix = match cluster.observer_controllers.first().or_else(|| next.map(|one| &one.id)) {
+        Some(next) => {
+            Fix::new("add voters until there are three", format!("ottla cluster quorum add {next}"))
+        }
+        None if is_dedicated => Fix::new(
+            "start another node with process.roles=controller, then add it as a voter",
+            "ottla serve -c controller.properties",
         ),
         None => Fix::start(context, others().map(|one| one.id))
             .unwrap_or_else(|| Fix::add_broker(context)),

@@ -158,3 +158,17 @@ fn a_move_that_waits_behind_another_is_not_stalled() {
     (moving.copied_bytes, moving.progressed_at) = (1, NOW);
     assert_eq!(health(&cluster).moves_stalled, 0);
 }
+
+#[test]
+fn a_dedicated_quorum_is_advised_to_grow_by_controllers() {
+    let mut cluster = Cluster { voters: vec![3], ..healthy() };
+    cluster.brokers[3].controller_only = true;
+    cluster.brokers.iter_mut().take(3).for_each(|one| one.never_voter = true);
+    let command = |cluster: &Cluster| {
+        let mut risks = health(cluster).risks.into_iter();
+        risks.find(|risk| risk.kind == RiskKind::FewVoters).unwrap().command.unwrap()
+    };
+    assert_eq!(command(&cluster), "ottla serve -c controller.properties");
+    cluster.observer_controllers = vec![104];
+    assert_eq!(command(&cluster), "ottla cluster quorum add 104");
+}
