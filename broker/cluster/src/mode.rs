@@ -2,7 +2,7 @@
 //!
 //! It uses only the configuration and the disk, and contacts no other node.
 
-use std::net::{TcpListener, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs};
 
 use ottla_config::BrokerConfig;
 
@@ -20,8 +20,8 @@ pub enum ClusterMode {
 }
 
 impl ClusterMode {
-    /// `controller_ports` are the ports to which the controller listeners are bound.
-    pub fn detect(config: &BrokerConfig, file: &IdentityFile, controller_ports: &[u16]) -> Self {
+    /// `listeners` are the addresses to which the controller listeners are bound.
+    pub fn detect(config: &BrokerConfig, file: &IdentityFile, listeners: &[SocketAddr]) -> Self {
         let quorum = &config.node.quorum;
         let list = quorum.addresses();
         if file.is_formed() || !quorum.is_controller {
@@ -32,29 +32,45 @@ impl ClusterMode {
                 voter.address == *address && voter.node_id == config.node.node_id
             };
             quorum.voters.iter().any(by_id)
-                || (quorum.voters.is_empty() && is_local_listener(address, controller_ports))
+                || (quorum.voters.is_empty() && is_local_listener(address, listeners))
         };
         match list.as_slice() {
             [] => Self::Standalone,
-            [only] if is_local(only) && controller_ports.is_empty() => Self::Standalone,
+            [only] if is_local(only) && listeners.is_empty() => Self::Standalone,
             [only] if is_local(only) => Self::FirstNode(only.clone()),
             _ => Self::MultiNode(list),
         }
     }
 }
 
-/// Whether an address belongs to a local listener: the port matches and the host is this machine. Without a
-/// controller listener, a single address on this machine can only mean this node.
-fn is_local_listener(address: &str, controller_ports: &[u16]) -> bool {
+/// Whether an address belongs to one of this node's controller listeners. Without such a listener, a single
+/// address on this machine can only mean this node.
+fn is_local_listener(address: &str, listeners: &[SocketAddr]) -> bool {
     let Some((host, port)) = address.rsplit_once(':') else { return false };
     let port = port.parse::<u16>().ok();
-    if !controller_ports.is_empty() && !port.is_some_and(|port| controller_ports.contains(&port)) {
+    let on_port = || listeners.iter().filter(|listener| Some(listener.port()) == port);
+    if !listeners.is_empty() && on_port().next().is_none() {
         return false;
     }
     let host = host.trim_start_matches('[').trim_end_matches(']');
-    let Ok(mut addresses) = (host, 0).to_socket_addrs() else { return false };
+    let Ok(addresses) = (host, 0).to_socket_addrs() else { return false };
     // Only an address of this machine can be bound.
-    addresses.any(|address| TcpListener::bind(address).is_ok())
+    let local = addresses.filter(|address| TcpListener::bind(address).is_ok());
+    let ips: Vec<IpAddr> = local.map(|address| address.ip()).collect();
+    !ips.is_empty()
+        && (listeners.is_empty() || on_port().any(|listener| names_listener(&ips, *listener)))
+}
+
+/// Whether a host with these addresses of this machine means `listener`, and not another node on its port.
+fn names_listener(ips: &[IpAddr], listener: SocketAddr) -> bool {
+    let own = listener.ip();
+    if own.is_unspecified() || ips.iter().any(|ip| *ip == own || ip.is_unspecified()) {
+        return true;
+    }
+    // A single node often listens on its host name and lists itself as `localhost`, or the reverse.
+    ips.iter().all(|ip| {
+        ip.is_loopback() != own.is_loopback() && TcpListener::bind((*ip, listener.port())).is_ok()
+    })
 }
 
 #[cfg(test)]
@@ -75,7 +91,7 @@ mod tests {
         values.insert("controller.listener.names".into(), "CONTROLLER".into());
         let config = BrokerConfig::from_layers(&ConfigLayers::from_static(values)).unwrap();
         let file = IdentityFile::new(Arc::new(MemoryFileSystem::new()), vec![PathBuf::from("/a")]);
-        ClusterMode::detect(&config, &file, &[9093])
+        ClusterMode::detect(&config, &file, &[SocketAddr::from(([0, 0, 0, 0], 9093))])
     }
 
     #[test]
@@ -93,5 +109,19 @@ mod tests {
         assert_eq!(two, ClusterMode::MultiNode(vec!["b:9093".into(), "localhost:9093".into()]));
         let follower = mode(&[("process.roles", "broker"), (key, "localhost:9093")]);
         assert_eq!(follower, ClusterMode::MultiNode(vec!["localhost:9093".into()]));
+    }
+
+    #[test]
+    fn the_same_port_on_another_address_of_this_machine_is_another_node() {
+        let is_local = |ip: [u8; 4], port: u16| {
+            is_local_listener(&format!("127.0.0.1:{port}"), &[SocketAddr::from((ip, port))])
+        };
+        let other = TcpListener::bind("127.0.0.1:0").unwrap();
+        let (taken, free) = (other.local_addr().unwrap().port(), 0);
+        assert!(is_local([127, 0, 0, 1], taken));
+        assert!(!is_local([127, 0, 0, 2], taken));
+        assert!(!is_local([127, 0, 0, 2], free), "the first node may start later");
+        assert!(!is_local([192, 0, 2, 1], taken));
+        assert!(is_local([192, 0, 2, 1], free), "a single node that lists itself as localhost");
     }
 }

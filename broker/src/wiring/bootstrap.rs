@@ -50,8 +50,8 @@ pub(super) async fn open_logs(
     (tasks, stopped, startup): (&mut JoinSet<()>, &StopSignal, &StartupProgress),
 ) -> Result<(OpenedLogs, Vec<BoundListener>), StartError> {
     let file = IdentityFile::new(Arc::clone(&entry.fs), entry.dirs.to_vec());
-    let numbers: Vec<u16> = entry.listeners.iter().map(|port| port.address.port()).collect();
-    match ClusterMode::detect(entry.config, &file, &numbers) {
+    let addresses: Vec<_> = entry.listeners.iter().map(|port| port.address).collect();
+    match ClusterMode::detect(entry.config, &file, &addresses) {
         ClusterMode::Standalone => {
             let settings = configuration.layers.static_values.clone();
             let parts = MetadataParts {

@@ -80,8 +80,8 @@ fn check_in_runtime(options: BrokerOptions) -> Result<(), StartError> {
     let ports = check_addresses(&config)?;
     check_directories(&*fs, &dirs, NodeId(config.node.node_id)).map_err(OpenError::Directory)?;
     let file = IdentityFile::new(fs, dirs);
-    let numbers: Vec<u16> = ports.iter().map(|(_, address)| address.port()).collect();
-    if ClusterMode::detect(&config, &file, &numbers) == ClusterMode::Standalone {
+    let addresses: Vec<_> = ports.iter().map(|(_, address)| *address).collect();
+    if ClusterMode::detect(&config, &file, &addresses) == ClusterMode::Standalone {
         return Ok(());
     }
     let links = PeerAuthSetup::new(&config, ports.first(), &machine.host, &access, &machine.clock)?;
