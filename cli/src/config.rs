@@ -152,7 +152,9 @@ pub(crate) fn parse_topic_setting(text: &str) -> Result<(String, String), Failur
 /// Converts a value such as `7d` or `1GiB` to the plain number that the cluster expects. Values of unknown
 /// keys are unchanged.
 fn expand_unit(scope: Scope, key: &str, value: String) -> Result<String, Failure> {
-    let Some(known) = catalog::lookup(scope, key) else { return Ok(value) };
+    let known =
+        if scope == Scope::Broker { catalog::broker_key(key) } else { catalog::lookup(scope, key) };
+    let Some(known) = known else { return Ok(value) };
     // Pass non-numeric text on, so that the cluster rejects it with its own message.
     if !value.trim().starts_with(|first: char| first.is_ascii_digit()) {
         return Ok(value);
@@ -433,5 +435,19 @@ mod tests {
     fn a_misspelled_broker_key_gets_a_warning() {
         assert!(misspelling_warning("ottla.balanse").unwrap().ends_with("ottla.balance?"));
         assert_eq!(misspelling_warning("ottla.balance"), None);
+    }
+
+    #[test]
+    fn every_byte_rate_takes_a_unit() {
+        let expand = |key: &str| expand_unit(Scope::Broker, key, "1MiB".to_owned()).unwrap();
+        for key in [
+            "follower.replication.throttled.rate",
+            "leader.replication.throttled.rate",
+            "replica.alter.log.dirs.io.max.bytes.per.second",
+            "ottla.balance.bytes.per.second",
+        ] {
+            assert_eq!(expand(key), "1048576", "{key}");
+        }
+        assert_eq!(expand("max.connection.creation.rate"), "1MiB", "it counts connections");
     }
 }

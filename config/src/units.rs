@@ -45,7 +45,7 @@ pub enum Unit {
 }
 
 impl Unit {
-    /// Kafka's time keys end in their unit. Byte keys contain `bytes` or name a buffer size.
+    /// Kafka's time keys end in their unit. Byte keys contain `bytes` or name a buffer size or a throttle.
     pub fn for_key(key: &ConfigKey) -> Self {
         if !matches!(key.kind, Kind::Short | Kind::Int | Kind::Long | Kind::Double) {
             return Self::Plain;
@@ -54,6 +54,7 @@ impl Unit {
         match last {
             "ms" | "millis" => Self::Milliseconds,
             _ if key.name.contains("bytes") => Self::Bytes,
+            "rate" if key.name.contains("throttled") => Self::Bytes,
             "seconds" | "secs" => Self::Seconds,
             "minutes" => Self::Minutes,
             "hours" => Self::Hours,
