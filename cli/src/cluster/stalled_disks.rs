@@ -1,8 +1,9 @@
-//! The findings of `cluster health` about log directories that hang or are very slow.
+//! The findings of `cluster health` about log directories that have failed, hang or are very slow.
 
 use kafka_protocol::messages::DescribeLogDirsRequest;
 use ottla_client::Client;
 use ottla_client::metadata::ClusterView;
+use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::DirectoryStall;
 
 use super::Finding;
@@ -14,7 +15,9 @@ pub(super) async fn findings(client: &Client, view: &ClusterView) -> Vec<Finding
         let request = |_| DescribeLogDirsRequest::default().with_topics(Some(Vec::new()));
         let Ok(response) = client.send_to(broker.id, request).await else { continue };
         for directory in response.results {
+            let has_failed = directory.error_code == ErrorCode::KafkaStorageError.code();
             let (severity, state) = match DirectoryStall::read(&directory.unknown_tagged_fields) {
+                _ if has_failed => ("error", "has failed"),
                 Some(DirectoryStall::Hanging) => ("error", "hangs"),
                 Some(DirectoryStall::Slow) => ("warning", "is very slow"),
                 None => continue,

@@ -3,8 +3,10 @@
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 
 use ottla_harness::blocking::TestCluster;
+use ottla_storage::fs::{FileSystem, SimFileSystem, SimOptions};
 use serde_json::Value;
 
 use super::{await_success, ottla, run_until, three_brokers};
@@ -162,4 +164,20 @@ fn a_dedicated_controller_is_suggested_as_a_voter_and_added_without_its_listener
     let broker = start("1", "broker", "PLAINTEXT://127.0.0.1:0");
     run_until(&broker, "cluster health", |output| output.out.contains("quorum add 104"));
     await_success(&broker, "cluster quorum add 104");
+}
+
+#[test]
+fn a_failed_directory_of_an_idle_follower_is_unhealthy_and_no_other_replica_may_stop() {
+    let sim = SimFileSystem::new(7, SimOptions::default());
+    let builder = three_brokers().file_system(Arc::new(sim.clone()), &["/d1", "/d2"]);
+    let cluster = builder.start_blocking().unwrap();
+    await_success(&cluster, "topic create t --assignment 1,2,3:1,2,3");
+    await_success(&cluster, "broker may-stop 2");
+    sim.remove_dir_all("/d2/3".as_ref()).unwrap();
+    let health =
+        run_until(&cluster, "cluster health", |output| output.out.contains("/d2/3 has failed"));
+    assert_eq!(health.code, 3);
+    run_until(&cluster, "broker may-stop 2", |output| {
+        output.code == 3 && output.out.contains("of t would have no majority")
+    });
 }
