@@ -62,6 +62,8 @@ impl<T: PartialEq> Unchanged<T> {
 struct BrokerHistory {
     /// The broker epoch shows a restart between two observations.
     process: Unchanged<(i64, Liveness)>,
+    /// The first and the latest of a series of starts.
+    starts: Option<(Millis, Millis)>,
     state: Unchanged<BrokerState>,
     disk_fault: Unchanged<Option<DiskFault>>,
     bytes_in: Rate,
@@ -104,6 +106,7 @@ impl History {
         let first = if is_settled { self.since } else { now };
         let known = self.brokers.entry(broker.id).or_insert_with(|| BrokerHistory {
             process: Unchanged((epoch, broker.liveness), first),
+            starts: None,
             state: Unchanged(broker.state, now),
             disk_fault: Unchanged(None, now),
             bytes_in: Rate::default(),
@@ -119,6 +122,19 @@ impl History {
             known.bytes_out.update((epoch, bytes_out), 0, now);
             broker.bytes_in_per_second = known.bytes_in.per_second;
             broker.bytes_out_per_second = known.bytes_out.per_second;
+        }
+    }
+
+    /// Fills in `restarting_since`, after [`Self::observe_broker`]. Starts within `window` form a series.
+    pub(crate) fn observe_restarts(&mut self, broker: &mut Broker, window: Millis) {
+        let Some(known) = self.brokers.get_mut(&broker.id) else { return };
+        let started = broker.changed_at;
+        if broker.liveness == Liveness::Up && started > self.since {
+            let series =
+                known.starts.filter(|(_, latest)| started.saturating_sub(*latest) < window);
+            let first = series.map_or(started, |(first, _)| first);
+            known.starts = Some((first, started));
+            broker.restarting_since = (first < started).then_some(first);
         }
     }
 
@@ -225,5 +241,18 @@ mod tests {
             partition.leaderless_ms
         };
         assert_eq!([time(None, 5), time(None, 7), time(Some(1), 8), time(None, 9)], [0, 2, 0, 0]);
+    }
+
+    #[test]
+    fn restarts_form_a_series_until_a_long_pause() {
+        let mut history = History::new(0);
+        let starts = [(1, 0), (2, 10), (3, 90), (3, 95), (4, 180), (5, 280)];
+        let seen = starts.map(|(epoch, now)| {
+            let mut broker = Broker::default();
+            history.observe_broker(&mut broker, epoch, None, now);
+            history.observe_restarts(&mut broker, 100);
+            broker.restarting_since
+        });
+        assert_eq!(seen, [None, None, Some(10), Some(10), Some(10), None]);
     }
 }

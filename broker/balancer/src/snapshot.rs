@@ -185,6 +185,7 @@ impl<'a> Sources<'a> {
         broker.disk = status.and_then(|status| status.disk);
         broker.max_replicas = BrokerLimits::from_features(&registration.features).replicas_max();
         history.observe_broker(&mut broker, registration.epoch, status, self.now);
+        history.observe_restarts(&mut broker, self.settings.absent_ms);
         broker.cordoned |= broker.disk_fault.is_some();
         broker
     }

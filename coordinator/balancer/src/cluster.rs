@@ -114,6 +114,8 @@ pub struct Broker {
     pub liveness: Liveness,
     /// When it last joined, restarted or changed `liveness` or `rack`.
     pub changed_at: Millis,
+    /// If it keeps restarting: the first of its starts, each within `absent_ms` of the one before.
+    pub restarting_since: Option<Millis>,
     /// It takes no new replicas: its log directories are cordoned, failed, hanging or full.
     pub cordoned: bool,
     /// A dedicated controller: it holds no replicas. Where one votes, the operator chooses the voters.

@@ -96,7 +96,9 @@ impl<'a> Conditions<'a> {
         let since = if broker.disk_hangs() { broker.disk_fault_since } else { broker.changed_at };
         let own = absent_ms.saturating_sub(self.cluster.elapsed(since, self.now));
         // After a long outage brokers return one by one. The first must not get the others replaced.
-        let started = self.cluster.staying().filter(|one| one.is_up()).map(|one| one.changed_at);
+        // A broker that keeps restarting counts only once, or it would delay the replacement for ever.
+        let up = self.cluster.staying().filter(|one| one.is_up());
+        let started = up.map(|one| one.restarting_since.unwrap_or(one.changed_at));
         let grace = self.settings.settle_ms().saturating_mul(4).min(absent_ms);
         Some(own.max(self.remaining(started.max().unwrap_or(0), grace)))
     }

@@ -333,3 +333,14 @@ fn a_replica_on_an_unregistered_broker_is_replaced() {
     let plan = next(&cluster("---", &[&[0, 9, 1]]));
     assert_eq!(targets(&plan), [(ReasonKind::ReplicationFactor, vec![0, 1, 2])]);
 }
+
+#[test]
+fn a_broker_that_keeps_restarting_delays_a_replacement_only_once() {
+    let mut cluster = cluster("-----", &[&[0, 1, 2]]);
+    cluster.brokers[1].liveness = Liveness::Down;
+    cluster.brokers[4].changed_at = NOW - 1_000;
+    cluster.brokers[4].restarting_since = Some(NOW - 119_999);
+    assert_waits(&cluster, BlockerKind::BrokerAway);
+    cluster.brokers[4].restarting_since = Some(NOW - 120_000);
+    assert_eq!(targets(&next(&cluster)), [(ReasonKind::BrokerLost, vec![0, 3, 2])]);
+}
