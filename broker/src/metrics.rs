@@ -107,6 +107,9 @@ fn encode_broker(out: &mut Exposition, services: &Services) {
         let help = "The id and advertised address of this broker";
         out.family("kafka_broker_info", MetricType::Gauge, help).series(&labels, 1);
     }
+    let labels = Labels::new(&[("version", &env!("CARGO_PKG_VERSION"))]);
+    out.family("ottla_build_info", MetricType::Gauge, "The version of this node")
+        .series(&labels, 1);
     let connections = services.connections.open();
     let name = "kafka_server_socket_server_metrics_connection_count";
     let labels = Labels::new(&[("listener", &"all")]);

@@ -111,6 +111,7 @@ impl<'a> Sources<'a> {
             self.statuses.iter().filter(|(id, status)| status.may_vote && !nodes.contains(*id));
         let observer_controllers = observers.map(|(id, _)| id.0).collect();
         let brokers = nodes.into_iter().map(|id| Broker {
+            version: self.statuses.get(&id).and_then(|status| status.version.clone()),
             never_voter: !voters.contains(&id) && !self.may_get_vote(id),
             metadata_lagging: !self.has_current_metadata(id, controller),
             ..self.broker(id, history)

@@ -28,6 +28,7 @@ const CAUGHT_UP_WITHIN: Duration = Duration::from_millis(2_500);
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct NodeStatus {
+    pub(crate) version: Option<String>,
     /// Whether `process.roles` lets it be a metadata voter.
     pub(crate) may_vote: bool,
     /// The peers that it hears from.
@@ -86,6 +87,7 @@ impl NodeStatus {
     fn basic(parts: &BalancerParts) -> Self {
         let alive = parts.cluster.as_deref().map(live_peers).unwrap_or_default();
         Self {
+            version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             may_vote: parts.config.get().broker.node.quorum.is_controller,
             alive: alive.into_iter().map(|node| node.0).collect(),
             backup_age_ms: parts.backup_age.as_ref().map(|age| millis(age())),

@@ -131,6 +131,8 @@ pub struct Broker {
     pub disk_fault_since: Millis,
     /// The most replicas that it may hold.
     pub max_replicas: Option<u64>,
+    /// Its release, only for the report.
+    pub version: Option<String>,
     /// Client traffic, only for the report.
     pub bytes_in_per_second: Option<u64>,
     pub bytes_out_per_second: Option<u64>,

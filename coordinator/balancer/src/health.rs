@@ -47,6 +47,7 @@ fn brokers(context: &Context<'_>) -> Vec<BrokerReport> {
         rack: broker.rack.clone(),
         state: broker.state,
         liveness: broker.liveness,
+        version: broker.version.clone(),
         voter: cluster.voters.contains(&broker.id),
         controller: cluster.controller == Some(broker.id),
         cordoned: broker.cordoned,

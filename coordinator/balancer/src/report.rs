@@ -38,6 +38,8 @@ pub struct BrokerReport {
     pub rack: Option<String>,
     pub state: BrokerState,
     pub liveness: Liveness,
+    /// `None` if it does not respond, or its release does not report one.
+    pub version: Option<String>,
     pub voter: bool,
     pub controller: bool,
     pub cordoned: bool,

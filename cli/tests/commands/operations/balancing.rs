@@ -181,3 +181,11 @@ fn a_failed_directory_of_an_idle_follower_is_unhealthy_and_no_other_replica_may_
         output.code == 3 && output.out.contains("of t would have no majority")
     });
 }
+
+#[test]
+fn every_broker_is_listed_with_its_version() {
+    let cluster = three_brokers().start_blocking().unwrap();
+    run_until(&cluster, "broker list", |output| {
+        output.out.lines().filter(|row| row.ends_with(env!("CARGO_PKG_VERSION"))).count() == 3
+    });
+}

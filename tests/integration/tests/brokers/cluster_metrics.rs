@@ -55,6 +55,8 @@ async fn metrics_report_the_state_of_the_cluster() {
     let active = "kafka_controller_kafkacontroller_activecontrollercount";
     wait_until("health", || (sum(&cluster, behind) + sum(&cluster, below) == 0.0).then_some(()));
     assert_eq!(sum(&cluster, active), 1.0);
+    let version = concat!("ottla_build_info{version=\"", env!("CARGO_PKG_VERSION"), "\"}");
+    assert_eq!(sum(&cluster, version), 3.0);
     assert_eq!(sum(&cluster, offline), 0.0);
     assert_eq!(sum(&cluster, "kafka_server_replicamanager_leadercount"), 4.0);
     assert_eq!(sum(&cluster, "kafka_server_replicamanager_partitioncount"), 6.0);
