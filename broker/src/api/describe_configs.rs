@@ -4,7 +4,8 @@
 //! its source (KIP-226), its type and, on request, its documentation (KIP-569). An empty broker name means
 //! the dynamic defaults of all brokers. Sensitive values are withheld, and unknown keys are omitted.
 //! Differences from Apache Kafka: keys are sorted, the documentation is Ottla's, and the loggers are those of
-//! `crate::loggers`. An unset `default.replication.factor` shows what a new topic gets.
+//! `crate::loggers`. An unset `default.replication.factor` shows what a new topic gets, and an unset
+//! `ottla.balance` the mode in effect.
 
 use std::collections::BTreeSet;
 
@@ -96,8 +97,9 @@ fn describe(
         }
         ResourceType::Broker if name.is_empty() => Ok(describe::broker_defaults(layers)),
         ResourceType::Broker => match name.parse::<i32>() {
-            Ok(id) if id == own => stored(describe::broker(layers))
-                .map(|all| with_default_factor(all, ctx.services.metadata.default_factor())),
+            Ok(id) if id == own => {
+                stored(describe::broker(layers)).map(|all| with_cluster_defaults(ctx, image, all))
+            }
             Ok(_) => Err(invalid(format!(
                 "Unexpected broker id, expected {own} or empty string, but received {name}"
             ))),
@@ -125,14 +127,23 @@ fn describe(
     }
 }
 
-/// The default depends on the number of brokers, which the config catalog does not know.
-fn with_default_factor(mut configs: Vec<DescribedConfig>, factor: i16) -> Vec<DescribedConfig> {
-    let found = configs.iter_mut().find(|config| config.name == "default.replication.factor");
-    if let Some(config) = found.filter(|config| config.source == ConfigSource::Default) {
-        config.value = Some(factor.to_string());
+/// Fills in the defaults that depend on the metadata, which the config catalog does not know.
+fn with_cluster_defaults(
+    ctx: &RequestContext,
+    image: &MetadataImage,
+    mut configs: Vec<DescribedConfig>,
+) -> Vec<DescribedConfig> {
+    for config in configs.iter_mut().filter(|config| config.source == ConfigSource::Default) {
+        let value = match config.name.as_str() {
+            "default.replication.factor" => ctx.services.metadata.default_factor().to_string(),
+            "ottla.balance" if image.has_balanced_defaults() => "on".to_owned(),
+            "ottla.balance" => "off".to_owned(),
+            _ => continue,
+        };
         for synonym in &mut config.synonyms {
-            synonym.value = Some(factor.to_string());
+            synonym.value = Some(value.clone());
         }
+        config.value = Some(value);
     }
     configs
 }

@@ -7,7 +7,7 @@ use ottla_config::catalog;
 use ottla_config::key::Scope;
 use serde_json::Value;
 
-use super::list::catalog_entry;
+use super::list::{catalog_entry, unset_failure};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output::{Column, Format, Report};
@@ -59,6 +59,9 @@ pub(super) async fn run(context: &Context, args: &ExplainArgs) -> Result<Report,
     };
     let entries = configs::describe(&client, &resource).await?;
     let Some(entry) = entries.iter().find(|entry| entry.name == args.key) else {
+        if let Some(failure) = unset_failure(&resource, &args.key) {
+            return Err(failure);
+        }
         let message = format!("{} has no such setting", resource.title());
         let failure = Failure::item(&args.key, "UNKNOWN_CONFIG", message);
         return Err(match hint(&args.key, &resource, &entries) {

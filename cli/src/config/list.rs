@@ -1,7 +1,7 @@
 //! `ottla config get` and `ottla config list`: show configs as a table. Read-only.
 
 use clap::Args;
-use ottla_client::configs::{self, ConfigEntry};
+use ottla_client::configs::{self, ConfigEntry, Resource};
 use ottla_config::catalog;
 use ottla_config::key::{ConfigKey, Scope, UpdateMode};
 use ottla_config::value::Kind;
@@ -76,18 +76,44 @@ pub(super) fn catalog_entry(key: &ConfigKey) -> ConfigEntry {
 
 pub(super) async fn run_get(context: &Context, args: &GetArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
-    let entries = configs::describe(&client, &args.target.resource()?).await?;
-    let (found, failures) = filter_by_keys(entries, &args.keys);
+    let resource = args.target.resource()?;
+    let entries = configs::describe(&client, &resource).await?;
+    let (found, failures) = filter_by_keys(&resource, entries, &args.keys);
     let report = Report::table("config get", COLUMNS, rows::from_items(&without_docs(found)));
     Ok(report.with_errors(failures))
 }
 
-fn filter_by_keys(entries: Vec<ConfigEntry>, keys: &[String]) -> (Vec<ConfigEntry>, Vec<Failure>) {
+/// The failure for a known key that DescribeConfigs lists only while it is set. Scripts recognize an unset
+/// key by this code.
+pub(super) fn unset_failure(resource: &Resource, key: &str) -> Option<Failure> {
+    let Resource::Broker(id) = resource else { return None };
+    let glob = Glob::new(key);
+    let is_listed = catalog::keys(Scope::Broker).any(|known| glob.matches(known.name.as_bytes()));
+    let is_known = is_listed || catalog::broker_key(key).is_some();
+    let failure = |message: &str| Failure::item(key, "UNKNOWN_CONFIG", message);
+    match id {
+        None if is_known => Some(
+            failure("it is not set as a cluster-wide default")
+                .fix("use --broker ID to see the value in effect on a broker"),
+        ),
+        Some(_) if is_known && !is_listed => Some(failure("it is not set for this broker")),
+        _ => None,
+    }
+}
+
+fn filter_by_keys(
+    resource: &Resource,
+    entries: Vec<ConfigEntry>,
+    keys: &[String],
+) -> (Vec<ConfigEntry>, Vec<Failure>) {
     let globs: Vec<(&String, Glob)> = keys.iter().map(|key| (key, Glob::new(key))).collect();
     let missing = |(key, glob): &(&String, Glob)| {
         let found = entries.iter().any(|entry| glob.matches(entry.name.as_bytes()));
         if found {
             return None;
+        }
+        if let Some(failure) = unset_failure(resource, key) {
+            return Some(failure);
         }
         let failure = Failure::item(key.as_str(), "UNKNOWN_CONFIG", "there is no such setting");
         let names = entries.iter().map(|entry| entry.name.as_str());

@@ -232,3 +232,15 @@ async fn every_broker_changes_its_log_levels_while_it_runs() {
     assert_eq!(alter_logger(&client, 1, "root", Some("DEBUG")).await, 0);
     assert!(logs_requests().await);
 }
+
+#[test]
+fn an_unset_balance_mode_shows_the_mode_in_effect() {
+    for (created_with, mode) in [("", "on"), ("ottla.balance=off", "off")] {
+        let dir = tempfile::tempdir().unwrap();
+        drop(Server::serve(dir.path(), &format!("node.id=1\n{created_with}")).unwrap());
+        let (_server, address) = Server::serve(dir.path(), "node.id=1").unwrap();
+        let line = format!("config get --broker 1 ottla.balance --format tsv -b {address}");
+        let (_, printed) = run(dir.path(), &line);
+        assert!(printed.contains(&format!("\t{mode}\tDEFAULT_CONFIG")), "{printed}");
+    }
+}

@@ -189,3 +189,18 @@ fn every_broker_is_listed_with_its_version() {
         output.out.lines().filter(|row| row.ends_with(env!("CARGO_PKG_VERSION"))).count() == 3
     });
 }
+
+#[test]
+fn an_unset_key_is_told_apart_from_an_unknown_one() {
+    let cluster = TestCluster::builder().config("node.id", "1").start_blocking().unwrap();
+    for (line, message) in [
+        ("get --broker default ottla.balance", "is not set"),
+        ("get --broker default log.retention.*", "is not set"),
+        ("get --broker 1 leader.replication.throttled.rate", "is not set"),
+        ("explain leader.replication.throttled.rate", "is not set"),
+        ("get --broker default ottla.balanse", "no such setting"),
+    ] {
+        let output = ottla(&cluster, &format!("config {line}"));
+        assert!(output.code == 1 && output.err.contains(message), "{line}: {}", output.err);
+    }
+}
