@@ -106,12 +106,8 @@ pub(crate) static ALL: &[Rule] = &[
 
 /// Removes the denied items from a list and returns them.
 fn take_denied<T>(all: &mut Vec<T>, allowed: impl Fn(&T) -> bool) -> Vec<T> {
-    if all.iter().all(&allowed) {
-        return Vec::new();
-    }
-    let (kept, denied) = std::mem::take(all).into_iter().partition(allowed);
-    *all = kept;
-    denied
+    // Each item is checked once, because a check may be audited.
+    all.extract_if(.., |item| !allowed(item)).collect()
 }
 
 /// Allows the rest of a request. If any items were denied, `complete` adds them to the response.
