@@ -21,11 +21,11 @@ pub(super) const COLUMNS: &[Column] = &[
     Column::number("LEADS", "leaders"),
     Column::number("REPLICAS", "replicas"),
     Column::number("DISK%", "disk_percent"),
-    Column::text("VERSION", "version"),
     Column::new("SIZE", "replica_bytes", CellKind::Bytes).wide(),
     Column::new("IN/S", "bytes_in_per_second", CellKind::Bytes).wide(),
     Column::new("OUT/S", "bytes_out_per_second", CellKind::Bytes).wide(),
     Column::text("CORDONED", "cordoned").wide(),
+    Column::text("VERSION", "version"),
 ];
 
 pub(super) async fn run(context: &Context) -> Result<Report, Failure> {
