@@ -153,6 +153,8 @@ def typed_records(stage: Stage) -> None:
     assert broker.ask("change/set", {"topic": "orders", "key": "ottla.value.schema.validation", "value": "payload"})[0] == 200
     page = stage.page(f"{broker.link}#/topics/orders?tab=send")
     key, typed, send = page.locator("[name=key]"), page.locator("[name=value]"), page.get_by_role("button", name="Send")
+    expect(page.get_by_label("value as")).to_have_value("schema")
+    expect(page.get_by_label("key as")).to_have_value("text")
     page.get_by_label("value as").select_option("hex")
     typed.fill((prefix(value) + order(1, 7, "")).hex())
     send.click()

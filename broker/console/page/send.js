@@ -1,5 +1,5 @@
 // A record that is typed in.
-import { useState } from './vendor/hooks.js';
+import { useEffect, useState } from './vendor/hooks.js';
 import { ask } from './ask.js';
 import { chosenSchema, SchemaChoice } from './schema-choice.js';
 import { html, to, Trouble } from './view.js';
@@ -12,13 +12,22 @@ function headersOf(text) {
   });
 }
 
-/** Whether a field is sent as typed, holds hexadecimal bytes, or is encoded with a schema. @param {{part: string, pick?: (event: any) => void}} props */
-const Format = ({ part, pick }) => html`<label class="check">${part} as <select name=${`${part}-format`} onChange=${pick}><option value="text">text</option><option value="hex">hex</option>${pick && html`<option value="schema">JSON for a subject</option>`}</select></label>`;
+/** Whether a field is sent as typed, holds hexadecimal bytes, or is encoded with a schema. @param {{part: string, formats?: any, pick?: (event: any) => void}} props */
+const Format = ({ part, formats, pick }) => html`<label class="check">${part} as <select name=${`${part}-format`} value=${formats?.[`${part}-format`]} onChange=${pick}><option value="text">text</option><option value="hex">hex</option>${pick && html`<option value="schema">JSON for a subject</option>`}</select></label>`;
 
 /** @param {{topic: string, done: () => void, short?: boolean}} props */
 export function Send({ topic, done, short = false }) {
-  const [state, set] = useState(/** @type {any} */ ({}));
+  const [state, set] = useState(/** @type {any} */ ({ busy: !short }));
   const [formats, setFormats] = useState({});
+  // Plain text would break the consumers of a topic that has a subject, so sending waits for this lookup.
+  useEffect(() => {
+    if (short) return;
+    const lookups = ['key', 'value'].map((part) => ask('schema', { subject: `${topic}-${part}` }).then(
+      () => setFormats((/** @type {object} */ picked) => ({ [`${part}-format`]: 'schema', ...picked })),
+      (problem) => (problem.code === 'NO_ANSWER' ? problem : undefined),
+    ));
+    Promise.all(lookups).then((problems) => set({ problem: problems.find(Boolean) }));
+  }, []);
   const pick = (/** @type {any} */ event) => setFormats({ ...formats, [event.target.name]: event.target.value });
   const send = async (/** @type {any} */ event) => {
     event.preventDefault();
@@ -51,7 +60,7 @@ export function Send({ topic, done, short = false }) {
     <label class="wide">Value ${short ? html`<input name="value" defaultValue="Hello, Ottla" />` : html`<textarea name="value" rows="6"></textarea>`}</label>
     ${!short && html`<label class="wide check"><input type="checkbox" name="null" /> No value: with compaction this deletes the key</label>
       <label class="wide">Headers <textarea name="headers" rows="2" placeholder="name: value"></textarea></label>
-      <div class="wide line">Send <${Format} part="key" pick=${pick} /><${Format} part="value" pick=${pick} /><${Format} part="headers" /></div>`}
+      <div class="wide line">Send <${Format} part="key" formats=${formats} pick=${pick} /><${Format} part="value" formats=${formats} pick=${pick} /><${Format} part="headers" /></div>`}
     ${['key', 'value'].map((part) => formats[`${part}-format`] === 'schema' && html`<${SchemaChoice} key=${part} topic=${topic} part=${part} />`)}
     <button class="main" disabled=${state.busy}>Send</button>
     <span role="status">${state.sent && html`Stored: partition ${state.sent.partition}, offset ${state.sent.offset}. <a href=${to(['topics', state.sent.name])}>See it</a>`}</span>
