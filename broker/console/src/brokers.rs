@@ -2,6 +2,8 @@
 //!
 //! The figures of each broker come from a sample. This module never starts a reassignment.
 
+use std::time::Duration;
+
 use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use kafka_protocol::messages::{DescribeQuorumRequest, ListPartitionReassignmentsRequest};
 use serde_json::{Value, json};
@@ -12,6 +14,8 @@ use crate::error::ConsoleError;
 use crate::sample::{Broker, Sample};
 
 const TIMEOUT_MS: i32 = 5000;
+/// The page is needed most when there is no controller, and it gives up on a stream that is silent for 3 s.
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One broker as a row.
 pub(crate) fn row(broker: &Broker, sample: &Sample) -> Value {
@@ -53,7 +57,16 @@ pub(crate) async fn list(context: &QueryContext) -> Result<Value, ConsoleError> 
     let moves =
         ListPartitionReassignmentsRequest::default().with_timeout_ms(TIMEOUT_MS).with_topics(None);
     // These two need permission to describe the cluster. Every viewer gets the rest.
-    let (quorum, moves) = tokio::join!(context.user.send(2, &quorum), context.user.send(0, &moves));
+    let responses =
+        async { tokio::join!(context.user.send(2, &quorum), context.user.send(0, &moves)) };
+    let clock = context.user.clock();
+    let (quorum, moves) = tokio::select! {
+        biased;
+        responses = responses => responses,
+        () = clock.sleep_until(clock.now().mono.plus(CONTROLLER_TIMEOUT)) => {
+            return Ok(json!({ "rows": rows, "quorum": null, "moves": null }));
+        }
+    };
     let quorum = quorum.ok().and_then(|response| {
         let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next()?;
         let end = partition.high_watermark;
@@ -80,4 +93,38 @@ pub(crate) async fn list(context: &QueryContext) -> Result<Value, ConsoleError> 
         all.collect::<Vec<_>>()
     });
     Ok(json!({ "rows": rows, "quorum": quorum, "moves": moves }))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use ottla_platform::clock::{Clock, ManualClock};
+
+    use super::*;
+    use crate::client::KafkaClient;
+    use crate::context::SharedState;
+    use crate::mock::MockHost;
+
+    #[tokio::test]
+    async fn brokers_are_listed_without_a_controller() {
+        let manual = Arc::new(ManualClock::default());
+        let clock: Clock = manual.clone();
+        let host =
+            MockHost { clock: clock.clone(), cluster: Arc::default(), metrics: Default::default() };
+        let shared = SharedState::new(Arc::new(host));
+        let user = KafkaClient::new(shared.host.internal_caller(), &clock);
+        let context = QueryContext::new(user, None, &shared);
+        let three_seconds = async {
+            for _ in 0..300 {
+                tokio::task::yield_now().await;
+                manual.advance(Duration::from_millis(10));
+            }
+        };
+        let listed = tokio::select! {
+            listed = list(&context) => listed.ok(),
+            () = three_seconds => None,
+        };
+        assert_eq!(listed, Some(json!({ "rows": [], "quorum": null, "moves": null })));
+    }
 }

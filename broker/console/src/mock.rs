@@ -9,7 +9,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use kafka_protocol::messages::{MetadataRequest, MetadataResponse, ResponseHeader};
+use kafka_protocol::messages::{
+    DescribeQuorumRequest, MetadataRequest, MetadataResponse, ResponseHeader,
+};
 use kafka_protocol::protocol::{Encodable, HeaderVersion, Request as _};
 use ottla_platform::clock::Clock;
 use ottla_platform::metrics::ConsoleMetrics;
@@ -74,6 +76,10 @@ impl Caller for MockCluster {
     }
 
     fn call(&self, request: ConsoleRequest) -> BoxFuture<'static, Result<Bytes, String>> {
+        if request.api_key == DescribeQuorumRequest::KEY {
+            // There is no controller to forward it to.
+            return Box::pin(std::future::pending());
+        }
         if request.api_key != MetadataRequest::KEY {
             return Box::pin(std::future::ready(Err("the mock only supports Metadata".to_owned())));
         }
