@@ -238,6 +238,10 @@ def registry_off(stage: Stage) -> None:
     expect(page.get_by_text("ottla.schema.registry.listener=")).to_be_visible()
     page.goto(f"{broker.link}#/topics/orders?field=id&is=2")
     expect_list(page, ['{"id":2}'])
+    with page.expect_request(lambda request: "wait_ms" in (request.post_data or "")) as live:
+        stage.run(broker, "produce", "orders", stdin='{"id":2,"live":true}')
+    assert json.loads(live.value.post_data or "")["wait_ms"] == 0, "a long poll holds up the user's searches"
+    expect_list(page, ["live", '{"id":2}'])
     for path, column in (("topics/orders?tab=partitions", "Leader"), ("brokers/1", "Setting")):
         page.goto(f"{broker.link}#/{path}")
         expect(page.get_by_role("columnheader", name=column)).to_be_visible()

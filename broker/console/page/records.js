@@ -110,7 +110,8 @@ async function follow({ topic, params, get, update, signal }) {
       }
       at ??= { ...await begin(), ...get().top };
       const asked = Date.now();
-      const answer = await ask('records', { topic, at, find: what, limit: PAGE, wait_ms: 1500 }, signal);
+      // A user's searches run one at a time, so one that waits in the broker would hold up the others.
+      const answer = await ask('records', { topic, at, find: what, limit: PAGE, wait_ms: what.text || what.field ? 0 : 1500 }, signal);
       at = answer.at;
       // A partition that follows is over only if its log was cut back, as when the topic is created again.
       if (answer.full || Object.values(at).some(([, next]) => next === FOREVER)) {
@@ -118,7 +119,7 @@ async function follow({ topic, params, get, update, signal }) {
         return !signal.aborted;
       }
       update({ top: at, liveError: undefined, undecoded: get().undecoded ?? answer.undecoded, ...(answer.records.length > 0 && withNewer(get(), answer.records)) });
-      // With many pages open the broker does not wait: then this one does.
+      // For a search, or with many pages open, the broker does not wait: then this one does.
       if (!answer.records.length && Date.now() - asked < 500) await rest(1500);
     } catch (problem) {
       update({ liveError: problem.message });
