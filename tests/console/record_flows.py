@@ -135,6 +135,10 @@ def offline_partition(stage: Stage) -> None:
             assert f"partition {offline} has no leader" in response["error"]["message"], response
         else:
             assert response == {"partition": partition, "offset": "1"}, response
+    page = stage.page(f"{broker.link}#/topics/single?tab=partitions")
+    expect(page.get_by_text("not counting 1 unavailable partition")).to_be_visible()
+    page.get_by_role("link", name="Brokers").click()
+    expect(page.get_by_role("row", name="3 down")).to_be_visible()
 
 
 def whole_records(stage: Stage) -> None:

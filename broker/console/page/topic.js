@@ -73,6 +73,7 @@ function Delete({ name }) {
 export function Topic({ name, place, session }) {
   const { tab = 'records' } = place.params;
   const { answer: of, problem, again } = useAnswer('topic', { name });
+  const unavailable = of?.partition_list.filter((/** @type {any} */ one) => one.end == null).length;
   const tabs = [['records', 'Records'], ['partitions', 'Partitions'], ['settings', 'Settings'], ['groups', 'Groups'], ...(session.may_change ? [['send', 'Send']] : [])];
   const pages = {
     records: () => html`<${Records} topic=${of} params=${place.params} may=${session.may_change} />`,
@@ -83,7 +84,8 @@ export function Topic({ name, place, session }) {
     send: () => html`<${Send} topic=${name} done=${again} />`,
   };
   return html`<div class="bar"><h1>${name}</h1>
-      ${of && html`<span class="dim">${count(of.records, 'record')}${of.bytes == null ? '' : `, ${bytes(of.bytes)}`}${of.rate ? `, ${short(of.rate)} records/s` : ''}</span>`}</div>
+      ${of && html`<span class="dim">${count(of.records, 'record')}${of.bytes == null ? '' : `, ${bytes(of.bytes)}`}${of.rate ? `, ${short(of.rate)} records/s` : ''}</span>`}
+      ${unavailable > 0 && html`<${State} kind="warn">not counting ${count(unavailable, 'unavailable partition')}</${State}>`}</div>
     <${Trouble} problem=${problem} />${!of && problem?.code === 'NOT_FOUND' && html`<p><a href=${to(['topics'], { find: name })}>Look for it among the topics</a></p>`}
     ${of && html`<nav class="tabs" aria-label=${name}>${tabs.map(([id, title]) => html`<a href=${to(['topics', name], id === 'records' ? {} : { tab: id })} aria-current=${id === tab ? 'page' : undefined}>${title}</a>`)}</nav>
       ${(pages[tab] ?? pages.records)()}`}`;
