@@ -35,7 +35,12 @@ enum Operator {
 
 impl FieldFilter {
     pub(crate) fn matches(&self, document: &Json) -> bool {
-        let any = |test: &dyn Fn(&Json) -> bool| any_at(document, &self.path, test);
+        // JSONPath starts with `$.` and jq with `.`, but so may a member's name.
+        let relative = self.path.strip_prefix("$.").or_else(|| self.path.strip_prefix('.'));
+        let any = |test: &dyn Fn(&Json) -> bool| {
+            any_at(document, &self.path, test)
+                || relative.is_some_and(|path| any_at(document, path, test))
+        };
         let compares =
             |test: fn(Ordering) -> bool| any(&|field| self.compare(field).is_some_and(test));
         match self.operator {
@@ -130,6 +135,8 @@ mod tests {
             ("id", Eq, "9007199254740992", false),
             ("id", Gt, "99", true),
             ("id", Gt, "many", false),
+            ("$.id", Missing, "", false),
+            (".items[0].price", Eq, "1.5", true),
             ("idx", Exists, "", false),
             ("a.b.c", Eq, "true", true),
             ("note", Eq, "null", true),
