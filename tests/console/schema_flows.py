@@ -172,6 +172,9 @@ def typed_records(stage: Stage) -> None:
     expect(page.get_by_role("alert")).to_contain_text("field id")
     check_page(stage, page)
     typed.fill(json.dumps({"id": BIG, "state": "NEW", "note": "typed"}))
+    page.route("**/api/change/produce", lambda route: route.abort(), times=1)
+    send.click()
+    expect(page.get_by_role("alert")).to_contain_text("Check whether the change was made")
     send.click()
     page.get_by_role("link", name="See it").click()
     expect_list(page, [f'{{"shop":4}}{{"id":{BIG},'])
@@ -192,6 +195,7 @@ def schema_pages(stage: Stage) -> None:
     page.get_by_role("button", name="Next").click()
     expect(page.locator("tbody th")).to_have_text(["state-099", "state-100"])
     page.get_by_label("Find a subject").fill("<IMG")
+    page.route("**/api/subject", lambda route: route.abort(), times=1)  # The page must retry.
     page.get_by_role("link", name=ODD_SUBJECT).click()
     schema = page.get_by_label("Schema", exact=True)
     expect(schema).to_contain_text(MARKUP)

@@ -14,7 +14,8 @@ export async function send(name, args, signal) {
     response = await fetch(`api/${name}`, { method: 'POST', headers: HEADERS, body: JSON.stringify(args), signal });
   } catch (error) {
     if (error.name === 'AbortError') throw error;
-    throw { code: 'NO_ANSWER', message: 'The broker does not answer. The page goes on by itself once it does.' };
+    const advice = name.startsWith('change/') ? 'Check whether the change was made before you try again.' : 'The page goes on by itself once it does.';
+    throw { code: 'NO_ANSWER', message: `The broker does not answer. ${advice}` };
   }
   if (response.ok) return response;
   const text = await response.text();
@@ -110,7 +111,11 @@ export function useAnswer(name, args = {}, every = 1000) {
     const tell = (/** @type {any} */ answer, /** @type {any} */ problem) =>
       gone || set((before) => (problem ? { answer: before.answer, problem } : { answer, problem: undefined }));
     if (!every) {
-      ask(name, JSON.parse(question)).then(tell, (problem) => tell(undefined, problem));
+      const attempt = () => gone || ask(name, JSON.parse(question)).then(tell, (problem) => {
+        tell(undefined, problem);
+        if (/^(NO_ANSWER|HTTP 50[234])$/.test(problem.code)) setTimeout(attempt, REST);
+      });
+      attempt();
       return () => (gone = true);
     }
     const id = (last += 1);

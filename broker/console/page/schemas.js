@@ -24,6 +24,9 @@ const RegistryTrouble = ({ problem }) => (problem?.code === 'REGISTRY_OFF'
     <${Command} text="ottla.schema.registry.listener=127.0.0.1:8081" /><p class="dim">If another registry uses this cluster's topic _schemas, read about taking it over in the manual first.</p>`
   : html`<${Trouble} problem=${problem} />`);
 
+/** A registry without a leader takes ten seconds to fail. */
+const Loading = () => html`<p class="empty">Loading…</p>`;
+
 /** @param {{subject: string}} props */
 function SubjectRow({ subject }) {
   const [, topic, part] = splitSubject(subject)[1].match(/^([\w.-]+)-(key|value)$/) ?? [];
@@ -36,7 +39,7 @@ export function Subjects({ place }) {
   const { find = '', page = '0' } = place.params;
   const { answer, problem } = useAnswer('subjects', { find, page: Number(page) }, 0);
   return html`<div class="bar"><h1>Schemas</h1>${answer && html`<${Search} value=${find} label="Find a subject" /><span class="dim">${count(answer.count, 'subject')}</span>`}</div>
-    <${RegistryTrouble} problem=${problem} />
+    <${answer || problem ? RegistryTrouble : Loading} problem=${problem} />
     ${answer && (answer.count ? html`<table><thead><tr><th scope="col">Subject</th><th scope="col">Topic</th><th scope="col">Part</th></tr></thead>
       <tbody>${answer.rows.map((/** @type {string} */ subject) => html`<${SubjectRow} key=${subject} subject=${subject} />`)}</tbody></table><${Pages} count=${answer.count} page=${Number(page)} />`
     : html`<p class="empty">${find ? `No subject has “${find}” in its name.` : 'There is no subject that you may see. A serializer registers one with its first record.'}</p>`)}`;
@@ -81,7 +84,7 @@ export function Subject({ name, place }) {
   // Old registries stored -1 in a reference to the latest version.
   const { answer, problem } = useAnswer('subject', { subject: name, version: Number(version) > 0 ? Number(version) : null }, 0);
   const lines = useMemo(() => answer && marked(' ', linesOf(answer.shown)), [answer]);
-  if (!answer || problem) return html`<h1>${name}</h1><${RegistryTrouble} problem=${problem} />`;
+  if (!answer || problem) return html`<h1>${name}</h1><${problem ? RegistryTrouble : Loading} problem=${problem} />`;
   const { shown } = answer;
   const options = () => [...new Set([...answer.versions, shown.version])].reverse().map((one) => html`<option value=${String(one)}>Version ${one}</option>`);
   const pick = (/** @type {string} */ param) => (/** @type {{target: HTMLSelectElement}} */ event) => change({ [param]: event.target.value });
