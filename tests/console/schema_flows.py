@@ -131,6 +131,9 @@ def change_partitions(stage: Stage, broker: Broker, page: Page) -> None:
     expect(page.locator("tbody tr")).to_have_count(4)
     page.get_by_role("link", name="Records").click()
     expect_list(page, ["after the preview"])
+    page.goto(f"{broker.link}#/topics/_schemas?tab=partitions")
+    page.get_by_role("button", name="Delete records…").click()
+    expect(page.get_by_role("alert")).to_contain_text("cleanup.policy=compact")
 
 
 def change_broker(broker: Broker, page: Page) -> None:

@@ -5,7 +5,7 @@ import { Done, html, Trouble } from './view.js';
 import { count } from './words.js';
 
 /** @typedef {{warning: string, result: string, change: string, args: object}} Plan */
-/** @typedef {{name: string, partitions: number}} Topic */
+/** @typedef {{name: string, partitions: number, settings: {key: string, value: string}[] | null}} Topic */
 
 /** Editing the form withdraws its plan. @param {{title: string, prepare: (fields: FormData) => Promise<Plan>, done: () => void, children: unknown}} props */
 function ConfirmedForm({ title, prepare, done, children }) {
@@ -38,9 +38,11 @@ async function planPartitions({ name, partitions }, fields) {
 }
 
 /** Fixes the offsets now, so that records which arrive later stay. @param {Topic} topic @param {FormData} fields @returns {Promise<Plan>} */
-async function planDeletion({ name }, fields) {
+async function planDeletion({ name, settings }, fields) {
   const [partition, offset] = ['partition', 'offset'].map((field) => String(fields.get(field)));
   const refusal = (/** @type {string} */ message) => ({ code: 'INVALID', message });
+  const policy = settings?.find(({ key }) => key === 'cleanup.policy')?.value;
+  if (policy && !policy.includes('delete')) throw refusal(`${name} has cleanup.policy=${policy}, so its records cannot be deleted by offset.`);
   if (offset && !partition) throw refusal('Each partition has its own offsets: name the partition too.');
   const { at, offline } = await ask('position', { topic: name, from: 'start', partitions: partition ? [Number(partition)] : [] });
   if (offline.length) throw refusal(`There is no leader for partition ${offline.join(', ')}.`);
