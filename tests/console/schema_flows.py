@@ -175,6 +175,9 @@ def typed_records(stage: Stage) -> None:
     expect(page.get_by_role("alert")).to_contain_text("field id")
     check_page(stage, page)
     typed.fill(json.dumps({"id": BIG, "state": "NEW", "note": "typed"}))
+    with page.context.expect_page() as opened:
+        page.get_by_role("link", name="orders-value, version 1").click()
+    opened.value.close()
     page.route("**/api/change/produce", lambda route: route.abort(), times=1)
     send.click()
     expect(page.get_by_role("alert")).to_contain_text("Check whether the change was made")
@@ -211,6 +214,10 @@ def schema_pages(stage: Stage) -> None:
     page.get_by_role("link", name="state-000, version 1").click()
     page.get_by_role("link", name=f"{ODD_SUBJECT}, version 1").click()
     expect(page.get_by_label("Version", exact=True)).to_have_value("1")
+    register(broker, "wide-value", {**ORDER, "fields": [{"name": f"f{index}", "type": "int"} for index in range(10)]})
+    stage.run(broker, "topic", "create", "wide")
+    page.goto(f"{broker.link}#/topics/wide?tab=send")
+    expect(page.locator("[name=value]")).to_have_attribute("rows", "12")
 
 
 def schema_permissions(stage: Stage) -> None:

@@ -21,7 +21,7 @@ function Template({ part, subject, version, insert, offer }) {
   if (!answer || problem) return html`<${Trouble} problem=${problem} />`;
   return html`${answer.messages.length > 1 && html`<label>Message <select name=${`${part}-message`} onChange=${(/** @type {{target: HTMLSelectElement}} */ event) => setMessage(event.target.value)}>
       ${answer.messages.map((/** @type {string} */ name) => html`<option value=${name}>${name}</option>`)}</select></label>`}
-    <div class="wide line"><${SchemaLink} subject=${subject} version=${answer.version} /><button type="button" onClick=${() => insert(answer.example)}>Insert template</button></div>`;
+    <div class="wide line"><${SchemaLink} subject=${subject} version=${answer.version} target="_blank" /><button type="button" onClick=${() => insert(answer.example)}>Insert template</button></div>`;
 }
 
 /** @param {{topic: string, part: string}} props */
@@ -40,6 +40,7 @@ export function SchemaChoice({ topic, part }) {
   const field = () => group.current.form.elements[part];
   const insert = (/** @type {string} */ example) => {
     field().value = part === 'key' ? example.replace(/\n */g, ' ') : example;
+    if (part === 'value') field().rows = Math.min(Math.max(example.split('\n').length, 6), 20);
     inserted.current = field().value;
   };
   // Only the button replaces what the user has typed.

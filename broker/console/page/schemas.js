@@ -12,8 +12,8 @@ import { count, layout, number, time } from './words.js';
 /** Lines are rendered in steps, because a schema can have 100,000. */
 const LINES_STEP = 2000;
 
-/** @param {Link} props */
-export const SchemaLink = ({ subject, version }) => html`<a class="subject" href=${to(['schemas', subject], { version: String(version) })}>${subject}, version ${version}</a>`;
+/** @param {Link & {target?: string}} props */
+export const SchemaLink = ({ subject, version, target }) => html`<a class="subject" target=${target} href=${to(['schemas', subject], { version: String(version) })}>${subject}, version ${version}</a>`;
 
 /** The context with its colons, and the name within it. @param {string} subject */
 const splitSubject = (subject) => (subject.match(/^(:\.[^:]*:|)(.*)$/s) ?? []).slice(1);
