@@ -10,10 +10,11 @@ use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAcl
 use ottla_client::configs::{self, Resource};
 use ottla_client::{Client, text};
 use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::AuthorizerSettings;
 use ottla_security::Principal;
 use ottla_security::acl::{
-    AccessRequest, Acl, AclSet, Authorizer, CLUSTER_NAME, Operation, PatternKind, Permission,
-    ResourceKind, Rule, WILDCARD,
+    AccessDecision, AccessRequest, Acl, AclSet, Authorizer, CLUSTER_NAME, Operation, PatternKind,
+    Permission, ResourceKind, Rule, WILDCARD,
 };
 use serde_json::{Value, json};
 
@@ -24,6 +25,8 @@ use crate::suggest;
 
 /// Kafka's code for ANY in an ACL filter.
 const FILTER_ANY: i8 = 1;
+const SUPER_USERS: &str = "super.users";
+const ALLOW_WITHOUT_ACL: &str = "allow.everyone.if.no.acl.found";
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum AclCommand {
@@ -123,7 +126,7 @@ impl AclCommand {
             Self::List(args) => {
                 let client = context.client().await?;
                 let wanted = args.user.as_deref().map(principal);
-                let all = describe_acls(&client).await?;
+                let (all, _) = describe_acls(&client).await?;
                 let matching = all.iter().filter(|acl| {
                     wanted.as_ref().is_none_or(|principal| *principal == acl.principal)
                 });
@@ -337,7 +340,7 @@ async fn revoke(context: &Context, args: &RuleArgs) -> Result<Report, Failure> {
     Ok(Report::table("acl revoke", COLUMNS, deleted).with_errors(errors))
 }
 
-async fn describe_acls(client: &Client) -> Result<AclSet, Failure> {
+async fn describe_acls(client: &Client) -> Result<(AclSet, Option<AuthorizerSettings>), Failure> {
     let request = DescribeAclsRequest::default()
         .with_resource_type_filter(FILTER_ANY)
         .with_resource_name_filter(None)
@@ -346,7 +349,10 @@ async fn describe_acls(client: &Client) -> Result<AclSet, Failure> {
         .with_host_filter(None)
         .with_operation(FILTER_ANY)
         .with_permission_type(FILTER_ANY);
-    let response = client.send_any(|_| request.clone()).await?;
+    let tagged =
+        request.clone().with_unknown_tagged_field(AuthorizerSettings::TAG, bytes::Bytes::new());
+    let build = |version: i16| if version >= 2 { tagged.clone() } else { request.clone() };
+    let response = client.send_any(build).await?;
     if response.error_code != 0 {
         let code = ErrorCode::from_code(response.error_code);
         return Err(Failure::rejected("acls", code, response.error_message.as_deref()));
@@ -373,15 +379,23 @@ async fn describe_acls(client: &Client) -> Result<AclSet, Failure> {
             });
         }
     }
-    Ok(acls)
+    Ok((acls, AuthorizerSettings::read(&response.unknown_tagged_fields)))
 }
 
 async fn check(context: &Context, args: &CheckArgs) -> Result<Report, Failure> {
     let operation = parse_operation(&args.operation)?;
     let (resource, name) = parse_resource(&args.resource)?;
     let client = context.client().await?;
-    let acls = describe_acls(&client).await?;
-    let authorizer = fetch_authorizer(&client).await?;
+    let (acls, settings) = describe_acls(&client).await?;
+    let (settings, withheld) = match settings {
+        Some(settings) => (settings, Vec::new()),
+        None => settings_from_configs(&client).await?,
+    };
+    let users = Principal::parse_all(&settings.super_users).unwrap_or_default();
+    let authorizer = Authorizer {
+        super_users: users.into_iter().collect(),
+        allow_without_acl: settings.allow_without_acl,
+    };
     let user = principal(&args.user);
     let (kind, user_name) = user.split_once(':').unwrap_or(("User", &args.user));
     let requester = Principal { kind: kind.to_owned(), name: user_name.to_owned() };
@@ -398,20 +412,39 @@ async fn check(context: &Context, args: &CheckArgs) -> Result<Report, Failure> {
         Rule::NoMatch => "no rule of this resource is for it".to_owned(),
         Rule::NoAcl => "the resource has no rule".to_owned(),
     };
+    let (allowed, reason) = verdict(decision, reason, withheld);
     let row = json!({
         "user": args.user,
         "operation": operation.name().to_lowercase(),
         "resource": args.resource,
-        "allowed": if decision.allowed { "yes" } else { "no" },
+        "allowed": allowed,
         "because": reason,
     });
     let report = Report::table("acl check", CHECK_COLUMNS, vec![row]);
     Ok(Report { condition_failed: !decision.allowed, ..report })
 }
 
-/// Builds the authorizer from a broker's configs: the super users, and the default for resources without
-/// ACLs.
-async fn fetch_authorizer(client: &Client) -> Result<Authorizer, Failure> {
+/// The answer and its reason. A denial is uncertain if a withheld setting could override it.
+fn verdict(
+    decision: AccessDecision<'_>,
+    reason: String,
+    mut withheld: Vec<&str>,
+) -> (&'static str, String) {
+    if decision.allowed {
+        return ("yes", reason);
+    }
+    withheld.retain(|key| *key == SUPER_USERS || decision.rule == Rule::NoAcl);
+    if withheld.is_empty() {
+        return ("no", reason);
+    }
+    let keys = withheld.join(" or ");
+    ("unknown", format!("{reason}, but {keys}, which this broker hides, may allow it"))
+}
+
+/// The settings of a broker that does not send them with the ACLs, and the keys that are set but withheld.
+async fn settings_from_configs(
+    client: &Client,
+) -> Result<(AuthorizerSettings, Vec<&'static str>), Failure> {
     let view = client.metadata(Some(&[])).await?;
     let broker = view.brokers.first().map(|broker| broker.id);
     let entries = configs::describe(client, &Resource::Broker(broker)).await?;
@@ -427,9 +460,10 @@ async fn fetch_authorizer(client: &Client) -> Result<Authorizer, Failure> {
         );
         return Err(failure.fix("set authorizer.class.name; see docs/security.md"));
     }
-    let users = Principal::parse_all(&value("super.users")).unwrap_or_default();
-    let allow_without_acl = value("allow.everyone.if.no.acl.found").eq_ignore_ascii_case("true");
-    Ok(Authorizer { super_users: users.into_iter().collect(), allow_without_acl })
+    let mut withheld = vec![SUPER_USERS, ALLOW_WITHOUT_ACL];
+    withheld.retain(|key| entries.iter().any(|entry| entry.name == *key && entry.value.is_none()));
+    let allow_without_acl = value(ALLOW_WITHOUT_ACL).eq_ignore_ascii_case("true");
+    Ok((AuthorizerSettings { allow_without_acl, super_users: value(SUPER_USERS) }, withheld))
 }
 
 #[cfg(test)]
@@ -463,5 +497,18 @@ mod tests {
         assert!(parse_resource("users:ann").unwrap_err().message.contains("users"));
         assert_eq!(parse_operation("describe-configs").unwrap(), Operation::DescribeConfigs);
         assert!(parse_operation("reed").unwrap_err().fix.is_some());
+    }
+
+    #[test]
+    fn a_denial_is_unknown_if_a_withheld_setting_could_override_it() {
+        for (allowed, rule, withheld, expected) in [
+            (false, Rule::NoMatch, SUPER_USERS, "unknown"),
+            (false, Rule::NoAcl, ALLOW_WITHOUT_ACL, "unknown"),
+            (false, Rule::NoMatch, ALLOW_WITHOUT_ACL, "no"),
+            (true, Rule::NoAcl, SUPER_USERS, "yes"),
+        ] {
+            let decision = AccessDecision { allowed, rule };
+            assert_eq!(verdict(decision, String::new(), vec![withheld]).0, expected, "{rule:?}");
+        }
     }
 }

@@ -6,6 +6,7 @@
 
 mod add_raft_voter;
 mod api_versions;
+mod authorizer_settings;
 mod delete_groups;
 mod describe_log_dirs;
 mod directory_stall;
@@ -32,6 +33,7 @@ pub use kafka_protocol::protocol::{
 // These shadow kafka-protocol's messages of the same names.
 pub use self::add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse};
 pub use self::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+pub use self::authorizer_settings::AuthorizerSettings;
 pub use self::delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroupResult};
 pub use self::describe_log_dirs::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,

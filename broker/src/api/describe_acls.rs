@@ -2,13 +2,14 @@
 //!
 //! Behaviour: returns the ACLs that match a filter, grouped by resource (KIP-140, KIP-290). Without an
 //! authorizer the response is SECURITY_DISABLED. A filter with an unknown element closes the connection.
-//! Differences from Apache Kafka: none intended.
+//! Differences from Apache Kafka: a request with Ottla's tag also gets the authorizer's settings.
 
 use std::collections::BTreeMap;
 
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::AuthorizerSettings;
 use ottla_security::acl::Acl;
 
 use super::handler::{ApiHandler, HandlerOutput, Reply, RequestContext};
@@ -32,14 +33,23 @@ impl ApiHandler for DescribeAcls {
         if let Some(reason) = wire::unknown_acl_element(&elements) {
             return Reply::Done(HandlerOutput::Disconnect(reason));
         }
-        let response = DescribeAclsResponse::default();
-        if ctx.services.access.authorizer().is_none() {
+        let mut response = DescribeAclsResponse::default();
+        let Some(authorizer) = ctx.services.access.authorizer() else {
             let message = "No Authorizer is configured on the broker";
             return Reply::message(
                 response
                     .with_error_code(ErrorCode::SecurityDisabled.code())
                     .with_error_message(Some(wire::text(message))),
             );
+        };
+        if request.unknown_tagged_fields.contains_key(&AuthorizerSettings::TAG) {
+            let users: Vec<String> =
+                authorizer.super_users.iter().map(ToString::to_string).collect();
+            let settings = AuthorizerSettings {
+                allow_without_acl: authorizer.allow_without_acl,
+                super_users: users.join(";"),
+            };
+            settings.write(&mut response.unknown_tagged_fields);
         }
         let name = &request.resource_name_filter;
         let texts = [name, &request.principal_filter, &request.host_filter];

@@ -103,3 +103,28 @@ fn an_administrator_creates_a_user_and_grants_permissions() {
     ok(admin("user delete ann --yes"));
     assert!(!ann("topic list").status.success(), "she is gone");
 }
+
+#[test]
+fn acl_check_knows_the_settings_that_describe_configs_withholds() {
+    let cluster = TestCluster::builder()
+        .config("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+        .config("super.users", "User:admin;User:ANONYMOUS")
+        .config("allow.everyone.if.no.acl.found", "true")
+        .start_blocking()
+        .expect("a cluster");
+    for (args, code, expected) in [
+        ("acl grant ann read orders", 0, "ann"),
+        ("acl check admin delete orders", 0, "super.users has it"),
+        ("acl check bob read other", 0, "yes"),
+        ("acl check bob read orders --format tsv", 3, "\tno\t"),
+    ] {
+        let output = Command::new(env!("CARGO_BIN_EXE_ottla"))
+            .args(args.split(' '))
+            .env_clear()
+            .env("OTTLA_BOOTSTRAP_SERVERS", cluster.bootstrap())
+            .output()
+            .expect("the binary");
+        let text = output_text(&output);
+        assert!(output.status.code() == Some(code) && text.contains(expected), "{args}: {text}");
+    }
+}
