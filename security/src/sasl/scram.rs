@@ -244,6 +244,18 @@ impl Server {
         Ok(Step::Continue(response.into_bytes()))
     }
 
+    /// Recognizes old librdkafka, which sends its own nonce again before the combined one.
+    fn nonce_error(&self, received: &str, expected: &str) -> SaslError {
+        let client_nonce = expected.strip_suffix(self.nonce.as_str()).unwrap_or_default();
+        if received.strip_prefix(client_nonce) == Some(expected) {
+            return SaslError::Malformed(
+                "Invalid client nonce in the final client message: the client sent its nonce \
+                 twice, as librdkafka before 2.6.1 does; upgrade librdkafka, or use PLAIN over TLS",
+            );
+        }
+        SaslError::Malformed("Invalid client nonce in the final client message")
+    }
+
     fn handle_client_final(&self, text: &str, challenge: &Challenge) -> Result<Step, SaslError> {
         const MALFORMED: SaslError =
             SaslError::Malformed("Invalid SCRAM client final message format");
@@ -257,8 +269,9 @@ impl Server {
         if !binding.starts_with(b"n,") {
             return Err(MALFORMED);
         }
-        if nonce.and_then(|nonce| nonce.strip_prefix("r=")) != Some(&challenge.nonce) {
-            return Err(SaslError::Malformed("Invalid client nonce in the final client message"));
+        let nonce = nonce.and_then(|nonce| nonce.strip_prefix("r=")).unwrap_or_default();
+        if nonce != challenge.nonce {
+            return Err(self.nonce_error(nonce, &challenge.nonce));
         }
         let message = format!("{},{without_proof}", challenge.messages);
         let rejected = SaslError::Proof(self.hash.mechanism());
@@ -382,5 +395,17 @@ mod tests {
         let (accounts, mut exchange) = rfc_7677();
         let other = exchange.step(b"n,a=bob,n=user,r=b", &accounts, 0);
         assert_eq!(other, Err(SaslError::AuthorizationId));
+    }
+
+    #[test]
+    fn a_wrong_nonce_is_rejected_and_only_a_repeated_one_names_librdkafka() {
+        for (prefix, is_named) in [(",r=rOprNGfwEbeRWgbNEkqO", true), (",r=rOpr", false)] {
+            let (accounts, mut exchange) = rfc_7677();
+            exchange.step(FIRST, &accounts, 0).unwrap();
+            let last = LAST.replace(",r=", prefix);
+            let error = exchange.step(last.as_bytes(), &accounts, 0).unwrap_err().to_string();
+            assert!(error.contains("Invalid client nonce"), "{error}");
+            assert_eq!(error.contains("librdkafka before 2.6.1"), is_named, "{error}");
+        }
     }
 }
