@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use ottla_authentication::PeerSecurity;
+use ottla_authentication::{PeerSecurity, SecurityProblem};
 use ottla_config::listener::ListenerRole;
 use ottla_config::security::{ClusterSecretConfig, ListenerSecurity};
 use ottla_config::{BrokerConfig, Secret};
@@ -261,6 +261,18 @@ fn optional_auth_warning(listener: &str) -> String {
     )
 }
 
+/// What to check after a failed handshake. The problem's own hint is about a client's settings.
+fn handshake_hint(error: &io::Error) -> &'static str {
+    let cause = SecurityProblem::from_io_error(error).map(|problem| problem.cause);
+    if cause.is_some_and(|cause| cause.contains("certificate") || cause.contains("TLS")) {
+        "both need TLS on this listener, with a valid certificate whose CA is in the other's \
+         trust store (ssl.truststore.location)"
+    } else {
+        "both need the same cluster secret, or a super user with the same password in their \
+         settings"
+    }
+}
+
 struct AuthenticatingDial {
     host: Host,
     connectors: Vec<PeerSecurity>,
@@ -289,8 +301,7 @@ impl Dial for AuthenticatingDial {
                 {
                     tracing::warn!(
                         address, %error,
-                        "cannot authenticate to another broker: both need the same cluster \
-                         secret, or a super user with the same password in their settings"
+                        "cannot authenticate to another broker: {}", handshake_hint(&error)
                     );
                 }
                 if !allows_plain {
@@ -300,5 +311,21 @@ impl Dial for AuthenticatingDial {
             // During a rolling restart, a peer that has not restarted yet still uses plaintext.
             Ok(Box::new(self.host.dial(address).await?) as Box<dyn PeerStream>)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tls_failure_names_the_trust_store_and_a_failed_login_the_secret() {
+        for (cause, expected) in [
+            ("its certificate is not signed by a trusted CA", "ssl.truststore.location"),
+            ("Authentication failed: Invalid username or password", "cluster secret"),
+        ] {
+            let problem = SecurityProblem { cause: cause.to_owned(), hint: String::new() };
+            assert!(handshake_hint(&io::Error::other(problem)).contains(expected), "{cause}");
+        }
     }
 }

@@ -27,6 +27,8 @@ use crate::platform::stream::Stream;
 const PEEK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The minimum time between two log lines about the same address.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// How many addresses are logged in one interval.
+const LOGGED_ADDRESSES_MAX: usize = 256;
 /// The first byte of a TLS handshake.
 const TLS: u8 = 0x16;
 /// The API key of SaslHandshake, which follows the frame length.
@@ -67,16 +69,20 @@ impl AuthPolicy {
 
 /// Rate limits log lines about rejected peers, which reconnect constantly.
 #[derive(Debug, Default)]
-pub(super) struct LogLimiter(Mutex<Option<(String, MonoTime)>>);
+pub(super) struct LogLimiter(Mutex<Vec<(String, MonoTime)>>);
 
 impl LogLimiter {
     pub(super) fn should_log(&self, address: &str, clock: &Clock) -> bool {
-        let (mut last, now) = (self.0.lock(), clock.now().mono);
-        let is_known =
-            |(logged, at): &(String, MonoTime)| logged == address && now.since(*at) < LOG_INTERVAL;
-        let is_new = !last.as_ref().is_some_and(is_known);
+        self.should_log_at(address, clock.now().mono)
+    }
+
+    fn should_log_at(&self, address: &str, now: MonoTime) -> bool {
+        let mut recent = self.0.lock();
+        recent.retain(|(_, at)| now.since(*at) < LOG_INTERVAL);
+        let is_new = recent.len() < LOGGED_ADDRESSES_MAX
+            && recent.iter().all(|(logged, _)| logged != address);
         if is_new {
-            *last = Some((address.to_owned(), now));
+            recent.push((address.to_owned(), now));
         }
         is_new
     }
@@ -213,5 +219,19 @@ impl PeerAuthenticator for IncomingPeerAuth {
             );
         }
         is_enforced
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn alternating_peers_are_each_logged_once_per_interval() {
+        let (limiter, start) = (LogLimiter::default(), MonoTime::default());
+        for now in [start, start.plus(LOG_INTERVAL)] {
+            let logged = ["a", "b", "a", "b"].map(|address| limiter.should_log_at(address, now));
+            assert_eq!(logged, [true, true, false, false]);
+        }
     }
 }
