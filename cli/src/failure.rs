@@ -3,6 +3,7 @@
 //! This module formats errors as text and JSON, but does not print them.
 //! Invariant: a failure names the object that it concerns, and `fix` is a sentence that the user can act on.
 
+use ottla_client::configs::Resource;
 use ottla_client::error::ClientError;
 use ottla_client::leaders::PartitionError;
 use ottla_client::offsets::Partition;
@@ -55,6 +56,22 @@ impl Failure {
     pub(crate) fn partition((topic, index): &Partition, error: impl Into<PartitionError>) -> Self {
         let error = error.into();
         Self::rejected(format!("{topic}-{index}"), error.code, Some(&error.to_string()))
+    }
+
+    /// A failed DescribeConfigs request. A denial names the missing permission.
+    pub(crate) fn describing_configs(resource: &Resource, error: ClientError) -> Self {
+        let failure = Self::from(error);
+        if !failure.code.ends_with("_AUTHORIZATION_FAILED") {
+            return failure;
+        }
+        let on = match resource {
+            Resource::Topic(name) => format!("topic:{name}"),
+            Resource::Group(name) => format!("group:{name}"),
+            Resource::Broker(_) | Resource::BrokerLogger(_) => "cluster".to_owned(),
+        };
+        let message = format!("reading the settings needs the DescribeConfigs permission on {on}");
+        let command = format!("ottla acl grant USER describe-configs {on}");
+        Self { message, ..failure }.fix(format!("an administrator can allow it with `{command}`"))
     }
 
     /// Formats the failure as a warning, for a command that still has a result.

@@ -57,7 +57,9 @@ pub(super) async fn run(context: &Context, args: &ExplainArgs) -> Result<Report,
             Resource::Broker(view.brokers.first().map(|broker| broker.id))
         }
     };
-    let entries = configs::describe(&client, &resource).await?;
+    let entries = configs::describe(&client, &resource)
+        .await
+        .map_err(|error| Failure::describing_configs(&resource, error))?;
     let Some(entry) = entries.iter().find(|entry| entry.name == args.key) else {
         if let Some(failure) = unset_failure(&resource, &args.key) {
             return Err(failure);

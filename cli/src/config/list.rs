@@ -49,7 +49,10 @@ pub(super) async fn run(context: &Context, args: &ListArgs) -> Result<Report, Fa
         return Ok(Report::table("config list", COLUMNS, rows::from_items(&known)));
     };
     let client = context.client().await?;
-    let mut entries = configs::describe(&client, &target.resource()?).await?;
+    let resource = target.resource()?;
+    let mut entries = configs::describe(&client, &resource)
+        .await
+        .map_err(|error| Failure::describing_configs(&resource, error))?;
     entries.retain(|entry| !args.non_default || entry.source != "DEFAULT_CONFIG");
     Ok(Report::table("config list", COLUMNS, rows::from_items(&without_docs(entries))))
 }
@@ -77,7 +80,9 @@ pub(super) fn catalog_entry(key: &ConfigKey) -> ConfigEntry {
 pub(super) async fn run_get(context: &Context, args: &GetArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
     let resource = args.target.resource()?;
-    let entries = configs::describe(&client, &resource).await?;
+    let entries = configs::describe(&client, &resource)
+        .await
+        .map_err(|error| Failure::describing_configs(&resource, error))?;
     let (found, failures) = filter_by_keys(&resource, entries, &args.keys);
     let report = Report::table("config get", COLUMNS, rows::from_items(&without_docs(found)));
     Ok(report.with_errors(failures))

@@ -169,7 +169,10 @@ pub(super) async fn run(context: &Context, args: &DescribeArgs) -> Result<Report
 }
 
 async fn non_default_configs(client: &Client, topic: &str) -> Result<Vec<ConfigItem>, Failure> {
-    let entries = configs::describe(client, &Resource::Topic(topic.to_owned())).await?;
+    let resource = Resource::Topic(topic.to_owned());
+    let entries = configs::describe(client, &resource)
+        .await
+        .map_err(|error| Failure::describing_configs(&resource, error))?;
     let set = entries.into_iter().filter(|entry| entry.source != "DEFAULT_CONFIG");
     Ok(set
         .map(|entry| ConfigItem { name: entry.name, value: entry.value, source: entry.source })

@@ -75,6 +75,7 @@ fn an_administrator_creates_a_user_and_grants_permissions() {
         assert!(ok(ann(args)).contains("\"size\": null"), "{args}");
         assert!(!ok(admin(args)).contains("\"size\": null"), "{args}");
     }
+    assert_fails_with(&ann("topic describe orders"), "USER describe-configs topic:orders");
     assert_fails_with(&ann("partition dirs orders"), "CLUSTER_AUTHORIZATION_FAILED");
     assert!(ok(admin("acl check ann write orders")).contains("allow User:ann write topic:orders"));
     assert!(!admin("acl check ann read orders").status.success());
