@@ -296,6 +296,9 @@ fn human_cell(value: &Value, kind: CellKind, style: TableStyle) -> String {
             units::duration(span)
         }
         (CellKind::Time, Some(timestamp)) if !style.raw => units::time(timestamp),
+        (CellKind::Number, None) if value.is_f64() => {
+            value.to_string().trim_end_matches(".0").to_owned()
+        }
         _ => plain_cell(value),
     }
 }
@@ -370,5 +373,12 @@ mod tests {
         assert_eq!(report.exit(), Exit::ItemFailed);
         report.errors.push(Failure::new("X", "y", Exit::Unreachable));
         assert_eq!(report.exit(), Exit::Unreachable);
+    }
+
+    #[test]
+    fn a_whole_number_has_no_fraction_in_a_table() {
+        let cell =
+            |number: f64| human_cell(&json!(number), CellKind::Number, TableStyle::default());
+        assert_eq!([1_048_576.0, 100.0, 0.05].map(cell), ["1048576", "100", "0.05"]);
     }
 }
