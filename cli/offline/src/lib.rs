@@ -186,7 +186,9 @@ pub enum FindingKind {
     TopicId,
     #[error("{0}")]
     Checkpoint(CheckpointError),
-    #[error("left over from an interrupted deletion, cleaning, swap or replacement")]
+    #[error("part of a deleted segment; removed after file.delete.delay.ms or at the next start")]
+    AwaitingRemoval,
+    #[error("from a cleaning, swap or replacement that is in progress or was interrupted")]
     LeftOver,
     #[error("not a file that a broker writes")]
     UnknownFile,
@@ -216,6 +218,7 @@ impl FindingKind {
             | Self::Missing => Severity::Repairable,
             // Kafka's compaction may leave a gap when it removes all records at the end of a segment.
             Self::SegmentGap { .. }
+            | Self::AwaitingRemoval
             | Self::LeftOver
             | Self::UnknownFile
             | Self::CutOff

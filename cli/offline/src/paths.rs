@@ -156,6 +156,9 @@ impl PartitionFiles {
                     files.segments.entry(name.base).or_default().insert(name.kind, entry.len);
                     continue;
                 }
+                Some(PathKind::SegmentFile(name)) if name.stage == FileStage::Deleted => {
+                    FindingKind::AwaitingRemoval
+                }
                 Some(PathKind::SegmentFile(_)) => FindingKind::LeftOver,
                 Some(PathKind::CutOff(_)) => FindingKind::CutOff,
                 Some(path_kind) if is_partition_file(&entry.name) => {

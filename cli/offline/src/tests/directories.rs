@@ -332,3 +332,12 @@ fn records_of_aborted_and_open_transactions_are_identified() {
     }
     assert!(outcomes().values().any(|(_, outcome)| *outcome == TxnOutcome::Open));
 }
+
+#[test]
+fn a_deleted_segment_is_not_called_interrupted() {
+    let fs = ottla_log();
+    write(&fs, &Path::new(DIR).join("00000000000000000900.log.deleted"), b"");
+    let report = verify(&fs, Path::new(DIR), &mut no_progress()).unwrap();
+    assert!(matches!(report.findings[..], [Finding { kind: FindingKind::AwaitingRemoval, .. }]));
+    assert_eq!(report.max_severity(), Some(Severity::Notice));
+}
