@@ -149,6 +149,15 @@ impl Boundary {
         self.tail.uploaded.max(self.start)
     }
 
+    /// How many offsets below the last recorded high watermark are not restored.
+    pub(crate) fn lost_offsets(&self, known: PartitionPosition) -> i64 {
+        // With only the markers of an interrupted restore in the store, `start` is beyond the lost records.
+        let has_only_markers =
+            self.tail.uploaded == Offset::ZERO && self.tail.start < self.tail.end;
+        let first_lost = if has_only_markers { known.start } else { self.restored_end() };
+        known.high_watermark.since(first_lost).max(0)
+    }
+
     /// Producer and first offset of each transaction that the restore aborts.
     pub(crate) fn aborted(&self) -> impl Iterator<Item = (ProducerId, Offset)> {
         let open = self.tail.open.iter().map(|open| (open.producer_id, open.first_offset));

@@ -110,9 +110,8 @@ pub(crate) fn plan(lost: LostCluster, stored: &StoredPartitions, now: Timestamp)
             let stored = stored.get(&(topic.id, partition)).filter(|_| tiered);
             let boundary = boundaries.get(&(topic.id, partition)).unwrap_or(&empty);
             let begins = stored.map(|stored| stored.begins.clone()).unwrap_or_default();
-            let restored_end = boundary.restored_end();
-            row.records += restored_end.since(boundary.start);
-            row.lost_offsets += end.map_or(0, |end| end.high_watermark.since(restored_end).max(0));
+            row.records += boundary.restored_end().since(boundary.start);
+            row.lost_offsets += end.map_or(0, |end| boundary.lost_offsets(*end));
             row.bytes += stored.map_or(0, |stored| stored.bytes);
             row.newest = row.newest.max(boundary.tail.newest.map(|newest| newest.0));
             let last = begins.epochs.last().map(|last| last.epoch);
@@ -337,5 +336,17 @@ mod tests {
         let (transactions, other_partitions) = (vec![aborted], vec!["orders-1".to_owned()]);
         let expected = ProducerReport { producer_id: 7, transactions, other_partitions };
         assert_eq!(plan(lost(), &stored(), Timestamp(6)).report.aborted, [expected]);
+    }
+
+    #[test]
+    fn a_repeated_restore_reports_the_same_loss_for_a_partition_without_uploads() {
+        let only_markers = RemoteTail { uploaded: Offset::ZERO, ..tail(1_499, 1_500, &[]) };
+        for remote in [tail(0, 0, &[]), only_markers] {
+            let mut lost = lost();
+            let boundary = Boundary::decide(remote, known(200, 1_000), OffsetGap::Fixed(500));
+            lost.boundaries.insert((TIERED, PartitionId(0)), boundary);
+            let report = plan(lost, &StoredPartitions::new(), Timestamp(6)).report;
+            assert_eq!((report.topics[0].records, report.topics[0].lost_offsets), (0, 800));
+        }
     }
 }
