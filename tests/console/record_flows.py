@@ -139,6 +139,9 @@ def offline_partition(stage: Stage) -> None:
     expect(page.get_by_text("not counting 1 unavailable partition")).to_be_visible()
     page.get_by_role("link", name="Brokers").click()
     expect(page.get_by_role("row", name="3 down")).to_be_visible()
+    for path, counts in (("topics", 1), ("", 2)):
+        page.goto(f"{broker.link}#/{path}")
+        expect(page.get_by_title("Not counting 1 unavailable partition")).to_have_count(counts)
 
 
 def whole_records(stage: Stage) -> None:

@@ -5,10 +5,14 @@ import { headline, HealthLink, useHealth } from './health.js';
 import { Send } from './send.js';
 import { bytes, count, number, short, span } from './words.js';
 
+/** Marks a record count that omits unavailable partitions. @param {string} records @param {number} unavailable */
+const recordCount = (records, unavailable) => (unavailable > 0
+  ? html`<span title=${`Not counting ${count(unavailable, 'unavailable partition')}`}>at least ${records}</span>` : records);
+
 /** @param {{topics: any[]}} props */
 export const TopicRows = ({ topics }) => topics.map((of) => html`
   <tr key=${of.name}><th scope="row"><a data-row href=${to(['topics', of.name])}>${of.name}</a>${of.ailing > 0 && html` <${State} kind="warn">${of.ailing} behind</${State}>`}</th>
-    <td class="right">${number(of.records)}</td>
+    <td class="right">${recordCount(number(of.records), of.unavailable)}</td>
     <td class="right">${of.rate == null ? '' : short(of.rate)}</td>
     <td class="right">${of.bytes == null ? '' : bytes(of.bytes)}</td>
     <td class="right more">${of.partitions}</td><td class="right more">${of.readers ? number(of.readers) : ''}</td></tr>`);
@@ -51,7 +55,7 @@ function Figures({ answer }) {
   const disks = disk(answer.brokers);
   const figures = [
     ['Records/s', answer.rate == null ? '–' : short(answer.rate)],
-    ['Records', short(answer.records)],
+    ['Records', recordCount(short(answer.records), answer.unavailable)],
     ['Topics', number(answer.topic_count)],
     ['Partitions', number(answer.partitions)],
     ['Groups', number(answer.group_count)],

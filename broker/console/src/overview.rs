@@ -46,6 +46,7 @@ pub(crate) async fn show(context: &QueryContext) -> Result<Value, ConsoleError> 
         "topic_count": user_topics().count(),
         "partitions": user_topics().map(|(_, topic)| topic.partitions.len()).sum::<usize>(),
         "records": user_topics().map(|(_, topic)| topic.records()).sum::<i64>(),
+        "unavailable": user_topics().map(|(_, topic)| topic.unavailable_count()).sum::<usize>(),
         "rate": has_rates.then(|| user_topics().map(|(_, topic)| rate(topic)).sum::<f64>()),
         "groups": groups::rows(context, &sample, &readers).await,
         "behind_count": lagging,

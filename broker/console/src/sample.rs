@@ -152,6 +152,14 @@ impl Topic {
         self.partitions.get_mut(at)
     }
 
+    /// The number of partitions that [`Self::records`] omits, because their offsets are unknown.
+    pub(crate) fn unavailable_count(&self) -> usize {
+        self.partitions
+            .iter()
+            .filter(|partition| partition.start.is_none() || partition.end.is_none())
+            .count()
+    }
+
     /// The number of partitions that are leaderless or under-replicated.
     pub(crate) fn unhealthy_count(&self) -> usize {
         let is_unhealthy = |partition: &&Partition| {

@@ -84,6 +84,7 @@ pub(crate) fn row(name: &str, topic: &Topic, sample: &Sample) -> Value {
         "internal": topic.is_internal,
         "partitions": topic.partitions.len(),
         "records": topic.records(),
+        "unavailable": topic.unavailable_count(),
         "bytes": sample.has_sizes.then(|| topic.bytes()),
         "rate": topic.records_per_second,
         "readers": topic.readers,
