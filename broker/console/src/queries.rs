@@ -109,5 +109,36 @@ pub(crate) async fn change(
 /// Parses JSON arguments. An empty body means no arguments.
 pub(crate) fn parse_args<T: DeserializeOwned>(body: &[u8]) -> Result<T, ConsoleError> {
     let body: &[u8] = if body.is_empty() { b"{}" } else { body };
-    serde_json::from_slice(body).map_err(|error| ConsoleError::invalid(error.to_string()))
+    serde_json::from_slice(body).map_err(|error| ConsoleError::invalid(explain(&error)))
+}
+
+/// Rewords errors about integers, the only arguments whose type a form or a link can get wrong.
+fn explain(error: &serde_json::Error) -> String {
+    const INTEGERS: [&str; 9] = ["i8", "i16", "i32", "i64", "u8", "u16", "u32", "u64", "usize"];
+    let message = error.to_string();
+    let parts = message.rsplit_once(", expected ");
+    let Some((found, _)) =
+        parts.filter(|(_, expected)| INTEGERS.iter().any(|name| expected.starts_with(name)))
+    else {
+        return message;
+    };
+    match found.split('`').nth(1) {
+        Some(number) => format!("{number} is not a whole number in the allowed range"),
+        None => "a whole number is required: check the form and the page's address".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bad_number_is_explained_without_rust_types() {
+        let message = |id: &str| {
+            let body = format!(r#"{{"broker":{id}}}"#);
+            parse_args::<configs::Resource>(body.as_bytes()).unwrap_err().message
+        };
+        assert!(message("99999999999").starts_with("99999999999 is not a whole number in"));
+        assert!(message("null").starts_with("a whole number is required"));
+    }
 }
