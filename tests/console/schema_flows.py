@@ -145,6 +145,8 @@ def change_broker(broker: Broker, page: Page) -> None:
     page.get_by_role("button", name="Save").click()
     expect(page.locator("tr", has_text="set here")).to_contain_text("2000000")
     assert not any(config["own"] for config in broker.ask("configs", {"broker": 1})[1])
+    fixed = {config["key"] for config in broker.ask("configs", {"broker": 1})[1] if config["fixed"]}
+    assert {"listeners", "ssl.keystore.location"} <= fixed, fixed
 
 
 def typed_records(stage: Stage) -> None:

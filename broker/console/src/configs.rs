@@ -8,6 +8,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 };
 use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 use kafka_protocol::protocol::StrBytes;
+use ottla_coordinator::metadata::is_rejected_for_one_broker;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -77,12 +78,14 @@ pub(crate) async fn describe(
             STATIC_BROKER_CONFIG => Some("set at startup"),
             _ => None,
         };
+        let is_rejected =
+            kind == BROKER_RESOURCE && is_rejected_for_one_broker(config.name.as_str());
         json!({
             "key": config.name.as_str(),
             "value": config.value.as_deref(),
             "own": config.config_source == own_source,
             "inherited": inherited,
-            "fixed": config.read_only,
+            "fixed": config.read_only || is_rejected,
             "secret": config.is_sensitive,
             "doc": config.documentation.as_deref(),
         })

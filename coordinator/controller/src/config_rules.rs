@@ -216,6 +216,25 @@ fn broker_number(broker: &Values, name: &str) -> Option<i64> {
 /// but advertises no broker on it until the next start.
 const RESTART_REQUIRED: [&str; 2] = ["listeners", "listener.security.protocol.map"];
 
+fn needs_listener_prefix(name: &str) -> bool {
+    name.starts_with("ssl.")
+        && catalog::lookup(Scope::Broker, name)
+            .is_some_and(|key| key.update == UpdateMode::PerBroker)
+}
+
+fn is_cluster_only(name: &str) -> bool {
+    name.starts_with("ottla.balance")
+}
+
+/// Whether every value of this key is rejected for a single broker, even if the key is not read-only.
+#[must_use]
+pub fn is_rejected_for_one_broker(name: &str) -> bool {
+    RESTART_REQUIRED.contains(&name)
+        || needs_listener_prefix(name)
+        || is_cluster_only(name)
+        || providers::is_provider_key(name)
+}
+
 /// Checks the dynamic configs that a broker, or all of them, would have (Kafka's
 /// `DynamicBrokerConfig.validate`). `named` are the keys that the request sets, in its order.
 pub(super) fn check_broker(
@@ -238,11 +257,11 @@ pub(super) fn check_broker(
     })?;
     reject(
         "These security configs can be dynamically updated only per-listener using the listener prefix",
-        &|name| name.starts_with("ssl.") && mode(name) == Some(UpdateMode::PerBroker),
+        &needs_listener_prefix,
     )?;
     // A value for one broker would apply only while that broker is the controller.
     reject("These configs can be set only for all brokers", &|name| {
-        name.starts_with("ottla.balance") && !resource.name.is_empty() && values.contains_key(name)
+        is_cluster_only(name) && !resource.name.is_empty() && values.contains_key(name)
     })?;
     // Resolving them would let an administrator read the broker's files and environment remotely.
     reject(

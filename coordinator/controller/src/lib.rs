@@ -70,7 +70,7 @@ pub use balance_commands::{
 pub use balance_state::{AdminState, BalancerMove};
 pub use brokers::{BrokerState, ChangeBrokerState, FormCluster, RegisterBroker, UnregisterBroker};
 pub use capacity::{BrokerFull, BrokerLimits, ExceededLimit};
-pub use config_rules::EffectiveConfig;
+pub use config_rules::{EffectiveConfig, is_rejected_for_one_broker};
 pub use configs::{
     AlterConfigs, AlterConfigsReply, AlterTarget, ConfigChange, IncrementalAlterConfigs,
     ResourceAlterations, ResourceValues,
