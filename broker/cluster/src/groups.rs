@@ -316,6 +316,13 @@ pub(crate) async fn start_group(
 
 /// Restarts a group that stopped by itself, for example on a full disk.
 impl GroupStarter for LocalGroups {
+    /// A failed log directory stays offline. One attempt is still needed, to release the stopped instance.
+    fn should_restart(&self, id: &GroupId) -> bool {
+        let slot = self.slots.lock().get(id).cloned();
+        let is_offline = slot.is_some_and(|slot| slot.spec.lock().partition.is_offline());
+        !is_offline || self.get(id).is_some()
+    }
+
     fn restart(&self, id: GroupId) -> BoxFuture<'static, ()> {
         let slot = self.slots.lock().get(&id).cloned();
         let (Some(slot), Some(me)) = (slot, self.me.upgrade()) else {
@@ -381,8 +388,44 @@ fn initial_voters(image: &PartitionImage, replica: ReplicaId) -> BTreeSet<Replic
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
+    use ottla_config::topic::Durability;
     use ottla_platform::clock::ManualClock;
-    use ottla_protocol::model::LeaderEpoch;
+    use ottla_protocol::model::{LeaderEpoch, TopicPartition};
+    use ottla_replication::partition::ReplicationMode;
+    use ottla_replication::replicas::{History, NewPartition, NodeIdentity};
+    use ottla_storage::LogSettings;
+    use ottla_storage::flush::FlushOptions;
+    use ottla_storage::fs::MemoryFileSystem;
+
+    #[tokio::test]
+    async fn a_replica_in_a_failed_directory_is_not_restarted() {
+        let clock: Clock = Arc::new(ManualClock::default());
+        let identity =
+            NodeIdentity { node: NodeId(0), cluster_id: None, new_cluster_id: Uuid::from_u128(1) };
+        let (fs, data) = (Arc::new(MemoryFileSystem::new()), [std::path::PathBuf::from("/data")]);
+        let replicas =
+            Replicas::open(fs, &identity, &data, FlushOptions::default(), || Uuid::from_u128(10))
+                .unwrap();
+        let id = GroupId { topic: Uuid::from_u128(5), partition: PartitionId(0) };
+        let new = NewPartition {
+            name: TopicPartition::new("t", 0),
+            topic_id: id.topic,
+            settings: LogSettings::default(),
+            durability: Durability::PageCache,
+            epoch: LeaderEpoch::ZERO,
+            replication: ReplicationMode::Raft,
+            directory: Uuid::nil(),
+            history: History::New,
+        };
+        let partition = replicas.open_partition(new, clock.now()).unwrap();
+        let local = (replica(0), Arc::clone(&partition));
+        let group = spec(id, &image(&[0, 1, 2], &[], 0), local, true, Uuid::nil()).unwrap();
+        let groups = LocalGroups::new(Arc::default(), clock, &BrokerConfig::default());
+        groups.slots.lock().insert(id, Slot::new(group));
+        assert!(groups.should_restart(&id));
+        partition.take_offline();
+        assert!(!groups.should_restart(&id));
+    }
 
     #[test]
     fn a_partition_reassigned_before_its_group_started_uses_its_founders() {

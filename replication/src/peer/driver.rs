@@ -361,9 +361,10 @@ impl ElectionDriver {
 
     fn restart(&mut self, now: MonoTime) {
         let shared = &self.links.shared;
-        let stopped = shared.groups.all_stopped();
+        let mut stopped = shared.groups.all_stopped();
         self.has_stopped_groups = !stopped.is_empty();
         let Some(starter) = &self.starter else { return };
+        stopped.retain(|id| starter.should_restart(id));
         let random = |below| shared.random_u64() % below;
         let due = self.restarts.take_due(&stopped, &shared.settings.elections, now, random);
         for id in due {

@@ -183,6 +183,9 @@ pub trait SnapshotSource: Send + Sync + 'static {
 
 /// Restarts groups that have stopped, for example on a full disk.
 pub trait GroupStarter: Send + Sync {
+    /// Whether [`Self::restart`] can still have an effect on this stopped group.
+    fn should_restart(&self, group: &GroupId) -> bool;
+
     /// Tries to start `group`, and calls [`GroupRegistry::insert`] on success.
     fn restart(&self, group: GroupId) -> BoxFuture<'static, ()>;
 }
