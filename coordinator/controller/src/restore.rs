@@ -31,6 +31,8 @@ pub struct RestoreCluster {
     pub topics: Vec<LostTopic>,
     /// The source of configs, users, ACLs and quotas.
     pub lost: MetadataImage,
+    /// How many losses of schemas this restore counts as.
+    pub schema_losses: u32,
     pub now: Timestamp,
     pub validation: Validation,
 }
@@ -117,7 +119,7 @@ impl Command for RestoreCluster {
                 }
             },
         ));
-        records.push(schema_losses::for_restore(image, &self.lost));
+        records.push(schema_losses::for_restore(image, &self.lost, self.schema_losses));
         // Not the lost cluster's counter: it may have given out more blocks after its last backup.
         let next = producer_ids::next_block(image, &mut context.random);
         if next > image.next_producer_id() {
@@ -377,7 +379,7 @@ mod tests {
             topic("plain", None, &[None]),
         ];
         let (now, validation) = (Timestamp(1), Validation::AndApply);
-        RestoreCluster { topics, lost: lost(), now, validation }
+        RestoreCluster { topics, lost: lost(), schema_losses: 1, now, validation }
     }
 
     #[test]

@@ -24,12 +24,6 @@ impl MetadataImage {
         let partition = self.topic(TOPIC).and_then(|topic| topic.partition(PartitionId(0)));
         partition.map_or(0, PartitionImage::unclean_elections)
     }
-
-    /// The losses of a cluster that is restored from this backup, including the restore.
-    #[must_use]
-    pub fn schema_losses_after_restore(&self) -> u32 {
-        self.earlier_schema_losses().saturating_add(1)
-    }
 }
 
 /// A backup omits the partitions' elections, so this record includes those of `_schemas`.
@@ -38,8 +32,13 @@ pub(super) fn for_backup(image: &MetadataImage) -> Option<MetadataRecord> {
     (count > 0).then(|| record(SCHEMA_LOSSES, count.into()))
 }
 
-pub(super) fn for_restore(image: &MetadataImage, backup: &MetadataImage) -> MetadataRecord {
-    let count = backup.schema_losses_after_restore().max(image.earlier_schema_losses());
+pub(super) fn for_restore(
+    image: &MetadataImage,
+    backup: &MetadataImage,
+    added: u32,
+) -> MetadataRecord {
+    let count =
+        backup.earlier_schema_losses().saturating_add(added).max(image.earlier_schema_losses());
     record(SCHEMA_LOSSES, count.into())
 }
 
@@ -80,7 +79,9 @@ mod tests {
             let text = Backup::encode(&cluster.image, now, "test").unwrap();
             let lost = Backup::decode(&text).unwrap().image;
             cluster = Cluster::new(1);
-            cluster.run(RestoreCluster { topics: Vec::new(), lost, now, validation }).unwrap();
+            cluster
+                .run(RestoreCluster { topics: Vec::new(), lost, schema_losses: 1, now, validation })
+                .unwrap();
             assert_eq!(losses(&cluster), (expected, 0));
         }
     }

@@ -29,6 +29,8 @@ pub(crate) struct LostCluster {
     pub node_backup: NodeBackup,
     /// The number of schema ids, if the backup has a schema registry.
     pub schemas: Option<usize>,
+    /// See [`RestoreCluster::schema_losses`].
+    pub schema_losses: u32,
     /// How many offsets are skipped beyond the recorded ends.
     pub gap: OffsetGap,
     /// How each tiered partition continues.
@@ -144,7 +146,8 @@ pub(crate) fn plan(lost: LostCluster, stored: &StoredPartitions, now: Timestamp)
     }
     let offsets = clamp_offsets(node_backup.offsets, &restored, &mut report);
     let validation = Validation::AndApply;
-    let command = RestoreCluster { topics, lost: image, now, validation };
+    let command =
+        RestoreCluster { topics, lost: image, schema_losses: lost.schema_losses, now, validation };
     RestorePlan { command, offsets, report }
 }
 

@@ -38,7 +38,7 @@ use crate::offsets::OffsetRestorer;
 use crate::plan::{self, LostCluster, RestorePlan, StoredPartitions};
 use crate::probe::StoreTime;
 use crate::remote_partition::RemotePartition;
-use crate::schema_restore::SchemaRestorer;
+use crate::schema_restore::{SchemaRestorer, assumed_losses};
 use crate::{compression, kafka, paths, store_marker, succession};
 
 /// The number of partitions scanned concurrently.
@@ -175,6 +175,7 @@ impl Restorer {
             }
         };
         let lineage = (chosen.as_deref().unwrap_or(kafka::ID), me);
+        lost.schema_losses = assumed_losses(clusters.keys().filter(|name| *name != me).count());
         let schema_restorer = SchemaRestorer { store: &**store, registry, host, lineage };
         let schemas = schema_restorer.read(&mut lost).await?;
         check_name_conflicts(&image, &lost)?;

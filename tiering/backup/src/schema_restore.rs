@@ -16,6 +16,15 @@ use crate::error::RestoreError;
 use crate::plan::LostCluster;
 use crate::{schema_backup, succession};
 
+/// The restore itself, and unclean elections or recoveries whose gaps the backup does not have.
+const LOSSES_PER_CLUSTER: u32 = 10;
+
+/// How many losses a restore counts as. Each other cluster in the store may have been restored from the same
+/// backup, and been lost before it wrote its own.
+pub(crate) fn assumed_losses(other_clusters: usize) -> u32 {
+    u32::try_from(other_clusters).unwrap_or(u32::MAX).saturating_mul(LOSSES_PER_CLUSTER)
+}
+
 pub(crate) struct LostSchemas {
     count: usize,
     export: Vec<Record>,
@@ -47,8 +56,7 @@ impl SchemaRestorer<'_> {
         &self,
         lost: &mut LostCluster,
     ) -> Result<Option<LostSchemas>, RestoreError> {
-        // Earlier losses count again: the backup may predate the first id that skipped them.
-        let gap = id_gap(lost.image.schema_losses_after_restore());
+        let gap = id_gap(lost.schema_losses);
         let Some(schemas) = self.newest(gap, &mut lost.notes).await? else { return Ok(None) };
         let (cluster, me) = self.lineage;
         // A successor's schemas may be those of an interrupted restore. The registry checks that.

@@ -82,8 +82,8 @@ fn a_restored_cluster_decodes_its_records_and_reuses_no_schema_id() {
         Schema::parse(Format::Avro, found["schema"].as_str().unwrap(), &[], Strictness::Stored);
     let (message, payload) = framed.split(Format::Avro).unwrap();
     assert!(format!("{:?}", schema.unwrap().decode(&message, payload).unwrap()).contains("hello"));
-    assert_eq!(register(&third, "new", "long"), 30_003, "the restores skip 10,000 and 20,000");
-    assert_eq!(register(&third, ":.not-in-backup:new", "long"), 20_001);
+    assert_eq!(register(&third, "new", "long"), 300_003, "the restores skip 100,000 and 200,000");
+    assert_eq!(register(&third, ":.not-in-backup:new", "long"), 300_001);
     third.produce("orders", 0, &[(b"k", &value[..])]).unwrap();
     let refused = third.produce("orders", 0, &[(b"k", b"plain")]);
     assert!(matches!(refused, Err(HarnessError::Refused { code: ErrorCode::InvalidRecord, .. })));
@@ -106,5 +106,25 @@ fn ids_are_skipped_even_if_no_schema_was_backed_up() {
     }
     let restored = brokers(store.path()).start_blocking().unwrap();
     ok(restored.bootstrap(), "cluster restore --yes");
-    assert_eq!(register(&restored, "new", "long"), 10_001);
+    assert_eq!(register(&restored, "new", "long"), 100_001);
+}
+
+#[test]
+fn a_second_restore_of_one_backup_skips_the_ids_of_the_first() {
+    let store = TempDir::new().unwrap();
+    create_lost_cluster(store.path());
+    let original = files(store.path());
+    for expected in [100_003, 200_003] {
+        let restored = brokers(store.path()).start_blocking().unwrap();
+        ok(restored.bootstrap(), "cluster restore --yes");
+        assert_eq!(register(&restored, "new", "long"), expected);
+        restored.stop();
+        // As if it had been lost before its first backup.
+        for path in files(store.path()).iter().filter(|path| !original.contains(path)) {
+            if path.to_string_lossy().contains("/backup-") {
+                std::fs::remove_file(path).unwrap();
+            }
+        }
+        backdate(store.path());
+    }
 }
