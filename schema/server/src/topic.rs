@@ -112,9 +112,8 @@ impl SchemasTopic {
 
 /// A cluster that is too small for [`REPLICAS`] gets its default, so that the controller may raise it later.
 fn replication_factor(parts: &RegistryParts) -> i16 {
-    let image = parts.metadata.image();
-    let usable = image.brokers().filter(|broker| !image.is_cordoned(broker.registration.id));
-    let brokers = i16::try_from(usable.count()).unwrap_or(REPLICAS).clamp(1, REPLICAS);
+    let usable = parts.metadata.image().usable_broker_count();
+    let brokers = i16::try_from(usable).unwrap_or(REPLICAS).clamp(1, REPLICAS);
     let default_fits = parts.config.get().broker.topics.replication_factor_default <= brokers;
     if brokers < REPLICAS && default_fits { CLUSTER_DEFAULT } else { brokers }
 }
