@@ -23,7 +23,7 @@ use std::time::Duration;
 use crate::executor::lock::Mutex;
 use openraft::storage::IOFlushed;
 use openraft::type_config::TypeConfigExt;
-use ottla_protocol::model::{LeaderEpoch, MonoTime, Now, Offset};
+use ottla_protocol::model::{LeaderEpoch, MonoTime, Now, Offset, TopicPartition};
 
 use super::entry_map::EntryMap;
 use super::journal::{
@@ -146,8 +146,12 @@ pub(crate) struct GroupLogParts {
 pub enum RecoverError {
     #[error("the log and the replica journal are inconsistent: {0}")]
     Inconsistent(String),
-    #[error("the log starts at offset {start}, after the purge point at {purged}")]
-    StartsLate { start: Offset, purged: Offset },
+    #[error(
+        "segment files of {partition} are missing: its log starts at offset {start} instead of \
+         {purged}. If its other replicas are in sync, stop this broker and move the partition's \
+         folder out of the log directory"
+    )]
+    StartsLate { partition: TopicPartition, start: Offset, purged: Offset },
     #[error(transparent)]
     Partition(#[from] crate::partition::PartitionError),
     #[error(transparent)]

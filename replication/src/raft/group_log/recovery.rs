@@ -194,7 +194,9 @@ impl LogRecovery<'_> {
         self.parts.partition.inspect(|log, _| {
             let start = log.segments().next().map_or(Offset::ZERO, |(base, _)| base);
             if start > from {
-                return Err(RecoverError::StartsLate { start, purged: from });
+                // It is not emptied: the same files may have been deleted from every replica.
+                let partition = self.parts.partition.name().clone();
+                return Err(RecoverError::StartsLate { partition, start, purged: from });
             }
             let mut rebuild = EntryMapBuilder::new(&self.records);
             if scan == Scan::Recent {
