@@ -74,6 +74,7 @@ struct BrokerHistory {
 struct PartitionHistory {
     written: Rate,
     copied: Option<Unchanged<u64>>,
+    copy_rate: Rate,
     moved_at: Option<Millis>,
     leaderless_since: Option<Millis>,
 }
@@ -158,7 +159,10 @@ impl History {
         if let Some(moving) = &mut partition.reassignment {
             let copied = known.copied.get_or_insert(Unchanged(moving.copied_bytes, now));
             moving.progressed_at = copied.since(moving.copied_bytes, now);
+            known.copy_rate.update((0, moving.copied_bytes), settings.interval_ms, now);
+            moving.bytes_per_second = known.copy_rate.per_second;
         } else if known.copied.take().is_some() {
+            known.copy_rate = Rate::default();
             known.moved_at = Some(now);
         }
         partition.written_bytes_per_second = known.written.per_second.unwrap_or(0);

@@ -243,6 +243,7 @@ impl<'a> Sources<'a> {
                 reason: own.map(|own| serde_json::from_str(&own.reason).unwrap_or_default()),
                 copied_bytes: copied.min().flatten().unwrap_or(0),
                 progressed_at: self.now,
+                bytes_per_second: None,
             })
         });
         let largest = || state.replicas.iter().filter_map(size_on).max();

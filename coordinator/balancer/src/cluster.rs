@@ -207,6 +207,8 @@ pub struct Reassignment {
     pub copied_bytes: u64,
     /// When it started, or `copied_bytes` last changed.
     pub progressed_at: Millis,
+    /// How fast `copied_bytes` grows.
+    pub bytes_per_second: Option<u64>,
 }
 
 impl Partition {

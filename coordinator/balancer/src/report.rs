@@ -25,7 +25,7 @@ pub struct Report {
     pub moves_stalled: u64,
     /// What the moves under way still have to copy.
     pub bytes_left: u64,
-    /// The time for those and the queued moves at `ottla.balance.bytes.per.second`, if there is an estimate.
+    /// The time for those and the queued moves, if there is an estimate.
     pub time_left_ms: Option<Millis>,
     pub blockers: Vec<Blocker>,
 }

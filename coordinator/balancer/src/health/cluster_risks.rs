@@ -82,6 +82,9 @@ fn absence(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
     };
     let remove = |advice| Fix::new(advice, format!("ottla broker remove {} --wait", broker.id));
     let (severity, fix) = match broker.state {
+        _ if broker.controller_only => {
+            (Severity::Error, start.or("replace it with `ottla cluster quorum add` and `remove`"))
+        }
         BrokerState::Active if context.running_brokers_suffice => {
             (Severity::Error, remove("start it, or remove it if it is lost"))
         }

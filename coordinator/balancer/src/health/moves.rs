@@ -20,7 +20,9 @@ pub(super) fn describe(context: &Context<'_>, report: &mut Report) {
     for (topic, partition) in context.cluster.partitions() {
         let Some(moving) = &partition.reassignment else { continue };
         for id in &moving.adding {
-            incoming.entry(*id).or_default().push(partition.bytes_left());
+            if moving.reason.is_some() {
+                incoming.entry(*id).or_default().push(partition.bytes_left());
+            }
             report.bytes_left = report.bytes_left.saturating_add(partition.bytes_left());
         }
         moves.push((topic, partition, moving, stall(context, &busy, partition, moving)));
@@ -40,11 +42,19 @@ pub(super) fn describe(context: &Context<'_>, report: &mut Report) {
         let running = incoming.keys().filter_map(|id| time(id, u64::MAX)).max();
         let queued = report.blockers.iter().find(|blocker| blocker.kind == BlockerKind::Queued);
         report.time_left_ms = queued.map_or(running, |blocker| blocker.remaining_ms);
+        let manual = moves.iter().filter(|(_, _, moving, _)| moving.reason.is_none());
+        let times = manual.map(|(_, partition, moving, _)| measured_time(partition, moving));
+        report.time_left_ms = times
+            .collect::<Option<Vec<_>>>()
+            .and_then(|times| times.into_iter().max().max(report.time_left_ms));
     }
     moves.sort_by_key(|(.., stalled)| stalled.is_none());
     let listed = moves.into_iter().filter(|(topic, ..)| (context.visible)(&topic.name));
     for (topic, partition, moving, stalled) in listed.take(MAX_LISTED_MOVES) {
-        let left = moving.adding.iter().filter_map(|id| time(id, partition.bytes_left())).max();
+        let left = match moving.reason {
+            Some(_) => moving.adding.iter().filter_map(|id| time(id, partition.bytes_left())).max(),
+            None => measured_time(partition, moving),
+        };
         report.moves.push(MoveReport {
             topic: topic.name.clone(),
             partition: partition.index,
@@ -60,6 +70,11 @@ pub(super) fn describe(context: &Context<'_>, report: &mut Report) {
             stalled,
         });
     }
+}
+
+/// The time left of a person's reassignment, to which the balancer's rate does not apply.
+fn measured_time(partition: &Partition, moving: &Reassignment) -> Option<Millis> {
+    partition.bytes_left().saturating_mul(1_000).checked_div(moving.bytes_per_second?)
 }
 
 fn stall(

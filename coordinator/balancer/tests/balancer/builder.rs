@@ -68,6 +68,7 @@ pub(crate) fn begin_move(
         reason,
         copied_bytes: 0,
         progressed_at: now,
+        bytes_per_second: None,
     }));
 }
 

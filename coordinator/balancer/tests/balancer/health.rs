@@ -172,3 +172,15 @@ fn a_dedicated_quorum_is_advised_to_grow_by_controllers() {
     cluster.observer_controllers = vec![104];
     assert_eq!(command(&cluster), "ottla cluster quorum add 104");
 }
+
+#[test]
+fn the_time_left_of_a_manual_move_is_measured() {
+    let mut cluster = cluster("--", &[&[0]]);
+    first(&mut cluster).size_bytes = Some(30 << 20);
+    begin_move(first(&mut cluster), &[1], None, NOW);
+    for (rate, time) in [(None, None), (Some(0), None), (Some(1 << 20), Some(30_000))] {
+        first(&mut cluster).reassignment.as_mut().unwrap().bytes_per_second = rate;
+        let report = health(&cluster);
+        assert_eq!((report.moves[0].time_left_ms, report.time_left_ms), (time, time));
+    }
+}
