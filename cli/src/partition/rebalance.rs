@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use ottla_balancer::admin::{Rebalance, Request, Response};
-use ottla_balancer::{Action, BlockerKind, Liveness, Mode, Plan, Step};
+use ottla_balancer::{Action, Blocker, BlockerKind, Liveness, Mode, Plan, Step};
 use ottla_client::{Client, replicas};
 use serde_json::{Value, json};
 
@@ -85,7 +85,11 @@ pub(super) async fn run(
     report.errors.extend(wait_for_moves(client, wait, &plan).await.err());
     if args.apply && has_deferred_moves(&plan) {
         let failure = Failure::item("rebalance", "INCOMPLETE", "some moves have not started");
-        report.errors.push(failure.fix("with --wait, they start as the others finish"));
+        report.errors.push(failure.fix(if args.wait {
+            "repeat the command when they can start; see `ottla cluster health`"
+        } else {
+            "with --wait, they start as the others finish"
+        }));
     }
     Ok(Some(report))
 }
@@ -103,6 +107,23 @@ fn has_deferred_moves(plan: &Plan) -> bool {
     plan.blockers.iter().any(|blocker| blocker.kind == BlockerKind::Queued)
 }
 
+/// A blocked planner omits the moves that an earlier round deferred, so they are marked as deferred again.
+/// `first` are the blockers of the first round.
+fn keep_deferred_moves(plan: &mut Plan, first: &[Blocker]) {
+    let interrupts = |blocker: &Blocker| match blocker.kind {
+        BlockerKind::PartialRacks | BlockerKind::NearDiskLimit => false,
+        // Moves that were impossible from the start were never part of the plan.
+        BlockerKind::TooFewBrokers | BlockerKind::TooFewRacks | BlockerKind::NoRoom => {
+            !first.iter().any(|one| (one.kind, one.broker) == (blocker.kind, blocker.broker))
+        }
+        _ => true,
+    };
+    if !has_deferred_moves(plan) && plan.blockers.iter().any(interrupts) {
+        let message = "the remaining moves cannot start now".to_owned();
+        plan.blockers.push(Blocker { kind: BlockerKind::Queued, message, ..Blocker::default() });
+    }
+}
+
 /// The cluster starts only the moves that fit at once. With `--wait`, the others follow in further rounds.
 async fn apply(
     client: &Client,
@@ -110,6 +131,7 @@ async fn apply(
     wait: Wait,
 ) -> Result<Option<(Plan, usize)>, Failure> {
     let (mut all, mut all_hidden, mut is_first) = (Plan::default(), 0, true);
+    let mut first_blockers = Vec::new();
     loop {
         let Some((plan, hidden)) = request_plan(client, Request::Apply(scope.clone())).await?
         else {
@@ -118,13 +140,18 @@ async fn apply(
         let started = plan.steps.len() + hidden;
         all.steps.extend(plan.steps);
         (all.blockers, all_hidden) = (plan.blockers, all_hidden + hidden);
+        scope.max_moves = scope.max_moves.map(|most| most.saturating_sub(started));
+        if is_first {
+            first_blockers.clone_from(&all.blockers);
+        } else if scope.max_moves != Some(0) {
+            keep_deferred_moves(&mut all, &first_blockers);
+        }
         // The first round may start nothing because an earlier command's moves are running.
         let can_continue = matches!(wait, Wait::Until(_)) && (started > 0 || is_first);
         if !can_continue || !has_deferred_moves(&all) {
             return Ok(Some((all, all_hidden)));
         }
         wait_for_moves(client, wait, &all).await?;
-        scope.max_moves = scope.max_moves.map(|most| most.saturating_sub(started));
         is_first = false;
     }
 }
@@ -162,5 +189,26 @@ async fn wait_for_moves(client: &Client, wait: Wait, plan: &Plan) -> Result<(), 
         let mut lines = vec!["replicas are still moving".to_owned()];
         lines.extend(balancer::progress_lines(&cluster));
         poller.pause(&lines).await?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_blocked_later_round_leaves_the_rebalance_incomplete() {
+        let blocker = |kind| Blocker { kind, ..Blocker::default() };
+        for (kind, expected) in [
+            (BlockerKind::BrokerAway, true),
+            (BlockerKind::Outage, true),
+            (BlockerKind::NoRoom, true),
+            (BlockerKind::TooFewRacks, false),
+            (BlockerKind::NearDiskLimit, false),
+        ] {
+            let mut plan = Plan { blockers: vec![blocker(kind)], ..Plan::default() };
+            keep_deferred_moves(&mut plan, &[blocker(BlockerKind::TooFewRacks)]);
+            assert_eq!(has_deferred_moves(&plan), expected, "{kind:?}");
+        }
     }
 }
