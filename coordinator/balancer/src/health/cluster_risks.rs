@@ -115,13 +115,25 @@ fn filling_disk(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
     let with_space: Vec<_> = others
         .filter(|one| one.disk.is_some_and(|disk| disk.used_bytes < disk.bytes_at(limit)))
         .collect();
-    let can_move = context.cluster.partitions().any(|(_, partition)| {
-        !partition.pinned
-            && partition.replicas.contains(&broker.id)
+    let movable = context.cluster.partitions().filter(|(_, partition)| {
+        partition.replicas.contains(&broker.id)
             && with_space.iter().any(|other| !partition.original().any(|id| id == other.id))
     });
-    let fix = if can_move {
+    let excess = disk.used_bytes - disk.bytes_at(limit);
+    let (mut pins, mut pinned_bytes, mut unpinned_bytes) = (0_u64, 0_u64, 0_u64);
+    for (_, partition) in movable {
+        let bytes = if partition.pinned { &mut pinned_bytes } else { &mut unpinned_bytes };
+        // A replica whose size has not been reported yet may be large enough.
+        *bytes = bytes.saturating_add(partition.size_bytes.unwrap_or(excess));
+        pins += u64::from(partition.pinned);
+    }
+    let fix = if unpinned_bytes >= excess {
         Fix::by_balancer(context)
+    } else if pinned_bytes > 0 {
+        let is_enough = pinned_bytes >= excess - unpinned_bytes;
+        let also = if is_enough { "" } else { "enlarge the disk or lower the retention, and " };
+        let pins = text::count(pins, "pinned partition");
+        Fix::new(format!("{also}let the balancer move its {pins}"), "ottla partition unpin --all")
     } else {
         Fix::add_broker(context).or("enlarge the disk, lower the retention of the largest topics")
     };

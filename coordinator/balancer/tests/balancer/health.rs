@@ -46,7 +46,10 @@ fn every_risk_is_found_and_has_its_fix() {
     check(MissingRack, "serve -c server.properties --set broker.rack=RACK", |one| {
         one.brokers[3].rack = None
     });
-    check(DiskFilling, enable, |one| fill(one, 0, 81));
+    check(DiskFilling, enable, |one| {
+        fill(one, 0, 81);
+        first(one).size_bytes = Some(20 * GIB);
+    });
     check(DiskFault, "serve -c server.properties", |one| {
         one.brokers[0].disk_fault = Some(ottla_balancer::DiskFault::Failed)
     });
@@ -182,5 +185,24 @@ fn the_time_left_of_a_manual_move_is_measured() {
         first(&mut cluster).reassignment.as_mut().unwrap().bytes_per_second = rate;
         let report = health(&cluster);
         assert_eq!((report.moves[0].time_left_ms, report.time_left_ms), (time, time));
+    }
+}
+
+#[test]
+fn a_full_disk_is_left_to_the_balancer_only_if_unpinned_replicas_free_enough() {
+    let mut cluster = cluster("---", &[&[0], &[0]]);
+    fill(&mut cluster, 0, 90);
+    for (pinned, gib, advice, command) in [
+        (true, 200, "let the balancer move its 1 pinned partition", "partition unpin --all"),
+        (true, 50, "enlarge the disk", "partition unpin --all"),
+        (false, 200, "the balancer fixes this", "health --watch"),
+        (false, 50, "enlarge the disk", "node.id=3"),
+    ] {
+        first(&mut cluster).pinned = pinned;
+        first(&mut cluster).size_bytes = Some(gib * GIB);
+        let risks = report(&cluster, &mode(Mode::On), &[], NOW, &|_| true).risks;
+        let risk = risks.iter().find(|risk| risk.kind == RiskKind::DiskFilling).unwrap();
+        assert!(risk.advice.starts_with(advice), "{risk:?}");
+        assert!(risk.command.as_ref().unwrap().ends_with(command), "{risk:?}");
     }
 }
