@@ -117,6 +117,12 @@ fn fix(
     let first = partitions.iter().min_by_key(|partition| !partition.pinned)?;
     let name = text::last_argument(&topic.name);
     let factor = first.original().count();
+    // With one or two replicas, a move needs all of them.
+    if matches!(kind, RiskKind::OneReplica | RiskKind::TwoReplicas)
+        && let Some(start) = Fix::start(context, partitions.iter().flat_map(|one| one.original()))
+    {
+        return Some(start);
+    }
     Some(match kind {
         RiskKind::Offline => Fix::new(
             "start the replicas' brokers; if they are lost, see what an unclean election loses",

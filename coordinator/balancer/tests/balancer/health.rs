@@ -206,3 +206,13 @@ fn a_full_disk_is_left_to_the_balancer_only_if_unpinned_replicas_free_enough() {
         assert!(risk.command.as_ref().unwrap().ends_with(command), "{risk:?}");
     }
 }
+
+#[test]
+fn an_offline_partition_needs_its_broker_before_more_replicas() {
+    for (kind, replicas) in [(RiskKind::OneReplica, vec![2]), (RiskKind::TwoReplicas, vec![1, 2])] {
+        let mut cluster = cluster("----", &[replicas.as_slice()]);
+        cluster.brokers[2].liveness = Liveness::Down;
+        let risk = health(&cluster).risks.into_iter().find(|risk| risk.kind == kind).unwrap();
+        assert_eq!(risk.advice, "start broker 2 on its machine");
+    }
+}
