@@ -5,6 +5,7 @@
 //! Invariant: pure functions compute the health status from the brokers' responses.
 
 mod backup;
+mod elections;
 mod health_report;
 mod moving;
 mod quorum;
@@ -185,7 +186,7 @@ async fn health(context: &Context, args: HealthArgs) -> Result<Report, Failure> 
     let view = client.metadata(None).await?;
     let controller = controller(&client, &view).await?;
     let mut found = Vec::new();
-    let cluster = balancer::report(&client).await.unwrap_or_else(|failure| {
+    let mut cluster = balancer::report(&client).await.unwrap_or_else(|failure| {
         let finding = format!("some risks were not checked: {}", failure.message);
         found.push(Finding { severity: "warning", subject: "cluster".to_owned(), finding });
         None
@@ -228,10 +229,13 @@ async fn health(context: &Context, args: HealthArgs) -> Result<Report, Failure> 
     // The checks above wait for a broker that is restarting. The first metadata may predate that restart,
     // and still list its replicas as in sync.
     let latest = if is_balancing && found.iter().all(|one| one.severity != "error") {
-        moving::metadata(&client).await?
+        elections::wait(|| moving::metadata(&client)).await?
     } else {
-        client.metadata(None).await?
+        elections::wait(|| client.metadata(None)).await?
     };
+    if let Some(cluster) = &mut cluster {
+        cluster.risks.retain(|risk| !elections::is_resolved(risk, &latest));
+    }
     found.splice(..0, metadata_findings(&latest, controller));
     Ok(health_report::build(found, cluster.as_ref(), args, context.style))
 }

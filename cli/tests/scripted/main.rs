@@ -578,3 +578,23 @@ fn a_config_is_explained_without_a_broker() {
         assert!(code == expected && printed.contains(text), "{line}: {code} {printed}");
     }
 }
+
+/// Broker 1, whose first `responses` Metadata responses show `t` on broker `replica` and without a leader.
+fn leaderless(replica: i32, responses: usize) -> MockCluster {
+    MockCluster::start(1, move |state, received| {
+        let mut response = metadata(state);
+        let partition = &mut response.topics[0].partitions[0];
+        partition.leader_id = BrokerId(-1);
+        partition.replica_nodes = vec![BrokerId(replica)];
+        (received.is::<MetadataRequest>() && state.count(ApiKey::Metadata) <= responses)
+            .then(|| received.respond::<MetadataRequest>(&response))
+    })
+}
+
+#[test]
+fn health_reports_a_missing_leader_only_if_it_stays_missing() {
+    let (code, out, err) = run(&leaderless(1, 8), "cluster health");
+    assert_eq!(code, 0, "{out}{err}");
+    let (code, out, err) = run(&leaderless(1, usize::MAX), "cluster health");
+    assert!(code == 3 && out.contains("no leader"), "{code} {out}{err}");
+}
