@@ -519,11 +519,8 @@ async fn elect_unclean(context: &Context, args: &ElectArgs) -> Result<Report, Fa
         return Err(lost.into());
     }
     let (found, mut failures) = select_partitions(&client, &args.topics).await?;
-    let wanted: Vec<Partition> = found
-        .into_iter()
-        .filter(|(_, state)| state.leader < 0 || state.lacks_majority())
-        .map(|(partition, _)| partition)
-        .collect();
+    let (wanted, states): (Vec<Partition>, Vec<PartitionView>) =
+        found.into_iter().filter(|(_, state)| state.leader < 0 || state.lacks_majority()).unzip();
     let row = |(topic, partition): &Partition, lost: &str| serde_json::json!({ "topic": topic, "partition": partition, "lost": lost });
     let report = |rows| Report::table("partition elect", UNCLEAN_COLUMNS, rows);
     if wanted.is_empty() {
@@ -531,10 +528,16 @@ async fn elect_unclean(context: &Context, args: &ElectArgs) -> Result<Report, Fa
         let note = "every partition has a leader; nothing to do";
         return Ok(if empty.errors.is_empty() { empty.note(note) } else { empty });
     }
-    let plan = wanted
-        .iter()
-        .map(|partition| row(partition, "whatever the replica that is left lacks"))
-        .collect();
+    let view = client.metadata(None).await?;
+    let losses = states.iter().map(|state| {
+        let mut running = view.brokers.iter().map(|broker| broker.id);
+        if running.any(|id| state.replicas.contains(&id) && !state.offline.contains(&id)) {
+            "whatever the replica that is left lacks"
+        } else {
+            "no replica runs; start one first"
+        }
+    });
+    let plan = wanted.iter().zip(losses).map(|(partition, lost)| row(partition, lost)).collect();
     let count = units::count(wanted.len(), "partition");
     let prompt = format!("Run an unclean election for {count} and accept the data loss");
     if let Confirmation::Stop(report) = context.confirm(report(plan), args.danger, &prompt) {

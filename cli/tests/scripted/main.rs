@@ -598,3 +598,12 @@ fn health_reports_a_missing_leader_only_if_it_stays_missing() {
     let (code, out, err) = run(&leaderless(1, usize::MAX), "cluster health");
     assert!(code == 3 && out.contains("no leader"), "{code} {out}{err}");
 }
+
+#[test]
+fn the_preview_of_an_unclean_election_says_if_no_replica_runs() {
+    for (replica, expected) in [(1, "the replica that is left"), (2, "no replica runs")] {
+        let mock = leaderless(replica, usize::MAX);
+        let (_, out, err) = run(&mock, "partition elect --unclean --dry-run t");
+        assert!(out.contains(expected), "{out}{err}");
+    }
+}
