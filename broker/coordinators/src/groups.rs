@@ -18,7 +18,9 @@ use ottla_coordinator::metadata::MetadataImage;
 use ottla_coordinator::shard::{Producer, ReplyToken};
 use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
-use ottla_protocol::model::{Now, Offset, PartitionId, ProducerId, TopicName, TopicPartition};
+use ottla_protocol::model::{
+    LeaderEpoch, Now, Offset, PartitionId, ProducerId, TopicName, TopicPartition,
+};
 use parking_lot::RwLock;
 
 use super::runtime::{self, CommitTimeout, Runtime, RuntimeParts, VerificationTicket};
@@ -175,10 +177,10 @@ impl GroupService {
 }
 
 impl GroupService {
-    /// Like [`Self::committed_offsets`], with each offset's full stored value.
+    /// Like [`Self::committed_offsets`], with each offset's full stored value, by shard and leader epoch.
     #[must_use]
-    pub fn stored_offsets(&self) -> Vec<StoredGroupOffset> {
-        let offsets = self.runtime.inspect_all(|shard| {
+    pub fn stored_offsets(&self) -> Vec<(i32, LeaderEpoch, Vec<StoredGroupOffset>)> {
+        self.runtime.inspect_all(|shard| {
             let stored =
                 shard.committed().map(|(group, topic, partition, committed)| StoredGroupOffset {
                     group: group.into(),
@@ -187,8 +189,7 @@ impl GroupService {
                     value: committed.value.clone(),
                 });
             stored.collect::<Vec<_>>()
-        });
-        offsets.into_iter().flatten().collect()
+        })
     }
 }
 

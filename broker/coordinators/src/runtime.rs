@@ -344,8 +344,25 @@ impl<S: Shard> Runtime<S> {
     }
 
     /// As [`Self::inspect`], but waits for shards that a hanging disk keeps locked instead of skipping them.
-    pub(crate) fn inspect_all<T>(&self, read: impl Fn(&S) -> T) -> Vec<T> {
-        self.drivers().iter().filter_map(|driver| driver.inspect(&read)).collect()
+    pub(crate) fn inspect_all<T>(&self, read: impl Fn(&S) -> T) -> Vec<(i32, LeaderEpoch, T)> {
+        let shards = self.active().into_iter().filter_map(|(index, _)| {
+            let driver = self.ready(index)?;
+            Some((index, driver.epoch(), driver.inspect(&read)?))
+        });
+        shards.collect()
+    }
+
+    /// The partitions whose shards are loaded and still led here, with their leader epochs.
+    #[must_use]
+    pub fn active(&self) -> Vec<(i32, LeaderEpoch)> {
+        let slots = self.slots.lock();
+        let active = slots.iter().filter_map(|(index, slot)| match slot {
+            Slot::Ready(driver) if driver.is_alive() && !driver.is_deposed() => {
+                Some((*index, driver.epoch()))
+            }
+            Slot::Ready(_) | Slot::Loading(_) | Slot::Failed(..) => None,
+        });
+        active.collect()
     }
 
     /// The partition that a key belongs to.

@@ -1,11 +1,14 @@
 //! `ottla cluster backup`: has every broker write its part of the backup now, and reports those that cannot.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
-use ottla_broker::backup_status::{BackupRequest, BackupStatus, Written};
+use ottla_broker::backup_status::{BackupRequest, BackupStatus, STILL_LOADING, Written};
 use ottla_client::Client;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::Offset;
 use serde_json::json;
+use tokio::time::{Instant, sleep};
 
 use crate::context::Context;
 use crate::failure::Failure;
@@ -17,30 +20,62 @@ pub(super) const COLUMNS: &[Column] =
     &[Column::number("BROKER", "broker"), Column::text("WRITTEN", "written")];
 
 const FAILED: &str = "BACKUP_FAILED";
+/// A failure that an election or a restart causes, and that may pass.
+const INCOMPLETE: &str = "BACKUP_INCOMPLETE";
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 pub(super) async fn run(context: &Context) -> Result<Report, Failure> {
     let client = context.client().await?;
+    let (started, timeout) = (Instant::now(), context.settings.timeout.unwrap_or(DEFAULT_TIMEOUT));
+    loop {
+        let report = attempt(&client).await?;
+        let is_final = report.errors.is_empty()
+            || report.errors.iter().any(|failure| failure.code != INCOMPLETE);
+        if is_final || started.elapsed() >= timeout {
+            return Ok(report);
+        }
+        sleep(RETRY_AFTER).await;
+    }
+}
+
+fn incomplete(target: &str, message: impl Into<String>) -> Failure {
+    Failure::item(target, INCOMPLETE, message).fix("see `ottla cluster health`, and try again")
+}
+
+async fn attempt(client: &Client) -> Result<Report, Failure> {
     let view = client.metadata(None).await?;
     // The backup must include a change that was just made through another broker.
-    let statuses = store_status::fetch_all(&client, &view).await;
+    let statuses = store_status::fetch_all(client, &view).await;
     let newest = statuses.iter().map(|(_, status)| status.metadata_end).max();
     let request = BackupRequest::Write { metadata_end: Offset(newest.unwrap_or(0)) };
     let ids = view.brokers.iter().map(|broker| broker.id);
-    let results = join_all(ids.clone().map(|id| write(&client, id, request))).await;
-    let mut report = summarize(ids.zip(results).collect());
-    // Only the leaders of these topics can back them up.
-    for topic in &view.topics {
-        let is_offline = topic.partitions.iter().any(|partition| partition.leader < 0);
-        if is_offline && matches!(topic.name.as_str(), "__consumer_offsets" | "_schemas") {
-            let failure = Failure::item(&topic.name, FAILED, "a partition has no leader");
-            report.errors.push(failure.fix("see `ottla cluster health`"));
+    let results = join_all(ids.clone().map(|id| write(client, id, request))).await;
+    let has_schemas = results.iter().flatten().any(|status| status.has_schemas);
+    let offsets = view.topics.iter().find(|topic| topic.name == OFFSETS_TOPIC);
+    let mut report =
+        summarize(ids.zip(results).collect(), offsets.map_or(0, |topic| topic.partitions.len()));
+    if !has_schemas && let Some(topic) = view.topics.iter().find(|topic| topic.name == "_schemas") {
+        if topic.partitions.iter().any(|partition| partition.leader < 0) {
+            report.errors.push(incomplete(&topic.name, "a partition has no leader"));
+        } else if report.errors.is_empty() {
+            let note = "warning: no broker backed up _schemas: is the registry on at its leader?";
+            report.notes.push(note.to_owned());
         }
     }
     Ok(report)
 }
 
-async fn write(client: &Client, broker: i32, request: BackupRequest) -> Result<Written, Failure> {
-    let response = client.send_to(broker, |_| request.to_kafka()).await?;
+async fn write(
+    client: &Client,
+    broker: i32,
+    request: BackupRequest,
+) -> Result<BackupStatus, Failure> {
+    let response = match client.send_to(broker, |_| request.to_kafka()).await {
+        Err(error) if error.is_connection_error() => return Err(incomplete("", error.to_string())),
+        response => response?,
+    };
     let denied = ErrorCode::ClusterAuthorizationFailed;
     if response.error_code == denied.code() {
         let message = "a backup needs the ALTER permission on the cluster";
@@ -55,19 +90,38 @@ async fn write(client: &Client, broker: i32, request: BackupRequest) -> Result<W
     };
     match (status.written, status.problem()) {
         (None, _) => failed("the broker's release cannot back up on request", "upgrade it"),
+        (_, Some(problem)) if problem.cause.ends_with(STILL_LOADING) => {
+            Err(incomplete("", STILL_LOADING))
+        }
         (_, Some(problem)) => failed(&problem.cause, &problem.hint),
-        (Some(written), None) => Ok(written),
+        (Some(_), None) => Ok(status),
     }
 }
 
-fn summarize(results: Vec<(i32, Result<Written, Failure>)>) -> Report {
-    let lacks_metadata = results.iter().all(|(_, result)| matches!(result, Ok(Written::Offsets)));
+fn summarize(
+    results: Vec<(i32, Result<BackupStatus, Failure>)>,
+    offsets_partitions: usize,
+) -> Report {
+    let lacks_metadata = results.iter().all(
+        |(_, result)| matches!(result, Ok(status) if status.written == Some(Written::Offsets)),
+    );
+    // A broker of an earlier release does not say what it covers.
+    let is_covered = |index: &i32| {
+        let mut statuses = results.iter().filter_map(|(_, result)| result.as_ref().ok());
+        statuses.any(|status| status.covered.as_ref().is_none_or(|all| all.contains(index)))
+    };
+    let missing = (0..).take(offsets_partitions).filter(|index| !is_covered(index)).count();
     let (mut rows, mut errors) = (Vec::new(), Vec::new());
     for (broker, result) in results {
-        let written = result.and_then(|written| match written {
-            Written::Nothing => Ok("nothing: there is no topic yet"),
-            Written::Offsets => Ok("offsets"),
-            Written::Metadata => Ok("offsets, metadata"),
+        let schemas =
+            if matches!(&result, Ok(status) if status.has_schemas) { ", schemas" } else { "" };
+        let written = result.and_then(|status| match status.written.unwrap_or_default() {
+            Written::Nothing => {
+                let cause = "nothing was written: a cluster without topics is not backed up";
+                Err(Failure::item("", FAILED, cause).fix("create a topic first"))
+            }
+            Written::Offsets => Ok(format!("offsets{schemas}")),
+            Written::Metadata => Ok(format!("offsets, metadata{schemas}")),
             Written::Failed => {
                 Err(Failure::item("", FAILED, "a write failed").fix("run the command again"))
             }
@@ -77,8 +131,12 @@ fn summarize(results: Vec<(i32, Result<Written, Failure>)>) -> Report {
             Err(failure) => errors.push(failure.with_target(format!("broker {broker}"))),
         }
     }
+    if missing > 0 && errors.is_empty() {
+        let cause = format!("no broker has loaded the groups of {missing} of its partitions");
+        errors.push(incomplete(OFFSETS_TOPIC, cause));
+    }
     if lacks_metadata {
-        let failure = Failure::item("metadata", FAILED, "the broker that backs it up has stopped");
+        let failure = incomplete("metadata", "the broker that backs it up has stopped");
         errors.push(failure.fix("try again; another broker takes over within two minutes"));
     }
     Report { errors, ..Report::table(NAME, COLUMNS, rows) }
@@ -90,8 +148,18 @@ mod tests {
 
     #[test]
     fn a_backup_needs_every_broker_and_the_metadata() {
+        let status = |written, index| BackupStatus {
+            written: Some(written),
+            covered: Some(vec![index]),
+            ..BackupStatus::default()
+        };
+        let alone = summarize(vec![(1, Ok(status(Written::Metadata, 0)))], 2);
+        assert_eq!(alone.errors[0].target, OFFSETS_TOPIC);
         let failed = |second| {
-            let report = summarize(vec![(1, Ok(Written::Offsets)), (2, Ok(second))]);
+            let report = summarize(
+                vec![(1, Ok(status(Written::Offsets, 0))), (2, Ok(status(second, 1)))],
+                2,
+            );
             report.errors.into_iter().map(|failure| failure.target).collect::<String>()
         };
         assert_eq!(failed(Written::Metadata), "");

@@ -14,6 +14,7 @@
 
 mod boundary;
 mod compression;
+mod coverage;
 mod discovery;
 mod error;
 mod heartbeat;

@@ -13,6 +13,8 @@ use ottla_protocol::model::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::coverage::Coverage;
+
 const VERSION: u32 = 1;
 const FORMAT: &str = "ottla-node-backup";
 
@@ -47,6 +49,10 @@ pub(crate) struct PartitionPosition {
 pub(crate) struct NodeBackup {
     pub offsets: BTreeMap<OffsetKey, SavedOffset>,
     pub ends: BTreeMap<(Uuid, PartitionId), PartitionPosition>,
+    /// Of a single backup.
+    pub coverage: Coverage,
+    /// The backups that were merged. A later one may supersede a part of each.
+    pub sources: Vec<Self>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -58,6 +64,8 @@ struct Header {
     taken: i64,
     /// How many lines follow.
     lines: usize,
+    #[serde(default)]
+    coverage: Coverage,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -131,6 +139,7 @@ impl NodeBackup {
             node: node.0,
             taken: taken.0,
             lines: lines.len(),
+            coverage: self.coverage.clone(),
         };
         let mut text = serde_json::to_vec(&header)?;
         for line in &lines {
@@ -146,6 +155,60 @@ impl NodeBackup {
     /// # Errors
     /// The text is not a valid node backup. `self` is then unchanged.
     pub(crate) fn merge(&mut self, text: &[u8]) -> Result<Timestamp, NodeBackupError> {
+        let (mut new, taken) = Self::decode(text)?;
+        for (key, position) in std::mem::take(&mut new.ends) {
+            self.merge_position(key, position);
+        }
+        for source in &mut self.sources {
+            source.remove_superseded(&new.coverage);
+            new.remove_superseded(&source.coverage);
+        }
+        self.sources.push(new);
+        self.offsets.clear();
+        for (key, saved) in self.sources.iter().flat_map(|source| &source.offsets) {
+            if self.offsets.get(key).is_none_or(|known| known.at < saved.at) {
+                self.offsets.insert(key.clone(), saved.clone());
+            }
+        }
+        Ok(taken)
+    }
+
+    fn remove_superseded(&mut self, other: &Coverage) {
+        let own = self.coverage.clone();
+        self.offsets.retain(|key, _| {
+            own.partition_of(&key.group).is_none_or(|index| !other.supersedes(&own, index))
+        });
+        self.coverage.partitions.retain(|index, _| !other.supersedes(&own, *index));
+    }
+
+    /// Removes from a broker's own backup what another broker has backed up since.
+    pub(crate) fn remove_covered_by(&mut self, other: &Coverage) {
+        self.remove_superseded(other);
+        // Offsets that an earlier release wrote have no epoch to compare.
+        self.offsets.retain(|key, saved| {
+            self.coverage.reading_of(&key.group).is_some()
+                || other.reading_of(&key.group).is_none_or(|read| read.at <= saved.at.0)
+        });
+    }
+
+    /// Whether this has anything from other partitions of `__consumer_offsets` than these.
+    pub(crate) fn exceeds(&self, is_loaded: impl Fn(i32) -> bool) -> bool {
+        self.coverage.partitions.keys().any(|index| !is_loaded(*index))
+            || self.offsets.keys().any(|key| self.coverage.reading_of(&key.group).is_none())
+    }
+
+    /// Removes the offsets of the partitions that were just read, for the caller to add. The others stay.
+    pub(crate) fn cover(&mut self, read: Coverage) {
+        self.offsets.retain(|key, _| read.reading_of(&key.group).is_none());
+        if read.partition_count == self.coverage.partition_count {
+            self.coverage.partitions.extend(read.partitions);
+        } else if !read.partitions.is_empty() {
+            self.coverage = read;
+        }
+    }
+
+    /// Decodes one backup, and returns when it was taken.
+    pub(crate) fn decode(text: &[u8]) -> Result<(Self, Timestamp), NodeBackupError> {
         let mut lines = text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
         let header = lines.next().and_then(|line| serde_json::from_slice::<Header>(line).ok());
         let header =
@@ -168,10 +231,11 @@ impl NodeBackup {
             Line::Offsets { .. } => Ok(None),
         });
         let ids: Vec<Option<Uuid>> = ids.collect::<Result<_, _>>()?;
+        let mut backup = Self { coverage: header.coverage, ..Self::default() };
         for (line, id) in read.into_iter().zip(ids) {
-            self.merge_line(line, id.unwrap_or_default());
+            backup.merge_line(line, id.unwrap_or_default());
         }
-        Ok(Timestamp(header.taken))
+        Ok((backup, Timestamp(header.taken)))
     }
 
     /// Merges the position that a leader recorded. A new leader does not yet know its predecessor's high
@@ -190,11 +254,7 @@ impl NodeBackup {
                     let (group, topic) = (group.clone(), topic.clone());
                     let key = OffsetKey { group, topic, partition: PartitionId(partition) };
                     let (offset, epoch, at) = (Offset(offset), LeaderEpoch(epoch), Timestamp(at));
-                    let new = SavedOffset { offset, epoch, metadata, at };
-                    let known = self.offsets.entry(key).or_insert_with(|| new.clone());
-                    if known.at < at {
-                        *known = new;
-                    }
+                    self.offsets.insert(key, SavedOffset { offset, epoch, metadata, at });
                 }
             }
             Line::Ends { ends, .. } => {
@@ -211,6 +271,7 @@ impl NodeBackup {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
+    use crate::coverage::Reading;
 
     pub(crate) fn offset_key(group: &str, topic: &str, partition: i32) -> OffsetKey {
         let (group, topic) = (group.to_owned(), topic.to_owned());
@@ -235,6 +296,7 @@ pub(crate) mod tests {
             ]
             .into(),
             ends: [((id, PartitionId(0)), end), ((id, PartitionId(1)), end)].into(),
+            ..NodeBackup::default()
         }
     }
 
@@ -279,5 +341,51 @@ pub(crate) mod tests {
             rejected(&text.replace("id\":\"", "id\":\"x")),
             NodeBackupError::InvalidTopicId(5)
         ));
+    }
+
+    /// Group "h" is in partition 0, and "g" in partition 1.
+    fn coverage(partitions: &[i32], epoch: i32, at: i64) -> Coverage {
+        let partitions = partitions.iter().map(|index| (*index, Reading { epoch, at })).collect();
+        Coverage { partition_count: 2, partitions }
+    }
+
+    fn groups(backup: &NodeBackup) -> String {
+        backup.offsets.keys().map(|key| key.group.as_str()).collect()
+    }
+
+    #[test]
+    fn a_broker_keeps_offsets_until_another_has_backed_them_up() {
+        for before in [coverage(&[0, 1], 3, 10), Coverage::default()] {
+            let mut own = NodeBackup { coverage: before, ..node_backup(1, 1, 1) };
+            own.cover(coverage(&[1], 4, 20));
+            own.remove_covered_by(&coverage(&[0], 2, 5));
+            assert_eq!(groups(&own), "h");
+            assert!(own.exceeds(|index| index == 1));
+            own.remove_covered_by(&coverage(&[0], 4, 20));
+            assert_eq!(groups(&own), "");
+            assert!(!own.exceeds(|index| index == 1));
+        }
+    }
+
+    #[test]
+    fn the_newest_backup_of_a_partition_decides_which_groups_exist() {
+        let old = text(&NodeBackup { coverage: coverage(&[0, 1], 3, 10), ..node_backup(1, 1, 1) });
+        let uncovered = String::from_utf8_lossy(&old).replace("coverage", "unknown").into_bytes();
+        for (old, epoch, at, expected) in [
+            (&old, 4, 20, "h"),
+            (&old, 2, 20, "gggh"),
+            (&old, 4, 5, "gggh"),
+            (&uncovered, 4, 20, "gggh"),
+        ] {
+            let new =
+                text(&NodeBackup { coverage: coverage(&[1], epoch, at), ..NodeBackup::default() });
+            for order in [[old, &new], [&new, old]] {
+                let mut all = NodeBackup::default();
+                for backup in order {
+                    all.merge(backup).unwrap();
+                }
+                assert_eq!(groups(&all), expected);
+            }
+        }
     }
 }

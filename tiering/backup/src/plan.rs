@@ -277,7 +277,8 @@ mod tests {
             RemoteTail { producers: vec![ProducerId(7), ProducerId(8)], ..tail(0, 0, &[]) };
         let second = Boundary::decide(second, known(0, 0), OffsetGap::Fixed(500));
         let boundaries = [((TIERED, PartitionId(0)), first), ((TIERED, PartitionId(1)), second)];
-        let node_backup = NodeBackup { offsets: offsets.into(), ends: ends.into() };
+        let node_backup =
+            NodeBackup { offsets: offsets.into(), ends: ends.into(), ..NodeBackup::default() };
         let (cluster, taken) = (Some("old".to_owned()), Some(Timestamp(5)));
         LostCluster {
             cluster,

@@ -17,6 +17,9 @@ const TAG: i32 = 0x6f73;
 /// Offsets are saved every five minutes, so a backup of this age has missed two rounds.
 pub const BACKUP_AGE_MAX: Duration = Duration::from_secs(900);
 
+/// Why a requested backup fails on a broker that has just started.
+pub const STILL_LOADING: &str = "the broker is still loading metadata or groups";
+
 /// See the [module](self).
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -35,6 +38,12 @@ pub struct BackupStatus {
     pub metadata_end: i64,
     /// The answer to [`BackupRequest::Write`]. Earlier releases omit it.
     pub written: Option<Written>,
+    /// The broker has completed no backup since it started, so the backup is older than its reported age.
+    pub is_age_since_start: bool,
+    /// The `__consumer_offsets` partitions that its last backup read. Earlier releases omit it.
+    pub covered: Option<Vec<i32>>,
+    /// Whether its last backup included the schemas.
+    pub has_schemas: bool,
 }
 
 /// What a broker has backed up on request. The leader of `_schemas` also writes the schemas.
@@ -128,7 +137,14 @@ impl BackupStatus {
             self.backup_age_seconds,
             if self.has_lease { "" } else { ", and nothing is uploaded" },
         );
-        let cause = format!("the metadata backup is {age} s old{uploads}: {why}");
+        let state = if self.is_age_since_start {
+            format!("no metadata backup since the broker started {age} s ago")
+        } else if is_old {
+            format!("the metadata backup is {age} s old")
+        } else {
+            format!("the metadata backup fails (the last one is {age} s old)")
+        };
+        let cause = format!("{state}{uploads}: {why}");
         Some(Problem { is_error: is_old || self.is_wrong_store, cause, hint: hint.to_owned() })
     }
 }
@@ -155,5 +171,14 @@ mod tests {
             is_error(&BackupStatus { replaced_by: Some("b".into()), ..healthy }),
             Some(true)
         );
+    }
+
+    #[test]
+    fn the_time_since_a_restart_is_not_called_the_age_of_the_backup() {
+        let failure = Some(("no".into(), "wait".into()));
+        let mut status = BackupStatus { failure, ..BackupStatus::default() };
+        assert!(status.problem().unwrap().cause.starts_with("the metadata backup fails"));
+        status.is_age_since_start = true;
+        assert!(status.problem().unwrap().cause.contains("since the broker started 0 s ago"));
     }
 }

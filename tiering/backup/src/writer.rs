@@ -7,8 +7,8 @@
 mod on_demand;
 mod schemas;
 
-use std::collections::BTreeSet;
 use std::collections::hash_map::DefaultHasher;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,14 +25,17 @@ use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
 use ottla_platform::random::RandomSource;
 use ottla_platform::stop::StopSignal;
-use ottla_protocol::model::{MonoTime, NodeId, Now, Offset, PartitionId, Uuid};
+use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Now, Offset, PartitionId, Uuid};
 use ottla_registry_server::Registry;
 use ottla_tiering::Tiering;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use crate::compression;
+use crate::coverage::{Coverage, Reading};
+use crate::discovery::ClusterObjects;
 use crate::lease_renewer::{self, HEARTBEAT_INTERVAL, RenewerElection};
+use crate::listing::list_all;
 use crate::node_backup::{NodeBackup, OffsetKey, PartitionPosition, SavedOffset};
 use crate::paths::{self, BackupObject};
 use crate::plan::is_tiered;
@@ -92,6 +95,9 @@ struct State {
     metadata_saved: MonoTime,
     /// When the store last had this broker's current offsets.
     offsets_saved: MonoTime,
+    /// The `__consumer_offsets` partitions that were read for the last node backup, with their epochs.
+    covered: BTreeMap<i32, LeaderEpoch>,
+    started: MonoTime,
     schemas: schemas::SchemaProgress,
 }
 
@@ -128,13 +134,15 @@ struct WriterProgress {
     /// The number of the operator's request that this tick answers. Nothing waits until it is due then.
     request: Option<u64>,
     backup: LastWrite,
+    /// The name of the last metadata backup.
+    backup_name: Option<String>,
     /// The end offset of the last metadata image that was considered for a backup.
     image_end: Offset,
     node: LastWrite,
     /// When group and partition offsets are collected next.
     node_due: MonoTime,
-    /// The `__consumer_offsets` partitions that this broker led at the last tick.
-    offsets_partitions: BTreeSet<PartitionId>,
+    /// The `__consumer_offsets` partitions that this broker had loaded at the last tick.
+    offsets_partitions: BTreeSet<(i32, LeaderEpoch)>,
     /// The tiered topics at the last tick.
     tiered: BTreeSet<Uuid>,
 }
@@ -170,7 +178,9 @@ impl BackupWriter {
     /// Keeps the backup up to date until the broker stops.
     pub async fn run(self: Arc<Self>, mut stopping: StopSignal) {
         let (mut progress, mut retry_after) = (WriterProgress::default(), FIRST_RETRY_AFTER);
-        self.mark_saved(self.clock.now().mono);
+        let started = self.clock.now().mono;
+        self.backup_state.state.lock().started = started;
+        self.mark_saved(started);
         let requests = &self.backup_state.requests;
         loop {
             progress.request = requests.pending();
@@ -226,6 +236,9 @@ impl BackupWriter {
             is_wrong_store: failure.is_some_and(|error| error.kind == StoreErrorKind::WrongStore),
             metadata_end: self.metadata.image().end().0,
             written: None,
+            is_age_since_start: saved == state.started,
+            covered: Some(state.covered.keys().copied().collect()),
+            has_schemas: state.schemas.is_backed_up_here,
         }
     }
 
@@ -244,7 +257,10 @@ impl BackupWriter {
             (self.metadata.image(), self.clock.now(), WriterProgress::default());
         let may_write = self.store.lease().is_ok() && !self.backup_state.is_failing();
         if may_write && has_topics(&image, &progress) {
-            let writing = self.write_node_backup(&image, now, &mut progress, NodeBackup::default());
+            let writing = async {
+                let before = self.read_node_backup(&paths::backup_name(&image)).await?;
+                self.write_node_backup(&image, now, &mut progress, before).await
+            };
             if let Ok(Err(error)) = timeout(SHUTDOWN_TIMEOUT, writing).await {
                 tracing::debug!(%error, "cannot back up group offsets at shutdown");
             }
@@ -259,7 +275,7 @@ impl BackupWriter {
         let (cluster, needs_backup) = (&*paths::backup_name(&image), has_topics(&image, progress));
         if needs_backup {
             // Other brokers coordinate its groups by now, but may not have backed them up yet.
-            let before = self.read_node_backup(cluster).await;
+            let before = self.read_node_backup(cluster).await?;
             self.write_node_backup(&image, now, progress, before).await?;
         }
         let is_last =
@@ -286,29 +302,53 @@ impl BackupWriter {
     }
 
     /// Reads this broker's last node backup, which may be from before it started.
-    async fn read_node_backup(&self, cluster: &str) -> NodeBackup {
-        let Ok(Some(name)) = versions::newest_node(&*self.store, (cluster, self.me)).await else {
-            return NodeBackup::default();
-        };
-        let Ok(compressed) = self.store.get_small(&name).await else {
-            return NodeBackup::default();
-        };
-        let read = self.host.run_blocking(move || {
-            let mut before = NodeBackup::default();
-            let text = compression::decompress(&compressed).map_err(|error| error.to_string());
-            let added =
-                text.and_then(|text| before.merge(&text).map_err(|error| error.to_string()));
-            added.map(|_| before)
+    async fn read_node_backup(&self, cluster: &str) -> Result<NodeBackup, StoreError> {
+        match versions::newest_node(&*self.store, (cluster, self.me)).await? {
+            Some(name) => self.read_node_object(&name).await,
+            None => Ok(NodeBackup::default()),
+        }
+    }
+
+    async fn read_node_object(&self, name: &str) -> Result<NodeBackup, StoreError> {
+        let compressed = self.store.get_small(name).await?;
+        let read = self.run_blocking(move || {
+            let text = compression::decompress(&compressed)?;
+            Ok(NodeBackup::decode(&text).map_err(std::io::Error::other)?.0)
         });
-        let read = read.await.unwrap_or_else(|error| Err(error.to_string()));
-        read.unwrap_or_else(|error| {
-            tracing::debug!(
-                name,
-                error,
-                "ignoring this broker's previous backup, which cannot be read"
-            );
+        Ok(read.await.unwrap_or_else(|error| {
+            tracing::debug!(name, %error, "ignoring a node backup that cannot be decoded");
             NodeBackup::default()
-        })
+        }))
+    }
+
+    /// The part of this broker's last node backup that the next one starts from.
+    async fn node_backup_to_keep(
+        &self,
+        cluster: &str,
+        progress: &WriterProgress,
+    ) -> Result<NodeBackup, StoreError> {
+        let mut own = self.read_node_backup(cluster).await?;
+        // Right after startup the broker may not lead its partitions yet.
+        if progress.node.at.is_some() {
+            own.ends.clear();
+        }
+        if !own.exceeds(|index| progress.offsets_partitions.iter().any(|(led, _)| *led == index)) {
+            return Ok(own);
+        }
+        let mut objects = ClusterObjects::default();
+        for found in list_all(&*self.store, &paths::cluster_dir(cluster)).await? {
+            if let Some((_, kind)) = paths::parse(&found.name) {
+                objects.add(kind, found);
+            }
+        }
+        objects.nodes.remove(&self.me);
+        for found in objects.nodes.into_values() {
+            // After a failed read the offsets are only kept for longer.
+            if let Ok(other) = self.read_node_object(&found.name).await {
+                own.remove_covered_by(&other.coverage);
+            }
+        }
+        Ok(own)
     }
 
     /// Renews the lease and writes the backups that are due.
@@ -342,9 +382,9 @@ impl BackupWriter {
         if !self.backup_state.is_renewer() || image.end() == progress.image_end {
             self.backup_state.state.lock().metadata_saved = now.mono;
         }
-        let offsets_partitions = led_offsets_partitions(&image, self.me);
+        let offsets_partitions: BTreeSet<_> = self.groups.runtime().active().into_iter().collect();
         if !offsets_partitions.is_subset(&progress.offsets_partitions) {
-            // The previous coordinator omits these groups from its backup from now on.
+            // The previous coordinator no longer backs up the commits of these groups.
             progress.node_due = progress.node_due.min(now.mono.plus(DEBOUNCE));
         }
         progress.offsets_partitions = offsets_partitions;
@@ -354,12 +394,11 @@ impl BackupWriter {
             progress.node.hash = 0;
         }
         if progress.request.is_some() || now.mono >= progress.node_due {
-            // Right after startup the broker may not have loaded its groups yet.
-            let before = match progress.node.at {
-                None => self.read_node_backup(&cluster).await,
-                Some(_) => NodeBackup::default(),
-            };
+            let before = Box::pin(self.node_backup_to_keep(&cluster, progress)).await?;
             self.write_node_backup(&image, now, progress, before).await?;
+        }
+        if progress.request.is_some() {
+            self.check_schemas_exist(&cluster).await?;
         }
         Box::pin(self.save_schemas()).await?;
         Ok(if self.backup_state.is_renewer() { Written::Metadata } else { Written::Offsets })
@@ -415,6 +454,12 @@ impl BackupWriter {
         now: Now,
         progress: &mut WriterProgress,
     ) -> Result<(), StoreError> {
+        if progress.request.is_some()
+            && let Some(name) = &progress.backup_name
+            && self.store.list(name, None).await?.is_empty()
+        {
+            progress.backup.hash = 0;
+        }
         let (snapshot, before) = (Arc::clone(image), progress.backup);
         let result = self.run_blocking(move || {
             let text = Backup::encode(&snapshot, now.wall, env!("CARGO_PKG_VERSION"));
@@ -425,7 +470,7 @@ impl BackupWriter {
             let (cluster, kind) = (paths::backup_name(image), BackupObject::Backup(now.wall));
             let name = paths::name(&cluster, kind);
             self.store.put_small(&name, compressed).await?;
-            progress.backup = written;
+            (progress.backup, progress.backup_name) = (written, Some(name.clone()));
             tracing::debug!(name, "wrote the metadata backup to the object store");
             versions::prune(&*self.store, &cluster, kind, BACKUPS_KEPT).await;
             if progress.election.heartbeat.is_numbered() {
@@ -461,12 +506,20 @@ impl BackupWriter {
     ) -> Result<(), StoreError> {
         let (groups, topics) = (Arc::clone(&self.groups), Arc::clone(&self.topics));
         let (cluster, me) = (image.cluster_id().to_owned(), self.me);
-        let before = progress.node;
+        let (mut before, last) = (progress.node, self.backup_state.state.lock().covered.clone());
+        let count = image.topic(OFFSETS_TOPIC).map_or(0, |topic| topic.iter().count());
         let result = self.run_blocking(move || {
-            collect_local_state(&mut backup, &groups, &topics);
-            compress_if_needed(before, &backup.encode(&cluster, me, now.wall)?, now.mono)
+            let covered = collect_offsets(&mut backup, &groups, count, now);
+            collect_positions(&mut backup, &topics);
+            if covered != last {
+                // The coverage is in the header, which the hash omits.
+                before.hash = 0;
+            }
+            let text = backup.encode(&cluster, me, now.wall)?;
+            Ok((covered, compress_if_needed(before, &text, now.mono)?))
         });
-        if let Some((written, compressed)) = result.await? {
+        let (covered, changed) = result.await?;
+        if let Some((written, compressed)) = changed {
             let cluster = paths::backup_name(image);
             versions::write_node(&*self.store, (&cluster, self.me), compressed, now.wall).await?;
             progress.node = written;
@@ -475,7 +528,8 @@ impl BackupWriter {
         if now.mono >= progress.node_due {
             progress.node_due = now.mono.plus(OFFSETS_INTERVAL);
         }
-        self.backup_state.state.lock().offsets_saved = now.mono;
+        let mut state = self.backup_state.state.lock();
+        (state.offsets_saved, state.covered) = (now.mono, covered);
         Ok(())
     }
 }
@@ -492,20 +546,24 @@ fn compress_if_needed(
         .transpose()
 }
 
-/// The `__consumer_offsets` partitions that a broker leads.
-fn led_offsets_partitions(image: &MetadataImage, me: NodeId) -> BTreeSet<PartitionId> {
-    let topic = image.topic(OFFSETS_TOPIC).into_iter();
-    let led = topic.flat_map(|topic| topic.iter()).filter(|(_, state)| state.leader == me);
-    led.map(|(partition, _)| partition).collect()
-}
-
 fn tiered_topics(image: &MetadataImage) -> BTreeSet<Uuid> {
     image.topics().filter(|topic| is_tiered(image, topic)).map(|topic| topic.id).collect()
 }
 
-/// Adds the offsets of this broker's groups and of the partitions that it leads.
-fn collect_local_state(backup: &mut NodeBackup, groups: &GroupService, topics: &Topics) {
-    for entry in groups.stored_offsets() {
+/// Replaces the offsets of the `__consumer_offsets` partitions that are loaded here, and returns those.
+fn collect_offsets(
+    backup: &mut NodeBackup,
+    groups: &GroupService,
+    partition_count: usize,
+    now: Now,
+) -> BTreeMap<i32, LeaderEpoch> {
+    let shards = groups.stored_offsets();
+    let covered: BTreeMap<_, _> = shards.iter().map(|(index, epoch, _)| (*index, *epoch)).collect();
+    let read =
+        covered.iter().map(|(index, epoch)| (*index, Reading { epoch: epoch.0, at: now.wall.0 }));
+    let partition_count = u32::try_from(partition_count).unwrap_or(0);
+    backup.cover(Coverage { partition_count, partitions: read.collect() });
+    for entry in shards.into_iter().flat_map(|(_, _, offsets)| offsets) {
         let key = OffsetKey {
             group: entry.group.to_string(),
             topic: entry.topic.to_string(),
@@ -519,6 +577,11 @@ fn collect_local_state(backup: &mut NodeBackup, groups: &GroupService, topics: &
         };
         backup.offsets.insert(key, committed);
     }
+    covered
+}
+
+/// Adds the positions of the partitions that this broker leads.
+fn collect_positions(backup: &mut NodeBackup, topics: &Topics) {
     for topic in topics.all().iter().filter(|topic| !topic.is_internal()) {
         for (index, partition) in topic.partitions().filter(|(_, replica)| replica.is_leader()) {
             let (marks, epoch) = (partition.watermarks(), partition.leader_epoch());

@@ -59,3 +59,23 @@ fn a_backup_needs_a_store_and_the_permission_to_alter_the_cluster() {
     ok(closed.bootstrap(), "acl grant ANONYMOUS describe cluster");
     assert!(expect_failure(closed.bootstrap(), "cluster backup").contains("ALTER permission"));
 }
+
+#[test]
+fn a_backup_succeeds_only_with_the_metadata_in_the_store() {
+    let store = TempDir::new().unwrap();
+    let cluster = brokers(store.path()).start_blocking().unwrap();
+    assert!(expect_failure(cluster.bootstrap(), "cluster backup").contains("without topics"));
+    ok(cluster.bootstrap(), "topic create orders");
+    for _ in 0..2 {
+        ok(cluster.bootstrap(), "cluster backup");
+        let clusters = fs::read_dir(store.path().join("ottla/cluster")).unwrap().flatten();
+        let backups: Vec<_> = clusters
+            .flat_map(|dir| fs::read_dir(dir.path()).unwrap().flatten())
+            .filter(|file| file.file_name().to_string_lossy().starts_with("backup-"))
+            .collect();
+        assert!(!backups.is_empty());
+        for file in backups {
+            fs::remove_file(file.path()).unwrap();
+        }
+    }
+}

@@ -9,7 +9,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use super::BackupWriter;
-use crate::status::{BackupStatus, Written};
+use crate::status::{BackupStatus, STILL_LOADING, Written};
 
 /// Together these stay below the clients' default request timeout.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(8);
@@ -69,7 +69,7 @@ impl BackupWriter {
             }
         };
         if timeout(LOAD_TIMEOUT, loaded).await.is_err() {
-            return failed("the broker is still loading metadata or groups", "try again");
+            return failed(STILL_LOADING, "try again");
         }
         match timeout(WRITE_TIMEOUT, self.backup_state.requests.request()).await {
             Ok(written) => BackupStatus { written: Some(written), ..self.status() },

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ottla_object_store::{StoreError, StoreErrorKind};
-use ottla_protocol::model::MonoTime;
+use ottla_protocol::model::{MonoTime, Timestamp};
 use ottla_registry::State;
 use tokio::time::timeout;
 
@@ -22,6 +22,9 @@ pub(super) struct SchemaProgress {
     pub(super) failure: Option<StoreError>,
     /// The state in the last backup, and when it was written. Every change makes a new state.
     written: Option<(Weak<State>, MonoTime)>,
+    /// The last object has this time in its name, or a later one.
+    taken: Option<Timestamp>,
+    pub(super) is_backed_up_here: bool,
 }
 
 impl SchemaProgress {
@@ -37,10 +40,23 @@ impl BackupWriter {
         self.registry.is_writer() && self.registry.is_enabled()
     }
 
+    /// Makes a write due if the last object is no longer in the store.
+    pub(super) async fn check_schemas_exist(&self, cluster: &str) -> Result<(), StoreError> {
+        if self.backs_up_schemas() {
+            let newest = schema_backup::list(&*self.store, cluster).await?.pop();
+            let mut state = self.backup_state.state.lock();
+            if newest.map(|(taken, _)| taken) < state.schemas.taken {
+                state.schemas.written = None;
+            }
+        }
+        Ok(())
+    }
+
     pub(super) async fn save_schemas(&self) -> Result<(), StoreError> {
         let (now, local) = (self.clock.now().mono, self.registry.state());
         let is_due = self.backup_state.state.lock().schemas.is_due(&local, now);
-        if is_due && self.backs_up_schemas() {
+        let is_responsible = self.backs_up_schemas();
+        if is_due && is_responsible {
             // A deposed leader, or one that is still loading, must not write the newest backup.
             match self.registry.current_state_within(CATCH_UP_TIMEOUT).await {
                 Ok(state) => self.write_schemas(state).await?,
@@ -54,6 +70,7 @@ impl BackupWriter {
         }
         let mut state = self.backup_state.state.lock();
         (state.schemas.saved, state.schemas.failure) = (now, None);
+        state.schemas.is_backed_up_here = is_responsible;
         Ok(())
     }
 
@@ -83,6 +100,7 @@ impl BackupWriter {
         if let Some(object) = encoding.await? {
             let cluster = paths::backup_name(&self.metadata.image());
             schema_backup::write(&*self.store, &cluster, object, now.wall).await?;
+            self.backup_state.state.lock().schemas.taken = Some(now.wall);
         }
         self.backup_state.state.lock().schemas.written = Some((written, now.mono));
         Ok(())
