@@ -22,7 +22,8 @@ pub(super) const COLUMNS: &[Column] =
 const FAILED: &str = "BACKUP_FAILED";
 /// A failure that an election or a restart causes, and that may pass.
 const INCOMPLETE: &str = "BACKUP_INCOMPLETE";
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Another broker takes over the metadata backup of a stopped one within this time.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(120);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
