@@ -24,6 +24,23 @@ pub(crate) struct Selection {
     pub(crate) failures: Vec<Failure>,
 }
 
+impl Selection {
+    /// Keeps a pattern such as `*` from destroying offsets, transactions or schemas: their topics stay
+    /// selected only through a name or pattern that starts with `_`.
+    pub(crate) fn skip_system_topics(&mut self, names: &[String]) {
+        let explicit: Vec<Glob> =
+            names.iter().filter(|name| name.starts_with('_')).map(|name| Glob::new(name)).collect();
+        self.topics.retain(|topic| {
+            !is_system_topic(topic)
+                || explicit.iter().any(|glob| glob.matches(topic.name.as_bytes()))
+        });
+    }
+}
+
+fn is_system_topic(topic: &TopicView) -> bool {
+    topic.internal || topic.name == "_schemas"
+}
+
 /// Finds topics by name or glob; no name at all means every topic.
 pub(crate) async fn topics(client: &Client, names: &[String]) -> Result<Selection, ClientError> {
     let exact: Vec<&str> =

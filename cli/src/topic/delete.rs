@@ -47,6 +47,7 @@ struct Item {
 pub(super) async fn run(context: &Context, args: &DeleteArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
     let mut selection = select::topics(&client, &args.names).await?;
+    selection.skip_system_topics(&args.names);
     if args.if_exists {
         selection.failures.retain(|failure| failure.code != "UNKNOWN_TOPIC_OR_PARTITION");
     }

@@ -52,7 +52,8 @@ pub(super) async fn run(context: &Context, args: &TrimArgs) -> Result<Report, Fa
     let position = Position::parse(&args.before, &clock).map_err(Failure::usage)?;
     let wanted = PartitionSelector::parse(&args.topic)?;
     let client = context.client().await?;
-    let selection = select::topics(&client, std::slice::from_ref(&wanted.topic)).await?;
+    let mut selection = select::topics(&client, std::slice::from_ref(&wanted.topic)).await?;
+    selection.skip_system_topics(std::slice::from_ref(&wanted.topic));
     let partitions = select::partitions(&selection.topics, std::slice::from_ref(&wanted))?;
     let (partitions, compacted) = filter_deletable(&client, partitions).await;
     let (items, mut failures) = plan(&client, &partitions, position).await?;

@@ -272,3 +272,15 @@ fn an_ongoing_reassignment_is_cancelled() {
     run_until(&cluster, "partition list --format tsv", as_before);
     assert_eq!(cluster.records("t").unwrap().len(), 4);
 }
+
+#[test]
+fn a_pattern_deletes_internal_topics_only_if_it_starts_like_them() {
+    let cluster = TestCluster::builder().start_blocking().unwrap();
+    await_success(&cluster, "topic create t");
+    await_success(&cluster, "group seek app --topic t --to start --yes");
+    assert_eq!(ottla(&cluster, "topic trim * --before end --dry-run").code, 0);
+    for (names, is_deleted) in [("*", false), ("__*", true), ("* __consumer_offsets", true)] {
+        let plan = await_success(&cluster, &format!("topic delete {names} --dry-run")).out;
+        assert_eq!(plan.contains("__consumer_offsets"), is_deleted, "{names}: {plan}");
+    }
+}
