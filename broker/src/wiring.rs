@@ -128,7 +128,8 @@ pub enum StartError {
     SharedPeerListener(String),
     #[error(
         "listener {0} is used by other brokers but accepts any TLS client: set \
-         listener.name.{name}.ssl.client.auth=required, or map it to SASL_SSL", name = .0.to_lowercase()
+         ottla.cluster.secret.file or listener.name.{name}.ssl.client.auth=required, or map it to \
+         SASL_SSL", name = .0.to_lowercase()
     )]
     UnauthenticatedPeers(String),
     /// A new cluster with an authorizer would let anyone join as a broker.
