@@ -15,6 +15,8 @@ use ottla_storage::{CloseStep, LogHealth, PartitionLog};
 use super::directories::Directory;
 use super::{HostedPartition, Replicas};
 use crate::partition::{Partition, PartitionError};
+use crate::raft::GroupId;
+use crate::raft::journal::{Journal, Record};
 
 /// The number of logs that share their syncs when they are closed. More would delay other syncs on that disk.
 const CLOSE_BATCH_SIZE: usize = 256;
@@ -75,6 +77,25 @@ fn close_together(directory: &Directory, logs: &[Arc<Partition>], now: Now) -> b
         }
     }
     open.len() == logs.len()
+}
+
+/// Journals the durable offset of closed logs that got their first records just before. Without it, a
+/// partition directory that is lost while the broker is stopped would pass for a new one, and vote.
+fn record_first_offsets(journal: &Journal, logs: &[Arc<Partition>]) {
+    for partition in logs {
+        let id = GroupId { topic: partition.topic_id(), partition: partition.name().partition };
+        let is_healthy = |log: &PartitionLog| *log.health() == LogHealth::Healthy;
+        if let Ok(Some(point)) =
+            partition.inspect(|log, _| is_healthy(log).then(|| log.recovery_point()))
+            && point > Offset::ZERO
+            && journal.group(id).is_some_and(|known| {
+                known.vote.is_some() && !known.is_removed && known.synced == Offset::ZERO
+            })
+            && let Err(error) = journal.write_lazily(&[Record::Synced(id, point)])
+        {
+            tracing::debug!(group = %id, %error, "cannot write the recovery point to the journal");
+        }
+    }
 }
 
 impl Replicas {
@@ -275,6 +296,7 @@ impl Replicas {
                 }
             }
             if let Some(journal) = directory.journal_if_open() {
+                record_first_offsets(&journal, &self.partitions_in(directory));
                 journal.compact();
             }
         }

@@ -84,8 +84,12 @@ async fn a_replica_that_lost_its_log_helps_to_replace_the_leader_once_it_is_read
     wait_until_in_sync(&cluster, "t");
     let leader = cluster.leader("t", 0).await.unwrap();
     let follower = other_than(&cluster, &[leader]);
+    let folder = cluster.data_dir_of(follower).join("t-0");
+    wait_until("the follower to have the record", || {
+        folder.join("00000000000000000000.log").metadata().ok().filter(|file| file.len() > 0)
+    });
     cluster.stop_node(follower);
-    std::fs::remove_dir_all(cluster.data_dir_of(follower).join("t-0")).unwrap();
+    std::fs::remove_dir_all(folder).unwrap();
     cluster.start_node(follower).await.unwrap();
     wait_until("the follower to be ready", || {
         let response = http::get(cluster.http_address_of(follower)?, "/readyz");
