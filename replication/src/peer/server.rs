@@ -136,7 +136,7 @@ pub(crate) async fn serve(
     let connection = InboundConnection {
         shared: Arc::clone(shared),
         from: hello.from.node,
-        probe,
+        channel: hello.channel,
         directories: me.directories,
         contact,
         process_contact,
@@ -240,7 +240,7 @@ struct CompletedRequest {
 struct InboundConnection {
     shared: Arc<Shared>,
     from: NodeId,
-    probe: bool,
+    channel: PeerChannel,
     /// The directory ids as sent in the handshake. The peer refers to them by index.
     directories: Vec<Uuid>,
     contact: Arc<PeerContact>,
@@ -310,7 +310,7 @@ impl InboundConnection {
         let out = Outbound::new(1);
         let shared = Arc::clone(&self.shared);
         let (recorder, contact, probe) =
-            (Arc::clone(&shared), Arc::clone(&self.contact), self.probe);
+            (Arc::clone(&shared), Arc::clone(&self.contact), self.channel == PeerChannel::Probe);
         let last = Arc::new(PeerContact::default());
         shared.record_inbound(&last);
         let (process_contact, last_read) = (Arc::clone(&self.process_contact), Arc::clone(&last));
@@ -361,7 +361,7 @@ impl InboundConnection {
 
     async fn on_frame(&mut self, out: &Outbound, frame: Frame) -> Result<(), LinkError> {
         let (correlation, bytes) = (frame.correlation, frame.size());
-        let allowed = !self.probe || frame.kind == FrameKind::Control;
+        let allowed = self.channel != PeerChannel::Probe || frame.kind == FrameKind::Control;
         let mut account = self.backlog.account(None);
         let running = match frame.kind {
             _ if !allowed => return Err(LinkError::UnexpectedFrame),
@@ -414,7 +414,11 @@ impl InboundConnection {
             Heartbeat::read(head)?;
         self.shared.record_peer_read(&self.contact, Duration::from_millis(inbound_silence_ms));
         self.shared.check_clock(self.from, wall);
-        self.shared.on_announcements(self.from, announcements.changes);
+        // Only their order tells which ISR of an epoch is the latest. A heartbeat that waited behind a
+        // snapshot would replace newer claims, which the leader does not send again.
+        if self.channel == PeerChannel::Requests {
+            self.shared.on_announcements(self.from, announcements.changes);
+        }
         self.shared.on_resumed_count(self.from, resumed_groups);
         let mut head = OutFrame::buffer();
         HeartbeatAck { wall: self.shared.wall(), upto: announcements.upto }.put(&mut head);

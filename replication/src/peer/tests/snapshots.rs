@@ -3,15 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::wire::frame::{FrameKind, OutFrame};
 use crate::wire::handshake::PeerChannel;
+use crate::wire::heartbeat::Heartbeat;
 use openraft::RaftNetworkV2;
 use openraft::errors::{ReplicationClosed, StreamingError};
 use openraft::network::RPCOption;
-use ottla_protocol::model::NodeId;
+use ottla_protocol::model::{LeaderEpoch, NodeId};
 use tokio::time::Instant;
 
 use super::appends::client;
 use super::fixture::*;
+use crate::leadership::{Announcement, Announcements};
+use crate::peer::link::await_response;
 use crate::peer::{PeerSettings, SnapshotMeta};
 use crate::raft::SNAPSHOT_STEP_TIMEOUT;
 
@@ -178,4 +182,23 @@ async fn any_number_of_snapshots_can_be_requested_at_once() {
         let arrived = sent.iter().filter(|sent| sent.is_ok()).count();
         assert_eq!((arrived, follower.snapshots.lock().len()), (arrive, arrive), "{concurrency}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_heartbeat_on_the_bulk_connection_does_not_restore_an_old_isr() {
+    let (nodes, _follower) = pair(&Arc::default()).await;
+    let (leader, group, timeout) = (&nodes[0].peers, group_id(1), Duration::from_secs(4));
+    let (old, new) = (vec![NodeId(1)], vec![NodeId(1), NodeId(2)]);
+    for (channel, upto, isr) in [(PeerChannel::Requests, 2, new), (PeerChannel::Bulk, 1, old)] {
+        let changes = vec![Announcement { group, epoch: LeaderEpoch(1), isr: Some(isr) }];
+        let (wall, announcements) = (leader.shared.wall(), Announcements { upto, changes });
+        let mut head = OutFrame::buffer();
+        Heartbeat { wall, announcements, resumed_groups: 0, inbound_silence_ms: 0 }.put(&mut head);
+        let connection = leader.links.link(NodeId(2), channel).connected(timeout).await.unwrap();
+        let sent =
+            connection.request(&leader.shared, FrameKind::Heartbeat, (head, Vec::new()), timeout);
+        await_response(sent.await.unwrap()).await.unwrap();
+    }
+    let claim = nodes[1].peers.leaderships().last_claim(&group).unwrap();
+    assert_eq!(claim.isr, [NodeId(1), NodeId(2)]);
 }
