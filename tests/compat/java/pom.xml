@@ -27,6 +27,9 @@
       <dependency><groupId>org.apache.avro</groupId><artifactId>avro</artifactId><version>1.12.1</version></dependency>
       <dependency><groupId>org.slf4j</groupId><artifactId>slf4j-nop</artifactId><version>2.0.17</version></dependency>
     </dependencies></profile>
+    <profile><id>mirror-maker</id><dependencies>
+      <dependency><groupId>org.apache.kafka</groupId><artifactId>connect-mirror</artifactId><version>4.0.2</version></dependency>
+    </dependencies></profile>
     <profile><id>streams</id><dependencies>
       <dependency><groupId>org.apache.kafka</groupId><artifactId>kafka-streams</artifactId><version>4.4.0</version></dependency>
       <dependency><groupId>org.slf4j</groupId><artifactId>slf4j-nop</artifactId><version>1.7.36</version></dependency>

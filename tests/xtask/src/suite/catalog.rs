@@ -292,6 +292,13 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/kubernetes/run --only lifecycle", Broker::Release),
     },
     Step {
+        name: "manual",
+        about: "the manual's sh blocks, files and inline commands; takes page names",
+        suite: Suite::Slow,
+        tools: &[PYTHON, JDK, MAVEN, IP, CURL, OPENSSL, ROOT],
+        action: Action::Script("tests/manual/run", Broker::Release),
+    },
+    Step {
         name: "balancing",
         about: "a cluster grows, is maintained and shrinks under clients; takes case names",
         suite: Suite::Slow,

@@ -1,0 +1,55 @@
+"""The programs on a machine's PATH: `ottla`, Apache Kafka's scripts over Maven's jars, and an S3 server."""
+import runpy
+import shlex
+import sys
+from pathlib import Path
+
+from pages import ROOT
+
+CACHE = ROOT / "target/compat"
+TOOLS = "org.apache.kafka.tools"
+#: The main class of each script in Kafka's bin folder that the manual names.
+KAFKA_SCRIPTS = {
+    "connect-mirror-maker": "org.apache.kafka.connect.mirror.MirrorMaker",
+    "kafka-acls": f"{TOOLS}.AclCommand",
+    "kafka-broker-api-versions": f"{TOOLS}.BrokerApiVersionsCommand",
+    "kafka-cluster": f"{TOOLS}.ClusterTool",
+    "kafka-configs": f"{TOOLS}.ConfigCommand",
+    "kafka-console-consumer": f"{TOOLS}.consumer.ConsoleConsumer",
+    "kafka-console-producer": f"{TOOLS}.ConsoleProducer",
+    "kafka-console-share-consumer": f"{TOOLS}.consumer.ConsoleShareConsumer",
+    "kafka-consumer-groups": f"{TOOLS}.consumer.group.ConsumerGroupCommand",
+    "kafka-consumer-perf-test": f"{TOOLS}.ConsumerPerformance",
+    "kafka-delegation-tokens": f"{TOOLS}.DelegationTokenCommand",
+    "kafka-delete-records": f"{TOOLS}.DeleteRecordsCommand",
+    "kafka-dump-log": f"{TOOLS}.DumpLogSegments",
+    "kafka-features": f"{TOOLS}.FeatureCommand",
+    "kafka-get-offsets": f"{TOOLS}.GetOffsetShell",
+    "kafka-leader-election": f"{TOOLS}.LeaderElectionCommand",
+    "kafka-log-dirs": f"{TOOLS}.LogDirsCommand",
+    "kafka-metadata-quorum": f"{TOOLS}.MetadataQuorumCommand",
+    "kafka-producer-perf-test": f"{TOOLS}.ProducerPerformance",
+    "kafka-reassign-partitions": f"{TOOLS}.reassign.ReassignPartitionsCommand",
+    "kafka-server-start": "kafka.Kafka",
+    "kafka-share-groups": f"{TOOLS}.consumer.group.ShareGroupCommand",
+    "kafka-storage": "kafka.tools.StorageTool",
+    "kafka-topics": f"{TOOLS}.TopicCommand",
+    "kafka-transactions": f"{TOOLS}.TransactionsCommand",
+}
+
+
+def install(folder: Path, ottla: Path, *, with_s3: bool) -> None:
+    """Fills the folder. The downloads are shared with the steps of tests/compat."""
+    sys.path.append(str(ROOT / "tests/compat"))
+    compat = runpy.run_path(str(ROOT / "tests/compat/broker.py"))
+    kafka, mirror_maker = (compat["jars"](CACHE, profile) for profile in ("kafka", "mirror-maker"))
+    (folder / "ottla").symlink_to(ottla)
+    for name, main in KAFKA_SCRIPTS.items():
+        jars = mirror_maker if name == "connect-mirror-maker" else kafka
+        # The performance data would go to the host's /tmp.
+        java = compat["java"](jars, "512m", "WARN", "-XX:-UsePerfData", main)
+        (folder / name).write_text(f'#!/bin/sh\nexec {shlex.join(java)} "$@"\n')
+        (folder / name).chmod(0o755)
+        (folder / f"{name}.sh").symlink_to(name)
+    if with_s3:
+        (folder / "versitygw").symlink_to(runpy.run_path(str(ROOT / "tests/compat/objects"))["versitygw"](CACHE))

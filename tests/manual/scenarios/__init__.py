@@ -1,0 +1,1 @@
+"""The scenarios, by subject. `run` imports every module here."""

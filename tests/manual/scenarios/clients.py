@@ -1,0 +1,107 @@
+"""Topics, records and groups."""
+import json
+import signal
+
+import fixtures as f
+from machines import eventually
+from scenario import Page, scenario
+
+#: 2026-12-21T09:00:00Z, the time in the manual's examples.
+EXAMPLE_TIME_MS = 1_797_843_600_000
+
+
+@scenario("topics")
+def compaction(page: Page) -> None:
+    page.node.serve("ottla dev")
+    page.node.run("ottla topic create prices --config cleanup.policy=compact")
+    block = page.block("Compact a topic")
+    block.repeat("consume", until=lambda output: output.split() == ["tea=4", "milk=1"])
+    block.finish()
+    assert "max.compaction.lag.ms" not in page.node.column("config list --topic prices --non-default", "name")
+
+
+@scenario("records")
+def consuming(page: Page) -> None:
+    node = f.single(page, "log.retention.ms=-1", f"log.message.timestamp.after.max.ms={2**63 - 1}")
+    f.create_orders(node)
+    assert len(page.inline("--last 10").split()) == 10
+    assert f.numbers(page.inline("--offset 42")) == [42]
+    assert f.numbers(page.inline("--offset @-1h")) == f.ORDERS
+    everything = node.spawn(page.span("--offset start$"))
+    everything.runs_until(lambda: f.numbers(everything.stdout) == f.ORDERS)
+    tail = node.spawn(page.span("consume orders$"))
+
+    def sees_a_new_record() -> bool:
+        node.run("echo 150 | ottla produce orders")
+        return bool(tail.stdout)
+
+    tail.runs_until(sees_a_new_record)
+    assert set(tail.stop().split()) == {"150"}
+    everything.stop()
+
+    producer = node.spawn("{ echo 151; sleep infinity; } | ottla produce orders --partition 0 --transactional-id stuck")
+    producer.runs_until(lambda: len(node.items("txn producers orders --open")) == 1)
+    producer.signal(signal.SIGKILL)
+    page.inline("txn abort --partition")
+    eventually(lambda: node.items("txn producers orders --open"), [])
+    assert set(f.numbers(page.inline("read-committed"))) == {*f.ORDERS, 150}
+
+    node.run("ottla topic delete orders --yes; ottla topic create orders")
+    for second in (-1, 0, 59, 60):
+        node.run(f"echo '{json.dumps({'timestamp': EXAMPLE_TIME_MS + second * 1000, 'value': str(second)})}' | ottla produce orders --input json")
+    assert f.numbers(page.inline("..@")) == [0, 59]
+
+
+@scenario("consumer-groups")
+def resets(page: Page) -> None:
+    node = f.single(page)
+    f.create_orders(node)
+    f.create_group(node)
+    for part, offsets in {"--to start": [0, 0, 0], "--to end": [50, 50, 50], "@-2h": [0, 0, 0], "--to 7": [7, 0, 0], "--by 1": [8, 0, 0]}.items():
+        page.inline(part)
+        assert f.committed(node) == offsets
+    page.inline("new-app")
+    assert f.committed(node, "new-app") == [0, 0, 0]
+
+
+@scenario("work-queues")
+def share_group(page: Page) -> None:
+    node = f.single(page)
+    consume = page.block("Work queues").take("share-consumer")
+    worker = node.spawn(consume)
+    worker.runs_until(lambda: worker.stdout.split() == ["1", "2", "3"])
+    eventually(lambda: node.column("group describe workers", "lag"), [0])
+    worker.stop()
+    page.paste("Dead letter queue")
+    node.run("echo poison | ottla produce jobs")
+    node.spawn(f"{consume} --reject").runs_until(lambda: '"value":"poison"' in page.inline("consume dlq.jobs"))
+    assert "dlq.jobs" in page.inline("config list")
+    page.inline("config unset")
+    assert "dlq.jobs" not in page.inline("config list")
+    page.paste("Settings")
+    f.expect_config(node, "group others", "share.auto.offset.reset", "earliest")
+
+
+@scenario("command-line")
+def equivalents(page: Page) -> None:
+    node = page.node
+    node.serve("ottla dev --brokers 3")
+    page.inline("topic create orders")
+    page.inline("topic grow")
+    eventually(lambda: [len(one["replicas"]) for one in f.partitions(node)], [3] * 6)
+    page.inline("ottla produce orders")
+    consumer = node.spawn(page.span("consume orders"))
+    consumer.runs_until(lambda: consumer.stdout == "y\n")
+    consumer.stop()
+    page.inline("topic trim orders")
+    assert f.orders(node) == []
+    f.create_group(node)
+    page.inline("group delete app")
+    assert node.items("group list") == []
+    page.inline("topic delete")
+    eventually(lambda: node.items("topic list"), [])
+    node.run(f"{page.span('completion bash')}; complete -p ottla")
+    # fish creates this folder at its first start.
+    node.run("mkdir -p ~/.config/fish/completions")
+    page.inline("completion fish")
+    node.run("grep -q complete ~/.config/fish/completions/ottla.fish")

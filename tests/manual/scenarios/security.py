@@ -1,0 +1,153 @@
+"""TLS, logins, ACLs and quotas."""
+import base64
+import json
+import re
+import time
+from pathlib import Path
+
+import fixtures as f
+from machines import Machine, add_host, eventually
+from pages import settings
+from scenario import Page, scenario
+from syntax import is_complete
+
+SASL = "security#Authentication (SASL)"
+AS_ANN = "-X sasl.username=ann -X sasl.password=ann-secret"
+#: The exit codes of a refused login or request.
+REFUSED = (1, 3, 4)
+
+
+def sasl_broker(page: Page, *more: str) -> Machine:
+    node = page.node
+    page.inline("cert dev", SASL)
+    node.configure(page.properties(SASL), *more)
+    node.configure(page.properties(SASL, 1), file="admin.properties")
+    node.serve(page.span("serve", SASL))
+    page.paste(SASL)
+    return node
+
+
+@scenario("security")
+def tls(page: Page) -> None:
+    page.inline("cert dev$")
+    page.inline("cert dev --client")
+    node = f.single(page, page.properties("Encryption (TLS"))
+    page.paste("Encryption (TLS")
+    node.restart(page.properties("Require client"), f.AUTHORIZER, "super.users=User:ann")
+    page.block("Encryption (TLS").through("doctor", *REFUSED)
+    page.inline("doctor", "Require client")
+    node.run("ottla topic create hello --command-config certs/client.properties", *REFUSED)
+    node.run("ottla topic create hello --command-config certs/ann.properties")
+
+
+@scenario("security")
+def users_acls_and_quotas(page: Page) -> None:
+    node = sasl_broker(page)
+    node.run(f"ottla topic list {AS_ANN}", *REFUSED)
+    page.paste("Create a user")
+    assert node.column("user list", "user") == ["ann"]
+    node.restart(page.properties("Authorization"), "ottla.audit.log=file:/var/log/ottla/audit.jsonl")
+    f.create_orders(node)
+    node.run(f"ottla consume orders --exit-at-end {AS_ANN}", *REFUSED)
+    page.paste("Authorization")
+    node.run(f"echo 150 | ottla produce orders {AS_ANN}")
+    assert f.orders(node, f"--group app --offset start {AS_ANN}") == [*f.ORDERS, 150]
+    for command in page.section("Authorization", "inline"):
+        if re.match("ottla acl (grant|revoke)", command.text) and is_complete(command.text):
+            before = len(node.items("acl list"))
+            node.run(page.use(command))
+            added = len(node.items("acl list")) - before
+            assert added > 0 if "grant" in command.text else added < 0
+    for allowed in ("ann read team-a", "ann write txn:app-1", "bob read news"):
+        node.run(f"ottla acl check {allowed}")
+    for denied in ("ann read team-payroll", "ann write orders", "ann read group:app"):
+        node.run(f"ottla acl check {denied}", 3)
+    assert "User:ann" in page.inline("ottla kafka-acls")
+
+    block = page.block("Quotas")
+    block.through("resolve")
+    assert sorted(node.column("quota list", "limit")) == [1 << 20, 5 << 20, 10 << 20, 50 << 20]
+    block.finish()
+    assert "ann" not in node.column("quota list", "user")
+    page.paste("Limit connections")
+    f.expect_config(node, "broker 1", "max.connections.per.ip", 100)
+    node.run("ottla topic delete orders --yes")
+    eventually(lambda: '"User:admin"' in page.paste("Find who deleted"))
+    page.inline("user delete ann")
+    node.run(f"ottla topic list {AS_ANN}", *REFUSED)
+
+
+def base64url(data: bytes) -> str:
+    return base64.urlsafe_b64encode(data).decode().rstrip("=")
+
+
+def identity_provider(page: Page) -> str:
+    """Serves signing keys at https://login.example, which the broker then trusts, and returns a token."""
+    provider = page.machine("login.example")
+    provider.run("ottla cert dev --host login.example; mkdir realm; openssl genrsa -out key.pem 2048")
+    page.node.run(f"mount --bind {provider.home}/certs/ca.pem /etc/ssl/certs/ca-certificates.crt")
+    modulus = bytes.fromhex(provider.run("openssl rsa -in key.pem -noout -modulus").partition("=")[2])
+    key = {"kty": "RSA", "use": "sig", "alg": "RS256", "kid": "1", "n": base64url(modulus), "e": "AQAB"}
+    (provider.home / "realm/jwks.json").write_text(json.dumps({"keys": [key]}))
+    provider.spawn("openssl s_server -WWW -accept 443 -cert certs/broker.pem").runs_until(lambda: ":443" in provider.run("ss -Hltn"))
+    claims = {"sub": "ann", "aud": "kafka", "iss": "https://login.example/realm", "iat": int(time.time()), "exp": int(time.time()) + 3600}
+    signed = ".".join(base64url(json.dumps(part).encode()) for part in ({"alg": "RS256", "kid": "1"}, claims))
+    provider.run(f"printf %s {signed} | openssl dgst -sha256 -sign key.pem -out signature")
+    return f"{signed}.{base64url((provider.home / 'signature').read_bytes())}"
+
+
+@scenario("security")
+def other_logins(page: Page) -> None:
+    node = sasl_broker(page, page.properties("SASL/PLAIN"), page.properties("Delegation tokens"))
+    page.inline("doctor", "SASL/PLAIN")
+    [(token, hmac)] = re.findall(r"(?m)^(\S{22})\s+(\S{88})\s", page.paste("Delegation tokens"))
+    login = page.properties("Delegation tokens", 1).replace('"ID"', f'"{token}"').replace('"HMAC"', f'"{hmac}"')
+    node.configure(page.properties(SASL, 1), login, file="token.properties")
+    node.run("kafka-topics --bootstrap-server localhost:9093 --command-config token.properties --list")
+
+    node.env["TOKEN"] = identity_provider(page)
+    node.restart(page.properties("OAuth"))
+    page.inline("doctor", "OAuth")
+
+    node.run("export KEYSTORE_PASSWORD=store-secret; mkdir /run/secrets; printf token-secret > /run/secrets/token-key")
+    node.run("openssl pkcs12 -export -in certs/broker.pem -out broker.p12 -passout env:KEYSTORE_PASSWORD")
+    node.restart(page.properties("Secrets outside"), "ssl.keystore.type=PKCS12", "ssl.keystore.location=broker.p12")
+    node.run("ottla topic list")
+
+
+@scenario("security")
+def running_cluster(page: Page) -> None:
+    nodes, node = f.configure_nodes(page), page.node
+    Path("/etc/ottla/cluster.secret").unlink()
+    node.run("ottla cert dev --host node1 --host node2 --host node3")
+    for one in nodes:
+        one.run(f"sed -i /secret/d server.properties; test -d certs || cp -a {node.home}/certs .")
+    f.start_all(nodes)
+    f.create_orders(node)
+    page.inline("cluster secret /etc")
+    logins = re.findall(r"(?m)^(?:ssl\.keystore|sasl|listener\.name)\..*", page.properties(SASL))
+    for number, one in enumerate(nodes, 1):
+        one.run(f"ottla broker may-stop {number} --wait")
+        one.restart(f.for_node(page.properties("Enable TLS and SASL"), number), page.properties("Inter-broker"), *logins)
+    node.configure(page.properties(SASL, 1), file="admin.properties")
+    eventually(lambda: "node3:9094" in page.inline("doctor", "Enable TLS and SASL"))
+    login = "-b node1:9094 --command-config admin.properties"
+    for number, one in enumerate(nodes, 1):
+        node.run(f"ottla broker may-stop {number} --wait {login}")
+        one.run("sed -i 's|PLAINTEXT://[^,]*,||; /secret.required/d' server.properties")
+        one.restart("security.inter.broker.protocol=SASL_SSL")
+    eventually(lambda: f.orders(node, login), f.ORDERS)
+
+
+@scenario("schemas")
+def registry_with_logins(page: Page) -> None:
+    add_host(page.node.address, "broker-1", "broker-2")
+    page.node.run("ottla cert dev --host broker-1 --host broker-2")
+    node = sasl_broker(page, page.properties("Enable it on a server"))
+    node.run("echo PASSWORD | ottla user set ann")
+    # Confluent's Java serializers are not on Maven Central, so curl takes their settings.
+    client = settings(page.properties("Connect serializers"))
+    assert client["basic.auth.credentials.source"] == "USER_INFO"
+    curl = "curl -fsS --cacert certs/ca.pem " + " ".join(f"{url}/subjects" for url in client["schema.registry.url"].split(","))
+    eventually(lambda: node.run(f"{curl} -u {client['basic.auth.user.info']}").count("[]"), 2)
+    node.run(curl, 22)
