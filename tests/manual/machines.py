@@ -145,6 +145,8 @@ class Machine:
         number = next(HOST_NUMBERS)
         self.name, self.address, self.home, self.log = name, f"10.0.0.{number}", FOLDER / name, logs / f"{name}.log"
         self.home.mkdir()
+        # Without this, curl exits with 0 for a misspelt path.
+        (self.home / ".curlrc").write_text("fail\n")
         self.env = {"PATH": os.environ["PATH"], "HOME": str(self.home), "TMPDIR": str(FOLDER), "LANG": "C.UTF-8", "NO_COLOR": "1"}
         holder = subprocess.Popen(["unshare", "--net", "--mount", "--uts", "sh", "-c", "echo; exec sleep infinity"], stdout=subprocess.PIPE)
         assert holder.stdout and holder.stdout.readline(), "unshare failed"

@@ -40,6 +40,17 @@ def tls(page: Page) -> None:
     node.run("ottla topic create hello --command-config certs/ann.properties")
 
 
+def change_acls(page: Page, verb: str) -> list[int]:
+    """Runs each `ottla acl VERB` of the table, and returns by how much it changed the number of ACLs."""
+    changes = []
+    for command in page.section("Authorization", "inline"):
+        if command.text.startswith(f"ottla acl {verb}") and is_complete(command.text):
+            before = len(page.node.items("acl list"))
+            page.node.run(page.use(command))
+            changes.append(len(page.node.items("acl list")) - before)
+    return changes
+
+
 @scenario("security")
 def users_acls_and_quotas(page: Page) -> None:
     node = sasl_broker(page)
@@ -52,17 +63,14 @@ def users_acls_and_quotas(page: Page) -> None:
     page.paste("Authorization")
     node.run(f"echo 150 | ottla produce orders {AS_ANN}")
     assert f.orders(node, f"--group app --offset start {AS_ANN}") == [*f.ORDERS, 150]
-    for command in page.section("Authorization", "inline"):
-        if re.match("ottla acl (grant|revoke)", command.text) and is_complete(command.text):
-            before = len(node.items("acl list"))
-            node.run(page.use(command))
-            added = len(node.items("acl list")) - before
-            assert added > 0 if "grant" in command.text else added < 0
+    assert all(change > 0 for change in change_acls(page, "grant"))
     for allowed in ("ann read team-a", "ann write txn:app-1", "bob read news"):
         node.run(f"ottla acl check {allowed}")
-    for denied in ("ann read team-payroll", "ann write orders", "ann read group:app"):
-        node.run(f"ottla acl check {denied}", 3)
+    node.run("ottla acl check ann read team-payroll", 3)
     assert "User:ann" in page.inline("ottla kafka-acls")
+    assert all(change < 0 for change in change_acls(page, "revoke"))
+    for denied in ("ann write orders", "ann read group:app"):
+        node.run(f"ottla acl check {denied}", 3)
 
     block = page.block("Quotas")
     block.through("resolve")
