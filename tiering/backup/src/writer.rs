@@ -4,6 +4,7 @@
 //! groups and partitions. The task blocks no other work, and retries while the store is unavailable.
 //! Invariant: a cluster that has been replaced by a successor writes nothing more.
 
+mod node;
 mod on_demand;
 mod schemas;
 
@@ -16,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_broker_cluster::controller_client::ControllerClient;
-use ottla_broker_coordinators::groups::{GroupService, OFFSETS_TOPIC};
+use ottla_broker_coordinators::groups::GroupService;
 use ottla_broker_metadata::service::MetadataService;
 use ottla_broker_metadata::topics::Topics;
 use ottla_coordinator::metadata::{Backup, MetadataImage, topic_name};
@@ -25,18 +26,14 @@ use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
 use ottla_platform::random::RandomSource;
 use ottla_platform::stop::StopSignal;
-use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Now, Offset, PartitionId, Uuid};
+use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Now, Offset, Uuid};
 use ottla_registry_server::Registry;
 use ottla_tiering::Tiering;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use crate::compression;
-use crate::coverage::{Coverage, Reading};
-use crate::discovery::ClusterObjects;
 use crate::lease_renewer::{self, HEARTBEAT_INTERVAL, RenewerElection};
-use crate::listing::list_all;
-use crate::node_backup::{NodeBackup, OffsetKey, PartitionPosition, SavedOffset};
 use crate::paths::{self, BackupObject};
 use crate::plan::is_tiered;
 use crate::renewal::{self, Renewal};
@@ -301,56 +298,6 @@ impl BackupWriter {
         }
     }
 
-    /// Reads this broker's last node backup, which may be from before it started.
-    async fn read_node_backup(&self, cluster: &str) -> Result<NodeBackup, StoreError> {
-        match versions::newest_node(&*self.store, (cluster, self.me)).await? {
-            Some(name) => self.read_node_object(&name).await,
-            None => Ok(NodeBackup::default()),
-        }
-    }
-
-    async fn read_node_object(&self, name: &str) -> Result<NodeBackup, StoreError> {
-        let compressed = self.store.get_small(name).await?;
-        let read = self.run_blocking(move || {
-            let text = compression::decompress(&compressed)?;
-            Ok(NodeBackup::decode(&text).map_err(std::io::Error::other)?.0)
-        });
-        Ok(read.await.unwrap_or_else(|error| {
-            tracing::debug!(name, %error, "ignoring a node backup that cannot be decoded");
-            NodeBackup::default()
-        }))
-    }
-
-    /// The part of this broker's last node backup that the next one starts from.
-    async fn node_backup_to_keep(
-        &self,
-        cluster: &str,
-        progress: &WriterProgress,
-    ) -> Result<NodeBackup, StoreError> {
-        let mut own = self.read_node_backup(cluster).await?;
-        // Right after startup the broker may not lead its partitions yet.
-        if progress.node.at.is_some() {
-            own.ends.clear();
-        }
-        if !own.exceeds(|index| progress.offsets_partitions.iter().any(|(led, _)| *led == index)) {
-            return Ok(own);
-        }
-        let mut objects = ClusterObjects::default();
-        for found in list_all(&*self.store, &paths::cluster_dir(cluster)).await? {
-            if let Some((_, kind)) = paths::parse(&found.name) {
-                objects.add(kind, found);
-            }
-        }
-        objects.nodes.remove(&self.me);
-        for found in objects.nodes.into_values() {
-            // After a failed read the offsets are only kept for longer.
-            if let Ok(other) = self.read_node_object(&found.name).await {
-                own.remove_covered_by(&other.coverage);
-            }
-        }
-        Ok(own)
-    }
-
     /// Renews the lease and writes the backups that are due.
     async fn tick(&self, progress: &mut WriterProgress) -> Result<Written, StoreError> {
         let (image, now) = (self.metadata.image(), self.clock.now());
@@ -496,42 +443,6 @@ impl BackupWriter {
             self.host.run_blocking(work).await.map_err(|_| encode_error(&"encoding panicked"))?;
         result.map_err(|error| encode_error(&error))
     }
-
-    async fn write_node_backup(
-        &self,
-        image: &Arc<MetadataImage>,
-        now: Now,
-        progress: &mut WriterProgress,
-        mut backup: NodeBackup,
-    ) -> Result<(), StoreError> {
-        let (groups, topics) = (Arc::clone(&self.groups), Arc::clone(&self.topics));
-        let (cluster, me) = (image.cluster_id().to_owned(), self.me);
-        let (mut before, last) = (progress.node, self.backup_state.state.lock().covered.clone());
-        let count = image.topic(OFFSETS_TOPIC).map_or(0, |topic| topic.iter().count());
-        let result = self.run_blocking(move || {
-            let covered = collect_offsets(&mut backup, &groups, count, now);
-            collect_positions(&mut backup, &topics);
-            if covered != last {
-                // The coverage is in the header, which the hash omits.
-                before.hash = 0;
-            }
-            let text = backup.encode(&cluster, me, now.wall)?;
-            Ok((covered, compress_if_needed(before, &text, now.mono)?))
-        });
-        let (covered, changed) = result.await?;
-        if let Some((written, compressed)) = changed {
-            let cluster = paths::backup_name(image);
-            versions::write_node(&*self.store, (&cluster, self.me), compressed, now.wall).await?;
-            progress.node = written;
-        }
-        // A request does not postpone the write that follows a change of coordinators.
-        if now.mono >= progress.node_due {
-            progress.node_due = now.mono.plus(OFFSETS_INTERVAL);
-        }
-        let mut state = self.backup_state.state.lock();
-        (state.offsets_saved, state.covered) = (now.mono, covered);
-        Ok(())
-    }
 }
 
 /// Compresses a text for the store, if it needs to be written.
@@ -548,51 +459,6 @@ fn compress_if_needed(
 
 fn tiered_topics(image: &MetadataImage) -> BTreeSet<Uuid> {
     image.topics().filter(|topic| is_tiered(image, topic)).map(|topic| topic.id).collect()
-}
-
-/// Replaces the offsets of the `__consumer_offsets` partitions that are loaded here, and returns those.
-fn collect_offsets(
-    backup: &mut NodeBackup,
-    groups: &GroupService,
-    partition_count: usize,
-    now: Now,
-) -> BTreeMap<i32, LeaderEpoch> {
-    let shards = groups.stored_offsets();
-    let covered: BTreeMap<_, _> = shards.iter().map(|(index, epoch, _)| (*index, *epoch)).collect();
-    let read =
-        covered.iter().map(|(index, epoch)| (*index, Reading { epoch: epoch.0, at: now.wall.0 }));
-    let partition_count = u32::try_from(partition_count).unwrap_or(0);
-    backup.cover(Coverage { partition_count, partitions: read.collect() });
-    for entry in shards.into_iter().flat_map(|(_, _, offsets)| offsets) {
-        let key = OffsetKey {
-            group: entry.group.to_string(),
-            topic: entry.topic.to_string(),
-            partition: entry.partition,
-        };
-        let committed = SavedOffset {
-            offset: Offset(entry.value.offset),
-            epoch: entry.value.leader_epoch.into(),
-            metadata: entry.value.metadata.to_string(),
-            at: entry.value.commit_timestamp,
-        };
-        backup.offsets.insert(key, committed);
-    }
-    covered
-}
-
-/// Adds the positions of the partitions that this broker leads.
-fn collect_positions(backup: &mut NodeBackup, topics: &Topics) {
-    for topic in topics.all().iter().filter(|topic| !topic.is_internal()) {
-        for (index, partition) in topic.partitions().filter(|(_, replica)| replica.is_leader()) {
-            let (marks, epoch) = (partition.watermarks(), partition.leader_epoch());
-            let end = PartitionPosition {
-                start: marks.log_start,
-                high_watermark: marks.high_watermark,
-                epoch,
-            };
-            backup.merge_position((topic.id, PartitionId(index)), end);
-        }
-    }
 }
 
 /// A cluster that has no topics yet writes no backup, which would make the choice of a cluster to restore
