@@ -33,6 +33,7 @@ mod renewal;
 mod restorer;
 mod schema_backup;
 mod schema_restore;
+mod stale_file;
 pub mod status;
 mod store_marker;
 mod succession;
@@ -41,4 +42,5 @@ mod writer;
 
 pub use listing::list_all;
 pub use restorer::{Restorer, RestorerParts};
+pub use stale_file::StaleFile;
 pub use writer::{BackupState, BackupWriter};

@@ -24,7 +24,8 @@ pub const STILL_LOADING: &str = "the broker is still loading metadata or groups"
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BackupStatus {
-    /// Seconds since the store last had everything that this broker backs up, or since the broker started.
+    /// Seconds since the store last had everything that this broker backs up. It counts from the
+    /// broker's start, unless the backup was already failing before that.
     pub backup_age_seconds: u64,
     /// Whether the broker may upload and delete.
     pub has_lease: bool,

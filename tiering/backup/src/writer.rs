@@ -26,7 +26,7 @@ use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
 use ottla_platform::random::RandomSource;
 use ottla_platform::stop::StopSignal;
-use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Now, Offset, Uuid};
+use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Now, Offset, Timestamp, Uuid};
 use ottla_registry_server::Registry;
 use ottla_tiering::Tiering;
 use parking_lot::Mutex;
@@ -37,6 +37,7 @@ use crate::lease_renewer::{self, HEARTBEAT_INTERVAL, RenewerElection};
 use crate::paths::{self, BackupObject};
 use crate::plan::is_tiered;
 use crate::renewal::{self, Renewal};
+use crate::stale_file::StaleFile;
 use crate::status::{BackupStatus, Written};
 use crate::store_marker::{self, StoreMarker};
 use crate::versions::{self, SPARE_VERSIONS};
@@ -55,6 +56,8 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(3_600);
 const BACKUPS_KEPT: usize = 24;
 /// How long broker shutdown waits for the store.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a hanging disk may delay the renewal of the lease.
+const DISK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Writes this broker's part of the backup, and renews its store lease.
 #[derive(Debug)]
@@ -72,6 +75,7 @@ pub struct BackupWriter {
     pub clock: Clock,
     pub host: Host,
     pub backup_state: Arc<BackupState>,
+    pub stale_file: Arc<StaleFile>,
 }
 
 /// This broker's backup and lease state, shared with other tasks.
@@ -95,10 +99,33 @@ struct State {
     /// The `__consumer_offsets` partitions that were read for the last node backup, with their epochs.
     covered: BTreeMap<i32, LeaderEpoch>,
     started: MonoTime,
+    /// When the backup was last current, if it has been failing since before the broker started.
+    stale_since: Option<Timestamp>,
+    /// Whether the [`StaleFile`] exists.
+    has_stale_file: bool,
     schemas: schemas::SchemaProgress,
 }
 
+impl State {
+    fn saved(&self) -> MonoTime {
+        self.metadata_saved.min(self.offsets_saved).min(self.schemas.saved)
+    }
+
+    fn age(&self, now: Now) -> Duration {
+        let stale_ms = self.stale_since.map_or(0, |since| now.wall.millis_since(since));
+        now.mono.since(self.saved()).max(Duration::from_millis(stale_ms.max(0).unsigned_abs()))
+    }
+}
+
 impl BackupState {
+    /// The state at startup, with the time in the [`StaleFile`].
+    #[must_use]
+    pub fn new(stale_since: Option<Timestamp>) -> Self {
+        let state =
+            State { stale_since, has_stale_file: stale_since.is_some(), ..State::default() };
+        Self { state: Mutex::new(state), ..Self::default() }
+    }
+
     fn is_failing(&self) -> bool {
         self.state.lock().failure.is_some()
     }
@@ -185,8 +212,10 @@ impl BackupWriter {
             let failure = result.clone().err();
             let was_failing =
                 std::mem::replace(&mut self.backup_state.state.lock().failure, failure).is_some();
+            let written = result.clone().unwrap_or(Written::Failed);
+            self.record_staleness(written).await;
             if let Some(request) = progress.request {
-                requests.answer(request, result.clone().unwrap_or(Written::Failed));
+                requests.answer(request, written);
             }
             let pause = if result.is_ok() { POLL_INTERVAL } else { retry_after };
             retry_after =
@@ -218,22 +247,44 @@ impl BackupWriter {
         }
     }
 
+    /// Writes the [`StaleFile`] when the backup begins to fail, and removes it when the backup resumes.
+    async fn record_staleness(&self, written: Written) {
+        let now = self.clock.now();
+        let since = {
+            let mut state = self.backup_state.state.lock();
+            let is_stale = written == Written::Failed || state.schemas.failure.is_some();
+            if !is_stale {
+                state.stale_since = None;
+            }
+            if is_stale == state.has_stale_file {
+                return;
+            }
+            let age_ms = i64::try_from(state.age(now).as_millis()).unwrap_or(i64::MAX);
+            is_stale.then_some(Timestamp(now.wall.0.saturating_sub(age_ms)))
+        };
+        let file = Arc::clone(&self.stale_file);
+        match timeout(DISK_TIMEOUT, self.host.run_blocking(move || file.write(since))).await {
+            Ok(Ok(Err(error))) => tracing::debug!(%error, "cannot record the age of the backup"),
+            // After a timeout the write goes on, and must not be started again.
+            _ => self.backup_state.state.lock().has_stale_file = since.is_some(),
+        }
+    }
+
     /// The state of the backup and of the lease, as this broker sees it.
     #[must_use]
     pub fn status(&self) -> BackupStatus {
-        let (now, has_lease) = (self.clock.now().mono, self.store.lease().is_ok());
+        let (now, has_lease) = (self.clock.now(), self.store.lease().is_ok());
         let state = self.backup_state.state.lock();
         let failure = state.failure.as_ref().or(state.schemas.failure.as_ref());
-        let saved = state.metadata_saved.min(state.offsets_saved).min(state.schemas.saved);
         BackupStatus {
-            backup_age_seconds: now.since(saved).as_secs(),
+            backup_age_seconds: state.age(now).as_secs(),
             has_lease,
             replaced_by: state.replaced_by.clone(),
             failure: failure.map(|error| (error.cause.clone(), error.hint.clone())),
             is_wrong_store: failure.is_some_and(|error| error.kind == StoreErrorKind::WrongStore),
             metadata_end: self.metadata.image().end().0,
             written: None,
-            is_age_since_start: saved == state.started,
+            is_age_since_start: state.stale_since.is_none() && state.saved() == state.started,
             covered: Some(state.covered.keys().copied().collect()),
             has_schemas: state.schemas.is_backed_up_here,
         }

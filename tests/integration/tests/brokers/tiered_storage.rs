@@ -3,6 +3,7 @@
 //! Covers reads, offsets and configs of topics whose older records are only in the store. The object formats
 //! are tested in `tiering/model`, and store failures in `tiering`.
 
+mod backup_age;
 mod consumer;
 mod dynamic_config;
 mod share_consumer;
