@@ -14,6 +14,7 @@ mod partitions;
 mod process;
 mod quorum;
 mod rate_window;
+mod requests;
 mod schema_registry;
 mod tiered_storage;
 
@@ -57,6 +58,7 @@ impl Scraper {
         self.encode_threads(&mut out, services);
         process::encode(&mut out);
         encode_broker(&mut out, services);
+        requests::encode(&mut out, services);
         partitions::encode(&mut out, services);
         tiered_storage::encode(&mut out, services);
         schema_registry::encode(&mut out, services);

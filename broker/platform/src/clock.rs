@@ -20,6 +20,10 @@ pub type Sleep = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// A source of monotonic and wall-clock time.
 pub trait TimeSource: Send + Sync + fmt::Debug {
     fn now(&self) -> Now;
+    /// `now().mono`, without the cost of reading the wall clock.
+    fn mono(&self) -> MonoTime {
+        self.now().mono
+    }
     /// Completes once `now().mono` is at or past `deadline`.
     fn sleep_until(&self, deadline: MonoTime) -> Sleep;
 }
@@ -53,9 +57,13 @@ impl TimeSource for SystemClock {
     fn now(&self) -> Now {
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
         Now {
-            mono: MonoTime::from_start(self.start.elapsed()),
+            mono: self.mono(),
             wall: Timestamp(i64::try_from(wall.as_millis()).unwrap_or(i64::MAX)),
         }
+    }
+
+    fn mono(&self) -> MonoTime {
+        MonoTime::from_start(self.start.elapsed())
     }
 
     fn sleep_until(&self, deadline: MonoTime) -> Sleep {

@@ -5,6 +5,7 @@
 //! sizes and lags, stay off the hot path.
 
 mod console;
+mod latency;
 mod tiering;
 mod transactions;
 
@@ -17,6 +18,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 
 pub use self::console::ConsoleMetrics;
+pub use self::latency::{LatencyHistogram, LatencySnapshot};
 pub use self::tiering::{TierCounters, TierMetrics, TopicTierMetrics};
 pub use self::transactions::TransactionMetrics;
 
@@ -69,6 +71,8 @@ pub struct Metrics {
     fetch_failures: Family<TopicLabel, Counter>,
     /// One per row of the API table, in its order.
     requests: Vec<Counter>,
+    /// In the same order. They are not in the registry.
+    pub request_durations: Vec<LatencyHistogram>,
     pub rejected_connections: Counter,
     pub transactions: TransactionMetrics,
     pub tiers: TierMetrics,
@@ -136,6 +140,7 @@ impl Metrics {
             produce_failures,
             fetch_failures,
             requests,
+            request_durations: apis.iter().map(|_| LatencyHistogram::default()).collect(),
             rejected_connections,
             transactions,
             tiers,

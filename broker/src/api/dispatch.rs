@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_protocol::frame::{self, RequestHead};
 use ottla_protocol::guard;
-use ottla_protocol::model::Now;
+use ottla_protocol::model::{MonoTime, Now};
 
 use super::handler::{ConnectionInfo, Dispatched, Outcome, RequestContext, Route};
 use super::{api_versions, fault_injection, routing};
@@ -33,6 +33,28 @@ impl ClientIdCache {
             _ => self.last = Some(Arc::from(String::from_utf8_lossy(id))),
         }
         self.last.clone()
+    }
+}
+
+/// Measures one request for the latency histogram of its API.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RequestTimer {
+    row: usize,
+    started: MonoTime,
+}
+
+impl RequestTimer {
+    /// `None` if the frame is not of a supported API.
+    pub(crate) fn start(frame: &[u8], now: MonoTime) -> Option<Self> {
+        let row = super::index_of(i16::from_be_bytes(*frame.first_chunk()?))?;
+        Some(Self { row, started: now })
+    }
+
+    /// Records the duration, unless the request was rejected by closing the connection.
+    pub(crate) fn stop(self, services: &Services, outcome: &Outcome, now: MonoTime) {
+        if !matches!(outcome, Outcome::Disconnect(_)) {
+            services.metrics.request_durations[self.row].observe(now.since(self.started));
+        }
     }
 }
 

@@ -115,6 +115,14 @@ impl QuotaAccounting {
         drop(ledger);
         if !throttle.is_zero() {
             ctx.connection.client.throttle_until(mono.plus(throttle));
+            let cause = if throttle == throttle_duration(bandwidth) {
+                if key == PRODUCE { QuotaKind::Produce } else { QuotaKind::Fetch }
+            } else if throttle == throttle_duration(mutation_throttle_ms) {
+                QuotaKind::ControllerMutation
+            } else {
+                QuotaKind::Request
+            };
+            services.quotas.count_throttle(cause, throttle);
         }
         i32::try_from(throttle.as_millis()).unwrap_or(i32::MAX)
     }

@@ -20,7 +20,7 @@ use ottla_protocol::model::MonoTime;
 use ottla_replication::{inline_scope, movable, workers};
 use tokio::io::AsyncWrite as _;
 
-use crate::api::dispatch::{self, ClientIdCache};
+use crate::api::dispatch::{self, ClientIdCache, RequestTimer};
 use crate::api::handler::{Dispatched, Outcome};
 use crate::client_session::ConnectionInfo;
 use crate::net::budget::Reservation;
@@ -75,6 +75,8 @@ struct Pending {
     response_bytes: usize,
     #[allow(dead_code, reason = "held until the response is written")]
     reservation: Option<Reservation>,
+    /// `None` if the response is already complete.
+    timer: Option<RequestTimer>,
 }
 
 pub(crate) struct Connection {
@@ -86,7 +88,7 @@ pub(crate) struct Connection {
     pending: VecDeque<Pending>,
     /// A request that has not taken effect yet, ordered after all pending ones. No other request is
     /// dispatched until it has.
-    held: Option<(HeldFuture, Option<Reservation>)>,
+    held: Option<(HeldFuture, Option<Reservation>, Option<RequestTimer>)>,
     /// The bytes of complete responses in `pending` that wait behind an earlier request.
     ready_bytes: usize,
     /// The reason to close once the earlier responses are sent. While it is set, nothing is read.
@@ -226,10 +228,11 @@ impl Connection {
 
     /// True once the request that held up the others has had its effect.
     fn poll_held(&mut self, cx: &mut Context<'_>) -> bool {
-        let Some((held, _)) = &mut self.held else { return false };
+        let Some((held, ..)) = &mut self.held else { return false };
         let Poll::Ready(dispatched) = held.as_mut().poll(cx) else { return false };
-        let reservation = self.held.take().and_then(|(_, reservation)| reservation);
-        self.enqueue(dispatched, reservation);
+        if let Some((_, reservation, timer)) = self.held.take() {
+            self.enqueue(dispatched, reservation, timer);
+        }
         true
     }
 
@@ -240,12 +243,16 @@ impl Connection {
             let Some(head) = self.pending.front_mut() else { break };
             let Poll::Ready(outcome) = head.reply.as_mut().poll(cx) else { break };
             self.ready_bytes = self.ready_bytes.saturating_sub(head.response_bytes);
+            // Responses that complete together share one clock reading.
+            if !any {
+                self.last_active = self.services.clock.mono();
+            }
+            if let Some(timer) = head.timer {
+                timer.stop(&self.services, &outcome, self.last_active);
+            }
             self.pending.pop_front();
             any = true;
             self.finish(outcome);
-        }
-        if any {
-            self.last_active = self.services.clock.now().mono;
         }
         any
     }
@@ -406,15 +413,24 @@ impl Connection {
         self.last_active = now.mono;
         self.frames_seen = true;
         self.info.client.record_request(now.mono);
+        let timer = RequestTimer::start(&frame, now.mono);
         let handle = || {
             dispatch::client_request(&self.services, &self.info, &mut self.client_ids, frame, now)
         };
         let dispatched = if size > WORKER_FRAME_MAX { workers::blocking(handle) } else { handle() };
-        self.enqueue(dispatched, reservation);
+        self.enqueue(dispatched, reservation, timer);
     }
 
     /// Queues a dispatched request behind the pending ones.
-    fn enqueue(&mut self, dispatched: Dispatched, reservation: Option<Reservation>) {
+    fn enqueue(
+        &mut self,
+        dispatched: Dispatched,
+        reservation: Option<Reservation>,
+        timer: Option<RequestTimer>,
+    ) {
+        if let (Dispatched::Now(outcome), Some(timer)) = (&dispatched, timer) {
+            timer.stop(&self.services, outcome, self.services.clock.mono());
+        }
         match dispatched {
             Dispatched::Now(outcome) if self.pending.is_empty() => self.finish(outcome),
             Dispatched::Now(Outcome::Disconnect(reason)) => self.rejection = Some(reason),
@@ -422,12 +438,12 @@ impl Connection {
                 let response_bytes = outcome.len();
                 self.ready_bytes += response_bytes;
                 let reply = Box::pin(std::future::ready(outcome));
-                self.pending.push_back(Pending { reply, response_bytes, reservation });
+                self.pending.push_back(Pending { reply, response_bytes, reservation, timer: None });
             }
             Dispatched::Later(reply) => {
-                self.pending.push_back(Pending { reply, response_bytes: 0, reservation });
+                self.pending.push_back(Pending { reply, response_bytes: 0, reservation, timer });
             }
-            Dispatched::Held(held) => self.held = Some((held, reservation)),
+            Dispatched::Held(held) => self.held = Some((held, reservation, timer)),
         }
     }
 

@@ -5,6 +5,8 @@
 
 use std::fmt::{Display, Write};
 
+use crate::platform::metrics::LatencySnapshot;
+
 /// The formats that a scraper may ask for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Format {
@@ -46,6 +48,7 @@ pub(crate) fn quality(header: &str, name: &str) -> f32 {
 pub(super) enum MetricType {
     Counter,
     Gauge,
+    Histogram,
     /// For a value whose name is reserved for another type.
     Unknown,
 }
@@ -79,6 +82,7 @@ impl Exposition {
         let (word, suffix) = match kind {
             MetricType::Counter => ("counter", "_total"),
             MetricType::Gauge => ("gauge", ""),
+            MetricType::Histogram => ("histogram", ""),
             MetricType::Unknown => ("unknown", ""),
         };
         self.0.push_str(&format!("# HELP {name} {help}.\n# TYPE {name} {word}\n"));
@@ -117,6 +121,19 @@ impl Family<'_> {
     pub(super) fn series(&mut self, Labels(labels): &Labels, value: impl Display) {
         // Writing to a string does not fail.
         let _written = writeln!(self.text, "{}{labels} {value}", self.name);
+    }
+
+    /// Writes the series of one histogram, which has at least one label.
+    pub(super) fn histogram(&mut self, Labels(labels): &Labels, snapshot: &LatencySnapshot) {
+        let LatencySnapshot { buckets, count, sum_seconds } = snapshot;
+        let (name, open) = (&self.name, labels.trim_end_matches('}'));
+        for (bound, count) in buckets {
+            // OpenMetrics writes a whole bound as `1.0`.
+            let _written = writeln!(self.text, "{name}_bucket{open},le=\"{bound:?}\"}} {count}");
+        }
+        let _written = writeln!(self.text, "{name}_bucket{open},le=\"+Inf\"}} {count}");
+        let _written = writeln!(self.text, "{name}_sum{labels} {sum_seconds}");
+        let _written = writeln!(self.text, "{name}_count{labels} {count}");
     }
 
     /// Writes the family's only series, without labels.

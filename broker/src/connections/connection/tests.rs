@@ -78,7 +78,12 @@ impl Fixture {
     /// Queues a request whose response is the output of `reply`.
     fn push_pending(&mut self, reply: impl Future<Output = Outcome> + Send + 'static) {
         let reply = Box::pin(reply);
-        self.connection.pending.push_back(Pending { reply, response_bytes: 0, reservation: None });
+        self.connection.pending.push_back(Pending {
+            reply,
+            response_bytes: 0,
+            reservation: None,
+            timer: None,
+        });
     }
 }
 
@@ -306,6 +311,27 @@ async fn a_waiting_fetch_completes_when_the_broker_stops() {
 }
 
 #[tokio::test]
+async fn a_request_is_timed_until_its_response_is_ready() {
+    let mut fixture = Fixture::new().await;
+    let services = Arc::clone(fixture.broker.services());
+    assert!(services.commands.create_missing(vec!["t".to_owned()]).await.is_empty());
+    let requests = [fetch("t", 2_000), request(API_VERSIONS, 6)].concat();
+    fixture.client.write_all(&requests).await.unwrap();
+    fixture.connection.stream.socket().unwrap().readable().await.unwrap();
+    let Fixture { broker: _broker, clock, mut client, connection } = fixture;
+    let mut run = Box::pin(connection.run(std::future::pending()));
+    assert!(poll_once(&mut run).await.is_pending());
+    clock.advance(Duration::from_secs(2));
+    tokio::select! {
+        end = &mut run => panic!("{end:?}"),
+        answer = next_response(&mut client) => assert_eq!(answer, Some(5)),
+    }
+    let used = services.metrics.request_durations.iter().filter_map(|api| api.snapshot());
+    let totals: Vec<_> = used.map(|api| (api.count, api.sum_seconds)).collect();
+    assert_eq!(totals, [(1, 2.0), (1, 0.0)], "Fetch and ApiVersions");
+}
+
+#[tokio::test]
 async fn a_client_that_never_reads_its_responses_is_closed() {
     let mut fixture = Fixture::new().await;
     fixture.connection.frames_seen = true;
@@ -374,7 +400,7 @@ async fn no_request_is_dispatched_while_an_earlier_one_is_held() {
     let mut fixture = Fixture::new().await;
     let (sender, receiver) = oneshot::channel();
     let held = Box::pin(async { Dispatched::Now(receiver.await.unwrap()) });
-    fixture.connection.held = Some((held, None));
+    fixture.connection.held = Some((held, None, None));
     fixture.client.write_all(&request(API_VERSIONS, 8)).await.unwrap();
     fixture.connection.stream.socket().unwrap().readable().await.unwrap();
     let Fixture { broker: _broker, mut client, connection, .. } = fixture;

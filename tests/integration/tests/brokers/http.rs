@@ -49,6 +49,11 @@ fn a_scrape_reports_rates_sizes_offsets_and_lag() {
     assert_eq!((topic("messagesin"), topic("totalproducerequests")), (3.0, 1.0));
     assert!(topic("totalfetchrequests") >= 1.0);
     assert_eq!(topic("failedproducerequests") + topic("failedfetchrequests"), 0.0);
+    let duration = |series: &str| value(&format!("ottla_request_duration_seconds_{series}"));
+    assert_eq!(duration("count{request=\"Produce\"}"), 1.0);
+    assert_eq!(duration("bucket{request=\"Produce\",le=\"+Inf\"}"), 1.0);
+    assert!(duration("bucket{request=\"Produce\",le=\"1.0\"}") <= 1.0);
+    assert!(!text.contains("seconds_count{request=\"DeleteAcls\"}"), "an unused API");
     let stored = topic("bytesin");
     assert!(stored > 0.0 && topic("bytesout") >= stored, "{text}");
     let committed = "{topic=\"__consumer_offsets\"}";

@@ -15,6 +15,7 @@ use ottla_harness::Builder;
 use ottla_harness::blocking::TestCluster;
 use ottla_integration::Client;
 use ottla_integration::broker::TestBroker;
+use ottla_integration::http::{get, metric_value};
 use ottla_platform::clock::{ManualClock, Sleep, TimeSource};
 use ottla_protocol::model::{MonoTime, Now};
 use serde_json::{Value, json};
@@ -109,6 +110,31 @@ fn a_producer_gets_its_rate() {
         (bytes, response)
     });
     assert_near(rate, LIMIT);
+}
+
+#[test]
+fn throttling_is_counted_for_the_quota_that_caused_it() {
+    let clock = Arc::new(ManualClock::default());
+    let builder = TestCluster::builder().config("ottla.http.listener", "127.0.0.1:0");
+    let cluster = start_cluster(&clock, builder.topic("t", 1));
+    let mut client = Client::open(cluster.bootstrap());
+    for (quota, key, version, body) in [
+        ("producer_byte_rate", PRODUCE, 9, produce_body()),
+        ("consumer_byte_rate", FETCH, 12, fetch_body(0, (0, -1))),
+    ] {
+        set_default_quota(&mut client, quota, LIMIT);
+        let send = || client.call(key, version, &body)["ThrottleTimeMs"].as_u64().unwrap();
+        let pause_ms = std::iter::repeat_with(send).take(10_000).find(|ms| *ms > 0).unwrap();
+        let pause = Duration::from_millis(pause_ms);
+        clock.advance(pause);
+        let text = get(cluster.http_address().unwrap(), "/metrics");
+        let total = |name: &str, quota: &str| {
+            metric_value(&text, &format!("ottla_quota_{name}_total{{quota=\"{quota}\"}}"))
+        };
+        assert_eq!(total("throttled_requests", quota), Some(1.0), "{quota}");
+        assert_eq!(total("throttle_seconds", quota), Some(pause.as_secs_f64()), "{quota}");
+        assert_eq!(total("throttled_requests", "request_percentage"), Some(0.0));
+    }
 }
 
 #[test]
