@@ -391,6 +391,7 @@ impl Broker {
         ));
         layers.replicas.resume_moves();
         services.access.warn_of_invalid_acls(services.metadata.image().security().acls());
+        services.configuration().warn_of_shadowed();
         warn_of_ignored_topic_configs(&services.metadata.image());
         services.groups.runtime().start().await;
         services.transactions.runtime().start().await;

@@ -62,9 +62,7 @@ impl ConfigLayers {
     pub fn effective(&self) -> Values {
         let mut effective = self.static_values.clone();
         for layer in [&self.dynamic_default, &self.dynamic_broker] {
-            let layer = layer.iter().filter(|(name, text)| {
-                !is_invalid_group_default(name, text) && !has_placeholder(text)
-            });
+            let layer = layer.iter().filter(|(name, text)| is_applied(name, text));
             for (name, _) in layer.clone() {
                 for synonym in synonyms(name) {
                     effective.remove(synonym);
@@ -108,6 +106,11 @@ impl ConfigLayers {
         }
         Ok(())
     }
+}
+
+/// Whether a stored dynamic value takes part in [`ConfigLayers::effective`].
+pub(crate) fn is_applied(name: &str, text: &str) -> bool {
+    !is_invalid_group_default(name, text) && !has_placeholder(text)
 }
 
 /// Earlier releases stored these keys unchecked. An invalid value must not keep the broker from starting.

@@ -40,6 +40,7 @@ pub mod reference;
 pub mod schema_registry;
 pub mod secret;
 pub mod security;
+pub mod shadowed;
 pub mod share_groups;
 pub mod spelling;
 pub mod tiered_storage;

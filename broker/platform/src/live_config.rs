@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use ottla_config::layers::Values;
-use ottla_config::{BrokerConfig, ConfigError, ConfigLayers, ignored, providers};
+use ottla_config::{BrokerConfig, ConfigError, ConfigLayers, ignored, providers, shadowed};
 use tokio::sync::watch;
 
 /// A configuration with the layers it was made from.
@@ -22,6 +22,13 @@ impl Configuration {
     /// A value, or a combination of values, is invalid.
     pub fn from_layers(layers: ConfigLayers) -> Result<Self, ConfigError> {
         Ok(Self { broker: BrokerConfig::from_layers(&layers)?, layers })
+    }
+
+    /// Logs the static settings that dynamic configs override. Call it once the metadata is current.
+    pub fn warn_of_shadowed(&self) {
+        for warning in shadowed::warnings(&self.layers, self.broker.node.node_id) {
+            tracing::warn!("{warning}");
+        }
     }
 }
 

@@ -129,3 +129,19 @@ fn three_brokers_do_not_warn_of_each_other_as_they_start_and_stop() {
         |line: &&Value| line["message"].as_str().unwrap().contains("cannot be reached");
     assert_eq!(log.iter().find(is_about_peer), None);
 }
+
+#[test]
+fn a_static_value_that_the_cluster_overrides_is_reported_with_its_fix() {
+    let data = tempfile::tempdir().unwrap();
+    let start =
+        |setting: &str| Server::start(&["--data", data.path().to_str().unwrap(), "--set", setting]);
+    let mentions = |server: Server, text: &str| {
+        server.stop().iter().filter(|line| line["message"].as_str().unwrap().contains(text)).count()
+    };
+    assert_eq!(mentions(start("min.insync.replicas=1"), "overrides it"), 0);
+    let fix = "config set --broker default min.insync.replicas=2";
+    let server = start("min.insync.replicas=2");
+    server.run(fix, "");
+    assert_eq!(mentions(server, fix), 1);
+    assert_eq!(mentions(start("min.insync.replicas=2"), "overrides it"), 0);
+}
