@@ -249,16 +249,20 @@ pub(crate) async fn apply_changes(
     Ok(report.with_errors(failures))
 }
 
-/// Warnings for new values that affect security or data and have no effect. Apache Kafka gets none: its
-/// documentation of keys does not mention Ottla.
+/// Apache Kafka's documentation of keys does not mention Ottla.
+fn is_from_ottla(entries: &[ConfigEntry]) -> bool {
+    entries
+        .iter()
+        .any(|entry| entry.documentation.as_ref().is_some_and(|text| text.contains("Ottla")))
+}
+
+/// Warnings for new values that affect security or data and have no effect. Apache Kafka gets none.
 fn no_effect_warnings(
     resource: &Resource,
     changes: &[(String, Change)],
     entries: &[ConfigEntry],
 ) -> Vec<String> {
-    let is_ottla = entries
-        .iter()
-        .any(|entry| entry.documentation.as_ref().is_some_and(|text| text.contains("Ottla")));
+    let is_ottla = is_from_ottla(entries);
     let warnings = changes.iter().filter(|_| is_ottla).filter_map(|(name, change)| {
         let Change::Set(value) = change else { return None };
         let key = match resource {

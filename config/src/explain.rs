@@ -84,10 +84,7 @@ fn explain_key(key: &'static ConfigKey) -> Explanation {
             Importance::Medium => "medium",
             Importance::Low => "low",
         },
-        changes: match key.scope {
-            Scope::Broker => key.update.name(),
-            Scope::Topic | Scope::Group | Scope::ClientMetrics => "any time",
-        },
+        changes: key.changes(),
         documentation: key.documentation(),
         has_effect: key.effect == Effect::Used,
         synonyms: synonyms.into_iter().filter(|synonym| *synonym != key.name).collect(),

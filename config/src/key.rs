@@ -12,6 +12,13 @@ pub use validator::Validator;
 
 mod validator;
 
+/// Configs that Apache Kafka lets an administrator change at runtime, to no use: it opens the new listener,
+/// but advertises no broker on it until the next start.
+pub const RESTART_REQUIRED: [&str; 2] = ["listeners", "listener.security.protocol.map"];
+
+/// Other keys that Kafka describes as dynamic. Ottla reads them before it has the metadata.
+const READ_AT_STARTUP: [&str; 2] = ["config.providers", "ssl.endpoint.identification.algorithm"];
+
 /// The resource type that a key applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scope {
@@ -21,7 +28,7 @@ pub enum Scope {
     ClientMetrics,
 }
 
-/// Whether a broker key can be updated dynamically.
+/// A broker key's update mode as DescribeConfigs reports it. [`ConfigKey::changes`] has the exceptions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UpdateMode {
     /// A change requires a restart.
@@ -241,6 +248,28 @@ impl ConfigKey {
 }
 
 impl ConfigKey {
+    /// Whether a change takes effect only through the broker's own configuration and a restart.
+    pub fn needs_restart(&self) -> bool {
+        self.update == UpdateMode::ReadOnly
+            || RESTART_REQUIRED.contains(&self.name)
+            || READ_AT_STARTUP.contains(&self.name)
+    }
+
+    /// Whether a dynamic value is accepted only as `listener.name.<listener>.<key>`.
+    pub fn needs_listener_prefix(&self) -> bool {
+        self.update == UpdateMode::PerBroker && self.name.starts_with("ssl.")
+    }
+
+    /// How the key can be changed in Ottla, in the words of the reference.
+    pub fn changes(&self) -> &'static str {
+        match self.scope {
+            Scope::Broker if self.needs_restart() => UpdateMode::ReadOnly.name(),
+            Scope::Broker if self.needs_listener_prefix() => "per-listener",
+            Scope::Broker => self.update.name(),
+            Scope::Topic | Scope::Group | Scope::ClientMetrics => "any time",
+        }
+    }
+
     /// The key's description, or the reason why it has no effect in Ottla.
     pub fn documentation(&self) -> String {
         match self.effect {

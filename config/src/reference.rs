@@ -15,6 +15,10 @@ Names, types, defaults and bounds are Apache Kafka 4.4's; keys of Ottla's own be
 Keys in the last list of an area are accepted, kept and described, and have no effect, each for the
 reason that stands there. Those marked **security** or **data** cause a warning at startup, in
 `ottla config check` and in `ottla doctor`, unless their value asks for what Ottla does anyway.
+
+A `read-only` key needs a restart. The others change at run time: `cluster-wide` for all brokers,
+`per-broker` for one, and `per-listener` for one broker's listener, as `listener.name.NAME.KEY`.
+TLS and SASL keys of a cluster's controller listener and of the HTTP port always need a restart.
 ";
 
 /// Renders the whole document.
@@ -34,10 +38,7 @@ pub fn render() -> String {
 }
 
 fn write_row(text: &mut String, key: &ConfigKey) {
-    let changes = match key.scope {
-        Scope::Broker => key.update.name(),
-        Scope::Topic | Scope::Group | Scope::ClientMetrics => "any time",
-    };
+    let changes = key.changes();
     let default = match key.default {
         None => String::new(),
         Some("") => "empty".to_owned(),
@@ -90,6 +91,21 @@ mod tests {
             if key.visibility == Visibility::Public {
                 assert!(text.contains(&format!("`{}`", key.name)), "{}", key.name);
             }
+        }
+    }
+
+    #[test]
+    fn a_row_says_how_the_key_changes_in_ottla() {
+        let text = render();
+        for (name, changes) in [
+            ("listeners", "read-only"),
+            ("listener.security.protocol.map", "read-only"),
+            ("config.providers", "read-only"),
+            ("ssl.keystore.location", "per-listener"),
+            ("sasl.enabled.mechanisms", "per-broker"),
+        ] {
+            let row = text.lines().find(|row| row.starts_with(&format!("| `{name}` "))).unwrap();
+            assert!(row.contains(&format!("| {changes} |")), "{row}");
         }
     }
 }

@@ -4,9 +4,10 @@
 use clap::Args;
 use ottla_client::configs::{self, ConfigEntry, Resource};
 use ottla_config::catalog;
-use ottla_config::key::Scope;
+use ottla_config::key::{ConfigKey, Scope};
 use serde_json::Value;
 
+use super::is_from_ottla;
 use super::list::{catalog_entry, unset_failure};
 use crate::context::Context;
 use crate::failure::Failure;
@@ -71,6 +72,11 @@ pub(super) async fn run(context: &Context, args: &ExplainArgs) -> Result<Report,
             None => failure,
         });
     };
+    // DescribeConfigs reports Kafka's update modes, and Ottla needs a restart for a few more keys.
+    let needs_restart = matches!(resource, Resource::Broker(_))
+        && is_from_ottla(&entries)
+        && catalog::lookup(Scope::Broker, &entry.name).is_some_and(ConfigKey::needs_restart);
+    let entry = &ConfigEntry { read_only: entry.read_only || needs_restart, ..entry.clone() };
     let mut report = Report::table("config explain", COLUMNS, vec![rows::from_item(entry)]);
     report.text = Some(render_page(entry, &resource.title()));
     if let Some(item) = report.items.first_mut().and_then(Value::as_object_mut) {
@@ -86,7 +92,12 @@ fn explain_offline(name: &str) -> Result<Report, Failure> {
     for (scope, title) in scopes {
         let Some(key) = catalog::lookup(scope, name) else { continue };
         let documentation = Some(key.documentation());
-        let entry = ConfigEntry { source: "DEFAULT_CONFIG", documentation, ..catalog_entry(key) };
+        let entry = ConfigEntry {
+            source: "DEFAULT_CONFIG",
+            documentation,
+            read_only: key.needs_restart(),
+            ..catalog_entry(key)
+        };
         pages.push(render_page(&entry, title));
     }
     if pages.is_empty() {
@@ -120,13 +131,13 @@ fn render_page(entry: &ConfigEntry, resource: &str) -> String {
         None => "(not set)".to_owned(),
     };
     let mut out = format!(
-        "{} = {}\n  for {}, from {}; type {}{}\n",
+        "{} = {}\n  for {}, from {}; type {}; {}\n",
         entry.name,
         shown(&entry.value),
         resource,
         source_text(entry.source),
         entry.kind.to_lowercase(),
-        if entry.read_only { "; takes effect on restart" } else { "; can be changed at any time" },
+        change_text(entry),
     );
     if let Some(text) = &entry.documentation {
         out.push('\n');
@@ -147,6 +158,17 @@ fn render_page(entry: &ConfigEntry, resource: &str) -> String {
         }
     }
     out
+}
+
+fn change_text(entry: &ConfigEntry) -> String {
+    let key = catalog::lookup(Scope::Broker, &entry.name);
+    if entry.read_only {
+        "takes effect on restart".to_owned()
+    } else if key.is_some_and(ConfigKey::needs_listener_prefix) {
+        format!("can be changed at run time as listener.name.NAME.{}", entry.name)
+    } else {
+        "can be changed at any time".to_owned()
+    }
 }
 
 fn source_text(source: &str) -> &str {
@@ -241,5 +263,17 @@ mod tests {
     fn lines_are_wrapped_between_words() {
         assert_eq!(wrap("aa bb cc\nd", 5), ["aa bb", "cc", "d"]);
         assert_eq!(strip_html("a < b <b>c</b>"), "a < b c");
+    }
+
+    #[test]
+    fn the_page_says_how_a_listener_setting_changes() {
+        for (key, expected) in [
+            ("listeners", "takes effect on restart"),
+            ("ssl.keystore.location", "as listener.name.NAME.ssl.keystore.location"),
+            ("max.connections", "at any time"),
+        ] {
+            let page = explain_offline(key).ok().and_then(|report| report.text).unwrap();
+            assert!(page.contains(expected), "{page}");
+        }
     }
 }

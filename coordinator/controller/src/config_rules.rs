@@ -5,7 +5,7 @@
 //! Invariant: accepted values later resolve into typed configs without an error.
 
 use ottla_config::describe::{self, ConfigSource};
-use ottla_config::key::{Scope, UpdateMode};
+use ottla_config::key::{ConfigKey, RESTART_REQUIRED, Scope, UpdateMode};
 use ottla_config::layers::Values;
 use ottla_config::topic::check_disabling;
 use ottla_config::value::Value;
@@ -212,14 +212,8 @@ fn broker_number(broker: &Values, name: &str) -> Option<i64> {
     }
 }
 
-/// Configs that Apache Kafka lets an administrator change at runtime, to no use: it opens the new listener,
-/// but advertises no broker on it until the next start.
-const RESTART_REQUIRED: [&str; 2] = ["listeners", "listener.security.protocol.map"];
-
 fn needs_listener_prefix(name: &str) -> bool {
-    name.starts_with("ssl.")
-        && catalog::lookup(Scope::Broker, name)
-            .is_some_and(|key| key.update == UpdateMode::PerBroker)
+    catalog::lookup(Scope::Broker, name).is_some_and(ConfigKey::needs_listener_prefix)
 }
 
 fn is_cluster_only(name: &str) -> bool {
