@@ -45,6 +45,8 @@ pub struct Addresses {
     /// Listeners that peers may use, in order of preference.
     listeners: Vec<String>,
     sources: RwLock<Sources>,
+    /// The brokers whose registration records a controlled shutdown.
+    shut_down: RwLock<BTreeSet<NodeId>>,
 }
 
 impl Addresses {
@@ -52,7 +54,12 @@ impl Addresses {
         let configured =
             quorum.voters.iter().map(|voter| (NodeId(voter.node_id), voter.address.clone()));
         let sources = Sources { configured: configured.collect(), ..Sources::default() };
-        Arc::new(Self { me, listeners, sources: RwLock::new(sources) })
+        Arc::new(Self {
+            me,
+            listeners,
+            sources: RwLock::new(sources),
+            shut_down: RwLock::default(),
+        })
     }
 
     pub(crate) fn set_formation(&self, formation: &Formation) {
@@ -87,8 +94,10 @@ impl Addresses {
         changed
     }
 
-    /// Loads the addresses from the broker registrations. Returns whether any changed.
+    /// Loads the addresses and shutdowns from the broker registrations. Returns whether an address changed.
     pub(crate) fn update_registered(&self, image: &MetadataImage) -> bool {
+        let shut_down = image.brokers().filter(|broker| broker.in_controlled_shutdown);
+        *self.shut_down.write() = shut_down.map(|broker| broker.registration.id).collect();
         let mut registered = BTreeMap::new();
         for broker in image.brokers() {
             let registration = &broker.registration;
@@ -131,6 +140,10 @@ impl AddressBook for Addresses {
 
     fn address(&self, node: NodeId) -> Option<String> {
         self.sources.read().best(node).cloned()
+    }
+
+    fn has_announced_shutdown(&self, node: NodeId) -> bool {
+        self.shut_down.read().contains(&node)
     }
 
     /// Records the address of a peer that connected. A restarted node may not know a recently added voter: it

@@ -28,6 +28,10 @@ pub trait AddressBook: Send + Sync {
     fn address(&self, node: NodeId) -> Option<String>;
     /// Called with the handshake information of a node that has connected.
     fn on_peer_connected(&self, _peer: &PeerInfo) {}
+    /// Whether the node has announced a controlled shutdown and not registered since. Only for logging.
+    fn has_announced_shutdown(&self, _node: NodeId) -> bool {
+        false
+    }
 }
 
 /// Connects with the operating system's TCP.

@@ -235,10 +235,7 @@ impl ElectionDriver {
         for event in &events {
             match event {
                 LivenessEvent::Suspected(node) => {
-                    // When a whole cluster stops, some nodes stop before the others.
-                    if !shared.is_shutting_down() {
-                        tracing::warn!(%node, "node {node} does not respond and is suspected to be down");
-                    }
+                    self.log_suspicion(*node);
                     shared.table.suspect(*node);
                     shared.groups.running().iter().for_each(|(_, group)| group.peer_down(*node));
                 }
@@ -253,6 +250,19 @@ impl ElectionDriver {
             shared.groups.running().iter().for_each(|(_, group)| group.peer_down(*node));
         }
         !events.is_empty() || !restarted.is_empty()
+    }
+
+    fn log_suspicion(&self, node: NodeId) {
+        let shared = &self.links.shared;
+        // When a whole cluster stops, some nodes stop before the others.
+        if shared.is_shutting_down() {
+            return;
+        }
+        if shared.addresses.has_announced_shutdown(node) {
+            tracing::info!(%node, "node {node} has stopped after a controlled shutdown");
+        } else {
+            tracing::warn!(%node, "node {node} does not respond and is suspected to be down");
+        }
     }
 
     /// Checks the groups whose leader changed. Returns false if other changes require a full scan.

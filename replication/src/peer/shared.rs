@@ -495,7 +495,9 @@ impl Shared {
         // The nodes of a cluster neither start nor stop at the same moment. The link keeps retrying, so a
         // node that stays unreachable is reported later.
         let is_expected = matches!(problem, PeerProblem::Unreachable { .. })
-            && (self.start.elapsed() < START_GRACE || self.is_shutting_down());
+            && (self.start.elapsed() < START_GRACE
+                || self.is_shutting_down()
+                || self.addresses.has_announced_shutdown(node));
         // The measured skew varies a little, so compare variants to log each problem once.
         let kind = discriminant(&problem);
         if !is_expected && self.logged.lock().insert((node, category), kind) != Some(kind) {
@@ -517,6 +519,11 @@ impl Shared {
                 }
             }
         }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn has_warned_of(&self, node: NodeId) -> bool {
+        self.logged.lock().contains_key(&(node, ProblemKind::Outbound))
     }
 
     pub(crate) fn problems(&self) -> Vec<PeerProblem> {

@@ -161,11 +161,18 @@ async fn forward_bytes(
     let _closed = write.shutdown().await;
 }
 
-/// Addresses of nodes; changed by tests.
+/// Addresses of nodes, and the nodes that announced a shutdown; changed by tests.
 #[derive(Default)]
-pub(super) struct FakeAddressBook(pub(super) Mutex<BTreeMap<NodeId, String>>);
+pub(super) struct FakeAddressBook(
+    pub(super) Mutex<BTreeMap<NodeId, String>>,
+    pub(super) Mutex<Vec<NodeId>>,
+);
 
 impl AddressBook for FakeAddressBook {
+    fn has_announced_shutdown(&self, node: NodeId) -> bool {
+        self.1.lock().contains(&node)
+    }
+
     fn nodes(&self) -> Vec<NodeId> {
         self.0.lock().keys().copied().collect()
     }

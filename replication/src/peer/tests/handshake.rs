@@ -150,3 +150,18 @@ async fn an_unreachable_address_is_reported() {
     wait_until("it is over", || ours.peers.problems().is_empty()).await;
     drop(second);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_announced_its_shutdown_causes_no_warning() {
+    let net: Arc<Net> = Arc::default();
+    let ours = start_in(&net, node_spec(1));
+    // No node causes a warning right after the start.
+    tokio::time::advance(std::time::Duration::from_secs(60)).await;
+    ours.book.1.lock().push(NodeId(2));
+    set_addresses(&ours, &[2, 3]);
+    wait_until("both are unreachable", || ours.peers.problems().len() == 2).await;
+    let has_warned = |node| ours.peers.shared.has_warned_of(NodeId(node));
+    assert_eq!([has_warned(2), has_warned(3)], [false, true]);
+    ours.book.1.lock().clear();
+    wait_until("a warning once it has registered again", || has_warned(2)).await;
+}
