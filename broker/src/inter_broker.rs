@@ -65,6 +65,10 @@ impl RequestHandler for Services {
         })
     }
 
+    fn count_refused_connection(&self) {
+        self.metrics.rejected_connections.inc();
+    }
+
     fn serve_client(
         self: Arc<Self>,
         listener: Arc<BoundListener>,

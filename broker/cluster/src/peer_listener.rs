@@ -137,11 +137,19 @@ impl NewConnection {
             stop,
             guard,
         } = self;
+        let count_refusal = || {
+            if let Some(handler) = handler.get() {
+                handler.count_refused_connection();
+            }
+        };
         let admitted = match &auth {
             Some(auth) => auth.authenticate(incoming).await,
             None => Some(Admitted { incoming, may_be_client: true }),
         };
-        let Some(Admitted { mut incoming, may_be_client }) = admitted else { return };
+        let Some(Admitted { mut incoming, may_be_client }) = admitted else {
+            count_refusal();
+            return;
+        };
         let first = first_bytes(&mut incoming);
         let Ok(Ok(first)) = tokio::time::timeout(FIRST_BYTES_TIMEOUT, first).await else { return };
         drop(guard);
@@ -156,6 +164,7 @@ impl NewConnection {
         if !may_be_client {
             let (peer, listener) = (incoming.peer, &*bound.name);
             tracing::warn!(%peer, listener, "connection closed: only brokers are served here");
+            count_refusal();
             return;
         }
         let Some(handler) = handler.get().map(Arc::clone) else { return };

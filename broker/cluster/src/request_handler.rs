@@ -31,6 +31,8 @@ pub trait RequestHandler: Send + Sync + fmt::Debug {
     fn handle_balancer_call(self: Arc<Self>, kind: ControlKind, body: Bytes) -> ResponseFuture;
     /// Handles a call of another broker's schema registry ([`crate::SCHEMA_REGISTRY`]).
     fn handle_registry_call(self: Arc<Self>, encoded: Bytes) -> ResponseFuture;
+    /// Counts a connection that an inter-broker listener refused.
+    fn count_refused_connection(&self);
     /// Serves a client that connected to an inter-broker listener, starting with the bytes already read.
     fn serve_client(
         self: Arc<Self>,

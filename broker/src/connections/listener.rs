@@ -147,6 +147,7 @@ async fn reject(
     listener: Arc<str>,
     reason: LimitExceeded,
 ) {
+    services.metrics.rejected_connections.inc();
     let peer = incoming.peer;
     let LimitExceeded::RateLimited { wait, .. } = reason else {
         tracing::warn!(%peer, %listener, %reason, "connection refused");

@@ -11,6 +11,7 @@ use ottla_differential::connection::frame;
 use ottla_differential::schema::Schemas;
 use ottla_harness::blocking::TestCluster;
 use ottla_integration::Client;
+use ottla_integration::http::{get, metric_value};
 use serde_json::{Value, json};
 
 const CREATE_ACLS: i16 = 30;
@@ -123,14 +124,21 @@ fn connections_are_limited_per_ip() {
     let cluster = TestCluster::builder()
         .config("max.connections.per.ip", "1")
         .config("max.connections.per.ip.overrides", "127.0.0.3:2")
+        .config("ottla.http.listener", "127.0.0.1:0")
         .start_blocking()
         .unwrap();
     let target = cluster.bootstrap().parse().unwrap();
     let first = connect_with_retries(IP_1, target);
+    let refused = || {
+        let text = get(cluster.http_address().unwrap(), "/metrics");
+        metric_value(&text, "ottla_connections_refused_total").unwrap()
+    };
+    let before = refused();
     assert!(try_connect(IP_1, target).is_none());
     let _other = try_connect(IP_2, target).expect("another address has a limit of its own");
     let _two = [(); 2].map(|()| try_connect(IP_3, target).expect("the override allows two"));
     assert!(try_connect(IP_3, target).is_none());
+    assert_eq!(refused() - before, 2.0);
     drop(first);
     let _again = connect_with_retries(IP_1, target);
 }

@@ -28,7 +28,9 @@ use ottla_config::security::{ClientAuth, KeyStoreConfig, KeyStoreFormat, TlsConf
 use ottla_differential::scenario::authorization;
 use ottla_differential::schema::Schemas;
 use ottla_harness::TestCluster;
+use ottla_integration::http::{get, metric_value};
 use ottla_integration::typed::call;
+use ottla_integration::wait_until;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_security::acl::{Operation, PatternKind, Permission, ResourceKind};
 use ottla_security::cluster_secret;
@@ -248,6 +250,7 @@ async fn a_shared_secret_is_all_that_brokers_need() {
     let cluster = TestCluster::builder()
         .brokers(3)
         .config("ottla.cluster.secret.file", secret.to_str().unwrap())
+        .config("ottla.http.listener", "127.0.0.1:0")
         // Any peer that knows the secret is a broker, and need not be listed as a super user.
         .config("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
         .config("allow.everyone.if.no.acl.found", "true")
@@ -265,6 +268,10 @@ async fn a_shared_secret_is_all_that_brokers_need() {
         other.handshake("localhost", Stream::Tcp(socket)).await.is_err(),
         "it has the name alone"
     );
+    wait_until("both refusals to be counted", || {
+        let text = get(cluster.http_address_of(1).unwrap(), "/metrics");
+        metric_value(&text, "ottla_connections_refused_total").filter(|count| *count >= 2.0)
+    });
 }
 
 #[tokio::test]
