@@ -30,10 +30,10 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 
 use crate::config::parse_topic_setting;
-use crate::context::Context;
+use crate::context::{Context, warn};
 use crate::failure::Failure;
 use crate::output::{Column, Report};
-use crate::signals::shutdown_signal;
+use crate::signals::Interrupt;
 use crate::values::parsers;
 use crate::{rows, units};
 
@@ -152,9 +152,10 @@ impl BenchCommand {
         }
         let mut rounds: Vec<Vec<RoundResult>> = vec![Vec::new(); clusters.len()];
         let mut items: Vec<Value> = Vec::new();
+        let interrupt = Interrupt::install()?;
         for round in 1..=common.rounds {
             for (index, (name, options)) in clusters.iter().enumerate() {
-                let figures = run_round(options, common, load).await?;
+                let figures = run_round(options, common, load, &interrupt).await?;
                 let (load, cluster) = (load.name(), name.clone());
                 rounds[index].push(figures.clone());
                 items.push(rows::from_item(&Item { load, cluster, round: Some(round), figures }));
@@ -220,28 +221,28 @@ async fn run_round(
     options: &ClientOptions,
     common: &BenchArgs,
     load: Workload<'_>,
+    interrupt: &Interrupt,
 ) -> Result<RoundResult, Failure> {
-    let client = Client::connect(options.clone()).await?;
-    // Register the signal handlers first, so that a signal cannot leave the topic behind.
-    let interrupted = shutdown_signal();
-    let temporary = match &common.topic {
-        Some(_) => None,
-        None => Some(create_topic(&client, common).await?),
+    let client = interrupt.until_signal(Client::connect(options.clone())).await??;
+    let is_temporary = common.topic.is_none();
+    let name = common.topic.clone().unwrap_or_else(|| {
+        format!("ottla-bench-{}-{}", std::process::id(), Context::clock().now_ms)
+    });
+    let warn_of_topic = |_: &Failure| {
+        warn(&format!("the temporary topic may remain: `ottla topic delete {name}` deletes it"));
     };
-    let name = temporary.as_deref().or(common.topic.as_deref()).unwrap_or_default();
-    let measured = tokio::select! {
-        measured = measure(&client, name, temporary.is_some(), common, load) => measured,
-        () = interrupted => Err(Failure::interrupted()),
-    };
-    if let Some(temporary) = &temporary {
-        tokio::select! {
-            deleted = admin::delete_topics(&client, std::slice::from_ref(temporary)) => {
-                deleted?;
-            }
-            () = shutdown_signal() => return Err(Failure::interrupted()),
-        }
+    if is_temporary {
+        // A cancelled request could still create the topic, after its deletion.
+        let creating = create_topic(&client, &name, common);
+        interrupt.with_grace(creating).await.inspect_err(warn_of_topic)??;
     }
-    let stats = measured?;
+    let measured =
+        interrupt.until_signal(measure(&client, &name, is_temporary, common, load)).await;
+    if is_temporary {
+        let deleting = admin::delete_topics(&client, std::slice::from_ref(&name));
+        interrupt.with_grace(deleting).await.inspect_err(warn_of_topic)??;
+    }
+    let stats = measured??;
     stats.summarize(common.duration).ok_or_else(|| {
         Failure::item(name, "NOTHING_MEASURED", "no response arrived during the measurement")
             .fix("increase --duration")
@@ -255,6 +256,9 @@ async fn measure(
     common: &BenchArgs,
     load: Workload<'_>,
 ) -> Result<Stats, Failure> {
+    if is_temporary {
+        await_leaders(client, name, common.partitions).await?;
+    }
     let view = client.metadata(Some(&[name])).await?;
     let topic = view.topic(name).cloned().unwrap_or_default();
     if !topic.error.is_none() {
@@ -274,13 +278,12 @@ async fn measure(
     }
 }
 
-/// Creates the temporary topic and returns its name.
-async fn create_topic(client: &Arc<Client>, common: &BenchArgs) -> Result<String, Failure> {
-    let name = format!("ottla-bench-{}-{}", std::process::id(), Context::clock().now_ms);
+/// Creates the temporary topic.
+async fn create_topic(client: &Arc<Client>, name: &str, common: &BenchArgs) -> Result<(), Failure> {
     let configs: Result<Vec<(String, String)>, Failure> =
         common.configs.iter().map(|setting| parse_topic_setting(setting)).collect();
     let topic = NewTopic {
-        name: name.clone(),
+        name: name.to_owned(),
         partitions: common.partitions,
         replication_factor: common.replicas.unwrap_or(-1),
         assignment: Vec::new(),
@@ -290,15 +293,19 @@ async fn create_topic(client: &Arc<Client>, common: &BenchArgs) -> Result<String
     for result in &response.topics {
         let code = ErrorCode::from_code(result.error_code);
         if !code.is_none() {
-            return Err(Failure::rejected(&*name, code, result.error_message.as_deref()));
+            return Err(Failure::rejected(name, code, result.error_message.as_deref()));
         }
     }
-    client.await_topics(&[&name]).await?;
+    Ok(())
+}
+
+async fn await_leaders(client: &Arc<Client>, name: &str, partitions: i32) -> Result<(), Failure> {
+    client.await_topics(&[name]).await?;
     // Kafka's metadata can list leaders that do not know the partition yet. ListOffsets retries until they
     // do.
-    let queries = (0..common.partitions).map(|index| ((name.clone(), index), offsets::LATEST));
+    let queries = (0..partitions).map(|index| ((name.to_owned(), index), offsets::LATEST));
     offsets::list(client, &queries.collect(), Isolation::ReadUncommitted).await?;
-    Ok(name)
+    Ok(())
 }
 
 /// Waits for all worker threads and merges their statistics. Returns at the first failure.

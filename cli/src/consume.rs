@@ -27,7 +27,7 @@ use crate::record::format;
 use crate::registry::RegistryArgs;
 use crate::select::{self, PartitionSelector};
 use crate::settings::Settings;
-use crate::signals::shutdown_signal;
+use crate::signals::Interrupt;
 use crate::values::parsers;
 use decoder::Decoder;
 use sink::{Flow, Sink, Writer};
@@ -96,16 +96,28 @@ struct ConsumePlan {
 }
 
 pub(crate) async fn run(context: &Context, args: &ConsumeArgs) -> Result<Report, Failure> {
+    let interrupt = Interrupt::install()?;
+    interrupt.with_grace(consume(context, args, &interrupt)).await.unwrap_or_else(|interrupted| {
+        let note = "closing timed out: the last records may not be printed or committed";
+        Ok(Report::failed("consume", interrupted).note(note))
+    })
+}
+
+async fn consume(
+    context: &Context,
+    args: &ConsumeArgs,
+    interrupt: &Interrupt,
+) -> Result<Report, Failure> {
     let plan = plan(context, args)?;
     let mut writer = Writer::open(context, args)?;
     let wanted = PartitionSelector::parse_all(&args.topics)?;
-    let client = context.client().await?;
+    let client = interrupt.until_signal(context.client()).await??;
     if !context.style.raw {
         let registry = args.connection.open(context, &client)?;
         writer.enable_decoding(Decoder::new(registry, tokio::runtime::Handle::current()));
     }
     let names: Vec<String> = wanted.iter().map(|wanted| wanted.topic.clone()).collect();
-    let selection = select::topics(&client, &names).await?;
+    let selection = interrupt.until_signal(select::topics(&client, &names)).await??;
     if let Some(failure) = selection.failures.into_iter().next() {
         return Err(failure);
     }
@@ -121,24 +133,26 @@ pub(crate) async fn run(context: &Context, args: &ConsumeArgs) -> Result<Report,
         let settings = group_consumer::settings(&context.settings, group, topics)?;
         let mut sink = Sink::start(writer.with_atomic_writes());
         let outcome =
-            group_consumer::run(&client, settings, &plan, &mut sink, &mut skipped).await?;
+            group_consumer::run(&client, settings, &plan, &mut sink, &mut skipped, interrupt)
+                .await?;
         (sink, outcome)
     } else {
         let partitions = select::partitions(&selection.topics, &wanted)?;
-        let (spans, unavailable) = spans::resolve(&client, &plan, &partitions).await?;
+        let (spans, unavailable) =
+            interrupt.until_signal(spans::resolve(&client, &plan, &partitions)).await??;
         skipped = unavailable;
         if args.last.is_none() {
             writer.enable_progress(&spans);
         }
         let mut sink = Sink::start(writer);
-        let outcome = match args.last {
-            Some(last) => read_last(&client, &plan, spans, last, &mut sink).await?,
-            None if plan.is_bounded() => read(&client, &plan, spans, &mut sink).await?,
-            None => tokio::select! {
-                flow = follow(&client, &plan, spans, &mut skipped, &mut sink) => flow?,
-                () = shutdown_signal() => Flow::Interrupted,
-            },
+        let reading = async {
+            match args.last {
+                Some(last) => read_last(&client, &plan, spans, last, &mut sink).await,
+                None if plan.is_bounded() => read(&client, &plan, spans, &mut sink).await,
+                None => follow(&client, &plan, spans, &mut skipped, &mut sink).await,
+            }
         };
+        let outcome = interrupt.until_signal(reading).await.unwrap_or(Ok(Flow::Interrupted))?;
         (sink, outcome)
     };
     sink.finish(outcome).await?;
@@ -307,7 +321,7 @@ async fn follow(
     }
 }
 
-/// Reads to the end, to the limit or until interrupted.
+/// Reads to the end or to the limit.
 async fn read(
     client: &Arc<Client>,
     plan: &ConsumePlan,
@@ -315,10 +329,7 @@ async fn read(
     sink: &mut Sink,
 ) -> Result<Flow, Failure> {
     let mut fetcher = Fetcher::start(Arc::clone(client), plan.fetch, spans);
-    tokio::select! {
-        flow = sink.write_all(&mut fetcher) => flow,
-        () = shutdown_signal() => Ok(Flow::Interrupted),
-    }
+    sink.write_all(&mut fetcher).await
 }
 
 #[cfg(test)]

@@ -11,7 +11,6 @@ mod retention;
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
-use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use ottla_client::Client;
@@ -27,23 +26,18 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 
 use crate::context::{Context, warn};
-use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{CellKind, Column, Format, Report};
 use crate::progress::Progress;
 use crate::record::parse::{JsonRecord, parse};
 use crate::registry::RegistryArgs;
 use crate::settings::Settings;
-use crate::signals::shutdown_signal;
+use crate::signals::Interrupt;
 use crate::{rows, select, units};
 use encoder::{Encoder, SchemaArgs};
 use input::{Chunk, LineEnding};
 use json_input::JsonInput;
 use retention::RetentionCheck;
-
-/// How long an interrupted command keeps sending input that it has read; shorter than the timeout of `docker
-/// stop`.
-const INTERRUPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) const COLUMNS: &[Column] = &[
     Column::text("TOPIC", "topic"),
@@ -127,10 +121,28 @@ pub(crate) async fn run(context: &Context, args: &ProduceArgs) -> Result<Report,
         return Err(Failure::usage("--commit-every needs --transactional-id"));
     }
     let lines = LineReader::new(args, context.format)?;
+    let interrupt = Interrupt::install()?;
+    let mut writer = interrupt.until_signal(open_writer(context, args, settings)).await??;
+    let failure =
+        send_until_interrupted(&lines, &mut writer, &interrupt, is_transactional).await.err();
+    let acknowledged = items(writer.producer.acknowledged().clone());
+    let finishing = finish(writer.producer, failure.clone(), is_transactional);
+    Ok(interrupt.with_grace(finishing).await.unwrap_or_else(|interrupted| {
+        let mut failures: Vec<Failure> = failure.into_iter().chain([interrupted]).collect();
+        failures.dedup();
+        unfinished_report(&acknowledged, is_transactional).with_errors(failures)
+    }))
+}
+
+async fn open_writer(
+    context: &Context,
+    args: &ProduceArgs,
+    settings: ProducerSettings,
+) -> Result<Writer, Failure> {
     let client = context.client().await?;
     let [keys, values] = args.schemas.encoders(&args.connection.open(context, &client)?);
-    let explain = |failure: Failure| failure.explain_denied_write(lines.topic.as_deref());
-    let topic = match &lines.topic {
+    let explain = |failure: Failure| failure.explain_denied_write(args.topic.as_deref());
+    let topic = match &args.topic {
         Some(name) => Some(existing_topic(&client, name).await.map_err(explain)?),
         None => None,
     };
@@ -142,6 +154,7 @@ pub(crate) async fn run(context: &Context, args: &ProduceArgs) -> Result<Report,
     let mut writer = Writer {
         client,
         producer,
+        partition: args.partition,
         until_commit,
         commit_every,
         retention: RetentionCheck::default(),
@@ -151,27 +164,20 @@ pub(crate) async fn run(context: &Context, args: &ProduceArgs) -> Result<Report,
     if let Some(topic) = &topic {
         writer.add_topic(topic).await?;
     }
-    let sent = send_until_interrupted(&lines, &mut writer, is_transactional).await;
-    let is_interrupted = sent.as_ref().is_err_and(|failure| failure.exit == Exit::Interrupted);
-    let finishing = finish(writer.producer, sent.err(), is_transactional);
-    if !is_interrupted {
-        return Ok(finishing.await);
-    }
-    tokio::select! {
-        report = finishing => Ok(report),
-        () = grace_period() => {
-            let note = "not everything was acknowledged in time: the last records may be missing";
-            Ok(Report::failed("produce", Failure::interrupted()).note(note))
-        }
-    }
+    Ok(writer)
 }
 
-/// The time that in-flight records get after a signal. Completes at the timeout or at a second signal.
-async fn grace_period() {
-    tokio::select! {
-        () = tokio::time::sleep(INTERRUPT_TIMEOUT) => {}
-        () = shutdown_signal() => {}
+/// The report of a producer that did not close within the grace period after a signal.
+fn unfinished_report(acknowledged: &[Item], is_transactional: bool) -> Report {
+    let mut report = report(acknowledged);
+    if acknowledged.is_empty() {
+        report.notes.clear();
     }
+    report.note(if is_transactional {
+        "the last transaction did not end in time: `ottla txn list` shows its state"
+    } else {
+        "not everything was acknowledged in time: the last records may be missing"
+    })
 }
 
 /// Produces stdin until EOF or a signal. After a signal, input that is already available is still sent,
@@ -179,20 +185,17 @@ async fn grace_period() {
 async fn send_until_interrupted(
     lines: &LineReader,
     writer: &mut Writer,
+    interrupt: &Interrupt,
     is_transactional: bool,
 ) -> Result<(), Failure> {
     let (input, stop) = input::start().map_err(|error| stdin_failure(&error))?;
     let mut sending = std::pin::pin!(send_input(lines, writer, input));
-    tokio::select! {
-        sent = &mut sending => return sent,
-        () = shutdown_signal() => {}
+    if let Ok(sent) = interrupt.until_signal(&mut sending).await {
+        return sent;
     }
     if !is_transactional {
         drop(stop);
-        tokio::select! {
-            sent = &mut sending => sent?,
-            () = grace_period() => {}
-        }
+        interrupt.with_grace(sending).await??;
     }
     Err(Failure::interrupted())
 }
@@ -205,6 +208,8 @@ fn stdin_failure(error: &io::Error) -> Failure {
 struct Writer {
     client: Arc<Client>,
     producer: Producer,
+    /// The value of `--partition`.
+    partition: Option<i32>,
     /// The number of records until the next commit, and the number between commits.
     until_commit: Option<u64>,
     commit_every: Option<u64>,
@@ -218,12 +223,17 @@ impl Writer {
         let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         self.producer.add_topic(&topic.name, partitions);
         self.producer.update_leaders(topic);
-        if topic.partitions.iter().all(|partition| partition.leader >= 0) {
+        let only = self.partition;
+        let targets = topic
+            .partitions
+            .iter()
+            .filter(|partition| only.is_none_or(|index| index == partition.index));
+        if targets.clone().all(|partition| partition.leader >= 0) {
             return Ok(());
         }
         let brokers = self.client.metadata(Some(&[])).await?;
         let timeout = units::duration(self.client.options().delivery_timeout);
-        for partition in &topic.partitions {
+        for partition in targets {
             if let Some(outage) = Outage::offline(&brokers, partition) {
                 let name = format!("{}-{}", topic.name, partition.index);
                 warn(&format!("{name}: {outage}; a record for it waits up to {timeout}"));

@@ -1,7 +1,7 @@
 //! Signal handling for commands: SIGINT (Ctrl-C), SIGTERM (from `timeout`, services and containers) and
 //! SIGHUP.
 //!
-//! Each command does its own cleanup.
+//! Each command does its own cleanup, and [`Interrupt`] limits how long that takes.
 //! Invariant: if SIGHUP is ignored at startup, as under `nohup`, it stays ignored.
 
 use std::io::{self, IsTerminal, Write};
@@ -9,12 +9,91 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::{BoxFuture, FutureExt, Shared};
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::exit::Exit;
+use crate::failure::Failure;
 
 /// The poll interval while the other thread holds the output lock.
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The time from a signal to the forced exit; shorter than the timeout of `docker stop`.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The part of `EXIT_TIMEOUT` that is for cleanup. The rest is for printing the report.
+const GRACE_PERIOD: Duration = Duration::from_millis(4_500);
+/// Signals this close together count as one, because `timeout` signals both its child and the process group.
+const REPEAT_WINDOW: Duration = Duration::from_millis(200);
+
+/// Remembers a signal for the rest of a command, so that none is lost between two waits.
+pub(crate) struct Interrupt {
+    received: Shared<BoxFuture<'static, Instant>>,
+    grace_ended: Shared<BoxFuture<'static, ()>>,
+}
+
+impl Interrupt {
+    /// Installs the handlers. From now on the process exits within `EXIT_TIMEOUT` of a signal.
+    pub(crate) fn install() -> Result<Self, Failure> {
+        let received = shutdown_signal().map(|()| Instant::now()).boxed().shared();
+        spawn_exit_timer()
+            .map_err(|error| Failure::new("RUNTIME", error.to_string(), Exit::ItemFailed))?;
+        let grace_ended = received.clone().then(grace_period).boxed().shared();
+        Ok(Self { received, grace_ended })
+    }
+
+    /// Completes once a signal has arrived, also if that was before this call.
+    pub(crate) async fn received(&self) {
+        self.received.clone().await;
+    }
+
+    /// Runs `work`, and cancels it at a signal.
+    pub(crate) fn until_signal<F: Future>(
+        &self,
+        work: F,
+    ) -> impl Future<Output = Result<F::Output, Failure>> {
+        run_until(self.received.clone(), Box::pin(work))
+    }
+
+    /// Runs `work`, and cancels it when the grace period after a signal ends. All calls share one period.
+    pub(crate) fn with_grace<F: Future>(
+        &self,
+        work: F,
+    ) -> impl Future<Output = Result<F::Output, Failure>> {
+        run_until(self.grace_ended.clone(), Box::pin(work))
+    }
+}
+
+async fn run_until<F: Future>(stop: impl Future, work: F) -> Result<F::Output, Failure> {
+    tokio::select! {
+        biased;
+        _ = stop => Err(Failure::interrupted()),
+        output = work => Ok(output),
+    }
+}
+
+/// Completes `GRACE_PERIOD` after the first signal, or at a second one.
+async fn grace_period(first_signal: Instant) {
+    sleep_until(first_signal + REPEAT_WINDOW).await;
+    timeout_at(first_signal + GRACE_PERIOD, shutdown_signal()).await.ok();
+}
+
+/// Ends the process `EXIT_TIMEOUT` after a signal. It has its own thread and prints nothing, because the
+/// command's thread may be blocked on stdout or stderr.
+fn spawn_exit_timer() -> io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    // Register before spawning the thread, so that no signal is missed.
+    let guard = runtime.enter();
+    let signalled = shutdown_signal();
+    drop(guard);
+    std::thread::spawn(move || {
+        runtime.block_on(async {
+            signalled.await;
+            sleep(EXIT_TIMEOUT).await;
+        });
+        std::process::exit(Exit::Interrupted.code().into());
+    });
+    Ok(())
+}
 
 /// Completes at the first SIGINT, SIGTERM or SIGHUP after this call, even if it arrives before the first
 /// poll. For commands that clean up before they exit.

@@ -300,6 +300,12 @@ impl Producer {
         }
     }
 
+    /// The totals of the records that are known to be written so far. With transactions, the committed ones.
+    #[must_use]
+    pub const fn acknowledged(&self) -> &BTreeMap<Partition, SentStats> {
+        if self.transaction.is_some() { &self.committed } else { &self.sent }
+    }
+
     /// Whether any record is buffered in an open batch.
     #[must_use]
     pub const fn has_buffered_records(&self) -> bool {

@@ -25,7 +25,7 @@ use super::spans::{self, UnavailablePartitions};
 use crate::context::warn;
 use crate::failure::Failure;
 use crate::settings::Settings;
-use crate::signals::shutdown_signal;
+use crate::signals::Interrupt;
 
 #[derive(Clone, Debug)]
 pub(super) struct GroupSettings {
@@ -140,19 +140,16 @@ pub(super) async fn run(
     plan: &ConsumePlan,
     sink: &mut Sink,
     skipped: &mut UnavailablePartitions,
+    interrupt: &Interrupt,
 ) -> Result<Flow, Failure> {
     let mut member = Member::new(Arc::clone(client), settings.member.clone());
-    // Leave the group on a signal. Otherwise the partitions stay assigned until the session times out.
-    let mut interrupted = Box::pin(shutdown_signal());
     let mut backoff: Option<Backoff> = None;
     let mut states = PartitionStates::new();
     loop {
-        let joined = tokio::select! {
-            joined = member.join() => joined,
-            _ = &mut interrupted => {
-                member.leave().await.ok();
-                return Ok(Flow::Interrupted);
-            }
+        let Ok(joined) = interrupt.until_signal(member.join()).await else {
+            // Otherwise the partitions stay assigned until the session times out.
+            member.leave().await.ok();
+            return Ok(Flow::Interrupted);
         };
         let assigned = match joined {
             Ok(assigned) => assigned,
@@ -164,7 +161,7 @@ pub(super) async fn run(
                 if retry.failing_for(now) >= settings.retry_limit(&error) {
                     return Err(error.into());
                 }
-                tokio::time::sleep_until(retry.retry_at()).await;
+                interrupt.until_signal(tokio::time::sleep_until(retry.retry_at())).await.ok();
                 continue;
             }
             Err(error) => return Err(error.into()),
@@ -176,21 +173,14 @@ pub(super) async fn run(
             GroupConsumer { client, settings: &settings, plan, member: &member, written };
         let result = tokio::select! {
             result = consumer.consume(&assigned, &mut states, sink, skipped) => result,
-            _ = &mut interrupted => Ok(StopReason::End(Flow::Interrupted)),
+            () = interrupt.received() => Ok(StopReason::End(Flow::Interrupted)),
         };
         // Records written before a failure are still committed.
-        let (mut reason, failure) = match result {
+        let (reason, failure) = match result {
             Ok(reason) => (reason, None),
             Err(failure) => (StopReason::End(Flow::Done), Some(failure)),
         };
-        tokio::select! {
-            () = consumer.stop_output(sink) => {}
-            _ = &mut interrupted, if reason == StopReason::Rejoin => {
-                reason = StopReason::End(Flow::Interrupted);
-            }
-            () = tokio::time::sleep(INTERRUPT_TIMEOUT),
-                if reason == StopReason::End(Flow::Interrupted) => {}
-        }
+        consumer.stop_output(sink, interrupt).await;
         if let Err(failure) = consumer.commit(&mut states).await {
             warn(&format!("the last offsets could not be committed: {}", failure.message));
         }
@@ -348,8 +338,12 @@ impl GroupConsumer<'_> {
     }
 
     /// Stops the output at a record boundary. A slow reader of stdout delays this, so heartbeats continue
-    /// meanwhile.
-    async fn stop_output(&self, sink: &Sink) {
+    /// meanwhile. After a signal it gives up early, to leave time for the commit.
+    async fn stop_output(&self, sink: &Sink, interrupt: &Interrupt) {
+        let timeout = async {
+            interrupt.received().await;
+            tokio::time::sleep(INTERRUPT_TIMEOUT).await;
+        };
         let heartbeats = async {
             let mut heartbeats = ticker(self.settings.heartbeat_interval);
             loop {
@@ -361,6 +355,7 @@ impl GroupConsumer<'_> {
         tokio::select! {
             () = sink.halt() => {}
             () = heartbeats => {}
+            () = timeout => {}
         }
     }
 }

@@ -6,6 +6,7 @@
 
 mod default_handlers;
 mod mock;
+mod signals;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -288,6 +289,8 @@ fn records_without_a_key_avoid_an_offline_partition() {
     };
     let (code, _, err) = produce("-X delivery.timeout.ms=5000");
     assert!(code == 0 && err.contains("4 records to t-0"), "{err}");
+    let (code, _, err) = produce("-p 0");
+    assert!(code == 0 && !err.contains("t-1"), "{err}");
     let (code, _, err) = produce("-p 1 -X delivery.timeout.ms=1");
     assert!(code == 4 && err.contains("error: t-1 has no leader: broker 9 is down"), "{err}");
 }

@@ -1,0 +1,67 @@
+//! Tests that SIGTERM ends `produce`, `consume` and `bench`, whatever they are waiting for.
+
+use std::io::{Read, Write};
+use std::time::{Duration, Instant};
+
+use kafka_protocol::messages::ApiKey;
+
+use super::mock::{MockCluster, Reply};
+use super::{Process, no_script, start};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Sends SIGTERM, and waits for the exit without reading any output. Returns stderr.
+fn interrupt(mut process: Process, line: &str) -> String {
+    process.terminate();
+    let started = Instant::now();
+    while process.0.try_wait().unwrap().is_none() {
+        assert!(started.elapsed() < TIMEOUT, "`ottla {line}` ignores the signal");
+        // Paces a poll of the process.
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    let (code, _, err) = process.output();
+    assert_eq!(code, 130, "{line}: {err}");
+    err
+}
+
+fn check_unanswered(line: &str, api: ApiKey, expected: &str) {
+    let mock = MockCluster::start(1, move |_, received| {
+        (received.key == api as i16).then_some(Reply::NoResponse)
+    });
+    let mut process = start(&mock, &format!("{line} --timeout 10m -X request.timeout.ms=600000"));
+    process.0.stdin.take().unwrap().write_all(b"x\n").unwrap();
+    mock.wait_until(line, |state| state.count(api) > 0);
+    let err = interrupt(process, line);
+    assert!(err.contains(expected), "{line}: {err}");
+}
+
+#[test]
+fn a_signal_ends_the_wait_for_any_response() {
+    let cases = [
+        ("produce t", ApiKey::Metadata, ""),
+        ("produce t", ApiKey::InitProducerId, ""),
+        ("produce t --transactional-id a", ApiKey::FindCoordinator, ""),
+        ("produce t", ApiKey::Produce, "the last records may be missing"),
+        ("consume t", ApiKey::ListOffsets, ""),
+        ("consume t -g g", ApiKey::OffsetCommit, "closing timed out"),
+        ("consume t -g g -e", ApiKey::LeaveGroup, "closing timed out"),
+        ("bench produce", ApiKey::CreateTopics, "ottla topic delete ottla-bench-"),
+    ];
+    std::thread::scope(|scope| {
+        for (line, api, expected) in cases {
+            scope.spawn(move || check_unanswered(line, api, expected));
+        }
+    });
+}
+
+#[test]
+fn a_signal_ends_the_wait_for_stdout() {
+    let mock = MockCluster::start(1, no_script);
+    let value = "x".repeat(2 << 20);
+    mock.with_state(|state| state.append(0, value.as_bytes()));
+    // In JSON format, the report of the interruption blocks on stdout too.
+    let line = "consume t --last 1 --format json";
+    let mut process = start(&mock, line);
+    process.0.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    interrupt(process, line);
+}
