@@ -6,6 +6,7 @@
 
 mod decoder;
 mod group_consumer;
+mod open_transactions;
 mod sink;
 mod spans;
 
@@ -123,6 +124,7 @@ async fn consume(
     }
     let group = args.group.as_deref().or_else(|| context.settings.get("group.id"));
     let mut skipped = UnavailablePartitions::default();
+    let mut reached = BTreeMap::new();
     let (sink, outcome) = if let Some(group) = group {
         if wanted.iter().any(|wanted| !wanted.partitions.is_empty()) {
             return Err(Failure::usage(
@@ -141,6 +143,7 @@ async fn consume(
         let (spans, unavailable) =
             interrupt.until_signal(spans::resolve(&client, &plan, &partitions)).await??;
         skipped = unavailable;
+        reached = first_offsets(args, &spans);
         if args.last.is_none() {
             writer.enable_progress(&spans);
         }
@@ -155,7 +158,11 @@ async fn consume(
         let outcome = interrupt.until_signal(reading).await.unwrap_or(Ok(Flow::Interrupted))?;
         (sink, outcome)
     };
+    sink.written().advance(&mut reached);
     sink.finish(outcome).await?;
+    if plan.stops_at_open_transactions() {
+        interrupt.until_signal(open_transactions::warn_if_blocked(&client, &reached)).await.ok();
+    }
     let mut report = Report { command: "consume", text: Some(String::new()), ..Report::default() };
     if plan.is_bounded() {
         report.errors.extend(skipped.failures());
@@ -164,6 +171,15 @@ async fn consume(
         report.errors.push(Failure::interrupted());
     }
     Ok(report)
+}
+
+/// The offset at which reading begins in each partition. `--last` reads backwards from the end.
+fn first_offsets(
+    args: &ConsumeArgs,
+    spans: &BTreeMap<Partition, FetchRange>,
+) -> BTreeMap<Partition, i64> {
+    let first = |span: &FetchRange| args.last.and(span.until).unwrap_or(span.from);
+    spans.iter().map(|(partition, span)| (partition.clone(), first(span))).collect()
 }
 
 fn plan(context: &Context, args: &ConsumeArgs) -> Result<ConsumePlan, Failure> {
@@ -215,6 +231,11 @@ impl ConsumePlan {
     /// Whether consumption stops at an end offset.
     fn is_bounded(&self) -> bool {
         self.exit_at_end || self.span.to.is_some()
+    }
+
+    fn stops_at_open_transactions(&self) -> bool {
+        self.fetch.isolation == Isolation::ReadCommitted
+            && (self.exit_at_end || self.span.to == Some(Position::End))
     }
 
     /// The start position of a partition without a committed offset.

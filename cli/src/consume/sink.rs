@@ -81,6 +81,14 @@ impl WrittenPositions {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    /// Raises each partition's offset to its written position.
+    pub(super) fn advance(&self, offsets: &mut BTreeMap<Partition, i64>) {
+        for (partition, position) in self.positions() {
+            let offset = offsets.entry(partition).or_default();
+            *offset = position.offset.max(*offset);
+        }
+    }
+
     /// Replaces all positions with the given start positions.
     pub(super) fn reset(&self, positions: BTreeMap<Partition, FetchPosition>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = positions;

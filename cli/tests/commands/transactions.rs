@@ -189,3 +189,20 @@ fn an_abort_marker_unblocks_a_partition() {
     assert!(code == 1 && err.contains("no transaction is open there"), "{err}");
     assert_eq!(run(&cluster, "txn abort --partition t --yes").0, 2, "two partitions");
 }
+
+#[test]
+fn a_consumer_that_stops_at_an_open_transaction_says_so() {
+    let cluster = start();
+    run_with_input(&cluster, "produce t -p 1 --transactional-id a", "1\n2\n");
+    await_markers(&cluster);
+    assert!(!run(&cluster, COMMITTED).2.contains("open transaction"));
+    let mut writer = Writer(spawn(&cluster, "produce t -p 1 --transactional-id b"));
+    writer.0.stdin.as_mut().unwrap().write_all(b"open\n").unwrap();
+    run_until(&cluster, "consume t -e", |out| out.contains("open"));
+    for options in ["", " --format json", " --last 1", " -o end", " -g g", " -n 5"] {
+        let (code, _, err) = run(&cluster, &format!("{COMMITTED}{options}"));
+        assert!(code == 0 && err.contains("`ottla txn producers t:1 --open`"), "{options}: {err}");
+        assert!(!err.contains("t-0"), "{options}: {err}");
+    }
+    assert!(!run(&cluster, &format!("{COMMITTED} -n 1")).2.contains("open transaction"));
+}
