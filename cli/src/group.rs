@@ -7,6 +7,7 @@ mod delete;
 mod describe;
 mod lag;
 mod list;
+mod remove_members;
 mod seek;
 
 use std::collections::BTreeMap;
@@ -44,6 +45,8 @@ pub(crate) enum GroupCommand {
     Delete(delete::DeleteArgs),
     /// Delete a group's offsets for some partitions
     DeleteOffsets(delete::DeleteOffsetsArgs),
+    /// Evict static members by instance id, or all members, without waiting for their sessions to time out
+    RemoveMembers(remove_members::RemoveMembersArgs),
 }
 
 impl GroupCommand {
@@ -55,6 +58,7 @@ impl GroupCommand {
             Self::Seek(_) => "group seek",
             Self::Delete(_) => "group delete",
             Self::DeleteOffsets(_) => "group delete-offsets",
+            Self::RemoveMembers(_) => "group remove-members",
         }
     }
 
@@ -66,6 +70,7 @@ impl GroupCommand {
             Self::Seek(_) => seek::COLUMNS,
             Self::Delete(_) => delete::COLUMNS,
             Self::DeleteOffsets(_) => delete::OFFSET_COLUMNS,
+            Self::RemoveMembers(_) => remove_members::COLUMNS,
         }
     }
 
@@ -77,6 +82,7 @@ impl GroupCommand {
             Self::Seek(args) => seek::run(context, args).await,
             Self::Delete(args) => delete::run(context, args).await,
             Self::DeleteOffsets(args) => delete::run_offsets(context, args).await,
+            Self::RemoveMembers(args) => remove_members::run(context, args).await,
         }
     }
 }

@@ -40,6 +40,17 @@ pub(super) struct GroupSettings {
 }
 
 impl GroupSettings {
+    /// Says why a static member was fenced. Other failures are unchanged.
+    fn explain_fencing(&self, failure: Failure) -> Failure {
+        let MemberSettings { group, instance, .. } = &self.member;
+        let Some(id) = instance.as_ref().filter(|_| is_fenced(&failure)) else { return failure };
+        let message = format!(
+            "another consumer joined group {group} with group.instance.id={id}, and took over \
+             this one's partitions"
+        );
+        Failure { message, ..failure }.fix("give each running consumer its own group.instance.id")
+    }
+
     /// How long to keep trying to join after `error`.
     fn retry_limit(&self, error: &ClientError) -> Duration {
         // After the session timeout, the group has removed the member anyway.
@@ -53,6 +64,10 @@ impl GroupSettings {
             _ => timeout.min(session_timeout),
         }
     }
+}
+
+fn is_fenced(failure: &Failure) -> bool {
+    failure.code == ErrorCode::FencedInstanceId.name()
 }
 
 pub(super) fn settings(
@@ -164,7 +179,7 @@ pub(super) async fn run(
                 interrupt.until_signal(tokio::time::sleep_until(retry.retry_at())).await.ok();
                 continue;
             }
-            Err(error) => return Err(error.into()),
+            Err(error) => return Err(settings.explain_fencing(error.into())),
         };
         backoff = None;
         let written = sink.written();
@@ -178,10 +193,11 @@ pub(super) async fn run(
         // Records written before a failure are still committed.
         let (reason, failure) = match result {
             Ok(reason) => (reason, None),
-            Err(failure) => (StopReason::End(Flow::Done), Some(failure)),
+            Err(failure) => (StopReason::End(Flow::Done), Some(settings.explain_fencing(failure))),
         };
         consumer.stop_output(sink, interrupt).await;
         if let Err(failure) = consumer.commit(&mut states).await {
+            let failure = settings.explain_fencing(failure);
             warn(&format!("the last offsets could not be committed: {}", failure.message));
         }
         if let StopReason::End(flow) = reason {

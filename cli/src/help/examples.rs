@@ -50,6 +50,8 @@ const EXAMPLES: &[&str] = &[
     "ottla group seek app --to @-2h --dry-run",
     "ottla group delete app --dry-run",
     "ottla group delete-offsets app orders --dry-run",
+    "ottla group remove-members app worker-1 --dry-run",
+    "ottla group remove-members app --all --dry-run",
     "ottla txn list --older-than 5m",
     "ottla txn describe payments-1",
     "ottla txn producers orders --open",

@@ -1,4 +1,4 @@
-//! Tests of `consume --group`: coordinator failover, and leaving the group on a signal.
+//! Tests of `consume --group`: coordinator failover, leaving the group on a signal, and removing members.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -83,5 +83,35 @@ fn a_stopped_consumer_leaves_its_group() {
         // The deletion would be rejected if the group still had a member.
         let deleted = ottla(cluster.bootstrap(), "group delete g --yes").output().unwrap();
         assert!(deleted.status.success(), "{signal:?}: {deleted:?}");
+    }
+}
+
+#[test]
+fn stopped_members_are_removed_by_instance_id_or_all_at_once() {
+    let cluster = TestCluster::builder()
+        .topic("t", 1)
+        .config("group.initial.rebalance.delay.ms", "0")
+        .start_blocking()
+        .unwrap();
+    cluster.produce("t", 0, &[(b"", b"first")]).unwrap();
+    let check = |args: &str, code: i32, expected: &str| {
+        let output =
+            ottla(cluster.bootstrap(), &format!("group remove-members g {args}")).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(output.status.code() == Some(code) && text.contains(expected), "{args}: {text}");
+    };
+    for (setting, target) in
+        [("group.instance.id=a", "a"), ("group.instance.id=a", "--all"), ("client.id=a", "--all")]
+    {
+        let line = format!("consume t -o start -g g -X enable.auto.commit=false -X {setting}");
+        let mut consumer = Consumer(ottla(cluster.bootstrap(), &line).spawn().unwrap());
+        let mut lines = BufReader::new(consumer.0.stdout.take().unwrap()).lines();
+        assert_eq!(lines.next().unwrap().unwrap(), "first");
+        drop(consumer);
+        check("b --yes", 1, "no member with this group.instance.id");
+        check(target, 2, "CONSENT_NEEDED");
+        check(&format!("{target} --dry-run"), 0, "would be removed");
+        check(&format!("{target} --yes"), 0, "  removed");
+        check("--all", 0, "the group has no members");
     }
 }

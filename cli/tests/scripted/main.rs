@@ -32,6 +32,7 @@ const COORDINATOR_NOT_AVAILABLE: i16 = 15;
 const NOT_COORDINATOR: i16 = 16;
 const NOT_CONTROLLER: i16 = 41;
 const FENCED_LEADER_EPOCH: i16 = 74;
+const FENCED_INSTANCE_ID: i16 = 82;
 const UNSTABLE_OFFSET_COMMIT: i16 = 88;
 
 /// A running `ottla` process, which is killed when the test ends or fails.
@@ -181,6 +182,16 @@ fn offsets_of_an_open_transaction_are_waited_for() {
     });
     let (code, out, err) = run(&mock, "consume t -g g -n 1");
     assert_eq!((code, &*out), (0, "2\n"), "{err}");
+}
+
+#[test]
+fn a_fenced_static_member_is_told_why() {
+    let mock = MockCluster::start(1, |_, received| {
+        let response = HeartbeatResponse::default().with_error_code(FENCED_INSTANCE_ID);
+        received.is::<HeartbeatRequest>().then(|| received.respond::<HeartbeatRequest>(&response))
+    });
+    let (code, _, err) = run(&mock, "consume t -g g -X group.instance.id=a");
+    assert!(code == 1 && err.contains("joined group g with group.instance.id=a"), "{err}");
 }
 
 #[test]
