@@ -3,6 +3,8 @@
 //! Also defines the command-line syntax of resources. The authorization rules are in `ottla_security::acl`,
 //! which the broker uses too.
 
+use std::collections::BTreeSet;
+
 use clap::{Args, Subcommand};
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
@@ -21,7 +23,7 @@ use serde_json::{Value, json};
 use crate::context::{Context, DryRun, warn};
 use crate::failure::Failure;
 use crate::output::{Column, Report};
-use crate::suggest;
+use crate::{suggest, units};
 
 /// Kafka's code for ANY in an ACL filter.
 const FILTER_ANY: i8 = 1;
@@ -34,8 +36,8 @@ pub(crate) enum AclCommand {
     List(ListArgs),
     /// Add ACLs for a user: `acl grant ann --produce orders`, `acl grant ann read group:app`
     Grant(RuleArgs),
-    /// Remove the ACLs that `grant` adds with the same arguments
-    Revoke(RuleArgs),
+    /// Remove the ACLs that `grant` adds with the same arguments, or all ACLs of a user
+    Revoke(RevokeArgs),
     /// Check whether a user is authorized, and show the deciding ACL: `acl check ann read orders`
     Check(CheckArgs),
 }
@@ -75,6 +77,17 @@ pub(crate) struct RuleArgs {
     deny: bool,
     #[command(flatten)]
     dry_run: DryRun,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct RevokeArgs {
+    #[command(flatten)]
+    rule: RuleArgs,
+    /// Remove every ACL that names this user, deny ACLs included
+    #[arg(long, conflicts_with_all = [
+        "operation", "resource", "produce", "consume", "group", "transactional_id", "host", "deny",
+    ])]
+    all: bool,
 }
 
 #[derive(Args, Debug)]
@@ -279,7 +292,32 @@ async fn grant(context: &Context, args: &RuleArgs) -> Result<Report, Failure> {
             result.error_message.as_deref(),
         )
     });
-    Ok(report.with_errors(errors.collect()))
+    Ok(with_summary(report, "added", &args.user).with_errors(errors.collect()))
+}
+
+/// Says what happened to the report's ACLs, because the table alone looks like that of `acl list`.
+fn with_summary(report: Report, verb: &str, user: &str) -> Report {
+    // `--produce` and `--consume` both name the describe ACL.
+    let distinct: BTreeSet<String> = report.items.iter().map(Value::to_string).collect();
+    if distinct.is_empty() {
+        return report;
+    }
+    report.note(format!("{verb} {} for {user}", units::count(distinct.len(), "ACL")))
+}
+
+/// One note for each of these deleted users that still has ACLs. Empty if the ACLs cannot be listed.
+pub(crate) async fn remaining_notes(client: &Client, users: &[&str]) -> Vec<String> {
+    let Ok((acls, _)) = describe_acls(client).await else { return Vec::new() };
+    let notes = users.iter().filter_map(|user| {
+        let owner = format!("User:{user}");
+        let count = acls.iter().filter(|acl| acl.principal == owner).count();
+        let argument = if user.contains(':') { owner.as_str() } else { *user };
+        (count > 0).then(|| {
+            let count = units::count(count, "ACL");
+            format!("{user} still has {count}: remove with `ottla acl revoke {argument} --all`")
+        })
+    });
+    notes.collect()
 }
 
 /// Fails with a single error, instead of one per ACL, if the cluster has no authorizer.
@@ -293,12 +331,34 @@ fn require_authorizer(mut codes: impl Iterator<Item = i16>) -> Result<(), Failur
     ))
 }
 
-async fn revoke(context: &Context, args: &RuleArgs) -> Result<Report, Failure> {
-    let acls = args.acls()?;
-    if args.dry_run.dry_run {
+async fn revoke(context: &Context, args: &RevokeArgs) -> Result<Report, Failure> {
+    let user = &args.rule.user;
+    let acls = if args.all { acls_of(context, user).await? } else { args.rule.acls()? };
+    let report = if args.rule.dry_run.dry_run {
         let report = Report::table("acl revoke", COLUMNS, acls.iter().map(row).collect());
-        return Ok(Report { dry_run: true, ..report });
+        Report { dry_run: true, ..report }
+    } else {
+        with_summary(delete_acls(context, &acls).await?, "removed", user)
+    };
+    if args.all && report.items.iter().any(|item| item["permission"] == "deny") {
+        return Ok(report.note("warning: this includes deny ACLs, so the user may gain access"));
     }
+    Ok(report)
+}
+
+/// The ACLs that name a user. Fails if there is none, because the name is then probably mistyped.
+async fn acls_of(context: &Context, user: &str) -> Result<Vec<Acl>, Failure> {
+    let client = context.client().await?;
+    let (all, _) = describe_acls(&client).await?;
+    let owner = principal(user);
+    let acls: Vec<Acl> = all.iter().filter(|acl| acl.principal == owner).cloned().collect();
+    if acls.is_empty() {
+        return Err(Failure::item(user, "RESOURCE_NOT_FOUND", "this user has no ACLs"));
+    }
+    Ok(acls)
+}
+
+async fn delete_acls(context: &Context, acls: &[Acl]) -> Result<Report, Failure> {
     let filters = acls.iter().map(|acl| {
         DeleteAclsFilter::default()
             .with_resource_type_filter(acl.resource.id())

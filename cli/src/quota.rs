@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::output::{Column, Report};
+use crate::output::{Column, Format, Report};
 use crate::{suggest, units};
 
 #[derive(Subcommand, Debug)]
@@ -94,6 +94,14 @@ impl QuotaCommand {
     }
 
     pub(crate) async fn run(&self, context: &Context) -> Result<Report, Failure> {
+        let mut report = self.execute(context).await?;
+        if matches!(context.format, Format::Table | Format::Wide) && !context.style.raw {
+            report.views.iter_mut().flat_map(|view| &mut view.rows).for_each(add_unit);
+        }
+        Ok(report)
+    }
+
+    async fn execute(&self, context: &Context) -> Result<Report, Failure> {
         let client = context.client().await?;
         match self {
             Self::List => {
@@ -195,6 +203,17 @@ fn row(entity: &QuotaEntity, key: &str, limit: Option<f64>) -> Value {
     })
 }
 
+/// Replaces a row's limit with text that has the unit of its kind.
+fn add_unit(row: &mut Value) {
+    let kind = row["kind"].as_str().and_then(|name| parse_kind(name).ok());
+    let Some((kind, limit)) = kind.zip(row["limit"].as_f64()) else { return };
+    row["limit"] = Value::String(match kind {
+        QuotaKind::Produce | QuotaKind::Fetch => format!("{}/s", units::bytes(limit as i64)),
+        QuotaKind::Request => format!("{limit}%"),
+        QuotaKind::ControllerMutation | QuotaKind::Connection => format!("{limit}/s"),
+    });
+}
+
 async fn alter(
     client: &Client,
     command: &'static str,
@@ -225,11 +244,13 @@ async fn alter(
             )
         })
         .collect();
-    let rows = match errors.is_empty() {
-        true => ops.iter().map(|(kind, limit)| row(target, kind.key(), *limit)).collect(),
-        false => Vec::new(),
-    };
-    Ok(Report::table(command, COLUMNS, rows).with_errors(errors))
+    if !errors.is_empty() {
+        return Ok(Report::table(command, COLUMNS, Vec::new()).with_errors(errors));
+    }
+    let rows = ops.iter().map(|(kind, limit)| row(target, kind.key(), *limit)).collect();
+    let verb = if ops.iter().any(|(_, limit)| limit.is_some()) { "set" } else { "unset" };
+    let summary = format!("{verb} {}", units::count(ops.len(), "quota"));
+    Ok(Report::table(command, COLUMNS, rows).note(summary))
 }
 
 async fn describe_quotas(client: &Client) -> Result<Quotas, Failure> {

@@ -23,6 +23,7 @@ use ottla_security::sasl::scram::ScramHash;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use serde_json::{Value, json};
 
+use crate::acl;
 use crate::context::{ConfirmArgs, Confirmation, Context};
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -152,13 +153,15 @@ async fn set(client: &Client, args: &SetArgs) -> Result<Report, Failure> {
         return Ok(Report::table("user set", COLUMNS, Vec::new()).with_errors(errors));
     }
     let (user, mechanism) = (&args.user, name(hash));
+    let summary = format!("set the password of {user}");
     Ok(if is_generated {
         let row = json!({ "user": user, "mechanism": mechanism, "password": password });
         Report::table("user set", GENERATED_COLUMNS, vec![row])
+            .note(summary)
             .note("the password is shown only once")
     } else {
         let row = json!({ "user": user, "mechanism": mechanism, "iterations": args.iterations });
-        Report::table("user set", COLUMNS, vec![row])
+        Report::table("user set", COLUMNS, vec![row]).note(summary)
     })
 }
 
@@ -183,15 +186,30 @@ async fn delete(context: &Context, client: &Client, args: &DeleteArgs) -> Result
         let hashes = [ScramHash::Sha256, ScramHash::Sha512];
         let mechanism = hashes.into_iter().find(|hash| row["mechanism"] == name(*hash))?;
         let user = text(row["user"].as_str()?);
-        Some(ScramCredentialDeletion::default().with_name(user).with_mechanism(mechanism.id()))
+        Some((
+            row,
+            ScramCredentialDeletion::default().with_name(user).with_mechanism(mechanism.id()),
+        ))
     });
     let mut failed = plan.errors.clone();
+    let mut deleted = Vec::new();
     // Kafka accepts only one change per user in a request.
-    for deletion in deletions.collect::<Vec<_>>() {
+    for (row, deletion) in deletions {
         let request = AlterUserScramCredentialsRequest::default().with_deletions(vec![deletion]);
-        failed.extend(collect_failures(&alter(client, &request).await?));
+        let failures = collect_failures(&alter(client, &request).await?);
+        if failures.is_empty() {
+            deleted.push(row.clone());
+        }
+        failed.extend(failures);
     }
-    let report = Report::table("user delete", COLUMNS, to_delete).with_errors(failed);
+    let mut users: Vec<&str> = args.users.iter().map(String::as_str).collect();
+    users.retain(|user| failed.iter().all(|failure| failure.target != *user));
+    let mut report = Report::table("user delete", COLUMNS, deleted).with_errors(failed);
+    if users.is_empty() {
+        return Ok(report);
+    }
+    report.notes.extend(users.iter().map(|user| format!("deleted user {user}")));
+    report.notes.extend(acl::remaining_notes(client, &users).await);
     Ok(report.note(
         "a user who also has a password in the brokers' configuration (user_NAME in \
          sasl.jaas.config) can now log in with that one: remove it there too",

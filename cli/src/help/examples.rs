@@ -100,6 +100,7 @@ const EXAMPLES: &[&str] = &[
     "ottla acl grant ann --produce orders",
     "ottla acl grant ann --consume orders --group app",
     "ottla acl revoke ann --produce orders",
+    "ottla acl revoke ann --all --dry-run",
     "ottla acl check ann read orders",
     "ottla quota list",
     "ottla quota set --user ann produce=10MiB",

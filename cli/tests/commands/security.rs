@@ -35,9 +35,8 @@ fn assert_fails_with(output: &Output, message: &str) {
     assert!(!output.status.success() && text.contains(message), "{text}");
 }
 
-#[test]
-fn an_administrator_creates_a_user_and_grants_permissions() {
-    let cluster = TestCluster::builder()
+fn start_with_sasl() -> TestCluster {
+    TestCluster::builder()
         .config("listeners", "SASL_PLAINTEXT://127.0.0.1:0")
         .config("security.inter.broker.protocol", "SASL_PLAINTEXT")
         .config("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-512")
@@ -48,7 +47,12 @@ fn an_administrator_creates_a_user_and_grants_permissions() {
         .config("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
         .config("super.users", "User:admin")
         .start_blocking()
-        .expect("a cluster");
+        .expect("a cluster")
+}
+
+#[test]
+fn an_administrator_creates_a_user_and_grants_permissions() {
+    let cluster = start_with_sasl();
     let admin = |args: &str| run(&cluster, ["admin", "geheim", "PLAIN"], args);
     let ann = |args: &str| run(&cluster, ["ann", "anders", "SCRAM-SHA-512"], args);
     let ok = |output: Output| {
@@ -58,7 +62,7 @@ fn an_administrator_creates_a_user_and_grants_permissions() {
     };
     ok(admin("topic create orders"));
     assert!(!ann("topic list").status.success(), "the user does not exist");
-    ok(admin("user set ann < anders\n"));
+    assert!(ok(admin("user set ann < anders\n")).contains("set the password of ann"));
     assert!(ok(admin("user list")).contains("SCRAM-SHA-512"));
     for args in ["consume orders -e", "topic describe orders x*", "topic delete orders --if-exists"]
     {
@@ -98,7 +102,7 @@ fn an_administrator_creates_a_user_and_grants_permissions() {
     );
 
     ok(admin("quota set --user * produce=1000000"));
-    assert!(ok(admin("quota resolve --user ann")).contains("1000000"));
+    assert!(ok(admin("quota resolve --user ann --raw")).contains("1000000"));
     ok(admin("quota unset --user * produce"));
     assert!(!ok(admin("quota list")).contains("produce"));
     ok(admin("user delete ann --yes"));
@@ -128,4 +132,44 @@ fn acl_check_knows_the_settings_that_describe_configs_withholds() {
         let text = output_text(&output);
         assert!(output.status.code() == Some(code) && text.contains(expected), "{args}: {text}");
     }
+}
+
+/// Runs each command as a super user, and checks its exit code and a part of its output.
+fn check_steps(steps: &[(&str, i32, &str)]) {
+    let cluster = start_with_sasl();
+    for (args, code, expected) in steps {
+        let output = run(&cluster, ["admin", "geheim", "PLAIN"], args);
+        let text = output_text(&output);
+        assert!(output.status.code() == Some(*code) && text.contains(*expected), "{args}: {text}");
+    }
+}
+
+#[test]
+fn the_acls_of_a_deleted_user_are_mentioned_and_revoked() {
+    check_steps(&[
+        ("user set ann < anders\n", 0, "ann"),
+        ("acl grant ann --produce a --consume a", 0, "added 4 ACLs for ann"),
+        ("acl grant ann read b* --deny --host 127.0.0.1", 0, "added 1 ACL for ann"),
+        ("acl grant * read news", 0, "news"),
+        ("acl revoke ann read a", 0, "removed 1 ACL for ann"),
+        ("user delete ann --yes", 0, "deleted user ann\nann still has 4 ACLs"),
+        ("acl revoke ann --all --produce a", 2, "cannot be used with"),
+        ("acl revoke ann --all --dry-run", 0, "includes deny ACLs"),
+        ("acl revoke ann --all", 0, "removed 4 ACLs for ann"),
+        ("acl revoke ann --all", 1, "has no ACLs"),
+        ("acl list", 0, "news"),
+    ]);
+}
+
+#[test]
+fn quotas_have_units_only_in_tables() {
+    check_steps(&[
+        ("quota set --user ann produce=1MiB requests=50 mutations=2.5", 0, "set 3 quotas"),
+        ("quota list", 0, "1.0 MiB/s"),
+        ("quota list --format wide", 0, "2.5/s"),
+        ("quota resolve --user ann", 0, "50%"),
+        ("quota list --format tsv", 0, "produce\t1048576.0\n"),
+        ("quota list --format json", 0, "\"limit\": 1048576.0"),
+        ("quota unset --user ann produce", 0, "unset 1 quota"),
+    ]);
 }
