@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use clap::Args;
+use ottla_client::configs::{self, Resource};
+use ottla_client::metadata::ClusterView;
 use ottla_client::offsets::{self, EARLIEST, Isolation, LATEST};
 use ottla_client::{Client, admin};
 use ottla_protocol::error_code::ErrorCode;
@@ -56,6 +58,13 @@ pub(super) async fn run(context: &Context, args: &DeleteArgs) -> Result<Report, 
     if items.is_empty() {
         return Ok(report(&items).with_errors(selection.failures));
     }
+    if args.danger.dry_run && is_deletion_disabled(&client, &selection.view).await {
+        let code = ErrorCode::TopicDeletionDisabled;
+        selection
+            .failures
+            .extend(items.iter().map(|item| Failure::rejected(&item.name, code, None)));
+        return Ok(Report { dry_run: true, ..report(&[]) }.with_errors(selection.failures));
+    }
     let count = items.len();
     let prompt = format!("Delete {count} {}", if count == 1 { "topic" } else { "topics" });
     match context.confirm(report(&items), args.danger, &prompt) {
@@ -79,6 +88,17 @@ pub(super) async fn run(context: &Context, args: &DeleteArgs) -> Result<Report, 
         }
     }
     Ok(report(&items).with_errors(failures))
+}
+
+/// Reads `delete.topic.enable`, because DeleteTopics has no validate-only mode. False if it cannot be read.
+async fn is_deletion_disabled(client: &Client, view: &ClusterView) -> bool {
+    let controller = view.brokers.iter().find(|broker| broker.id == view.controller);
+    let broker = controller.or_else(|| view.brokers.first()).map(|broker| broker.id);
+    let entries = configs::describe(client, &Resource::Broker(broker)).await.unwrap_or_default();
+    entries.iter().any(|entry| {
+        entry.name == "delete.topic.enable"
+            && entry.value.as_deref().is_some_and(|value| value.eq_ignore_ascii_case("false"))
+    })
 }
 
 async fn plan(client: &Arc<Client>, selection: &Selection) -> Result<Vec<Item>, Failure> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use ottla_client::configs::{self, Resource};
+use ottla_client::metadata::TopicView;
 use ottla_client::offsets::Partition;
 use ottla_client::{Client, admin};
 use serde::Serialize;
@@ -55,7 +56,7 @@ pub(super) async fn run(context: &Context, args: &TrimArgs) -> Result<Report, Fa
     let mut selection = select::topics(&client, std::slice::from_ref(&wanted.topic)).await?;
     selection.skip_system_topics(std::slice::from_ref(&wanted.topic));
     let partitions = select::partitions(&selection.topics, std::slice::from_ref(&wanted))?;
-    let (partitions, compacted) = filter_deletable(&client, partitions).await;
+    let (partitions, compacted) = filter_deletable(&client, &selection.topics, partitions).await;
     let (items, mut failures) = plan(&client, &partitions, position).await?;
     failures.extend(compacted);
     failures.extend(selection.failures);
@@ -92,6 +93,7 @@ pub(super) async fn run(context: &Context, args: &TrimArgs) -> Result<Report, Fa
 /// Filters out compact-only topics, because brokers reject them without giving the reason.
 async fn filter_deletable(
     client: &Client,
+    views: &[TopicView],
     mut partitions: Vec<Partition>,
 ) -> (Vec<Partition>, Vec<Failure>) {
     let topics: BTreeSet<String> = partitions.iter().map(|(topic, _)| topic.clone()).collect();
@@ -111,13 +113,27 @@ async fn filter_deletable(
         let message = format!(
             "its cleanup.policy is \"{policy}\"; records can only be deleted where it has \"delete\""
         );
-        let fix = format!(
-            "ottla topic set {topic} cleanup.policy+=delete (then retention.ms and retention.bytes \
-             apply, too)"
-        );
+        let is_internal = views.iter().any(|view| view.name == topic && view.internal);
+        let fix = policy_fix(&topic, is_internal);
         failures.push(Failure::item(topic, "POLICY_VIOLATION", message).fix(fix));
     }
     (partitions, failures)
+}
+
+/// The advice for a compact-only topic. Retention on a system topic would delete state that is still in use.
+fn policy_fix(topic: &str, is_internal: bool) -> String {
+    let instead = match topic {
+        "__consumer_offsets" => "remove unused offsets with `ottla group delete`",
+        "_schemas" => "remove unused schemas with `ottla schema delete`",
+        _ if is_internal => "compaction removes what is no longer needed",
+        _ => {
+            return format!(
+                "ottla topic set {topic} cleanup.policy+=delete (then retention.ms and \
+                 retention.bytes apply, too)"
+            );
+        }
+    };
+    format!("keep this policy, because the cluster needs the topic's old records; {instead}")
 }
 
 async fn plan(

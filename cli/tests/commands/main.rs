@@ -20,4 +20,5 @@ mod schemas;
 mod security;
 mod shutdown;
 mod terminal;
+mod topics;
 mod transactions;

@@ -1,0 +1,43 @@
+//! Tests of the refusals of `topic delete` and `topic trim`.
+
+use std::process::Command;
+
+use ottla_harness::blocking::TestCluster;
+
+/// Returns the exit code, and stdout followed by stderr.
+fn run(cluster: &TestCluster, line: &str) -> (i32, String) {
+    let output = Command::new(env!("CARGO_BIN_EXE_ottla"))
+        .args(line.split(' '))
+        .env_clear()
+        .env("OTTLA_BOOTSTRAP_SERVERS", cluster.bootstrap())
+        .output()
+        .unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (output.status.code().unwrap(), text)
+}
+
+#[test]
+fn a_dry_run_fails_like_the_deletion_if_that_is_disabled() {
+    let cluster = TestCluster::builder()
+        .topic("t", 1)
+        .config("delete.topic.enable", "false")
+        .start_blocking()
+        .unwrap();
+    for line in ["topic delete t --dry-run", "topic delete t --yes"] {
+        let (code, text) = run(&cluster, line);
+        assert!(code == 1 && text.contains("TOPIC_DELETION_DISABLED"), "{line}: {text}");
+        assert!(!text.contains("would be deleted"), "{line}: {text}");
+    }
+}
+
+#[test]
+fn trim_does_not_advise_retention_for_an_internal_topic() {
+    let cluster = TestCluster::builder().topic("t", 1).start_blocking().unwrap();
+    // These create the internal topics.
+    assert_eq!(run(&cluster, "group seek g --topic t --to start --yes").0, 0);
+    assert_eq!(run(&cluster, "produce t --transactional-id a").0, 0);
+    for topic in ["__consumer_offsets", "__transaction_state"] {
+        let (code, text) = run(&cluster, &format!("topic trim {topic} --before end --dry-run"));
+        assert!(code == 1 && text.contains("keep this policy") && !text.contains("+="), "{text}");
+    }
+}
