@@ -23,6 +23,7 @@
 //! while our commands and benchmarks read and write whole batches with the broker's own code.
 
 pub mod admin;
+mod any_broker;
 pub mod backoff;
 mod broker_cache;
 pub mod configs;
@@ -64,7 +65,7 @@ use tokio::time::Instant;
 use backoff::Deadline;
 use broker_cache::BrokerCache;
 use connection::Connection;
-use error::{ClientError, ConnectFailure};
+use error::ClientError;
 use handshake::Handshake;
 use metadata::ClusterView;
 use outage::{Outage, RetryTracker};
@@ -485,31 +486,6 @@ impl Client {
         let found = (connection.address().to_owned(), Arc::new(Mutex::new(connection)));
         *slot = Some(found.clone());
         Ok(found)
-    }
-
-    /// Opens a new connection to the first broker that responds. Brokers that failed recently are tried last.
-    pub(crate) async fn connect_any(&self) -> Result<Connection, ClientError> {
-        let candidates = self.directory.candidates(&self.options.bootstrap);
-        let mut attempts = Vec::new();
-        for address in &candidates {
-            match self.open(address).await {
-                Ok(connection) => return Ok(connection),
-                Err(ClientError::Unreachable(mut causes)) => attempts.append(&mut causes),
-                Err(other) if candidates.len() == 1 => return Err(other),
-                Err(other) => {
-                    let hint = other.hint().map(str::to_owned);
-                    let (address, cause) = (address.clone(), other.to_string());
-                    attempts.push(ConnectFailure {
-                        address,
-                        cause,
-                        hint,
-                        is_login_rejected: false,
-                    });
-                }
-            }
-            self.directory.record_failure(address);
-        }
-        Err(ClientError::Unreachable(attempts))
     }
 }
 

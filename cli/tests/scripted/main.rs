@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "tests stop at the first surprise")]
 
 mod default_handlers;
+mod diagnosis;
 mod mock;
 mod signals;
 

@@ -1,0 +1,30 @@
+//! Tests of how commands cope with frozen or misconfigured brokers, and what they say about them.
+
+use kafka_protocol::messages::*;
+
+use super::mock::{MockCluster, Reply};
+use super::{run, start};
+
+/// Longer than the mock waits for anything, so a command that sits out a timeout fails its test.
+const LONG_TIMEOUTS: &str = "-X socket.connection.setup.timeout.ms=600000 --timeout 600s";
+
+fn with_frozen_broker(id: i32) -> MockCluster {
+    MockCluster::start(2, move |_, received| (received.broker == id).then_some(Reply::NoResponse))
+}
+
+#[test]
+fn a_frozen_bootstrap_server_is_not_waited_for() {
+    let mock = with_frozen_broker(1);
+    let servers = format!("{},{}", mock.address(1), mock.address(2));
+    let command = start(&mock, &format!("partition list -b {servers} {LONG_TIMEOUTS}"));
+    mock.wait_until("the second server is used", |state| state.count(ApiKey::Metadata) > 0);
+    assert_eq!(command.output().0, 0);
+}
+
+#[test]
+fn every_bootstrap_server_that_fails_is_named() {
+    let mock = MockCluster::start(2, |_, _| Some(Reply::NoResponse));
+    let (first, second) = (mock.address(1), mock.address(2));
+    let (code, _, err) = run(&mock, &format!("partition list -b {first},{second} --timeout 1s"));
+    assert!(code == 4 && err.contains(&first) && err.contains(&second), "{code} {err}");
+}
