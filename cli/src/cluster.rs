@@ -5,6 +5,7 @@
 //! Invariant: pure functions compute the health status from the brokers' responses.
 
 mod backup;
+mod broker_checks;
 mod elections;
 mod health_report;
 mod moving;
@@ -37,7 +38,7 @@ use self::secret::SecretArgs;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output::{Column, Report};
-use crate::{balancer, rows, store_status};
+use crate::{balancer, rows};
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum ClusterCommand {
@@ -195,7 +196,6 @@ async fn health(context: &Context, args: HealthArgs) -> Result<Report, Failure> 
         found.extend(replication_findings(&view));
         found.extend(resilience::check_racks(&view));
     }
-    found.extend(resilience::check_free_space(&client, &view).await);
     match voters::describe(&client).await {
         Ok(quorum) => {
             found.extend(voter_findings(&quorum));
@@ -208,22 +208,7 @@ async fn health(context: &Context, args: HealthArgs) -> Result<Report, Failure> 
         Err(ClientError::Unsupported { .. }) => {}
         Err(error) => found.push(Finding::error("controller", error.to_string())),
     }
-    for broker in &view.brokers {
-        if let Err(error) = client.open(&broker.address()).await {
-            let subject = format!("broker {}", broker.id);
-            found.push(Finding::error(subject, format!("cannot be reached: {error}")));
-        }
-    }
-    found.extend(stalled_disks::findings(&client, &view).await);
-    for (broker, status) in store_status::fetch_all(&client, &view).await {
-        let retry =
-            if status.replaced_by.is_none() { "; then run `ottla cluster backup`" } else { "" };
-        found.extend(status.problem().map(|problem| Finding {
-            severity: if problem.is_error { "error" } else { "warning" },
-            subject: format!("broker {broker}"),
-            finding: format!("{}; {}{retry}", problem.cause, problem.hint),
-        }));
-    }
+    found.extend(Box::pin(broker_checks::findings(&client, &view)).await);
     // With balancing on, moves are routine. Listing them needs a controller, which a failed cluster may lack.
     let is_balancing = cluster.as_ref().is_some_and(|cluster| cluster.mode != Mode::Off);
     // The checks above wait for a broker that is restarting. The first metadata may predate that restart,

@@ -81,24 +81,22 @@ pub(super) fn check_racks(view: &ClusterView) -> Vec<Finding> {
     found
 }
 
-pub(super) async fn check_free_space(client: &Client, view: &ClusterView) -> Vec<Finding> {
+pub(super) async fn check_free_space(client: &Client, broker: i32) -> Vec<Finding> {
     let mut found = Vec::new();
-    for broker in &view.brokers {
-        let Ok(response) = admin::log_dirs(client, broker.id).await else { continue };
-        for dir in response.results {
-            let code = dir.unknown_tagged_fields.get(&SPACE_LEVEL_TAG).and_then(|tag| tag.first());
-            let (severity, state) = match code.copied().map(SpaceLevel::from_code) {
-                Some(SpaceLevel::Low) => ("warning", "nearly full"),
-                Some(SpaceLevel::Full) => ("error", "full and refuses producers"),
-                _ => continue,
-            };
-            let finding = format!(
-                "the disk of {} is {state} ({} free); delete topics, lower retention or enlarge it",
-                &*dir.log_dir,
-                units::bytes(dir.usable_bytes)
-            );
-            found.push(Finding { severity, subject: format!("broker {}", broker.id), finding });
-        }
+    let Ok(response) = admin::log_dirs(client, broker).await else { return found };
+    for dir in response.results {
+        let code = dir.unknown_tagged_fields.get(&SPACE_LEVEL_TAG).and_then(|tag| tag.first());
+        let (severity, state) = match code.copied().map(SpaceLevel::from_code) {
+            Some(SpaceLevel::Low) => ("warning", "nearly full"),
+            Some(SpaceLevel::Full) => ("error", "full and refuses producers"),
+            _ => continue,
+        };
+        let finding = format!(
+            "the disk of {} is {state} ({} free); delete topics, lower retention or enlarge it",
+            &*dir.log_dir,
+            units::bytes(dir.usable_bytes)
+        );
+        found.push(Finding { severity, subject: format!("broker {broker}"), finding });
     }
     found
 }

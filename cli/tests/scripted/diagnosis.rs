@@ -2,6 +2,7 @@
 
 use kafka_protocol::messages::*;
 
+use super::default_handlers::metadata;
 use super::mock::{MockCluster, Reply};
 use super::{run, start};
 
@@ -27,4 +28,23 @@ fn every_bootstrap_server_that_fails_is_named() {
     let (first, second) = (mock.address(1), mock.address(2));
     let (code, _, err) = run(&mock, &format!("partition list -b {first},{second} --timeout 1s"));
     assert!(code == 4 && err.contains(&first) && err.contains(&second), "{code} {err}");
+}
+
+#[test]
+fn health_waits_for_a_silent_broker_only_while_the_cluster_considers_it_up() {
+    let mock = MockCluster::start(2, |state, received| {
+        if received.broker == 2 {
+            return Some(Reply::NoResponse);
+        }
+        // Two requests precede the checks. Broker 2 is still up at the first poll after them.
+        (received.is::<MetadataRequest>() && state.count(ApiKey::Metadata) > 3).then(|| {
+            let mut response = metadata(state);
+            response.brokers.truncate(1);
+            received.respond::<MetadataRequest>(&response)
+        })
+    });
+    let command = start(&mock, &format!("cluster health {LONG_TIMEOUTS}"));
+    mock.wait_until("two polls and the last request", |state| state.count(ApiKey::Metadata) > 4);
+    let (code, out, err) = command.output();
+    assert!(code == 3 && out.contains("the cluster considers it down"), "{code} {out}{err}");
 }

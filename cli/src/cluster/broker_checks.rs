@@ -1,0 +1,85 @@
+//! Runs the checks of `cluster health` that ask each broker, on all brokers at once.
+//!
+//! Invariant: a broker gets the client's full timeouts unless the cluster, too, considers it down. So a
+//! frozen broker is reported within seconds, and a slow one is not reported.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use ottla_balancer::Liveness;
+use ottla_client::Client;
+use ottla_client::metadata::{BrokerView, ClusterView};
+
+use super::{Finding, resilience, stalled_disks};
+use crate::{balancer, store_status};
+
+/// How long a broker may take before the cluster is asked about it.
+const LIVENESS_INTERVAL: Duration = Duration::from_secs(2);
+
+pub(super) async fn findings(client: &Client, view: &ClusterView) -> Vec<Finding> {
+    let mut pending = BTreeSet::new();
+    let mut checks = FuturesUnordered::new();
+    for broker in &view.brokers {
+        pending.insert(broker.id);
+        checks.push(check(client, broker));
+    }
+    let mut found = BTreeMap::new();
+    loop {
+        let finished = tokio::select! {
+            biased;
+            finished = checks.next() => finished,
+            () = wait_until_down(client, pending.clone()) => None,
+        };
+        let Some((id, findings)) = finished else { break };
+        pending.remove(&id);
+        found.insert(id, findings);
+    }
+    for broker in view.brokers.iter().filter(|broker| pending.contains(&broker.id)) {
+        let cause =
+            format!("{} does not respond, and the cluster considers it down", broker.address());
+        found.insert(broker.id, vec![unreachable(broker.id, &cause)]);
+    }
+    found.into_values().flatten().collect()
+}
+
+fn unreachable(id: i32, cause: &str) -> Finding {
+    Finding::error(format!("broker {id}"), format!("cannot be reached: {cause}"))
+}
+
+async fn check(client: &Client, broker: &BrokerView) -> (i32, Vec<Finding>) {
+    let id = broker.id;
+    if let Err(error) = client.open(&broker.address()).await {
+        return (id, vec![unreachable(id, &error.to_string())]);
+    }
+    let mut found = resilience::check_free_space(client, id).await;
+    found.extend(stalled_disks::findings(client, id).await);
+    let alone = ClusterView { brokers: vec![broker.clone()], ..ClusterView::default() };
+    for (_, status) in store_status::fetch_all(client, &alone).await {
+        let retry =
+            if status.replaced_by.is_none() { "; then run `ottla cluster backup`" } else { "" };
+        found.extend(status.problem().map(|problem| Finding {
+            severity: if problem.is_error { "error" } else { "warning" },
+            subject: format!("broker {id}"),
+            finding: format!("{}; {}{retry}", problem.cause, problem.hint),
+        }));
+    }
+    (id, found)
+}
+
+/// Returns once each of these brokers is fenced, or no other broker hears from it.
+async fn wait_until_down(client: &Client, ids: BTreeSet<i32>) {
+    loop {
+        // Paces a poll of the cluster.
+        tokio::time::sleep(LIVENESS_INTERVAL).await;
+        let Ok(view) = client.metadata(Some(&[])).await else { continue };
+        let report = balancer::report(client).await.ok().flatten().unwrap_or_default();
+        let is_down = |id: &i32| {
+            view.brokers.iter().all(|one| one.id != *id)
+                || report.brokers.iter().any(|one| one.id == *id && one.liveness == Liveness::Down)
+        };
+        if ids.iter().all(is_down) {
+            return;
+        }
+    }
+}
