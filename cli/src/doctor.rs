@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use futures_util::future::join_all;
 use ottla_authentication::ClientSecurity;
 use ottla_client::Client;
 use ottla_client::connection::Connection;
@@ -69,6 +70,9 @@ struct Step {
     /// The suggested fix.
     #[serde(skip_serializing_if = "Option::is_none")]
     fix: Option<String>,
+    /// The server accepted the connection, and then did not respond.
+    #[serde(skip)]
+    is_silent: bool,
 }
 
 /// Measures the duration of a step.
@@ -92,6 +96,7 @@ impl StepTimer {
             took_ms: i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX),
             detail: detail.into(),
             fix: None,
+            is_silent: false,
         }
     }
 }
@@ -109,10 +114,14 @@ pub(crate) async fn run(context: &Context, args: &DoctorArgs) -> Result<Report, 
     let security = security.as_ref();
     let mut steps = Vec::new();
     let mut reached = None;
-    for address in &options.bootstrap {
-        if let Some(connection) =
-            connectivity::connect(address, (&options, security), &mut steps).await
-        {
+    let probes = options
+        .bootstrap
+        .iter()
+        .map(|address| connectivity::probe(address.clone(), (&options, security)));
+    let probes = join_all(probes).await;
+    for (address, (found, connection)) in options.bootstrap.iter().zip(probes) {
+        steps.extend(found);
+        if let Some(connection) = connection {
             reached.get_or_insert_with(|| (address.clone(), connection));
         }
     }
@@ -125,7 +134,7 @@ pub(crate) async fn run(context: &Context, args: &DoctorArgs) -> Result<Report, 
                 let view = client.metadata(None).await?;
                 steps.push(timer.finish(Outcome::Ok, summary(&view)));
                 steps.extend(check_clock(&client).await);
-                check_advertised((&client, security), &view, &address, &mut steps).await;
+                let view = check_advertised((&client, security), view, &address, &mut steps).await;
                 steps.extend(controllers::check(&client, security).await);
                 steps.extend(settings::check(&client, &view).await);
                 steps.extend(object_store::check_access(&client).await);
@@ -147,6 +156,7 @@ pub(crate) async fn run(context: &Context, args: &DoctorArgs) -> Result<Report, 
                 });
             }
         }
+        connectivity::explain_silence(&mut steps);
     }
     Ok(report(&steps))
 }
@@ -182,24 +192,29 @@ fn summary(view: &ClusterView) -> String {
 }
 
 /// Connects to each broker's advertised address, which is where most setups fail.
+/// Returns the view without the unreachable brokers, so that later steps do not wait for them again.
 async fn check_advertised(
     (client, security): (&Client, Option<&ClientSecurity>),
-    view: &ClusterView,
+    view: ClusterView,
     bootstrap: &str,
     steps: &mut Vec<Step>,
-) {
-    for broker in &view.brokers {
-        let address = broker.address();
-        let mut found: Vec<Step> = Vec::new();
-        let params = (client.options(), security);
-        let connection = connectivity::connect(&address, params, &mut found).await;
+) -> ClusterView {
+    let params = (client.options(), security);
+    let probes = view.brokers.iter().map(|broker| connectivity::probe(broker.address(), params));
+    let probes = join_all(probes).await;
+    let mut brokers = Vec::new();
+    for (broker, (mut found, connection)) in view.brokers.iter().zip(probes) {
         let Some(last) = found.pop() else { continue };
-        let step = Step { step: "advertised", target: format!("{} {address}", broker.id), ..last };
-        steps.push(match &connection {
-            Some(connection) => reachable_step(step, view, connection),
-            None => step.fix(connectivity::advertised_fix(broker, bootstrap)),
-        });
+        let target = format!("{} {}", broker.id, broker.address());
+        let step = Step { step: "advertised", target, ..last };
+        if let Some(connection) = &connection {
+            steps.push(reachable_step(step, &view, connection));
+            brokers.push(broker.clone());
+        } else {
+            steps.push(step.fix(connectivity::advertised_fix(broker, bootstrap)));
+        }
     }
+    ClusterView { brokers, ..view }
 }
 
 /// Adds the API count and the cluster id to the step, since an advertised address may lead to another Kafka.
@@ -299,7 +314,10 @@ fn report(steps: &[Step]) -> Report {
     report.condition_failed = !failed.is_empty();
     report.notes.push(verdict);
     for fix in steps.iter().filter_map(|step| step.fix.as_deref()) {
-        report.notes.push(format!("  {fix}"));
+        let note = format!("  {fix}");
+        if !report.notes.contains(&note) {
+            report.notes.push(note);
+        }
     }
     report
 }

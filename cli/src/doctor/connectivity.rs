@@ -16,8 +16,30 @@ use tokio::time::timeout;
 use super::{Outcome, Step, StepTimer, handshake};
 use crate::units;
 
-/// Connects to `address` and appends each step to `steps`. Returns the connection if all steps succeed.
-pub(super) async fn connect(
+/// Bounds the TLS probe of a server that has already let one request time out.
+const SILENT_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Connects to `address`. Returns the steps, and the connection if all of them succeed.
+pub(super) async fn probe(
+    address: String,
+    params: (&ClientOptions, Option<&ClientSecurity>),
+) -> (Vec<Step>, Option<Connection>) {
+    let mut steps = Vec::new();
+    let connection = connect(&address, params, &mut steps).await;
+    (steps, connection)
+}
+
+/// Replaces the advice for silent servers, once another broker has shown that the client's settings work.
+pub(super) fn explain_silence(steps: &mut [Step]) {
+    let fix = "a broker accepts connections but does not respond, while another responds with the \
+               same settings: restart it if its process is frozen, or else check its \
+               max.connections and that the address leads to it";
+    for step in steps.iter_mut().filter(|step| step.is_silent) {
+        step.fix = Some(fix.to_owned());
+    }
+}
+
+async fn connect(
     address: &str,
     (options, security): (&ClientOptions, Option<&ClientSecurity>),
     steps: &mut Vec<Step>,
@@ -37,6 +59,9 @@ pub(super) async fn connect(
             Some(connection)
         }
         Err(error) => {
+            let timed_out = matches!(error, ClientError::TimedOut { .. });
+            let time_limit =
+                if timed_out { time_limit.min(SILENT_PROBE_TIMEOUT) } else { time_limit };
             let is_tls = security.is_none()
                 && handshake::fetch_certificate(address, time_limit).await.is_some();
             let fix = match (&error, error.hint()) {
@@ -44,7 +69,10 @@ pub(super) async fn connect(
                     "set security.protocol=SSL, or SASL_SSL if the listener requires a password"
                 }
                 (_, Some(hint)) => hint,
-                (ClientError::Closed { .. } | ClientError::TimedOut { .. }, None) => {
+                (ClientError::TimedOut { .. }, None) => {
+                    "the broker may be frozen: try another one, and check security.protocol"
+                }
+                (ClientError::Closed { .. }, None) => {
                     "the listener may require TLS or SASL: set security.protocol"
                 }
                 (ClientError::NotKafka { .. }, None) => {
@@ -53,7 +81,8 @@ pub(super) async fn connect(
                 _ => "the broker is too old or too new for this client",
             };
             let cause = if is_tls { "it speaks TLS".to_owned() } else { error.to_string() };
-            steps.push(timer.finish(Outcome::Failed, cause).fix(fix));
+            let step = timer.finish(Outcome::Failed, cause).fix(fix);
+            steps.push(Step { is_silent: timed_out && !is_tls, ..step });
             None
         }
     }

@@ -40,7 +40,10 @@ pub(super) async fn check(
                 ));
             }
             Err(error) => {
-                let certificate = fetch_certificate(address, time_limit).await;
+                let certificate = match error.kind() {
+                    io::ErrorKind::TimedOut => None,
+                    _ => fetch_certificate(address, time_limit).await,
+                };
                 let certificate =
                     certificate.map(|certificate| format!("; it is {}", describe(&certificate)));
                 steps.push(failed_step(timer, &error, &certificate.unwrap_or_default()));
@@ -66,13 +69,16 @@ async fn with_timeout<T>(
     time_limit: Duration,
     work: impl Future<Output = io::Result<T>>,
 ) -> io::Result<T> {
-    let timed_out =
-        || io::Error::other(format!("no response within {}", units::duration(time_limit)));
+    let timed_out = || {
+        let message = format!("no response within {}", units::duration(time_limit));
+        io::Error::new(io::ErrorKind::TimedOut, message)
+    };
     timeout(time_limit, work).await.unwrap_or_else(|_| Err(timed_out()))
 }
 
 fn failed_step(timer: StepTimer, error: &io::Error, suffix: &str) -> Step {
-    let step = |cause: String| timer.finish(Outcome::Failed, cause + suffix);
+    let is_silent = error.kind() == io::ErrorKind::TimedOut;
+    let step = |cause: String| Step { is_silent, ..timer.finish(Outcome::Failed, cause + suffix) };
     match SecurityProblem::from_io_error(error) {
         Some(SecurityProblem { cause, hint: fix }) => step(cause).fix(fix),
         None => step(error.to_string()),

@@ -48,3 +48,16 @@ fn health_waits_for_a_silent_broker_only_while_the_cluster_considers_it_up() {
     let (code, out, err) = command.output();
     assert!(code == 3 && out.contains("the cluster considers it down"), "{code} {out}{err}");
 }
+
+#[test]
+fn doctor_does_not_blame_settings_that_work_with_another_broker() {
+    let mock = MockCluster::start(1, |_, _| None);
+    // The kernel accepts connections, and nothing reads them.
+    let frozen = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = frozen.local_addr().unwrap();
+    mock.with_state(|state| state.brokers.push(address));
+    let timeout = "-X socket.connection.setup.timeout.ms=3000";
+    let (code, _, err) = run(&mock, &format!("doctor -b {address},{} {timeout}", mock.address(1)));
+    assert_eq!((code, err.matches("its process is frozen").count()), (3, 1), "{err}");
+    assert!(!err.contains("security.protocol") && !err.contains("advertised.listeners"), "{err}");
+}
