@@ -69,13 +69,20 @@ fn about(broker: &Broker, kind: RiskKind, message: impl Into<String>) -> Problem
     Problem::warning(kind, &format!("broker {}", broker.id), message)
 }
 
+/// How long a state has lasted, as the end of a sentence. Empty if it was only just noticed.
+fn observed_for(context: &Context<'_>, since: Millis) -> String {
+    match context.elapsed(since) {
+        ..1_000 => String::new(),
+        elapsed => format!(" for at least {}", text::duration(elapsed)),
+    }
+}
+
 fn absence(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
     if broker.liveness == Liveness::Up {
         return None;
     }
-    let time = text::duration(context.elapsed(broker.changed_at));
-    let problem =
-        |state| about(broker, RiskKind::BrokerAbsent, format!("{state} for at least {time}"));
+    let time = observed_for(context, broker.changed_at);
+    let problem = |state| about(broker, RiskKind::BrokerAbsent, format!("{state}{time}"));
     let Some(start) = Fix::start(context, [broker.id]) else {
         let fix = Fix::new("if this lasts, check its log and its network", "ottla doctor");
         return Some(problem("starting, stopping or cut off from the controller").with(fix));
@@ -86,7 +93,7 @@ fn absence(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
             (Severity::Error, start.or("replace it with `ottla cluster quorum add` and `remove`"))
         }
         BrokerState::Active if context.running_brokers_suffice => {
-            (Severity::Error, remove("start it, or remove it if it is lost"))
+            (Severity::Error, remove("start or restart it, or remove it if it is lost"))
         }
         BrokerState::Active => (Severity::Error, start),
         BrokerState::Leaving => (Severity::Warning, remove("wait for its removal")),
@@ -100,8 +107,9 @@ fn disk_fault(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
         DiskFault::Failed => "offline",
         DiskFault::Hanging => "hanging",
     };
-    let time = text::duration(context.elapsed(broker.disk_fault_since));
-    let message = format!("a log directory has been {state} for at least {time}");
+    let time = observed_for(context, broker.disk_fault_since);
+    let verb = if time.is_empty() { "is" } else { "has been" };
+    let message = format!("a log directory {verb} {state}{time}");
     let risk = about(broker, RiskKind::DiskFault, message).with(Fix::replace_disk());
     Some(Risk { severity: Severity::Error, ..risk })
 }

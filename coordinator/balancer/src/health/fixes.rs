@@ -57,7 +57,7 @@ impl Fix {
         Self::enable_balancing()
     }
 
-    /// Starts those of the brokers that are down; `None` if none is.
+    /// Starts those of the brokers that are down; `None` if none is. A frozen process is down too.
     pub(super) fn start(
         context: &Context<'_>,
         brokers: impl IntoIterator<Item = BrokerId>,
@@ -66,7 +66,7 @@ impl Fix {
         down.sort_unstable();
         down.dedup();
         let place = if down.len() == 1 { "its machine" } else { "their machines" };
-        let advice = format!("start {} on {place}", text::brokers(&down));
+        let advice = format!("start or restart {} on {place}", text::brokers(&down));
         (!down.is_empty()).then(|| Self::new(advice, SERVE))
     }
 

@@ -125,7 +125,8 @@ fn fix(
     }
     Some(match kind {
         RiskKind::Offline => Fix::new(
-            "start the replicas' brokers; if they are lost, see what an unclean election loses",
+            "start or restart the replicas' brokers; if they are lost, see what an unclean \
+             election loses",
             format!("ottla partition elect --unclean --dry-run {name}"),
         ),
         RiskKind::UnderReplicated => {

@@ -154,7 +154,8 @@ impl<'a> Conditions<'a> {
         };
         if let Some(cause) = outage(cluster, &|one| is_away(one) && !is_starting(one)) {
             let message = format!(
-                "nothing moves while {cause}; start those brokers, or remove them if they are lost"
+                "nothing moves while {cause}; start or restart those brokers, or remove them if \
+                 they are lost"
             );
             return self.block(BlockerKind::Outage, None, None, message);
         }
@@ -167,16 +168,31 @@ impl<'a> Conditions<'a> {
             let (kind, cause) = match left {
                 Some(0) => continue,
                 None if broker.is_active_and_up() => continue,
-                Some(_) if broker.liveness != Liveness::Down => (
-                    BlockerKind::BrokerAway,
-                    "running with a failed or hanging disk; its replicas move unless it recovers",
-                ),
-                Some(_) => (BlockerKind::BrokerAway, "down; it is replaced unless it returns"),
+                Some(time) => {
+                    self.block_for_replacement(broker, time);
+                    continue;
+                }
                 None if broker.is_in_maintenance() => (BlockerKind::Maintenance, "in maintenance"),
                 None => (BlockerKind::BrokerAway, "starting, or cut off from the controller"),
             };
             self.block(kind, Some(id), left, format!("balancing waits: broker {id} is {cause}"));
         }
+    }
+
+    /// Adds the blocker for a broker that counts as lost in `left`. It promises only a possible replacement.
+    fn block_for_replacement(&mut self, broker: &Broker, left: Millis) {
+        let (state, promise) = match broker.liveness {
+            Liveness::Down => ("down", "it is replaced unless it returns"),
+            _ => ("running with a failed or hanging disk", "its replicas move unless it recovers"),
+        };
+        let (outlook, left) = match replacement_obstacle(self.cluster, broker) {
+            Some(obstacle) => (format!(", and {obstacle}"), None),
+            // A preview plans as if balancing were on.
+            None if self.pace == Pace::Immediate => (String::new(), Some(left)),
+            None => (format!("; {promise}"), Some(left)),
+        };
+        let message = format!("balancing waits: broker {} is {state}{outlook}", broker.id);
+        self.block(BlockerKind::BrokerAway, Some(broker.id), left, message);
     }
 
     fn check_racks(&mut self) {
@@ -188,6 +204,23 @@ impl<'a> Conditions<'a> {
             self.block(BlockerKind::PartialRacks, Some(first.id), None, message.to_owned());
         }
     }
+}
+
+/// Why some of the unavailable replicas of a broker cannot be replaced.
+fn replacement_obstacle(cluster: &Cluster, broker: &Broker) -> Option<&'static str> {
+    let loses_all = broker.liveness == Liveness::Down || broker.disk_hangs();
+    let mut lost = cluster.partitions().map(|(_, partition)| partition).filter(|partition| {
+        partition.target().any(|id| id == broker.id)
+            && (loses_all || partition.failed_replicas.contains(&broker.id))
+    });
+    lost.find_map(|partition| {
+        let mut usable = cluster.staying().filter(|one| one.is_up() && !one.cordoned);
+        if usable.all(|one| partition.target().any(|id| id == one.id)) {
+            return Some("there is no spare broker to replace it");
+        }
+        (partition.leader.is_none() && partition.original().count() < 3)
+            .then_some("its offline partitions cannot move without it")
+    })
 }
 
 /// A failure so large that its brokers probably return, and that replacing them would overload the rest.

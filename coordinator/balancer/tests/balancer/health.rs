@@ -213,6 +213,33 @@ fn an_offline_partition_needs_its_broker_before_more_replicas() {
         let mut cluster = cluster("----", &[replicas.as_slice()]);
         cluster.brokers[2].liveness = Liveness::Down;
         let risk = health(&cluster).risks.into_iter().find(|risk| risk.kind == kind).unwrap();
-        assert_eq!(risk.advice, "start broker 2 on its machine");
+        assert_eq!(risk.advice, "start or restart broker 2 on its machine");
+    }
+}
+
+#[test]
+fn an_absence_that_was_only_just_noticed_has_no_duration() {
+    for (elapsed, expected) in [(0, "down"), (5_000, "down for at least 5 s")] {
+        let mut cluster = healthy();
+        cluster.brokers[3].liveness = Liveness::Down;
+        cluster.brokers[3].changed_at = NOW - elapsed;
+        assert_eq!(health(&cluster).risks[0].message, expected);
+    }
+}
+
+#[test]
+fn a_replacement_is_promised_only_if_it_can_happen() {
+    const PROMISE: &str = "replaced unless it returns";
+    for (racks, balance, expected) in
+        [("----", Mode::On, true), ("---", Mode::On, false), ("----", Mode::Off, false)]
+    {
+        let mut cluster = cluster(racks, &[&[0, 1, 2]]);
+        cluster.brokers[2].liveness = Liveness::Down;
+        cluster.brokers[2].changed_at = NOW;
+        let planned = format!("{:?}", plan(&cluster, &mode(balance), NOW).blockers);
+        assert_eq!(planned.contains(PROMISE), expected, "{planned}");
+        assert_eq!(planned.contains("no spare broker"), racks.len() == 3, "{planned}");
+        let previewed = format!("{:?}", preview(&cluster, &mode(balance), NOW).blockers);
+        assert!(!previewed.contains(PROMISE), "{previewed}");
     }
 }
