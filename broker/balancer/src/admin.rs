@@ -84,6 +84,9 @@ fn report(snapshot: &Snapshot, visible: &VisibleTopics) -> Response {
     name_leaderless(&mut blockers, cluster, settings, &visible);
     let mut report = ottla_balancer::report(cluster, settings, &blockers, *now, &visible);
     report.removed_brokers = snapshot.image.removed_brokers().iter().map(|id| id.0).collect();
+    for broker in &mut report.brokers {
+        broker.joining = snapshot.joining.contains(&broker.id);
+    }
     Response::Report(report)
 }
 

@@ -39,6 +39,8 @@ pub(crate) struct Snapshot {
     pub(crate) image: Arc<MetadataImage>,
     /// A running node has a release without the balancer.
     pub(crate) has_outdated_node: bool,
+    /// The voters that have yet to register as brokers.
+    pub(crate) joining: BTreeSet<i32>,
 }
 
 impl Balancer {
@@ -72,6 +74,13 @@ struct Sources<'a> {
 
 fn ids(nodes: &[NodeId]) -> Vec<i32> {
     nodes.iter().map(|node| node.0).collect()
+}
+
+/// A node that is heard but reports no status yet is still starting.
+fn is_joining(node: &Broker, status: Option<&NodeStatus>) -> bool {
+    node.controller_only
+        && node.liveness == Liveness::Up
+        && status.is_none_or(|status| status.is_broker)
 }
 
 impl<'a> Sources<'a> {
@@ -133,8 +142,13 @@ impl<'a> Sources<'a> {
         };
         history.finish(&cluster, |id| self.image.topic_name(id.topic).is_some());
         let has_outdated_node = self.statuses.values().any(|status| status.is_outdated);
+        let joining = cluster
+            .brokers
+            .iter()
+            .filter(|one| is_joining(one, self.statuses.get(&NodeId(one.id))));
+        let joining = joining.map(|one| one.id).collect();
         let Self { settings, now, image, .. } = self;
-        Snapshot { cluster, settings, now, image, has_outdated_node }
+        Snapshot { cluster, settings, now, image, has_outdated_node, joining }
     }
 
     fn may_get_vote(&self, id: NodeId) -> bool {
@@ -265,5 +279,20 @@ impl<'a> Sources<'a> {
         let appended = epoch.zip(led.map(|leader| leader.appended));
         history.observe_partition(id, &mut partition, appended, &self.settings, self.now);
         partition
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unregistered_voter_is_joining_unless_it_is_a_dedicated_controller() {
+        let unregistered = Broker { controller_only: true, ..Broker::default() };
+        let status = |is_broker| NodeStatus { is_broker, ..NodeStatus::default() };
+        assert!(is_joining(&unregistered, Some(&status(true))));
+        assert!(!is_joining(&unregistered, Some(&status(false))));
+        assert!(!is_joining(&Broker::default(), Some(&status(true))));
+        assert!(!is_joining(&Broker { liveness: Liveness::Down, ..unregistered }, None));
     }
 }

@@ -31,6 +31,8 @@ pub(crate) struct NodeStatus {
     pub(crate) version: Option<String>,
     /// Whether `process.roles` lets it be a metadata voter.
     pub(crate) may_vote: bool,
+    /// Whether `process.roles` makes it a broker.
+    pub(crate) is_broker: bool,
     /// The peers that it hears from.
     pub(crate) alive: BTreeSet<i32>,
     pub(crate) backup_age_ms: Option<Millis>,
@@ -89,6 +91,7 @@ impl NodeStatus {
         Self {
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             may_vote: parts.config.get().broker.node.quorum.is_controller,
+            is_broker: parts.config.get().broker.node.quorum.is_broker,
             alive: alive.into_iter().map(|node| node.0).collect(),
             backup_age_ms: parts.backup_age.as_ref().map(|age| millis(age())),
             hanging_directories: parts.replicas.hanging_directories(),

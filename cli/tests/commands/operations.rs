@@ -89,6 +89,9 @@ fn a_silent_voter_is_reported_even_without_partitions() {
         errors.eq(["error\tnode 3\tvotes on the metadata, and is silent"])
     });
     assert_eq!(unhealthy.code, 3);
+    let listed =
+        run_until(&cluster, "broker list --format tsv", |output| output.out.contains("\tdown\t"));
+    assert!(!listed.out.contains("\n3\t-\t"), "a fenced broker keeps its address: {}", listed.out);
 }
 
 /// Three brokers; `t` has one record in each of its partitions 0 to 2, of which broker 3 alone holds the

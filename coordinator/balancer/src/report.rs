@@ -38,6 +38,9 @@ pub struct BrokerReport {
     pub rack: Option<String>,
     pub state: BrokerState,
     pub liveness: Liveness,
+    /// It runs as a metadata voter, and has yet to register as a broker.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub joining: bool,
     /// `None` if it does not respond, or its release does not report one.
     pub version: Option<String>,
     pub voter: bool,

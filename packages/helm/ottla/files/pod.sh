@@ -108,14 +108,16 @@ check_settings() {
 
 # Runs before Helm changes anything, so a failure leaves the running release as it is.
 prepare() {
-    local wanted=$1 current=${CHART_CURRENT_REPLICAS-} brokers ids id address state
+    local wanted=$1 current=${CHART_CURRENT_REPLICAS-} brokers ids id address state liveness
     check_settings
     [[ -n $current ]] || return 0
 
     export OTTLA_COMMAND_CONFIG=$chart/client.properties
     # An unreachable cluster must not prevent the upgrade that fixes it.
     brokers=$(ottla broker list --format tsv --timeout 20s) || brokers=
-    while IFS=$'\t' read -r id address _ state _; do
+    while IFS=$'\t' read -r id address _ state liveness _; do
+        # Only the address of a running broker counts.
+        [[ $liveness != down ]] || address=-
         if [[ $state == leaving ]] && ((id < wanted)); then
             # An earlier scale-down was interrupted, or has only just ended. In that case the cluster
             # may unregister the broker first.
