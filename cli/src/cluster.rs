@@ -38,6 +38,8 @@ use self::secret::SecretArgs;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output::{Column, Report};
+use crate::partition::copying::AddingReplicas;
+use crate::partition::min_isr::MinIsr;
 use crate::{balancer, rows};
 
 #[derive(Subcommand, Debug)]
@@ -221,8 +223,38 @@ async fn health(context: &Context, args: HealthArgs) -> Result<Report, Failure> 
     if let Some(cluster) = &mut cluster {
         cluster.risks.retain(|risk| !elections::is_resolved(risk, &latest));
     }
-    found.splice(..0, metadata_findings(&latest, controller));
+    let refusing = Box::pin(min_isr_findings(&client, &latest)).await;
+    found.splice(..0, metadata_findings(&latest, controller).into_iter().chain(refusing));
     Ok(health_report::build(found, cluster.as_ref(), args, context.style))
+}
+
+/// A finding for each topic with partitions that refuse `acks=all` writes.
+async fn min_isr_findings(client: &Client, view: &ClusterView) -> Vec<Finding> {
+    let mut partitions: Vec<(&str, &ottla_client::metadata::PartitionView)> = Vec::new();
+    for topic in &view.topics {
+        partitions.extend(topic.partitions.iter().map(|one| (topic.name.as_str(), one)));
+    }
+    let min_isr = MinIsr::fetch(client, &partitions).await;
+    partitions.retain(|(topic, one)| min_isr.of(topic).is_some_and(|min| one.in_sync.len() < min));
+    let suspects = partitions.into_iter().map(|(_, one)| one).collect();
+    let adding = AddingReplicas::fetch(client, suspects).await;
+    let mut found = Vec::new();
+    for topic in &view.topics {
+        let Some(minimum) = min_isr.of(&topic.name) else { continue };
+        let under = topic
+            .partitions
+            .iter()
+            .filter(|one| min_isr.is_under(&topic.name, one, &adding) == Some(true));
+        let list = format_ranges(&under.map(|one| one.index).collect::<Vec<_>>());
+        if !list.is_empty() {
+            let text = format!(
+                "partitions {list} are under min.insync.replicas={minimum}: acks=all writes are \
+                 refused until enough replicas are in sync, or the setting is lowered"
+            );
+            found.push(Finding::error(format!("topic {}", topic.name), text));
+        }
+    }
+    found
 }
 
 /// Findings about the metadata voters. A silent or lagging voter reduces fault tolerance, even if it holds no

@@ -5,6 +5,7 @@
 
 pub(crate) mod copying;
 mod dirs;
+pub(crate) mod min_isr;
 pub(crate) mod plan;
 mod propagation;
 mod rebalance;
@@ -26,6 +27,7 @@ use crate::output::{CellKind, Column, Format, Report};
 use crate::select::PartitionSelector;
 use crate::{balancer, rows, select, units};
 use copying::AddingReplicas;
+use min_isr::MinIsr;
 use plan::{PartitionSizes, Reassignment};
 
 #[derive(Subcommand, Debug)]
@@ -163,6 +165,8 @@ struct Item {
     state: String,
     /// The new replicas of a reassignment that are not in sync yet; `None` if that is unknown.
     copying_to: Option<String>,
+    /// Whether the leader refuses `acks=all` writes; `None` if there is none, or that is unknown.
+    under_min_isr: Option<bool>,
 }
 
 #[derive(Serialize, Debug)]
@@ -283,11 +287,14 @@ async fn list(context: &Context, args: &ListArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
     let (found, failures) = select_partitions(&client, &args.topics).await?;
     let adding = AddingReplicas::fetch(&client, found.iter().map(|(_, info)| info).collect()).await;
+    let named: Vec<_> = found.iter().map(|((topic, _), info)| (topic.as_str(), info)).collect();
+    let min_isr = MinIsr::fetch(&client, &named).await;
     let mut items: Vec<Item> = found
         .into_iter()
         .filter(|(_, info)| args.broker.is_none_or(|id| info.replicas.contains(&id)))
         .map(|((topic, partition), info)| Item {
             copying_to: adding.copying_to(&topic, &info).map(|ids| join_ids(&ids)),
+            under_min_isr: min_isr.is_under(&topic, &info, &adding),
             topic,
             partition,
             leader: (info.leader >= 0).then_some(info.leader),
@@ -303,6 +310,9 @@ async fn list(context: &Context, args: &ListArgs) -> Result<Report, Failure> {
         for item in &mut items {
             if let Some(ids) = item.copying_to.as_ref().filter(|ids| !ids.is_empty()) {
                 item.state = format!("{} (moving to {ids})", item.state);
+            }
+            if item.under_min_isr == Some(true) {
+                item.state.push_str(" (under min.insync.replicas: acks=all writes are refused)");
             }
         }
     }

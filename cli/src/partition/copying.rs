@@ -24,6 +24,13 @@ impl AddingReplicas {
         Self(Some(moves.into_iter().map(|one| (one.partition, one.adding)).collect()))
     }
 
+    /// The number of a partition's replicas, without those that are known to be added.
+    pub(crate) fn replication_factor(&self, topic: &str, partition: &PartitionView) -> usize {
+        let key = (topic.to_owned(), partition.index);
+        let adding = self.0.as_ref().and_then(|moves| moves.get(&key));
+        partition.replicas.iter().filter(|id| adding.is_none_or(|ids| !ids.contains(*id))).count()
+    }
+
     /// The brokers to which a partition is still being copied; `None` if that is unknown.
     pub(crate) fn copying_to(&self, topic: &str, partition: &PartitionView) -> Option<Vec<i32>> {
         if !partition.under_replicated() {

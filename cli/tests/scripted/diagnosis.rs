@@ -1,9 +1,12 @@
 //! Tests of how commands cope with frozen or misconfigured brokers, and what they say about them.
 
+use kafka_protocol::messages::describe_configs_response::{
+    DescribeConfigsResourceResult, DescribeConfigsResult,
+};
 use kafka_protocol::messages::*;
 
-use super::default_handlers::metadata;
-use super::mock::{MockCluster, Reply};
+use super::default_handlers::{metadata, string};
+use super::mock::{MockCluster, ReceivedRequest, Reply};
 use super::{run, start};
 
 /// Longer than the mock waits for anything, so a command that sits out a timeout fails its test.
@@ -60,4 +63,39 @@ fn doctor_does_not_blame_settings_that_work_with_another_broker() {
     let (code, _, err) = run(&mock, &format!("doctor -b {address},{} {timeout}", mock.address(1)));
     assert_eq!((code, err.matches("its process is frozen").count()), (3, 1), "{err}");
     assert!(!err.contains("security.protocol") && !err.contains("advertised.listeners"), "{err}");
+}
+
+/// Responds to DescribeConfigs with one config.
+fn config_reply(received: &ReceivedRequest, name: &str, value: &str) -> Option<Reply> {
+    received.is::<DescribeConfigsRequest>().then(|| {
+        let request: DescribeConfigsRequest = received.decode();
+        let config = DescribeConfigsResourceResult::default()
+            .with_name(string(name))
+            .with_value(Some(string(value)));
+        let result = DescribeConfigsResult::default()
+            .with_resource_name(request.resources[0].resource_name.clone())
+            .with_configs(vec![config]);
+        let response = DescribeConfigsResponse::default().with_results(vec![result]);
+        received.respond::<DescribeConfigsRequest>(&response)
+    })
+}
+
+#[test]
+fn a_partition_under_its_minimum_isr_is_said_to_refuse_writes() {
+    for (minimum, in_sync, expected) in [("3", 2, true), ("2", 2, false), ("4", 3, false)] {
+        let mock = MockCluster::start(3, move |state, received| {
+            if !received.is::<MetadataRequest>() {
+                return config_reply(received, "min.insync.replicas", minimum);
+            }
+            let mut response = metadata(state);
+            let partition = &mut response.topics[0].partitions[0];
+            partition.replica_nodes = (1..=3).map(BrokerId).collect();
+            partition.isr_nodes = (1..=in_sync).map(BrokerId).collect();
+            Some(received.respond::<MetadataRequest>(&response))
+        });
+        for line in ["cluster health", "partition list"] {
+            let (_, out, err) = run(&mock, line);
+            assert_eq!(out.contains("acks=all writes are refused"), expected, "{line}: {out}{err}");
+        }
+    }
 }
