@@ -95,17 +95,32 @@ impl Context {
 
     /// Asks for confirmation before `plan` is executed. `prompt` names the action, such as "Delete 2 topics".
     pub(crate) fn confirm(&self, plan: Report, args: ConfirmArgs, prompt: &str) -> Confirmation {
+        self.confirm_with_undo(plan, args, prompt, None)
+    }
+
+    /// Like [`Self::confirm`]. `undo` is the command that reverses the action, if there is one.
+    pub(crate) fn confirm_with_undo(
+        &self,
+        plan: Report,
+        args: ConfirmArgs,
+        prompt: &str,
+        undo: Option<&str>,
+    ) -> Confirmation {
         if args.dry_run {
             return Confirmation::Stop(Box::new(Report { dry_run: true, ..plan }));
         }
         if args.yes {
             return Confirmation::Proceed;
         }
+        let effect = match undo {
+            Some(command) => format!("can be undone with `{command}`"),
+            None => "cannot be undone".to_owned(),
+        };
         let interactive = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
         if !interactive {
             let failure = Failure::new(
                 "CONSENT_NEEDED",
-                format!("{prompt}: this cannot be undone, and there is no terminal to confirm it"),
+                format!("{prompt}: this {effect}, and there is no terminal to confirm it"),
                 Exit::Usage,
             );
             let failure = failure.fix("confirm with --yes, or preview with --dry-run");
@@ -116,7 +131,7 @@ impl Context {
         let notes: String =
             plan.notes.iter().map(|note| output::escape_multiline(note) + "\n").collect();
         let prompt = output::escape_line(prompt);
-        write!(err, "{table}{notes}{prompt}? This cannot be undone. [y/N] ").ok();
+        write!(err, "{table}{notes}{prompt}? This {effect}. [y/N] ").ok();
         err.flush().ok();
         // Unlock stderr, because the Ctrl-C handler writes to it.
         drop(err);

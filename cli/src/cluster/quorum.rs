@@ -219,7 +219,8 @@ async fn remove(
     let voters = quorum.partition.current_voters.iter();
     let remaining: Vec<&ReplicaState> =
         voters.filter(|voter| voter.replica_id.0 != args.node).collect();
-    let plan = || change_report("cluster quorum remove", "observer", state);
+    let role = if quorum.partition.leader_id.0 == args.node { "leader" } else { "voter" };
+    let plan = || change_report("cluster quorum remove", role, state);
     if !quorum.has_majority(&remaining) {
         let message = format!(
             "no majority of the {} remaining voters is caught up, so metadata changes could not \
@@ -232,13 +233,16 @@ async fn remove(
     }
     let prompt =
         format!("Remove node {} from the voters, which leaves {}", args.node, remaining.len());
-    match context.confirm(plan(), args.danger, &prompt) {
+    let undo = format!("ottla cluster quorum add {}", args.node);
+    let preview = plan().note(format!("{target} would lose its vote and become an observer"));
+    match context.confirm_with_undo(preview, args.danger, &prompt, Some(&undo)) {
         Confirmation::Stop(report) => return Ok(*report),
         Confirmation::Proceed => {}
     }
     let (code, error_message) = replicas::remove_voter(client, voter(state)).await?;
     if code.is_none() {
-        return Ok(plan().note(format!("node {} is no longer a voter", args.node)));
+        let report = change_report("cluster quorum remove", "observer", state);
+        return Ok(report.note(format!("node {} is no longer a voter", args.node)));
     }
     Ok(plan().with_errors(vec![Failure::rejected(target, code, error_message.as_deref())]))
 }

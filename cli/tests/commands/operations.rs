@@ -287,3 +287,11 @@ fn a_pattern_deletes_internal_topics_only_if_it_starts_like_them() {
         assert_eq!(plan.contains("__consumer_offsets"), is_deleted, "{names}: {plan}");
     }
 }
+
+#[test]
+fn the_removal_of_a_voter_shows_its_current_role_and_how_to_undo_it() {
+    let cluster = three_brokers().start_blocking().unwrap();
+    let asked = run_until(&cluster, "cluster quorum remove 3", |output| output.code == 2);
+    assert!(asked.out.contains("voter") || asked.out.contains("leader"), "{}", asked.out);
+    assert!(asked.err.contains("can be undone with `ottla cluster quorum add 3`"), "{}", asked.err);
+}
