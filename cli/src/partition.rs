@@ -9,6 +9,7 @@ pub(crate) mod min_isr;
 pub(crate) mod plan;
 mod propagation;
 mod rebalance;
+mod unclean_preview;
 mod unpin;
 
 use clap::{Args, Subcommand};
@@ -343,6 +344,15 @@ fn collect_failures(results: Vec<PartitionOutcome>) -> Vec<Failure> {
         .collect()
 }
 
+/// Adds the failures, and a note that says `action` and for how many partitions it succeeded.
+fn with_outcomes(mut report: Report, action: &str, results: Vec<PartitionOutcome>) -> Report {
+    let done = results.iter().filter(|result| result.code.is_none()).count();
+    if done > 0 {
+        report = report.note(format!("{action} {}", units::count(done, "partition")));
+    }
+    report.with_errors(collect_failures(results))
+}
+
 /// Starts the reassignments of a plan, optionally waits for them, and returns the failures.
 pub(crate) async fn execute_plan(
     client: &Client,
@@ -477,7 +487,7 @@ async fn rebalance(context: &Context, args: &RebalanceArgs) -> Result<Report, Fa
 
 async fn elect(context: &Context, args: &ElectArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
-    let (found, mut failures) = select_partitions(&client, &args.topics).await?;
+    let (found, failures) = select_partitions(&client, &args.topics).await?;
     let cluster = balancer::report(&client).await.ok().flatten().unwrap_or_default();
     let drained = balancer::in_maintenance(&cluster);
     for id in &drained {
@@ -508,8 +518,11 @@ async fn elect(context: &Context, args: &ElectArgs) -> Result<Report, Failure> {
     results.retain(|result| result.code != ErrorCode::ElectionNotNeeded);
     let done = results.iter().filter(|result| result.code.is_none());
     let done = partition_rows(done.map(|result| &result.partition));
-    failures.extend(collect_failures(results));
-    Ok(Report::table("partition elect", ELECT_COLUMNS, done).with_errors(failures))
+    let mut report = Report::table("partition elect", ELECT_COLUMNS, done);
+    if results.is_empty() {
+        report = report.note("preferred replicas lead already; nothing to do");
+    }
+    Ok(with_outcomes(report.with_errors(failures), "elected the preferred leader of", results))
 }
 
 fn partition_rows<'a>(partitions: impl Iterator<Item = &'a Partition>) -> Vec<serde_json::Value> {
@@ -528,7 +541,7 @@ async fn elect_unclean(context: &Context, args: &ElectArgs) -> Result<Report, Fa
     {
         return Err(lost.into());
     }
-    let (found, mut failures) = select_partitions(&client, &args.topics).await?;
+    let (found, failures) = select_partitions(&client, &args.topics).await?;
     let (wanted, states): (Vec<Partition>, Vec<PartitionView>) =
         found.into_iter().filter(|(_, state)| state.leader < 0 || state.lacks_majority()).unzip();
     let row = |(topic, partition): &Partition, lost: &str| serde_json::json!({ "topic": topic, "partition": partition, "lost": lost });
@@ -538,16 +551,13 @@ async fn elect_unclean(context: &Context, args: &ElectArgs) -> Result<Report, Fa
         let note = "every partition has a leader; nothing to do";
         return Ok(if empty.errors.is_empty() { empty.note(note) } else { empty });
     }
-    let view = client.metadata(None).await?;
-    let losses = states.iter().map(|state| {
-        let mut running = view.brokers.iter().map(|broker| broker.id);
-        if running.any(|id| state.replicas.contains(&id) && !state.offline.contains(&id)) {
-            "whatever the replica that is left lacks"
-        } else {
-            "no replica runs; start one first"
-        }
-    });
-    let plan = wanted.iter().zip(losses).map(|(partition, lost)| row(partition, lost)).collect();
+    // With --yes the plan is not shown.
+    let losses = if args.danger.yes && !args.danger.dry_run {
+        Vec::new()
+    } else {
+        Box::pin(unclean_preview::losses(&client, &wanted, &states)).await?
+    };
+    let plan = wanted.iter().zip(losses).map(|(partition, lost)| row(partition, &lost)).collect();
     let count = units::count(wanted.len(), "partition");
     let prompt = format!("Run an unclean election for {count} and accept the data loss");
     if let Confirmation::Stop(report) = context.confirm(report(plan), args.danger, &prompt) {
@@ -557,8 +567,7 @@ async fn elect_unclean(context: &Context, args: &ElectArgs) -> Result<Report, Fa
     let done = results.iter().filter(|result| result.code.is_none());
     let message = |result: &PartitionOutcome| result.message.clone().unwrap_or_default();
     let done = done.map(|result| row(&result.partition, &message(result))).collect();
-    failures.extend(collect_failures(results));
-    Ok(report(done).with_errors(failures))
+    Ok(with_outcomes(report(done).with_errors(failures), "elected a new leader for", results))
 }
 
 async fn moves_report(
@@ -602,6 +611,6 @@ async fn cancel(context: &Context, args: &CancelArgs) -> Result<Report, Failure>
     }
     let wanted: Vec<(Partition, Option<Vec<i32>>)> =
         moves.iter().map(|ongoing| (ongoing.partition.clone(), None)).collect();
-    let failures = collect_failures(replicas::reassign(&client, &wanted).await?);
-    Ok(report.with_errors(failures))
+    let results = replicas::reassign(&client, &wanted).await?;
+    Ok(with_outcomes(report, "cancelled the reassignment of", results))
 }

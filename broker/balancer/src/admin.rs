@@ -9,6 +9,7 @@ use std::sync::Arc;
 use ottla_balancer::admin::{Rebalance, Request, Response};
 use ottla_balancer::{Action, BrokerId, BrokerState, Plan, Step, name_leaderless};
 use ottla_broker_cluster::groups::{preferred_transfer, request_transfers};
+use ottla_broker_cluster::unclean_election::{self, PartitionRef};
 use ottla_coordinator::metadata::{
     AdminState, ControllerError, PartitionImage, SetAdminState, UnpinPartitions,
 };
@@ -232,8 +233,29 @@ impl Balancer {
                 let command = UnpinPartitions { topic, partitions };
                 Ok(Response::Unpinned { partitions: self.parts.metadata.submit(command).await?? })
             }
+            Request::PreviewUncleanElection { partitions } => {
+                self.preview_unclean_election(&partitions, &visible).await
+            }
             Request::Unknown => Err(Failure::Unsupported),
         }
+    }
+
+    async fn preview_unclean_election(
+        &self,
+        partitions: &[(String, i32)],
+        visible: &VisibleTopics,
+    ) -> Result<Response, Failure> {
+        let cluster = self.parts.cluster.as_deref().ok_or(Failure::Unsupported)?;
+        let image = self.parts.metadata.image();
+        let mut keys: Vec<Option<PartitionRef>> = Vec::new();
+        for (name, index) in partitions {
+            let topic = image.topic(name).filter(|_| visible.contains(name));
+            keys.push(topic.map(|topic| (topic.id.as_u128(), *index)));
+        }
+        let known: Vec<PartitionRef> = keys.iter().flatten().copied().collect();
+        let mut found = unclean_election::preview(cluster, &image, &known).await;
+        let previews = keys.into_iter().map(|key| found.remove(&key?)).collect();
+        Ok(Response::UncleanElection { previews })
     }
 
     async fn set_state(&self, ids: &[BrokerId], state: AdminState) -> Result<(), Failure> {

@@ -187,6 +187,41 @@ pub async fn elect(
     join_all(partitions.iter().copied().map(one)).await.into_iter().collect()
 }
 
+/// Describes what [`elect`] would do with each of these partitions now. It changes nothing.
+pub async fn preview(
+    cluster: &Cluster,
+    image: &MetadataImage,
+    partitions: &[PartitionRef],
+) -> BTreeMap<PartitionRef, String> {
+    let mut states = Vec::new();
+    let mut nodes: BTreeSet<NodeId> = BTreeSet::new();
+    for key in partitions {
+        let id = group_of(*key);
+        let state = image.topic_by_id(id.topic).and_then(|topic| topic.partition(id.partition));
+        if let Some(state) = state.filter(|state| state.replicas.len() > 1) {
+            nodes.extend(state.replicas.iter().copied());
+            states.push((*key, state));
+        }
+    }
+    let reports = query_nodes(cluster, image, partitions, &nodes).await;
+    let is_unfenced = |node: &NodeId| image.broker(*node).is_some_and(|broker| !broker.fenced);
+    let mut previews = BTreeMap::new();
+    for (key, state) in states {
+        let text = match choose(key, state, &reports, is_unfenced) {
+            Ok(Choice { leader, log_end, is_complete, .. }) => {
+                let lost = if is_complete { "nothing" } else { "any later records" };
+                format!(
+                    "broker {leader} would lead with the records before offset {log_end}; \
+                     {lost} would be lost"
+                )
+            }
+            Err(rejection) => format!("the election would be refused: {rejection}"),
+        };
+        previews.insert(key, text);
+    }
+    previews
+}
+
 type Reports = BTreeMap<NodeId, Vec<NodeReport>>;
 
 async fn query_nodes(
@@ -217,6 +252,7 @@ async fn query_nodes(
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Choice {
     leader: NodeId,
+    log_end: i64,
     /// The latest leader epoch that any node has seen.
     epoch: i32,
     /// Every majority includes an available replica, so the chosen one has all committed records.
@@ -285,6 +321,7 @@ fn choose(
     let is_complete = best.voters.len() - voting < needed && committed <= best.log_end;
     Ok(Choice {
         leader: *leader,
+        log_end: best.log_end,
         epoch,
         is_complete,
         message: loss_message(*leader, best, committed, &absent),

@@ -295,3 +295,18 @@ fn the_removal_of_a_voter_shows_its_current_role_and_how_to_undo_it() {
     assert!(asked.out.contains("voter") || asked.out.contains("leader"), "{}", asked.out);
     assert!(asked.err.contains("can be undone with `ottla cluster quorum add 3`"), "{}", asked.err);
 }
+
+#[test]
+fn an_unclean_election_is_previewed_with_its_leader_and_offset() {
+    let mut cluster = three_brokers().start_blocking().unwrap();
+    await_success(&cluster, "topic create t:1:2");
+    await_success(&cluster, "partition move t --to 1,3 --wait");
+    cluster.produce("t", 0, &[(b"k", b"v")]).unwrap();
+    cluster.kill(3);
+    run_until(&cluster, "partition elect t --unclean --dry-run", |output| {
+        output.out.contains("broker 1 would lead with the records before offset 1;")
+    });
+    run_until(&cluster, "partition elect t --unclean --yes", |output| {
+        output.err.contains("elected a new leader for 1 partition")
+    });
+}

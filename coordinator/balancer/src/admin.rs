@@ -49,6 +49,10 @@ pub enum Request {
         topic: Option<String>,
         partitions: Vec<i32>,
     },
+    /// Asks what an unclean election of these partitions, by topic and index, would do.
+    PreviewUncleanElection {
+        partitions: Vec<(String, i32)>,
+    },
     /// A request of a later release.
     #[serde(other)]
     Unknown,
@@ -60,7 +64,11 @@ impl Request {
     pub const fn is_read_only(&self) -> bool {
         matches!(
             self,
-            Self::Report | Self::MayStop { .. } | Self::Preview(_) | Self::PreviewRemoval { .. }
+            Self::Report
+                | Self::MayStop { .. }
+                | Self::Preview(_)
+                | Self::PreviewRemoval { .. }
+                | Self::PreviewUncleanElection { .. }
         )
     }
 }
@@ -99,6 +107,10 @@ pub enum Response {
     },
     Unpinned {
         partitions: usize,
+    },
+    /// The new leader and the loss of each requested partition, in order; `None` where they are unknown.
+    UncleanElection {
+        previews: Vec<Option<String>>,
     },
     /// A Kafka error code, and a message with the cause and the fix.
     Refused {
