@@ -5,6 +5,7 @@
 //! and the brokers' test object in their object store.
 //! Invariant: a step that cannot run because an earlier one failed is not reported as failed.
 
+mod config_drift;
 mod connectivity;
 mod controllers;
 mod handshake;

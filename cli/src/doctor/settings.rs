@@ -2,12 +2,13 @@
 //!
 //! This module fetches the configs, and `ottla_config::ignored` classifies them. It skips Apache Kafka, where
 //! they do have an effect, and resources that the client may not describe.
+//! It also passes the brokers' configs to `config_drift`, on any cluster.
 
 use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::protocol::StrBytes;
 use ottla_client::Client;
-use ottla_client::configs::{self, Resource};
+use ottla_client::configs::{self, ConfigEntry, Resource};
 use ottla_client::metadata::ClusterView;
 use ottla_config::catalog::{self, OTTLA_PREFIX};
 use ottla_config::describe::ConfigSource;
@@ -15,19 +16,22 @@ use ottla_config::ignored;
 use ottla_config::key::Scope;
 use ottla_config::layers::Values;
 
-use super::{Outcome, Step, StepTimer};
+use super::{Outcome, Step, StepTimer, config_drift};
 
 /// Keeps each DescribeConfigs request small.
 const TOPICS_PER_REQUEST: usize = 1_000;
 
 pub(super) async fn check(client: &Client, view: &ClusterView) -> Vec<Step> {
-    let broker_steps = view.brokers.iter().map(|broker| check_broker(client, broker.id));
+    let described = view.brokers.iter().map(|broker| describe_broker(client, broker.id));
+    let described: Vec<(i32, Vec<ConfigEntry>)> =
+        futures_util::future::join_all(described).await.into_iter().flatten().collect();
+    let mut steps = config_drift::check(&described);
     let broker_steps: Vec<Vec<Step>> =
-        futures_util::future::join_all(broker_steps).await.into_iter().flatten().collect();
+        described.into_iter().filter_map(|(id, entries)| check_broker(id, entries)).collect();
     if broker_steps.is_empty() {
-        return Vec::new();
+        return steps;
     }
-    let mut steps = broker_steps.concat();
+    steps.extend(broker_steps.concat());
     let topics: Vec<String> = view.topics.iter().map(|topic| topic.name.clone()).collect();
     for names in topics.chunks(TOPICS_PER_REQUEST) {
         steps.extend(check_topics(client, names).await);
@@ -35,12 +39,18 @@ pub(super) async fn check(client: &Client, view: &ClusterView) -> Vec<Step> {
     steps
 }
 
-/// `None` if the broker does not respond in time or is not Ottla.
-async fn check_broker(client: &Client, id: i32) -> Option<Vec<Step>> {
+/// `None` if the broker does not respond in time.
+async fn describe_broker(client: &Client, id: i32) -> Option<(i32, Vec<ConfigEntry>)> {
     let resource = Resource::Broker(Some(id));
     let describing = configs::describe(client, &resource);
     let entries =
         tokio::time::timeout(client.options().connect_timeout, describing).await.ok()?.ok()?;
+    Some((id, entries))
+}
+
+/// `None` if the broker is not Ottla.
+fn check_broker(id: i32, entries: Vec<ConfigEntry>) -> Option<Vec<Step>> {
+    let resource = Resource::Broker(Some(id));
     entries.iter().find(|entry| entry.name.starts_with(OTTLA_PREFIX))?;
     let dynamic = entries.iter().filter(|entry| entry.source.starts_with("DYNAMIC_"));
     let dynamic: Vec<String> = dynamic.map(|entry| entry.name.clone()).collect();

@@ -99,3 +99,15 @@ fn a_partition_under_its_minimum_isr_is_said_to_refuse_writes() {
         }
     }
 }
+
+#[test]
+fn doctor_warns_of_configs_that_should_agree_and_does_not_fail() {
+    for (key, expected) in [("message.max.bytes", true), ("num.io.threads", false)] {
+        let mock = MockCluster::start(3, move |_, received| {
+            config_reply(received, key, if received.broker == 3 { "9" } else { "8" })
+        });
+        let (code, out, err) = run(&mock, "doctor");
+        let warns = out.contains("differs: 8 on brokers 1, 2; 9 on broker 3");
+        assert_eq!((code, warns), (0, expected), "{out}{err}");
+    }
+}
