@@ -17,8 +17,14 @@ use crate::user::random_bytes;
 pub(super) const COLUMNS: &[Column] =
     &[Column::text("FILE", "file"), Column::text("STATE", "state")];
 
-const HEADER: &str =
-    "# Brokers know each other by these secrets: they say the first and take each.\n";
+const HEADER: &str = "# Ottla cluster secrets, one per line. A broker authenticates with the first \
+                      one, and accepts any of them from other brokers.\n";
+
+const ROTATION_STEPS: &str = "the new secret is the last line. To finish the rotation, do a \
+    rolling restart after each step:\n  \
+    1. copy this file to every node\n  \
+    2. move the new line to the top, on every node\n  \
+    3. delete the old line, on every node";
 
 #[derive(Args, Debug)]
 pub(crate) struct SecretArgs {
@@ -51,6 +57,9 @@ pub(super) fn run(args: &SecretArgs) -> Result<Report, Failure> {
     let (name, setting) = (path.display().to_string(), absolute.display());
     let report =
         Report::table("cluster secret", COLUMNS, vec![json!({"file": name, "state": state})]);
+    if state == "added" {
+        return Ok(report.note(ROTATION_STEPS));
+    }
     Ok(report.note(format!(
         "give every broker a copy, and this line in its settings:\n  ottla.cluster.secret.file={setting}"
     )))
@@ -71,7 +80,7 @@ mod tests {
         let first = read();
         assert!(run(&args(false)).is_err(), "brokers may be using it");
         assert_eq!(read(), first);
-        run(&args(true)).unwrap();
+        assert_eq!(run(&args(true)).unwrap().notes, [ROTATION_STEPS]);
         assert!(read().starts_with(&first) && read().lines().count() == 3);
         let mode = std::fs::metadata(directory.path().join("secret")).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
