@@ -64,6 +64,19 @@ def resets(page: Page) -> None:
     assert f.committed(node, "new-app") == [0, 0, 0]
 
 
+@scenario("consumer-groups")
+def static_member(page: Page) -> None:
+    node = f.single(page)
+    f.create_orders(node)
+    member = node.spawn("kafka-console-consumer --bootstrap-server localhost:9092 --topic orders --group app --from-beginning "
+                        "--command-property group.instance.id=worker-1 --command-property session.timeout.ms=600000")
+    member.runs_until(lambda: bool(member.stdout))
+    member.stop()
+    assert node.column("group list", "members") == [1]
+    page.inline("remove-members")
+    eventually(lambda: node.column("group list", "members"), [0])
+
+
 @scenario("work-queues")
 def share_group(page: Page) -> None:
     node = f.single(page)
