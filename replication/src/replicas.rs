@@ -428,7 +428,16 @@ impl Replicas {
             ..OpenContext::new(now, Arc::clone(&self.resources))
         };
         match PartitionLog::open(Arc::clone(&self.fs), path, new.settings.clone(), &context) {
-            Ok((log, report)) => {
+            Ok((mut log, report)) => {
+                // A Raft replica decides this when its group starts.
+                if new.replication != ReplicationMode::Raft {
+                    if let Some(missing) = log.missing_segments() {
+                        tracing::error!(partition = %new.name, from = %missing.start, to = %missing.end,
+                            "segment files are missing; continuing without their records, because \
+                             there is no other replica");
+                    }
+                    log.accept_missing_segments()?;
+                }
                 if let Some(damage) = &report.damage {
                     tracing::error!(partition = %new.name, %damage, "log is damaged");
                 } else if report.torn.is_some() {

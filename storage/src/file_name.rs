@@ -80,6 +80,22 @@ pub const REMOTE_STATE_FILE: &str = "remote-mark";
 pub const SNAPSHOT_MARKER_FILE: &str = "shipped-log";
 /// Holds the replica's state for a log that moved to another log directory.
 pub const MOVED_REPLICA: &str = "moved-replica";
+/// An operator creates this file to let a replica start although segment files are missing.
+pub const ACCEPT_DATA_LOSS: &str = "accept-data-loss";
+const START_MARKER_PREFIX: &str = "segments-from-";
+
+/// The name of the empty file which states that every segment from `start` on exists.
+#[must_use]
+pub fn start_marker_name(start: Offset) -> String {
+    format!("{START_MARKER_PREFIX}{}", start.get())
+}
+
+/// Parses a name from [`start_marker_name`].
+#[must_use]
+pub fn parse_start_marker_name(name: &str) -> Option<Offset> {
+    let start = Offset(name.strip_prefix(START_MARKER_PREFIX)?.parse().ok()?);
+    (start_marker_name(start) == name).then_some(start)
+}
 
 /// The name of the file that keeps the bytes which recovery truncated at `end`. `attempt` makes the name
 /// unique.

@@ -40,6 +40,7 @@ mod close;
 mod compact;
 mod durability;
 mod lookup;
+mod missing_segments;
 mod open;
 mod open_context;
 mod orphans;
@@ -222,6 +223,7 @@ pub struct PartitionLog {
     tail: TailCache,
     durability: Durability,
     seals: SealFile,
+    segment_check: missing_segments::SegmentCheck,
     pending_deletes: Vec<PendingDelete>,
     /// How many times this process has truncated the log.
     truncations: u64,

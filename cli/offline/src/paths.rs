@@ -12,8 +12,9 @@ use ottla_protocol::model::{Offset, TopicPartition};
 use super::{Finding, FindingKind, OfflineError};
 use ottla_storage::checkpoint::{CLEAN_SHUTDOWN_FILE, CheckpointKind, META_PROPERTIES_FILE};
 use ottla_storage::file_name::{
-    FileKind, FileStage, LEADER_EPOCH_CHECKPOINT, MOVED_REPLICA, PARTITION_METADATA, SEGMENT_SEALS,
-    SNAPSHOT_MARKER_FILE, SegmentFileName, parse_aside_file_name,
+    ACCEPT_DATA_LOSS, FileKind, FileStage, LEADER_EPOCH_CHECKPOINT, MOVED_REPLICA,
+    PARTITION_METADATA, REMOTE_STATE_FILE, SEGMENT_SEALS, SNAPSHOT_MARKER_FILE, SegmentFileName,
+    parse_aside_file_name, parse_start_marker_name,
 };
 use ottla_storage::fs::{DirEntry, EntryKind, FileSystem, OpenMode};
 use ottla_storage::log_dir::{PartitionDirName, is_directory_file};
@@ -138,6 +139,8 @@ pub struct PartitionFiles {
     pub segments: BTreeMap<Offset, BTreeMap<FileKind, u64>>,
     /// Files that describe the whole log: leader epochs, partition metadata and segment seals.
     pub metadata_files: Vec<(PathBuf, PathKind)>,
+    /// The offset from which on every segment should exist, if the log records one.
+    pub start_marker: Option<Offset>,
     /// Findings for files that are being created or deleted, truncated data and unknown files.
     pub others: Vec<Finding>,
 }
@@ -150,6 +153,10 @@ impl PartitionFiles {
     pub fn list(fs: &dyn FileSystem, dir: &Path) -> Result<Self, OfflineError> {
         let mut files = Self { dir: dir.to_owned(), ..Self::default() };
         for entry in fs.list(dir).map_err(OfflineError::io(dir))? {
+            if let Some(start) = parse_start_marker_name(&entry.name) {
+                files.start_marker = files.start_marker.max(Some(start));
+                continue;
+            }
             let path = dir.join(&entry.name);
             let kind = match classify_file(&entry.name) {
                 Some(PathKind::SegmentFile(name)) if name.stage == FileStage::Live => {
@@ -168,7 +175,8 @@ impl PartitionFiles {
                 _ => match &*entry.name {
                     // Expected files, including the votes and snapshots that Kafka's quorum keeps next to its
                     // log.
-                    QUORUM_STATE | SNAPSHOT_MARKER_FILE | MOVED_REPLICA => continue,
+                    QUORUM_STATE | SNAPSHOT_MARKER_FILE | MOVED_REPLICA | REMOTE_STATE_FILE
+                    | ACCEPT_DATA_LOSS => continue,
                     name if name.ends_with(QUORUM_SNAPSHOT) => continue,
                     name if name.ends_with(".tmp") => FindingKind::LeftOver,
                     _ => FindingKind::UnknownFile,

@@ -4,7 +4,7 @@
 //! The checks are:
 //!
 //! - Every batch has a valid position, CRC, offsets and records, and leader epochs never decrease.
-//! - Segments are contiguous and reach the recovery point.
+//! - Segments begin at the log start, are contiguous and reach the recovery point.
 //! - Every offset index entry points to its batch, and no timestamp exceeds its time index entry.
 //! - Every aborted transaction has a marker, and an index entry while any of its records remain.
 //! - Snapshots, leader epochs, the topic id, seals and checkpoints can be decoded.
@@ -63,14 +63,17 @@ pub fn verify(
     let root = std::path::absolute(path).map_err(OfflineError::io(path))?;
     let root = if path_kind == PathKind::Partition { parent_dir(&root) } else { &root };
     // A corrupt checkpoint is reported when that file itself is checked.
-    let points = read_offsets(fs, root, CheckpointKind::RecoveryPoint).unwrap_or_default();
-    let by_dir = points.into_iter().map(|(name, at)| (root.join(name.to_string()), at));
+    let by_dir = |kind| {
+        let offsets = read_offsets(fs, root, kind).unwrap_or_default();
+        offsets.into_iter().map(|(name, at)| (root.join(name.to_string()), at)).collect()
+    };
     let mut verifier = Verifier {
         fs,
         progress,
         report: VerifyReport::default(),
         open_txns: BTreeSet::new(),
-        recovery_points: by_dir.collect(),
+        recovery_points: by_dir(CheckpointKind::RecoveryPoint),
+        log_starts: by_dir(CheckpointKind::LogStart),
         no_power_cut: is_same_boot(fs, root),
     };
     match path_kind {
@@ -100,6 +103,8 @@ struct Verifier<'a> {
     open_txns: BTreeSet<ProducerId>,
     /// The recovery points from the data directory's checkpoint, keyed by partition directory.
     recovery_points: BTreeMap<PathBuf, Offset>,
+    /// The checkpointed log start offsets, keyed in the same way.
+    log_starts: BTreeMap<PathBuf, Offset>,
     /// The machine has not rebooted since the broker ran, so even unsynced writes are present.
     no_power_cut: bool,
 }
@@ -142,6 +147,7 @@ impl Verifier<'_> {
         self.open_txns.clear();
         let mut files = PartitionFiles::list(self.fs, dir)?;
         let LogGuarantees { synced, gapless_to, compacted_to } = self.guarantees(&files);
+        self.check_first_segment(&files)?;
         self.report.findings.append(&mut files.others);
         for (path, path_kind) in &files.metadata_files {
             let result = self.check_metadata_file(path, *path_kind);
@@ -189,14 +195,30 @@ impl Verifier<'_> {
         Ok(())
     }
 
+    /// Reports segments that are missing before the first one.
+    fn check_first_segment(&mut self, files: &PartitionFiles) -> Result<(), OfflineError> {
+        let dir = std::path::absolute(&files.dir).unwrap_or_default();
+        let log_start = self.log_starts.get(&dir).copied().unwrap_or(Offset::ZERO);
+        let missing = |files: &PartitionFiles| {
+            let (from, (to, _)) = (files.start_marker?.max(log_start), files.logs().next()?);
+            (from < to && !is_swapping(files)).then_some((from, to))
+        };
+        // List again, because a running broker may have renamed files during the first listing.
+        if let Some((from, to)) = missing(files)
+            && missing(&PartitionFiles::list(self.fs, &files.dir)?) == Some((from, to))
+        {
+            let path = files.path(to, FileKind::Log);
+            self.add_finding(&path, FindingKind::SegmentsLost { from, to });
+        }
+        Ok(())
+    }
+
     fn guarantees(&self, files: &PartitionFiles) -> LogGuarantees {
         let file =
             files.metadata_files.iter().find(|(_, path_kind)| *path_kind == PathKind::SegmentSeals);
         let seals =
             file.map(|(path, _)| seal::parse(&read_small_file(self.fs, path).unwrap_or_default()));
         let dir = std::path::absolute(&files.dir).unwrap_or_default();
-        let mut others = files.others.iter().map(|other| other.path.to_string_lossy());
-        let is_swapping = others.any(|path| path.ends_with(".log.swap"));
         // A recovery point from before a deliberate truncation is too high.
         let cut = seals.as_ref().and_then(|seals| seals.truncated_at).unwrap_or(MAX_OFFSET);
         let synced = self.recovery_points.get(&dir).map(|synced| cut.min(*synced));
@@ -204,7 +226,7 @@ impl Verifier<'_> {
             synced: synced.unwrap_or(Offset::ZERO),
             gapless_to: synced.filter(|_| !self.no_power_cut).unwrap_or(MAX_OFFSET),
             compacted_to: seals
-                .filter(|_| !is_swapping)
+                .filter(|_| !is_swapping(files))
                 .map_or(MAX_OFFSET, |seals| seals.compacted.between),
         }
     }
@@ -380,6 +402,11 @@ fn classify_missing_log(
     let is_explained = names.any(|entry| SegmentFileName::parse(&entry.name).is_some_and(explains));
     let is_lost = max_len > 0 && base < gapless_to && !is_explained;
     Ok(Some(if is_lost { FindingKind::LogLost } else { FindingKind::Missing }))
+}
+
+/// Whether compaction is replacing segments, or was when the broker stopped.
+fn is_swapping(files: &PartitionFiles) -> bool {
+    files.others.iter().any(|other| other.path.to_string_lossy().ends_with(".log.swap"))
 }
 
 /// The properties of a batch that indexes refer to.

@@ -13,6 +13,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 use tokio::net::TcpSocket;
 
+mod missing_segments;
+
 const TIMEOUT: Duration = Duration::from_secs(90);
 const ALL: [usize; 3] = [0, 1, 2];
 

@@ -147,11 +147,10 @@ pub enum RecoverError {
     #[error("the log and the replica journal are inconsistent: {0}")]
     Inconsistent(String),
     #[error(
-        "segment files of {partition} are missing: its log starts at offset {start} instead of \
-         {purged}. If its other replicas are in sync, stop this broker and move the partition's \
-         folder out of the log directory"
+        "segment files of {partition} are missing between offsets {from} and {to}, so this replica \
+         stays offline; see \"Missing segment files\" in docs/disaster-recovery.md"
     )]
-    StartsLate { partition: TopicPartition, start: Offset, purged: Offset },
+    SegmentsMissing { partition: TopicPartition, from: Offset, to: Offset },
     #[error(transparent)]
     Partition(#[from] crate::partition::PartitionError),
     #[error(transparent)]

@@ -228,7 +228,8 @@ impl Replicas {
 
     pub(super) fn write_log_starts(&self, wanted: impl Fn(&Directory) -> bool) {
         self.checkpoint(CheckpointKind::LogStart, wanted, |hosted| {
-            let start = hosted.partition.watermarks().local_start;
+            let start = hosted.partition.inspect(|log, _| log.log_start_to_checkpoint());
+            let start = start.unwrap_or_else(|_| hosted.partition.watermarks().local_start);
             (start > Offset::ZERO).then_some(start)
         });
     }

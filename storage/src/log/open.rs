@@ -102,6 +102,7 @@ impl PartitionLog {
             tail: TailCache::new(Arc::clone(&ctx.resources.tail)),
             durability: Durability::new(Offset::ZERO),
             seals: seal_file,
+            segment_check: listing.segment_check,
             pending_deletes: Vec::new(),
             truncations: 0,
             tiered_range: ctx.tiered_range,
@@ -120,6 +121,7 @@ impl PartitionLog {
         }
         log.load_producers(ctx, &mut report)?;
         log.trim_epochs();
+        log.find_missing_segments(ctx)?;
         // An earlier process may have created or renamed files without syncing the directory.
         let renamed = !report.removed.is_empty() || !report.swapped.is_empty();
         if created || adopted || renamed || ctx.shutdown == Shutdown::Unclean {

@@ -10,19 +10,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_protocol::model::Offset;
 
 use super::PartitionLog;
+use super::missing_segments::SegmentCheck;
 use super::recovery::RecoveryReport;
 use crate::error::LogError;
-use crate::file_name::{FileKind, FileStage, SegmentFileName};
+use crate::file_name::{
+    ACCEPT_DATA_LOSS, FileKind, FileStage, SegmentFileName, parse_start_marker_name,
+};
 use crate::fs::{EntryKind, OpenMode};
 use crate::handles::PartitionDir;
 use crate::segment::scan::{BatchScan, ScanError};
 use crate::segment::{FileLengths, Segment};
 
-/// The directory's segments and producer snapshots.
+/// The directory's segments, producer snapshots and markers.
 #[derive(Debug, Default)]
 pub(super) struct Listing {
     pub(super) segments: BTreeMap<Offset, FileLengths>,
     pub(super) snapshots: BTreeSet<Offset>,
+    pub(super) segment_check: SegmentCheck,
 }
 
 /// Cleans up the directory and lists the remaining files.
@@ -30,7 +34,7 @@ pub(super) fn clean_up(
     dir: &PartitionDir,
     report: &mut RecoveryReport,
 ) -> Result<Listing, LogError> {
-    let mut files = list(dir)?;
+    let (mut files, segment_check) = list(dir)?;
     let cleaned = |file: &SegmentFileName| file.stage == FileStage::Cleaned;
     // If a group was still being cleaned, swaps at or after its base offset are also incomplete.
     let unfinished = files.keys().filter(|file| cleaned(file)).map(|file| file.base).min();
@@ -51,7 +55,7 @@ pub(super) fn clean_up(
         .copied()
         .collect();
     remove(dir, &mut files, &orphans, report)?;
-    Ok(listing(&files))
+    Ok(Listing { segment_check, ..listing(&files) })
 }
 
 impl PartitionLog {
@@ -80,17 +84,19 @@ impl PartitionLog {
 
 type Files = BTreeMap<SegmentFileName, u64>;
 
-fn list(dir: &PartitionDir) -> Result<Files, LogError> {
+fn list(dir: &PartitionDir) -> Result<(Files, SegmentCheck), LogError> {
     let exists = dir.fs.exists(&dir.root).map_err(LogError::io("find", &dir.root))?;
     if !exists {
         dir.fs.create_dir_all(&dir.root).map_err(LogError::io("create", &dir.root))?;
     }
     let entries = dir.fs.list(&dir.root).map_err(LogError::io("list", &dir.root))?;
-    Ok(entries
-        .into_iter()
-        .filter(|entry| entry.kind == EntryKind::File)
-        .filter_map(|entry| Some((SegmentFileName::parse(&entry.name)?, entry.len)))
-        .collect())
+    let (mut files, mut check) = (Files::new(), SegmentCheck::default());
+    for entry in entries.into_iter().filter(|entry| entry.kind == EntryKind::File) {
+        files.extend(SegmentFileName::parse(&entry.name).map(|name| (name, entry.len)));
+        check.markers.extend(parse_start_marker_name(&entry.name));
+        check.may_accept_loss |= entry.name == ACCEPT_DATA_LOSS;
+    }
+    Ok((files, check))
 }
 
 fn remove(

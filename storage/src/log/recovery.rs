@@ -193,10 +193,19 @@ impl PartitionLog {
 
     /// Finds the end of a trusted segment from its seal, or by scanning from its last indexed batch.
     fn scan_to_end(&self, index: usize) -> Result<Result<Offset, ScanFailure>, LogError> {
-        let segment = &self.segments[index];
-        if let Some(seal) = segment.seal() {
-            return Ok(Ok(seal.next_offset));
+        match self.segments[index].seal() {
+            Some(seal) => Ok(Ok(seal.next_offset)),
+            None => self.scan_tail(index),
         }
+    }
+
+    /// Like [`Self::find_segment_end`], but ignores the seal.
+    pub(super) fn read_segment_end(&self, index: usize) -> Result<Offset, LogError> {
+        Ok(self.scan_tail(index)?.unwrap_or_else(|failure| failure.expected))
+    }
+
+    fn scan_tail(&self, index: usize) -> Result<Result<Offset, ScanFailure>, LogError> {
+        let segment = &self.segments[index];
         let start = segment.recovery_scan_start(&self.dir, None)?;
         let mut scan =
             segment.scan(&self.dir, start).map_err(segment.io_error("read", &self.dir))?;

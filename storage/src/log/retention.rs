@@ -69,6 +69,9 @@ impl PartitionLog {
         let base = self.log_end;
         self.ensure_seal_file()?;
         self.sync_dir_before_roll()?;
+        if self.segment_check.markers.is_empty() {
+            self.raise_start_marker(self.segments[0].base())?;
+        }
         // The snapshot preserves the open transactions after older segments are deleted.
         self.take_producer_snapshot()?;
         let segment = match Segment::create(&self.dir, base, now.wall) {
@@ -387,6 +390,7 @@ impl PartitionLog {
     /// Deletes the first segment. The log must have at least two.
     fn delete_first(&mut self, now: Now) -> Result<(), LogError> {
         let next = self.segments[1].base();
+        self.raise_start_marker(next)?;
         // This also syncs the directory, so deletions become durable in order. Otherwise a crash could
         // restore the previous segment but not this one, leaving a gap.
         self.sync_producer_snapshot(1)?;

@@ -153,6 +153,7 @@ impl PartitionLog {
         self.log_end = end;
         self.log_start = self.log_start.min(end);
         self.durability.on_truncate(end);
+        self.segment_check.on_truncate(end);
         self.change_epochs(end, |epochs| epochs.truncate_from_end(end));
         self.drop_snapshots_beyond(end)
     }
@@ -166,7 +167,9 @@ impl PartitionLog {
         let mut obsolete: Vec<Segment> = self.segments.drain(..).collect();
         obsolete.append(&mut self.detached);
         obsolete.sort_by_key(|segment| std::cmp::Reverse(segment.base()));
-        let removed = obsolete.iter_mut().try_for_each(|segment| self.remove_files(segment));
+        let removed = self
+            .remove_start_markers()
+            .and_then(|()| obsolete.iter_mut().try_for_each(|segment| self.remove_files(segment)));
         // Remove the snapshots first, or a stale one at the new base offset would be loaded.
         let cleared = removed.and_then(|()| self.drop_snapshots_beyond(Offset::NONE));
         let created = cleared.and_then(|()| {
@@ -190,6 +193,7 @@ impl PartitionLog {
         self.log_start = start;
         self.log_end = start;
         self.durability.reset(start);
+        self.segment_check.on_truncate(Offset::ZERO);
         self.durability.add_dir(dir);
         let continued = self.continues_remote_at(start);
         self.change_epochs(Offset::ZERO, |epochs| {

@@ -166,6 +166,7 @@ impl History {
             settings.cleanup = CleanupPolicy::Delete;
         }
         let (mut log, report) = PartitionLog::open(fs, PathBuf::from(DIR), settings, &ctx)?;
+        assert_eq!(log.missing_segments(), None, "no file was deleted by hand");
         log.update_settings(self.settings.clone());
         Ok((log, report))
     }

@@ -98,7 +98,9 @@ impl Fixture {
             unsynced_damage: self.unsynced_damage,
             ..OpenContext::new(self.now(), LogResources::new(16, 1 << 16))
         };
-        PartitionLog::open(self.fs(), Self::dir(), self.settings.clone(), &ctx)
+        PartitionLog::open(self.fs(), Self::dir(), self.settings.clone(), &ctx).inspect(
+            |(log, _)| assert_eq!(log.missing_segments(), None, "no file was deleted by hand"),
+        )
     }
 
     pub(crate) fn checkpoint(

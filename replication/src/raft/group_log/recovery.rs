@@ -7,7 +7,7 @@
 //! the possible loss.
 
 use std::io;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use ottla_protocol::model::Offset;
 use ottla_storage::{LogError, LogHealth, PartitionLog};
@@ -46,6 +46,7 @@ impl LogRecovery<'_> {
         }
         self.truncate_damaged().await?;
         self.empty_if_short().await?;
+        self.check_segments().await?;
         let scan = if self.records.verify { Scan::All } else { Scan::Recent };
         let mut rebuilt = self.rebuild(scan)?;
         if scan == Scan::Recent && matches!(rebuilt, Rebuilt::Inconsistent { .. }) {
@@ -144,6 +145,47 @@ impl LogRecovery<'_> {
         self.commit_records(&[Record::Emptied(*id)]).await
     }
 
+    /// Fails if segment files are missing, unless an operator has accepted the loss. The log is not emptied
+    /// for the peers to refill, because the same files may have been deleted from every replica.
+    async fn check_segments(&mut self) -> Result<(), RecoverError> {
+        let GroupLogParts { partition, .. } = self.parts;
+        let purged = self.purged_offset();
+        let (missing, may_accept) = partition.inspect(|log, _| {
+            let first = log.segments().next().map_or(Offset::ZERO, |(base, _)| base);
+            let entries = (purged < first).then_some(purged..first);
+            (log.missing_segments().or(entries), log.may_accept_loss())
+        })?;
+        if let Some(Range { start: from, end: to }) = missing {
+            let name = partition.name();
+            if !may_accept {
+                return Err(RecoverError::SegmentsMissing { partition: name.clone(), from, to });
+            }
+            if purged < to {
+                self.purge_to_anchor(to).await?;
+            }
+            tracing::error!(partition = %name, %from, %to,
+                "continuing without the records of missing segment files, as an operator requested");
+        }
+        Ok(partition.maintain(|log, _| log.accept_missing_segments())??)
+    }
+
+    /// Purges the entries up to the first anchor at or after `offset`. Without the batches before it, only an
+    /// anchor can tell the indexes of the later entries.
+    async fn purge_to_anchor(&mut self, offset: Offset) -> Result<(), RecoverError> {
+        let GroupLogParts { id, partition, .. } = self.parts;
+        let usable = offset..=partition.log_end();
+        let anchor = self.records.anchors.iter().find(|(_, (_, end))| usable.contains(end));
+        let Some((&index, &(term, end))) = anchor else {
+            return Err(RecoverError::Inconsistent(format!(
+                "the journal has no position after the missing segment files of {}; save the \
+                 remaining records with `ottla log export`",
+                partition.name()
+            )));
+        };
+        let members = self.records.membership_at(index);
+        self.commit_records(&[Record::Purge(*id, Point { index, term, end }, members)]).await
+    }
+
     /// Truncates the log from `at`, where it contradicts the journal, or from an earlier corrupt batch that
     /// may be the cause.
     async fn truncate_inconsistent(
@@ -190,14 +232,7 @@ impl LogRecovery<'_> {
     }
 
     fn rebuild(&self, scan: Scan) -> Result<Rebuilt, RecoverError> {
-        let from = self.purged_offset();
         self.parts.partition.inspect(|log, _| {
-            let start = log.segments().next().map_or(Offset::ZERO, |(base, _)| base);
-            if start > from {
-                // It is not emptied: the same files may have been deleted from every replica.
-                let partition = self.parts.partition.name().clone();
-                return Err(RecoverError::StartsLate { partition, start, purged: from });
-            }
             let mut rebuild = EntryMapBuilder::new(&self.records);
             if scan == Scan::Recent {
                 rebuild.skip_anchored(&self.records, log.log_end(), |end| term_before(log, end));

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ottla_protocol::model::Offset;
 
 use super::anchors;
-use super::record::{Identity, MoveStage, Point, Record, Recordless};
+use super::record::{Identity, MoveStage, Point, Record, Recordless, RecordlessKind};
 use crate::partition::remote::RemoteState;
 use crate::raft::{GroupId, StoredMembership, Vote};
 
@@ -50,6 +50,17 @@ impl GroupRecords {
         let anchor =
             anchor.map(|(index, (term, end))| Point { index: *index, term: *term, end: *end });
         anchor.or_else(|| self.purged.as_ref().map(|(point, _)| *point))
+    }
+
+    /// The membership in effect at the entry with this index.
+    #[must_use]
+    pub fn membership_at(&self, index: u64) -> StoredMembership {
+        let changed = self.recordless.range(..=index).rev().find_map(|(&index, entry)| {
+            let RecordlessKind::Membership(members) = &entry.kind else { return None };
+            let point = Point { index, term: entry.term, end: entry.offset };
+            Some(StoredMembership::new(Some(point.log_id()), members.clone()))
+        });
+        changed.or_else(|| self.purged.clone().map(|(_, members)| members)).unwrap_or_default()
     }
 
     /// Whether there is no state about a log or votes.

@@ -422,6 +422,10 @@ fn copy_remote_state(
 fn complete_copy(mut copy: PartitionLog, log: &PartitionLog, now: Now) -> Result<(), LogError> {
     let io = |source| LogError::Io { action: "copy", path: log.dir().to_path_buf(), source };
     let other = |error: String| io(std::io::Error::new(std::io::ErrorKind::InvalidData, error));
+    if log.missing_segments().is_some() {
+        // The copy would look complete.
+        return Err(other("segment files are missing".to_owned()));
+    }
     let bytes_max = STEP_BYTES.min(log.settings().segment_bytes);
     loop {
         let first = log.segments().next().map_or_else(|| log.log_start(), |(first, _)| first);

@@ -7,13 +7,13 @@ use crate::file_name::SEGMENT_SEALS;
 
 const POLICIES: [CleanupPolicy; 2] = [CleanupPolicy::Compact, CleanupPolicy::Delete];
 
-fn compacted() -> Fixture {
+pub(super) fn compacted() -> Fixture {
     let small = Fixture::small_segments();
     Fixture::new(LogSettings { cleanup: CleanupPolicy::Compact, ..small.settings })
 }
 
 /// Compacts the log. All batches have the same key, so superseded batches in closed segments are removed.
-fn clean(log: &mut PartitionLog) {
+pub(super) fn clean(log: &mut PartitionLog) {
     let settings = CompactionSettings::default();
     let range = log.cleanable_range(None, log.log_end(), &settings, Timestamp(5_000)).unwrap();
     let plan = log.clean_plan(&range, &settings).unwrap();

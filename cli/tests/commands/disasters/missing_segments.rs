@@ -1,0 +1,100 @@
+//! Tests replicas whose segment files were deleted by hand, and the repairs in `docs/disaster-recovery.md`.
+
+use super::*;
+
+const ERROR: &str = "segment files of s-0 are missing";
+
+impl Cluster {
+    /// Adds topic `s` with four segments of one record each, and the keys `a`, `b`, `b` and `c`.
+    fn with_segments(policy: &str) -> Self {
+        let cluster = Self::new();
+        cluster.await_success("config set --broker default log.cleaner.backoff.ms=100");
+        cluster.await_success(&format!(
+            "topic create s:1:3 -c cleanup.policy={policy} -c segment.bytes=1048576 \
+             -c min.insync.replicas=3 -c min.cleanable.dirty.ratio=0"
+        ));
+        cluster.await_success("cluster health");
+        for key in ["a", "b", "b", "c"] {
+            cluster.produce_segment(key);
+        }
+        cluster.await_success("topic set s min.insync.replicas=1");
+        cluster
+    }
+
+    fn produce_segment(&self, key: &str) {
+        let record = format!("{key}={}", "x".repeat(600_000));
+        let (is_done, text) = self.run("produce s -k = --compression none", &record);
+        assert!(is_done, "{text}");
+    }
+
+    fn folder(&self, id: usize) -> PathBuf {
+        let folders = ["a", "b"].map(|dir| self.path(format!("{id}/{dir}/s-0")));
+        folders.into_iter().find(|folder| folder.exists()).unwrap()
+    }
+
+    fn segment(&self, id: usize, base: u64) -> PathBuf {
+        self.folder(id).join(format!("{base:020}.log"))
+    }
+
+    fn stop(&mut self, id: usize) {
+        let mut child = self.nodes[id].take().unwrap();
+        kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
+        child.wait().unwrap();
+    }
+
+    fn keys(&self) -> String {
+        self.await_success("consume s -e -f %k")
+    }
+}
+
+#[test]
+fn a_compacted_replica_without_its_first_segment_stays_offline_until_it_is_repaired() {
+    let mut cluster = Cluster::with_segments("compact");
+    cluster.poll("compaction on node 2", || {
+        let size = cluster.segment(2, 1).metadata().map_or(0, |file| file.len());
+        (size < 1000, format!("the superseded segment has {size} bytes"))
+    });
+    cluster.stop(2);
+    fs::remove_file(cluster.segment(2, 0)).unwrap();
+    // The first stop writes checkpoints, which must not hide the loss from the second start.
+    for _ in 0..2 {
+        fs::remove_file(cluster.path("2.log")).unwrap();
+        cluster.start(&[2]);
+        cluster.await_text("2.log", ERROR);
+        cluster.stop(2);
+        let (is_good, text) =
+            cluster.run(&format!("log verify {}", cluster.folder(2).display()), "");
+        assert!(!is_good && text.contains("offsets from 0 up to"), "{text}");
+    }
+    fs::remove_dir_all(cluster.folder(2)).unwrap();
+    cluster.start(&[2]);
+    cluster.await_success("cluster health");
+    cluster.await_success("partition move s:0 --to 2 --wait --yes");
+    let keys = cluster.keys();
+    assert!(keys == "abc" || keys == "abbc", "{keys}");
+}
+
+#[test]
+fn a_partition_that_lost_a_segment_on_every_replica_continues_once_the_loss_is_accepted() {
+    let mut cluster = Cluster::with_segments("delete");
+    for id in ALL {
+        cluster.stop(id);
+        fs::remove_file(cluster.segment(id, 0)).unwrap();
+    }
+    cluster.start(&ALL);
+    for id in ALL {
+        cluster.await_text(&format!("{id}.log"), ERROR);
+    }
+    cluster.kill(&ALL);
+    for id in ALL {
+        File::create(cluster.folder(id).join("accept-data-loss")).unwrap();
+    }
+    for (key, wanted) in [("d", "bbcd"), ("e", "bbcde")] {
+        cluster.start(&ALL);
+        cluster.await_success("cluster health");
+        cluster.produce_segment(key);
+        assert_eq!(cluster.keys(), wanted);
+        cluster.kill(&ALL);
+    }
+    assert!(!cluster.folder(0).join("accept-data-loss").exists());
+}

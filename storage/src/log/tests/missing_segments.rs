@@ -1,0 +1,128 @@
+//! Tests the detection of segment files that were deleted by hand.
+
+use std::ops::Range;
+
+use super::compaction_gaps::{clean, compacted};
+use super::*;
+use crate::file_name::{ACCEPT_DATA_LOSS, SEGMENT_SEALS, start_marker_name};
+use crate::seal::{self, Seal};
+
+/// A closed, compacted log of 100 offsets, and its segments' base offsets.
+fn closed_log() -> (Fixture, Vec<Offset>) {
+    let fixture = compacted();
+    let mut log = fixture.create();
+    fill(&mut log, 100);
+    log.flush_now().unwrap();
+    clean(&mut log);
+    log.close_clean(now(0)).unwrap();
+    let bases: Vec<Offset> = log.segments().map(|(base, _)| base).collect();
+    assert!(bases.len() > 5, "{bases:?}");
+    (fixture, bases)
+}
+
+fn log_name(base: Offset) -> String {
+    SegmentFileName::live(base, FileKind::Log).text()
+}
+
+fn delete(fixture: &Fixture, name: &str) {
+    fixture.fs.remove_file(&Fixture::path(name)).unwrap();
+}
+
+/// What a start finds missing. Later starts, after a crash or a clean stop, must find the same.
+fn missing(fixture: &Fixture, mut ctx: OpenContext) -> Option<Range<Offset>> {
+    ctx.recovery_point = Offset(100);
+    let found = [Shutdown::Clean, Shutdown::Unclean, Shutdown::Clean].map(|shutdown| {
+        let (mut log, report) = fixture.open(&OpenContext { shutdown, ..ctx.clone() });
+        assert_eq!((report.damage, log.log_end()), (None, Offset(100)));
+        log.close_clean(now(0)).unwrap();
+        ctx.log_start = Some(log.log_start_to_checkpoint());
+        log.missing_segments()
+    });
+    assert!(found.iter().all(|later| *later == found[0]), "{found:?}");
+    found[0].clone()
+}
+
+#[test]
+fn deleted_segments_are_reported_until_the_loss_is_accepted() {
+    for deleted in [&[0][..], &[0, 1], &[2], &[1, 3], &[0, 3]] {
+        let (fixture, bases) = closed_log();
+        assert_eq!(missing(&fixture, fixture.context()), None);
+        for index in deleted {
+            delete(&fixture, &log_name(bases[*index]));
+        }
+        let wanted = bases[deleted[0]]..bases[deleted[deleted.len() - 1] + 1];
+        assert_eq!(missing(&fixture, fixture.context()), Some(wanted), "{deleted:?}");
+        fixture.open_clean().accept_missing_segments().unwrap();
+        assert_eq!(missing(&fixture, fixture.context()), None, "{deleted:?}");
+    }
+}
+
+#[test]
+fn a_restored_first_segment_is_served_again() {
+    let (fixture, bases) = closed_log();
+    let name = log_name(bases[0]);
+    let bytes = lookups::contents_of(&fixture, &name);
+    delete(&fixture, &name);
+    let log_start = Some(fixture.open_clean().log_start_to_checkpoint());
+    lookups::write(&fixture, &name, &bytes);
+    let (log, _) = fixture.open(&OpenContext { log_start, ..fixture.context() });
+    assert_eq!((log.missing_segments(), log.log_start()), (None, Offset::ZERO));
+}
+
+#[test]
+fn the_logs_own_deletions_are_not_missing_though_the_checkpoint_is_stale() {
+    let (fixture, bases) = closed_log();
+    let mut log = fixture.open_clean();
+    log.advance_log_start(bases[2]).unwrap();
+    assert_eq!(log.delete_old_segments(now(0), log.log_end()).unwrap().len(), 2);
+    drop(log);
+    assert_eq!(missing(&fixture, fixture.context()), None);
+    delete(&fixture, &log_name(bases[2]));
+    assert_eq!(missing(&fixture, fixture.context()), Some(bases[2]..bases[3]));
+    let mut log = fixture.open_clean();
+    log.truncate_fully_and_start_at(Offset(100), now(0)).unwrap();
+    assert_eq!(log.missing_segments(), None);
+    drop(log);
+    assert_eq!(missing(&fixture, fixture.context()), None);
+}
+
+#[test]
+fn segments_below_the_checkpoint_or_in_tiered_storage_are_not_missing() {
+    let (fixture, bases) = closed_log();
+    delete(&fixture, &log_name(bases[0]));
+    let after_downgrade = OpenContext { log_start: Some(bases[1]), ..fixture.context() };
+    assert_eq!(missing(&fixture, after_downgrade), None);
+    let tiered_range = Some(TieredRange { start: Offset::ZERO, uploaded: bases[1] });
+    assert_eq!(missing(&fixture, OpenContext { tiered_range, ..fixture.context() }), None);
+}
+
+#[test]
+fn a_log_of_an_earlier_release_opens_as_it_is_and_is_checked_from_then_on() {
+    let (fixture, bases) = closed_log();
+    for name in [start_marker_name(Offset::ZERO), log_name(bases[0]), log_name(bases[2])] {
+        delete(&fixture, &name);
+    }
+    assert_eq!(missing(&fixture, fixture.context()), None);
+    delete(&fixture, &log_name(bases[4]));
+    assert_eq!(missing(&fixture, fixture.context()), Some(bases[4]..bases[5]));
+}
+
+#[test]
+fn a_stale_seal_of_the_same_size_is_not_a_gap() {
+    let (fixture, bases) = closed_log();
+    let mut bytes = lookups::contents_of(&fixture, SEGMENT_SEALS);
+    let current = seal::parse(&bytes).by_base[&bases[1]];
+    bytes.extend(seal::encode(&Seal { next_offset: bases[1].next(), ..current }));
+    lookups::write(&fixture, SEGMENT_SEALS, &bytes);
+    assert_eq!(missing(&fixture, fixture.context()), None);
+}
+
+#[test]
+fn consent_to_a_loss_is_used_up_even_if_nothing_is_missing() {
+    let (fixture, _) = closed_log();
+    lookups::write(&fixture, ACCEPT_DATA_LOSS, &[]);
+    let mut log = fixture.open_clean();
+    assert!(log.may_accept_loss());
+    log.accept_missing_segments().unwrap();
+    assert!(!log.may_accept_loss() && !fixture.open_clean().may_accept_loss());
+}
