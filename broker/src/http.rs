@@ -242,7 +242,10 @@ impl HttpServer {
             },
             path => text(
                 StatusCode::NOT_FOUND,
-                format!("nothing at {path}; served are /may-stop, /livez, /readyz and /metrics\n"),
+                format!(
+                    "nothing at {path}; the endpoints are /may-stop, /livez, /readyz and \
+                    /metrics\n"
+                ),
             ),
         }
     }
@@ -332,7 +335,7 @@ fn busy() -> Response<Body> {
 }
 
 fn not_ready(awaited: &str) -> Response<Full<Bytes>> {
-    text(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: the start waits for {awaited}\n"))
+    text(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: startup is waiting for {awaited}\n"))
 }
 
 fn text(status: StatusCode, body: String) -> Response<Full<Bytes>> {

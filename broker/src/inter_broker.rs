@@ -88,7 +88,7 @@ async fn handle_broker_request(
     mut packed: Bytes,
 ) -> Result<Bytes, ControlError> {
     if packed.len() < HEADER_BYTES {
-        return Err(control_error(ErrorCode::InvalidRequest, "the envelope is cut short"));
+        return Err(control_error(ErrorCode::InvalidRequest, "the envelope is truncated"));
     }
     let (key, version) = (packed.get_i16(), packed.get_i16());
     let unspecified = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);

@@ -298,7 +298,7 @@ impl Broker {
         let begun = (&mut tasks, &stopping, &*startup);
         let (storage, mut ports) =
             open_logs(entry, (&configuration, &access, &host), begun).await?;
-        startup.set_waiting_for("its partitions, and a controller that registers it");
+        startup.set_waiting_for("its partitions, and registration with a controller");
         let (replicas, metadata, member) = storage.into_parts();
         let broker = registration(&configuration.broker, advertised, incarnation, &replicas, &host);
         let metrics = Arc::new(Metrics::new(&api::names()));

@@ -75,8 +75,8 @@ impl QuorumConfig {
         if !self.is_controller {
             if addresses.is_empty() {
                 return reject(format!(
-                    "process.roles=broker needs to know where controllers are: set {BOOTSTRAP} or \
-                     {VOTERS}, or add `controller` to process.roles"
+                    "process.roles=broker requires the controllers' addresses: set {BOOTSTRAP} \
+                     or {VOTERS}, or add `controller` to process.roles"
                 ));
             }
             if listed {
@@ -90,8 +90,8 @@ impl QuorumConfig {
         }
         if !self.is_broker && addresses.is_empty() {
             return reject(format!(
-                "process.roles=controller needs to know where controllers are, itself included: set \
-                 {BOOTSTRAP} or {VOTERS}"
+                "process.roles=controller requires the controllers' addresses, including this \
+                 node's: set {BOOTSTRAP} or {VOTERS}"
             ));
         }
         if !self.voters.is_empty() && !listed {
@@ -105,7 +105,7 @@ impl QuorumConfig {
             listeners.listeners.iter().any(|listener| listener.role == ListenerRole::Controller);
         if addresses.len() > 1 && !has_listener {
             return reject(format!(
-                "{} controllers are listed, and this node has no listener for the others: add one \
+                "{} controllers are listed, and this node has no controller listener: add one \
                  such as CONTROLLER://127.0.0.1:9093 to listeners and CONTROLLER to \
                  controller.listener.names",
                 addresses.len()
@@ -184,15 +184,15 @@ mod tests {
         let c = ("listeners", "CONTROLLER://:9093");
         for (pairs, part) in [
             (&[("process.roles", "controller")][..], "take PLAINTEXT out of listeners"),
-            (&[("process.roles", "controller"), c, b], "itself included: set"),
-            (&[("process.roles", "broker")], "needs to know where controllers are"),
+            (&[("process.roles", "controller"), c, b], "including this node's: set"),
+            (&[("process.roles", "broker")], "requires the controllers' addresses"),
             (
                 &[("process.roles", "broker"), ("controller.quorum.voters", "1@a:1")],
                 "must not be included",
             ),
             (&[a, b, ("controller.quorum.voters", "2@a:1")], "add it there as 1@host:port"),
             (&[a, b, ("controller.quorum.voters", "1@a:1,1@b:1")], "names node 1 twice"),
-            (&[("controller.quorum.voters", "1@a:1,2@b:1")], "no listener for the others"),
+            (&[("controller.quorum.voters", "1@a:1,2@b:1")], "no controller listener"),
             (&[a, b, ("controller.quorum.voters", "a:1")], "write each voter as id@host:port"),
             (&[a, b, ("controller.quorum.voters", "1@a:0")], "an address is host:port"),
         ] {

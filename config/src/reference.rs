@@ -11,9 +11,9 @@ const HEADER: &str = "# Configuration reference
 
 <!-- Written by `cargo xtask config-reference` from the declarations in config/src/catalog. -->
 
-Names, types, defaults and bounds are Apache Kafka 4.4's; keys of Ottla's own begin with `ottla.`.
+Names, types, defaults and bounds are Apache Kafka 4.4's; Ottla-specific keys begin with `ottla.`.
 Keys in the last list of an area are accepted, kept and described, and have no effect, each for the
-reason that stands there. Those marked **security** or **data** cause a warning at startup, in
+reason given there. Those marked **security** or **data** cause a warning at startup, in
 `ottla config check` and in `ottla doctor`, unless their value asks for what Ottla does anyway.
 
 A `read-only` key needs a restart. The others change at run time: `cluster-wide` for all brokers,

@@ -43,8 +43,8 @@ pub enum GuardError {
     #[error("API key {0} does not exist")]
     UnknownApi(i16),
     #[error(
-        "version {version} of API key {key} is not served, but {from} to {to}; clients of 0.11 and newer \
-         choose one of these"
+        "version {version} of API key {key} is not supported, only {from} to {to}; clients of \
+         0.11 and newer choose one of these"
     )]
     UnknownVersion { key: i16, version: i16, from: i16, to: i16 },
     #[error("the body ends at byte {at}, within a field")]

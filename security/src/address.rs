@@ -37,7 +37,7 @@ impl Network {
             .flatten()
             .ok_or("the prefix length is not a valid number")?;
         if prefix_len > width(base) {
-            return Err("it has more bits than an address");
+            return Err("the prefix is longer than the address");
         }
         Ok(match base.to_canonical() {
             ipv4 @ IpAddr::V4(_) if base.is_ipv6() && prefix_len >= IPV4_MAPPED_PREFIX_LEN => {

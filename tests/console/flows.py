@@ -183,9 +183,9 @@ def stuck_consumer(stage: Stage) -> None:
     page.locator(".lagging").get_by_role("link", name="billing").click()
     why = page.locator(".why")
     # In one look: a moment later the page knows, and offers it.
-    watching = until("the watching", lambda: next((text for text in why.all_inner_texts() if "up to ten seconds" in text or "never came back" in text), None), 40)
-    assert ("Skip" in watching) == ("never came back" in watching), watching
-    expect(why).to_contain_text("“billing-1” on 127.0.0.1 got the record at offset 42 and never came back", timeout=40_000)
+    watching = until("the watching", lambda: next((text for text in why.all_inner_texts() if "up to ten seconds" in text or "stopped fetching" in text), None), 40)
+    assert ("Skip" in watching) == ("stopped fetching" in watching), watching
+    expect(why).to_contain_text("“billing-1” on 127.0.0.1 received the record at offset 42 and stopped fetching", timeout=40_000)
     expect(rows(page, "payments").first).to_contain_text(re.compile(r"\d+ s ago"))
     expect(page.locator("figure svg")).to_be_visible()
     stage.picture(page, "group")
@@ -198,7 +198,7 @@ def stuck_consumer(stage: Stage) -> None:
         expect(page.locator(".plan")).to_contain_text(effect)
     expect(page.get_by_text("stop the application first")).to_be_visible()
     consumer.close()
-    expect(why).to_contain_text("Nobody is connected")
+    expect(why).to_contain_text("no active consumers")
     page.get_by_role("button", name="Reset offsets of 1 partition").click()
     expect(rows(page, "payments").first).to_contain_text("100")
     committed = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": "billing"})
@@ -249,8 +249,8 @@ def standstill(stage: Stage) -> None:
     never = ".*Only if that does not help.*never processed.*Skip this record"
     for make, says, cure in (
         (poisoned, "reads the record at offset 30 again and again", f"First fix the application{never}"),
-        (hanging, "got the record at offset 30 and never came back", f"No progress for .*First restart{never}"),
-        (held_back, "The open transaction “transfer” holds back", "has been open for .*Abort “transfer”"),
+        (hanging, "received the record at offset 30 and stopped fetching", f"No progress for .*First restart{never}"),
+        (held_back, "The open transaction “transfer” blocks later records", "has been open for .*Abort “transfer”"),
         (without_topic, "The topic “payments” was deleted", "Create the topic again"),
     ):
         broker = stage.broker()
@@ -287,7 +287,7 @@ def transactions(stage: Stage) -> None:
     expect(rows(page, "transfer")).to_contain_text("“accounts”, partition 0: 1 record, from group “auditor”")
     stage.accessible(page)
     page.goto(f"{broker.link}#/groups/auditor")
-    expect(page.locator("main")).to_contain_text(re.compile("open transaction holds back|Nobody is connected"))
+    expect(page.locator("main")).to_contain_text(re.compile("blocks later records|no active consumers"))
     page.goto(f"{broker.link}#/topics/accounts")
     expect(rows(page, "half done")).to_contain_text("open")
     page.goto(f"{broker.link}#/transactions")
@@ -535,7 +535,7 @@ def cluster(stage: Stage) -> None:
     expect(page.locator("tbody tr")).to_have_count(4)
     for name in ("one", "two", "three", "four"):
         page.goto(f"{broker.link}#/groups/{name}")
-        expect(page.locator(".why")).to_contain_text("Nobody is connected")
+        expect(page.locator(".why")).to_contain_text("no active consumers")
         expect(rows(page, "spread").first).to_contain_text("ago")
     page.goto(f"{broker.link}#/brokers")
     expect(page.locator("tbody tr")).to_have_count(3)

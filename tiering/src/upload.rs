@@ -71,7 +71,7 @@ impl<'a> LogSource<'a> {
     async fn read(&mut self) -> io::Result<Option<Bytes>> {
         let Some(slice) = self.slices.front() else { return Ok(None) };
         if !self.leader.is_leader() {
-            return Err(io::Error::other("another broker leads the partition by now"));
+            return Err(io::Error::other("another broker now leads the partition"));
         }
         let (len, from) = (slice.len() as u64, self.position);
         let size = (len - from).min(READ_BYTES);
@@ -172,7 +172,11 @@ pub(crate) async fn validate_local(
 
 fn corrupt_log_error(current: &PartitionView, error: &dyn std::fmt::Display) -> StoreError {
     let cause = format!("the log of {} is damaged: {error}", current.leader.name());
-    StoreError::new(StoreErrorKind::Source, cause, "let another replica lead it")
+    StoreError::new(
+        StoreErrorKind::Source,
+        cause,
+        "move the partition's leadership to another replica",
+    )
 }
 
 /// Checks that the stored object has the size that was written.

@@ -38,7 +38,7 @@ impl Balancer {
             ..StopVerdict::default()
         };
         // Stored first, so that the spacing also holds if this caller disconnects.
-        *last = Some((began, refusal("the check was interrupted; ask again".to_owned())));
+        *last = Some((began, refusal("the check was interrupted; try again".to_owned())));
         let hidden = VisibleTopics::Only(BTreeSet::new());
         let verdict = match Arc::clone(self).handle(Request::MayStop { broker }, hidden).await {
             Response::MayStop(verdict) => verdict,

@@ -68,7 +68,7 @@ impl ControlService for ControlRouter {
     ) -> BoxFuture<'static, Result<Bytes, ControlError>> {
         let response = self.handlers.get().and_then(|handlers| handlers.dispatch(from, kind, body));
         response.unwrap_or_else(|| {
-            let error = control_error(ErrorCode::NotController, "this broker still starts");
+            let error = control_error(ErrorCode::NotController, "this broker is still starting");
             Box::pin(std::future::ready(Err(error)))
         })
     }
@@ -90,7 +90,7 @@ impl ControlHandlers {
                 LAST_ENTRY => groups::lost_entries::serve(&cluster, &body),
                 REPLICA_STATUS => unclean_election::serve(&cluster, &leaders.image(), &body),
                 ControlKind(other) => {
-                    let text = format!("a call of kind {other} is not known to this version");
+                    let text = format!("this version does not support control call kind {other}");
                     Err(control_error(ErrorCode::UnsupportedVersion, text))
                 }
             }

@@ -111,10 +111,11 @@ impl Bootstrapper<'_> {
                     if last_logged.is_none_or(|at| now.since(at) > LOG_INTERVAL) {
                         if last_logged.is_some() {
                             tracing::warn!(
-                                "no cluster yet: {}; a cluster begins once every listed controller \
-                                 is up: start it, or correct its address in \
-                                 controller.quorum.voters or controller.quorum.bootstrap.servers, \
-                                 which is that of its CONTROLLER listener",
+                                "no cluster yet: {}; the cluster forms once every listed \
+                                 controller is up: start it, or correct its address in \
+                                 controller.quorum.voters or \
+                                 controller.quorum.bootstrap.servers, which is that of its \
+                                 CONTROLLER listener",
                                 reasons.join("; ")
                             );
                         }

@@ -156,7 +156,7 @@ pub async fn elect(
             let id = group_of(key);
             let state = image.topic_by_id(id.topic).and_then(|topic| topic.partition(id.partition));
             let Some(state) = state else {
-                let text = "there is no such partition any more".to_owned();
+                let text = "the partition no longer exists".to_owned();
                 return (key, (ErrorCode::UnknownTopicOrPartition, text));
             };
             let is_unfenced =
@@ -355,7 +355,7 @@ fn loss_message(leader: NodeId, best: &ReplicaReport, committed: i64, absent: &[
             &format!("; it is not known whether offsets {from} to {} were acknowledged", end - 1);
     }
     if !best.is_complete {
-        message += "; it was damaged before, so that more may be missing";
+        message += "; it was damaged before, so more records may be missing";
     }
     message
 }

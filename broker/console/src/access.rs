@@ -133,7 +133,7 @@ pub(crate) async fn check_access(
     query: AccessQuery,
 ) -> Result<Value, ConsoleError> {
     let Some(authorizer) = context.host.authorizer() else {
-        let explanation = "Everybody may do everything: authorizer.class.name is not set.";
+        let explanation = "All operations are allowed: authorizer.class.name is not set.";
         return Ok(json!({ "allowed": true, "says": explanation }));
     };
     let principal = principal(&query.user);
@@ -149,13 +149,14 @@ pub(crate) async fn check_access(
     let verdict = authorizer.authorize(&set, question);
     let (explanation, rule) = match verdict.rule {
         Rule::SuperUser => (format!("{principal} is one of super.users."), None),
-        Rule::Acl(acl) => (format!("This ACL says so for {principal}:"), Some(row(acl))),
+        Rule::Acl(acl) => (format!("Matching ACL for {principal}:"), Some(row(acl))),
         Rule::NoMatch => {
             (format!("{name} has ACLs, and none of them lets {principal} do this."), None)
         }
-        Rule::NoAcl if verdict.allowed => {
-            ("Nothing has ACLs here, and allow.everyone.if.no.acl.found is set.".to_owned(), None)
-        }
+        Rule::NoAcl if verdict.allowed => (
+            "The resource has no ACLs, and allow.everyone.if.no.acl.found is set.".to_owned(),
+            None,
+        ),
         Rule::NoAcl => (format!("No ACL matches {name}, so access is denied."), None),
     };
     Ok(json!({ "allowed": verdict.allowed, "says": explanation, "rule": rule }))

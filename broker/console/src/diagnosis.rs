@@ -107,15 +107,15 @@ pub(crate) fn diagnose(group: &GroupStatus<'_>) -> Vec<Reason> {
     let last_commit = group.partitions.iter().filter_map(|status| status.last_commit).max();
     if group.members == Some(0) || matches!(group.state, "Empty" | "Dead") {
         let explanation =
-            "Nobody is connected: no consumer of this group runs, or none reaches the broker.";
-        let advice = "Start the application with this group.id, and look into its log if it ends.";
+            "The group has no active consumers: none is running, or none can reach the broker.";
+        let advice = "Start the application with this group.id, and check its log if it exits.";
         return vec![group_reason(Cause::NoConsumers, explanation, advice, last_commit)];
     }
     let state = group.state.to_lowercase();
     if state.contains("rebalance") || state == "assigning" || state == "reconciling" {
         let explanation = "The group is rebalancing, which pauses consumption.";
-        let advice = "This takes seconds. If it does not end, a member answers too late: look for one whose \
-                    poll() takes longer than max.poll.interval.ms.";
+        let advice = "This takes seconds. If it does not end, a member is slow to rejoin: look \
+            for one whose poll() takes longer than max.poll.interval.ms.";
         all.push(group_reason(Cause::Rebalancing, explanation, advice, last_commit));
     }
     let mut by_cause: BTreeMap<Cause, Vec<&PartitionStatus>> = BTreeMap::new();
@@ -130,11 +130,11 @@ fn missing(missing: &MissingTopic) -> Reason {
     let MissingTopic { topic, reader, last_commit } = missing;
     let (explanation, advice) = match last_commit {
         Some(_) => (
-            format!("The topic “{topic}” was deleted, and {reader} still wants to read it."),
+            format!("The topic “{topic}” was deleted, and {reader} still subscribes to it."),
             "Create the topic again, or take its name out of the application.",
         ),
         None => (
-            format!("{reader} wants to read the topic “{topic}”, which does not exist."),
+            format!("{reader} subscribes to the topic “{topic}”, which does not exist."),
             "Create the topic, or correct its name in the application.",
         ),
     };
@@ -205,7 +205,7 @@ fn build_reason(cause: Cause, statuses: &[&PartitionStatus], group: &GroupStatus
         .filter(|_| cause == Cause::Transaction);
     let (explanation, advice) = match txn {
         Some(OpenTxn { name, .. }) => (
-            format!("The open transaction “{name}” holds back what comes after it on {place}."),
+            format!("The open transaction “{name}” blocks later records on {place}."),
             "Its producer has to commit or abort it: if it is gone, abort it here.",
         ),
         None => describe_cause(cause, reader, &place, at),
@@ -250,8 +250,9 @@ fn specific_advice(
         ),
         // Observing for longer would reveal nothing more, so the advice does not promise a result.
         Cause::Stuck if status.pattern != FetchPattern::Unknown => Some(
-            "Watching did not show whether the application fails on this record or hangs. It may have paused \
-             the partition, or retry the record without fetching it again: look into its log.",
+            "It is unclear whether the application fails on this record or hangs. It may have \
+             paused the partition, or be retrying the record without fetching it again: check \
+             its log.",
         ),
         _ => None,
     }
@@ -266,16 +267,18 @@ fn describe_cause(cause: Cause, reader: &str, place: &str, at: i64) -> (String, 
              restart it: then no record is lost.",
         ),
         Cause::Transaction => (
-            format!("An open transaction holds back what comes after it on {place}."),
-            "Readers of committed records wait until its producer commits or aborts it.",
+            format!("An open transaction blocks later records on {place}."),
+            "Consumers with read_committed wait until its producer commits or aborts it.",
         ),
         Cause::Hanging => (
-            format!("{reader} got the record at offset {at} and never came back, on {place}."),
+            format!(
+                "{reader} received the record at offset {at} and stopped fetching, on {place}."
+            ),
             "The application is connected, but hangs on this record or no longer calls poll(). First restart \
              it: it gets this record again, and none is lost. A thread dump before that shows where it hangs.",
         ),
         Cause::Stuck => (
-            format!("{reader} has {place} and gets no further than offset {at}."),
+            format!("{reader} is assigned {place} and is stuck at offset {at}."),
             "The application fails on this record or hangs on it. This page watches it for up to ten \
              seconds to tell which.",
         ),
@@ -285,10 +288,10 @@ fn describe_cause(cause: Cause, reader: &str, place: &str, at: i64) -> (String, 
         ),
         Cause::Unassigned => (
             format!("No member of the group reads {place}."),
-            "The members subscribe to other topics, or were given partitions by hand.",
+            "The members subscribe to other topics, or assign their partitions manually.",
         ),
         Cause::NothingCommitted => (
-            format!("{reader} has {place} and has committed nothing there yet."),
+            format!("{reader} is assigned {place} and has committed nothing there yet."),
             "A new group begins where auto.offset.reset says: unless that is earliest, it waits for new \
              records. With enable.auto.commit=false the application has to commit by itself.",
         ),
@@ -412,7 +415,8 @@ mod tests {
         let [reason] = &reasons[..] else { panic!("{reasons:?}") };
         assert_eq!(
             reason.explanation,
-            "app-1 on 10.0.0.1 has partition 3 of “orders” and one more and gets no further than offset 12."
+            "app-1 on 10.0.0.1 is assigned partition 3 of “orders” and one more and is stuck at \
+             offset 12."
         );
         assert_eq!(reason.look, Some(("orders".to_owned(), 3, "12".to_owned())));
         assert_eq!((reason.partitions, reason.since), (2, Some(8000)));
@@ -467,8 +471,8 @@ mod tests {
         };
         assert_eq!(
             gone(Some(1)),
-            "The topic “orders” was deleted, and app-1 still wants to read it."
+            "The topic “orders” was deleted, and app-1 still subscribes to it."
         );
-        assert_eq!(gone(None), "app-1 wants to read the topic “orders”, which does not exist.");
+        assert_eq!(gone(None), "app-1 subscribes to the topic “orders”, which does not exist.");
     }
 }

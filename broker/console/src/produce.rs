@@ -116,7 +116,7 @@ fn refusal(response: &PartitionProduceResponse) -> String {
 pub(crate) async fn send(context: &QueryContext, args: ProduceArgs) -> Result<Value, ConsoleError> {
     let name = args.topic.trim();
     if name.is_empty() {
-        return Err(ConsoleError::invalid("name a topic"));
+        return Err(ConsoleError::invalid("a topic name is required"));
     }
     let formats = args.formats;
     let record = match &args.again {

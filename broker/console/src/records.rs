@@ -197,7 +197,7 @@ async fn decode(
         let header = record.headers.iter().rfind(|(name, _)| name == part.header());
         let header = header.and_then(|(_, value)| value.as_deref());
         let decoded = decoder.decode_bytes(part, data.as_deref().unwrap_or_default(), header);
-        let decoded = decoded.ok_or_else(|| ConsoleError::invalid("it names no known schema"))?;
+        let decoded = decoded.ok_or_else(|| ConsoleError::invalid("it has no known schema id"))?;
         let text = decoded.json.map_err(ConsoleError::invalid)?.to_string();
         Ok(budget.reserve(text.len())?.attach_to(text.into()))
     };

@@ -104,7 +104,7 @@ const fn explain(
         Some(_) if !has_workers => (
             Cause::NoWorkers,
             "Records are waiting, and no worker is connected.",
-            "Start the application with this group.id, and look into its log if it ends.",
+            "Start the application with this group.id, and check its log if it exits.",
         ),
         Some(_) => (
             Cause::Slow,

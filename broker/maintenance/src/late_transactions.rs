@@ -63,8 +63,8 @@ pub(crate) fn report(context: &Maintenance) {
             first_offset = %transaction.first_offset,
             last_write_ms = transaction.last_write.0,
             held_back = watermarks.high_watermark.0 - watermarks.last_stable.0,
-            "a transaction is open for too long: consumers of committed records do not get past it; \
-             `kafka-transactions abort` ends it"
+            "a transaction has been open for too long and blocks read_committed consumers; abort \
+             it with `kafka-transactions abort`"
         );
     }
     let more = late.count();

@@ -84,7 +84,7 @@ fn log_topics(before: &MetadataImage, after: &MetadataImage, delta: &MetadataDel
     });
     let pairs = changed.filter_map(|new| Some((before.topic_by_id(new.id)?, new)));
     let grown = pairs.clone().filter(|(old, new)| new.partitions.len() > old.partitions.len());
-    log_limited("topics got partitions", grown, |(old, new)| {
+    log_limited("partitions were added to topics", grown, |(old, new)| {
         let (from, to) = (old.partitions.len(), new.partitions.len());
         info!(topic = &*new.name, from, to, "partitions added");
     });
@@ -93,7 +93,7 @@ fn log_topics(before: &MetadataImage, after: &MetadataImage, delta: &MetadataDel
         (new, both.filter(|(old, new)| !old.is_reassigning() && new.is_reassigning()).count())
     });
     log_limited(
-        "topics are reassigned",
+        "topics are being reassigned",
         moved.filter(|(_, count)| *count > 0),
         |(topic, count)| {
             info!(topic = &*topic.name, partitions = count, "partition reassignment started");

@@ -118,7 +118,7 @@ impl Metrics {
         let rejected_connections = Counter::default();
         registry.register(
             "ottla_connections_refused",
-            "Connections closed by a limit of their address, a failed login or a rejected request",
+            "Connections closed by a per-IP limit, a failed login or a rejected request",
             rejected_connections.clone(),
         );
         let transactions = TransactionMetrics::new(&mut registry);

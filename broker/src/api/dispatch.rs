@@ -112,7 +112,7 @@ pub(crate) fn client_request(
             return unknown_api_versions(&header);
         }
         return disconnect(format!(
-            "{} version {} is not served; {}-{} are",
+            "{} version {} is not supported; the supported versions are {}-{}",
             entry.name,
             header.api_version,
             entry.versions.start(),

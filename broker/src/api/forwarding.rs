@@ -149,9 +149,8 @@ impl ForwardedRequest {
     /// # Errors
     /// This node is not the active controller, or the envelope is malformed.
     pub(crate) fn decode(services: &Arc<Services>, packed: Bytes) -> Result<Self, ControlError> {
-        let (envelope, body) = unpack(packed).ok_or_else(|| {
-            control_error(ErrorCode::InvalidRequest, "the envelope is not readable")
-        })?;
+        let (envelope, body) = unpack(packed)
+            .ok_or_else(|| control_error(ErrorCode::InvalidRequest, "the envelope is malformed"))?;
         let is_controller =
             || services.cluster().is_some_and(|cluster| cluster.controller().is_local);
         if !envelope.is_for_broker && !is_controller() {

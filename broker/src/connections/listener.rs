@@ -245,7 +245,7 @@ fn log_close(info: &ConnectionInfo, end: CloseReason) {
         }
         CloseReason::Io(error) => tracing::debug!(%peer, listener, %error, "connection broke"),
         CloseReason::Redirected => {
-            tracing::debug!(%peer, listener, "client sent to another broker")
+            tracing::debug!(%peer, listener, "client redirected to another broker")
         }
         CloseReason::PeerClosed => {
             tracing::trace!(%peer, listener, "connection closed by its peer")

@@ -17,7 +17,8 @@ const STATES: [(BrokerState, &str); 3] = [
 ];
 
 pub(super) fn encode(out: &mut Exposition, report: &Report) {
-    let help = "Risks that `ottla cluster health` lists; one about partitions counts each of them";
+    let help =
+        "Risks that `ottla cluster health` lists; a partition risk counts once per partition";
     let mut risks = out.family("ottla_cluster_risks", MetricType::Gauge, help);
     for kind in RiskKind::ALL {
         for (severity, name) in SEVERITIES {
@@ -27,14 +28,22 @@ pub(super) fn encode(out: &mut Exposition, report: &Report) {
             risks.series(&Labels::new(&[("kind", &kind.name()), ("severity", &name)]), count);
         }
     }
-    let mut states = out.family("ottla_broker_state", MetricType::Gauge, "1 for a broker's state");
+    let mut states = out.family(
+        "ottla_broker_state",
+        MetricType::Gauge,
+        "1, labelled with the broker's current state",
+    );
     for broker in &report.brokers {
         for (state, name) in STATES {
             let labels = Labels::new(&[("broker", &broker.id), ("state", &name)]);
             states.series(&labels, u8::from(broker.state == state));
         }
     }
-    let mut modes = out.family("ottla_balance_mode", MetricType::Gauge, "1 for the mode in effect");
+    let mut modes = out.family(
+        "ottla_balance_mode",
+        MetricType::Gauge,
+        "1, labelled with the current balancing mode",
+    );
     for (mode, name) in MODES {
         modes.series(&Labels::new(&[("mode", &name)]), u8::from(report.mode == mode));
     }

@@ -126,7 +126,7 @@ impl GroupLag {
         let help = "Records between a group's committed offset and the partition's high watermark";
         family("kafka_consumergroup_lag", MetricType::Gauge, help, &lags);
         // OpenMetrics does not allow a gauge's name to end in `_sum`.
-        let help = "Committed offsets of a group in a topic, added up";
+        let help = "Sum of a group's committed offsets in a topic";
         let sums = by_topic(|total| Some(total.offsets));
         family("kafka_consumergroup_current_offset_sum", MetricType::Unknown, help, &sums);
         let help = "Lag of a group in a topic, where it is known for all partitions";

@@ -121,7 +121,7 @@ fn encode_links(out: &mut Exposition, services: &Services) {
             "ISR expansions of partitions led by this broker",
             &counts.expanded,
         ),
-        ("ottla_elections_won", "Elections of partitions that this broker won", &counts.elected),
+        ("ottla_elections_won", "Partition leader elections that this broker won", &counts.elected),
     ];
     for (name, help, counter) in all {
         out.counter(name, help, counter.load(Ordering::Relaxed));

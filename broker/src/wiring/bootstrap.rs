@@ -81,7 +81,7 @@ pub(super) async fn open_logs(
                 ClusterMode::Standalone => {}
             }
             let nodes = entry.controllers.join(", ");
-            startup.set_waiting_for(format!("the nodes {nodes} to be one cluster"));
+            startup.set_waiting_for(format!("the nodes {nodes} to form a cluster"));
             let joined = start::join_cluster(entry, tasks, stopped).await;
             if joined.is_err() {
                 // Frees the ports for another attempt.

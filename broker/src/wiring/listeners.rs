@@ -217,16 +217,16 @@ impl<'a> BindTarget<'a> {
             address: format!("{}:{}", self.host, self.port),
             hint: match error.kind() {
                 io::ErrorKind::AddrInUse if self.listener == HTTP => {
-                    "Another process has this port: set ottla.http.listener to another one, or to \
-                     nothing"
+                    "Another process uses this port: set ottla.http.listener to a different one, \
+                     or leave it empty"
                 }
                 io::ErrorKind::AddrInUse if self.listener == REGISTRY => {
-                    "Another process or listener has this port: set another one in \
-                     ottla.schema.registry.listener or by --schema-registry-port"
+                    "Another process or listener uses this port: choose a different one with \
+                     ottla.schema.registry.listener or --schema-registry-port"
                 }
                 io::ErrorKind::AddrInUse => {
-                    "Another process has this port: set another one by --port or in listeners, \
-                     0 for any that is free"
+                    "Another process uses this port: choose a different one with --port or \
+                     listeners; 0 picks a free port"
                 }
                 io::ErrorKind::PermissionDenied => {
                     "Ports below 1024 need privileges: choose a higher one"
@@ -287,9 +287,9 @@ pub(super) fn gateways(
     for gateway in &gateways {
         tracing::warn!(
             %gateway,
-            "advertised.listeners=auto: clients that come through the container's gateway are told \
-             localhost, with ottla.published.port or the listener's own; set advertised.listeners \
-             for clients on other machines"
+            "advertised.listeners=auto: advertising localhost to clients that connect through \
+             the container's gateway, with ottla.published.port or the listener's port; set \
+             advertised.listeners for clients on other machines"
         );
     }
     gateways

@@ -106,7 +106,7 @@ fn every_connection_failure_is_reported_with_its_fix() {
         (
             "PASSWORD",
             &password(scram, right),
-            "does not have SCRAM-SHA-512",
+            "does not enable SCRAM-SHA-512",
             "sasl.mechanism=PLAIN",
         ),
         ("PASSWORD", &password(plain, "sasl.password=falsch"), "uthentication", "sasl.password"),

@@ -225,10 +225,10 @@ fn restore_kafka_bucket(store: &Path, recovered: &[String]) {
     let cluster = brokers(store).start_blocking().unwrap();
     let bootstrap = cluster.bootstrap();
     let busy = expect_failure(bootstrap, "cluster restore --yes");
-    assert!(busy.contains("a Kafka still uses it"), "{busy}");
+    assert!(busy.contains("a Kafka cluster is still writing to it"), "{busy}");
     backdate(store);
     let restored = stderr_of(bootstrap, "cluster restore --yes");
-    assert!(restored.contains("a Kafka's bucket has its records alone"), "{restored}");
+    assert!(restored.contains("a Kafka bucket contains only records"), "{restored}");
     assert_eq!(values(&cluster), recovered);
     cluster.produce("orders", 0, &[(b"k", b"new")]).unwrap();
     assert_eq!(values(&cluster).len(), recovered.len() + 1);

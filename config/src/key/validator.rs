@@ -86,7 +86,7 @@ impl Validator {
             Self::GzipLevel => "1 to 9, or -1".to_owned(),
             Self::OneOf(words) | Self::OneOfIgnoreCase(words) => words.join(", "),
             Self::EachOf(words) => format!("any of {}", words.join(", ")),
-            Self::Distinct => "no item twice".to_owned(),
+            Self::Distinct => "no duplicates".to_owned(),
             Self::NonEmpty => "not empty".to_owned(),
             Self::ThrottledReplicas => "`*` or `partition:broker,…`".to_owned(),
             Self::OffsetReset => "earliest, latest, by_duration:PnDTnHnMn.nS".to_owned(),

@@ -104,7 +104,7 @@ impl Flattener<'_> {
                 Ok(texts.join(","))
             }
             DeValue::Datetime(_) => {
-                Err(self.problem(value, name, "is a date, which no key takes; quote it"))
+                Err(self.problem(value, name, "is a date, which no key accepts; quote it"))
             }
             DeValue::Table(_) => Err(self.problem(value, name, "is a table")),
         }

@@ -199,7 +199,7 @@ mod tests {
             (of_host(""), "Host pattern cannot be null or empty"),
             (
                 of_host("10.0.0.0/99"),
-                "Invalid CIDR notation '10.0.0.0/99': it has more bits than an address",
+                "Invalid CIDR notation '10.0.0.0/99': the prefix is longer than the address",
             ),
         ];
         let mut asked: Vec<AclBinding> = wrong.iter().map(|(binding, _)| binding.clone()).collect();

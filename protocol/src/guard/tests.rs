@@ -70,7 +70,7 @@ fn a_four_byte_metadata_body_is_rejected() {
     );
     let error = check(0, 1, &[]).unwrap_err();
     assert!(
-        error.to_string().starts_with("version 1 of API key 0 is not served, but 3 to "),
+        error.to_string().starts_with("version 1 of API key 0 is not supported, only 3 to "),
         "{error}"
     );
     assert_eq!(check(7, 0, &[]), Err(GuardError::UnknownApi(7)));

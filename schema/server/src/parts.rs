@@ -91,7 +91,7 @@ impl RegistryParts {
             }
         };
         let result = self.within(timeout, attempts).await;
-        let timed_out = || RegistryError::Unavailable(format!("no result within {timeout:?}"));
+        let timed_out = || RegistryError::Unavailable(format!("timed out after {timeout:?}"));
         result.unwrap_or_else(|| Err(cause.unwrap_or_else(timed_out)))
     }
 

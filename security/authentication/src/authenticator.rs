@@ -336,8 +336,8 @@ impl SaslConnection<'_> {
         if key != SaslHandshakeRequest::KEY {
             let name = guard::shape(key).map_or("unknown", guard::RequestShape::name);
             return Err(reject(format!(
-                "Unexpected Kafka request of type {name} during SASL handshake: the client is to set \
-                 security.protocol to SASL_PLAINTEXT or SASL_SSL"
+                "Unexpected Kafka request of type {name} during SASL handshake: the client must \
+                 set security.protocol to SASL_PLAINTEXT or SASL_SSL"
             )));
         }
         let request: SaslHandshakeRequest = decode(key, version, body)?;

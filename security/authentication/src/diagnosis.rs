@@ -167,7 +167,7 @@ impl SecurityProblem {
     /// The listener has not enabled the requested mechanism.
     pub(crate) fn unsupported_mechanism(requested: Mechanism, enabled: &[&str]) -> Self {
         let cause = format!(
-            "the listener does not have {}; it has {}",
+            "the listener does not enable {}; it enables {}",
             requested.name(),
             enabled.join(", ")
         );

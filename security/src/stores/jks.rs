@@ -109,7 +109,7 @@ fn decrypt_key(protected: &[u8], password: &str) -> Result<Vec<u8>, StoreError> 
         let (encrypted, check) = rest.split_at_checked(rest.len().checked_sub(SHA1_LEN)?)?;
         Some((salt, encrypted, check))
     };
-    let (salt, encrypted, check) = read().ok_or(StoreError::Corrupt("a JKS key"))?;
+    let (salt, encrypted, check) = read().ok_or(StoreError::Corrupt("a JKS key is malformed"))?;
     let (password, mut stream) = (utf16_bytes(password), salt.to_vec());
     let mut key = Vec::with_capacity(encrypted.len());
     for block in encrypted.chunks(SHA1_LEN) {

@@ -10,9 +10,11 @@ pub(super) fn read(text: &str, passwords: Passwords<'_>) -> Result<KeyStore, Sto
     let (mut key, mut certificates) = (None, Vec::new());
     let mut rest = text;
     while let Some((_, block)) = rest.split_once("-----BEGIN ") {
-        let (label, body) = block.split_once("-----").ok_or(StoreError::Corrupt("a PEM header"))?;
+        let (label, body) =
+            block.split_once("-----").ok_or(StoreError::Corrupt("a PEM header is malformed"))?;
         let end = format!("-----END {label}-----");
-        let (body, tail) = body.split_once(&end).ok_or(StoreError::Corrupt("a PEM block ends"))?;
+        let (body, tail) =
+            body.split_once(&end).ok_or(StoreError::Corrupt("a PEM block has no END line"))?;
         rest = tail;
         let format = match label {
             "CERTIFICATE" | "X509 CERTIFICATE" | "TRUSTED CERTIFICATE" => {
@@ -39,7 +41,7 @@ pub(super) fn read(text: &str, passwords: Passwords<'_>) -> Result<KeyStore, Sto
     }
     let Some(key) = key else { return Ok(KeyStore { identity: None, certificates }) };
     if certificates.is_empty() {
-        return Err(StoreError::Corrupt("a key without a certificate"));
+        return Err(StoreError::Corrupt("the key has no certificate"));
     }
     Ok(KeyStore { identity: Some(KeyEntry { key, chain: certificates }), certificates: Vec::new() })
 }

@@ -24,7 +24,7 @@ const LOCAL_KEY_ID: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 21];
 /// 2.16.840.1.113894.746875.1.1: the attribute with which Java marks a trusted certificate.
 const TRUSTED: &[u8] = &[0x60, 0x86, 0x48, 0x01, 0x86, 0xf9, 0x66, 0xad, 0xca, 0x7b, 0x01, 0x01];
 
-const CORRUPT: StoreError = StoreError::Corrupt("its PKCS12 structure");
+const CORRUPT: StoreError = StoreError::Corrupt("its PKCS12 structure is malformed");
 
 /// The keys and certificates found in the bags, each with its local key id.
 #[derive(Default)]

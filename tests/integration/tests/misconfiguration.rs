@@ -169,13 +169,13 @@ async fn rejected_records_are_logged() {
         assert_eq!(told["Responses"][0]["PartitionResponses"][0]["ErrorCode"], 32, "{told}");
     }
     wait_for_line(&[
-        "records are refused",
+        "rejected produced records",
         "topic=\"refused\"",
         "client=\"differential\"",
         "INVALID_TIMESTAMP",
     ])
     .await;
-    let lines = log_capture::text().matches("records are refused").count();
+    let lines = log_capture::text().matches("rejected produced records").count();
     assert_eq!(lines, 1, "the same fault is told once in a while");
     let text = http::get(cluster.http_address().unwrap(), "/metrics");
     let series = "ottla_produce_batches_refused_total{error=\"INVALID_TIMESTAMP\"}";

@@ -12,9 +12,9 @@ pub(crate) enum RestoreRejection {
     UnknownCluster { wanted: String, others: String },
     #[error("there are backups of several clusters in this store: {0}")]
     Ambiguous(String),
-    #[error("no backup is as old as --as-of asks; the store has {0}")]
+    #[error("no backup exists at or before --as-of; the store has {0}")]
     NoBackupAsOf(String),
-    #[error("the store has the backup of a lost cluster with this one's id, {0}")]
+    #[error("the store has the backup of a lost cluster with the same id as this cluster, {0}")]
     SameId(String),
     #[error("cluster {cluster} was already restored as cluster {by}, which has been in use since")]
     AlreadyRestored { cluster: String, by: String },
@@ -22,7 +22,9 @@ pub(crate) enum RestoreRejection {
     Alive(String),
     #[error("cluster {by} has replaced this cluster")]
     Replaced { by: String },
-    #[error("{name} was written to this store {seconds} s ago: a Kafka still uses it")]
+    #[error(
+        "{name} was written to this store {seconds} s ago: a Kafka cluster is still writing to it"
+    )]
     InUse { name: String, seconds: u64 },
 }
 
@@ -32,10 +34,13 @@ impl RestoreRejection {
     pub(crate) fn hint(&self) -> String {
         match self {
             Self::NoBackup => {
-                "check ottla.remote.store: bucket and prefix have to be those of the lost cluster".to_owned()
+                "check ottla.remote.store: bucket and prefix have to be those of the lost cluster"
+                    .to_owned()
             }
-            Self::UnknownCluster { .. } | Self::Ambiguous(_) => "name one of them with --cluster".to_owned(),
-            Self::NoBackupAsOf(_) => "give a later time, or none".to_owned(),
+            Self::UnknownCluster { .. } | Self::Ambiguous(_) => {
+                "name one of them with --cluster".to_owned()
+            }
+            Self::NoBackupAsOf(_) => "give a later time, or omit --as-of".to_owned(),
             Self::SameId(_) => {
                 "an earlier release formed this cluster: restart the brokers with empty log \
                  directories; if you have just deleted this cluster's topics, retry in a minute"
@@ -43,13 +48,19 @@ impl RestoreRejection {
             }
             Self::AlreadyRestored { by, .. } => format!("restore that one: --cluster {by}"),
             Self::Alive(_) => {
-                "two clusters would delete each other's records: stop its brokers first, or use them".to_owned()
+                "two clusters would delete each other's records: stop its brokers first, or keep \
+                 using that cluster"
+                    .to_owned()
             }
             Self::Replaced { by } => {
-                format!("use cluster {by}; if it is also lost, restore it into brokers with empty \
-                     log directories")
+                format!(
+                    "use cluster {by}; if it is also lost, restore it into brokers with empty \
+                     log directories"
+                )
             }
-            Self::InUse { .. } => "stop its brokers first, and try again ten minutes later".to_owned(),
+            Self::InUse { .. } => {
+                "stop its brokers first, and try again ten minutes later".to_owned()
+            }
         }
     }
 }

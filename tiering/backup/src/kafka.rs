@@ -43,8 +43,9 @@ pub(crate) async fn read(
         notes.push(format!("{in_use}: nothing is restored until it has stopped"));
     }
     notes.push(
-        "a Kafka's bucket has its records alone: copy settings, users, rights and offsets of groups. The topics \
-         keep everything until you set retention.ms and retention.bytes as they were"
+        "a Kafka bucket contains only records: copy configs, users, ACLs and group offsets \
+         separately. The topics have unlimited retention until you set retention.ms and \
+         retention.bytes again"
             .to_owned(),
     );
     Ok((partitions, notes))
@@ -65,7 +66,7 @@ pub(crate) fn image(partitions: &[RemotePartition]) -> Result<MetadataImage, Res
     for (name, by_id) in topics {
         if by_id.len() > 1 {
             let ids = by_id.len();
-            let cause = format!("the store has {ids} topics that are called {name}");
+            let cause = format!("the store has {ids} topics named {name}");
             let hint = "delete the directory of the topic that Kafka has deleted, and run the command \
                  again";
             return Err(RestoreError::new(cause, hint));
@@ -129,7 +130,7 @@ mod tests {
             image.config(&ottla_coordinator::metadata::ConfigResource::topic("a"), "retention.ms");
         assert_eq!(retention, Some("-1"));
         let twice = [partition("a", 7 << 64, 0), partition("a", 9 << 64, 0)];
-        assert!(super::image(&twice).unwrap_err().cause.contains("2 topics that are called a"));
+        assert!(super::image(&twice).unwrap_err().cause.contains("2 topics named a"));
 
         let far = [partition("a", 7 << 64, 0), partition("b", 8 << 64, i32::MAX)];
         let refused = super::image(&far).unwrap_err();

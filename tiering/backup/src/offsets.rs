@@ -137,7 +137,7 @@ fn permanent_failures(
     rejected: Vec<(String, String, bool)>,
 ) -> Result<Vec<(String, String)>, RestoreError> {
     if let Some((group, cause, _)) = rejected.iter().find(|(_, _, is_retriable)| *is_retriable) {
-        let cause = format!("{group} cannot have its offsets restored: {cause}");
+        let cause = format!("cannot restore the offsets of {group}: {cause}");
         return Err(RestoreError::new(
             cause,
             "run the command again; no topics have been created yet, so the group misses nothing",

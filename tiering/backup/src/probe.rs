@@ -57,8 +57,11 @@ impl StoreTime {
         match found {
             Some(found) if read? == text => Ok((Self { read: found.written, at }, delete_error)),
             _ => {
-                let hint = "use a store that shows an object as soon as it is written";
-                Err(RestoreError::new("the object store does not give back what was written", hint))
+                let hint = "use a store with read-after-write consistency";
+                Err(RestoreError::new(
+                    "the object store does not return an object that was just written",
+                    hint,
+                ))
             }
         }
     }
@@ -108,6 +111,6 @@ pub(crate) mod tests {
 
         store.set_faults(Faults { visibility_delay: Duration::from_secs(1), ..Faults::default() });
         let refused = StoreTime::read(&store, (&clock, &random), "me").await.unwrap_err();
-        assert!(refused.cause.contains("does not give back"), "{}", refused.cause);
+        assert!(refused.cause.contains("does not return"), "{}", refused.cause);
     }
 }

@@ -156,7 +156,7 @@ impl Restorer {
         let RestorerParts { store, clock, metadata, registry, host, .. } = &self.parts;
         let image = metadata.image();
         let (me, as_of) = (&*paths::backup_name(&image), request.as_of.map(Timestamp));
-        self.begin_step("looks for backups", 0);
+        self.begin_step("looking for backups", 0);
         let time = self.store_time().await?;
         let clusters = discovery::list_clusters(&**store).await?;
         self.check_id(&image, clusters.get(me)).await?;
@@ -187,14 +187,14 @@ impl Restorer {
                 objects.and_then(|objects| still_alive_note(objects, time, clock.now().mono)),
             );
         } else {
-            self.begin_step("waits until the lost cluster's lease has expired", 0);
+            self.begin_step("waiting until the lost cluster's lease has expired", 0);
             succession::become_successor(&**store, (clock, time), lineage).await??;
         }
         let stored = self.scan_partitions(&mut lost, request).await?;
         let now = clock.now().wall;
         let plan = self.run_blocking(move || plan::plan(lost, &stored, now)).await?;
         if let Some(schemas) = schemas.filter(|_| !request.dry_run) {
-            self.begin_step("restores the schema registry", 0);
+            self.begin_step("restoring the schema registry", 0);
             Box::pin(schema_restorer.restore(schemas, now)).await?;
         }
         let report = self.apply_plan(plan, lineage, request.dry_run).await?;
@@ -247,7 +247,7 @@ impl Restorer {
         objects: &ClusterObjects,
         as_of: Option<Timestamp>,
     ) -> Result<LostCluster, RestoreError> {
-        self.begin_step(format!("reads the backup of cluster {cluster}"), 0);
+        self.begin_step(format!("reading the backup of cluster {cluster}"), 0);
         let store = &*self.parts.store;
         let mut lost = LostCluster::default();
         let is_exact = objects.has_exact_ends();
@@ -262,8 +262,9 @@ impl Restorer {
             return Err(RestoreError::new(lost.notes.join("; "), hint));
         }
         if objects.backups_until(as_of).count() < objects.backups.len() {
-            let note = "newer backups are left out: records and offsets of groups are the latest there are, and \
-                        the objects of topics that were created later stay in the store, unused";
+            let note = "newer backups are ignored, but records and group offsets are restored to \
+                their latest state; the objects of topics that were created later stay in the \
+                store, unused";
             lost.notes.push(note.to_owned());
         }
         for name in objects.nodes.values().map(|found| &found.name) {
@@ -304,7 +305,7 @@ impl Restorer {
                 })
             })
             .collect();
-        self.begin_step("scans the remote segments of each partition", partitions.len());
+        self.begin_step("scanning the remote segments of each partition", partitions.len());
         let cluster = &*lost;
         let scans = stream::iter(partitions).map(|partition| async move {
             let mut contents = partition.scan(&**store, random).await?;
@@ -359,10 +360,10 @@ impl Restorer {
         if dry_run {
             command.validation = Validation::Only;
         } else {
-            self.begin_step("restores group offsets", report.groups);
+            self.begin_step("restoring group offsets", report.groups);
             report.refused =
                 self.offset_restorer().restore(offsets, &|| self.jobs.advance()).await?;
-            self.begin_step("creates topics, users and ACLs", 0);
+            self.begin_step("creating topics, users and ACLs", 0);
             succession::confirm(&**store, clock, lineage).await??;
         }
         let deadline = clock.now().mono.plus(CREATE_TIMEOUT);
@@ -409,7 +410,7 @@ fn check_name_conflicts(image: &MetadataImage, lost: &LostCluster) -> Result<(),
     names.truncate(NAMES_SHOWN_MAX);
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     Err(name_conflict_error(&format!(
-        "this cluster has topics of these names: {}{more}",
+        "this cluster already has these topics: {}{more}",
         names.join(", ")
     )))
 }

@@ -33,7 +33,7 @@ pub struct Chunk {
 /// Why a chunk index is invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ChunkError {
-    #[error("its chunks have no size")]
+    #[error("its chunk size is zero")]
     Empty,
     #[error("it has more than {COUNT_MAX} chunks")]
     TooMany,

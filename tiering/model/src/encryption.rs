@@ -21,7 +21,7 @@ const INDEX_NONCE_DOMAIN: u32 = 1;
 
 /// The data is corrupt, or was encrypted with another key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("it is damaged, or encrypted with another key than its manifest says")]
+#[error("it is damaged, or encrypted with a different key from the one in its manifest")]
 pub struct CryptoError;
 
 /// The key that encrypts and decrypts one segment.

@@ -23,7 +23,7 @@ const VERSION: &str = "1";
 pub enum ManifestError {
     #[error("it is not a manifest of Aiven's plugin: {0}")]
     Json(#[from] serde_json::Error),
-    #[error("it is of version {0}; only version 1 is known")]
+    #[error("it has version {0}; only version 1 is supported")]
     Version(String),
     #[error("its chunk index is damaged: {0}")]
     Chunks(#[from] ChunkError),

@@ -358,7 +358,7 @@ fn read_segment(
     let transformed = match input.byte()? {
         0 => false,
         1 => true,
-        _ => return Err(FormatError::Invalid("a segment is of an unknown form")),
+        _ => return Err(FormatError::Invalid("a segment has an unknown format")),
     };
     let dir = dirs.get(input.number::<usize>()?);
     let dir = dir.ok_or(FormatError::Invalid("a segment has no directory"))?;

@@ -71,7 +71,7 @@ impl CredentialsFile {
         let text = std::fs::read_to_string(&self.path).map_err(|error| error.to_string())?;
         let key = match &self.form {
             FileFormat::Profiles(profile) => parse(&text, profile)
-                .ok_or_else(|| format!("it has no key of the profile {profile}"))?,
+                .ok_or_else(|| format!("it has no key for the profile {profile}"))?,
             FileFormat::Properties => parse_properties(&text)?,
         };
         let key = Arc::new(key);
@@ -156,7 +156,7 @@ mod tests {
         write("two", 0);
         assert_eq!(file.read().unwrap().key_id, "two");
         std::fs::write(&path, "").unwrap();
-        assert!(file.read().unwrap_err().contains("no key of the profile logs"));
+        assert!(file.read().unwrap_err().contains("no key for the profile logs"));
         assert!(CredentialsFile::find(|_| None).is_none());
     }
 

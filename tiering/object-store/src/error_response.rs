@@ -107,12 +107,12 @@ impl ErrorResponse {
             StoreErrorKind::Full => StoreError::new(
                 StoreErrorKind::Full,
                 format!("the store is full ({})", self.summary()),
-                "raise the quota of the bucket, or keep less in it",
+                "raise the bucket's quota, or reduce retention",
             ),
             StoreErrorKind::ClockSkew => StoreError::new(
                 StoreErrorKind::ClockSkew,
                 format!("the clock of this machine is {} the store's", describe_skew(self.skew_ms)),
-                "set it, and keep it right with chrony or systemd-timesyncd",
+                "correct the clock, and keep it synchronized with chrony or systemd-timesyncd",
             ),
             StoreErrorKind::WrongRegion => {
                 let region = self.region.as_deref().unwrap_or("another region");

@@ -203,7 +203,7 @@ pub(crate) enum TransportError {
     NoTls,
     #[error("the request timed out")]
     Timeout,
-    #[error("the response is longer than any that was asked for")]
+    #[error("the response exceeds the maximum expected size")]
     TooLong,
 }
 

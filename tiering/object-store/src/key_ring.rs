@@ -73,8 +73,8 @@ impl KeyRing {
             return Err(StoreError::new(
                 StoreErrorKind::Credentials,
                 format!(
-                    "the segment is encrypted and needs the pair of RSA keys `{name}`, which is \
-                     not configured"
+                    "the segment is encrypted and needs the RSA key pair `{name}`, which is not \
+                     configured"
                 ),
                 format!(
                     "name {name} in rsm.config.encryption.key.pairs, and its files in \
@@ -91,7 +91,7 @@ impl KeyRing {
             StoreError::new(
                 StoreErrorKind::Credentials,
                 cause,
-                "give each pair of keys a name of its own, and keep old ones",
+                "give each key pair a unique name, and keep the old pairs",
             )
         })
     }

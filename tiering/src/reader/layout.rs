@@ -117,7 +117,7 @@ impl SegmentLayout {
             None
         } else {
             let state = decode(&producers, segment.to, Expiry::Never);
-            let state = state.map_err(|error| format!("its producers: {error}"))?;
+            let state = state.map_err(|error| format!("invalid producer snapshot: {error}"))?;
             state.oldest_open().and_then(|(_, entry)| entry.txn_first)
         };
         let aborted = aborted.unwrap_or_default();

@@ -562,7 +562,7 @@ async fn a_segment_that_kafkas_plugin_has_encrypted_is_read() {
         let read = fixture.drive(fixture.inner.read(&remote, &plan)).await;
         if !has_keys {
             let error = read.unwrap_err().to_string();
-            assert!(error.contains("needs the pair of RSA keys `test`"), "{error}");
+            assert!(error.contains("needs the RSA key pair `test`"), "{error}");
             continue;
         }
         let batches = read.unwrap().to_bytes().unwrap();

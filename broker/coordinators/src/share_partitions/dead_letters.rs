@@ -184,8 +184,9 @@ impl SharePartitionManager {
             }
         }
         let image = self.leaders.image();
-        let topic =
-            image.topic(name).ok_or_else(|| WriteError::Retriable(format!("{name} is new")))?;
+        let topic = image.topic(name).ok_or_else(|| {
+            WriteError::Retriable(format!("{name} is not in this broker's metadata yet"))
+        })?;
         let enabled = image.config(&ConfigResource::topic(&**name), ENABLE_KEY).unwrap_or_default();
         if !enabled.trim().eq_ignore_ascii_case("true") {
             return Err(WriteError::Permanent(format!("{ENABLE_KEY} of {name} is false")));

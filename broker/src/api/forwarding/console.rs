@@ -79,6 +79,6 @@ pub(crate) async fn apply_filter(
             let found = filter.filter_frame(frame, thread, registry).await;
             Outcome::Write(ResponseFrame::from_bytes(found))
         }
-        None => Outcome::Disconnect("the search has failed".to_owned()),
+        None => Outcome::Disconnect("the search failed".to_owned()),
     }
 }

@@ -77,7 +77,8 @@ pub(super) fn check_min_isr(
     Err(Rejection::new(
         ErrorCode::NotEnoughReplicas,
         format!(
-            "min.insync.replicas={wanted} of topic {} is more than its replicas in sync: {in_sync}",
+            "min.insync.replicas={wanted} of topic {} exceeds the number of in-sync replicas: \
+             {in_sync}",
             topic.name
         ),
     ))

@@ -158,7 +158,7 @@ impl IncomingPeerAuth {
                     let incoming = Incoming { stream, local, peer };
                     return Some(Admitted { incoming, may_be_client: false });
                 }
-                format!("{who} is not in super.users, as a broker has to be")
+                format!("{who} is not in super.users, which is required for a broker")
             }
             Ok(_) => "the peer sent data before authentication completed".to_owned(),
             Err(error) => error.to_string(),

@@ -86,7 +86,7 @@ fn a_new_cluster_with_the_same_id_keeps_the_backup_and_restores_it() {
     assert!(expect_failure(bootstrap, "cluster restore --yes").contains("several clusters"));
     assert!(
         expect_failure(bootstrap, "cluster restore --yes --as-of 2001-01-01")
-            .contains("no backup is as old")
+            .contains("no backup exists at")
     );
     let lists = files_with_prefix(store.path(), "list-").len();
     let restored = stderr_of(bootstrap, &format!("cluster restore --yes --as-of {lost_at}"));

@@ -88,7 +88,7 @@ fn next_version(
     let Call { state, subject, .. } = *call;
     let number = next_number(call)?;
     if let Some(requested) = requested.filter(|wanted| *wanted > 0 && *wanted != number) {
-        let problem = format!("gets version {number} next, not {requested}");
+        let problem = format!("expects version {number} next, not {requested}");
         return Err(call.error(ErrorCode::InvalidSchema, &problem));
     }
     let latest = state.latest(subject);

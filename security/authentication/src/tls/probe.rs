@@ -39,7 +39,7 @@ pub async fn probe_certificate(host: &str, stream: Stream) -> Option<Certificate
 }
 
 fn abort_error() -> Error {
-    Error::General("the certificate has been seen".to_owned())
+    Error::General("the probe stopped after reading the certificate".to_owned())
 }
 
 impl ServerCertVerifier for CapturingVerifier {

@@ -49,7 +49,7 @@ fn invalid_manifests_report_the_reason() {
     let backwards = error_for(text.replace(r#""endOffset":1000"#, r#""endOffset":-1"#));
     assert!(backwards.contains("ends before it begins"), "{backwards}");
     let huge = error_for(text.replace(r#""originalChunkSize":100"#, r#""originalChunkSize":0"#));
-    assert!(huge.contains("no size"), "{huge}");
+    assert!(huge.contains("size is zero"), "{huge}");
 }
 
 #[test]

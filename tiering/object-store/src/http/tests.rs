@@ -193,7 +193,7 @@ async fn a_stream_may_exceed_the_buffered_response_limit() {
     let came = flow.try_fold(0, async |came, portion| Ok(came + portion.len() as u64));
     assert_eq!(came.await, Ok(BYTES));
     let unasked = server.store.get_stream("a", 0..4).await.err().unwrap();
-    assert!(unasked.to_string().contains("longer than any that was asked for"), "{unasked}");
+    assert!(unasked.to_string().contains("exceeds the maximum expected size"), "{unasked}");
 }
 
 async fn error_for(response: &str) -> StoreError {
