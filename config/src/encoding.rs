@@ -80,7 +80,7 @@ mod tests {
         ] {
             assert_eq!(decode(&bytes).as_deref(), Ok(text), "{bytes:02x?}");
         }
-        assert_eq!(decode(&little[..5]), Err(TextError::NotText), "half a letter");
+        assert_eq!(decode(&little[..5]), Err(TextError::NotText), "a truncated code unit");
         assert_eq!(decode(b""), Ok(Cow::Borrowed("")));
     }
 

@@ -226,7 +226,7 @@ fn malformed_bodies_neither_panic_nor_allocate() {
                 };
                 assert!(
                     bytes <= allowed,
-                    "{bytes} bytes allocated, {} foreseen: {}",
+                    "{bytes} bytes allocated, {} estimated: {}",
                     cost.decoded_bytes,
                     context()
                 );
@@ -234,7 +234,7 @@ fn malformed_bodies_neither_panic_nor_allocate() {
         }
     }
     println!("{frames} frames, {admitted_frames} admitted, {decoded_frames} decoded");
-    println!("decoded bytes foreseen per byte of a frame, at most: {worst:.1}");
+    println!("maximum estimated decoded bytes per frame byte: {worst:.1}");
     assert!(frames >= 88_000, "{frames} frames");
     assert!(decoded_frames > 1_000 && admitted_frames < frames / 2, "the frames are malformed");
     // A struct whose fields are nearly all empty takes up to this multiple of its wire size.
@@ -267,7 +267,7 @@ fn malformed_headers_neither_panic_nor_allocate() {
             Err(_) => invalid += 1,
         }
     }
-    assert!(valid > 1_000 && invalid > 1_000, "{valid} sound, {invalid} unsound");
+    assert!(valid > 1_000 && invalid > 1_000, "{valid} valid, {invalid} invalid");
 }
 
 fn batch(codec: Codec, records: u8) -> Bytes {

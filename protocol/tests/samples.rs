@@ -24,7 +24,7 @@ const APPEND_TIME: &[u8] = include_bytes!("data/append-time.log");
 
 fn batches(log: &[u8]) -> Vec<Batch<'_>> {
     let mut iter = BatchIter::new(log);
-    let batches: Vec<_> = iter.by_ref().map(|batch| batch.expect("Kafka wrote it")).collect();
+    let batches: Vec<_> = iter.by_ref().map(|batch| batch.expect("a valid batch")).collect();
     assert!(iter.rest().is_empty());
     batches
 }

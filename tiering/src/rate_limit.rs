@@ -95,7 +95,7 @@ mod tests {
         let limiter = RateLimiter::default();
         assert_eq!(limiter.try_acquire(1 << 20, &rate(Some(1)), at(5_000)), None);
         let due = limiter.try_acquire(1 << 20, &rate(Some(1)), at(5_000));
-        assert_eq!(due, Some(at(6_000)), "not in twelve days");
+        assert_eq!(due, Some(at(6_000)), "the wait is capped");
         assert_eq!(limiter.try_acquire(1 << 20, &rate(Some(10 << 20)), at(6_000)), None);
     }
 }

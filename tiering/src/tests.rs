@@ -91,7 +91,7 @@ async fn step(
     else {
         return Ok(false);
     };
-    assert_ne!(kind, RoundKind::Check, "it has just looked");
+    assert_ne!(kind, RoundKind::Check, "the check has just run");
     worker
         .run_round(context, leader, rules, kind)
         .await

@@ -3,7 +3,7 @@
 //! Counts allocated memory and store requests, never time. `OTTLA_SEGMENTS` sets the number of segments, and
 //! `--nocapture` prints the memory use.
 
-#![allow(clippy::unwrap_used, reason = "tests stop at the first surprise")]
+#![allow(clippy::unwrap_used, reason = "tests panic on unexpected errors")]
 
 use std::ops::Range;
 use std::path::Path;
@@ -158,7 +158,7 @@ impl GeneratedStore {
 }
 
 fn read_only() -> StoreError {
-    StoreError::new(StoreErrorKind::AccessDenied, "nothing is written here", "read")
+    StoreError::new(StoreErrorKind::AccessDenied, "the store is read-only", "read")
 }
 
 #[async_trait]
@@ -256,7 +256,7 @@ async fn memory_use(segments: usize) -> [usize; 3] {
     let now = || ottla_allocations::live_bytes().saturating_sub(before);
     let (partition, reader) = (partition(store.end()), reader(&store));
     let initial = now();
-    assert_eq!(store.requests.load(Ordering::Relaxed), 0, "a start asks for nothing");
+    assert_eq!(store.requests.load(Ordering::Relaxed), 0, "startup sends no requests");
     let mut found = [initial, 0, 0];
     let reads = 64.min(segments);
     for read in 0..reads {
@@ -286,7 +286,7 @@ async fn many_segments_cost_a_broker_what_few_do_until_they_are_read() {
     let (few, many) = (memory_use(10).await, memory_use(segments).await);
     println!("{segments} segments hold {many:?} bytes, and 10 hold {few:?}");
     let more = |at: usize| many[at].saturating_sub(few[at]);
-    assert!(more(0) < 4 << 10, "{} bytes before anybody reads", more(0));
+    assert!(more(0) < 4 << 10, "{} bytes before the first read", more(0));
     // A list and a page.
     let references = segments / SEGMENTS_PER_PAGE * 100;
     assert!(

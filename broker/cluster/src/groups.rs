@@ -433,7 +433,11 @@ pub(super) mod tests {
         let mut moving = image(&[3, 0, 1, 2], &[3], 4);
         moving.initial_replicas = [0, 1, 2].map(|node| (NodeId(node), directory(node))).to_vec();
         assert_eq!(initial_voters(&moving, replica(1)), initial_replicas);
-        assert_eq!(initial_voters(&moving, replica(3)), BTreeSet::new(), "it has to be let in");
+        assert_eq!(
+            initial_voters(&moving, replica(3)),
+            BTreeSet::new(),
+            "a new replica joins later"
+        );
         let fresh_key = ReplicaId { directory: Uuid::from_u128(7), ..replica(1) };
         assert_eq!(initial_voters(&moving, fresh_key), BTreeSet::new(), "another disk");
     }

@@ -116,8 +116,8 @@ mod tests {
     #[test]
     fn the_local_replicas_view_wins_if_it_is_newer() {
         assert_eq!(found(claim(B, 4), local(Some(B), 4)), Some((B, 4)));
-        assert_eq!(found(claim(ME, 4), local(Some(C), 5)), Some((C, 5)), "it has appended");
-        assert_eq!(found(claim(C, 5), local(Some(B), 4)), Some((C, 5)), "the word came first");
+        assert_eq!(found(claim(ME, 4), local(Some(C), 5)), Some((C, 5)), "local epoch is newer");
+        assert_eq!(found(claim(C, 5), local(Some(B), 4)), Some((C, 5)), "the claim is newer");
         assert_eq!(found(claim(C, 5), None), Some((C, 5)), "there is no replica here");
         assert_eq!(found(None, local(Some(ME), 1)), Some((ME, 1)));
     }

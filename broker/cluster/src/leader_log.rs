@@ -181,7 +181,7 @@ mod tests {
         let new = all(&Views::new(), None, &[1, 2]);
         let led = all(&new.views, Some(1), &[1, 2]);
         assert_eq!((kinds(&new), kinds(&led)), (vec![], vec![]));
-        assert_eq!(kinds(&all(&led.views, Some(1), &[2, 1])), [], "the order of the ISR");
+        assert_eq!(kinds(&all(&led.views, Some(1), &[2, 1])), [], "ISR order is ignored");
     }
 
     #[test]

@@ -231,7 +231,7 @@ mod tests {
         assert_eq!(
             found(claim(C), local_epoch, &[ME, B, C]),
             (LeaderEpoch(4), vec![ME]),
-            "C is out"
+            "C is not in the ISR"
         );
     }
 }

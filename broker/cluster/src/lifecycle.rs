@@ -400,12 +400,12 @@ mod tests {
         let mut note = |reason: Option<i32>, seconds| {
             timer.observe(reason.map(|reason| (reason, at(seconds))), Duration::from_secs(6))
         };
-        assert!(!note(Some(1), 100), "it begins, however late");
+        assert!(!note(Some(1), 100), "the first attempt starts the timer");
         assert!(!note(Some(1), 106));
         assert!(note(Some(1), 107));
-        assert!(!note(Some(2), 108), "another controller is asked");
+        assert!(!note(Some(2), 108), "a new controller resets the timer");
         assert!(!note(None, 110));
-        assert!(!note(Some(2), 115), "there was a break");
+        assert!(!note(Some(2), 115), "a gap resets the timer");
         assert!(note(Some(2), 122));
     }
 
@@ -425,8 +425,8 @@ mod tests {
             timer.observe_response(at(asked), ((), at(answered)), Duration::from_secs(6))
         };
         assert!(!told(100, 100));
-        assert!(!told(101, 108), "it was cut off");
+        assert!(!told(101, 108), "the broker was cut off");
         assert!(!told(109, 109));
-        assert!(told(115, 115), "it goes on");
+        assert!(told(115, 115), "the condition persists");
     }
 }

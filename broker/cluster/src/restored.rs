@@ -53,7 +53,7 @@ mod tests {
         let begun = image(&[1, 2, 3], &[1, 3], 0);
         assert!(is_first(&begun, 2) && !is_first(&begun, 1));
         let grown = image(&[1, 2, 3], &[], 0);
-        assert!(!is_first(&grown, 2), "a new disk gets what the others have");
+        assert!(!is_first(&grown, 2), "a new disk replicates from the others");
         assert!(is_first(&image(&[2], &[], 0), 2), "no other replica has records");
     }
 }

@@ -486,7 +486,7 @@ mod tests {
     fn the_epoch_is_the_latest_that_any_node_has_seen() {
         let present = answers(&[(1, has(4, 90, 500, 480)), (4, None)]);
         let choice = choose(PARTITION, &state(0), &present, all_fenced).unwrap();
-        assert_eq!((choice.leader, choice.epoch), (NodeId(1), 14), "4 has no replica and heard");
+        assert_eq!((choice.leader, choice.epoch), (NodeId(1), 14), "node 4 only knows the epoch");
     }
 
     #[test]
@@ -533,7 +533,7 @@ mod tests {
         let message = rejection(&one, &state(1), all_fenced);
         assert!(
             message.starts_with("no replica of the partition is running"),
-            "it knows of a former group: {message}"
+            "a replica of an earlier group is ignored: {message}"
         );
     }
 }

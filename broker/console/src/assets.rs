@@ -93,7 +93,7 @@ mod tests {
             let elsewhere = text.match_indices("://").filter(|(at, _)| {
                 !text[..*at].ends_with("http") || !text[*at..].starts_with("://www.w3.org/")
             });
-            assert_eq!(elsewhere.count(), 0, "{name} names an address");
+            assert_eq!(elsewhere.count(), 0, "{name} contains an external URL");
         }
     }
 }

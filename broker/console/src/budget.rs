@@ -102,9 +102,9 @@ mod tests {
         let other = budget.reserve(half).unwrap();
         assert_eq!(budget.reserve(1).unwrap_err().code, "BUSY");
         drop(in_flight);
-        assert!(budget.reserve(1).is_err(), "a part of it has not left");
+        assert!(budget.reserve(1).is_err(), "a slice is still in flight");
         assert_eq!(&part[..], b"ec");
         drop((part, other));
-        assert!(budget.reserve(usize::MAX).is_ok(), "the largest one goes alone");
+        assert!(budget.reserve(usize::MAX).is_ok(), "an oversized request fits when alone");
     }
 }

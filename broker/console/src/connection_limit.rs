@@ -62,7 +62,7 @@ mod tests {
         let enter = |viewer: &str| limit.try_acquire(viewer.to_owned());
         let mut held: Vec<_> = (0..VIEWER_MAX).map(|_| enter("ann").unwrap()).collect();
         assert!(enter("ann").is_none());
-        assert!(enter("bob").is_some(), "others have their own");
+        assert!(enter("bob").is_some(), "the limit is per user");
         held.pop();
         assert!(enter("ann").is_some());
         drop(held);

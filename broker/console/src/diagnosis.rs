@@ -389,11 +389,11 @@ mod tests {
         // The consumer keeps committing the same offset, so it still calls poll().
         assert_eq!(one(FetchPattern::Repeated(20), Some(99_000)), [Cause::Failing]);
         assert_eq!(one(FetchPattern::Once, Some(99_000)), [Cause::Stuck]);
-        assert_eq!(one(FetchPattern::Repeated(21), Some(1000)), [Cause::Failing], "behind a mark");
+        assert_eq!(one(FetchPattern::Repeated(21), Some(1000)), [Cause::Failing], "after a marker");
         assert_eq!(
             one(FetchPattern::Repeated(30), Some(1000)),
             [Cause::Stuck],
-            "another group does"
+            "another group is refetching"
         );
         let first = PartitionStatus {
             committed: None,

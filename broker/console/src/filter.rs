@@ -338,7 +338,7 @@ mod tests {
         assert_eq!(
             filter.scan_result(&log(), 1, &mut Decoder::default()),
             Ok(result),
-            "as if they were looked through here"
+            "remote filtering matches local filtering"
         );
     }
 

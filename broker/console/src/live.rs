@@ -226,7 +226,7 @@ mod tests {
             }
             events
         };
-        assert!(pass(&mut pages).await >= 10 * 10, "each page hears of each look");
+        assert!(pass(&mut pages).await >= 10 * 10, "every page gets every sample");
         let looks = shared.host.metrics().samples();
         assert!((10..=11).contains(&looks), "{looks} in 20 s");
         pages.clear();

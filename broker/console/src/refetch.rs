@@ -70,10 +70,6 @@ mod tests {
         assert_eq!(pattern(42, 1, 9), FetchPattern::Unknown);
         assert_eq!(pattern(42, 1, 10), FetchPattern::Once);
         assert_eq!(pattern(42, 2, 3), FetchPattern::Repeated(42));
-        assert_eq!(
-            pattern(-1, -1, -1),
-            FetchPattern::Unknown,
-            "the leader does not say since when"
-        );
+        assert_eq!(pattern(-1, -1, -1), FetchPattern::Unknown, "the leader reports no start time");
     }
 }

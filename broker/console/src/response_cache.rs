@@ -112,6 +112,6 @@ mod tests {
         }
         let kept = cache.0.lock().len();
         query("y".repeat(ARGS_MAX + 1), 1).await;
-        assert_eq!(cache.0.lock().len(), kept, "a long question pushes nothing out");
+        assert_eq!(cache.0.lock().len(), kept, "an oversized query evicts nothing");
     }
 }

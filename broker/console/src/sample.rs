@@ -542,7 +542,7 @@ mod tests {
         let current = current.carry_over(Some(&before), 3000);
         assert_eq!(current.groups["behind"].lag, Some(38));
         assert!(current.has_gaps() && current.has_gap_for(&current.groups["behind"]));
-        assert!(!current.groups.contains_key("ahead"), "it was not listed: it is deleted");
+        assert!(!current.groups.contains_key("ahead"), "an unlisted group was deleted");
         // No group is reported.
         let current =
             Sample { groups: BTreeMap::new(), unlisted_brokers: vec![1], ..sample(0, 60) };
@@ -556,7 +556,7 @@ mod tests {
         assert!(current.has_gaps() && current.has_gap_for(&current.groups["behind"]));
         assert_eq!(current.groups["behind"].lag, Some(8));
         let again = sample(0, 70).carry_over(Some(&current), 5000);
-        assert_eq!(again.topics["t"].records_per_second, Some(0.0), "not all that it has");
+        assert_eq!(again.topics["t"].records_per_second, Some(0.0), "old records don't count");
     }
 
     #[test]
@@ -572,8 +572,8 @@ mod tests {
             current.topics.insert(Arc::from(OFFSETS_TOPIC), offsets);
             current.carry_over(Some(&sample(1000, 20)), 3000).groups.len()
         };
-        assert_eq!((kept(-1, &[]), kept(2, &[2])), (3, 3), "no leader; another one loads");
-        assert_eq!(kept(2, &[1]), 0, "their new owner lists none");
+        assert_eq!((kept(-1, &[]), kept(2, &[2])), (3, 3), "no leader, or one is loading");
+        assert_eq!(kept(2, &[1]), 0, "the new coordinator lists no groups");
     }
 
     #[test]

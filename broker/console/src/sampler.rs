@@ -288,7 +288,7 @@ mod tests {
         }
         cluster.hold_responses(false);
         sample().await.unwrap();
-        assert_eq!(cluster.metadata_requests(), 4, "the look went on without them");
+        assert_eq!(cluster.metadata_requests(), 4, "sampling outlives its callers");
     }
 
     #[tokio::test]
@@ -312,7 +312,7 @@ mod tests {
             manual.advance(INTERVAL);
             answer.await;
         }
-        assert_eq!(*sampler.changes.borrow(), 1, "the second one waits for its turn");
+        assert_eq!(*sampler.changes.borrow(), 1, "the second sample is delayed");
         manual.advance(PAUSE_MAX);
         yield_until(|| *sampler.changes.borrow() == 2).await;
     }
@@ -339,6 +339,6 @@ mod tests {
         manual.advance(REFRESH_INTERVAL_MIN);
         futures_util::future::join_all(others).await;
         sampler.current(&ann, &ann).await.unwrap();
-        assert_eq!(cluster.metadata_requests(), 3, "one for all of them");
+        assert_eq!(cluster.metadata_requests(), 3, "viewers share one sample");
     }
 }

@@ -196,7 +196,7 @@ mod tests {
         };
         let (cookies, other) = (begin(), begin());
         let number = |cookies: &str| sessions.lookup(cookies, at(0)).unwrap().1;
-        assert_ne!(number(&cookies), number(&other), "browsers are told apart");
+        assert_ne!(number(&cookies), number(&other), "each browser has its own id");
         assert!(
             sessions.lookup(&cookies, at(29)).is_some()
                 && sessions.lookup(&cookies, at(58)).is_some()

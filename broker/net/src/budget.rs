@@ -57,7 +57,7 @@ mod tests {
     #[test]
     fn an_exhausted_budget_grants_nothing_until_bytes_are_released() {
         let budget = ByteBudget::new(10 * BYTES_PER_PERMIT);
-        let held = budget.try_reserve(9 * BYTES_PER_PERMIT).expect("room for nine");
+        let held = budget.try_reserve(9 * BYTES_PER_PERMIT).expect("nine permits fit");
         assert!(budget.try_reserve(2 * BYTES_PER_PERMIT).is_none());
         drop(held);
         assert!(budget.try_reserve(2 * BYTES_PER_PERMIT).is_some());
@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn a_frame_larger_than_the_pool_is_served_alone() {
         let budget = ByteBudget::new(4 * BYTES_PER_PERMIT);
-        let held = budget.try_reserve(100 * BYTES_PER_PERMIT).expect("takes all of it");
+        let held = budget.try_reserve(100 * BYTES_PER_PERMIT).expect("capped at the budget");
         assert!(budget.try_reserve(1).is_none());
         drop(held);
     }

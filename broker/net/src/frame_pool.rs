@@ -125,11 +125,15 @@ mod tests {
         let part = bytes.slice(5..15);
         drop(bytes);
         let other = pool.acquire(500_000, &[]).unwrap();
-        assert_ne!(other.as_ref().as_ptr(), place, "a part of it is still in use");
+        assert_ne!(other.as_ref().as_ptr(), place, "the buffer is still in use");
         assert_eq!(&part[..], [1, 1, 1, 1, 1, 2, 2, 2, 2, 2]);
         drop(part);
         for (size, room) in [(FRAME_MIN, FRAME_MIN), (700_000, 11 * CAPACITY_STEP)] {
-            assert_eq!(pool.acquire(size, &[]).unwrap().bytes.capacity(), room, "it has its own");
+            assert_eq!(
+                pool.acquire(size, &[]).unwrap().bytes.capacity(),
+                room,
+                "a separate buffer"
+            );
         }
         let next = pool.acquire(510_000, &[3]).unwrap();
         assert_eq!((next.as_ref().as_ptr(), next.as_ref()), (place, &[3][..]));

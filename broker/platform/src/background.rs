@@ -136,7 +136,7 @@ mod tests {
             BackgroundThread::new(ThreadPriority::Idle).execute(priority).await,
             Some((nice, libc::SCHED_IDLE))
         );
-        assert_eq!(priority(), (nice, policy), "others stay as they are");
+        assert_eq!(priority(), (nice, policy), "other threads keep their priority");
     }
 
     #[tokio::test]

@@ -167,7 +167,7 @@ mod tests {
             }
         });
         drop(runtime);
-        assert_eq!(end.try_recv(), Err(mpsc::TryRecvError::Empty), "the lookup was waited for");
+        assert_eq!(end.try_recv(), Err(mpsc::TryRecvError::Empty), "drop waited for the lookup");
         drop(answer);
     }
 }

@@ -46,6 +46,6 @@ mod tests {
             let _second = second.await;
         }
         let _last = locks.lock("c").await;
-        assert_eq!(locks.0.lock().len(), 1, "only what is still busy");
+        assert_eq!(locks.0.lock().len(), 1, "only held locks remain");
     }
 }

@@ -143,7 +143,7 @@ mod tests {
         let ((manual, clock), delay) = (clocks(), SignInDelay::default());
         let at_once = |from, name| delay.wait(&clock, address(from), name).now_or_never();
         for _ in 0..3 * FREE_FAILURES {
-            delay.succeeded(at_once("2001:db8::1", "ann").expect("successes are free"));
+            delay.succeeded(at_once("2001:db8::1", "ann").expect("no delay on success"));
         }
         for _ in 0..FREE_FAILURES {
             assert!(at_once("2001:db8::1", "ann").is_some());

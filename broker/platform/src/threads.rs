@@ -44,13 +44,13 @@ mod tests {
             // This blocks the worker that polls the sockets.
             first.read_u8().await.expect("a byte");
             blocked.send(()).expect("the receiver is open");
-            is_free.recv().expect("it goes on");
+            is_free.recv().expect("the sender is open");
         });
         let served = tokio::spawn(async move { second.read_u8().await.expect("a byte") });
         let test = std::thread::spawn(move || {
-            far_first.write_all(&[1]).expect("it is written");
-            is_blocked.recv().expect("it is kept");
-            far_second.write_all(&[2]).expect("it is written");
+            far_first.write_all(&[1]).expect("the write succeeds");
+            is_blocked.recv().expect("the thread is blocked");
+            far_second.write_all(&[2]).expect("the write succeeds");
             wake_worker();
             while !served.is_finished() {
                 std::thread::yield_now();

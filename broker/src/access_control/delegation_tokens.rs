@@ -81,7 +81,7 @@ mod tests {
         assert!(accounts.find(&both, ScramHash::Sha256, "a") == Some(first));
         assert_eq!(accounts.find(&both, ScramHash::Sha256, "c"), None);
         assert_eq!(accounts.cache.lock().len(), 1);
-        assert_eq!(accounts.find(&last, ScramHash::Sha256, "a"), None, "it is gone");
+        assert_eq!(accounts.find(&last, ScramHash::Sha256, "a"), None, "the token was removed");
         accounts.find(&last, ScramHash::Sha512, "b").unwrap();
         let kept: Vec<_> = accounts.cache.lock().keys().cloned().collect();
         assert_eq!(kept, [("b".to_owned(), ScramHash::Sha512)]);

@@ -129,11 +129,11 @@ mod tests {
             assert_eq!(
                 check_state_deleted(Err(others)),
                 Ok(()),
-                "the coordinator judges: {others}"
+                "the group coordinator decides: {others}"
             );
         }
         let moves = check_state_deleted(Err(ErrorCode::NotCoordinator));
-        assert_eq!(moves, Err(GroupError::NotCoordinator), "the client looks for the new one");
+        assert_eq!(moves, Err(GroupError::NotCoordinator), "the client finds the new coordinator");
         let late = check_state_deleted(Err(ErrorCode::RequestTimedOut));
         assert_eq!(late, Err(GroupError::CoordinatorNotAvailable));
         let of_topic = |result| vec![(Uuid::nil(), "t".into(), vec![(0, Ok(())), (1, result)])];

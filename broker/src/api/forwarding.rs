@@ -272,13 +272,13 @@ mod tests {
         request.encode(&mut body, version).unwrap();
         let api = &api::TABLE[api::index_of(Q::KEY).unwrap()];
         let Dispatched::Later(mut wait) = to_controller(&ctx, api, body.freeze()) else {
-            panic!("there is nothing to answer yet");
+            panic!("expected a deferred response");
         };
         assert!(futures_util::poll!(&mut wait).is_pending());
         clock.advance(Duration::from_secs(secs) - Duration::from_millis(1));
-        assert!(futures_util::poll!(&mut wait).is_pending(), "a controller may still come");
+        assert!(futures_util::poll!(&mut wait).is_pending(), "still waiting for a controller");
         clock.advance(RETRY_BACKOFF);
-        let Outcome::Write(frame) = wait.await else { panic!("it is answered in its own shape") };
+        let Outcome::Write(frame) = wait.await else { panic!("expected an error response") };
         let mut bytes = BytesMut::new();
         frame.copy_to(&mut bytes);
         let mut bytes = bytes.freeze();

@@ -55,7 +55,7 @@ mod tests {
         for second in 11..=100 {
             window.rate(at(second), 100.0);
         }
-        assert_eq!(window.rate(at(101), 100.0), 0.0, "what was before is forgotten");
+        assert_eq!(window.rate(at(101), 100.0), 0.0, "old samples have expired");
         assert!(window.0.len() <= 62);
     }
 }

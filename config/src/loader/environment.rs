@@ -193,7 +193,7 @@ mod tests {
         assert!(read.problems.is_empty(), "{:?}", read.problems);
         let names: Vec<&str> = read.settings.iter().map(|s| s.name.as_str()).collect();
         let interval = "log.retention.check.interval.ms";
-        assert_eq!(names, ["log.dirs", interval, interval], "the name of today wins");
+        assert_eq!(names, ["log.dirs", interval, interval], "the current name takes precedence");
         let read = check(&variables[..2], EnvironmentKind::UserShell);
         assert_eq!((read.settings.len(), read.problems.len()), (0, 0));
     }

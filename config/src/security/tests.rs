@@ -150,7 +150,7 @@ fn the_secret_of_a_cluster_is_for_its_controller_listeners() {
     assert_eq!(mechanisms[0].name, "SCRAM-SHA-512");
     let without = load(ListenerRole::Controller, &[]).unwrap();
     assert!(without.listener("PEERS").unwrap().is_plaintext());
-    assert_eq!(without.peers.is_auth_required, None, "the cluster knows");
+    assert_eq!(without.peers.is_auth_required, None, "the cluster decides");
     let closing = load(ListenerRole::Controller, &[("ottla.cluster.secret.required", "true")]);
     assert_eq!(closing.unwrap().peers.is_auth_required, Some(true));
     let proving = without.listener("PEERS").unwrap().with_peer_auth(Secret::new("geheim"));

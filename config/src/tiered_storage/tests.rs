@@ -134,7 +134,7 @@ fn plugin_encryption_key_pairs_are_loaded() {
     ];
     let encryption = |pairs: &[_]| remote(pairs).unwrap().store.unwrap().encryption.unwrap();
     let of_old = encryption(&pairs);
-    assert_eq!(of_old.active, None, "what was encrypted can be read, and nothing new is");
+    assert_eq!(of_old.active, None, "the keys only decrypt existing segments");
     pairs.push(ENCRYPTED);
     let config = encryption(&pairs);
     assert_eq!((config.active.as_deref(), &config.pairs), (Some("new"), &of_old.pairs));

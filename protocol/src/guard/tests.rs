@@ -149,10 +149,10 @@ fn invalid_utf8_is_repaired_if_the_result_fits() {
     };
     let repaired = repair_utf8(3, 0, &body(b"caf\xe9s")).unwrap();
     assert_eq!(repaired, body("caf\u{fffd}s".as_bytes()));
-    assert_eq!(repair_utf8(3, 0, &body(b"cafes")), None, "nothing is wrong with it");
+    assert_eq!(repair_utf8(3, 0, &body(b"cafes")), None, "valid UTF-8 needs no repair");
     assert_eq!(
         repair_utf8(3, 0, &body(&[0xe9; 20_000])),
         None,
-        "three times as long, it has no length"
+        "the repaired string would exceed the length limit"
     );
 }

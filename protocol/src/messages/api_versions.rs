@@ -148,6 +148,6 @@ mod tests {
         request.encode(&mut wire, 4).expect("encodes");
         (request.cluster_id, request.node_id) = (None, NO_NODE_ID);
         let decoded: ApiVersionsRequest = decode_request(4, wire.freeze()).expect("sound");
-        assert_eq!(decoded, request, "version 4 does not say it");
+        assert_eq!(decoded, request, "version 4 lacks the newer fields");
     }
 }

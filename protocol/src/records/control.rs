@@ -136,7 +136,7 @@ mod tests {
             let bytes =
                 marker.batch(ProducerId(5), ProducerEpoch(3), Timestamp(1_000)).expect("a batch");
             let batch = Batch::parse(&bytes).expect("a batch");
-            assert_eq!(bytes.len(), 78, "as long as Kafka's");
+            assert_eq!(bytes.len(), 78, "the same size as Kafka's");
             assert!(batch.header().attributes.is_control());
             assert!(batch.header().attributes.is_transactional());
             assert_eq!(batch.header().base_sequence, -1);

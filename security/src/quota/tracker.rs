@@ -200,7 +200,7 @@ mod tests {
             tracker.try_charge_mutations(client, 20.0, 0);
         }
         assert_eq!(tracker.try_charge_mutations(ANN, 20.0, 19_999), 0);
-        assert_eq!(tracker.buckets.len(), 1_501, "they may still owe something");
+        assert_eq!(tracker.buckets.len(), 1_501, "buckets that may be in debt are kept");
         tracker.try_charge_mutations(ANN, 1.0, 40_000);
         assert_eq!(tracker.buckets.len(), 1);
     }
@@ -211,14 +211,14 @@ mod tests {
         assert_eq!(
             tracker.try_charge_mutations(ANN, 15.0, 0),
             0,
-            "a burst may go below nothing once"
+            "one burst may overdraw the bucket"
         );
         assert_eq!(tracker.try_charge_mutations(ANN, 1.0, 0), 4_000);
         assert_eq!(tracker.try_charge_mutations(ANN, 1.0, 4_000), 0);
         assert_eq!(
             tracker.force_charge_mutations(ANN, 2.0, 4_000),
             3_000,
-            "who knows no refusal waits longer"
+            "a client that cannot be rejected is throttled longer"
         );
     }
 }

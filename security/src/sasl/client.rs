@@ -171,7 +171,7 @@ mod tests {
             match server.step(&message, accounts, 0).map_err(|error| error.to_string())? {
                 Step::Continue(response) => {
                     let next = client.step(&response).map_err(|error| error.to_string())?;
-                    message = next.ok_or("the client has nothing to say")?;
+                    message = next.ok_or("the client sent no message")?;
                 }
                 Step::Done(response, identity) => {
                     let next = client.step(&response).map_err(|error| error.to_string())?;
@@ -207,19 +207,19 @@ mod tests {
             let (mut client, first) = LoginExchange::begin(&login, "abc".to_owned());
             let mut server = Exchange::begin(mechanism, "def".to_owned());
             let Step::Continue(response) = server.step(&first, &accounts, now_ms)? else {
-                panic!("nothing is proven yet");
+                panic!("expected a challenge");
             };
             let last = client.step(&response).unwrap().unwrap();
             match server.step(&last, &accounts, now_ms)? {
                 Step::Done(_, identity) => Ok(identity),
-                Step::Continue(_) => panic!("there is no more to say"),
+                Step::Continue(_) => panic!("expected the exchange to end"),
             }
         };
         let ann = Identity { user: "ann".to_owned(), expires_ms: Some(1_000), is_delegated: true };
         assert_eq!(enter(true, 1_000), Ok(ann));
         let refused = Err(SaslError::Proof("SCRAM-SHA-512"));
-        assert_eq!(enter(true, 1_001), refused, "it has ended");
-        assert_eq!(enter(false, 0), refused, "a token is no user");
+        assert_eq!(enter(true, 1_001), refused, "the token has expired");
+        assert_eq!(enter(false, 0), refused, "a token id is not a user name");
     }
 
     #[test]

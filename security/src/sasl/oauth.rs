@@ -447,7 +447,7 @@ mod tests {
         let error = late.step(b"\x01", &accounts, NOW).unwrap_err();
         assert_eq!(error, SaslError::Token(TokenError::Expired));
         let step = begin().step(message.as_bytes(), &MockCredentials::default(), NOW);
-        assert!(step.is_err(), "without rules there are no tokens");
+        assert!(step.is_err(), "tokens are rejected without validation rules");
     }
 
     #[test]
@@ -462,8 +462,8 @@ mod tests {
         };
         assert!(has(&json!({"alg": "ES256", "kid": "1"})));
         assert!(!has(&json!({"alg": "ES256", "kid": "2"})));
-        assert!(has(&json!({"alg": "ES256"})), "any key will do");
-        assert!(issuer.rules().keys.has_key_for(b"\xff"), "no key will help");
+        assert!(has(&json!({"alg": "ES256"})), "without a kid, any key matches");
+        assert!(issuer.rules().keys.has_key_for(b"\xff"), "a malformed token needs no key");
     }
 
     #[test]

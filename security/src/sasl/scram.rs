@@ -353,7 +353,7 @@ mod tests {
         assert_eq!(step(FIRST), Ok(Step::Continue(challenge.as_bytes().to_vec())));
         let proven = b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=".to_vec();
         assert_eq!(step(LAST.as_bytes()), Ok(Step::Done(proven, Identity::without_expiry("user"))));
-        assert!(step(LAST.as_bytes()).is_err(), "it is over");
+        assert!(step(LAST.as_bytes()).is_err(), "the exchange has ended");
     }
 
     #[test]
@@ -381,7 +381,7 @@ mod tests {
         };
         assert_eq!(ask(), ask());
         let salt = ask().split(",s=").nth(1).unwrap().split(',').next().unwrap().to_owned();
-        assert_eq!(BASE64.decode(salt).unwrap().len(), SALT_LEN, "as long as that of a user");
+        assert_eq!(BASE64.decode(salt).unwrap().len(), SALT_LEN, "same length as a real salt");
         assert!(ask().ends_with(",i=4096"));
     }
 

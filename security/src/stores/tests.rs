@@ -55,7 +55,7 @@ fn wrong_password_missing_password_and_corruption_are_distinguished() {
     assert_eq!(
         KeyStore::read(JKS, ENCRYPTED),
         Err(StoreError::WrongPassword),
-        "the key has its own"
+        "the key has a separate password"
     );
     for bytes in [&b""[..], b"hello", &[0xff; 9]] {
         assert_eq!(KeyStore::read(bytes, ENCRYPTED), Err(StoreError::UnknownFormat));

@@ -210,13 +210,13 @@ mod tests {
         assert_eq!(chosen(&chain, Some("a")), Err(succeeded));
         let begun =
             [("a", cluster_objects(1, Some("b"))), ("b", cluster_objects(0, None)), own.clone()];
-        assert_eq!(chosen(&begun, None), ok("a"), "b was lost before it had anything");
+        assert_eq!(chosen(&begun, None), ok("a"), "b was lost before its first backup");
         let after = [
             ("a", cluster_objects(1, Some("b"))),
             ("b", cluster_objects(0, Some("c"))),
             ("c", cluster_objects(1, None)),
         ];
-        assert_eq!(chosen(&after, None), ok("c"), "who took the place of b has that of a");
+        assert_eq!(chosen(&after, None), ok("c"), "b's successor also replaces a");
         assert_eq!(
             chosen(&[("a", cluster_objects(1, Some("me"))), own.clone()], None),
             ok("a"),

@@ -104,8 +104,8 @@ mod tests {
         let (tracker, now) = (JobTracker::default(), MonoTime::default());
         let refused = |response| matches!(response, Some(RestoreResponse::Refused { .. }));
         assert_eq!(tracker.register(&request(1, true), now), None);
-        assert_eq!(tracker.register(&request(2, false), now), None, "a restore beside a check");
-        assert_eq!(tracker.register(&request(3, true), now), None, "a check beside both");
+        assert_eq!(tracker.register(&request(2, false), now), None, "a restore during a check");
+        assert_eq!(tracker.register(&request(3, true), now), None, "a check during both");
         assert!(
             refused(tracker.register(&request(4, false), now)),
             "there is one restore at a time"
@@ -119,16 +119,20 @@ mod tests {
             Some(RestoreResponse::Running(progress))
         );
         let waits = RestoreResponse::Running(RestoreProgress::default());
-        assert_eq!(tracker.register(&request(1, true), now), Some(waits), "it has no part in that");
+        assert_eq!(
+            tracker.register(&request(1, true), now),
+            Some(waits),
+            "checks have no progress"
+        );
 
         let done = RestoreResponse::Done(Box::default());
         tracker.finish(&request(2, false), now, done.clone());
-        assert_eq!(tracker.register(&request(2, false), now), Some(done), "said again");
+        assert_eq!(tracker.register(&request(2, false), now), Some(done), "repeated");
         assert_eq!(tracker.register(&request(4, false), now), None);
         let later = now.plus(RESPONSE_RETENTION);
         assert!(
             refused(tracker.register(&request(2, false), later)),
-            "forgotten, and so it is another one"
+            "an expired job counts as a new one"
         );
     }
 

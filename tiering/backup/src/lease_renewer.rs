@@ -211,10 +211,10 @@ mod tests {
 
         // The first broker still serves clients, but cannot reach the store.
         brokers.stores[0].set_faults(Faults { unavailable: true, ..Faults::default() });
-        assert_eq!(brokers.tick().await, [1], "it has heard nothing new");
+        assert_eq!(brokers.tick().await, [1], "broker 0 cannot reach the store");
         assert_eq!(brokers.tick().await, [1]);
         brokers.stores[0].set_faults(Faults::default());
-        assert_eq!(brokers.tick().await, [1], "who comes back listens first");
+        assert_eq!(brokers.tick().await, [1], "a returning broker does not take over");
 
         write_unowned_heartbeat(&brokers.stores[2], "c", Timestamp(0)).await.unwrap();
         assert_eq!(brokers.tick().await, [0], "the next broker that checks");
@@ -229,7 +229,7 @@ mod tests {
         let random = RandomSource::seeded(1);
         let time = StoreTime::read(&store, (&clock, &random), "me").await.unwrap();
         let own = (&clock, time);
-        assert_eq!(wait_until_lost(&store, own, "a").await.unwrap(), Ok(()), "it never spoke");
+        assert_eq!(wait_until_lost(&store, own, "a").await.unwrap(), Ok(()), "no heartbeat exists");
         for lives in [false, true] {
             write_unowned_heartbeat(&store, "a", Timestamp(0)).await.unwrap();
             let mut waiting = Box::pin(wait_until_lost(&store, own, "a"));

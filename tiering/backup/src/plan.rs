@@ -314,9 +314,9 @@ mod tests {
             (commit.offset.0, commit.epoch.0)
         };
         assert_eq!(at("g", "orders", 0), (1_500, -1), "at the first new record");
-        assert_eq!(at("g", "orders", 1), (500, -1), "nothing is there");
-        assert_eq!(at("i", "orders", 0), (500, 2), "as it was");
-        assert_eq!(offsets.len(), 4, "a topic that is gone has none");
+        assert_eq!(at("g", "orders", 1), (500, -1), "no records were restored");
+        assert_eq!(at("i", "orders", 0), (500, 2), "unchanged");
+        assert_eq!(offsets.len(), 4, "a deleted topic has no offsets");
 
         let [orders, plain] = command.topics.as_slice() else { panic!("{command:?}") };
         assert_eq!((orders.id, plain.id), (Some(TIERED), None));

@@ -101,13 +101,13 @@ pub(crate) mod tests {
         assert_eq!(time.since(written, clock.now().mono), Duration::ZERO);
         let later = clock.now().mono.plus(Duration::from_secs(7));
         assert_eq!(time.since(written, later), Duration::from_secs(7));
-        assert_eq!(store.names(), ["x"], "nothing of it stays");
+        assert_eq!(store.names(), ["x"], "the probe object is deleted");
         let after = Timestamp(written.0 + 5_000);
-        assert_eq!(time.since(after, later), Duration::from_secs(2), "of one that is younger");
+        assert_eq!(time.since(after, later), Duration::from_secs(2), "a newer object");
 
         store.set_faults(Faults { write_once: true, ..Faults::default() });
         let (_, delete_error) = StoreTime::probe(&store, (&clock, &random), "me").await.unwrap();
-        assert!(delete_error.is_some(), "a store that refuses to delete still tells the time");
+        assert!(delete_error.is_some(), "the probe succeeds even if the delete fails");
 
         store.set_faults(Faults { visibility_delay: Duration::from_secs(1), ..Faults::default() });
         let refused = StoreTime::read(&store, (&clock, &random), "me").await.unwrap_err();

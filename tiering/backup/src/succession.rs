@@ -222,7 +222,7 @@ mod tests {
         let store = MemoryStore::new(manual.clone(), 1);
         let fixture = Fixture { manual, store };
         assert_eq!(fixture.take_over("b", None).await, Ok(()));
-        assert_eq!(fixture.take_over("b", None).await, Ok(()), "it goes on after an interruption");
+        assert_eq!(fixture.take_over("b", None).await, Ok(()), "resumes after an interruption");
         // Cluster b is scanning the store, and has no topic yet.
         let lives = Err(RestoreRejection::Alive("b".to_owned()));
         assert_eq!(fixture.take_over("c", Some("b")).await, lives);
@@ -232,7 +232,7 @@ mod tests {
         fixture.manual.advance(lease_renewer::HEARTBEAT_TIMEOUT);
         assert_eq!(fixture.take_over("c", None).await, Ok(()));
         let replaced = Err(RestoreRejection::Replaced { by: "c".to_owned() });
-        assert_eq!(fixture.confirm("b").await, replaced, "it wakes before it creates the topics");
+        assert_eq!(fixture.confirm("b").await, replaced, "b was replaced before it created topics");
         assert_eq!(fixture.take_over("b", None).await, replaced);
         assert_eq!(fixture.confirm("c").await, Ok(()));
         assert_eq!(last_successor(&fixture.store, "a").await.unwrap(), "c");

@@ -123,7 +123,7 @@ mod tests {
         let chunk = b"records of a segment".repeat(100);
         let output = key(1).encrypt(3, &chunk).unwrap();
         assert_eq!(output.len(), chunk.len() + ENCRYPTION_OVERHEAD as usize);
-        assert_eq!(output, key(1).encrypt(3, &chunk).unwrap(), "tried again, it is the same");
+        assert_eq!(output, key(1).encrypt(3, &chunk).unwrap(), "a retry gives the same ciphertext");
         assert_eq!(key(1).decrypt(output.clone().into()).as_deref(), Ok(&*chunk));
         let kept = Bytes::from(output.clone());
         assert_eq!(key(1).decrypt(kept.clone()).as_deref(), Ok(&*chunk), "the buffer is shared");

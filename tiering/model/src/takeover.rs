@@ -130,7 +130,7 @@ mod tests {
             let taken = take_over(found.clone());
             let mut list = SegmentList::default();
             for segment in &taken.segments {
-                list.push(segment.clone(), segment.id).expect("they follow each other");
+                list.push(segment.clone(), segment.id).expect("contiguous ranges");
             }
             prop_assert_eq!(taken.segments.len() + taken.redundant.len(), found.len());
             for offset in (0..260).map(Offset) {

@@ -100,7 +100,7 @@ mod tests {
         assert_eq!(next(NO_LAG, &[], 50), None);
         assert_eq!(next(NO_LAG, &[50, 50, 50], 1), Some((0, 20)));
         assert_eq!(next(NO_LAG, &[50, 51, 50], 1), Some((0, 10)));
-        assert_eq!(next(NO_LAG, &[500, 50], 1), Some((0, 10)), "a large one goes alone");
+        assert_eq!(next(NO_LAG, &[500, 50], 1), Some((0, 10)), "a large one is not merged");
     }
 
     #[test]
@@ -114,6 +114,6 @@ mod tests {
         let by_bytes = UploadPolicy { lag: None, ..by_either };
         assert_eq!(next(by_bytes, &[40, 19], 10), None);
         let without = UploadPolicy { lag_bytes: None, ..by_bytes };
-        assert_eq!(next(without, &[40, 19], 10), Some((0, 20)), "no limit keeps nothing back");
+        assert_eq!(next(without, &[40, 19], 10), Some((0, 20)), "no limit, so no delay");
     }
 }

@@ -1,7 +1,7 @@
 //! Contract tests for every object store: memory, a directory, and the comma-separated addresses in
 //! `OTTLA_TEST_STORES`. `tests/compat/objects` sets that variable to a real S3 server.
 
-#![allow(clippy::unwrap_used, reason = "all of it is a test")]
+#![allow(clippy::unwrap_used, reason = "this file has only test code")]
 
 use std::io;
 use std::sync::Arc;
@@ -194,7 +194,7 @@ async fn crash_during_upload(address: &str, prefix: &str) {
             let (notify, stalled) = oneshot::channel();
             let mut stuck = StalledSource(LargeObject::new(LARGE_BYTES), Some(notify));
             tokio::select! {
-                _ = store.put("c/died", &mut stuck) => panic!("there is no more of it"),
+                _ = store.put("c/died", &mut stuck) => panic!("the stalled upload completed"),
                 stalled = stalled => stalled.unwrap(),
             }
         });

@@ -189,7 +189,7 @@ mod tests {
         let (millis, latency) = (Duration::from_millis, Duration::from_millis(100));
         let fast = ahead_of(millis(5), latency);
         assert_eq!((fast[0], fast[4], fast[8], fast[19]), (8, 16, 32, 40));
-        assert_eq!(ahead_of(millis(100), latency), [8; 20], "a slow one");
+        assert_eq!(ahead_of(millis(100), latency), [8; 20], "a slow reader");
         assert_eq!(ahead_of(millis(100), millis(2_000)).last(), Some(&40), "a slow store");
     }
 
@@ -201,7 +201,7 @@ mod tests {
         readers.record_latency(Duration::from_secs(4));
         assert_eq!(ahead(), BLOCK_BYTES);
         (0..20).for_each(|_| readers.record_latency(Duration::from_millis(50)));
-        assert_eq!(ahead(), LARGE_BLOCK_BYTES, "it is quick again");
+        assert_eq!(ahead(), LARGE_BLOCK_BYTES, "the store is fast again");
     }
 
     #[test]

@@ -129,7 +129,7 @@ mod tests {
         let (sender, receiver) = oneshot::channel();
         let first =
             fetches.fetch(1, async { receiver.await.map_err(|_| RemoteReadError::Stopped) });
-        let second = fetches.fetch(1, async { panic!("there is one already") });
+        let second = fetches.fetch(1, async { panic!("a duplicate fetch started") });
         drop(first);
         assert!(fetches.is_in_flight(&1));
         sender.send(7).unwrap();

@@ -215,7 +215,7 @@ impl Fixture {
                     at = read.next_offset;
                 }
             }
-            assert!(timeouts < 10_000, "the reader does not get on");
+            assert!(timeouts < 10_000, "the reader makes no progress");
         }
         (all, timeouts)
     }
@@ -337,7 +337,7 @@ async fn a_failed_stream_falls_back_to_block_requests() {
         fixture.fetch(&remote, Offset::ZERO, 1 << 20).await;
         fixture.store.set_faults(Faults::default());
         assert!(fixture.read_all(&remote, 1 << 20).await.0 == fixture.log);
-        assert!(fixture.store.gets_of(&name) > 1, "nothing went wrong");
+        assert!(fixture.store.gets_of(&name) > 1, "no download was retried");
     }
 }
 
@@ -352,7 +352,7 @@ async fn an_abandoned_stream_stops_and_releases_its_request() {
         fixture.drive(fixture.clock.sleep_until(until))
     };
     pass(500).await;
-    assert_eq!(fixture.inner.downloader.requests(), 1, "it may come back");
+    assert_eq!(fixture.inner.downloader.requests(), 1, "kept for the next fetch");
     pass(1_000).await;
     assert_eq!(fixture.inner.downloader.requests(), 0);
     assert!(
@@ -445,7 +445,7 @@ async fn aborted_transactions_are_found_where_they_end() {
     fixture.fill(1, 2, 10).await;
     let remote = fixture.remote_log().await;
     let find = |from, upto| {
-        let on_disk = |_, _| panic!("nothing is open there");
+        let on_disk = |_, _| panic!("unexpected lookup on disk");
         fixture.inner.aborted(remote, Offset(from)..Offset(upto), on_disk, || panic!("no other"))
     };
     let found = fixture.drive(find(0, 6)).await.unwrap();

@@ -130,9 +130,9 @@ async fn partitions_run_round_robin_with_one_round_at_a_time() {
         backoff_for,
     );
     scheduler.on_finished(second_id, other, Ok(RoundOutcome::Idle), at(0), backoff_for);
-    let (again, kind, id, worker) = begin(&mut scheduler, at(0)).await.expect("there is more");
+    let (again, kind, id, worker) = begin(&mut scheduler, at(0)).await.expect("another round");
     assert_eq!((again, kind), (0, RoundKind::Upload));
-    assert!(begin(&mut scheduler, at(0)).await.is_none(), "the other one waits to be looked for");
+    assert!(begin(&mut scheduler, at(0)).await.is_none(), "the other partition is idle");
     scheduler.retain(&HashSet::new(), |_| {});
     scheduler.on_finished(id, worker, Ok(RoundOutcome::Next(RoundKind::Check)), at(0), backoff_for);
     assert!(begin(&mut scheduler, at(0)).await.is_none(), "led elsewhere");
@@ -152,7 +152,7 @@ async fn queued_uploads_do_not_delay_deletions() {
     put(&mut scheduler, 9);
     assert_eq!(run_check(&mut scheduler, at(0), RoundKind::Delete).await, 9);
     let (partition, kind, ..) =
-        begin(&mut scheduler, at(0)).await.expect("a place of another kind");
+        begin(&mut scheduler, at(0)).await.expect("a slot for another round kind");
     assert_eq!((partition, kind), (9, RoundKind::Delete));
 }
 
@@ -182,12 +182,12 @@ async fn partitions_probe_a_failing_store_one_at_a_time() {
     assert!(next_store_round(&mut scheduler, at(9)).await.is_none());
     assert_eq!(scheduler.next_due(at(9), two_slots), Some(at(10)));
     let (id, worker) =
-        next_store_round(&mut scheduler, at(10)).await.expect("beside a copy that takes long");
+        next_store_round(&mut scheduler, at(10)).await.expect("runs during a slow upload");
     scheduler.on_finished(id, worker, store_unavailable(), at(11), backoff_for);
-    assert!(next_store_round(&mut scheduler, at(30)).await.is_none(), "the pause grows");
+    assert!(next_store_round(&mut scheduler, at(30)).await.is_none(), "the backoff grows");
     scheduler.on_finished(long, takes_long, store_unavailable(), at(30), backoff_for);
     let (_slow, _work) =
-        next_store_round(&mut scheduler, at(31)).await.expect("what was under way is no news");
+        next_store_round(&mut scheduler, at(31)).await.expect("earlier rounds add no backoff");
     assert!(next_store_round(&mut scheduler, at(50)).await.is_none());
     let (id, worker) = next_store_round(&mut scheduler, at(51))
         .await
@@ -199,7 +199,7 @@ async fn partitions_probe_a_failing_store_one_at_a_time() {
         at(52),
         backoff_for,
     );
-    assert!(next_store_round(&mut scheduler, at(52)).await.is_some(), "all at once again");
+    assert!(next_store_round(&mut scheduler, at(52)).await.is_some(), "concurrency is restored");
 }
 
 #[tokio::test]
@@ -231,7 +231,7 @@ async fn an_upload_is_cancelled_when_uploads_are_disabled() {
     let ended = tasks.join_next_with_id().await.expect("a task").unwrap_err();
     assert!(ended.is_cancelled());
     scheduler.on_aborted(ended.id(), at(1));
-    let (_, kind, ..) = begin(&mut scheduler, at(1)).await.expect("it is looked at again");
+    let (_, kind, ..) = begin(&mut scheduler, at(1)).await.expect("the partition is retried");
     assert_eq!(kind, RoundKind::Check);
 }
 

@@ -91,7 +91,7 @@ async fn run_until_idle(
             return;
         }
     }
-    panic!("there is no end to it");
+    panic!("the worker never becomes idle");
 }
 
 /// A policy that uploads each segment separately.
@@ -163,7 +163,7 @@ async fn size_retention_ignores_expired_segments() {
     for _ in 0..4 {
         clock.advance(HOUR);
         run_until_idle(&mut worker, &context, &partition, &rules).await;
-        assert_eq!(log.remote_state().start, Offset(10), "one is too many, and stays one");
+        assert_eq!(log.remote_state().start, Offset(10), "only one segment is deleted");
     }
 }
 
@@ -199,13 +199,13 @@ async fn a_corrupt_local_segment_is_sent_only_once() {
         // The store may receive deletes for the orphans of the first attempt.
         disk_reads += u32::from(step(&mut worker, &context, &partition, &RULES).await.is_err());
     }
-    assert_eq!(store.request_counts().puts, puts, "it goes to the store again and again");
+    assert_eq!(store.request_counts().puts, puts, "the upload is repeated");
     assert!((4..=6).contains(&disk_reads), "the disk was read {disk_reads} times in an hour");
     assert_eq!(log.remote_state().uploaded, Offset::ZERO);
     log.toggle_corruption();
     clock.advance(Duration::from_secs(600));
     run_until_idle(&mut worker, &context, &partition, &RULES).await;
-    assert_eq!(log.remote_state().uploaded, Offset(40), "the disk is well again");
+    assert_eq!(log.remote_state().uploaded, Offset(40), "the disk has recovered");
 }
 
 #[tokio::test]

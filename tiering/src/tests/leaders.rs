@@ -30,11 +30,11 @@ async fn run_until_idle(
             Some(Ok(true)) => {}
             Some(Ok(false)) if !has_orphans(partition) => return,
             Some(Ok(false)) => clock.advance(Duration::from_secs(10 * 60)),
-            Some(Err(error)) => panic!("the store is well, and yet: {error}"),
-            None => unreachable!("nothing stands still"),
+            Some(Err(error)) => panic!("failed with a healthy store: {error}"),
+            None => unreachable!("no stall was injected"),
         }
     }
-    panic!("there is no end to it");
+    panic!("the worker never becomes idle");
 }
 
 fn has_orphans(partition: &Arc<dyn LeaderPartition>) -> bool {
@@ -141,7 +141,7 @@ async fn a_leader_may_crash_at_any_commit() {
         while fail_over(StopPoint::Commit(commit, is_after), false).await {
             commit += 1;
         }
-        assert!(commit > 8, "only {commit} marks");
+        assert!(commit > 8, "only {commit} commits");
     }
 }
 
@@ -189,5 +189,5 @@ async fn disabling_tiered_storage_deletes_all_objects() {
     run_until_idle(&context, &partition, &off, &clock).await;
     assert_eq!(store.names(), Vec::<String>::new());
     assert_eq!(log.upload_state(), ottla_tiering_model::UploadState::default());
-    assert_eq!(log.remote_state().start, Offset(40), "what the disk has is all there is");
+    assert_eq!(log.remote_state().start, Offset(40), "only local records remain");
 }

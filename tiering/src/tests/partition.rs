@@ -85,7 +85,7 @@ impl MockLog {
     }
 
     pub(super) fn remote_state(&self) -> RemoteState {
-        self.state.lock().remote_state.clone().expect("there was work")
+        self.state.lock().remote_state.clone().expect("a round has run")
     }
 
     pub(super) fn upload_state(&self) -> UploadState {
@@ -157,7 +157,7 @@ impl MockLog {
             let stored = self.store.peek(&segment.name(ObjectKind::Log));
             assert_eq!(stored.as_deref(), Some(&*expected), "the records of {segment:?}");
             let manifest = self.store.peek(&segment.name(ObjectKind::Manifest));
-            let manifest = Manifest::decode(&manifest.expect("a manifest")).expect("one of ours");
+            let manifest = Manifest::decode(&manifest.expect("a manifest")).expect("it decodes");
             assert!(manifest.is_plain());
             assert_eq!(manifest.indexes.sizes(), Some(segment.indexes));
             let indexes = self.store.peek(&segment.name(ObjectKind::Indexes)).expect("indexes");
@@ -165,7 +165,7 @@ impl MockLog {
             let size = sizes.offsets + sizes.times + sizes.producers + sizes.epochs + sizes.aborted;
             assert_eq!(indexes.len(), size as usize);
         }
-        assert!(next >= remote.uploaded, "what lies from {next} up to {} is gone", remote.uploaded);
+        assert!(next >= remote.uploaded, "offsets {next} up to {} are missing", remote.uploaded);
     }
 
     fn list(&self, upload_state: &UploadState) -> SegmentList {
@@ -190,7 +190,7 @@ impl MockLog {
         assert_eq!(
             (upload_state.step, upload_state.cleanups.len()),
             (None, 0),
-            "nothing is under way"
+            "no step is in progress"
         );
         let segments = self.listed(&upload_state);
         let mut expected: BTreeSet<String> = segments
@@ -214,7 +214,7 @@ impl MockLog {
             segments.iter().map(|segment| segment.bytes).sum::<u64>()
         );
         for (range, _) in &self.state.lock().segments {
-            assert!(range.to > remote.start || is_old(range), "{range:?} is gone too early");
+            assert!(range.to > remote.start || is_old(range), "{range:?} was deleted too early");
         }
     }
 }
@@ -301,7 +301,7 @@ impl LeaderPartition for MockLeader {
         if state.term == self.term {
             assert!(
                 from >= state.local_start || state.local_start < to,
-                "the disk let go of {from}"
+                "offset {from} was deleted locally"
             );
         }
         let within =

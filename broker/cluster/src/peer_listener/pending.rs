@@ -92,7 +92,7 @@ mod tests {
         }
         assert!(!silent.is_finished());
         connections.insert(loud);
-        assert!(silent.await.unwrap_err().is_cancelled(), "the oldest of its address");
+        assert!(silent.await.unwrap_err().is_cancelled(), "evicts the address's oldest");
         for _ in 0..2 * PENDING_MAX {
             connections.insert(loud);
         }

@@ -56,7 +56,11 @@ mod tests {
         assert_eq!(next(old, new, false), None);
         assert_eq!(next(replica(2, 20), new, true), None, "an operator removed node 3");
         let after_failover = next(new, old, true);
-        assert_eq!(after_failover, Some(Step::RemoveLearner(old)), "the vote does not go back");
+        assert_eq!(
+            after_failover,
+            Some(Step::RemoveLearner(old)),
+            "the vote stays on the new disk"
+        );
         assert_eq!(next_step(&[leader, old].into(), &[new], |_| None, |_| true), None);
     }
 }

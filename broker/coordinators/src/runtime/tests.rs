@@ -29,7 +29,7 @@ fn slot(
 #[tokio::test]
 async fn a_topic_deleted_during_a_load_loses_its_offsets() {
     let (service, fixture) = (service(), Fixture::new());
-    committed(&fixture.driver(), 1).await.expect("a sound disk");
+    committed(&fixture.driver(), 1).await.expect("a healthy disk");
     service.runtime().slots.lock().insert(0, Slot::loading(&fixture.partition));
     let driver = Arc::new(fixture.driver());
     let gone = DeletedTopic { name: "t".into(), id: Uuid::from_u128(3) };
@@ -55,7 +55,7 @@ async fn a_log_that_could_not_be_read_is_read_again_in_the_next_epoch() {
     group.stop().await;
     let _again = fixture.lead().await;
     assert_ne!(fixture.partition.leader_epoch(), epoch);
-    assert_eq!(slot(service.runtime(), &fixture.partition), None, "nothing stands in the way");
+    assert_eq!(slot(service.runtime(), &fixture.partition), None, "no stale shard remains");
 }
 
 #[test]

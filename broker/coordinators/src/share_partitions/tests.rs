@@ -67,16 +67,16 @@ impl Fixture {
             value: Some("read_committed".to_owned()),
         };
         let mut image = MetadataImage::default();
-        image.apply_all(&[committed]).expect("a sound record");
+        image.apply_all(&[committed]).expect("a valid record");
         let config = ShareGroupConfig::resolve("g", &BrokerConfig::default().shares, &image);
         Self { _replicas: replicas, partition, handle, config }
     }
 
     fn append(&self, bytes: &Bytes, origin: AppendOrigin) {
-        let header = BatchHeader::parse(bytes).expect("a sound batch");
+        let header = BatchHeader::parse(bytes).expect("a valid batch");
         let batch = LeaderBatch { header, payload: bytes.slice(HEADER..) };
         let append = LeaderAppend { batches: &[batch], origin, frame_bytes: bytes.len() };
-        self.partition.append(&append, now(), None).expect("a sound disk");
+        self.partition.append(&append, now(), None).expect("a healthy disk");
     }
 
     fn produce(&self, value: &[u8], producer: Option<(ProducerId, i32)>) {
@@ -126,7 +126,7 @@ impl RemoteRecords for SlowRemote {
         Box::pin(async move {
             let mut is_ready = self.0.subscribe();
             if until > now().mono {
-                is_ready.wait_for(|is_ready| *is_ready).await.expect("the test goes on");
+                is_ready.wait_for(|is_ready| *is_ready).await.expect("the sender is open");
             }
             let bytes = match *is_ready.borrow() {
                 true => batch(BatchBuilder::new(Compression::NONE), b"old"),
@@ -182,7 +182,7 @@ async fn waiting_members_are_woken_one_at_a_time() {
     assert_eq!(woken(), [true, true, true, false]);
     assert_eq!(offsets(&fixture.acquire("third", &watches[2])), [1]);
     waiting[2] = None;
-    assert_eq!(woken(), [true, true, true, false], "there is nothing more");
+    assert_eq!(woken(), [true, true, true, false], "no records remain");
     fixture.handle.release_member("first", &fixture.config.limits);
     assert_eq!(woken(), [true; 4], "a member released a record");
 }
@@ -208,11 +208,11 @@ async fn a_slow_remote_read_does_not_block_and_wakes_the_member() {
             remote::acquire((&older, &clock), &fixture.handle, &request, &fixture.config, waits);
         offsets(&found.await.expect("this broker leads"))
     };
-    assert!(look().await.is_empty(), "it is on its way, and others have their turn");
+    assert!(look().await.is_empty(), "the pending read must not block other tasks");
     assert!(!woken.has_fired());
     tier.0.send_replace(true);
     let told = tokio::time::timeout(Duration::from_secs(20), Waiting(Arc::clone(&woken)));
-    told.await.expect("the member is told");
+    told.await.expect("the member is woken");
     assert_eq!(look().await, [0]);
 }
 
@@ -238,7 +238,7 @@ async fn an_aborted_transaction_is_skipped_in_bounded_reads() {
         }
     };
     assert_eq!(offsets(&found), [5]);
-    assert!(looks > 2, "others have their turn in between: {looks}");
+    assert!(looks > 2, "other tasks must run in between: {looks}");
 }
 
 #[tokio::test]

@@ -67,7 +67,7 @@ mod tests {
         let creations = AutoCreations::default();
         let names = ["a".to_owned(), "b".to_owned()];
         assert_eq!(creations.begin(&names), names);
-        assert!(creations.begin(&names).is_empty(), "they are on their way");
+        assert!(creations.begin(&names).is_empty(), "creation is already in progress");
         let now = |seconds| MonoTime::from_start(Duration::from_secs(seconds));
         let failed = [("b".to_owned(), "no room".to_owned())];
         creations.record_failures(&failed, now(5));

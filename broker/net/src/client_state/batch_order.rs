@@ -203,7 +203,7 @@ mod tests {
         order.record_rejection(KEY, &batch_at(6), ErrorCode::NotEnoughReplicas, AT);
         assert_eq!(missing(&order, 6), NOT_LEADER);
         assert_eq!(missing(&order, 9), NOT_LEADER);
-        assert_eq!(missing(&order, 5), None, "it has come");
+        assert_eq!(missing(&order, 5), None, "the rejected batch was resent");
         assert_eq!(missing(&order, 6), None);
     }
 
@@ -224,7 +224,7 @@ mod tests {
         assert_eq!(rejected(5).earlier_rejection(|| elsewhere, &batch_at(6), AT), None);
         let late = AT.plus(RETRY_WINDOW + Duration::from_millis(1));
         let missing = rejected(5).earlier_rejection(|| KEY, &batch_at(6), late);
-        assert_eq!(missing, None, "it was given up");
+        assert_eq!(missing, None, "the retry window has expired");
     }
 
     #[test]
@@ -250,7 +250,7 @@ mod tests {
         (0..=ENTRIES_MAX).for_each(|partition| reject(partition, AT));
         assert_eq!(order.rejected.lock().len(), ENTRIES_MAX);
         reject(ENTRIES_MAX, AT.plus(RETRY_WINDOW * 2));
-        assert_eq!(order.rejected.lock().len(), 1, "the others are forgotten");
+        assert_eq!(order.rejected.lock().len(), 1, "expired entries are removed");
     }
 
     #[test]

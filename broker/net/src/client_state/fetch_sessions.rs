@@ -324,7 +324,7 @@ mod tests {
         assert_eq!(error(request(id + 1, 1)), Err(ErrorCode::FetchSessionIdNotFound));
         let by_name = SessionRequest { uses_ids: false, ..request(id, 1) };
         assert_eq!(error(by_name), Err(ErrorCode::FetchSessionTopicIdError));
-        assert_eq!(error(request(id, -1)), Ok(()), "the final epoch ends it");
+        assert_eq!(error(request(id, -1)), Ok(()), "the final epoch closes the session");
         assert_eq!(error(request(id, 1)), Err(ErrorCode::FetchSessionIdNotFound));
     }
 
@@ -335,7 +335,7 @@ mod tests {
         let session = Arc::clone(&sessions.slots.lock()[&id].session);
         let mut session = session.lock();
         let key = requested_partition(0, 0).key;
-        assert!(session.record_response(&key, partition_update(5, 0)), "the first answer");
+        assert!(session.record_response(&key, partition_update(5, 0)), "the first response");
         assert!(!session.record_response(&key, partition_update(5, 0)), "nothing new");
         assert!(session.record_response(&key, partition_update(6, 0)), "the high watermark moved");
         assert!(
@@ -345,7 +345,7 @@ mod tests {
             ),
             "an error"
         );
-        assert!(session.record_response(&key, partition_update(6, 0)), "all again after an error");
+        assert!(session.record_response(&key, partition_update(6, 0)), "resent after an error");
     }
 
     #[test]

@@ -150,12 +150,12 @@ mod tests {
     #[test]
     fn read_ahead_grows_with_sequential_reads() {
         let (mut ahead, file) = (ReadAhead::default(), file());
-        assert_eq!(read_mib(&mut ahead, &file, 0), None, "nothing was cold");
+        assert_eq!(read_mib(&mut ahead, &file, 0), None, "no cache miss yet");
         ahead.record_miss(&file, &(0..MIB));
         let read: Vec<_> = (1..50).filter_map(|mib| read_mib(&mut ahead, &file, mib)).collect();
         assert_eq!(read, [2..6, 6..9, 9..15, 15..24, 24..36, 36..52, 52..68]);
-        assert_eq!(read_mib(&mut ahead, &file, 200), None, "it has jumped");
-        assert_eq!(read_mib(&mut ahead, &file, 201), None, "and nothing was cold since");
+        assert_eq!(read_mib(&mut ahead, &file, 200), None, "the read is not sequential");
+        assert_eq!(read_mib(&mut ahead, &file, 201), None, "no cache miss since the seek");
     }
 
     #[test]
@@ -167,6 +167,6 @@ mod tests {
         assert_eq!(read_mib(&mut ahead, &files[0], 1), Some(2..4));
         drop(files);
         ahead.record_miss(&file(), &(0..MIB));
-        assert_eq!(ahead.cursors.len(), 1, "files that are closed are forgotten");
+        assert_eq!(ahead.cursors.len(), 1, "cursors of closed files are removed");
     }
 }

@@ -138,7 +138,7 @@ async fn a_read_error_closes_the_connection_and_fails_the_directory() {
         let (result, arrived, offline) = send(MockFile { sent, read: Err(Errno::IO) }).await;
         assert_eq!(result.unwrap_err().raw_os_error(), Some(Errno::IO.raw_os_error()));
         assert!(arrived.is_empty());
-        let reason = offline.expect("the disk is to blame");
+        let reason = offline.expect("the log directory is offline");
         assert!(reason.contains("could not be read"), "{reason}");
     }
 }

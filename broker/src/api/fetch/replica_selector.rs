@@ -107,8 +107,8 @@ mod tests {
     fn the_most_caught_up_follower_with_the_offset_is_chosen() {
         let all = [follower(1, 10, 5), follower(2, 12, 5), follower(3, 12, 7)];
         let chosen = |from| most_caught_up(all.iter(), Offset(from));
-        assert_eq!(chosen(12), Some(NodeId(3)), "had everything more lately");
-        assert_eq!(chosen(13), None, "no replica has it");
-        assert_eq!(most_caught_up(all[..1].iter(), Offset(10)), Some(NodeId(1)), "all read, waits");
+        assert_eq!(chosen(12), Some(NodeId(3)), "caught up most recently");
+        assert_eq!(chosen(13), None, "no replica has the offset");
+        assert_eq!(most_caught_up(all[..1].iter(), Offset(10)), Some(NodeId(1)), "at the log end");
     }
 }

@@ -176,7 +176,7 @@ async fn a_rejection_waits_for_a_slow_response_and_drops_later_requests() {
     fixture.connection.stream.socket().unwrap().readable().await.unwrap();
     let Fixture { broker: _broker, mut client, connection, .. } = fixture;
     let mut run = Box::pin(connection.run(std::future::pending()));
-    assert!(poll_once(&mut run).await.is_pending(), "it waits for the answer");
+    assert!(poll_once(&mut run).await.is_pending(), "the response is pending");
     sender.send(sized_response(1, 10)).unwrap();
     let (end, first) = tokio::join!(run, next_response(&mut client));
     assert!(matches!(end, CloseReason::Rejected(_)), "{end:?}");
@@ -188,11 +188,11 @@ async fn a_rejection_waits_for_a_slow_response_and_drops_later_requests() {
 async fn a_late_rejection_drops_later_responses_and_keeps_earlier_ones() {
     let mut fixture = Fixture::new().await;
     fixture.push_pending(async { sized_response(1, 10) });
-    fixture.push_pending(async { Outcome::Disconnect("the test says so".to_owned()) });
+    fixture.push_pending(async { Outcome::Disconnect("injected by test".to_owned()) });
     fixture.push_pending(async { sized_response(2, 10) });
     let (responses, end) = exchange(fixture, &[]).await;
     assert_eq!(responses, [1]);
-    assert!(matches!(end, CloseReason::Rejected(reason) if reason == "the test says so"));
+    assert!(matches!(end, CloseReason::Rejected(reason) if reason == "injected by test"));
 }
 
 #[tokio::test]
@@ -212,7 +212,7 @@ async fn ready_responses_wait_until_the_client_reads_earlier_ones() {
     let mut run = Box::pin(connection.run(std::future::pending()));
     assert!(poll_once(&mut run).await.is_pending());
     let taken = taken.load(Ordering::Relaxed);
-    assert!(taken < RESPONSES / 2, "{taken} answers of {BYTES} bytes are in memory");
+    assert!(taken < RESPONSES / 2, "{taken} responses of {BYTES} bytes are in memory");
     // All responses arrive once the client reads.
     let read = async move {
         for id in 0..RESPONSES {
@@ -288,7 +288,7 @@ async fn a_client_that_waits_for_a_response_is_not_idle() {
         answer = next_response(&mut client) => assert_eq!(answer, Some(7)),
     }
     clock.advance(Duration::from_millis(IDLE_MS - 1));
-    assert!(poll_once(&mut run).await.is_pending(), "the answer counts as activity");
+    assert!(poll_once(&mut run).await.is_pending(), "the response counts as activity");
     clock.advance(Duration::from_millis(1));
     assert!(poll_once(&mut run).await.is_ready());
 }
@@ -390,7 +390,7 @@ async fn a_client_that_has_closed_does_not_wait_for_ever() {
     client.shutdown().await.unwrap();
     connection.stream.socket().unwrap().readable().await.unwrap();
     let mut run = Box::pin(connection.run(std::future::pending()));
-    assert!(poll_once(&mut run).await.is_pending(), "its last answer is still owed");
+    assert!(poll_once(&mut run).await.is_pending(), "the last response is pending");
     clock.advance(Duration::from_millis(IDLE_MS));
     assert!(matches!(poll_once(&mut run).await, Poll::Ready(CloseReason::Idle)));
 }

@@ -87,7 +87,7 @@ mod tests {
             config(&[(JAAS, "x.Y required user_admin=\"a\" user_ann=\"b\" user_zoe=\"c\";")]);
         assert!(clients_are_restricted(&config));
         let line = |user, password| cluster_secret::line_for_account(user, password);
-        assert_eq!(secret_lines(&config, None).len(), 3, "without an authorizer all are alike");
+        assert_eq!(secret_lines(&config, None).len(), 3, "no authorizer: all accounts count");
         let authorizer = |users| Authorizer {
             super_users: Principal::parse_all(users).unwrap().into_iter().collect(),
             allow_without_acl: false,
@@ -98,7 +98,7 @@ mod tests {
         assert_eq!(
             secret_lines(&config, Some(&open)),
             Vec::<String>::new(),
-            "as in Kafka it is meant"
+            "an anonymous super user needs no secret, as in Kafka"
         );
     }
 

@@ -124,7 +124,7 @@ mod tests {
             for len in [0, 1, 100, 65_536, 65_537, 700_000] {
                 let content = content(len);
                 let compressed = frame(size, &content);
-                assert_eq!(compressed[..7], head, "the frame is one of ours");
+                assert_eq!(compressed[..7], head, "the frame header matches");
                 let mut read = Vec::new();
                 Lz4Reader::new(&compressed).unwrap().read_to_end(&mut read).unwrap();
                 assert!(read == content, "{len} bytes in blocks of {size:?}");

@@ -229,7 +229,7 @@ fn only_the_broker_sets_the_append_time() {
     };
     for codec in Codec::ALL {
         let later = Timestamp(NOW.0 + 9);
-        let valid = validate(&batch(codec), &rules, later).expect("bounds do not count");
+        let valid = validate(&batch(codec), &rules, later).expect("bounds are ignored");
         assert_eq!((valid.rewrite, valid.max_timestamp()), (BatchRewrite::HeaderChanged, later));
         assert_eq!(valid.header.crc, valid.header.compute_crc(&valid.payload));
         let flagged = with_header(&batch(codec), |header| header.attributes.0 |= 8);

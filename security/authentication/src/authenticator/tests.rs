@@ -148,7 +148,7 @@ async fn a_client_authenticates_and_reauthenticates() {
     assert_eq!(session.handshake("PLAIN").error_code, 0);
     let other = session.authenticate(&Bytes::from_static(b"\0bob\0anders"), now()).unwrap_err();
     assert!(other.error_message.unwrap().contains("Cannot change principals"));
-    assert!(session.failure().is_some(), "the connection ends, or passwords could be tried on it");
+    assert!(session.failure().is_some(), "the connection must close, to prevent password guessing");
     fixture.clock.advance(Duration::from_secs(1));
     assert!(session.is_expired(now().mono));
 }
@@ -171,7 +171,7 @@ async fn a_wrong_password_gets_an_error_and_closes_the_connection() {
         assert_eq!(response.error_code, ErrorCode::SaslAuthenticationFailed.code());
         let told = response.error_message.unwrap();
         assert_eq!(&*told, "Authentication failed: Invalid username or password");
-        assert_eq!(fixture.client.read(&mut [0; 1]).await.unwrap(), 0, "the connection ends");
+        assert_eq!(fixture.client.read(&mut [0; 1]).await.unwrap(), 0, "the connection closes");
         let reason = fixture.failure().await;
         assert!(!reason.contains("ann") && !reason.contains("geheim"), "{reason}");
     }

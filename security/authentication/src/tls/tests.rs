@@ -102,7 +102,7 @@ async fn a_requested_client_certificate_sets_the_principal() {
         mapping_rules: "RULE:x/y/".into(),
         ..config()
     };
-    assert!(handshake(&server, &config(), here).await.is_err(), "no rule names it");
+    assert!(handshake(&server, &config(), here).await.is_err(), "no rule matches");
 }
 
 /// A file used as both key store and trust store trusts one certificate, not all that its CA has signed.
@@ -212,7 +212,7 @@ fn certificates_are_read_again_when_their_file_changes() {
     let second = at(4).server;
     assert!(!Arc::ptr_eq(&first, &second));
     std::fs::write(&path, "half a file").unwrap();
-    assert!(Arc::ptr_eq(&second, &at(6).server), "what was in force stays");
+    assert!(Arc::ptr_eq(&second, &at(6).server), "the previous config is kept");
 }
 
 #[test]
@@ -233,6 +233,6 @@ fn setup_errors_name_the_missing_setting_or_file() {
         &TlsConfig { trust_store: store(file("gone"), None), ..without_certificate() },
         HostCheck::Off,
     );
-    let Err(TlsError::File { error, .. }) = not_found else { panic!("it is not there") };
+    let Err(TlsError::File { error, .. }) = not_found else { panic!("expected a file error") };
     assert_eq!(error.kind(), ErrorKind::NotFound);
 }

@@ -117,8 +117,8 @@ impl CheckedApis {
             needed.iter().map(move |(operation, kind)| (permission, *operation, *kind))
         };
         let allowed: Vec<_> = with(Permission::Allow).collect();
-        assert!(is_authorized(request, version, &allowed), "API {key}: the right ones");
-        assert!(!is_authorized(request, version, &[]), "API {key}: no right");
+        assert!(is_authorized(request, version, &allowed), "API {key}: required ACLs");
+        assert!(!is_authorized(request, version, &[]), "API {key}: no ACLs");
         for (at, missing) in needed.iter().enumerate() {
             let mut without = allowed.clone();
             let (_, _, kind) = without.remove(at);

@@ -23,8 +23,8 @@ fn the_plugins_own_text_is_read_and_written() {
         let text = WRITTEN_BY_PLUGIN.replace("TRANSACTION", transaction);
         let manifest = Manifest::decode(text.as_bytes()).expect("a manifest");
         assert_eq!(manifest.encode().expect("text"), text);
-        assert!(!manifest.is_plain(), "its chunks have grown");
-        let sizes = manifest.indexes.sizes().expect("they follow each other");
+        assert!(!manifest.is_plain(), "the chunks are transformed");
+        let sizes = manifest.indexes.sizes().expect("contiguous ranges");
         assert_eq!((sizes.epochs, sizes.aborted), (1, u32::from(transaction != "null")));
         let segment = manifest.segment.expect("records");
         assert_eq!((segment.from, segment.to), (Offset(0), Offset(1001)));

@@ -54,7 +54,7 @@ fn a_long_list_stays_short_and_finds_everything() {
     assert!(list.encode().len() < 1_200, "{} bytes", list.encode().len());
     assert!(
         pages.0.values().all(|page| page.len() < SEGMENTS_PER_PAGE * 50),
-        "some 50 bytes a segment"
+        "about 50 bytes per segment"
     );
     for offset in [0, 9, 10, 10_239, 10_240, COUNT * 10 - 1] {
         let found = list.find(Offset(offset)).expect("it is there");
@@ -70,7 +70,7 @@ fn a_long_list_stays_short_and_finds_everything() {
     // Truncate in the middle of the second page: the first is dropped, and the second is unchanged.
     let removed = list.truncate_start(Offset(15_000));
     assert_eq!(removed.iter().map(|page| page.from).collect::<Vec<_>>(), [Offset::ZERO]);
-    let first = list.find(Offset::ZERO).expect("what is left");
+    let first = list.find(Offset::ZERO).expect("a remaining segment");
     let first = pages.resolve(first, |page| page.find(list.start)).expect("a segment");
     assert_eq!(first.from, Offset(15_000));
 }
@@ -81,11 +81,7 @@ fn a_segment_cannot_overlap() {
     list.push(segment(0, 10, 0), Uuid::nil()).unwrap();
     assert!(list.push(segment(9, 20, 0), Uuid::nil()).is_err());
     assert!(list.push(segment(20, 20, 0), Uuid::nil()).is_err());
-    assert_eq!(
-        list.push(segment(12, 20, 0), Uuid::nil()),
-        Ok(None),
-        "a gap is none of our business"
-    );
+    assert_eq!(list.push(segment(12, 20, 0), Uuid::nil()), Ok(None), "a gap is not an error");
     assert_eq!(
         list.find(Offset(11))
             .map(|location| matches!(location, SegmentLocation::Inline(s) if s.from == Offset(12))),

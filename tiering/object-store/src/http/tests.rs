@@ -134,7 +134,7 @@ async fn complete(stored: &str) -> Result<(), StoreError> {
 #[tokio::test]
 async fn an_upload_with_unknown_outcome_is_verified() {
     assert_eq!(complete("\0").await, Ok(()));
-    assert!(complete("1").await.is_err(), "an older object is as long");
+    assert!(complete("1").await.is_err(), "an older object has the same size");
 }
 
 #[tokio::test]
@@ -180,7 +180,7 @@ async fn a_stream_yields_early_and_resumes_after_truncation() {
     assert_eq!(portions().await.unwrap(), ["da", "ta"]);
     assert_eq!(portions().await.unwrap(), ["data"]);
     assert!(portions().await.unwrap_err().is_not_found());
-    assert_eq!(server.connections.load(Ordering::Relaxed), 2, "a whole answer frees its own");
+    assert_eq!(server.connections.load(Ordering::Relaxed), 2, "the connection is reused");
 }
 
 #[tokio::test]

@@ -93,7 +93,7 @@ async fn a_client_pauses_at_any_step_while_others_continue() {
     let other = store.new_client(8);
     store.put("a", &mut MockSource::new(&[b"on", b"e"])).await.unwrap();
     let steps = store.steps();
-    assert_eq!(steps, 4, "the beginning, two parts, the answer");
+    assert_eq!(steps, 4, "start, two parts and the response");
     store.pause_after(steps + 2);
     let mut buffers = MockSource::new(&[b"tw", b"o"]);
     let mut put = Box::pin(store.put("b", &mut buffers));

@@ -183,9 +183,9 @@ mod tests {
         let quiet = state(&[0, 1, 2], &[], &[]);
         let settled = |voters: &[i32], state| is_reconciled(replica(0), &replicas(voters), state);
         assert!(settled(&[0, 1, 2], &quiet) && !settled(&[0, 1], &quiet));
-        assert!(!settled(&[0, 1, 2], &state(&[0, 1, 2], &[2], &[])), "to be reported");
+        assert!(!settled(&[0, 1, 2], &state(&[0, 1, 2], &[2], &[])), "completion is unreported");
         assert_eq!(next_step(&members(&[0, 1, 2], &[0, 1, 2], &[]), &quiet), None);
-        assert_eq!(next_step(&members(&[], &[], &[]), &quiet), None, "nothing is known yet");
+        assert_eq!(next_step(&members(&[], &[], &[]), &quiet), None, "the membership is unknown");
     }
 
     #[test]
@@ -197,7 +197,7 @@ mod tests {
         assert_eq!(
             next(&[0], &[1, 2]),
             Some(Step::SetVoters(replicas(&[0, 1, 2]))),
-            "it stays for now"
+            "the leader stays a voter for now"
         );
         assert_eq!(next(&[0, 1, 2], &[1, 2]), Some(Step::TransferLeadership(replica(1))));
         assert_eq!(next(&[0, 1, 2], &[2]), Some(Step::TransferLeadership(replica(2))));
@@ -209,7 +209,7 @@ mod tests {
         assert_eq!(
             next_step(&other, &wanted),
             Some(Step::SetVoters(replicas(&[1, 2]))),
-            "the heir ends it"
+            "the new leader completes the change"
         );
     }
 

@@ -98,7 +98,7 @@ impl Fixture {
             initial_rebalance_delay: Duration::from_secs(3),
             ..GroupSettings::default()
         };
-        let shard = load(&self.partition, GroupShard::new(settings)).expect("a sound log");
+        let shard = load(&self.partition, GroupShard::new(settings)).expect("a valid log");
         driver.activate(shard, now());
         driver
     }
@@ -155,7 +155,7 @@ pub(in crate::runtime) async fn committed(
     let reply = driver.submit(now(), |token| Input::CommitOffsets(token, commit(offset)).into())?;
     match reply.wait::<GroupError>().await? {
         Reply::CommitOffsets(result) => result.map(drop),
-        other => panic!("a commit was answered {other:?}"),
+        other => panic!("unexpected commit response: {other:?}"),
     }
 }
 
@@ -169,7 +169,7 @@ pub(in crate::runtime) async fn fetched(
         Reply::FetchOffsets(Ok(topics)) => {
             Ok(topics.iter().flat_map(|t| &t.partitions).map(|p| p.offset).collect())
         }
-        other => panic!("a fetch was answered {other:?}"),
+        other => panic!("unexpected fetch response: {other:?}"),
     }
 }
 
@@ -178,7 +178,7 @@ async fn a_reply_means_that_the_records_are_durable() {
     let fixture = Fixture::new();
     let driver = fixture.driver();
     for offset in 0..20 {
-        committed(&driver, offset).await.expect("a sound disk");
+        committed(&driver, offset).await.expect("a healthy disk");
         assert_eq!(fixture.partition.high_watermark(), fixture.partition.log_end());
     }
     fixture.replicas.close(now());
@@ -188,7 +188,7 @@ async fn a_reply_means_that_the_records_are_durable() {
 async fn a_failed_flush_fails_waiting_requests() {
     let fixture = Fixture::new();
     let driver = fixture.driver();
-    committed(&driver, 1).await.expect("a sound disk");
+    committed(&driver, 1).await.expect("a healthy disk");
     let waiting =
         driver.submit(now(), |token| Input::Join(token, join("h")).into()).expect("a shard");
     // Fail every kind of sync: the flush picks one by the number of dirty files.
@@ -199,7 +199,7 @@ async fn a_failed_flush_fails_waiting_requests() {
     assert_eq!(committed(&driver, 3).await, Err(GroupError::NotCoordinator));
     match waiting.wait::<GroupError>().await {
         Ok(Reply::Join(reply)) => assert_eq!(reply.error, Some(GroupError::NotCoordinator)),
-        other => panic!("a join that can never end was answered {other:?}"),
+        other => panic!("unexpected response to a join that cannot complete: {other:?}"),
     }
     assert!(!driver.serves(&fixture.partition));
 }
@@ -208,13 +208,13 @@ async fn a_failed_flush_fails_waiting_requests() {
 async fn a_full_disk_loses_nothing_that_was_acknowledged() {
     let fixture = Fixture::new();
     let driver = fixture.driver();
-    committed(&driver, 1).await.expect("a sound disk");
+    committed(&driver, 1).await.expect("a healthy disk");
     fixture.fill_disk();
     assert_eq!(committed(&driver, 2).await, Err(GroupError::NotCoordinator));
     assert!(!driver.serves(&fixture.partition), "its state is ahead of the log");
     let again = fixture.driver();
     assert_eq!(fetched(&again).await, Ok(vec![1]));
-    committed(&again, 3).await.expect("there is room again");
+    committed(&again, 3).await.expect("the disk has space again");
     assert_eq!(fetched(&fixture.driver()).await, Ok(vec![3]));
 }
 

@@ -188,7 +188,7 @@ impl AdderRuntime {
     }
 
     async fn next_action(&mut self) -> i64 {
-        self.actions.recv().await.expect("the runtime lives").action
+        self.actions.recv().await.expect("the runtime is running").action
     }
 }
 
@@ -208,7 +208,7 @@ fn written(fixture: &Fixture) -> Vec<(BatchHeader, Vec<u8>)> {
         all.push((*header, record.key.unwrap_or_default().to_vec()));
         Ok::<(), ReplayError>(())
     };
-    replay(&fixture.partition, limits, visit).expect("a sound log");
+    replay(&fixture.partition, limits, visit).expect("a valid log");
     all
 }
 
@@ -230,7 +230,7 @@ async fn a_new_leader_recovers_state_and_reissues_actions() {
     assert_eq!(
         waiting.wait::<CoordinatorError>().await,
         Ok(-1),
-        "the shard answers before it goes"
+        "the shard responds before it is unloaded"
     );
     let _again = fixture.lead().await;
     adder.runtime.sync_with_leadership();
@@ -240,7 +240,7 @@ async fn a_new_leader_recovers_state_and_reissues_actions() {
     assert_eq!(adder.add(8).await, Ok(15));
     assert_eq!(adder.next_action().await, 8);
     let unsaid = adder.runtime.inspect(|shard| shard.unconfirmed.len());
-    assert_eq!(unsaid, [3], "an answer to the shard before counts for nothing");
+    assert_eq!(unsaid, [3], "a response to the previous shard is ignored");
 }
 
 #[tokio::test]
@@ -254,7 +254,7 @@ async fn a_log_that_failed_is_read_again() {
         assert_eq!(adder.add(1).await, Ok(1));
         fixture.fill_disk();
         assert_eq!(adder.add(2).await, Err(CoordinatorError::NotCoordinator));
-        assert_eq!(adder.add(4).await, Ok(5), "what was not written does not count");
+        assert_eq!(adder.add(4).await, Ok(5), "the failed write is discarded");
         assert_eq!(
             [adder.next_action().await, adder.next_action().await, adder.next_action().await],
             [1, 1, 4]
@@ -294,7 +294,7 @@ async fn a_transaction_counts_once_its_marker_is_written() {
         assert_eq!(adder.end(marker(0, 5, Abort)).await, Ok(()));
         assert_eq!(adder.add_pending(producer(0), 1000).await, Ok(11));
         let again = AdderRuntime::new(&fixture);
-        assert_eq!(again.add(2).await, Ok(13), "the log says the same");
+        assert_eq!(again.add(2).await, Ok(13), "replay restores the sum");
         assert_eq!(again.end(marker(0, 6, Commit)).await, Ok(()));
         assert_eq!(again.add(4).await, Ok(1017));
     }
@@ -324,7 +324,7 @@ async fn a_fenced_producer_is_rejected_without_unloading_the_shard() {
         assert_eq!(adder.end(marker(3, 4, Abort)).await, Err(CoordinatorError::CoordinatorFenced));
         assert_eq!(adder.add(2).await, Ok(13));
         let still = adder.runtime.inspect(|shard| shard.waiting.len());
-        assert_eq!(still, [1], "it is the same shard");
+        assert_eq!(still, [1], "the shard was not reloaded");
         drop(waits);
     }
 }
@@ -371,7 +371,7 @@ async fn an_invalidated_verification_opens_no_transaction() {
     let (late, others) = (enquire(7), enquire(8));
     assert_eq!(adder.end_with_bump(marker(1, 5, TransactionResult::Abort)).await, Ok(()));
     assert_eq!(write(&late).err(), Some(CoordinatorError::TransactionEnded));
-    assert!(write(&others).is_ok(), "the marker was not theirs");
+    assert!(write(&others).is_ok(), "the marker is for another producer");
     assert!(write(&enquire(7)).is_ok());
     let before = enquire(7);
     adder.runtime.unload_all();

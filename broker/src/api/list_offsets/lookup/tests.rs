@@ -79,11 +79,11 @@ fn a_new_leader_knows_its_end_once_its_high_watermark_has_come_to_its_epoch() {
         offset(find_local(log, marks, LeaderEpoch(4), query(timestamp)).unwrap())
     };
     let behind = Offset(1);
-    assert_eq!(look_up(&log, LATEST, behind), None, "its epoch has not begun");
-    assert_eq!(look_up(&log, LATEST, Offset(2)), None, "nor does it know that nothing follows");
+    assert_eq!(look_up(&log, LATEST, behind), None, "the leader's epoch has not begun");
+    assert_eq!(look_up(&log, LATEST, Offset(2)), None, "the end is not confirmed yet");
     log.assign_epoch(LeaderEpoch(4), Offset(2));
     let look_up = |timestamp, high_watermark| look_up(&log, timestamp, high_watermark);
-    assert_eq!(look_up(LATEST, behind), None, "the leader before may have said 2");
+    assert_eq!(look_up(LATEST, behind), None, "the previous leader may have returned 2");
     assert_eq!(look_up(150, behind), None);
     assert_eq!(look_up(MAX_TIMESTAMP, behind), None);
     assert_eq!(look_up(100, behind), Some(0), "that result is final");
@@ -106,10 +106,10 @@ fn tiered_storage_offsets_have_special_timestamps() {
         [EARLIEST, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING_UPLOAD]
             .map(|timestamp| offset(look_up(uploaded, local_start, timestamp)).unwrap())
     };
-    assert_eq!(places(None, 0), [0, 0, -1, -1], "there is one tier");
-    assert_eq!(places(Some(0), 0), [0, 0, -1, 0], "nothing is copied yet");
+    assert_eq!(places(None, 0), [0, 0, -1, -1], "no tiered storage");
+    assert_eq!(places(Some(0), 0), [0, 0, -1, 0], "nothing is uploaded yet");
     assert_eq!(places(Some(1), 1), [0, 1, 0, 1]);
-    assert!(matches!(look_up(Some(1), 0, 150), LookupResult::Found(_)), "all is here");
+    assert!(matches!(look_up(Some(1), 0, 150), LookupResult::Found(_)), "still local");
     let older = look_up(Some(1), 1, 150);
     assert!(
         matches!(older, LookupResult::Remote(Timestamp(150), Some(found)) if found.offset == Offset(1))

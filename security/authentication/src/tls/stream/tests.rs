@@ -150,7 +150,7 @@ async fn a_broken_record_ends_the_connection_with_an_alert() {
     client.write_all(&[9; 100]).await.unwrap();
     client.socket.write_all(&record).await.unwrap();
     let mut received = vec![0; 1_000];
-    assert_eq!(server.read(&mut received).await.unwrap(), 100, "what came before it counts");
+    assert_eq!(server.read(&mut received).await.unwrap(), 100, "earlier data is delivered");
     let error = server.read_u8().await.unwrap_err();
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
     assert!(matches!(inner, Some(Error::DecryptError)), "{error}");

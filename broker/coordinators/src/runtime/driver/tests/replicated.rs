@@ -67,13 +67,13 @@ impl RaftNetworkV2<TypeConfig> for UnreachableNetwork {
 
 impl Fixture {
     fn replica(&self) -> ReplicaId {
-        let directory = self.replicas.directory_of(self.partition.name()).expect("it is placed");
+        let directory = self.replicas.directory_of(self.partition.name()).expect("a log directory");
         ReplicaId { node: NodeId(0), directory }
     }
 
     /// Runs the partition's group, whose one voter is this node, and waits until it leads.
     pub(in crate::runtime) async fn lead(&self) -> Arc<Group> {
-        let journal = self.replicas.journal_of(self.partition.name()).expect("it is placed");
+        let journal = self.replicas.journal_of(self.partition.name()).expect("a log directory");
         let mut settings = raft::GroupSettings::new(Arc::new(now));
         // Long enough that the lease does not expire on a slow machine.
         settings.lease = Duration::from_secs(600);
@@ -85,8 +85,8 @@ impl Fixture {
             settings,
         };
         let group =
-            Group::start_with_network(parts, UnreachableNetwork).await.expect("a sound log");
-        group.initialize(BTreeSet::from([self.replica()])).await.expect("it may vote");
+            Group::start_with_network(parts, UnreachableNetwork).await.expect("a valid log");
+        group.initialize(BTreeSet::from([self.replica()])).await.expect("a new group");
         let (sender, mut led) = watch::channel(false);
         group.on_leadership(Arc::new(move |_, now| {
             sender.send_replace(now.leads_here);
@@ -126,14 +126,14 @@ async fn a_rejected_commit_is_never_visible() {
     let fixture = Fixture::replicated();
     let _group = fixture.lead().await;
     let driver = fixture.driver();
-    committed(&driver, 1).await.expect("a sound disk");
+    committed(&driver, 1).await.expect("a healthy disk");
     fixture.fill_disk();
     assert_eq!(committed(&driver, 2).await, Err(GroupError::NotCoordinator));
     assert!(!driver.serves(&fixture.partition), "its state is ahead of the log");
     assert_eq!(fetched(&driver).await, Err(GroupError::NotCoordinator));
     let again = fixture.driver();
     assert_eq!(fetched(&again).await, Ok(vec![1]));
-    committed(&again, 3).await.expect("there is room again");
+    committed(&again, 3).await.expect("the disk has space again");
     assert_eq!(fetched(&fixture.driver()).await, Ok(vec![3]));
 }
 
@@ -142,21 +142,21 @@ async fn writes_after_a_rejected_record_fail() {
     let fixture = Fixture::replicated();
     let _group = fixture.lead().await;
     let driver = fixture.driver();
-    committed(&driver, 1).await.expect("a sound disk");
+    committed(&driver, 1).await.expect("a healthy disk");
     let waiting =
         driver.submit(now(), |token| Input::Join(token, join("h")).into()).expect("a shard");
     driver.tracker().wait_until_idle().await;
     fixture.fill_disk();
     let (first, second) = (commit_later(&driver, 2), commit_later(&driver, 3));
-    assert_eq!(second.wait().await.err(), Some(GroupError::NotCoordinator), "it follows the first");
+    assert_eq!(second.wait().await.err(), Some(GroupError::NotCoordinator), "fails like the first");
     assert_eq!(first.wait().await.err(), Some(GroupError::NotCoordinator));
     driver.tick(now());
     match waiting.wait::<GroupError>().await {
         Ok(Reply::Join(reply)) => assert_eq!(reply.error, Some(GroupError::NotCoordinator)),
-        other => panic!("a join that can never end was answered {other:?}"),
+        other => panic!("unexpected response to a join that cannot complete: {other:?}"),
     }
     driver.tracker().wait_until_idle().await;
-    assert_eq!(fetched(&fixture.driver()).await, Ok(vec![3]), "the log has it");
+    assert_eq!(fetched(&fixture.driver()).await, Ok(vec![3]), "the commit is in the log");
 }
 
 #[tokio::test]
@@ -164,13 +164,13 @@ async fn a_shard_rejects_requests_after_its_raft_group_stops() {
     let fixture = Fixture::replicated();
     let group = fixture.lead().await;
     let driver = fixture.driver();
-    committed(&driver, 1).await.expect("a sound disk");
+    committed(&driver, 1).await.expect("a healthy disk");
     assert_eq!(fetched(&driver).await, Ok(vec![1]));
     group.stop().await;
     assert_eq!(fetched(&driver).await, Err(GroupError::NotCoordinator));
-    assert!(!driver.serves(&fixture.partition), "another may have taken over");
+    assert!(!driver.serves(&fixture.partition), "leadership may have moved");
     let _again = fixture.lead().await;
-    assert!(!driver.serves(&fixture.partition), "another may have led meanwhile");
+    assert!(!driver.serves(&fixture.partition), "the leader epoch has changed");
 }
 
 #[tokio::test]
@@ -190,11 +190,11 @@ async fn a_coordinator_that_may_have_been_replaced_shows_no_offset() {
     let fixture = Fixture::replicated();
     let group = fixture.lead().await;
     let driver = fixture.driver();
-    committed(&driver, 1).await.expect("a sound disk");
+    committed(&driver, 1).await.expect("a healthy disk");
     assert_eq!(fetched(&driver).await, Ok(vec![1]));
     fixture.lose_majority(&group).await;
     let mut shown = Box::pin(fetched(&driver));
-    assert_eq!(shown.as_mut().now_or_never(), None, "the others may have gone on without it");
+    assert_eq!(shown.as_mut().now_or_never(), None, "leadership is not confirmed yet");
     fixture.clock.advance(TIMEOUT);
     assert_eq!(shown.await, Err(GroupError::CoordinatorNotAvailable));
 }

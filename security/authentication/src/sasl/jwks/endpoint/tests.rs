@@ -39,14 +39,14 @@ async fn an_unknown_key_triggers_a_fetch() {
     while provider.requests() < 2 {
         tokio::task::yield_now().await;
     }
-    assert!(keys.current().is_none(), "without keys there are no tokens");
+    assert!(keys.current().is_none(), "no keys are loaded");
     provider.rotate_keys(&["old"]);
     let old = provider.first_message("ann");
     await_key(&keys, &old).await;
     let requests = provider.requests();
     keys.wait_for_key(&old).await;
     keys.wait_for_key(b"no token at all").await;
-    assert_eq!(provider.requests(), requests, "nothing is missing");
+    assert_eq!(provider.requests(), requests, "no key needs fetching");
     provider.rotate_keys(&["new"]);
     await_key(&keys, &provider.first_message("ann")).await;
     assert!(!has_key(&keys, &old));
@@ -64,7 +64,7 @@ async fn waiting_for_a_missing_key_times_out() {
     let mut waiting = std::pin::pin!(keys.wait_for_key(&message));
     tokio::select! {
         biased;
-        () = &mut waiting => panic!("the server was not even asked"),
+        () = &mut waiting => panic!("no request reached the server"),
         () = std::future::ready(()) => {}
     }
     clock.advance(KEY_WAIT_TIMEOUT);
