@@ -120,7 +120,7 @@ export function Group({ name, session }) {
     <div class="halves"><section><h2>${answer.lag ? 'Why it has lag' : 'How it stands'}</h2><${Why} answer=${answer} may=${session.may_change} again=${again} skip=${skip} /></section>
       ${hasCommits && html`<section><h2>The last hour</h2><${Past} name=${name} /></section>`}</div>
     ${answer.places.length > 0 && html`<h2>Partitions</h2>${isShare ? html`<${SharePlaces} places=${answer.places} />` : html`<${Places} answer=${answer} />`}`}
-    <h2>Members</h2>${answer.members?.length ? html`<${Members} members=${answer.members} />` : html`<p class="dim">${answer.members ? 'Nobody is connected.' : 'This kind of group does not say who is in it.'}</p>`}
+    <h2>Members</h2>${answer.members?.length ? html`<${Members} members=${answer.members} />` : html`<p class="dim">${answer.members ? 'The group has no active consumers.' : 'This kind of group does not say who is in it.'}</p>`}
     ${session.may_change && hasCommits && html`<h2>Reset offsets</h2><${Reset} answer=${answer} wish=${wish} done=${again} />`}
     ${session.may_change && html`<h2>Delete the group</h2><p><${Sure} says="Delete" sure="It forgets where it was." act=${remove} /></p><${Trouble} problem=${trouble} />`}`;
 }
