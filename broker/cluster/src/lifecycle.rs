@@ -421,12 +421,12 @@ mod tests {
     fn the_time_without_a_response_does_not_count() {
         let at = |seconds| MonoTime::from_start(Duration::from_secs(seconds));
         let mut timer = ConditionTimer::default();
-        let mut told = |asked, answered| {
+        let mut observe = |asked, answered| {
             timer.observe_response(at(asked), ((), at(answered)), Duration::from_secs(6))
         };
-        assert!(!told(100, 100));
-        assert!(!told(101, 108), "the broker was cut off");
-        assert!(!told(109, 109));
-        assert!(told(115, 115), "the condition persists");
+        assert!(!observe(100, 100));
+        assert!(!observe(101, 108), "the broker was cut off");
+        assert!(!observe(109, 109));
+        assert!(observe(115, 115), "the condition persists");
     }
 }

@@ -444,16 +444,16 @@ mod tests {
     }
 
     fn answers(replicas: &[(i32, Option<ReplicaReport>)]) -> Reports {
-        let said = |(node, replica): &(i32, Option<ReplicaReport>)| {
-            let said = NodeReport {
+        let node_report = |(node, replica): &(i32, Option<ReplicaReport>)| {
+            let report = NodeReport {
                 partition: PARTITION,
                 formations: 0,
                 epoch: 10 + node,
                 replica: replica.clone(),
             };
-            (NodeId(*node), vec![said])
+            (NodeId(*node), vec![report])
         };
-        replicas.iter().map(said).collect()
+        replicas.iter().map(node_report).collect()
     }
 
     fn all_fenced(_: &NodeId) -> bool {
@@ -465,11 +465,11 @@ mod tests {
         let two = answers(&[(1, has(4, 90, 500, 480)), (2, has(5, 70, 400, 390))]);
         let mut five = state(0);
         five.replicas = [1, 2, 3, 4, 5].map(NodeId).into();
-        let mut said = two;
-        for has in said.values_mut().filter_map(|said| said[0].replica.as_mut()) {
+        let mut reports = two;
+        for has in reports.values_mut().filter_map(|node| node[0].replica.as_mut()) {
             has.voters = vec![1, 2, 3, 4, 5];
         }
-        let choice = choose(PARTITION, &five, &said, all_fenced).unwrap();
+        let choice = choose(PARTITION, &five, &reports, all_fenced).unwrap();
         assert_eq!((choice.leader, choice.epoch), (NodeId(2), 12));
         for message in [
             "offsets 400 to 479 were acknowledged and are LOST",

@@ -22,7 +22,7 @@ use hyper::header::{
 };
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode};
-use ottla_platform::sign_in_delay::{SignInDelay, truncate_name};
+use ottla_platform::login_delay::{LoginDelay, truncate_name};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -66,7 +66,7 @@ pub struct Console {
     host: Arc<dyn Host>,
     sessions: Arc<Sessions>,
     shared: Arc<SharedState>,
-    delay: SignInDelay,
+    delay: LoginDelay,
     /// See [`Self::allow_local_access`].
     allows_local: AtomicBool,
 }

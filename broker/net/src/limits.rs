@@ -216,7 +216,7 @@ impl ConnectionTable {
     }
 
     /// Completes when a connection closes after this call.
-    pub fn freed(&self) -> impl Future<Output = ()> + '_ {
+    pub fn wait_for_free_slot(&self) -> impl Future<Output = ()> + '_ {
         let mut freed = Box::pin(self.freed.notified());
         freed.as_mut().enable();
         freed

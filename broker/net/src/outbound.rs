@@ -205,7 +205,10 @@ impl Outbound {
     /// Logs that the file at the front cannot be read, and reports the error to its log directory.
     fn report_read_error(&self, error: io::Error) -> io::Error {
         if let Some(Segment::File { home, .. }) = self.queue.front() {
-            tracing::warn!(%error, "closing a connection: cannot read the stored records of its response");
+            tracing::warn!(
+                %error,
+                "closing a connection: cannot read the stored records of its response"
+            );
             if let Some(home) = home {
                 home.on_read_error(&error);
             }

@@ -112,7 +112,7 @@ async fn admit(
     let mut has_warned = false;
     let mut changes = services.config.subscribe();
     loop {
-        let freed = services.connections.freed();
+        let freed = services.connections.wait_for_free_slot();
         match services.connections.admit(listener, peer, limits.get(services)) {
             Err(full @ LimitExceeded::Full(_)) => {
                 if !std::mem::replace(&mut has_warned, true) {

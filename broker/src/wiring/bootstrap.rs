@@ -229,9 +229,11 @@ fn check_tiered_storage(layers: &Layers) -> Result<(), StartError> {
 fn warn_of_ignored_cluster_id(layers: &Layers) {
     let config = layers.base.config.get();
     let cluster = layers.replicas.cluster_id();
-    if let Some(told) = config.broker.node.cluster_id.as_deref().filter(|told| *told != cluster) {
+    if let Some(wanted) =
+        config.broker.node.cluster_id.as_deref().filter(|wanted| *wanted != cluster)
+    {
         tracing::warn!(
-            "this node belongs to cluster {cluster}: ottla.cluster.id={told} applies only to a \
+            "this node belongs to cluster {cluster}: ottla.cluster.id={wanted} applies only to a \
              new cluster"
         );
     }

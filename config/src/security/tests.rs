@@ -35,11 +35,11 @@ fn the_most_specific_key_wins() {
         let security = config.listener(listener).unwrap();
         assert_eq!(security.tls, None);
         let mechanisms = &security.sasl.as_ref().unwrap().mechanisms;
-        let told = mechanisms.iter().map(|entry| {
+        let summaries = mechanisms.iter().map(|entry| {
             let jaas = entry.jaas.as_ref().map(|jaas| jaas.expose().to_owned());
             (entry.name.clone(), jaas, entry.session_max.map(|max| max.as_secs()))
         });
-        told.collect::<Vec<_>>()
+        summaries.collect::<Vec<_>>()
     };
     let (plain, scram) = ("PLAIN".to_owned(), "SCRAM-SHA-512".to_owned());
     let line = Some("a.B required;".to_owned());

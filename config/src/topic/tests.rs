@@ -31,7 +31,7 @@ fn defaults_are_kafkas_with_fsync() {
 }
 
 #[test]
-fn the_finest_unit_of_the_broker_wins() {
+fn broker_ms_config_overrides_minutes_and_hours() {
     for (broker, expected) in [
         (&[("log.retention.hours", "1")][..], Some(Duration::from_secs(3600))),
         (

@@ -442,8 +442,8 @@ mod tests {
         let ann = Identity { user: "ann".to_owned(), expires_ms, is_delegated: false };
         assert_eq!(done, Step::Done(Vec::new(), ann));
         let mut late = begin();
-        let told = late.step(message.as_bytes(), &accounts, NOW + 90_000).unwrap();
-        assert_eq!(told, Step::Continue(br#"{"status":"invalid_token"}"#.to_vec()));
+        let challenge = late.step(message.as_bytes(), &accounts, NOW + 90_000).unwrap();
+        assert_eq!(challenge, Step::Continue(br#"{"status":"invalid_token"}"#.to_vec()));
         let error = late.step(b"\x01", &accounts, NOW).unwrap_err();
         assert_eq!(error, SaslError::Token(TokenError::Expired));
         let step = begin().step(message.as_bytes(), &MockCredentials::default(), NOW);

@@ -1,6 +1,6 @@
 //! Discovers the cluster backups in the object store, and chooses the one to restore.
 //!
-//! It does not read the backups, or decide whether a cluster is lost (`crate::lease_renewer` does).
+//! It does not read the backups, or decide whether a cluster is lost (`crate::renewer_election` does).
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use ottla_protocol::model::{NodeId, Timestamp};
 use crate::error::RestoreRejection;
 use crate::listing::list_all;
 use crate::paths::{self, BackupObject, CLUSTERS_PREFIX};
-use crate::succession::Successor;
+use crate::successor::Successor;
 
 /// The backup objects of one cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -1,7 +1,7 @@
 //! Reads and writes the cluster's heartbeat in the object store.
 //!
 //! The heartbeat is the object "alive", or numbered objects "alive-N" in a write-once bucket, which rejects
-//! overwrites. `crate::lease_renewer` decides which broker writes it.
+//! overwrites. `crate::renewer_election` decides which broker writes it.
 
 use bytes::Bytes;
 use ottla_object_store::{LIST_PAGE_MAX, ObjectStore, StoreError};

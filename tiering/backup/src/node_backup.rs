@@ -84,8 +84,8 @@ pub(crate) enum NodeBackupError {
     WrongFormat,
     #[error("format version {0} needs a later release of ottla")]
     UnsupportedVersion(u32),
-    #[error("found {found} lines, expected {said}")]
-    Truncated { found: usize, said: usize },
+    #[error("found {found} lines, expected {expected}")]
+    Truncated { found: usize, expected: usize },
     #[error("line {line}: {error}")]
     Line { line: usize, error: serde_json::Error },
     #[error("line {0}: invalid topic id")]
@@ -222,7 +222,7 @@ impl NodeBackup {
             read.push(parsed.map_err(|error| NodeBackupError::Line { line, error })?);
         }
         if read.len() != header.lines {
-            return Err(NodeBackupError::Truncated { found: read.len(), said: header.lines });
+            return Err(NodeBackupError::Truncated { found: read.len(), expected: header.lines });
         }
         let ids = (2..).zip(&read).map(|(line, entry)| match entry {
             Line::Ends { topic_id, .. } => {
@@ -332,7 +332,7 @@ pub(crate) mod tests {
             NodeBackupError::UnsupportedVersion(2)
         ));
         let short = &text[..text.trim_end().rfind('\n').unwrap()];
-        assert!(matches!(rejected(short), NodeBackupError::Truncated { found: 3, said: 4 }));
+        assert!(matches!(rejected(short), NodeBackupError::Truncated { found: 3, expected: 4 }));
         assert!(matches!(
             rejected(&text.replace("ends\":[", "ends\":")),
             NodeBackupError::Line { .. }

@@ -30,7 +30,6 @@ use crate::boundary::{Boundary, OFFSET_GAP, OffsetGap};
 use crate::discovery::{self, ClusterObjects};
 use crate::error::{RestoreError, RestoreRejection};
 use crate::jobs::JobTracker;
-use crate::lease_renewer::HEARTBEAT_TIMEOUT;
 use crate::messages::{
     OFFSET_GAP_MAX, RestoreProgress, RestoreReport, RestoreRequest, RestoreResponse,
 };
@@ -38,8 +37,9 @@ use crate::offsets::OffsetRestorer;
 use crate::plan::{self, LostCluster, RestorePlan, StoredPartitions};
 use crate::probe::StoreTime;
 use crate::remote_partition::RemotePartition;
+use crate::renewer_election::HEARTBEAT_TIMEOUT;
 use crate::schema_restore::{SchemaRestorer, assumed_losses};
-use crate::{compression, kafka, paths, store_marker, succession};
+use crate::{compression, kafka, paths, store_marker, successor};
 
 /// The number of partitions scanned concurrently.
 const CONCURRENCY: usize = 32;
@@ -181,14 +181,14 @@ impl Restorer {
         check_name_conflicts(&image, &lost)?;
         if request.dry_run {
             // The cluster may have a successor that is scanning the store right now.
-            let last = succession::last_successor(&**store, lineage.0).await?;
+            let last = successor::last_successor(&**store, lineage.0).await?;
             let objects = clusters.get(&last).filter(|_| last != me);
             lost.notes.extend(
                 objects.and_then(|objects| still_alive_note(objects, time, clock.now().mono)),
             );
         } else {
             self.begin_step("waiting until the lost cluster's lease has expired", 0);
-            succession::become_successor(&**store, (clock, time), lineage).await??;
+            successor::become_successor(&**store, (clock, time), lineage).await??;
         }
         let stored = self.scan_partitions(&mut lost, request).await?;
         let now = clock.now().wall;
@@ -364,7 +364,7 @@ impl Restorer {
             report.refused =
                 self.offset_restorer().restore(offsets, &|| self.jobs.advance()).await?;
             self.begin_step("creating topics, users and ACLs", 0);
-            succession::confirm(&**store, clock, lineage).await??;
+            successor::confirm(&**store, clock, lineage).await??;
         }
         let deadline = clock.now().mono.plus(CREATE_TIMEOUT);
         let restored = metadata.submit_until(command, deadline).await.map_err(|code| {

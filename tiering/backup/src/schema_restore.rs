@@ -14,7 +14,7 @@ use ottla_registry_server::{Registry, RegistryError};
 
 use crate::error::RestoreError;
 use crate::plan::LostCluster;
-use crate::{schema_backup, succession};
+use crate::{schema_backup, successor};
 
 /// The restore itself, and unclean elections or recoveries whose gaps the backup does not have.
 const LOSSES_PER_CLUSTER: u32 = 10;
@@ -61,7 +61,7 @@ impl SchemaRestorer<'_> {
         let (cluster, me) = self.lineage;
         // A successor's schemas may be those of an interrupted restore. The registry checks that.
         if self.registry.state().counts().schemas > 0
-            && succession::last_successor(self.store, cluster).await? != me
+            && successor::last_successor(self.store, cluster).await? != me
         {
             return Err(restore_error(&RegistryError::NotEmpty));
         }

@@ -33,10 +33,10 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use crate::compression;
-use crate::lease_renewer::{self, HEARTBEAT_INTERVAL, RenewerElection};
+use crate::lease_renewal::{self, Renewal};
 use crate::paths::{self, BackupObject};
 use crate::plan::is_tiered;
-use crate::renewal::{self, Renewal};
+use crate::renewer_election::{self, HEARTBEAT_INTERVAL, RenewerElection};
 use crate::stale_file::StaleFile;
 use crate::status::{BackupStatus, Written};
 use crate::store_marker::{self, StoreMarker};
@@ -345,7 +345,7 @@ impl BackupWriter {
         match is_last {
             true => store.delete(&paths::name(cluster, BackupObject::Heartbeat)).await,
             // The next broker that reads the heartbeat becomes the lease renewer.
-            false => lease_renewer::write_unowned_heartbeat(store, cluster, now.wall).await,
+            false => renewer_election::write_unowned_heartbeat(store, cluster, now.wall).await,
         }
     }
 
@@ -421,9 +421,13 @@ impl BackupWriter {
             }
         })?;
         let (marker_id, now) = (self.metadata.image().store_marker(), self.clock.now());
-        let renewal =
-            renewal::renew((&self.store, marker), &mut progress.election, (cluster, self.me), now)
-                .await?;
+        let renewal = lease_renewal::renew(
+            (&self.store, marker),
+            &mut progress.election,
+            (cluster, self.me),
+            now,
+        )
+        .await?;
         (progress.renewed_at, progress.marker_id) = (Some(now.mono), marker_id);
         let (is_renewer, by) = match renewal {
             Renewal::Granted { is_renewer } => (is_renewer, None),

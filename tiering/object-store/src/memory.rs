@@ -154,7 +154,7 @@ impl MemoryStore {
 
     /// The number of this client's gets for one object.
     #[must_use]
-    pub fn gets_of(&self, name: &str) -> u64 {
+    pub fn get_count(&self, name: &str) -> u64 {
         self.client.lock().gets.get(name).copied().unwrap_or(0)
     }
 

@@ -298,7 +298,7 @@ async fn requests_for_long_segments(settings: &[(&str, &str)], faults: Faults) -
     fixture.store.set_faults(faults);
     assert!(fixture.read_all(&remote, 1 << 20).await.0 == fixture.log);
     let names = fixture.list.newest.iter().map(|segment| segment.name(ObjectKind::Log));
-    names.map(|name| fixture.store.gets_of(&name)).collect()
+    names.map(|name| fixture.store.get_count(&name)).collect()
 }
 
 #[tokio::test]
@@ -337,7 +337,7 @@ async fn a_failed_stream_falls_back_to_block_requests() {
         fixture.fetch(&remote, Offset::ZERO, 1 << 20).await;
         fixture.store.set_faults(Faults::default());
         assert!(fixture.read_all(&remote, 1 << 20).await.0 == fixture.log);
-        assert!(fixture.store.gets_of(&name) > 1, "no download was retried");
+        assert!(fixture.store.get_count(&name) > 1, "no download was retried");
     }
 }
 

@@ -211,8 +211,8 @@ async fn a_slow_remote_read_does_not_block_and_wakes_the_member() {
     assert!(look().await.is_empty(), "the pending read must not block other tasks");
     assert!(!woken.has_fired());
     tier.0.send_replace(true);
-    let told = tokio::time::timeout(Duration::from_secs(20), Waiting(Arc::clone(&woken)));
-    told.await.expect("the member is woken");
+    let wakeup = tokio::time::timeout(Duration::from_secs(20), Waiting(Arc::clone(&woken)));
+    wakeup.await.expect("the member is woken");
     assert_eq!(look().await, [0]);
 }
 

@@ -189,8 +189,12 @@ mod tests {
             ((name("t"), 2), ErrorCode::InvalidTxnState),
         ];
         assert_eq!(parse_response(response.clone()), Ok(expected.into()));
-        let told = |code: ErrorCode| parse_response(response.clone().with_error_code(code.code()));
-        assert_eq!(told(ErrorCode::ClusterAuthorizationFailed), Err(ErrorCode::InvalidTxnState));
-        assert_eq!(told(ErrorCode::NotCoordinator), Err(ErrorCode::NotCoordinator));
+        let parse_with =
+            |code: ErrorCode| parse_response(response.clone().with_error_code(code.code()));
+        assert_eq!(
+            parse_with(ErrorCode::ClusterAuthorizationFailed),
+            Err(ErrorCode::InvalidTxnState)
+        );
+        assert_eq!(parse_with(ErrorCode::NotCoordinator), Err(ErrorCode::NotCoordinator));
     }
 }

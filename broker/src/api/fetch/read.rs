@@ -446,8 +446,8 @@ mod tests {
             read_bound: Offset::NONE,
             outcome: Err(ErrorCode::KafkaStorageError),
         };
-        let told =
+        let error_code =
             |version| result().into_message(&mut StoredRecords::default(), version).error_code;
-        assert_eq!([4, 5, 6, 18].map(told), [6, 6, 56, 56]);
+        assert_eq!([4, 5, 6, 18].map(error_code), [6, 6, 56, 56]);
     }
 }

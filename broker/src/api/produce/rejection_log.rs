@@ -33,7 +33,8 @@ pub(super) fn log(ctx: &RequestContext, topic: &TopicEntry, partition: i32, reje
     let (error, reason) = (rejection.code.name(), rejection.message.as_deref().unwrap_or_default());
     let (client, address) = (ctx.client_id.as_deref().unwrap_or_default(), ctx.connection.peer);
     tracing::warn!(
-        topic = &*topic.name, partition, client, %address, error, reason, untold, "rejected produced records"
+        topic = &*topic.name, partition, client, %address, error, reason, untold,
+        "rejected produced records"
     );
 }
 

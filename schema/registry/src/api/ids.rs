@@ -12,14 +12,14 @@ use crate::error::{ApiResult, ErrorCode};
 use crate::subject::{self, DEFAULT_CONTEXT};
 
 pub(super) fn schema(call: &Call<'_>, id: i32) -> ApiResult<Reply> {
-    let Found { version, provisional } = find(call, id)?;
+    let VersionMatch { version, provisional } = find(call, id)?;
     let max_id = call.request.flag("fetchMaxId").then(|| call.state.highest_id(version.context()));
     let view = View { id: None, max_id, ..View::formatted(call, version)? };
     Ok(Reply { provisional, ..Reply::json(&view) })
 }
 
 pub(super) fn text(call: &Call<'_>, id: i32) -> ApiResult<Reply> {
-    let Found { version, provisional } = find(call, id)?;
+    let VersionMatch { version, provisional } = find(call, id)?;
     Ok(Reply { provisional, ..view::text(call, version)? })
 }
 
@@ -54,13 +54,13 @@ pub(super) fn ids_of_guid(call: &Call<'_>, guid: Guid) -> ApiResult<Reply> {
     call.list(ids.map(|(context, id)| json!({"context": context, "id": id})))
 }
 
-struct Found<'a> {
+struct VersionMatch<'a> {
     version: &'a Version,
     provisional: bool,
 }
 
 /// The `subject` parameter selects the context. The subject does not need to have the id.
-fn find<'a>(call: &Call<'a>, id: i32) -> ApiResult<Found<'a>> {
+fn find<'a>(call: &Call<'a>, id: i32) -> ApiResult<VersionMatch<'a>> {
     let hint = subject::qualify(call.context(), call.request.parameter("subject").unwrap_or(""));
     let named = !subject::is_context(&hint);
     let hinted = named.then(|| call.state.schema_in_subject(&hint, SchemaId::Number(id))).flatten();
@@ -72,7 +72,7 @@ fn find<'a>(call: &Call<'a>, id: i32) -> ApiResult<Found<'a>> {
     let provisional = named
         && subject::context(&hint) == DEFAULT_CONTEXT
         && hinted.is_none_or(|version| *version.subject != hint);
-    Ok(Found { version, provisional })
+    Ok(VersionMatch { version, provisional })
 }
 
 fn readable<'a>(

@@ -17,7 +17,7 @@ use ottla_config::schema_registry::RegistryConfig;
 use ottla_config::security::{ListenerSecurity, REGISTRY};
 use ottla_platform::keyed_lock::KeyedLock;
 use ottla_platform::live_config::Configuration;
-use ottla_platform::sign_in_delay::SignInDelay;
+use ottla_platform::login_delay::LoginDelay;
 use ottla_protocol::model::MonoTime;
 use ottla_security::Principal;
 use ottla_security::sasl::scram::{ScramCredential, ScramHash};
@@ -47,7 +47,7 @@ pub(super) struct Logins {
     authenticators: BTreeMap<String, Arc<Authenticator>>,
     cache: Mutex<BTreeMap<LoginKey, CachedLogin>>,
     in_progress: KeyedLock<LoginKey>,
-    delay: SignInDelay,
+    delay: LoginDelay,
 }
 
 impl Logins {

@@ -169,8 +169,8 @@ async fn a_wrong_password_gets_an_error_and_closes_the_connection() {
         fixture.handshake(1, "PLAIN").await;
         let response = fixture.send(2, &auth_request(message)).await;
         assert_eq!(response.error_code, ErrorCode::SaslAuthenticationFailed.code());
-        let told = response.error_message.unwrap();
-        assert_eq!(&*told, "Authentication failed: Invalid username or password");
+        let error_message = response.error_message.unwrap();
+        assert_eq!(&*error_message, "Authentication failed: Invalid username or password");
         assert_eq!(fixture.client.read(&mut [0; 1]).await.unwrap(), 0, "the connection closes");
         let reason = fixture.failure().await;
         assert!(!reason.contains("ann") && !reason.contains("geheim"), "{reason}");

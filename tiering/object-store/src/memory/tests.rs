@@ -84,7 +84,7 @@ async fn response_faults_do_not_change_the_stored_object() {
     assert_eq!(garbled.len(), 10);
     assert_ne!(&garbled[..], b"0123456789");
     assert_eq!(&store.peek("a").unwrap()[..], b"0123456789");
-    assert_eq!(store.gets_of("a"), 2);
+    assert_eq!(store.get_count("a"), 2);
 }
 
 #[tokio::test]

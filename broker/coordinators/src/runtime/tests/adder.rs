@@ -271,10 +271,10 @@ async fn no_action_is_dispatched_before_its_commit() {
     assert_eq!(adder.next_action().await, 1);
     fixture.lose_majority(&group).await;
     let reply = adder.runtime.submit("k", now(), |token| Input::Add(token, 2)).expect("a shard");
-    let told = tokio::spawn(reply.wait::<CoordinatorError>());
+    let response = tokio::spawn(reply.wait::<CoordinatorError>());
     tokio::task::yield_now().await;
     fixture.advance(Duration::from_secs(60));
-    assert_eq!(told.await.expect("no panic"), Err(CoordinatorError::NotAvailable));
+    assert_eq!(response.await.expect("no panic"), Err(CoordinatorError::NotAvailable));
     assert_eq!(adder.actions.try_recv(), Err(mpsc::error::TryRecvError::Empty));
 }
 

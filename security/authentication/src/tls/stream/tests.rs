@@ -154,9 +154,9 @@ async fn a_broken_record_ends_the_connection_with_an_alert() {
     let error = server.read_u8().await.unwrap_err();
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
     assert!(matches!(inner, Some(Error::DecryptError)), "{error}");
-    let told = client.read_u8().await.unwrap_err();
-    let inner = told.get_ref().and_then(|inner| inner.downcast_ref());
-    assert!(matches!(inner, Some(Error::AlertReceived(_))), "{told}");
+    let read_error = client.read_u8().await.unwrap_err();
+    let inner = read_error.get_ref().and_then(|inner| inner.downcast_ref());
+    assert!(matches!(inner, Some(Error::AlertReceived(_))), "{read_error}");
     assert!(server.read_u8().await.is_err());
     server.shutdown().await.unwrap();
 }

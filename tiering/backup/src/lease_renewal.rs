@@ -7,8 +7,8 @@
 use ottla_object_store::{LeasedStore, ObjectStore, StoreError, StoreErrorKind};
 use ottla_protocol::model::{NodeId, Now};
 
-use crate::lease_renewer::RenewerElection;
-use crate::succession::Successor;
+use crate::renewer_election::RenewerElection;
+use crate::successor::Successor;
 
 /// The result of a renewal.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -69,9 +69,9 @@ mod tests {
     use ottla_platform::random::RandomSource;
 
     use super::*;
-    use crate::lease_renewer::{self, HEARTBEAT_TIMEOUT};
     use crate::probe::StoreTime;
-    use crate::succession::become_successor;
+    use crate::renewer_election::{self, HEARTBEAT_TIMEOUT};
+    use crate::successor::become_successor;
 
     /// A cluster that was cut off renews its lease between any two requests of the restore that replaces it.
     #[tokio::test]
@@ -82,7 +82,9 @@ mod tests {
             let clock: Clock = manual.clone();
             let store = MemoryStore::new(Arc::clone(&clock), 1);
             let old = LeasedStore::new(Arc::new(store.new_client(2)), Arc::clone(&clock), false);
-            lease_renewer::write_unowned_heartbeat(&store, "old", clock.now().wall).await.unwrap();
+            renewer_election::write_unowned_heartbeat(&store, "old", clock.now().wall)
+                .await
+                .unwrap();
             manual.advance(HEARTBEAT_TIMEOUT);
             let random = RandomSource::seeded(1);
             let time = StoreTime::read(&store, (&clock, &random), "new").await.unwrap();

@@ -1,7 +1,7 @@
 //! Reads and writes successor objects, which decide which cluster owns a backup and its segments.
 //!
 //! A restored cluster writes one to replace a lost cluster, and the lost cluster reads it if it returns.
-//! `crate::lease_renewer` decides whether a cluster is lost.
+//! `crate::renewer_election` decides whether a cluster is lost.
 //!
 //! ```text
 //!   lost ──successor──> lost during its restore ──successor──> current owner
@@ -16,9 +16,9 @@ use ottla_protocol::model::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::error::RestoreRejection;
-use crate::lease_renewer;
 use crate::paths::{self, BackupObject};
 use crate::probe::StoreTime;
+use crate::renewer_election;
 
 /// The maximum length of a chain. In practice, far fewer clusters are lost in a row before one has a topic.
 const CHAIN_MAX: usize = 64;
@@ -118,12 +118,14 @@ pub(crate) async fn become_successor(
         if last == me {
             return await_leases(store, (clock, time), (cluster, me)).await;
         }
-        if let Err(rejection) = lease_renewer::wait_until_lost(store, (clock, time), &last).await? {
+        if let Err(rejection) =
+            renewer_election::wait_until_lost(store, (clock, time), &last).await?
+        {
             return Ok(Err(rejection));
         }
         // A later restore must find this cluster alive, although it has no topic yet.
         let now = clock.now().wall;
-        lease_renewer::write_unowned_heartbeat(store, me, now).await?;
+        renewer_election::write_unowned_heartbeat(store, me, now).await?;
         if Successor::new(me, now).claim(store, &last).await? {
             return await_leases(store, (clock, time), (cluster, me)).await;
         }
@@ -139,11 +141,11 @@ async fn await_leases(
     (clock, time): (&Clock, StoreTime),
     (cluster, me): (&str, &str),
 ) -> Result<Result<(), RestoreRejection>, StoreError> {
-    let deadline = clock.now().mono.plus(2 * lease_renewer::HEARTBEAT_TIMEOUT);
+    let deadline = clock.now().mono.plus(2 * renewer_election::HEARTBEAT_TIMEOUT);
     let mut predecessor = cluster.to_owned();
     for _ in 0..CHAIN_MAX {
         while let Err(alive) =
-            lease_renewer::wait_until_lost(store, (clock, time), &predecessor).await?
+            renewer_election::wait_until_lost(store, (clock, time), &predecessor).await?
         {
             if clock.now().mono >= deadline {
                 return Ok(Err(alive));
@@ -167,7 +169,7 @@ pub(crate) async fn confirm(
     clock: &Clock,
     (cluster, me): (&str, &str),
 ) -> Result<Result<(), RestoreRejection>, StoreError> {
-    lease_renewer::write_unowned_heartbeat(store, me, clock.now().wall).await?;
+    renewer_election::write_unowned_heartbeat(store, me, clock.now().wall).await?;
     let by = last_successor(store, cluster).await?;
     Ok(if by == me { Ok(()) } else { Err(RestoreRejection::Replaced { by }) })
 }
@@ -206,7 +208,9 @@ mod tests {
                 self.manual.advance(Duration::from_secs(5));
                 if let Some(other) = running {
                     let now = self.clock().now().wall;
-                    lease_renewer::write_unowned_heartbeat(&self.store, other, now).await.unwrap();
+                    renewer_election::write_unowned_heartbeat(&self.store, other, now)
+                        .await
+                        .unwrap();
                 }
             }
         }
@@ -229,7 +233,7 @@ mod tests {
         assert_eq!(fixture.confirm("b").await, Ok(()));
 
         // Now b pauses, and is considered lost.
-        fixture.manual.advance(lease_renewer::HEARTBEAT_TIMEOUT);
+        fixture.manual.advance(renewer_election::HEARTBEAT_TIMEOUT);
         assert_eq!(fixture.take_over("c", None).await, Ok(()));
         let replaced = Err(RestoreRejection::Replaced { by: "c".to_owned() });
         assert_eq!(fixture.confirm("b").await, replaced, "b was replaced before it created topics");

@@ -36,13 +36,13 @@ enum Source {
 }
 
 #[derive(Debug, Default)]
-pub struct SignInDelay {
+pub struct LoginDelay {
     /// The number of failures, and the time of the last one.
     failures: Mutex<BTreeMap<Source, (u32, MonoTime)>>,
     queues: KeyedLock<Source>,
 }
 
-/// An attempt that has waited. It counts as failed until [`SignInDelay::succeeded`] is called, so abandoned
+/// An attempt that has waited. It counts as failed until [`LoginDelay::succeeded`] is called, so abandoned
 /// attempts count too.
 #[derive(Debug)]
 pub struct Attempt {
@@ -69,7 +69,7 @@ fn delay_after(failures: u32) -> Duration {
     doublings.map_or(Duration::ZERO, |count| DELAY_MAX.min(DELAY_MIN * (1 << count.min(16))))
 }
 
-impl SignInDelay {
+impl LoginDelay {
     /// Waits until this attempt may be checked. Tokens and keys have an empty name.
     pub async fn wait(&self, clock: &Clock, address: IpAddr, name: &str) -> Attempt {
         let mut sources = vec![Source::Address(network_of(address))];
@@ -140,7 +140,7 @@ mod tests {
 
     #[tokio::test]
     async fn failures_are_counted_by_address_and_by_name_and_are_forgotten() {
-        let ((manual, clock), delay) = (clocks(), SignInDelay::default());
+        let ((manual, clock), delay) = (clocks(), LoginDelay::default());
         let at_once = |from, name| delay.wait(&clock, address(from), name).now_or_never();
         for _ in 0..3 * FREE_FAILURES {
             delay.succeeded(at_once("2001:db8::1", "ann").expect("no delay on success"));
@@ -157,7 +157,7 @@ mod tests {
 
     #[tokio::test]
     async fn successful_logins_neither_delay_others_nor_keep_failures_from_expiring() {
-        let ((manual, clock), delay) = (clocks(), SignInDelay::default());
+        let ((manual, clock), delay) = (clocks(), LoginDelay::default());
         let attempt = || Box::pin(delay.wait(&clock, address("10.0.0.1"), "ann"));
         // The second round's failures are free only if the first round's have expired.
         for _ in 0..2 {
@@ -175,7 +175,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_user_behind_the_attackers_proxy_is_not_locked_out() {
-        let ((manual, clock), delay) = (clocks(), SignInDelay::default());
+        let ((manual, clock), delay) = (clocks(), LoginDelay::default());
         let attempt = || Box::pin(delay.wait(&clock, address("10.0.0.1"), "ann"));
         let mut attacker: Vec<_> = (0..40).map(|_| attempt()).collect();
         let (mut user, mut guesses) = (attempt(), 0);
