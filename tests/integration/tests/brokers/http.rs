@@ -85,7 +85,7 @@ fn http_is_served_while_startup_waits_for_the_quorum() {
         let response = get(&http, path);
         assert!(response.starts_with("HTTP/1.1 503 "), "{response}");
         assert!(
-            response.contains("waits for the nodes ") && response.contains(&missing.to_string()),
+            response.contains("waiting for the nodes ") && response.contains(&missing.to_string()),
             "{response}"
         );
     }
