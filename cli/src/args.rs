@@ -165,7 +165,7 @@ pub(crate) enum Command {
     /// Benchmark a cluster: produce, consume, e2e, transactions
     #[command(subcommand)]
     Bench(BenchCommand),
-    /// Consumer groups: list, describe, lag, seek, delete, delete-offsets
+    /// Consumer groups: list, describe, lag, seek, delete, delete-offsets, remove-members
     #[command(subcommand, alias = "groups")]
     Group(GroupCommand),
     /// Transactions: list, describe, producers, hanging, abort
@@ -177,7 +177,7 @@ pub(crate) enum Command {
     /// The cluster: info, health, quorum, recover, backup, restore, secret
     #[command(subcommand, alias = "clusters")]
     Cluster(ClusterCommand),
-    /// Partitions: list, move, rebalance, elect, moves, cancel, unpin
+    /// Partitions: list, dirs, move, rebalance, elect, moves, cancel, unpin
     #[command(subcommand, alias = "partitions")]
     Partition(PartitionCommand),
     /// Brokers: list, may-stop, drain, resume, remove, apis
@@ -327,6 +327,16 @@ mod tests {
     #[test]
     fn the_tree_is_consistent() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn each_summary_lists_all_subcommands() {
+        for command in Cli::command().get_subcommands() {
+            let summary = command.get_about().expect("a summary").to_string();
+            for name in command.get_subcommands().map(clap::Command::get_name) {
+                assert!(summary.split([' ', ',']).any(|word| word == name), "{summary}: no {name}");
+            }
+        }
     }
 
     #[test]
