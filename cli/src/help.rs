@@ -30,7 +30,8 @@ pub(crate) fn run(args: &HelpArgs) -> Result<String, Failure> {
     let mut root = Cli::command();
     root.build();
     if args.json {
-        let tree = json!({ "schema": 1, "command": "help", "items": [tree(&root)], "errors": [] });
+        let tree =
+            json!({ "schema": 1, "command": "help", "items": [tree(&root, "")], "errors": [] });
         return Ok(format!("{tree:#}\n"));
     }
     if args.command.first().is_some_and(|first| first == "settings") {
@@ -88,11 +89,16 @@ fn decorate(command: clap::Command, name: &str) -> clap::Command {
     common_options::restrict(command, name).after_help(format!("{notes}Examples:\n  {lines}"))
 }
 
-fn tree(command: &clap::Command) -> Value {
+/// Describes a command and its subcommands. `name` is its full name, empty for the root.
+fn tree(command: &clap::Command, name: &str) -> Value {
     let arguments: Vec<Value> = command
         .get_arguments()
         .filter(|argument| !argument.is_hide_set() && argument.get_id() != "help")
-        .map(|argument| {
+        .cloned()
+        .map(|mut argument| {
+            if common_options::is_broker_count(name, &argument) {
+                argument = common_options::as_broker_count(argument).global(false);
+            }
             json!({
                 "name": argument.get_id().as_str(),
                 "long": argument.get_long(),
@@ -110,12 +116,16 @@ fn tree(command: &clap::Command) -> Value {
             })
         })
         .collect();
+    let commands: Vec<Value> = command
+        .get_subcommands()
+        .map(|sub| tree(sub, format!("{name} {}", sub.get_name()).trim_start()))
+        .collect();
     json!({
         "name": command.get_name(),
         "aliases": command.get_all_aliases().collect::<Vec<&str>>(),
         "about": command.get_about().map(ToString::to_string),
         "arguments": arguments,
-        "commands": command.get_subcommands().map(tree).collect::<Vec<Value>>(),
+        "commands": commands,
     })
 }
 
@@ -163,6 +173,17 @@ mod tests {
         let wrong = HelpArgs { command: vec!["topik".to_owned()], json: false };
         let failure = run(&wrong).expect_err("unknown");
         assert_eq!(failure.fix.as_deref(), Some("did you mean \"topic\"?"));
+    }
+
+    #[test]
+    fn the_tree_shows_the_broker_count_of_dev() {
+        let text = run(&HelpArgs { command: Vec::new(), json: true }).unwrap();
+        let document: Value = serde_json::from_str(&text).unwrap();
+        for command in document["items"][0]["commands"].as_array().unwrap() {
+            let arguments = command["arguments"].as_array().unwrap();
+            let has_count = arguments.iter().any(|argument| argument["long"] == "brokers");
+            assert_eq!(has_count, command["name"] == "dev", "{}", command["name"]);
+        }
     }
 
     #[test]

@@ -20,7 +20,7 @@ pub(super) fn restrict(command: Command, name: &str) -> Command {
             return option;
         }
         let id = option.get_id();
-        if name == "dev" && id.as_str() == "bootstrap_server" {
+        if is_broker_count(name, &option) {
             return as_broker_count(option);
         }
         if name == "consume" && id.as_str() == "raw" {
@@ -56,7 +56,12 @@ fn is_offline(command: &str) -> bool {
 }
 
 /// `ottla dev` reads `--brokers`, an alias of `--bootstrap-server`, as the number of brokers to run.
-fn as_broker_count(option: Arg) -> Arg {
+pub(super) fn is_broker_count(command: &str, option: &Arg) -> bool {
+    command == "dev" && option.get_id().as_str() == "bootstrap_server"
+}
+
+/// Describes `--bootstrap-server` as the `--brokers` of `ottla dev`.
+pub(super) fn as_broker_count(option: Arg) -> Arg {
     option
         .short(None::<char>)
         .long("brokers")
