@@ -278,11 +278,12 @@ fn no_effect_warnings(
 
 /// A broker stores any unknown key, as in Kafka, so a typo would pass unnoticed.
 fn misspelling_warning(key: &str) -> Option<String> {
-    if !key.starts_with("ottla.") || catalog::broker_key(key).is_some() {
+    if catalog::is_plugin_key(key) || catalog::broker_key(key).is_some() {
         return None;
     }
-    let nearest = catalog::nearest_name(Scope::Broker, key)?;
-    Some(format!("warning: this release has no setting {key}; did you mean {nearest}?"))
+    let hint = catalog::nearest_name(Scope::Broker, key)
+        .map_or_else(String::new, |nearest| format!("; did you mean {nearest}?"));
+    Some(format!("warning: this release has no setting {key}{hint}"))
 }
 
 /// The resource's name in an error. A bare broker id would be unclear, so brokers get their full title.
@@ -438,7 +439,16 @@ mod tests {
     #[test]
     fn a_misspelled_broker_key_gets_a_warning() {
         assert!(misspelling_warning("ottla.balanse").unwrap().ends_with("ottla.balance?"));
-        assert_eq!(misspelling_warning("ottla.balance"), None);
+        assert!(misspelling_warning("log.retension.ms").unwrap().ends_with("log.retention.ms?"));
+        assert!(misspelling_warning("xyz").unwrap().ends_with("has no setting xyz"));
+        for key in [
+            "ottla.balance",
+            "leader.replication.throttled.rate",
+            "listener.name.a.ssl.key.password",
+            "rsm.config.a",
+        ] {
+            assert_eq!(misspelling_warning(key), None);
+        }
     }
 
     #[test]
