@@ -23,7 +23,7 @@ use std::process::ExitCode;
 
 use futures_util::future::LocalBoxFuture;
 
-use crate::signals::shutdown_signal;
+use crate::signals::Interrupt;
 use error::{ToolError, ToolResult};
 use options::{Options, Spec};
 use output::{err, out};
@@ -147,10 +147,8 @@ fn run(tool: &Tool, arguments: impl Iterator<Item = OsString>) -> ToolResult {
 
 /// Runs `work` until a signal arrives. PID 1 of a container ignores signals for which it has no handler.
 async fn until_signal(work: impl Future<Output = ToolResult>) -> ToolResult {
-    tokio::select! {
-        outcome = Box::pin(work) => outcome,
-        () = shutdown_signal() => Err(ToolError::Interrupted),
-    }
+    let interrupt = Interrupt::install()?;
+    interrupt.until_signal(work).await.unwrap_or(Err(ToolError::Interrupted))
 }
 
 #[cfg(test)]

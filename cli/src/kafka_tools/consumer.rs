@@ -23,7 +23,7 @@ use super::error::{ToolError, ToolResult};
 use super::options::{Options, Spec, connect};
 use super::output::err;
 use crate::failure::Failure;
-use crate::signals::shutdown_signal;
+use crate::signals::Interrupt;
 use formatter::Formatter;
 use plan::{Plan, Topics, plan};
 use printer::Printer;
@@ -47,8 +47,10 @@ const TIMED_OUT: &str =
     "org.apache.kafka.common.errors.TimeoutException: no record within --timeout-ms";
 /// The interval between checks for new topics and partitions.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
-/// How long to wait after a signal, first for the reader of stdout and then for the coordinator.
+/// How long to wait at the end for the reader of stdout and, after a failure, for the coordinator.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long to wait for the reader of stdout after a signal. The rest of the grace period is for the commit.
+const SIGNAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(options: &Options) -> ToolResult {
     let isolation =
@@ -57,11 +59,9 @@ pub(super) async fn run(options: &Options) -> ToolResult {
     let plan = plan(options, &settings)?;
     let limit = options.number::<i64>("max-messages")?.and_then(|limit| u64::try_from(limit).ok());
     let printer = Printer::new(Formatter::new(options)?, limit.unwrap_or(u64::MAX));
-    let mut interrupted = Box::pin(shutdown_signal());
-    let client = tokio::select! {
-        client = connect(&settings) => client?,
-        () = &mut interrupted => return Err(ToolError::Interrupted),
-    };
+    let interrupt = Interrupt::install()?;
+    let connected = interrupt.until_signal(connect(&settings)).await;
+    let client = connected.unwrap_or(Err(ToolError::Interrupted))?;
     let mut consumer = Consumer {
         client,
         plan,
@@ -71,15 +71,14 @@ pub(super) async fn run(options: &Options) -> ToolResult {
         unavailable: BTreeMap::new(),
         last_record: Instant::now(),
     };
-    let outcome = tokio::select! {
-        outcome = Box::pin(consumer.consume()) => outcome,
-        () = &mut interrupted => Err(ToolError::Interrupted),
-    };
-    let flushed = timeout(CLOSE_TIMEOUT, consumer.printer.flush()).await.unwrap_or(Ok(()));
+    let outcome =
+        interrupt.until_signal(consumer.consume()).await.unwrap_or(Err(ToolError::Interrupted));
+    let flush_timeout =
+        if outcome == Err(ToolError::Interrupted) { SIGNAL_FLUSH_TIMEOUT } else { CLOSE_TIMEOUT };
+    let flushed = timeout(flush_timeout, consumer.printer.flush()).await.unwrap_or(Ok(()));
     tokio::select! {
-        () = consumer.leave() => {}
+        _ = interrupt.with_grace(consumer.leave()) => {}
         () = sleep(CLOSE_TIMEOUT), if outcome.is_err() => {}
-        () = shutdown_signal() => {}
     }
     err(format!("Processed a total of {} messages", consumer.printer.count));
     outcome.and(flushed)

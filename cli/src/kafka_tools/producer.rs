@@ -5,7 +5,6 @@
 
 use std::io::{self, BufRead};
 use std::sync::Arc;
-use std::time::Duration;
 
 use ottla_client::producer::{Acks, Producer, ProducerSettings, Target, TransactionSettings};
 use ottla_protocol::model::Timestamp;
@@ -16,7 +15,7 @@ use super::error::{ToolError, ToolResult};
 use super::options::{Options, Properties, Spec, connect};
 use crate::produce::parse_compression;
 use crate::settings::Settings;
-use crate::signals::shutdown_signal;
+use crate::signals::Interrupt;
 
 pub(super) const SPEC: Spec = Spec {
     // The last four tune Java's client, and do not change what is written.
@@ -44,8 +43,6 @@ const SETTINGS: [(&str, &str); 7] = [
     ("request-required-acks", "acks"),
     ("request-timeout-ms", "request.timeout.ms"),
 ];
-/// How long sending continues after a signal; shorter than the timeout of `docker stop`.
-const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 const QUEUED_LINES: usize = 1024;
 
 pub(super) async fn run(options: &Options) -> ToolResult {
@@ -63,37 +60,40 @@ pub(super) async fn run(options: &Options) -> ToolResult {
         ));
     }
     let settings = options.settings(overrides)?;
-    let mut interrupted = Box::pin(shutdown_signal());
-    let mut producer = tokio::select! {
-        producer = Box::pin(open(&settings, topic)) => producer?,
-        () = &mut interrupted => return Err(ToolError::Interrupted),
-    };
+    let interrupt = Interrupt::install()?;
+    let producing = produce(&settings, topic, &format, options.has("sync"), &interrupt);
+    interrupt.with_grace(producing).await.unwrap_or(Err(ToolError::Interrupted))
+}
+
+/// Sends stdin until it ends or a signal arrives, and closes the producer.
+async fn produce(
+    settings: &Settings,
+    topic: &str,
+    format: &LineFormat,
+    is_sync: bool,
+    interrupt: &Interrupt,
+) -> ToolResult {
+    let opened = interrupt.until_signal(open(settings, topic)).await;
+    let mut producer = opened.unwrap_or(Err(ToolError::Interrupted))?;
     let sent = {
         let (stop, lines) = read_lines();
-        let mut sending =
-            Box::pin(send_lines(&mut producer, topic, &format, lines, options.has("sync")));
+        let mut sending = Box::pin(send_lines(&mut producer, topic, format, lines, is_sync));
         tokio::select! {
-            sent = &mut sending => sent,
-            () = &mut interrupted => {
+            biased;
+            () = interrupt.received() => {
                 // Sending is not cancelled: it stops after the lines that were already read.
-                let rest = async { tokio::join!(stop.send(None), sending) };
-                let ended = tokio::time::timeout(FINISH_TIMEOUT, rest).await;
-                let (_, sent) = ended.map_err(|_| ToolError::Interrupted)?;
+                let (_, sent) = tokio::join!(stop.send(None), sending);
                 sent.and(Err(ToolError::Interrupted))
             }
+            sent = &mut sending => sent,
         }
     };
     if sent.is_err() && settings.get("transactional.id").is_some() {
         producer.cancel().await;
         return sent;
     }
-    let was_interrupted = sent == Err(ToolError::Interrupted);
-    let finishing = Box::pin(producer.finish());
-    tokio::select! {
-        (_, finished) = finishing => sent.and_then(|()| finished.map_err(ToolError::failed)),
-        () = shutdown_signal() => Err(ToolError::Interrupted),
-        () = tokio::time::sleep(FINISH_TIMEOUT), if was_interrupted => Err(ToolError::Interrupted),
-    }
+    let (_, finished) = Box::pin(producer.finish()).await;
+    sent.and_then(|()| finished.map_err(ToolError::failed))
 }
 
 async fn open(settings: &Settings, topic: &str) -> ToolResult<Producer> {

@@ -53,6 +53,8 @@ const VERSIONS: &[(ApiKey, i16)] = &[
     (ApiKey::CreateTopics, 7),
     (ApiKey::InitProducerId, 4),
     (ApiKey::OffsetForLeaderEpoch, 4),
+    (ApiKey::AddPartitionsToTxn, 3),
+    (ApiKey::EndTxn, 3),
     (ApiKey::DescribeConfigs, 4),
     (ApiKey::DeleteGroups, 2),
     (ApiKey::IncrementalAlterConfigs, 1),

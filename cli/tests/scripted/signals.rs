@@ -1,9 +1,9 @@
-//! Tests that SIGTERM ends `produce`, `consume` and `bench`, whatever they are waiting for.
+//! Tests that SIGTERM ends `produce`, `consume`, `bench` and Kafka's tools, whatever they are waiting for.
 
 use std::io::{Read, Write};
 use std::time::{Duration, Instant};
 
-use kafka_protocol::messages::ApiKey;
+use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, ApiKey};
 
 use super::mock::{MockCluster, Reply};
 use super::{Process, no_script, start};
@@ -63,5 +63,24 @@ fn a_signal_ends_the_wait_for_stdout() {
     let line = "consume t --last 1 --format json";
     let mut process = start(&mock, line);
     process.0.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    interrupt(process, line);
+}
+
+#[test]
+fn a_signal_ends_the_console_producers_wait_for_an_abort() {
+    let mock = MockCluster::start(1, |_, received| match ApiKey::try_from(received.key) {
+        Ok(ApiKey::AddPartitionsToTxn) => {
+            let response = AddPartitionsToTxnResponse::default();
+            Some(received.respond::<AddPartitionsToTxnRequest>(&response))
+        }
+        Ok(ApiKey::EndTxn) => Some(Reply::NoResponse),
+        _ => None,
+    });
+    let line = "kafka-console-producer --topic t --command-property transactional.id=a \
+                --max-block-ms 600000 --request-timeout-ms 600000";
+    let mut process = start(&mock, line);
+    // Stdin stays open, so the transaction is still open at the signal.
+    process.0.stdin.as_mut().unwrap().write_all(b"x\n").unwrap();
+    mock.wait_until(line, |state| state.count(ApiKey::Produce) > 0);
     interrupt(process, line);
 }
