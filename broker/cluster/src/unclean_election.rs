@@ -277,7 +277,8 @@ fn choose(
     if let Some(alive) = absent.iter().find(|node| is_unfenced(node)) {
         return Err(format!(
             "replica {alive} does not respond to this broker, but the controller has not fenced \
-             it: it may lead elsewhere. Retry once it is fenced, or use another broker"
+             it: it may lead elsewhere. If it has just failed, wait some seconds until it is \
+             fenced (broker.session.timeout.ms) and retry; otherwise use another broker"
         ));
     }
     let report = |node: NodeId| reports.get(&node)?.iter().find(|report| report.partition == key);
@@ -523,6 +524,7 @@ mod tests {
         let one = answers(&[(1, has(4, 9, 30, 30))]);
         let message = rejection(&one, &state(0), |node| *node == NodeId(3));
         assert!(message.starts_with("replica 3 does not respond"), "{message}");
+        assert!(message.contains("wait some seconds"), "{message}");
         let message = rejection(&answers(&[(1, None)]), &state(0), all_fenced);
         assert!(
             message.starts_with(
