@@ -469,8 +469,8 @@ async fn check(context: &Context, args: &CheckArgs) -> Result<Report, Failure> {
             let operation = acl.operation.name().to_lowercase();
             format!("{verb} {} {operation} {} from {}", acl.principal, resource_text(acl), acl.host)
         }
-        Rule::NoMatch => "no rule of this resource is for it".to_owned(),
-        Rule::NoAcl => "the resource has no rule".to_owned(),
+        Rule::NoMatch => "no ACL of this resource matches".to_owned(),
+        Rule::NoAcl => "the resource has no ACLs".to_owned(),
     };
     let (allowed, reason) = verdict(decision, reason, withheld);
     let row = json!({

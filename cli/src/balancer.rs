@@ -101,7 +101,7 @@ impl Poller {
         let (now, text) = (Instant::now(), pending.join("\n  "));
         if self.deadline.is_some_and(|deadline| now >= deadline) {
             return Err(Failure::new("TIMED_OUT", text, Exit::ConditionNotMet)
-                .fix("only the wait has ended; `ottla cluster health` shows the progress"));
+                .fix("the operation continues; `ottla cluster health` shows the progress"));
         }
         if now >= self.next_progress {
             self.next_progress = now + PROGRESS_INTERVAL;

@@ -266,8 +266,8 @@ fn voter_findings(quorum: &Quorum) -> Vec<Finding> {
     let each = voters.filter_map(|state| {
         let finding = match quorum.status(state) {
             ReplicaStatus::InSync => return None,
-            ReplicaStatus::Lagging => "votes on the metadata, and is behind",
-            ReplicaStatus::Unresponsive => "votes on the metadata, and is silent",
+            ReplicaStatus::Lagging => "metadata voter is lagging",
+            ReplicaStatus::Unresponsive => "metadata voter does not respond",
         };
         Some(Finding::error(format!("node {}", state.replica_id.0), finding))
     });

@@ -229,7 +229,7 @@ async fn check_round_trip(client: &Arc<Client>, topic: &str) -> Step {
     let timer = StepTimer::start("write", topic);
     match write_and_read(client, topic).await {
         Ok(location) => {
-            timer.finish(Outcome::Ok, format!("a record went to {location} and came back"))
+            timer.finish(Outcome::Ok, format!("a record was produced to {location} and consumed"))
         }
         Err(failure) => {
             let step = timer.finish(Outcome::Failed, failure.message);

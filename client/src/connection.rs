@@ -331,7 +331,7 @@ impl Connection {
         }
         let begun = error.to_string();
         if begun.starts_with(TLS_ALERT_PREFIX) {
-            let hint = "set security.protocol=SSL, or SASL_SSL where it asks for a password";
+            let hint = "set security.protocol=SSL, or SASL_SSL if it also requires SASL";
             let (cause, hint) = ("it speaks TLS".to_owned(), Some(hint.to_owned()));
             return ClientError::NotKafka { address, cause, hint };
         }
@@ -345,11 +345,11 @@ impl Connection {
             return None;
         }
         let hint = if api == ApiVersionsRequest::KEY {
-            "a listener that speaks TLS ends plain connections like this: set security.protocol=SSL, or \
-             SASL_SSL where it asks for a password"
+            "the listener may require TLS: set security.protocol=SSL, or SASL_SSL if it also \
+             requires SASL"
         } else {
-            "a listener that asks for a password ends connections like this: set \
-             security.protocol=SASL_PLAINTEXT, sasl.mechanism, sasl.username and sasl.password"
+            "the listener may require SASL authentication: set security.protocol=SASL_PLAINTEXT, \
+             sasl.mechanism, sasl.username and sasl.password"
         };
         Some(hint.to_owned())
     }

@@ -329,7 +329,9 @@ impl FetchLoop {
                 && !std::mem::replace(&mut state.is_outage_reported, true)
             {
                 let error = error.to_client_error(partition);
-                warnings.push(Event::Warning(format!("{error}; it is read when it is back")));
+                warnings.push(Event::Warning(format!(
+                    "{error}; retrying until the partition is available"
+                )));
             }
         }
         Ok(warnings)

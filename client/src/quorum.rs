@@ -100,7 +100,7 @@ fn parse_response(response: DescribeQuorumResponse) -> Result<Quorum, ClientErro
     let words = |message: Option<kafka_protocol::protocol::StrBytes>| {
         message.map(|words| words.to_string()).filter(|words| !words.is_empty())
     };
-    let what = || "the metadata's quorum".to_owned();
+    let what = || "the metadata quorum".to_owned();
     let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
     let code = ErrorCode::from_code(response.error_code);
     match partition {

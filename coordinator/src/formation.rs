@@ -150,8 +150,8 @@ pub fn decide(local: &FormingNode, round: &ProbeRound) -> FormationDecision {
     for (address, status) in &responses {
         if status.node == local.node.0 && status.incarnation != incarnation {
             return FormationDecision::Reject(format!(
-                "node {} is at {address} already, so this process would be a second one of that id: \
-                 give one of them another node.id",
+                "node {} already runs at {address}, and this process has the same id: give one of \
+                 them another node.id",
                 local.node
             ));
         }
@@ -166,8 +166,9 @@ pub fn decide(local: &FormingNode, round: &ProbeRound) -> FormationDecision {
     for (address, status) in &responses {
         if status.list != local.list {
             reasons.push(format!(
-                "node {} at {address} has another list of controllers ({}), and this node has ({}): \
-                 set controller.quorum.bootstrap.servers or controller.quorum.voters to the same on both",
+                "node {} at {address} has a different list of controllers ({}) than this node \
+                 ({}): set controller.quorum.bootstrap.servers or controller.quorum.voters to the \
+                 same value on both",
                 status.node,
                 status.list.join(","),
                 local.list.join(",")
@@ -190,8 +191,8 @@ fn find_existing_cluster(
         match found {
             Some((other, known)) if known.cluster_id != formation.cluster_id => {
                 return Some(FormationDecision::Reject(format!(
-                    "{other} is of cluster {} and {address} of cluster {}: list the controllers of \
-                     one cluster",
+                    "{other} belongs to cluster {} and {address} to cluster {}: list the \
+                     controllers of one cluster",
                     known.cluster_id, formation.cluster_id
                 )));
             }
@@ -208,14 +209,16 @@ fn form(local: &FormingNode, responses: &BTreeMap<&str, &FormationStatus>) -> Fo
         responses.iter().find(|(_, status)| !ids.insert(status.node))
     {
         return FormationDecision::Reject(format!(
-            "node {} stands in the list of controllers twice, the second time at {address}: give each \
-             node its own node.id, and name each once",
+            "node {} appears in the list of controllers twice, the second time at {address}: give \
+             each node its own node.id, and name each once",
             duplicate.node
         ));
     }
     let complete = local.list.iter().all(|address| responses.contains_key(address.as_str()));
     if !complete || responses.is_empty() {
-        return FormationDecision::Wait(vec!["not every listed controller was asked".to_owned()]);
+        return FormationDecision::Wait(vec![
+            "not every listed controller has been queried".to_owned(),
+        ]);
     }
     let lowest = responses.values().min_by_key(|status| status.node);
     match lowest {

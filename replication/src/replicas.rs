@@ -74,8 +74,9 @@ pub enum OpenError {
     )]
     DuplicatePartition { partition: TopicPartition, first: PathBuf, second: PathBuf },
     #[error(
-        "{} and {} are the same log directory by their meta.properties (directory.id {id}): one is a \
-         copy of the other. Take the copy out of log.dirs, or empty it to have it as a directory of its own",
+        "{} and {} are the same log directory by their meta.properties (directory.id {id}): one \
+         is a copy of the other. Take the copy out of log.dirs, or empty it to use it as a \
+         separate directory",
         first.display(), second.display(), id = kafka_uuid_text(*id)
     )]
     DuplicateDirectoryId { id: Uuid, first: PathBuf, second: PathBuf },

@@ -48,7 +48,7 @@ pub enum DamageFault {
     Frame(#[from] FrameFault),
     #[error("the file has {found} bytes and had {sealed} when it was closed")]
     Shortened { sealed: u64, found: u64 },
-    #[error("the segments end at {found} and were synced up to {synced}")]
+    #[error("the segments end at offset {found}, but were synced up to {synced}")]
     EndsEarly { synced: Offset, found: Offset },
     /// No data is lost: other programs can read this message format.
     #[error(
@@ -127,7 +127,7 @@ pub enum AppendError {
     #[error("leader epoch {epoch} is below {latest}, the latest in this log")]
     FencedEpoch { epoch: LeaderEpoch, latest: LeaderEpoch },
     /// Replicated batches do not continue at the log end offset.
-    #[error("the batches begin at {first} and the log ends at {end}")]
+    #[error("the batches begin at offset {first}, but the log ends at {end}")]
     OffsetMismatch { first: Offset, end: Offset },
     /// Replicated bytes are not complete, valid batches. `CORRUPT_MESSAGE` (2).
     #[error("the batches to append are damaged at byte {position}: {fault}")]
@@ -169,11 +169,11 @@ pub enum ReadError {
 pub enum FrameFault {
     #[error(transparent)]
     Header(#[from] BatchError),
-    #[error("the batch says it has {needed} bytes and the file ends after {available}")]
+    #[error("the batch has a length of {needed} bytes, but the file ends after {available}")]
     Cut { needed: u64, available: u64 },
     #[error("base offset {base} follows a batch that ends before {expected}")]
     OffsetOrder { base: Offset, expected: Offset },
-    #[error("the last offset lies {0} before the first")]
+    #[error("the last offset delta {0} is negative")]
     OffsetDelta(i32),
     #[error("offset {0} is too far from the segment's base")]
     OffsetRange(Offset),

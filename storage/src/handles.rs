@@ -174,6 +174,6 @@ fn explain_denied(error: io::Error, path: &Path) -> io::Error {
         return error;
     }
     let path = path.display();
-    let text = format!("{path}: {error}; it has to belong to the user that runs the broker");
+    let text = format!("{path}: {error}; it must be owned by the user that runs the broker");
     io::Error::new(io::ErrorKind::PermissionDenied, text)
 }

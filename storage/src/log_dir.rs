@@ -57,8 +57,8 @@ pub enum LogDirError {
     #[error("{path}: {source}")]
     Io { path: PathBuf, source: io::Error },
     #[error(
-        "log directory {path} is in use by another process; stop that one or set log.dirs to \
-         another folder"
+        "log directory {path} is in use by another process; stop that process or set log.dirs to \
+         another directory"
     )]
     InUse { path: PathBuf },
     #[error(

@@ -194,7 +194,8 @@ pub enum ProducerError {
     NotTransactional { producer_id: ProducerId },
     /// `INVALID_TXN_STATE` (48), too.
     #[error(
-        "producer {producer_id} has no transaction on this partition: it ended before the batch came"
+        "producer {producer_id} has no transaction on this partition: it ended before the batch \
+         arrived"
     )]
     Unverified { producer_id: ProducerId },
 }

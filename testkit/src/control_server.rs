@@ -141,7 +141,7 @@ async fn read_params(request: Request<Incoming>) -> Result<Map<String, Value>, S
     if body.is_empty() {
         return Ok(Map::new());
     }
-    serde_json::from_slice(&body).map_err(|error| format!("no JSON object: {error}"))
+    serde_json::from_slice(&body).map_err(|error| format!("the body is not a JSON object: {error}"))
 }
 
 fn json_response(status: StatusCode, body: &Value) -> Response<Full<Bytes>> {

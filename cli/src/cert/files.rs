@@ -103,7 +103,7 @@ ssl.keystore.type=PEM
 ssl.keystore.location={directory}/broker.pem
 ssl.truststore.type=PEM
 ssl.truststore.location={directory}/ca.pem
-# Clients show a certificate, and its name is their user. With `none` everybody may come in.
+# Clients authenticate with a certificate, whose CN is the user. `none` allows any client.
 ssl.client.auth=required
 ssl.principal.mapping.rules=RULE:^CN=(.*)$/$1/
 "

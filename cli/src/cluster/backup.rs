@@ -61,7 +61,8 @@ async fn attempt(client: &Client) -> Result<Report, Failure> {
         if topic.partitions.iter().any(|partition| partition.leader < 0) {
             report.errors.push(incomplete(&topic.name, "a partition has no leader"));
         } else if report.errors.is_empty() {
-            let note = "warning: no broker backed up _schemas: is the registry on at its leader?";
+            let note =
+                "warning: no broker backed up _schemas: is the registry enabled on its leader?";
             report.notes.push(note.to_owned());
         }
     }

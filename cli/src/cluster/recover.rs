@@ -76,14 +76,14 @@ pub(super) async fn run(context: &Context, args: &RecoverArgs) -> Result<Report,
     let rows = rows(&survivor, &lost);
     let plan = || {
         Report::table(NAME, COLUMNS, rows.clone()).note(format!(
-        "node {node} becomes the only metadata voter. Given up: nodes {names}; if they return, they discard \
-             their logs of everything that continues here"
+        "node {node} becomes the only metadata voter. Nodes {names} are treated as lost; if they \
+         return, they discard their metadata and their logs of the recovered partitions"
     ))
     };
     if let Some(failure) = check_majority_is_down(&config, &survivor).await {
         return Ok(plan().with_errors(vec![failure]));
     }
-    let prompt = format!("Give up nodes {names} and continue from node {node}");
+    let prompt = format!("Treat nodes {names} as lost and continue from node {node}");
     if let Confirmation::Stop(report) = context.confirm(plan(), args.danger, &prompt) {
         return Ok(*report);
     }

@@ -183,7 +183,7 @@ fn notes(restored: &RestoreReport) -> Vec<String> {
     let lost: i64 = restored.topics.iter().map(|topic| topic.lost_offsets).sum();
     if lost > 0 {
         notes.push(format!(
-            "gone: {lost} offsets at least, which had not been uploaded when the lost cluster \
+            "lost: at least {lost} offsets, which had not been uploaded when the lost cluster \
              last reported"
         ));
     }
@@ -259,7 +259,7 @@ mod tests {
         let report = report(&restored);
         let notes = report.notes.join("\n");
         assert!(
-            notes.contains("gone: 8 offsets") && notes.contains("tiered storage: b"),
+            notes.contains("lost: at least 8 offsets") && notes.contains("tiered storage: b"),
             "{notes}"
         );
         assert!(notes.contains("1 offset of groups lowered"), "{notes}");

@@ -146,7 +146,7 @@ fn render_page(entry: &ConfigEntry, resource: &str) -> String {
         }
     }
     if !entry.synonyms.is_empty() {
-        out.push_str("\nWhere it could come from, the first one wins:\n");
+        out.push_str("\nSources, in order of precedence:\n");
         for (index, synonym) in entry.synonyms.iter().enumerate() {
             out.push_str(&format!(
                 "  {} {} = {} ({})\n",

@@ -37,7 +37,7 @@ impl UnavailablePartitions {
 
     pub(super) fn warn(&self) {
         for Failure { target, message, .. } in self.failures() {
-            warn(&format!("{target}: {message}; it is read when it is back"));
+            warn(&format!("{target}: {message}; retrying until the partition is available"));
         }
     }
 

@@ -31,8 +31,9 @@ pub(super) async fn check(client: &Client, security: Option<&ClientSecurity>) ->
     // Show the fix only once.
     if let Some(open) = steps.iter_mut().find(|step| step.result == Outcome::Warning) {
         open.fix = Some(
-            "once every broker runs this release, set ottla.cluster.secret.required=true on each and restart \
-             them one by one; controllers on nodes of their own need a secret: `ottla cluster secret FILE`"
+            "once every broker runs this release, set ottla.cluster.secret.required=true on each \
+             and restart them one by one; dedicated controllers need a secret: `ottla cluster \
+             secret FILE`"
                 .to_owned(),
         );
     }

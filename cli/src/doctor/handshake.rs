@@ -102,7 +102,7 @@ fn certificate_step(timer: StepTimer, certificate: Option<&Certificate>, now: i6
 fn describe(certificate: &Certificate) -> String {
     let Certificate { subject, issuer, hosts, not_after, .. } = certificate;
     let hosts = if hosts.is_empty() { "no host".to_owned() } else { hosts.join(", ") };
-    format!("{subject} for {hosts}, signed by {issuer}, ends {}", format_utc_seconds(*not_after))
+    format!("{subject} for {hosts}, signed by {issuer}, expires {}", format_utc_seconds(*not_after))
 }
 
 /// The certificate that a server presents; `None` if the server does not use TLS.
@@ -131,7 +131,7 @@ pub(super) async fn detect_sasl(
     let protocol = if security.is_some() { "SASL_SSL" } else { "SASL_PLAINTEXT" };
     let mechanism = offered.first()?;
     Some((
-        format!("the listener requires SASL authentication, by {}", offered.join(", ")),
+        format!("the listener requires SASL authentication with {}", offered.join(", ")),
         format!(
             "set security.protocol={protocol}, sasl.mechanism={mechanism}, sasl.username and \
              sasl.password"
@@ -163,7 +163,7 @@ mod tests {
         };
         let fine = at(30 * 86_400);
         assert_eq!(fine.result, Outcome::Ok);
-        let text = "CN=broker for localhost, signed by CN=us, ends 2025-12-21T09:00:00Z, in 30d";
+        let text = "CN=broker for localhost, signed by CN=us, expires 2025-12-21T09:00:00Z, in 30d";
         assert_eq!(fine.detail, text);
         assert_eq!(at(86_400).result, Outcome::Warning);
     }

@@ -80,7 +80,7 @@ fn entity(options: &Options) -> ToolResult<(&'static str, EntityName<'_>)> {
         let kind = ENTITY_KINDS.into_iter().find(|kind| given.strip_suffix('s') == Some(kind));
         let kind = kind.ok_or_else(|| {
             ToolError::usage(format!(
-                "--entity-type {given} is not supported; these are: {}s",
+                "--entity-type {given} is not supported; supported types: {}s",
                 ENTITY_KINDS.join("s, ")
             ))
         })?;

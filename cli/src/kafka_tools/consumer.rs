@@ -283,7 +283,8 @@ impl Consumer {
                     Err(error) if error.is_temporary() => {
                         let (topic, index) = &partition;
                         err(format!(
-                            "warning: {topic}-{index}: {error}; it is read when it is back"
+                            "warning: {topic}-{index}: {error}; retrying until the partition is \
+                             available"
                         ));
                         self.unavailable.extend(queries.remove_entry(&partition));
                     }

@@ -51,7 +51,7 @@ pub(super) fn run(args: &PathArgs) -> Result<Report, Failure> {
     let mut report = Report::table("log stat", COLUMNS, items).with_errors(failures);
     report.condition_failed = corrupt;
     Ok(if findings > 0 {
-        report.note(format!("{findings} findings; `ottla log verify` says what they are"))
+        report.note(format!("{findings} findings; `ottla log verify` lists them"))
     } else {
         report
     })

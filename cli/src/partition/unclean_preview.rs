@@ -37,8 +37,8 @@ pub(super) async fn losses(
 fn from_metadata(view: &ClusterView, state: &PartitionView) -> &'static str {
     let mut running = view.brokers.iter().map(|broker| broker.id);
     if running.any(|id| state.replicas.contains(&id) && !state.offline.contains(&id)) {
-        "whatever the replica that is left lacks"
+        "records that the remaining replica lacks"
     } else {
-        "no replica runs; start one first"
+        "no replica is running; start one first"
     }
 }

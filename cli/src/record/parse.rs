@@ -121,7 +121,7 @@ fn explain_error(line: &str, error: &serde_json::Error) -> String {
                 .to_owned()
         }
         _ if line.starts_with('[') => {
-            "write one record a line, as an object, without [ ] around them".to_owned()
+            "write one record per line, as an object, without [ ] around them".to_owned()
         }
         Ok(_) => "a record must be a JSON object".to_owned(),
         Err(error) => format!("not JSON: {error}"),

@@ -144,7 +144,7 @@ impl ReadyMessage {
     }
 
     fn text(&self) -> String {
-        let data = self.data.as_deref().unwrap_or("in memory, gone at the end");
+        let data = self.data.as_deref().unwrap_or("in memory, lost on exit");
         let elapsed = if self.start_ms < 1000.0 {
             format!("{:.0} ms", self.start_ms.max(1.0))
         } else {
@@ -154,7 +154,7 @@ impl ReadyMessage {
         for listener in &self.listeners {
             let suffix = listener.advertised.as_ref();
             let suffix =
-                suffix.map_or_else(String::new, |suffix| format!(", clients are told {suffix}"));
+                suffix.map_or_else(String::new, |suffix| format!(", advertised as {suffix}"));
             text.push_str(&format!(
                 "  kafka    {} ({}){suffix}\n",
                 listener.address, listener.name
@@ -277,7 +277,7 @@ mod tests {
         let address = "0.0.0.0:9092".to_owned();
         let listener = Listener { name: "PLAINTEXT".to_owned(), address, advertised: public };
         let ready = ReadyMessage { listeners: vec![listener], ..ReadyMessage::default() };
-        let line = "  kafka    0.0.0.0:9092 (PLAINTEXT), clients are told kafka.example:9092\n";
+        let line = "  kafka    0.0.0.0:9092 (PLAINTEXT), advertised as kafka.example:9092\n";
         assert!(ready.text().contains(line), "{}", ready.text());
     }
 }

@@ -94,7 +94,7 @@ pub(super) fn ignored(name: &str, value: &str) -> Option<Ignored> {
         ),
         "enable.ssl.certificate.verification" => unless(
             parse_bool(value) == Some(true),
-            "certificates are always verified; name the authority in ssl.ca.location",
+            "certificates are always verified; set the CA in ssl.ca.location",
         ),
         "ssl.protocol" => unless(matches!(value, "TLS" | "TLSv1.3"), "use ssl.enabled.protocols"),
         "ssl.crl.location" => unless(value.is_empty(), "revocation lists are not checked"),

@@ -75,7 +75,8 @@ async fn abort_by_coordinator(
     for id in &args.ids {
         match find_transaction(client, id).await {
             Ok(view) if !view.is_open() => {
-                let message = format!("nothing is open under this id, it is {}", view.state);
+                let message =
+                    format!("no transaction is open for this id; its state is {}", view.state);
                 failures.push(Failure::item(id, "INVALID_TXN_STATE", message));
             }
             Ok(view) => items.push(Item {
@@ -130,7 +131,11 @@ async fn abort_by_marker(
     let state = match &open[..] {
         [one] => *one,
         [] => {
-            return Err(Failure::item(target, "INVALID_TXN_STATE", "no transaction is open there"));
+            return Err(Failure::item(
+                target,
+                "INVALID_TXN_STATE",
+                "no transaction is open on this partition",
+            ));
         }
         several => {
             let ids: Vec<String> = several.iter().map(|one| one.producer.to_string()).collect();

@@ -131,7 +131,7 @@ fn every_connection_failure_is_reported_with_its_fix() {
     let (exit, printed) = run(cluster.listener_of(1, "GOOD").unwrap(), "doctor", &good);
     assert_eq!(exit, Some(0), "{printed}");
     assert!(
-        printed.contains("CN=good for 127.0.0.1, signed by CN=authority, ends 20"),
+        printed.contains("CN=good for 127.0.0.1, signed by CN=authority, expires 20"),
         "{printed}"
     );
 }

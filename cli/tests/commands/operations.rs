@@ -86,7 +86,7 @@ fn a_silent_voter_is_reported_even_without_partitions() {
     // Other findings come and go until there is a controller and it has fenced the broker.
     let unhealthy = run_until(&cluster, "cluster health --format tsv", |output| {
         let errors = output.out.lines().filter(|row| row.starts_with("error"));
-        errors.eq(["error\tnode 3\tvotes on the metadata, and is silent"])
+        errors.eq(["error\tnode 3\tmetadata voter does not respond"])
     });
     assert_eq!(unhealthy.code, 3);
     let listed =

@@ -152,7 +152,7 @@ fn an_open_transaction_is_seen_and_aborted() {
     assert!(err.contains("PRODUCER_FENCED"), "{err}");
     assert_eq!(run(&cluster, COMMITTED).1, "");
     let (code, _, err) = run(&cluster, "txn abort pipeline --yes");
-    assert!(code == 1 && err.contains("nothing is open"), "{err}");
+    assert!(code == 1 && err.contains("no transaction is open"), "{err}");
     assert!(run(&cluster, "txn describe pipelin").2.contains("did you mean \"pipeline\"?"));
 }
 
@@ -186,7 +186,7 @@ fn an_abort_marker_unblocks_a_partition() {
     assert!(code == 0 && out.contains("aborted"), "{out}{err}");
     assert_eq!(run(&cluster, "txn producers t --open --format tsv").1, "");
     let (code, _, err) = run(&cluster, "txn abort --partition t:1 --yes");
-    assert!(code == 1 && err.contains("no transaction is open there"), "{err}");
+    assert!(code == 1 && err.contains("no transaction is open on this partition"), "{err}");
     assert_eq!(run(&cluster, "txn abort --partition t --yes").0, 2, "two partitions");
 }
 

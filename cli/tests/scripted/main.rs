@@ -616,7 +616,7 @@ fn health_reports_a_missing_leader_only_if_it_stays_missing() {
 
 #[test]
 fn the_preview_of_an_unclean_election_says_if_no_replica_runs() {
-    for (replica, expected) in [(1, "the replica that is left"), (2, "no replica runs")] {
+    for (replica, expected) in [(1, "the remaining replica"), (2, "no replica is running")] {
         let mock = leaderless(replica, usize::MAX);
         let (_, out, err) = run(&mock, "partition elect --unclean --dry-run t");
         assert!(out.contains(expected), "{out}{err}");

@@ -53,7 +53,7 @@ impl fmt::Display for Reason {
         let broker = self.broker.map_or_else(|| "a broker".to_owned(), |id| format!("broker {id}"));
         match self.kind {
             ReasonKind::VoterCount => {
-                f.write_str("the metadata needs three voters, or five from five brokers on")
+                f.write_str("the metadata needs three voters, or five with five or more brokers")
             }
             ReasonKind::ReplicationFactor => f.write_str("the partition has too few replicas"),
             ReasonKind::BrokerLost => {

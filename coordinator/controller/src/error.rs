@@ -167,7 +167,8 @@ pub enum ControllerError {
     )]
     DuplicateBrokerRegistration,
     #[error(
-        "This cluster uses {feature} at level {level}, which this broker's release does not know: start it with the release that the others run."
+        "This cluster uses {feature} at level {level}, which this broker's release does not \
+         support: start it with the release that the others run."
     )]
     FeatureNotSupported { feature: &'static str, level: i16 },
 }

@@ -165,8 +165,9 @@ pub(super) fn require_tiering(
             level: TIERING_IN_USE,
         })),
         Some(broker) => Err(ControllerError::InvalidConfig(format!(
-            "Broker {} runs a release that does not know tiered storage: start it with this release, or \
-             take it out of the cluster, before a topic has remote.storage.enable=true.",
+            "Broker {} runs a release that does not support tiered storage: upgrade it to this \
+             release, or remove it from the cluster, before you set remote.storage.enable=true on \
+             a topic.",
             broker.registration.id
         ))),
     }

@@ -52,7 +52,7 @@ pub(super) fn check_support(
         None => Ok(()),
         Some(broker) => Err(ControllerError::InvalidConfig(format!(
             "Broker {} runs a release without schema validation, or registered with a controller \
-             that did: restart it with this release before a topic has {key}.",
+             that did: restart it with this release before you set {key} on a topic.",
             broker.id
         ))),
     }

@@ -13,7 +13,7 @@ use super::topic_name;
 /// A violated invariant of the image.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidImage {
-    #[error("topic '{name}' is indexed by another id than its own {id}")]
+    #[error("topic '{name}' is not indexed by its id {id}")]
     NameAndIdDisagree { name: TopicName, id: Uuid },
     #[error("there are {names} topic ids for {topics} topics")]
     IndexesDiffer { names: usize, topics: usize },

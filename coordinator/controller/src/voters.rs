@@ -64,7 +64,7 @@ pub enum VoterError {
     #[error("Cannot remove voter {key} from the set of voters {}", set(voters))]
     NotFound { key: VoterKey, voters: BTreeSet<VoterKey> },
     #[error(
-        "Cannot remove voter {0}, the only one: a cluster without voters can decide nothing. Add \
+        "Cannot remove voter {0}, the only one: the metadata quorum needs at least one voter. Add \
          another one first"
     )]
     Last(VoterKey),

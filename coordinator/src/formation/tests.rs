@@ -66,7 +66,8 @@ fn no_node_forms_while_a_peer_is_unreachable_or_has_another_list() {
     let mut other = round(3);
     other.insert(address(2), Ok(FormationStatus { list: list(2), ..empty(2, 3) }));
     assert!(
-        reason(decide(&local_node(1, 3), &other)).contains("node 2 at host2:9093 has another list")
+        reason(decide(&local_node(1, 3), &other))
+            .contains("node 2 at host2:9093 has a different list")
     );
     let mut missing = round(3);
     missing.remove(&address(2));
@@ -85,7 +86,9 @@ fn an_existing_cluster_is_joined() {
     let second =
         Formation { cluster_id: "y".to_owned(), voters: Vec::new(), closed: false, recovery: None };
     found.insert(address(2), Ok(FormationStatus { formation: Some(second), ..empty(2, 3) }));
-    assert!(reason(decide(&local_node(1, 3), &found)).contains("host2:9093 is of cluster y and"));
+    assert!(
+        reason(decide(&local_node(1, 3), &found)).contains("host2:9093 belongs to cluster y and")
+    );
 }
 
 #[test]
@@ -93,11 +96,11 @@ fn a_duplicate_node_id_is_rejected() {
     let mut round = round(3);
     round.insert(address(2), Ok(FormationStatus { incarnation: 7, ..empty(1, 3) }));
     assert!(
-        reason(decide(&local_node(1, 3), &round)).starts_with("node 1 is at host2:9093 already")
+        reason(decide(&local_node(1, 3), &round)).starts_with("node 1 already runs at host2:9093")
     );
     let mut twice = self::round(3);
     twice.insert(address(3), Ok(FormationStatus { incarnation: 7, ..empty(2, 3) }));
-    assert!(reason(decide(&local_node(1, 3), &twice)).contains("node 2 stands in the list"));
+    assert!(reason(decide(&local_node(1, 3), &twice)).contains("node 2 appears in the list"));
 }
 
 proptest! {

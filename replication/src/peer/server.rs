@@ -505,7 +505,9 @@ impl InboundConnection {
             return Err(LinkError::UnexpectedFrame);
         }
         if self.sinks.len() >= SINKS_MAX {
-            return Ok(Err(Fault::Snapshot(format!("{SINKS_MAX} others are coming in"))));
+            return Ok(Err(Fault::Snapshot(format!(
+                "{SINKS_MAX} other snapshots are being received"
+            ))));
         }
         let mut read = WireReader::new(frame.head);
         let group = self.read_target(&mut read)?.find(&self.shared.groups);
@@ -535,7 +537,7 @@ impl InboundConnection {
         match self.sinks.remove(&correlation) {
             Some(Ok(sink)) => encode_response(sink.finish(), codec::put_snapshot_response),
             Some(Err(fault)) => reject(fault),
-            None => reject(Fault::Snapshot("it was never begun".to_owned())),
+            None => reject(Fault::Snapshot("the transfer was never started".to_owned())),
         }
     }
 }

@@ -134,7 +134,8 @@ impl GroupRpc for Group {
         request: TransferLeaderRequest<TypeConfig>,
     ) -> GroupFuture<TransferLeaderResponse<TypeConfig>> {
         if !self.may_vote() {
-            let fault = fault("this replica has to get back what it lost before it may lead");
+            let fault =
+                fault("this replica must recover its lost log entries before it can become leader");
             return Box::pin(std::future::ready(Err(fault)));
         }
         let raft = self.raft.clone();

@@ -24,7 +24,7 @@ pub enum PeerError {
     #[error("the connection broke before the response arrived: {0}")]
     Broken(Arc<LinkError>),
     /// The request may or may not have been executed.
-    #[error("no answer within {0:?}")]
+    #[error("request timed out after {0:?}")]
     Timeout(Duration),
     #[error(transparent)]
     Rejected(#[from] HandshakeRejection),

@@ -14,7 +14,7 @@ use ottla_protocol::model::{LeaderEpoch, NodeId, Offset, PartitionId, Uuid};
 pub enum CodecError {
     #[error("the message ends inside {0}")]
     Truncated(&'static str),
-    #[error("{0} is a number of more than 64 bits, or too large for its kind")]
+    #[error("{0} exceeds 64 bits or the range of its type")]
     Overflow(&'static str),
     #[error("{what} has the unknown tag {tag}")]
     Tag { what: &'static str, tag: u8 },

@@ -128,7 +128,7 @@ async fn two_clusters_on_one_disk() {
     let message = startup_error(TestCluster::builder().data_dir(data.path())).await;
     assert_contains_all(
         &message,
-        &["is in use by another process", "set log.dirs to another folder"],
+        &["is in use by another process", "set log.dirs to another directory"],
     );
 }
 

@@ -71,7 +71,7 @@ fn hand_written_lines_are_read() {
 fn errors_name_the_invalid_part() {
     for (wrong, part) in [
         ("{\0}\0", "UTF-16"),
-        ("[", "one record a line"),
+        ("[", "one record per line"),
         ("[]", "object"),
         ("{", "not JSON"),
         (r#"{"vaule":1}"#, "vaule"),

@@ -84,7 +84,7 @@ fn stall(
     moving: &Reassignment,
 ) -> Option<String> {
     if let Some(id) = moving.adding.iter().find(|id| !context.is_up(**id)) {
-        return Some(format!("broker {id}, which gets the new replica, is away"));
+        return Some(format!("broker {id}, which gets the new replica, is unavailable"));
     }
     if partition.original().filter(|id| context.is_up(*id)).count()
         < majority(partition.original().count())

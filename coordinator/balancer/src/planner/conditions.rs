@@ -236,10 +236,11 @@ fn outage(cluster: &Cluster, is_away: &dyn Fn(&Broker) -> bool) -> Option<String
         let replaceable = brokers.len() == 1 && racks.len() > 3;
         let planned = brokers.iter().all(|broker| broker.is_in_maintenance());
         if !replaceable && !planned && brokers.iter().all(|broker| is_away(broker)) {
-            return Some(format!("rack {rack} is away"));
+            return Some(format!("rack {rack} is unavailable"));
         }
     }
     let away: Vec<_> = cluster.staying().filter(|one| is_away(one)).map(|one| one.id).collect();
-    (away.len() > 1 && away.len() * 3 >= cluster.staying().count())
-        .then(|| format!("a third or more of the cluster is away ({})", text::brokers(&away)))
+    (away.len() > 1 && away.len() * 3 >= cluster.staying().count()).then(|| {
+        format!("a third or more of the cluster is unavailable ({})", text::brokers(&away))
+    })
 }

@@ -59,7 +59,7 @@ fn tiered_storage_requires_support_from_every_broker() {
     cluster.run(older_registration(&cluster, 1)).unwrap();
     let (code, text) = create(&mut cluster, &[("remote.storage.enable", "true")]);
     assert_eq!(code, ErrorCode::InvalidConfig);
-    assert!(text.starts_with("Broker 1 runs a release that does not know"), "{text}");
+    assert!(text.starts_with("Broker 1 runs a release that does not support"), "{text}");
     assert_eq!(create(&mut cluster, &[]).0, ErrorCode::None);
     assert_eq!(cluster.image.feature_level(TIERING_FEATURE), 0, "no topic needs it");
     assert_eq!(

@@ -112,7 +112,8 @@ impl Topology {
                 .any(|group| subtopology.copartitioned(group).is_none())
             {
                 return Err(invalid(format!(
-                    "A copartition group of subtopology {id} names a topic that is not there."
+                    "A copartition group of subtopology {id} names a topic that is not in the \
+                     subtopology."
                 )));
             }
         }

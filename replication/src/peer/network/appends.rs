@@ -351,7 +351,9 @@ where
             Ok(AppendEntriesResponse::Conflict) => match sent.prev {
                 Some(prev) => Ok(Err(StreamAppendError::Conflict(prev))),
                 // A request without a previous entry cannot conflict.
-                None => Err(rpc_error(&PeerError::Unsendable("a senseless conflict".to_owned()))),
+                None => Err(rpc_error(&PeerError::Unsendable(
+                    "a conflict for a request without a previous entry".to_owned(),
+                ))),
             },
             Err(error) => Err(rpc_error(&error)),
         };

@@ -297,5 +297,5 @@ async fn a_peer_that_reads_nothing_causes_backpressure() {
         *kinds.entry(error.to_string()).or_insert(0) += 1;
     }
     assert_eq!(kinds.values().sum::<i32>(), 100);
-    assert!(kinds.keys().all(|text| text.contains("no answer within")), "{kinds:?}");
+    assert!(kinds.keys().all(|text| text.contains("request timed out after")), "{kinds:?}");
 }
