@@ -552,7 +552,7 @@ mod tests {
                 operation: Operation::All,
                 permission: Permission::Allow,
             };
-            assert!(resource_text(&acl).ends_with(text), "read as it is written: {text}");
+            assert!(resource_text(&acl).ends_with(text), "the resource round-trips: {text}");
         }
         assert!(parse_resource("users:ann").unwrap_err().message.contains("users"));
         assert_eq!(parse_operation("describe-configs").unwrap(), Operation::DescribeConfigs);

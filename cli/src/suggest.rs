@@ -22,7 +22,7 @@ mod tests {
         assert_eq!(nearest("order", names), Some("orders"));
         assert_eq!(nearest("Payment", names), Some("payments"));
         assert_eq!(nearest("clicks", names), None);
-        assert_eq!(nearest("a", ["b"]), None, "nothing of it would be kept");
+        assert_eq!(nearest("a", ["b"]), None, "no letter in common");
         assert_eq!(nearest("odrers", names), Some("orders"), "a swap is one mistake");
         assert_eq!(nearest("rael", ["real"]), Some("real"));
         assert_eq!(did_you_mean("ordrs", names).as_deref(), Some("did you mean \"orders\"?"));

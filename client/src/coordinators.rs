@@ -69,7 +69,10 @@ mod tests {
         };
         assert!(may_lead(&view(ErrorCode::None, &[1, 2]), "t", 2));
         assert!(!may_lead(&view(ErrorCode::None, &[1, 2]), "t", 3));
-        assert!(may_lead(&view(ErrorCode::None, &[1, -1]), "t", 3), "it may have been the leader");
+        assert!(
+            may_lead(&view(ErrorCode::None, &[1, -1]), "t", 3),
+            "the broker may have been the leader"
+        );
         assert!(!may_lead(&view(ErrorCode::UnknownTopicOrPartition, &[]), "t", 3));
         assert!(may_lead(&view(ErrorCode::TopicAuthorizationFailed, &[]), "t", 3));
     }

@@ -574,7 +574,7 @@ mod tests {
             Some((leader, EpochQuery { epoch: 3, leader_epoch: 4 }))
         );
         assert_eq!(state.validate_position(FetchPosition { offset: 12, epoch: 3 }), None);
-        assert_eq!(state.pending_validation(), None, "once is enough");
+        assert_eq!(state.pending_validation(), None, "a position is validated only once");
         state.leader = Some(Leader { id: 2, epoch: 5 });
         assert_eq!(state.validate_position(FetchPosition { offset: 7, epoch: 2 }), Some(7..9));
         assert_eq!((state.range.from, state.epoch, state.validated_epoch), (7, 2, 5));

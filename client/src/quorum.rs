@@ -187,7 +187,7 @@ mod tests {
         assert!(!view.has_majority(&[&fresh, &late]), "one of two is no majority");
         assert!(view.has_majority(&[&fresh, &fresh, &gone]));
         assert!(!view.has_majority(&[]), "a majority needs a voter");
-        assert!(view.no_majority_error().is_none(), "one that is behind comes to vote");
+        assert!(view.no_majority_error().is_none(), "a lagging voter can still vote");
     }
 
     #[test]
@@ -199,6 +199,6 @@ mod tests {
         };
         assert_eq!((silent, voters), (vec![2, 3], 3));
         let view = quorum(-1, vec![state(1, NOW, NOW), state(2, NOW, -1), state(3, -1, -1)]);
-        assert!(view.no_majority_error().is_none(), "two of three will elect one");
+        assert!(view.no_majority_error().is_none(), "two of three voters can elect a leader");
     }
 }

@@ -4,7 +4,7 @@
 //! per append. Logs are in memory, so no disk is measured.
 //!
 //! `cargo bench -p ottla-replication --bench groups -- [groups] [idle seconds] [appends]`
-#![allow(clippy::print_stdout, clippy::unwrap_used, reason = "a program for people")]
+#![allow(clippy::print_stdout, clippy::unwrap_used, reason = "a benchmark prints its results")]
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -65,7 +65,7 @@ impl ControlService for NoControl {
         _kind: ControlKind,
         _body: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, ControlError>> {
-        let error = ControlError { code: 0, message: "nothing is controlled here".to_owned() };
+        let error = ControlError { code: 0, message: "the benchmark has no controller".to_owned() };
         Box::pin(std::future::ready(Err(error)))
     }
 }

@@ -3,7 +3,7 @@
 //! The same run measures a plain copy of the same bytes as a baseline. Run it with `cargo bench -p
 //! ottla-storage --bench cleaner`. Files are in memory, so the disk is not measured. Rates use this thread's
 //! CPU time and are the best of three rounds.
-#![allow(clippy::print_stdout, clippy::unwrap_used, reason = "a program for people")]
+#![allow(clippy::print_stdout, clippy::unwrap_used, reason = "a benchmark prints its results")]
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;

@@ -3,7 +3,7 @@
 //! `SyncPolicy` and `FlushOptions` are based on these measurements. Run it on the disk of interest: `cargo
 //! bench -p ottla-storage --bench flush -- /path/on/that/disk [--dirty] [--ping] [--load]`. The same run
 //! measures the raw system calls, because only ratios carry over between machines.
-#![allow(clippy::print_stdout, clippy::unwrap_used, reason = "a program for people")]
+#![allow(clippy::print_stdout, clippy::unwrap_used, reason = "a benchmark prints its results")]
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};

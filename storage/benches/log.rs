@@ -4,7 +4,7 @@
 //! `cargo bench -p ottla-storage --bench log -- /path/on/the/disk [append|read|recover|open]`. Results are
 //! this thread's CPU time, the best of three rounds, because wall-clock time on a busy machine mostly
 //! reflects other processes. Only opening also reports wall-clock time.
-#![allow(clippy::print_stdout, clippy::unwrap_used, reason = "a program for people")]
+#![allow(clippy::print_stdout, clippy::unwrap_used, reason = "a benchmark prints its results")]
 
 use std::fs;
 use std::hint::black_box;

@@ -104,7 +104,10 @@ mod tests {
                 let found = file.read().unwrap().unwrap();
                 let is_new = found == b"a newer text";
                 assert!(is_new || found == b"old", "call {call}: {found:?}");
-                assert!(is_new || written.is_err(), "call {call}: it was said to be durable");
+                assert!(
+                    is_new || written.is_err(),
+                    "call {call}: the state was reported as durable"
+                );
                 kept[usize::from(is_new)] += 1;
             }
         }

@@ -285,7 +285,7 @@ mod tests {
             }
         }
         let http = cluster.started()[0].http.as_ref().expect("an HTTP port");
-        TcpStream::connect(http).expect("the address that the test was told");
+        TcpStream::connect(http).expect("the HTTP address survives a restart");
         // A lone broker's startup waits for the others. That must not block freezing or stopping it.
         for broker in 1..=3 {
             cluster.apply(broker, NodeAction::Kill).await.expect("carried out");

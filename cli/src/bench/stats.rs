@@ -165,6 +165,6 @@ mod tests {
         };
         let ratio = RoundResult::ratio(&rounds(&[9.0, 3.0, 2.0]), &rounds(&[1.0, 3.0]));
         assert_eq!(ratio.p50_ms, 1.5);
-        assert_eq!(ratio.mb_per_s, 0.0, "nothing divided by nothing");
+        assert_eq!(ratio.mb_per_s, 0.0, "zero divided by zero");
     }
 }

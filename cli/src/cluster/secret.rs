@@ -85,6 +85,6 @@ mod tests {
         let mode = std::fs::metadata(directory.path().join("secret")).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         std::fs::write(directory.path().join("secret"), "geheim").unwrap();
-        assert!(run(&args(true)).is_err(), "it was no file of secrets");
+        assert!(run(&args(true)).is_err(), "--add rejects an invalid secret file");
     }
 }

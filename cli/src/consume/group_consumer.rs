@@ -412,6 +412,6 @@ mod tests {
             (partition(2), FetchPosition::at(50)),
             (partition(4), FetchPosition { offset: 7, epoch: 3 }),
         ]);
-        assert_eq!(positions, expected, "3 was taken back, 5 is new to everybody");
+        assert_eq!(positions, expected, "partition 3 was revoked, and 5 has no committed offset");
     }
 }

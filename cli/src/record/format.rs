@@ -290,7 +290,7 @@ mod tests {
         assert_eq!(written("%k{json} %v{json}"), "{\"base64\":\"a/8=\"} null");
         assert_eq!(written("[%v] %s %K %H"), "[] -1 2 2");
         assert_eq!(written("%h"), "a=1,b=");
-        assert_eq!(written("%h{%k=%v }|%H"), "a=1 b= |2", "as rpk has it");
+        assert_eq!(written("%h{%k=%v }|%H"), "a=1 b= |2", "the same output as rpk");
         assert_eq!(written("%h{[%o %k: %v{hex}]\\n}"), "[42 a: 31]\n[42 b: ]\n");
         assert_eq!(written("%d %d{iso}"), "1700000000000 2023-11-14T22:13:20.000Z");
         assert_eq!(written("\\x41\\t\\\\ %o{x}"), "A\t\\ 42{x}");

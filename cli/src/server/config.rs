@@ -242,7 +242,7 @@ mod tests {
         let free = dev_with(Some("/x"), 0, &["ottla.durability=page-cache"]);
         assert!(!free.in_memory);
         assert_eq!(free.value("ottla.durability"), Some("page-cache"));
-        assert_eq!(plain.value("ottla.durability"), None, "fsync, as everywhere");
+        assert_eq!(plain.value("ottla.durability"), None, "the default is fsync");
         assert_eq!(free.value("ottla.http.listener"), Some("127.0.0.1:0"));
         assert_eq!(free.value("log.dirs"), Some("/x"));
         assert!(!dev_with(None, 0, &["log.dirs=/y"]).in_memory);
@@ -269,7 +269,7 @@ mod tests {
         let start = |variable: &str| dev(&args, vec![(variable.to_owned(), "1000".to_owned())]);
         assert!(start("OTTLA_SESSION_TIMEOUT_MS").is_ok());
         assert!(start("OTTLA_SESSION_TIMEOUT_MSS").is_err());
-        let both = start("OTTLA_REQUEST_TIMEOUT_MS").expect("a broker's, too");
+        let both = start("OTTLA_REQUEST_TIMEOUT_MS").expect("also a broker key");
         assert_eq!(both.value("request.timeout.ms"), Some("1000"));
     }
 

@@ -64,6 +64,6 @@ mod tests {
             release_startup_pages();
             mapped() < before
         });
-        assert!(shrank, "{} kB are mapped still", mapped());
+        assert!(shrank, "{} kB are still mapped", mapped());
     }
 }

@@ -142,7 +142,10 @@ mod tests {
         let partition = |index: i32| ("t".to_owned(), index);
         let view = TransactionView { partitions: vec![partition(1)], ..TransactionView::default() };
         assert!(is_tracked(Some(&view), &partition(1)));
-        assert!(!is_tracked(Some(&view), &partition(0)), "its producer has gone on without it");
+        assert!(
+            !is_tracked(Some(&view), &partition(0)),
+            "the partition is not in the current transaction"
+        );
         assert!(!is_tracked(None, &partition(1)), "no coordinator knows the producer");
     }
 

@@ -62,7 +62,7 @@ fn a_group_consumer_survives_the_loss_of_its_coordinator() {
     cluster.produce("t", 0, &[(b"", b"after")]).unwrap();
     // Delivery is at least once, so an uncommitted record may be repeated.
     let mut rest = lines.map(Result::unwrap).skip_while(|line| line == "before");
-    assert_eq!(rest.next().as_deref(), Some("after"), "it goes on");
+    assert_eq!(rest.next().as_deref(), Some("after"), "the consumer continues");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! They are a single test executable, because each executable has to link a broker, and leaves the other
 //! cores idle during its last test.
 
-#![allow(clippy::unwrap_used, reason = "tests stop at the first surprise")]
+#![allow(clippy::unwrap_used, reason = "tests panic on unexpected results")]
 
 mod broker_log;
 mod certificates;

@@ -106,7 +106,7 @@ fn every_subcommand_works_on_every_path_and_changes_nothing() {
             assert!(result.out.lines().count() >= 15, "{verb} {target}");
         }
     }
-    assert_eq!(snapshot_files(root), before, "they only read");
+    assert_eq!(snapshot_files(root), before, "the commands change no file");
 }
 
 /// The working directory is the partition directory.

@@ -189,12 +189,12 @@ fn a_lost_cluster_is_restored_and_its_groups_resume() {
     assert!((RECORDS - 60..RECORDS).contains(&recovered.len()), "{} records", recovered.len());
     assert_eq!(recovered, expected(recovered.len()));
     let next = ok(&bootstrap, "consume orders -n 1 --group slow -f %v\\n");
-    assert_eq!(next.trim_end(), expected(26)[25], "it goes on behind what it had read");
+    assert_eq!(next.trim_end(), expected(26)[25], "the group resumes at its committed offset");
     cluster.produce("orders", 0, &[(b"k", b"new")]).unwrap();
     assert_eq!(
         ok(&bootstrap, "consume orders -n 1 --group fast -f %v\\n"),
         "new\n",
-        "cut to what is there"
+        "the offset is lowered to the restored log end"
     );
     let last = cluster.records("orders").unwrap().pop().unwrap();
     assert_eq!(last.offset, 1_000_000_000 + RECORDS as i64, "no lost record had this offset");

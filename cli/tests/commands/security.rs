@@ -106,7 +106,7 @@ fn an_administrator_creates_a_user_and_grants_permissions() {
     ok(admin("quota unset --user * produce"));
     assert!(!ok(admin("quota list")).contains("produce"));
     ok(admin("user delete ann --yes"));
-    assert!(!ann("topic list").status.success(), "she is gone");
+    assert!(!ann("topic list").status.success(), "a deleted user cannot log in");
 }
 
 #[test]

@@ -131,7 +131,7 @@ fn ctrl_c_cancels_a_confirmation_prompt() {
     session.read_until(Some("This cannot be undone. [y/N] "));
     kill_process(Pid::from_child(&session.child), Signal::INT).unwrap();
     assert_eq!(session.finish().1, Some(130));
-    assert!(cluster.records("t").is_ok(), "it is there");
+    assert!(cluster.records("t").is_ok(), "the topic still exists");
 }
 
 #[test]

@@ -200,7 +200,7 @@ pub(crate) fn reply(state: &mut MockState, received: &ReceivedRequest) -> Reply 
             let response = DescribeGroupsResponse::default().with_groups(vec![group]);
             received.respond::<DescribeGroupsRequest>(&response)
         }
-        other => panic!("no test asks for {other:?}"),
+        other => panic!("no default handler for {other:?}"),
     }
 }
 

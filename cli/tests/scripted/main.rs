@@ -2,7 +2,7 @@
 //!
 //! Each test fixes one order of events, and never waits for time to pass.
 
-#![allow(clippy::unwrap_used, reason = "tests stop at the first surprise")]
+#![allow(clippy::unwrap_used, reason = "tests panic on unexpected results")]
 
 mod default_handlers;
 mod diagnosis;
@@ -110,7 +110,7 @@ fn api_versions_is_retried_with_an_old_broker() {
 fn a_new_group_resumes_where_it_was_stopped() {
     let mock = MockCluster::start(1, no_script);
     let reader = start(&mock, "consume t -g g");
-    mock.wait_until("the first place is committed", |state| state.committed.get(&0) == Some(&0));
+    mock.wait_until("the start offset is committed", |state| state.committed.get(&0) == Some(&0));
     reader.terminate();
     assert_eq!(reader.output().0, 130);
     mock.with_state(|state| (0..10).for_each(|n| state.append(0, format!("{n}").as_bytes())));
@@ -128,21 +128,21 @@ fn a_slow_reader_of_the_output_keeps_its_membership() {
     let settings = "-X heartbeat.interval.ms=5 -X auto.commit.interval.ms=5";
     let mut reader = start(&mock, &format!("consume t -g g -o start -n {RECORDS} {settings}"));
     // Stdout is not read yet: the pipe accepts some records, and the rest of the response waits.
-    mock.wait_until("what the pipe took is committed", |state| {
+    mock.wait_until("the records written to the pipe are committed", |state| {
         state.committed.get(&0).is_some_and(|offset| (1..RECORDS).contains(offset))
     });
     let heartbeats = mock.with_state(|state| state.count(ApiKey::Heartbeat));
-    mock.wait_until("the member shows that it lives", |state| {
+    mock.wait_until("the member sends heartbeats", |state| {
         state.count(ApiKey::Heartbeat) > heartbeats + 20
     });
     let taken = mock.with_state(|state| state.committed[&0]);
     assert!(taken < RECORDS, "{taken} records fit into a pipe?");
     let lines = reader.lines().lines().map(Result::unwrap).filter(|line| *line == value).count();
-    assert_eq!(i64::try_from(lines).unwrap(), RECORDS, "each of them once");
+    assert_eq!(i64::try_from(lines).unwrap(), RECORDS, "each record is printed once");
     assert_eq!(reader.output().0, 0);
     let (joins, committed) =
         mock.with_state(|state| (state.count(ApiKey::JoinGroup), state.committed[&0]));
-    assert_eq!((joins, committed), (2, RECORDS), "once for an id, once for a place");
+    assert_eq!((joins, committed), (2, RECORDS), "one JoinGroup for the member id, one to join");
 }
 
 #[test]
@@ -217,10 +217,10 @@ fn discovered_brokers_are_used_when_the_bootstrap_broker_is_down() {
     let mut writer = start(&mock, "produce t");
     let mut stdin = writer.0.stdin.take().unwrap();
     stdin.write_all(b"before\n").unwrap();
-    mock.wait_until("the first record is there", |state| state.logs[0].len() == 1);
+    mock.wait_until("the first record is produced", |state| state.logs[0].len() == 1);
     mock.stop(1);
     stdin.write_all(b"after\n").unwrap();
-    mock.wait_until("the second one is, too", |state| state.logs[0].len() == 2);
+    mock.wait_until("the second record is produced", |state| state.logs[0].len() == 2);
     drop(stdin);
     let (code, _, err) = writer.output();
     assert_eq!(code, 0, "{err}");
@@ -392,7 +392,7 @@ fn keys_follow_the_number_of_partitions() {
     let mut writer = start(&mock, "produce t -k : -X metadata.max.age.ms=0");
     let mut stdin = writer.0.stdin.take().unwrap();
     stdin.write_all(b"foobar:1\n").unwrap();
-    mock.wait_until("the first record is there", |state| state.logs[0].len() == 1);
+    mock.wait_until("the first record is produced", |state| state.logs[0].len() == 1);
     mock.with_state(|state| state.logs.resize(4, Vec::new()));
     stdin.write_all(b"foobar:2\n").unwrap();
     drop(stdin);

@@ -54,7 +54,7 @@ impl Session {
 
     /// Kills a broker of the embedded cluster, like `kill -9`.
     pub(crate) fn kill(&mut self, node: i32) {
-        self.cluster.as_mut().expect("it is ours").kill(node);
+        self.cluster.as_mut().expect("an embedded cluster").kill(node);
     }
 
     /// Runs `ottla LINE` until it prints `wanted`. The output is not added to the transcript.

@@ -515,6 +515,6 @@ mod tests {
         ready.push(batch(2, 1));
         let last = vec![result(1, ErrorCode::MessageTooLarge), result(2, ErrorCode::None)];
         assert!(handle_responses(last, &mut ready, &mut outcome).is_err());
-        assert_eq!(ready.len(), 1, "what is answered behind a refusal counts, too");
+        assert_eq!(ready.len(), 1, "responses after an error are handled too");
     }
 }

@@ -166,7 +166,7 @@ mod tests {
         assert_eq!(cluster.run(create.clone()), [Ok(()), Ok(()), Ok(())]);
         assert!(cluster.delta.security);
         cluster.run(create);
-        assert_eq!(cluster.delta.records, 0, "they are there");
+        assert_eq!(cluster.delta.records, 0, "the ACLs already exist");
         cluster.run(CreateAcls(vec![binding("b", read)]));
         cluster.check_replay();
         let deleted = cluster.run(DeleteAcls(vec![filter(Some("a")), filter(None)]));

@@ -234,7 +234,7 @@ mod tests {
         let is_topic = |line: &&&str| line.contains("\"type\":\"topic\"");
         let without: Vec<&str> = lines.iter().filter(|line| !is_topic(line)).copied().collect();
         let count = |lines: &[&str]| format!("\"records\":{}}}", lines.len() - 1);
-        assert_eq!(without.len() + 1, lines.len(), "it had one");
+        assert_eq!(without.len() + 1, lines.len(), "one line was removed");
         let torn = decode(&without.join("\n").replacen(&count(&lines), &count(&without), 1));
         assert!(matches!(torn, BackupError::Apply { .. }), "{torn}");
     }

@@ -311,7 +311,11 @@ mod tests {
         let short = RenewToken { period: ms(10), ..renew("ann", &hmac, 300) };
         assert_eq!(cluster.run(short), Ok(Timestamp(310)), "a renewal may also shorten it");
         assert_eq!(cluster.run(expire("ann", &hmac, ms(9_999), 310)), Ok(Timestamp(1_000)));
-        assert_eq!(cluster.run(renew("ann", &hmac, 900)), Ok(Timestamp(1_000)), "and no longer");
+        assert_eq!(
+            cluster.run(renew("ann", &hmac, 900)),
+            Ok(Timestamp(1_000)),
+            "the maximum lifetime limits a renewal"
+        );
         assert_eq!(cluster.run(renew("ann", &hmac, 1_001)), Err(TokenError::Expired));
         assert_eq!(cluster.run(expire("ann", &hmac, ms(1), 1_001)), Err(TokenError::Expired));
         cluster.check_replay();

@@ -247,7 +247,7 @@ mod tests {
         assert_eq!(seen(&cluster), [healthy.clone(), lost.clone()]);
         let end = cluster.image.end();
         cluster.run(offline).unwrap();
-        assert_eq!(cluster.image.end(), end, "said twice, it changes nothing");
+        assert_eq!(cluster.image.end(), end, "a repeated report writes no record");
 
         register(&mut cluster, vec![A]);
         assert_eq!(seen(&cluster), [healthy.clone(), lost]);
@@ -270,6 +270,6 @@ mod tests {
         let end = cluster.image.end();
         assign(&mut cluster, id, &[(0, A), (7, B)]);
         assign(&mut cluster, Uuid::from_u128(12345), &[(0, B)]);
-        assert_eq!(cluster.image.end(), end, "what is known or unknown changes nothing");
+        assert_eq!(cluster.image.end(), end, "unchanged or unknown partitions write no record");
     }
 }

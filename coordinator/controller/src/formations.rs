@@ -142,16 +142,24 @@ mod tests {
         assert_eq!(known(&cluster), (Some(here), Some(key)));
         report(&mut cluster, here, Some(here), 0);
         assert_eq!(known(&cluster), (Some(here), Some(here)));
-        assert!(state(&cluster).keys.is_empty(), "nothing is left to be said");
+        assert!(state(&cluster).keys.is_empty(), "no separate keys are stored");
 
         cluster.run(start_formation(&cluster, id, 1)).unwrap();
         let given = state(&cluster).key_of(NodeId(2));
         report(&mut cluster, here, Some(key), 0);
-        assert_eq!(known(&cluster), (Some(here), given), "it does not know yet");
+        assert_eq!(
+            known(&cluster),
+            (Some(here), given),
+            "a report from before the formation keeps the key"
+        );
         report(&mut cluster, key, None, 0);
-        assert_eq!(known(&cluster), (Some(key), given), "only where it is");
+        assert_eq!(
+            known(&cluster),
+            (Some(key), given),
+            "a report without a key changes only the directory"
+        );
         let end = cluster.image.end();
         report(&mut cluster, key, given, 1);
-        assert_eq!(cluster.image.end(), end, "it says what is known");
+        assert_eq!(cluster.image.end(), end, "an unchanged report writes no record");
     }
 }

@@ -209,7 +209,7 @@ mod tests {
         run(&mut cluster, vec![set.clone()]);
         assert_eq!(cluster.delta.records, 1);
         run(&mut cluster, vec![set]);
-        assert_eq!(cluster.delta.records, 0, "it is what it was");
+        assert_eq!(cluster.delta.records, 0, "an unchanged quota writes no record");
         cluster.check_replay();
         let (entity, keys) = cluster.image.security().quotas().first_key_value().unwrap();
         assert_eq!(entity.user, Some(EntityName::Named("ann".to_owned())));

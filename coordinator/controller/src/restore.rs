@@ -397,7 +397,10 @@ mod tests {
             image.security().credential(user, ScramHash::Sha256).map(|known| known.iterations)
         };
         assert_eq!((iterations("ann"), iterations("bob")), (Some(5_000), Some(6_000)));
-        assert!(image.next_producer_id() >= ProducerId(1 << 40), "not where the backup ends");
+        assert!(
+            image.next_producer_id() >= ProducerId(1 << 40),
+            "producer ids skip past those of the backup"
+        );
         assert!(image.remote_deletions().contains_key(&Uuid::from_u128(9)));
         assert_eq!(image.feature_level(features::TIERING_FEATURE), 1);
         assert_eq!(image.configs(&ConfigResource::broker(NodeId(1))), None);

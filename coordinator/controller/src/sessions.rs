@@ -139,7 +139,7 @@ mod tests {
         assert_eq!(
             beat(0, Intent::Stay).decide(&cluster.image),
             Ok(None),
-            "it has not seen itself"
+            "the broker has not replayed its own registration"
         );
         assert_eq!(beat(1, Intent::Stay).decide(&cluster.image), change(BrokerState::Active));
     }

@@ -48,7 +48,7 @@ fn reason(decision: FormationDecision) -> String {
 #[test]
 fn the_lowest_id_forms_when_all_are_empty_and_agree() {
     let FormationDecision::Form(voters) = decide(&local_node(1, 3), &round(3)) else {
-        panic!("it does not form")
+        panic!("the cluster does not form")
     };
     let nodes: Vec<i32> = voters.iter().map(|voter| voter.node).collect();
     assert_eq!(nodes, [1, 2, 3]);

@@ -387,7 +387,7 @@ mod tests {
         table.claim(group(0), LeaderEpoch(1), vec![ME, OTHER]);
         assert_eq!(counts(), [1, 1, 1]);
         table.apply_announcements(OTHER, announcement(0, 2, Some(vec![OTHER, ME])));
-        assert_eq!(counts(), [1, 1, 1], "not this node's");
+        assert_eq!(counts(), [1, 1, 1], "another node's leadership is not counted");
         table.claim(group(0), LeaderEpoch(3), vec![ME]);
         assert_eq!(counts(), [2, 1, 1]);
     }

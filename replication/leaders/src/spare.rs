@@ -237,7 +237,11 @@ mod tests {
         assert_eq!(spare(3, &[3, 2, 1], &[1, 2, 3], 2), [1]);
         assert_eq!(spare(1, &[3, 2, 1], &[1, 2, 3], 2), [2], "it is not the preferred leader");
         assert_eq!(spare(1, &[1, 2, 3, 4, 5], &[1, 2, 3, 4, 5], 3), [4, 5]);
-        assert_eq!(spare(1, &[1, 2, 3], &[1, 3], 2), [0; 0], "the one before is away");
+        assert_eq!(
+            spare(1, &[1, 2, 3], &[1, 3], 2),
+            [0; 0],
+            "the preceding follower is unavailable"
+        );
         assert_eq!(spare(1, &[1, 2, 3], &[1, 2], 2), [0; 0], "it has to catch up");
         assert_eq!(spare(1, &[1, 2, 3], &[1, 2, 3], 3), [0; 0], "min.insync.replicas=3");
     }

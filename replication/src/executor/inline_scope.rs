@@ -209,10 +209,10 @@ mod tests {
             asks.notified().await;
             answer.send(()).expect("the receiver is open");
         }));
-        has_begun.recv().await.expect("a thread is kept");
+        has_begun.recv().await.expect("the blocking task is running");
         asked.notify_one();
         let served = tokio::time::timeout(Duration::from_secs(5), answered.recv()).await;
-        end.send(()).expect("a thread is kept");
+        end.send(()).expect("the blocking task is running");
         serving.await.expect("it ends");
         assert_eq!(served, Ok(Some(())), "it waited for the disk");
     }

@@ -389,7 +389,7 @@ mod tests {
         let (pong, mut ponged) = mpsc::channel(1);
         let one = groups[0].spawn(async move {
             for round in 0..ROUNDS {
-                ping.send(round).await.expect("the other is there");
+                ping.send(round).await.expect("the other task is running");
                 assert_eq!(ponged.recv().await, Some(round));
             }
         });
@@ -400,7 +400,7 @@ mod tests {
                 }
             }
         });
-        one.await.expect("all is answered");
+        one.await.expect("every ping is answered");
         other.await.expect("it ends");
     }
 

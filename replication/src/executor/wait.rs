@@ -127,7 +127,7 @@ mod tests {
         let countdown = Countdown::held();
         countdown.add();
         countdown.done();
-        assert!(!countdown.is_done(), "one is still to come");
+        assert!(!countdown.is_done(), "one completion is outstanding");
         countdown.done();
         assert!(countdown.is_done());
     }

@@ -353,10 +353,10 @@ mod tests {
             |checks: u32, end| (0..checks).filter(|_| !idle.can_skip_check(Offset(end))).count();
         assert_eq!(checked(5, 7), 5, "the last append may leave something to do");
         assert_eq!(checked(60, 7), 4);
-        assert_eq!(checked(5, 8), 5, "it has grown");
+        assert_eq!(checked(5, 8), 5, "the log has grown");
         assert_eq!(checked(60, 8), 4);
         idle.end();
-        assert_eq!(checked(5, 8), 5, "there was something to do");
+        assert_eq!(checked(5, 8), 5, "work ends the idle state");
     }
 
     /// Otherwise ten thousand partitions would leave no file descriptors for clients.
@@ -383,7 +383,11 @@ mod tests {
         partition.request_flush();
         delete(&fs, &partition);
         home.flusher.flush_pending();
-        assert_eq!(home.health.reason(), None, "it was to begin when the folder was gone");
+        assert_eq!(
+            home.health.reason(),
+            None,
+            "a flush queued before the deletion is no disk failure"
+        );
 
         let fs = SimFileSystem::new(2, SimOptions::default());
         let (partition, home) = new_partition(&fs);
@@ -391,8 +395,8 @@ mod tests {
         let job = flush.begin();
         delete(&fs, &partition);
         let synced = job.dirs.iter().try_for_each(|dir| fs.sync_dir(dir));
-        assert!(synced.is_err(), "the folder that it names is gone");
+        assert!(synced.is_err(), "the job's directory is deleted");
         flush.complete(job, synced);
-        assert_eq!(home.health.reason(), None, "it was under way when the folder went");
+        assert_eq!(home.health.reason(), None, "a flush during the deletion is no disk failure");
     }
 }

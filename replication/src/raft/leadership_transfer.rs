@@ -179,7 +179,11 @@ mod tests {
     #[test]
     fn the_most_preferred_caught_up_follower_is_chosen() {
         let both = [follower(2, 90, Some(9_000)), follower(3, 100, Some(9_900))];
-        assert_eq!(chosen(&both, &[1, 2, 3]), Some(2), "though it lacks a little");
+        assert_eq!(
+            chosen(&both, &[1, 2, 3]),
+            Some(2),
+            "the preferred replica wins despite a small lag"
+        );
         assert_eq!(chosen(&both, &[1, 3, 2]), Some(3));
         assert_eq!(chosen(&both, &[]), Some(2), "no order is known");
         let one_lags = [follower(2, 50, Some(5_000)), follower(3, 100, Some(9_900))];

@@ -518,7 +518,7 @@ mod tests {
         fs.create_dir_all(Path::new("/d1/__cluster_metadata-0/quorum-state")).unwrap();
         let error = open(&fs, [2, 3]).unwrap_err();
         assert!(matches!(error, OpenError::KafkaDirectory { .. }), "{error}");
-        assert_eq!(fs.list(Path::new("/d1")).unwrap().len(), 1, "not even a lock");
+        assert_eq!(fs.list(Path::new("/d1")).unwrap().len(), 1, "no lock file is created");
     }
 
     #[test]

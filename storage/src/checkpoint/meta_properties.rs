@@ -154,7 +154,7 @@ mod tests {
         assert_eq!(found.node_id, NodeId(0));
         assert_eq!(found.cluster_id, "7y5emp0fRoqbzX9AJLtOUw");
         assert_eq!(found.directory_id, parse_kafka_uuid("EXSRSMX0TymHB5ZhTJvCUg"));
-        assert_eq!(found.defaults, 0, "it is from before there was such a number");
+        assert_eq!(found.defaults, 0, "the file predates ottla.defaults");
         assert_eq!(MetaProperties::parse(&found.to_text()), Ok(found));
     }
 

@@ -224,8 +224,12 @@ fn the_last_record_of_each_key_stays_at_its_offset() {
     fixture.put(3, &[("a", Some("active"))]);
     let report = fixture.clean(10);
     assert_eq!(fixture.formatted(), ["2:a=3", "3:b=4", "4:c=5", "5:a=active"]);
-    assert_eq!(fixture.batches(), [(0, 2, 1), (3, 4, 2), (5, 5, 1)], "ends of batches stay");
-    assert_eq!(fixture.segments.len(), 2, "both became one");
+    assert_eq!(
+        fixture.batches(),
+        [(0, 2, 1), (3, 4, 2), (5, 5, 1)],
+        "batches keep their last offsets"
+    );
+    assert_eq!(fixture.segments.len(), 2, "two segments were merged");
     assert_eq!(report.cleaned_up_to, Offset(5));
     assert_eq!((report.records_read, report.records_kept, report.keys), (5, 3, 3));
 }
@@ -253,7 +257,11 @@ fn the_last_batch_stays_though_it_is_empty() {
     fixture.roll();
     fixture.segment_bytes = 1;
     fixture.clean(10);
-    assert_eq!(fixture.batches(), [(1, 1, 0), (2, 3, 2)], "no group forgets where it ended");
+    assert_eq!(
+        fixture.batches(),
+        [(1, 1, 0), (2, 3, 2)],
+        "each segment group keeps its last offset"
+    );
 }
 
 #[test]

@@ -119,7 +119,11 @@ mod tests {
         );
         strategy.record_duration(SyncMethod::PerFile, 1, MILLI);
         strategy.record_duration(SyncMethod::WholeDisk, 10, MILLI * 2);
-        assert_eq!(strategy.choose(2), SyncMethod::WholeDisk, "as dear, and it scales");
+        assert_eq!(
+            strategy.choose(2),
+            SyncMethod::WholeDisk,
+            "at equal cost, the whole-disk sync wins"
+        );
     }
 
     #[test]
@@ -140,18 +144,22 @@ mod tests {
         assert_eq!(
             methods[4_000..],
             [SyncMethod::WholeDisk, SyncMethod::PerFile],
-            "it looks again now and then"
+            "the other method is probed periodically"
         );
-        assert_eq!(strategy.choose(65), SyncMethod::WholeDisk, "many are never synced one by one");
+        assert_eq!(
+            strategy.choose(65),
+            SyncMethod::WholeDisk,
+            "a large batch is never synced file by file"
+        );
         for _ in 0..7 {
             strategy.record_duration(SyncMethod::WholeDisk, 10, MILLI);
         }
-        assert_eq!(strategy.choose(10), SyncMethod::WholeDisk, "the other one is gone");
+        assert_eq!(strategy.choose(10), SyncMethod::WholeDisk, "whole-disk syncs are fast again");
         strategy.record_duration(SyncMethod::WholeDisk, 1000, MILLI * 800);
         assert_eq!(
             strategy.choose(10),
             SyncMethod::WholeDisk,
-            "a large batch has a right to be slow"
+            "a slow sync of a large batch is not penalized"
         );
     }
 }

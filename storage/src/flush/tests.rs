@@ -88,7 +88,7 @@ fn a_batch_covers_all_earlier_appends() {
         log.append();
         flush.request(&target(&log));
     }
-    assert_eq!(flush.waiting(), 1, "a log waits once");
+    assert_eq!(flush.waiting(), 1, "a log is queued once");
     log.append();
     assert!(flush.flush_pending());
     assert_eq!(done.try_iter().collect::<Vec<_>>(), [(4, None)]);
@@ -179,7 +179,7 @@ fn an_error_is_reported_to_the_affected_logs() {
         flush.request(&target(log));
     }
     flush.flush_pending();
-    assert_eq!(outcome(), [None, failed, None], "a file's error is its log's");
+    assert_eq!(outcome(), [None, failed, None], "a file's error fails only its log");
 
     // A `syncfs` error affects only some files, possibly those of other programs.
     sim.sync_dir(&root).unwrap();
@@ -203,7 +203,7 @@ fn an_error_is_reported_to_the_affected_logs() {
         }
         all_errors.extend(errors);
     }
-    assert!(all_errors.contains(&None) && all_errors.contains(&failed), "not of one kind only");
+    assert!(all_errors.contains(&None) && all_errors.contains(&failed), "both outcomes must occur");
 
     logs[0].0.dirs.lock().push(root);
     sim.fail_next(OpMatcher::op(Op::SyncDir), DiskError::Io);
@@ -211,7 +211,7 @@ fn an_error_is_reported_to_the_affected_logs() {
         flush.request(&target(log));
     }
     flush.flush_pending();
-    assert_eq!(outcome(), [failed, None], "a folder's error is whose name it holds");
+    assert_eq!(outcome(), [failed, None], "a directory's error fails only its log");
 }
 
 #[test]
@@ -512,7 +512,7 @@ fn flush_all_waits_for_a_batch_on_another_thread() {
         (0..round * 20).for_each(|_| std::thread::yield_now());
         go_on.send(()).unwrap();
         let end = waited.recv_timeout(std::time::Duration::from_secs(20));
-        assert_eq!(end, Ok(true), "round {round}: too early, or never");
+        assert_eq!(end, Ok(true), "round {round}: the flush completed too early, or never");
     }
 }
 

@@ -331,7 +331,11 @@ mod tests {
     fn a_directory_without_fsync_support_is_not_an_error() {
         let proc = Path::new("/proc");
         let error = fs::File::open(proc).unwrap().sync_all().unwrap_err();
-        assert_eq!(error.kind(), io::ErrorKind::InvalidInput, "not such a folder: {error}");
+        assert_eq!(
+            error.kind(),
+            io::ErrorKind::InvalidInput,
+            "the directory must reject fsync: {error}"
+        );
         OsFileSystem::new().sync_dir(proc).unwrap();
     }
 }

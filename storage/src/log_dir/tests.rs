@@ -84,7 +84,10 @@ fn the_clean_shutdown_marker_is_used_once() {
 fn a_power_cut_is_distinguished_from_a_kill() {
     for seed in 0..20 {
         let (sim, fs) = simulated(seed);
-        assert!(!open(&fs, &identity(None, 0)).unwrap().machine_restarted(), "it is new");
+        assert!(
+            !open(&fs, &identity(None, 0)).unwrap().machine_restarted(),
+            "the directory is new"
+        );
         sim.kill_process();
         assert!(!open(&fs, &identity(None, 0)).unwrap().machine_restarted(), "seed {seed}");
         sim.crash();
@@ -155,10 +158,10 @@ fn a_directory_that_kafka_wrote_opens() {
 fn a_failed_sync_is_recorded_for_the_next_start() {
     let (_sim, fs) = simulated(1);
     let dir = open(&fs, &identity(None, 0)).unwrap();
-    assert!(dir.health().sync_failed("EIO"), "it goes offline");
+    assert!(dir.health().sync_failed("EIO"), "the directory goes offline");
     drop(dir);
     let dir = open(&fs, &identity(None, 0)).unwrap();
-    assert!(dir.machine_restarted(), "the machine was not, but blocks may be missing as if it was");
+    assert!(dir.machine_restarted(), "a failed sync is treated like a machine restart");
     dir.mark_recovered().unwrap();
     drop(dir);
     assert!(!open(&fs, &identity(None, 0)).unwrap().machine_restarted());

@@ -146,7 +146,7 @@ fn dump_and_check(kit: &Path, dir: &Path, gap: impl Fn(i64, i64) -> bool) -> Str
 #[test]
 fn kafkas_dump_tool_reads_our_files() {
     let Some(kit) = kit() else {
-        eprintln!("no Kafka kit here (OTTLA_KAFKA_KIT): Kafka's dump tool was not asked");
+        eprintln!("no Kafka kit here (OTTLA_KAFKA_KIT): Kafka's dump tool was not run");
         return;
     };
     let tmp = tempfile::tempdir().unwrap();
@@ -197,7 +197,7 @@ fn clean(log: &mut PartitionLog, from: Offset, now: Now) -> Offset {
 #[test]
 fn kafkas_dump_tool_reads_our_compacted_files() {
     let Some(kit) = kit() else {
-        eprintln!("no Kafka kit here (OTTLA_KAFKA_KIT): Kafka's dump tool was not asked");
+        eprintln!("no Kafka kit here (OTTLA_KAFKA_KIT): Kafka's dump tool was not run");
         return;
     };
     let tmp = tempfile::tempdir().unwrap();

@@ -3,11 +3,7 @@
 //! The samples are in `tests/records`. Kafka and its dump tool come from the Kafka kit (`OTTLA_KAFKA_KIT`).
 //! Without the kit, those tests print a notice and check nothing.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::print_stderr,
-    reason = "a test: what is not as it should be ends it"
-)]
+#![allow(clippy::unwrap_used, clippy::print_stderr, reason = "tests panic on unexpected results")]
 
 mod dump;
 mod killed_kafka;

@@ -74,7 +74,7 @@ impl History {
             match self.log().swap_in(group, now) {
                 Ok(()) => self.verify_cleaned(),
                 Err(CleanError::Changed) => {
-                    assert!(changed, "the segments are what they were");
+                    assert!(changed, "the segments are unchanged");
                     return;
                 }
                 Err(error) => return self.failed(&error),

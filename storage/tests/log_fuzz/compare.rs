@@ -42,7 +42,7 @@ impl History {
             }
             wanted.extend_from_slice(&batch.bytes);
         }
-        assert!(wanted.starts_with(&bytes), "a read from {from} answers other bytes");
+        assert!(wanted.starts_with(&bytes), "a read from {from} returns different bytes");
         assert_eq!(wanted.is_empty(), bytes.is_empty(), "from {from} below {bound}");
     }
 

@@ -43,7 +43,7 @@ pub(crate) fn corrupt_every_byte(mut history: History) -> Vec<String> {
                 let (report, end) = intact.corrupt(&mut history, file, corruption);
                 assert_eq!(report.torn, None, "all of it was synced");
                 let reported = report.damage.is_some() || end == intact.model.end;
-                assert!(reported, "it is shorter, and says nothing: {report:?}");
+                assert!(reported, "the log is shorter, but no damage is reported: {report:?}");
             }
         }
     }

@@ -11,7 +11,7 @@
 #![allow(
     clippy::unwrap_used,
     clippy::print_stderr,
-    reason = "a test: what is not as it should be ends it, and says which seed it was"
+    reason = "tests panic on unexpected results, and print the seed"
 )]
 
 mod compaction;

@@ -140,7 +140,7 @@ impl History {
         let end = log.log_end();
         assert!(
             end >= at_least,
-            "lost what was synced: ends at {end}, synced {at_least}, {report:?}",
+            "lost synced records: ends at {end}, synced {at_least}, {report:?}",
         );
         let (maybe_deleted, maybe_restarted) = (unknown.deleted, unknown.restarted);
         for batch in unknown.appended {

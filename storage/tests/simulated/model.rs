@@ -31,7 +31,7 @@ pub(crate) struct Model {
 
 impl Model {
     pub(crate) fn append(&mut self, base: i64, records: Vec<Record>) {
-        assert_eq!(base, self.end, "offsets go on where the log ends");
+        assert_eq!(base, self.end, "offsets continue at the log end");
         for (record, offset) in records.into_iter().zip(base..) {
             self.records.insert(offset, record);
             self.end = offset + 1;
@@ -69,7 +69,11 @@ impl Model {
                 (*offset, same.map(|(offset, _)| *offset).collect::<Vec<_>>())
             })
             .collect();
-        assert_eq!(missing, [0i64; 0], "from {from} to {}, of {keys:?} are missing", self.end);
+        assert_eq!(
+            missing, [0i64; 0],
+            "records are missing between {from} and {}; keys: {keys:?}",
+            self.end
+        );
     }
 
     /// Whether compaction may have dropped a record: a later one has its key, or it is a tombstone.
@@ -106,7 +110,7 @@ pub(crate) fn read_all(log: &PartitionLog) -> BTreeMap<i64, Record> {
                 }
             }
         }
-        assert!(read.next_offset > at, "a read moves on");
+        assert!(read.next_offset > at, "a read makes progress");
         at = read.next_offset;
     }
     found

@@ -230,7 +230,7 @@ fn the_next_process_ignores_cached_pages_of_a_failed_sync() {
         let (log, report) = fixture.open(Shutdown::Unclean).expect("open");
         assert_eq!((log.log_end(), read_all(&log)), (end, before), "seed {seed}: {report:?}");
     }
-    assert!(lost > 0, "the disk has lost nothing: nothing was tried");
+    assert!(lost > 0, "no seed lost data, so the test proves nothing");
 }
 
 /// After a deletion, the snapshot at the first remaining segment is the only record of earlier producers. If
@@ -320,7 +320,7 @@ fn a_seal_that_was_durable_before_its_segment_is_invalidated() {
     log.flush_now().expect("flush");
     let full = OpMatcher::op(Op::Write).on("segment-seals");
     fixture.sim.fail_always(full, DiskError::NoSpace);
-    log.roll(fixture.now()).expect("a segment may go without a seal");
+    log.roll(fixture.now()).expect("a roll succeeds without a seal");
     fixture.sim.clear_faults();
     fixture.millis += 1_000;
     (0..3).for_each(|round| drop(append(&fixture, &mut log, round)));
@@ -418,7 +418,7 @@ fn data_truncated_at_a_hole_is_saved_despite_power_loss_at_any_call() {
         let whole = fixture.sim.fork(seed);
         let (log, report) = open_and_truncate(&fixture, &whole, Offset(4)).expect("open");
         assert_eq!((log.health(), report.damage), (&LogHealth::Healthy, None), "seed {seed}");
-        assert!(log.log_end() >= Offset(4), "seed {seed}: what was synced stays");
+        assert!(log.log_end() >= Offset(4), "seed {seed}: synced records survive");
         let Some(torn) = report.torn else { continue };
         let bytes = bytes_after(&fixture.sim, &torn);
         let name = |entry: DirEntry| entry.name.ends_with(".aside");

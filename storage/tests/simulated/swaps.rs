@@ -137,7 +137,7 @@ fn a_read_error_on_a_swap_file_fails_the_open() {
         let bases: Vec<Offset> = log.segments().map(|(base, _)| base).collect();
         let mut end = Offset::ZERO;
         log.for_each_header(Offset::ZERO, |header| {
-            assert!(header.base_offset >= end, "call {call}: twice, in {bases:?}");
+            assert!(header.base_offset >= end, "call {call}: duplicate offsets in {bases:?}");
             end = header.next_offset();
             std::ops::ControlFlow::Continue(())
         })

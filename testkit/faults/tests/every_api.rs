@@ -2,7 +2,7 @@
 //!
 //! The requests are generated from the protocol's schema table. No broker is started.
 
-#![allow(clippy::unwrap_used, reason = "tests stop at the first surprise")]
+#![allow(clippy::unwrap_used, reason = "tests panic on unexpected results")]
 
 use std::sync::Arc;
 
@@ -91,5 +91,5 @@ fn every_version_of_every_api_returns_the_injected_error() {
     silent.retain(|(api, _)| *api != "Metadata");
     // kafka-protocol decodes only the response of the first. The others have no field for the error.
     let known = [("InitProducerId", 6), ("DescribeLogDirs", 1), ("DescribeLogDirs", 2)];
-    assert_eq!(silent, known, "these tell no error");
+    assert_eq!(silent, known, "these responses have no error code");
 }

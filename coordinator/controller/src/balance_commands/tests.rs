@@ -112,7 +112,11 @@ fn an_outdated_plan_changes_nothing() {
     by_hand(&mut cluster, Some(nodes(&[0]))).unwrap();
     assert_eq!(cluster.run(outdated), [Ok(false)], "pinned since");
     by_hand(&mut cluster, Some(nodes(&[2]))).unwrap();
-    assert_eq!(cluster.run(plan(&cluster, &[])), [Ok(false)], "a person's move is not cancelled");
+    assert_eq!(
+        cluster.run(plan(&cluster, &[])),
+        [Ok(false)],
+        "a manual reassignment is not cancelled"
+    );
 }
 
 #[test]

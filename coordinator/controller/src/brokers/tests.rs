@@ -86,7 +86,7 @@ fn a_clean_shutdown_is_distinguished_from_a_crash() {
     assert_eq!((left(&cluster, 0), left(&cluster, 1)), ((true, true), (true, false)));
     let topic = NewTopic { replication_factor: 3, ..NewTopic::with_defaults("t") };
     let reply = cluster.run(CreateTopics { topics: vec![topic], ..CreateTopics::default() });
-    assert!(reply.topics[0].1.is_ok(), "it will be back, and gets its replicas");
+    assert!(reply.topics[0].1.is_ok(), "a broker that will return still gets replicas");
     cluster.check_replay();
     cluster.run(register(9)).unwrap();
     cluster.set_state(0, BrokerState::Active);
@@ -116,8 +116,8 @@ fn a_disk_that_came_back_empty_is_another_replica() {
     cluster.set_state(0, BrokerState::Fenced);
     let fresh = Uuid::from_u128(7 << 100);
     cluster.run(RegisterBroker { directories: vec![fresh], ..register(9) }).unwrap();
-    assert_eq!(held(&cluster, "t0"), fresh, "it is built up again from its peers");
-    assert_eq!(held(&cluster, "t1"), before[0], "what only it had is lost, and stays so");
+    assert_eq!(held(&cluster, "t0"), fresh, "the replica is rebuilt from its peers");
+    assert_eq!(held(&cluster, "t1"), before[0], "a sole replica stays on the lost directory");
     cluster.check_replay();
 }
 

@@ -69,7 +69,7 @@ fn a_failover_writes_no_records_for_replicated_partitions() {
     let mut cluster = cluster();
     let before = cluster.log.len();
     cluster.set_state(0, BrokerState::Fenced);
-    assert_eq!(cluster.log.len(), before + 1, "that it is fenced, and nothing else");
+    assert_eq!(cluster.log.len(), before + 1, "only the fencing is recorded");
     assert_eq!(state(&cluster, 0), (NodeId(0), nodes(&[0, 1]), 0));
 }
 

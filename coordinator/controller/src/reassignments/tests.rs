@@ -101,7 +101,10 @@ fn replicas_are_removed_when_the_leader_reports_completion() {
         partition: PartitionId(0),
         partition_epoch,
     };
-    assert!(!cluster.run(complete(during.partition_epoch - 1)), "of an earlier target");
+    assert!(
+        !cluster.run(complete(during.partition_epoch - 1)),
+        "a stale partition epoch is rejected"
+    );
     assert!(cluster.run(complete(during.partition_epoch)));
     let after = partition(&cluster);
     assert_eq!(

@@ -139,7 +139,7 @@ impl Model {
                         self.held.insert(offset, (member, self.now + 100));
                     }
                     Err(_) => {
-                        assert!(is_late, "{offset} is {member}'s, and its word does not count");
+                        assert!(is_late, "{member} holds {offset}, but its acknowledgement failed");
                         self.held.remove(&offset);
                     }
                 }
@@ -182,7 +182,10 @@ impl Model {
                 assert!(!self.accepted.contains(&offset), "{offset} was accepted");
                 assert!(!self.dead_lettered.contains(&offset), "{offset} is a dead letter");
                 if let Some((other, until)) = self.held.get(&offset) {
-                    assert!(*until <= self.now, "{offset} is with {other} and {member}");
+                    assert!(
+                        *until <= self.now,
+                        "{offset} is acquired by both {other} and {member}"
+                    );
                 }
                 self.held.insert(offset, (member, self.now + 100));
             }
@@ -250,7 +253,7 @@ impl Model {
         assert_eq!(
             (self.partition.start(), self.partition.end()),
             (RECORDS, RECORDS),
-            "all is done"
+            "every record is finished"
         );
         assert!(self.partition.is_written());
     }
@@ -302,7 +305,11 @@ fn an_unaccepted_record_is_archived_after_its_last_delivery() {
             assert!(partition.deliver(at(0), "m", &got, &limits));
             partition.release_member("m", &limits);
         }
-        assert_eq!(partition.start() == 1, ends, "without dead letters it is done");
+        assert_eq!(
+            partition.start() == 1,
+            ends,
+            "without a dead-letter topic the record is archived"
+        );
         let dying = partition.archiving();
         assert_eq!(dying.is_empty(), ends);
         for entry in dying {
@@ -353,7 +360,7 @@ fn done_records_survive_a_lost_write_response() {
     partition.take_update().unwrap();
     partition.complete_write(true);
     partition.acknowledge(at(0), "m", &[accept(0, 0)], &limits).unwrap();
-    assert_eq!(partition.take_update().unwrap().start, 3, "the coordinator lets go of all before");
+    assert_eq!(partition.take_update().unwrap().start, 3, "the stored start offset advances");
     partition.complete_write(false);
     let again = partition.take_update().unwrap();
     let said: Vec<_> =
@@ -390,7 +397,10 @@ fn a_last_delivery_includes_no_other_record_of_its_batch() {
     let from = partition.next_available(&limits).unwrap();
     let got = partition.acquire(at(0), &member(), loose, (from, &[batch(0, 2)]), &limits);
     assert_eq!(got, [], "a prefetch gets nothing beside the last delivery");
-    assert!(partition.max_wait(at(0), "m", &limits).is_some(), "and is answered early");
+    assert!(
+        partition.max_wait(at(0), "m", &limits).is_some(),
+        "the prefetch gets an early response"
+    );
     let got = partition.acquire(at(0), &"n".into(), loose, (from, &[batch(0, 2)]), &limits);
     assert_eq!(got, [Acquired { first: 2, last: 2, deliveries: 2 }]);
 }
@@ -407,7 +417,7 @@ fn state_stays_bounded_behind_an_unacknowledged_record() {
     partition.acquire(at(0), &member(), options(1), (0, &[batch(0, 0)]), &limits);
     let mut next = 2;
     while let Some(from) = partition.next_available(&limits) {
-        assert!(next < 1_000, "it grows for ever");
+        assert!(next < 1_000, "the in-flight window is unbounded");
         // Each record follows an undeliverable offset, as with transaction markers.
         partition.acquire(at(0), &"n".into(), options(1), (from, &[batch(next, next)]), &limits);
         partition.acknowledge(at(0), "n", &[accept(next)], &limits).unwrap();
@@ -444,14 +454,14 @@ fn a_member_whose_records_fill_the_locks_waits_by_how_long_it_has_had_them() {
         partition.acquire(at(millis), &member, options(records), (from, log(from)), &limits);
         partition.clone()
     };
-    assert_eq!(take(0, 6).max_wait(at(10), "ahead", &limits), None, "there is room for more");
+    assert_eq!(take(0, 6).max_wait(at(10), "ahead", &limits), None, "more records can be acquired");
     // A batch of markers among them takes no lock.
     take(10, 12);
     let full = take(10, 3);
     let max_wait =
         |millis| full.max_wait(at(millis), "ahead", &limits).map(|entry| entry.as_millis());
     assert_eq!([10, 18, 90].map(max_wait), [Some(1), Some(2), Some(20)]);
-    assert_eq!(full.max_wait(at(90), "other", &limits), None, "it has none of them");
+    assert_eq!(full.max_wait(at(90), "other", &limits), None, "the member holds no records");
 }
 
 #[test]
@@ -505,7 +515,10 @@ fn a_delivery_counts_only_once_its_response_is_sent() {
             first
         );
         take_back(&mut partition, &first, &limits);
-        assert!(!partition.deliver(at(0), "m", &first, &limits), "the member has lost them");
+        assert!(
+            !partition.deliver(at(0), "m", &first, &limits),
+            "the member no longer holds the records"
+        );
     }
     assert_eq!(
         partition.acquire(at(0), &member(), options(3), (0, &[batch(0, 2)]), &limits),

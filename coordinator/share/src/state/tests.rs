@@ -78,7 +78,11 @@ fn replay_restores_the_written_state() {
         assert_eq!(replayed(&log).partitions, shard.partitions, "after {round}");
     }
     let all = shard.partitions[&key()].state.clone();
-    assert_eq!((all.start, all.snapshot_epoch), (10, 2), "accepted ones are behind it");
+    assert_eq!(
+        (all.start, all.snapshot_epoch),
+        (10, 2),
+        "the start offset is past the accepted records"
+    );
     let renew = Input::SnapshotAll { token: ReplyToken(1), round: 1 };
     let before = log.len();
     assert_eq!(step(&mut shard, &mut log, renew), Reply::Snapshotted { all: true });
@@ -117,7 +121,10 @@ fn a_duplicate_initialization_loses_no_state() {
     let (mut shard, mut log) = (StateShard::new(3), Vec::new());
     let init = Input::Initialize { token: ReplyToken(1), key: key(), state_epoch: 2, start: 0 };
     state_of(step(&mut shard, &mut log, init.clone())).unwrap();
-    assert!(state_of(step(&mut shard, &mut log, init.clone())).is_ok(), "its answer was lost");
+    assert!(
+        state_of(step(&mut shard, &mut log, init.clone())).is_ok(),
+        "a retry after a lost response succeeds"
+    );
     assert_eq!(log.len(), 1);
     state_of(step(&mut shard, &mut log, read(0))).unwrap();
     state_of(step(&mut shard, &mut log, write(0, 1, &[(2, 2, 2, 1)]))).unwrap();

@@ -97,7 +97,7 @@ proptest! {
             for (member, partitions) in members.iter().zip(&assigned) {
                 for id in partitions {
                     prop_assert!(member.topics.contains(&id.topic), "{assignor:?}");
-                    prop_assert!(all.insert(*id), "{assignor:?} gives {id:?} to two");
+                    prop_assert!(all.insert(*id), "{assignor:?} assigns {id:?} twice");
                 }
             }
             let wanted: i32 = counts

@@ -102,7 +102,7 @@ fn partitions_without_a_leader_are_waited_for_and_deleted_ones_are_not() {
     tracker.retry_deferred();
     tracker.route(by_index);
     assert_eq!(tracker.take_completed(), [(SHARD, action(6, &[3]))]);
-    assert_eq!(tracker.deferred(), 1, "for a leader");
+    assert_eq!(tracker.deferred(), 1, "one marker waits for a leader");
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn a_later_coordinator_takes_over() {
     let later = (3, LeaderEpoch(9));
     tracker.add(later, action(5, &[0]));
     tracker.on_response(nth(2, NODE_A), response(5, 0, MarkerOutcome::Done));
-    assert!(tracker.take_completed().is_empty(), "the answer was to the first order");
+    assert!(tracker.take_completed().is_empty(), "the response belongs to the earlier request");
     tracker.route(by_index);
     assert_eq!(tracker.take_batches(), [(nth(3, NODE_A), vec![(later.1, action(5, &[0]))])]);
 }

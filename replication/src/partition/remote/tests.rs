@@ -62,7 +62,11 @@ fn the_first_of_two_conflicting_updates_wins() {
     let (first, second) = (remote_state(1, 0, 10), remote_state(1, 0, 20));
     let current = RemoteState::apply(None, &first).unwrap();
     assert_eq!(RemoteState::apply(Some(&current), &second), None);
-    assert_eq!(RemoteState::apply(Some(&current), &current), None, "nor does one hold twice");
+    assert_eq!(
+        RemoteState::apply(Some(&current), &current),
+        None,
+        "an update does not apply twice"
+    );
     assert_eq!(
         RemoteState::apply(Some(&current), &remote_state(4, 0, 30)),
         Some(remote_state(4, 0, 30))

@@ -85,7 +85,7 @@ fn a_power_cut_at_any_call_leaves_a_restored_or_restorable_log() {
                 assert_eq!(
                     partition.remote_state(),
                     Some(remote_state()),
-                    "{at}: it was said to be durable"
+                    "{at}: the state was reported as durable"
                 );
             }
             partition.restore_from_remote(remote_state(), &epochs(), now()).unwrap();

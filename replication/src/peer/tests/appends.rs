@@ -138,8 +138,12 @@ async fn sent_ahead(bytes: usize, latency: Duration) -> usize {
 #[tokio::test(start_paused = true)]
 async fn small_appends_go_to_a_near_follower_one_at_a_time() {
     assert_eq!(sent_ahead(100, Duration::ZERO).await, 1);
-    assert_eq!(sent_ahead(100, Duration::from_millis(1)).await, 32, "it is far");
-    assert_eq!(sent_ahead(100_000, Duration::ZERO).await, 32, "they are large");
+    assert_eq!(
+        sent_ahead(100, Duration::from_millis(1)).await,
+        32,
+        "high latency enables pipelining"
+    );
+    assert_eq!(sent_ahead(100_000, Duration::ZERO).await, 32, "large batches enable pipelining");
 }
 
 #[tokio::test(start_paused = true)]

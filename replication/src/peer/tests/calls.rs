@@ -104,12 +104,15 @@ async fn leaderships_spread_and_end() {
     let leader = |node: usize, n| {
         nodes[node].peers.leaderships().leader(&group_id(n)).map(|claim| claim.leader.get())
     };
-    wait_until("the last of many is told", || (1..3).all(|node| leader(node, 4_999) == Some(1)))
-        .await;
+    wait_until("the last leadership is announced", || {
+        (1..3).all(|node| leader(node, 4_999) == Some(1))
+    })
+    .await;
     assert!((0..5_000).all(|n| leader(1, n) == Some(1) && leader(2, n) == Some(1)));
     // A node withdraws its claim on a removed group.
     nodes[0].groups.remove(&group_id(17));
-    wait_until("the resignation is told", || (1..3).all(|node| leader(node, 17).is_none())).await;
+    wait_until("the resignation is announced", || (1..3).all(|node| leader(node, 17).is_none()))
+        .await;
     lead(1, 17, 4);
     wait_until("the successor is known", || (0..3).all(|node| leader(node, 17) == Some(2))).await;
 }

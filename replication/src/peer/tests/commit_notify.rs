@@ -101,5 +101,9 @@ async fn the_input_is_not_polled_while_only_a_response_is_pending() {
     assert!(waiting.await.is_err());
     followers[0].responding.send_replace(true);
     responses.next().await.unwrap().unwrap().unwrap();
-    assert_eq!(*followers[0].appended.lock(), [1], "the news were not taken before the answer");
+    assert_eq!(
+        *followers[0].appended.lock(),
+        [1],
+        "the commit notification waits for the response"
+    );
 }

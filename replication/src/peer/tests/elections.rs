@@ -66,7 +66,7 @@ async fn the_next_preferred_replica_campaigns_when_the_leader_is_silent() {
     let began = tokio::time::Instant::now();
     net.set_both(2, 1, LinkCondition::Blackholed);
     net.set_both(2, 3, LinkCondition::Blackholed);
-    wait_until("the next stands", || campaign_counts(&groups)[2] > 0).await;
+    wait_until("the next replica campaigns", || campaign_counts(&groups)[2] > 0).await;
     let took = began.elapsed();
     assert!(took < Duration::from_millis(1_300), "{took:?}");
     assert_eq!(campaign_counts(&groups)[0], 0);
@@ -74,7 +74,7 @@ async fn the_next_preferred_replica_campaigns_when_the_leader_is_silent() {
     groups[2].set_leader(3, 2);
     nodes[2].groups.request_scan();
     let known = || nodes[0].peers.leaderships().leader(&group_id(0)).map(|claim| claim.leader);
-    wait_until("it is known", || known() == Some(NodeId(3))).await;
+    wait_until("the leader is known", || known() == Some(NodeId(3))).await;
     // The other group has its leader still.
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(campaign_counts(&others)[2], 0);

@@ -49,7 +49,7 @@ async fn a_cut_fails_pending_calls_and_the_link_recovers() {
 
     net.set_both(1, 2, LinkCondition::Healthy);
     wait_connected(&nodes).await;
-    wait_until("groups are told", || group.peer_ups.load(Ordering::Relaxed) == 1).await;
+    wait_until("the group is notified", || group.peer_ups.load(Ordering::Relaxed) == 1).await;
 }
 
 /// The kernel reports no error, so only missing heartbeats reveal the failure.
@@ -64,7 +64,7 @@ async fn a_half_open_connection_is_noticed_within_seconds() {
     wait_until("both suspect", || suspected(&nodes[0], 2) && suspected(&nodes[1], 1)).await;
     let took = began.elapsed();
     assert!((900..1_300).contains(&took.as_millis()), "{took:?}");
-    wait_until("it is given up", || !nodes[0].peers.is_connected(NodeId(2))).await;
+    wait_until("the link is closed", || !nodes[0].peers.is_connected(NodeId(2))).await;
     assert!(began.elapsed() < Duration::from_secs(6));
     net.set_both(1, 2, LinkCondition::Healthy);
     wait_connected(&nodes).await;

@@ -314,14 +314,14 @@ pub(super) async fn wait_until(what: &str, done: impl Fn() -> bool) {
     };
     tokio::time::timeout(Duration::from_secs(20), waiting)
         .await
-        .unwrap_or_else(|_| panic!("in 20 seconds it did not come to this: {what}"));
+        .unwrap_or_else(|_| panic!("timed out after 20 s waiting until {what}"));
 }
 
 /// Waits until all see all others alive and are connected to them.
 pub(super) async fn wait_connected(nodes: &[Node]) {
     for (a, b) in nodes.iter().flat_map(|a| nodes.iter().map(move |b| (a, b))) {
         let (a, b) = (&a.peers, b.peers.me());
-        wait_until("all have met", || {
+        wait_until("all nodes are connected", || {
             a.liveness(b) == Liveness::Alive && (a.me() == b || a.is_connected(b))
         })
         .await;

@@ -41,12 +41,12 @@ async fn a_wrong_address_is_distinguished_from_a_dead_node() {
     let third = start_in(&net, node_spec(3));
     net.listen(&address(2), &third.peers);
     set_addresses(&ours, &[2]);
-    wait_until("it is noticed", || !rejections(&ours).is_empty()).await;
+    wait_until("the wrong node is rejected", || !rejections(&ours).is_empty()).await;
     let expected = HandshakeRejection::Node { expected: NodeId(2), actual: NodeId(3) };
     assert_eq!(rejections(&ours), [expected]);
     // Correcting the address clears the problem.
     let second = start_in(&net, node_spec(2));
-    wait_until("it is settled", || ours.peers.problems().is_empty()).await;
+    wait_until("the problem is cleared", || ours.peers.problems().is_empty()).await;
     drop(second);
 }
 
@@ -59,7 +59,8 @@ async fn a_duplicate_node_id_is_rejected() {
     net.listen(&address(2), &nodes[1].peers);
     set_addresses(&duplicate, &[1, 3]);
     let expected = HandshakeRejection::DuplicateNode { node: NodeId(2) };
-    wait_until("it is refused", || rejections(&duplicate).contains(&expected)).await;
+    wait_until("the duplicate node is rejected", || rejections(&duplicate).contains(&expected))
+        .await;
     assert!(rejections(&nodes[0]).contains(&expected));
     assert!(nodes[0].peers.is_connected(NodeId(2)));
     assert!(expected.to_string().contains("node.id=2"), "{expected}");
@@ -79,11 +80,11 @@ async fn a_restarted_broker_is_accepted() {
     group.set_leader(2, 1);
     nodes[1].groups.insert(group_id(0), Arc::new(group));
     let table = nodes[0].peers.leaderships();
-    wait_until("it is told", || table.leader(&group_id(0)).is_some()).await;
+    wait_until("the leader is announced", || table.leader(&group_id(0)).is_some()).await;
     nodes[1].peers.stop().await;
     let restarted = start_in(&net, NodeSpec { incarnation: 2, ..node_spec(2) });
     set_addresses(&restarted, &[1, 2, 3]);
-    wait_until("it is met again", || {
+    wait_until("the restarted node is connected", || {
         nodes[0].peers.is_connected(NodeId(2)) && restarted.peers.is_connected(NodeId(1))
     })
     .await;
@@ -101,7 +102,10 @@ async fn a_broker_is_accepted_after_a_power_loss() {
     for other in [1, 3] {
         net.set_both(2, other, LinkCondition::Dead);
     }
-    wait_until("it is frozen", || nodes[0].peers.liveness(NodeId(2)) != Liveness::Alive).await;
+    wait_until("node 2 is no longer considered alive", || {
+        nodes[0].peers.liveness(NodeId(2)) != Liveness::Alive
+    })
+    .await;
     nodes[1].peers.stop().await;
     for other in [1, 3] {
         net.set_both(2, other, LinkCondition::Healthy);
@@ -109,12 +113,14 @@ async fn a_broker_is_accepted_after_a_power_loss() {
     let restarted = start_in(&net, NodeSpec { incarnation: 2, ..node_spec(2) });
     // The others connect to the new process first. It responds while its predecessor is silent.
     for other in [&nodes[0], &nodes[2]] {
-        wait_until("others reach it", || other.peers.is_connected(NodeId(2))).await;
+        wait_until("the others connect to node 2", || other.peers.is_connected(NodeId(2))).await;
     }
     set_addresses(&restarted, &[1, 2, 3]);
     let others = [NodeId(1), NodeId(3)];
-    wait_until("it is let in", || others.iter().all(|node| restarted.peers.is_connected(*node)))
-        .await;
+    wait_until("the restarted node is accepted", || {
+        others.iter().all(|node| restarted.peers.is_connected(*node))
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -131,11 +137,14 @@ async fn a_clock_an_hour_off_is_reported_until_it_is_right() {
     let text = nodes[0].peers.problems()[0].to_string();
     assert!(text.starts_with("the clock of node 2 is 3600 s ahead"), "{text}");
     assert!(text.contains("NTP"), "{text}");
-    wait_until("it notices itself", || nodes[1].peers.problems().len() == 2).await;
+    wait_until("node 2 detects the skew too", || nodes[1].peers.problems().len() == 2).await;
     let text = nodes[1].peers.problems()[0].to_string();
     assert!(text.starts_with("the clock of node 1 is 3600 s behind"), "{text}");
     nodes[1].clock_skew.store(0, Ordering::Relaxed);
-    wait_until("it is over", || nodes.iter().all(|node| node.peers.problems().is_empty())).await;
+    wait_until("the problem is cleared", || {
+        nodes.iter().all(|node| node.peers.problems().is_empty())
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -143,11 +152,11 @@ async fn an_unreachable_address_is_reported() {
     let net: Arc<Net> = Arc::default();
     let ours = start_in(&net, node_spec(1));
     set_addresses(&ours, &[2]);
-    wait_until("it is reported", || !ours.peers.problems().is_empty()).await;
+    wait_until("the problem is reported", || !ours.peers.problems().is_empty()).await;
     let text = ours.peers.problems()[0].to_string();
     assert!(text.starts_with("node 2 cannot be reached at node2:9093: "), "{text}");
     let second = start_in(&net, node_spec(2));
-    wait_until("it is over", || ours.peers.problems().is_empty()).await;
+    wait_until("the problem is cleared", || ours.peers.problems().is_empty()).await;
     drop(second);
 }
 

@@ -51,7 +51,7 @@ async fn replicate_records(
     }
     assert_eq!(delays.len() as u64, RECORDS);
     let bytes = followers[0].bytes.load(std::sync::atomic::Ordering::Relaxed);
-    assert_eq!(bytes as u64, RECORDS * u64::from(BATCH_BYTES), "each came once");
+    assert_eq!(bytes as u64, RECORDS * u64::from(BATCH_BYTES), "each batch was received once");
     let appends = followers[0].appended.lock().iter().filter(|first| **first > 0).count();
     (appends, delays)
 }

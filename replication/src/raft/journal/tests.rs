@@ -190,7 +190,7 @@ fn a_failed_sync_ends_the_journal() {
     flusher.flush_pending();
     assert!(matches!(journal.durable_now(position), Some(Err(_))));
     assert!(journal.write(&[record(1)]).is_err(), "nothing is written after it");
-    assert!(journal.dir_handle.health.is_offline(), "nothing else of the directory is relied on");
+    assert!(journal.dir_handle.health.is_offline(), "the log directory goes offline");
 }
 
 #[test]
@@ -239,7 +239,7 @@ fn cached_data_of_a_failed_sync_is_not_trusted() {
     let believed = open(&fs).unwrap().0.groups();
     fs.crash();
     let found = open(&fs).unwrap().0.groups();
-    assert_eq!(found, believed, "a start relied on what the disk never got");
+    assert_eq!(found, believed, "startup used records that were not durable");
 }
 
 #[test]
@@ -254,7 +254,7 @@ fn a_full_disk_postpones_the_rewrite() {
         let position = journal.write(&[record(step)]).unwrap();
         flusher.flush_pending();
         assert!(matches!(journal.durable_now(position), Some(Ok(()))), "step {step}");
-        assert!(!fs.exists(&fresh).unwrap(), "it takes room that there is not");
+        assert!(!fs.exists(&fresh).unwrap(), "the temporary file remains on a full disk");
     }
     assert!(len() > 2 * REWRITE_BYTES);
     fs.clear_faults();
@@ -263,7 +263,7 @@ fn a_full_disk_postpones_the_rewrite() {
         journal.write(&[record(step)]).unwrap();
         flusher.flush_pending();
     }
-    assert!(len() < before, "it is made up for when there is room");
+    assert!(len() < before, "the journal is rewritten once there is space");
     fs.crash();
     let (journal, _) = open(&fs).unwrap();
     let found: Vec<_> = (0..GROUPS).map(|p| journal.group(group(p))).collect();

@@ -88,11 +88,15 @@ impl Unreplicated {
 
 /// Asserts that all records are present and that the replica may campaign.
 fn check(log: &GroupLog, at: &str) {
-    assert!(log.may_vote(), "{at}: it distrusts itself");
+    assert!(log.may_vote(), "{at}: the replica may not vote");
     let last = log.with_map(|map| map.last()).unwrap();
     let expected = Point { index: RECORDS as u64, term: EPOCH.get() as u64, end: Offset(RECORDS) };
     assert_eq!(last, expected, "{at}");
-    assert_eq!(log.partition.high_watermark(), Offset(RECORDS), "{at}: what was committed is");
+    assert_eq!(
+        log.partition.high_watermark(),
+        Offset(RECORDS),
+        "{at}: committed records stay committed"
+    );
     assert_eq!(log.vote().unwrap().leader_id.term, expected.term, "{at}");
 }
 

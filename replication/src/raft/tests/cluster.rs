@@ -199,12 +199,12 @@ impl Cluster {
     }
 
     pub(super) fn unreplicated(&self, _: usize) -> &Arc<Partition> {
-        &self.unreplicated.as_ref().expect("it runs alone").partition
+        &self.unreplicated.as_ref().expect("an unreplicated partition").partition
     }
 
     /// Converts the unreplicated partition into a group.
     pub(super) async fn adopt(&mut self, node: usize) {
-        let parts = self.unreplicated.take().expect("it runs alone");
+        let parts = self.unreplicated.take().expect("an unreplicated partition");
         Group::adopt(&parts).await.unwrap();
         let id = self.nodes[node].id;
         let partition = Arc::clone(&parts.partition);

@@ -129,7 +129,7 @@ pub(super) async fn with_flushes<T>(
     };
     tokio::select! {
         done = action => done,
-        () = flushing => unreachable!("it flushes for ever"),
+        () = flushing => unreachable!("the flush loop never ends"),
     }
 }
 
@@ -171,7 +171,7 @@ async fn append(fs: &SimFileSystem) -> u64 {
         let appended = tokio::select! {
             biased;
             appended = appending => appended,
-            () = flushing => unreachable!("it flushes for ever"),
+            () = flushing => unreachable!("the flush loop never ends"),
         };
         if appended.is_err() {
             break;
@@ -217,7 +217,7 @@ fn crash_everywhere() -> Result<(), String> {
                     return Err(format!("{at}: only {} are left", found.len()));
                 }
                 if log.journal.group(GROUP).is_some_and(|records| records.lost_term.is_some()) {
-                    return Err(format!("{at}: distrust without damage"));
+                    return Err(format!("{at}: an undamaged log is marked as having lost entries"));
                 }
             }
         }
@@ -246,7 +246,7 @@ fn a_recordless_entry_that_is_not_waited_for_is_found() {
     Defect::activate(Some(Defect::RecordlessNotSynced));
     let found = crash_everywhere();
     Defect::activate(None);
-    assert!(found.is_err(), "the crash tests do not see it");
+    assert!(found.is_err(), "the crash tests miss the planted bug");
 }
 
 #[test]
@@ -254,7 +254,7 @@ fn a_vote_that_overtakes_entries_is_found() {
     Defect::activate(Some(Defect::VoteOvertakes));
     let found = crash_everywhere();
     Defect::activate(None);
-    assert!(found.is_err(), "the crash tests do not see it");
+    assert!(found.is_err(), "the crash tests miss the planted bug");
 }
 
 #[test]
@@ -262,7 +262,7 @@ fn an_acknowledgement_before_the_sync_is_found() {
     Defect::activate(Some(Defect::AckBeforeSync));
     let found = crash_everywhere();
     Defect::activate(None);
-    assert!(found.is_err(), "the crash tests do not see it");
+    assert!(found.is_err(), "the crash tests miss the planted bug");
 }
 
 #[test]
@@ -288,7 +288,7 @@ fn corruption_below_a_truncation_is_not_taken_for_a_torn_tail() {
         let last = logs.rfind(|file| file.name.ends_with(".log") && file.len > 0).unwrap();
         fs.flip_bit(&dir.join(last.name), (last.len - 2) * 8).unwrap();
         let (log, _) = open(&fs).await.unwrap();
-        assert!(!log.may_vote(), "it passed for an end that was never promised");
+        assert!(!log.may_vote(), "corruption was mistaken for a torn tail");
     });
 }
 
@@ -305,14 +305,14 @@ fn a_truncation_and_a_purge_are_durable_when_they_return() {
             drop(log);
             let (log, flusher) = open(&fs).await.unwrap();
             let next = log.with_map(|map| map.next_index());
-            assert_eq!(next, STEPS - 2, "seed {seed}: what was cut came back");
+            assert_eq!(next, STEPS - 2, "seed {seed}: truncated entries reappeared");
             let upto = log.with_map(|map| map.log_id(4)).unwrap();
             with_flushes(&flusher, log.purge(&upto)).await.unwrap();
             fs.crash();
             drop(log);
             let (log, _) = open(&fs).await.unwrap();
             let purged = log.with_map(|map| map.purged()).map(|point| point.index);
-            assert_eq!(purged, Some(4), "seed {seed}: what was purged came back");
+            assert_eq!(purged, Some(4), "seed {seed}: purged entries reappeared");
         }
     });
 }
@@ -351,7 +351,7 @@ fn a_crash_during_truncation_is_not_taken_for_data_loss() {
                 let journal = open_partition(&fs, Durability::Fsync, ReplicationMode::Raft);
                 let synced = journal.unwrap().1.group(GROUP).unwrap().synced;
                 let (log, _) = open(&fs).await.unwrap_or_else(|error| panic!("{at}: {error}"));
-                assert!(log.may_vote(), "{at}: it takes what was cut for lost");
+                assert!(log.may_vote(), "{at}: a truncation was mistaken for data loss");
                 let (next, end) = log.with_map(|map| (map.next_index(), map.end()));
                 assert!((STEPS - 3..=STEPS).contains(&next), "{at}: {next} entries are left");
                 between += u32::from(synced > end);
@@ -359,6 +359,6 @@ fn a_crash_during_truncation_is_not_taken_for_data_loss() {
                 assert!(known.synced <= end && known.lost_term.is_none(), "{at}: {known:?}");
             }
         }
-        assert!(between > 0, "no crash came between the cut and the journal's word of it");
+        assert!(between > 0, "no crash fell between the truncation and its journal record");
     });
 }

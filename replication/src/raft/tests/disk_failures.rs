@@ -100,7 +100,7 @@ fn a_full_disk_during_truncation_takes_nothing_offline() {
         let disk = &cluster.nodes[0].fs;
         disk.fail_always(OpMatcher::op(Op::Write), DiskError::NoSpace);
         assert!(partition.truncate(Offset(1), cluster.now()).is_err());
-        assert!(!partition.is_offline(), "there may be room again");
+        assert!(!partition.is_offline(), "a full disk does not take the partition offline");
         disk.clear_faults();
         partition.truncate(Offset(1), cluster.now()).unwrap();
         assert_eq!(partition.log_end(), Offset(1));
@@ -154,7 +154,7 @@ fn a_leader_stops_when_clients_refetch_a_damaged_batch() {
             min_one: MinOneBatch::Yes,
         };
         let read = || cluster.partition(leader).read_for_client(plan);
-        assert!(read().is_ok() && read().is_ok(), "it is sound");
+        assert!(read().is_ok() && read().is_ok(), "the log is intact");
         let log = Path::new("/data/topic-0/00000000000000000000.log");
         cluster.nodes[leader].fs.flip_bit(log, 70 * 8).unwrap();
         assert!(matches!(read(), Err(PartitionError::NotLeader(_))));
@@ -191,7 +191,7 @@ async fn recover_lost_directory(seed: u64, retained: Option<u64>) {
     cluster.start(lost).await.unwrap();
     let target = cluster.group(leader).last_entry_as_leader().unwrap();
     cluster.group(lost).regain_vote(target).unwrap();
-    assert!(!cluster.group(lost).may_vote(), "it forgot what it acknowledged");
+    assert!(!cluster.group(lost).may_vote(), "the replica lost acknowledged entries");
     cluster.produce(leader, "more").await;
     cluster.converge().await;
     assert_eq!(cluster.group(lost).last_entry_as_leader(), None);
@@ -201,7 +201,7 @@ async fn recover_lost_directory(seed: u64, retained: Option<u64>) {
     cluster.stop(lost).await;
     cluster.crash(leader);
     cluster.start(lost).await.unwrap();
-    assert!(cluster.group(lost).may_vote(), "it has everything again, in the same term");
+    assert!(cluster.group(lost).may_vote(), "the replica caught up in the same term");
     assert_ne!(cluster.leader().await, leader);
 }
 
@@ -274,11 +274,15 @@ fn a_replica_that_was_removed_comes_back_to_the_same_directory() {
         assert!(left > Offset::ZERO);
         cluster.produce(leader, "meanwhile").await;
         cluster.start(removed).await.unwrap();
-        assert_eq!(cluster.partition(removed).log_end(), Offset::ZERO, "the log of another time");
-        assert!(!cluster.group(removed).may_vote(), "it forgot what it acknowledged");
+        assert_eq!(
+            cluster.partition(removed).log_end(),
+            Offset::ZERO,
+            "the stale log is discarded"
+        );
+        assert!(!cluster.group(removed).may_vote(), "the replica lost acknowledged entries");
         group.add_learner(cluster.nodes[removed].id).await.unwrap();
         cluster.converge().await;
-        assert!(cluster.group(removed).may_vote(), "it has it all again, in the same term");
+        assert!(cluster.group(removed).may_vote(), "the replica caught up in the same term");
         let all: BTreeSet<_> = cluster.nodes.iter().map(|node| node.id).collect();
         group.change_voters(all).await.unwrap();
         cluster.produce(leader, "more").await;

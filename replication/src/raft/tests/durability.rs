@@ -67,7 +67,7 @@ fn records_do_not_wait_for_space_for_the_epoch_file() {
         fs.fail_always(OpMatcher::op(Op::Write).on("leader-epoch"), DiskError::NoSpace);
         assert!(becomes_durable(&flusher, &mut append(&log, &flusher, entry(1)).await));
         let saved = || log.partition.inspect(|log, _| log.recovery_point()).unwrap();
-        assert_eq!(saved(), Offset(0), "a start finds them in the batches");
+        assert_eq!(saved(), Offset(0), "startup recovers them from the batches");
         fs.clear_faults();
         for _ in 0..3 {
             log.partition.flush_if_due(now().mono);
@@ -186,7 +186,7 @@ fn deleted_records_stay_deleted_without_an_anchor() {
         fs.kill_process();
         drop((log, flusher));
         let (log, _) = open_as(&fs, Durability::Fsync).await.unwrap();
-        assert_eq!(log.applied.lock().last, None, "all of it is applied again");
+        assert_eq!(log.applied.lock().last, None, "all entries are applied again");
         assert_eq!(log_start_of(&log), Offset(3));
     });
 }
@@ -226,7 +226,7 @@ fn the_last_leadership_announcement_is_the_newest() {
         assert_eq!(
             last.lock().map(|leadership| leadership.leader),
             Some(None),
-            "an older word came last"
+            "a stale leadership notification arrived last"
         );
         assert_eq!(log.partition.leader(), None);
     });
@@ -254,7 +254,7 @@ fn a_sync_that_runs_out_of_space_takes_nothing_offline() {
         let second = submit();
         flush_all(&flusher);
         assert!(matches!(second.outcome(), Outcome::Appended(_)), "{file}");
-        assert!(matches!(submit().outcome(), Outcome::Rejected(_)), "{file}: there is no room");
+        assert!(matches!(submit().outcome(), Outcome::Rejected(_)), "{file}: the disk is full");
         assert_eq!((partition.is_offline(), partition.high_watermark()), (false, Offset(1)));
         partition.reopen_if_full(now()).unwrap_err();
         assert!(matches!(second.outcome(), Outcome::Appended(_)), "{file}: still none");
@@ -264,7 +264,7 @@ fn a_sync_that_runs_out_of_space_takes_nothing_offline() {
         assert_eq!(matches!(second.outcome(), Outcome::Unknown(_)), !kept, "{file}");
         let last = submit();
         flush_all(&flusher);
-        assert!(matches!(last.outcome(), Outcome::Committed(_)), "{file}: it goes on");
+        assert!(matches!(last.outcome(), Outcome::Committed(_)), "{file}: appends resume");
     }
 }
 
@@ -279,7 +279,7 @@ fn a_replica_resumes_once_its_disk_has_space_again() {
         fs.fail_always(OpMatcher::op(Op::SyncData).on(".log"), DiskError::NoSpace);
         let mut durable = append(&log, &flusher, entry(2)).await;
         assert!(!becomes_durable(&flusher, &mut durable));
-        assert!(log.failure().is_some(), "Raft counts on what it gave to the log");
+        assert!(log.failure().is_some(), "losing an entry that Raft appended stops the log");
         assert!(!log.partition.is_offline());
         fs.clear_faults();
         // As the driver does with a stopped instance.

@@ -45,7 +45,9 @@ async fn run(seed: u64) -> Result<String, String> {
     for producer in producers {
         producer.await.map_err(|error| error.to_string())?;
     }
-    let Ok(cluster) = Rc::try_unwrap(cluster) else { return Err("a producer goes on".to_owned()) };
+    let Ok(cluster) = Rc::try_unwrap(cluster) else {
+        return Err("a producer is still running".to_owned());
+    };
     let history = history.take();
     check(&cluster.into_inner(), &history).await
 }
@@ -262,7 +264,7 @@ fn run_seed(seed: u64) -> Result<String, String> {
         let limit = Duration::from_secs(600);
         match tokio::time::timeout(limit, run(seed)).await {
             Ok(result) => result,
-            Err(_) => Err("nothing happens any more".to_owned()),
+            Err(_) => Err("the simulation timed out".to_owned()),
         }
     });
     simulate(run)

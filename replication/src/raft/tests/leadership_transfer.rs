@@ -38,7 +38,10 @@ fn leadership_is_transferred_without_a_gap() {
         assert_eq!(next, to);
         assert_eq!(cluster.produce(next, "two").await, Offset(1));
         let took = before.elapsed();
-        assert!(took < Duration::from_millis(100), "{took:?}: no lease is waited for");
+        assert!(
+            took < Duration::from_millis(100),
+            "{took:?}: a transfer does not wait for the lease"
+        );
     });
 }
 
@@ -51,7 +54,11 @@ fn a_transfer_to_a_lagging_replica_is_rejected() {
         let rejected = cluster.group(leader).transfer_leadership(cluster.nodes[to].id).await;
         assert!(matches!(rejected, Err(GroupError::Rejected(..))), "{rejected:?}");
         assert_eq!(cluster.leader().await, leader);
-        assert_eq!(cluster.produce(leader, "three").await, Offset(2), "it takes batches still");
+        assert_eq!(
+            cluster.produce(leader, "three").await,
+            Offset(2),
+            "the leader still accepts batches"
+        );
     });
 }
 
@@ -84,7 +91,10 @@ fn a_leader_stops_after_a_failed_transfer_and_may_lead_again() {
         let rejected = cluster.group(leader).transfer_leadership(cluster.nodes[to].id).await;
         assert!(matches!(rejected, Err(GroupError::Rejected(..))), "{rejected:?}");
         tokio::time::sleep(Duration::from_secs(5)).await;
-        assert!(cluster.group(leader).failure().is_some(), "it could take nothing for ever");
+        assert!(
+            cluster.group(leader).failure().is_some(),
+            "a leader that cannot accept writes must stop"
+        );
         assert_eq!(cluster.group(leader).leadership().leader, None);
         // As the driver does with a stopped instance.
         cluster.stop(leader).await;
@@ -136,13 +146,19 @@ fn isr_members_stay_in_sync_under_a_new_leader_until_they_lag() {
         let group = cluster.group(target);
         let before = [1, 2, 3].map(NodeId);
         assert_eq!(group.isr(Duration::MAX, &before), before);
-        assert!(!group.isr(Duration::MAX, &[]).contains(&slow.node), "it has answered nothing yet");
+        assert!(
+            !group.isr(Duration::MAX, &[]).contains(&slow.node),
+            "the follower has not responded yet"
+        );
         assert_eq!(group.isr(Duration::MAX, &before), before, "the next check allows the same lag");
         let gone = [1, 2, 3, 9].map(NodeId);
         assert_eq!(group.isr(Duration::MAX, &gone), before, "9 has no replica any more");
         let (out, led) = ([cluster.nodes[leader].id.node], cluster.nodes[target].id.node);
-        assert!(!group.isr(Duration::MAX, &out).contains(&slow.node), "it was out of sync");
-        assert!(group.isr(Duration::MAX, &[]).contains(&led), "the leader is");
+        assert!(
+            !group.isr(Duration::MAX, &out).contains(&slow.node),
+            "the follower was out of sync"
+        );
+        assert!(group.isr(Duration::MAX, &[]).contains(&led), "the leader is always in sync");
         for second in 0..31 {
             cluster.produce(target, &format!("v{second}")).await;
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -165,10 +181,13 @@ fn a_restarted_replica_honours_the_leaders_lease() {
         let last = group.log.with_map(|map| map.last().map(|point| point.log_id()));
         let request = |node: usize| VoteRequest::new(Vote::new(term, cluster.nodes[node].id), last);
         let grants = async |node| group.pre_vote(request(node)).await.unwrap().vote_granted;
-        assert!(!grants(candidate).await, "the leader counts on it");
-        assert!(!group.may_campaign(), "nor does it stand itself");
+        assert!(!grants(candidate).await, "no vote is granted during the leader's lease");
+        assert!(!group.may_campaign(), "no campaign during the leader's lease");
         // openraft may have had leader contact since the restart, and then grants no vote for a while.
-        assert!(group.vote_rejection(&request(leader)).is_none(), "who led may lead again");
+        assert!(
+            group.vote_rejection(&request(leader)).is_none(),
+            "the previous leader may get a vote"
+        );
         tokio::time::sleep(Duration::from_millis(600)).await;
         assert!(grants(candidate).await && group.may_campaign());
     });

@@ -62,7 +62,7 @@ fn a_replica_that_never_responded_is_not_caught_up_with_an_empty_log() {
         let caught_up =
             || group.followers().first().is_some_and(|follower| follower.caught_up.is_some());
         for _ in 0..5 {
-            assert!(!caught_up(), "it does not even run, and would come to vote");
+            assert!(!caught_up(), "a stopped learner must not count as caught up");
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
         cluster.start(1).await.unwrap();
@@ -79,10 +79,10 @@ fn a_removed_leader_adds_no_members() {
         let leader = cluster.leader().await;
         let (group, local) = (cluster.group(leader).clone(), cluster.group(leader).replica());
         group.remove_voters(BTreeSet::from([local]), RemovedVoters::Remove).await.unwrap();
-        assert!(group.leadership().leader == Some(local), "it leads on for a moment");
+        assert!(group.leadership().leader == Some(local), "the leader has not stepped down yet");
         let rejected = group.add_learner(local).await.unwrap_err();
         assert!(matches!(rejected, GroupError::NotLeader(_)), "{rejected}");
-        assert!(group.failure().is_none(), "its instance goes on");
+        assert!(group.failure().is_none(), "the Raft instance keeps running");
         while cluster.leader().await == leader {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
@@ -111,14 +111,17 @@ fn no_change_starts_with_unresponsive_voters() {
         // If the change started, it would wait forever.
         let change = group.change_voters(BTreeSet::from([local, gone]));
         let rejected = tokio::time::timeout(Duration::from_secs(10), change).await;
-        assert!(absent(rejected.expect("it is refused soon")));
+        assert!(absent(rejected.expect("the change is rejected before the timeout")));
         assert!(absent(
             group.remove_voters(BTreeSet::from([left]), RemovedVoters::KeepAsLearners).await
         ));
         assert!(!group.is_joint());
         cluster.produce(leader, "still").await;
         group.remove_voters(BTreeSet::from([gone]), RemovedVoters::KeepAsLearners).await.unwrap();
-        assert!(absent(group.add_voters(BTreeSet::from([gone])).await), "it would be of no help");
+        assert!(
+            absent(group.add_voters(BTreeSet::from([gone])).await),
+            "an absent replica cannot become a voter"
+        );
         cluster.produce(leader, "and still").await;
         cluster.start(dead).await.unwrap();
         while group.add_voters(BTreeSet::from([gone])).await.is_err() {

@@ -54,7 +54,7 @@ async fn wait_for_state(cluster: &Cluster, expected: &RemoteState) {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     let found: Vec<_> = up().map(|node| cluster.partition(node).remote_state()).collect();
-    panic!("they do not agree on {expected:?}: {found:?}");
+    panic!("the replicas do not agree on {expected:?}: {found:?}");
 }
 
 /// Applies retention until all eligible local segments are deleted.
@@ -84,7 +84,7 @@ fn replicas_delete_uploaded_segments_and_keep_the_remote_state() {
                 .recordless
                 .values()
                 .filter(|entry| matches!(entry.kind, RecordlessKind::Remote(_)));
-            assert!(marks.count() <= 1, "marks that were followed take room on {node}");
+            assert!(marks.count() <= 1, "superseded remote states remain on {node}");
         }
         retain(&cluster).await;
         let check = |cluster: &Cluster, node: usize| {
@@ -98,7 +98,7 @@ fn replicas_delete_uploaded_segments_and_keep_the_remote_state() {
             let elsewhere = matches!(read, Err(PartitionError::Read(ReadError::Remote { .. })));
             assert!(elsewhere, "{read:?}");
             let first = partition.inspect(|log, _| log.epochs().entries()[0].start).unwrap();
-            assert_eq!(first, Offset(0), "the epochs of what is copied are known on {node}");
+            assert_eq!(first, Offset(0), "{node} keeps the epochs of uploaded records");
         };
         (0..3).for_each(|node| check(&cluster, node));
         (0..3).for_each(|node| cluster.crash(node));
@@ -152,7 +152,10 @@ fn a_new_replica_gets_the_remote_state_and_the_local_records() {
         cluster.start(3).await.unwrap();
         cluster.group(leader).add_learner(replica(4)).await.unwrap();
         cluster.converge().await;
-        assert!(cluster.net.with(|links| links.snapshots) > 0, "by a snapshot");
+        assert!(
+            cluster.net.with(|links| links.snapshots) > 0,
+            "the replica caught up from a snapshot"
+        );
         let check = |cluster: &Cluster| {
             let marks = cluster.partition(3).watermarks();
             assert_eq!((marks.log_start, marks.local_start), (Offset(0), start));
@@ -216,7 +219,7 @@ fn records_that_cannot_be_uploaded_expire_on_all_replicas() {
             let marks = cluster.partition(node).watermarks();
             assert_eq!((marks.log_start, marks.local_start), (start, start), "on {node}");
             let first = cluster.partition(node).inspect(|log, _| log.segments().next().unwrap().0);
-            assert!(first.unwrap() > start.plus(-20), "its segments are gone on {node}");
+            assert!(first.unwrap() > start.plus(-20), "the old segments are deleted on {node}");
         }
     });
 }

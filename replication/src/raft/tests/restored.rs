@@ -41,7 +41,7 @@ fn new_replicas_start_after_the_uploaded_records_with_the_remote_state() {
             let marks = partition.watermarks();
             assert_eq!((marks.log_start, marks.local_start), (Offset(10), Offset(1_000)));
             let first = partition.inspect(|log, _| log.epochs().entries()[0]).unwrap();
-            assert_eq!(first, epochs[0], "node {node}: of records that only the store has");
+            assert_eq!(first, epochs[0], "node {node} has the epochs of remote-only records");
             assert!(partition.leader_epoch() > LeaderEpoch(0), "node {node}");
         }
         cluster.crash(0);

@@ -76,7 +76,11 @@ fn a_new_leader_reports_its_log_end_until_it_knows_the_commit_point() {
             if let Some(node) = (0..3).find(elected) {
                 break cluster.partition(node);
             }
-            assert_eq!(cluster.leader_now(), None, "it was never unsure");
+            assert_eq!(
+                cluster.leader_now(),
+                None,
+                "the leader was ready immediately after its election"
+            );
             tokio::time::sleep(Duration::from_micros(100)).await;
         };
         let marks = new_leader.watermarks();
@@ -144,7 +148,10 @@ fn a_new_replica_starts_at_the_leaders_log_start() {
         cluster.start(3).await.unwrap();
         group.add_learner(replica(4)).await.unwrap();
         cluster.converge().await;
-        assert!(cluster.net.with(|links| links.snapshots) > 0, "by a snapshot");
+        assert!(
+            cluster.net.with(|links| links.snapshots) > 0,
+            "the replica caught up from a snapshot"
+        );
         assert_eq!(cluster.partition(3).watermarks().log_start, start);
         // It is a replica like any other: it holds the same bytes, and restarts with them.
         assert_eq!(cluster.committed_bytes(3), cluster.committed_bytes(leader));
@@ -174,7 +181,7 @@ fn a_restarted_leader_does_not_resume_its_term() {
     Defect::activate(Some(Defect::LeaderRestore));
     let with_it = simulate(leads_after_a_restart());
     Defect::activate(None);
-    assert!(with_it, "the setting is what does it");
+    assert!(with_it, "the planted bug restores the leadership");
 }
 
 /// Whether a voter that crashed after voting grants a second vote in the same term.
@@ -210,7 +217,7 @@ fn a_vote_survives_a_crash() {
         Defect::activate(None);
         twice
     });
-    assert!(found, "a vote that is not synced is not seen");
+    assert!(found, "the test misses an unsynced vote");
 }
 
 #[test]
@@ -289,7 +296,7 @@ fn a_replica_that_lost_acked_entries_votes_only_after_recovering_them() {
     Defect::activate(Some(Defect::CutDamage));
     let (led, values) = simulate(corrupt_replica_with_a_stale_majority());
     Defect::activate(None);
-    assert!(led && values < 62, "without it {values} of 62 are left");
+    assert!(led && values < 62, "with the planted bug, {values} of 62 are left");
 }
 
 #[test]
@@ -418,9 +425,12 @@ fn a_lagging_replica_leaves_the_isr_until_it_catches_up() {
         // The limit is 30 s.
         assert!(in_sync_after(25).await);
         assert!(!in_sync_after(10).await);
-        assert_eq!(group.isr(Duration::MAX, &[]).len(), 2, "the other one keeps up");
+        assert_eq!(group.isr(Duration::MAX, &[]).len(), 2, "the other follower keeps up");
         let last_append = cluster.net.last_append(slow).unwrap();
-        assert!(last_append.elapsed() < Duration::from_secs(1), "it should live");
+        assert!(
+            last_append.elapsed() < Duration::from_secs(1),
+            "the slow follower still gets appends"
+        );
         cluster.net.with(|links| links.slow.clear());
         cluster.converge().await;
         assert!(in_sync_after(1).await);

@@ -257,11 +257,11 @@ async fn delete_while_down(delete_records: bool) {
         tokio::time::sleep(Duration::from_millis(250)).await;
     }
     let purged = cluster.partition(leader).cleanable_end();
-    assert!(purged > Offset(50), "the purge waits for the one that is away: {purged}");
+    assert!(purged > Offset(50), "the purge waits for the absent replica: {purged}");
     let start = cluster.partition(leader).watermarks().log_start;
     cluster.start(lagging).await.unwrap();
     cluster.converge().await;
-    assert!(cluster.net.with(|links| links.snapshots) > 0, "by a snapshot");
+    assert!(cluster.net.with(|links| links.snapshots) > 0, "the replica caught up from a snapshot");
     assert_eq!(cluster.partition(lagging).watermarks().log_start, start);
     assert_eq!(cluster.committed_bytes(lagging), cluster.committed_bytes(leader));
     cluster.crash(lagging);
@@ -306,7 +306,10 @@ async fn power_cut_at(call: u64) -> bool {
     }
     cluster.crash(lagging);
     cluster.start(lagging).await.unwrap_or_else(|error| panic!("call {call}: {error}"));
-    assert!(cluster.group(lagging).may_vote(), "call {call}: it takes the log for a damaged one");
+    assert!(
+        cluster.group(lagging).may_vote(),
+        "call {call}: the log was mistaken for a damaged one"
+    );
     let leader = cluster.leader().await;
     fill(&cluster, leader, 1).await;
     cluster.converge().await;
@@ -316,7 +319,7 @@ async fn power_cut_at(call: u64) -> bool {
 
 fn power_cuts(calls: impl Iterator<Item = u64>) {
     let early: u32 = calls.map(|call| u32::from(simulate(power_cut_at(call)))).sum();
-    assert!((10..30).contains(&early), "{early} of 30 cuts came before its end");
+    assert!((10..30).contains(&early), "{early} of 30 power cuts interrupted the snapshot");
 }
 
 #[test]
@@ -381,7 +384,10 @@ fn a_snapshot_is_installed_despite_leftover_directories() {
         }
         cluster.group(leader).add_learner(replica(4)).await.unwrap();
         cluster.converge().await;
-        assert!(cluster.net.with(|links| links.snapshots) > 0, "by a snapshot");
+        assert!(
+            cluster.net.with(|links| links.snapshots) > 0,
+            "the replica caught up from a snapshot"
+        );
         assert_eq!(cluster.committed_bytes(3), cluster.committed_bytes(leader));
     });
 }

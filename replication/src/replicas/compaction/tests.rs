@@ -131,10 +131,13 @@ fn a_page_cache_topic_is_flushed_when_it_rolls_and_compacted() {
     // A full disk is a transient error.
     sim.fail_next(OpMatcher::op(Op::Write).on(".cleaned"), DiskError::NoSpace);
     assert!(!replicas.compact_one(settings, MEMORY, now(2_000), &mut Unlimited));
-    assert!(!replicas.compact_one(settings, MEMORY, now(2_001), &mut Unlimited), "not at once");
+    assert!(
+        !replicas.compact_one(settings, MEMORY, now(2_001), &mut Unlimited),
+        "no immediate retry"
+    );
     assert!(
         replicas.compact_one(settings, MEMORY, now(70_000), &mut Unlimited),
-        "given up for good"
+        "the compaction was never retried"
     );
     assert!(partition.inspect(|log, _| log.size_bytes()).unwrap() < before);
 

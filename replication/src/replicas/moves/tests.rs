@@ -184,7 +184,7 @@ fn a_moved_replica_has_its_records_its_producers_and_its_start() {
     assert_eq!(partition.high_watermark(), Offset(21), "what waited for a flush is committed");
     assert_eq!(partition.watermarks().log_start, Offset(3));
     assert!(contents(&partition).starts_with(&before));
-    assert_eq!(append(&partition, 20), Offset(20), "a duplicate is known");
+    assert_eq!(append(&partition, 20), Offset(20), "a duplicate is detected");
     assert_eq!(append(&partition, 21), Offset(21));
     await_commit(&partition);
     replicas.remove_deleted(now(100_000));
@@ -246,7 +246,7 @@ fn a_move_survives_a_power_cut_at_every_call() {
         if done {
             assert_eq!(directory(&replicas), to, "{context}");
             assert!(call > 30, "a move has more calls");
-            assert!(moved_in > 0, "some cuts come between the renames");
+            assert!(moved_in > 0, "some power cuts fall between the renames");
             return;
         }
     }
@@ -404,7 +404,7 @@ fn errors_match_kafka() {
     replicas.open_partition(there, now(0)).unwrap();
     let at = replicas.directory_of(&unknown).unwrap();
     let wanted = replicas.directories().into_iter().find(|dir| dir.path == to).unwrap().id;
-    assert_eq!(at, wanted, "it was remembered");
+    assert_eq!(at, wanted, "the preferred directory is used");
     let long = TopicPartition::new("x".repeat(230).as_str(), 0);
     assert_eq!(alter(&long, to), Err(AlterDirectoryError::NameTooLong));
 }

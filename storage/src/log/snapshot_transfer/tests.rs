@@ -137,7 +137,7 @@ fn send(
 fn finish_replacement(fs: &SimFileSystem) {
     let (future, old_dir) = (dir_in(DirStage::Future), dir_in(DirStage::Deleting));
     if !fs.exists(Path::new(LIVE)).unwrap() && fs.exists(&future).unwrap() {
-        assert!(fs.exists(&old_dir).unwrap(), "no folder of the three is there");
+        assert!(fs.exists(&old_dir).unwrap(), "neither the live nor the old directory exists");
         fs.rename(&future, Path::new(LIVE)).unwrap();
     }
     for path in [future, old_dir] {
@@ -208,7 +208,11 @@ fn a_snapshot_without_records_transfers_producers_and_epochs() {
     assert_eq!(log.producers().get(ProducerId(1)).unwrap().last_sequence(), 6);
     let open = log.producers().oldest_open().map(|(id, entry)| (id, entry.txn_first));
     assert_eq!(open, Some((ProducerId(8), Some(Offset(38)))), "a transaction is open");
-    assert_eq!(log.last_stable(Offset(39)), Offset(39), "there is nothing to read before");
+    assert_eq!(
+        log.last_stable(Offset(39)),
+        Offset(39),
+        "the last stable offset is not below the log start"
+    );
 }
 
 #[test]
@@ -257,7 +261,7 @@ fn a_crash_at_any_call_leaves_the_old_log_or_the_new_one() {
                 assert_eq!(log.log_end(), next);
                 new += 1;
             } else {
-                assert!(!done, "call {call}, seed {seed}: it was told to be there");
+                assert!(!done, "call {call}, seed {seed}: a completed install was lost");
                 assert_eq!(log_state(&log, log.log_end()), before, "call {call}, seed {seed}");
                 old += 1;
             }
@@ -315,7 +319,7 @@ fn an_invalid_stream_is_rejected_and_leaves_no_files() {
     ] {
         assert!(take(manifest, &all).is_err(), "{manifest:?}");
     }
-    assert!(!fs.exists(&dir_in(DirStage::Future)).unwrap(), "a folder is left");
+    assert!(!fs.exists(&dir_in(DirStage::Future)).unwrap(), "the staging directory remains");
     let file = fs.open(&Path::new(LIVE).join("shipped-log"), OpenMode::Read);
     assert!(file.is_err());
 }
@@ -331,7 +335,7 @@ fn a_first_rename_that_fails_outright_leaves_the_log_in_service() {
     let error = log.replace_with(incoming, &dir_in(DirStage::Deleting), now()).unwrap_err();
     assert!(matches!(error, ReplaceLogError::Unchanged(_)), "{error}");
     assert_eq!(log.health(), &LogHealth::Healthy);
-    assert!(!fs.exists(&dir_in(DirStage::Future)).unwrap(), "it would never be removed");
+    assert!(!fs.exists(&dir_in(DirStage::Future)).unwrap(), "the staging directory is leaked");
     log.append_as_follower(&batch(0, 1, 2, None), now()).unwrap();
     log.flush_now().unwrap();
     // A second transfer succeeds.
@@ -372,7 +376,7 @@ fn an_impossible_batch_length_is_rejected_at_once() {
         incoming.write(rotten.into(), now()).is_err()
     };
     let whole = outgoing.manifest().log_bytes;
-    assert!(refused(whole, 1 << 29), "more than is to come");
-    assert!(refused(whole, i32::try_from(whole).unwrap() - 11), "a byte more than is to come");
-    assert!(refused(1 << 40, i32::MAX - 12), "more than any batch has");
+    assert!(refused(whole, 1 << 29), "the batch exceeds the announced size");
+    assert!(refused(whole, i32::try_from(whole).unwrap() - 11), "the batch is one byte too long");
+    assert!(refused(1 << 40, i32::MAX - 12), "the batch exceeds the maximum size");
 }

@@ -153,7 +153,7 @@ fn seals_of_deleted_segments_do_not_pile_up() {
     drop(log);
     let ctx = OpenContext { recovery_point: end, ..fixture.context() };
     let (log, report) = fixture.open(&ctx);
-    assert!(!report.epochs_rebuilt, "what is said of the epochs is still there");
+    assert!(!report.epochs_rebuilt, "the epoch checkpoint is still valid");
     assert_eq!((report.damage, log.epochs()), (None, &epochs));
     assert_eq!(read_all(&log, start.get()), expected(start.get(), end.get()));
 }

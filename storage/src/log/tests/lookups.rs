@@ -96,7 +96,7 @@ fn damaged_and_missing_indexes_change_no_result() {
     for name in &indexes {
         write(&fixture, name, &[0xff; 96]);
     }
-    check("nothing but rubbish");
+    check("garbage in every index");
 }
 
 /// Another process removes or truncates indexes while the log is open. Altered content is not checked for.

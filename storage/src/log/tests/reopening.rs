@@ -101,7 +101,7 @@ fn a_torn_tail_is_truncated_and_synced_data_is_not() {
         assert!(!log.is_writable());
         assert_eq!(read_all(&log, 0), expected(0, 5));
         drop(log);
-        assert_eq!(super::lookups::contents_of(&fixture, name).len(), cut, "nothing is cut");
+        assert_eq!(super::lookups::contents_of(&fixture, name).len(), cut, "nothing is truncated");
     }
 }
 
@@ -195,7 +195,7 @@ fn a_recovery_point_from_before_a_truncation_is_capped() {
     drop(log);
     let (log, report) = fixture.open(&ctx);
     assert_eq!(report.damage, None);
-    assert_eq!(log.flushed(), Offset(50), "grown again, it is to be believed again");
+    assert_eq!(log.flushed(), Offset(50), "the recovery point is trusted again");
 }
 
 #[test]
@@ -217,8 +217,12 @@ fn unsynced_damage_is_truncated_on_request() {
     assert!(log.is_writable());
     let position = usize::try_from(torn.position).unwrap();
     let aside = super::lookups::contents_of(&fixture, &format!("{:020}.aside", torn.end.get()));
-    assert_eq!(aside[..bytes.len() - position], bytes[position..], "what was cut is kept");
-    assert!(aside.len() > bytes.len() - position, "and the segments behind it");
+    assert_eq!(
+        aside[..bytes.len() - position],
+        bytes[position..],
+        "the truncated bytes are preserved"
+    );
+    assert!(aside.len() > bytes.len() - position, "the later segments are preserved");
 }
 
 #[test]
@@ -380,7 +384,7 @@ fn a_log_from_before_kafka_0_11_is_reported_and_kept() {
         assert!(matches!(log.health(), LogHealth::Damaged(_)));
         drop(log);
         let file = fixture.fs.open(&Fixture::path(&names[0]), OpenMode::Read).unwrap();
-        assert_eq!(file.len().unwrap(), 516, "nothing is cut");
+        assert_eq!(file.len().unwrap(), 516, "nothing is truncated");
     }
 }
 

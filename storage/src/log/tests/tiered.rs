@@ -102,12 +102,12 @@ fn remote_records_before_a_gap_are_out_of_range() {
 fn records_that_were_never_uploaded_still_expire() {
     let (_, mut log) = tiered();
     let expired = |log: &PartitionLog| log.expired_end(now(600), END).unwrap().get();
-    assert_eq!(expired(&log), 0, "it is kept for ever");
+    assert_eq!(expired(&log), 0, "retention is unlimited");
     log.update_settings(LogSettings { retention_bytes: Some(2_000), ..log.settings().clone() });
     let end = expired(&log);
     assert!((20..50).contains(&end), "{end}");
     log.set_tiered_range(tier(0, 10));
-    assert_eq!(expired(&log), 0, "older records go first");
+    assert_eq!(expired(&log), 0, "older remote records expire first");
     log.set_tiered_range(tier(10, 10));
     assert_eq!(expired(&log), end);
     // The segments are deleted once the replicas agree on the new start offset.
@@ -174,7 +174,7 @@ fn an_upload_has_the_producers_and_aborted_transactions_of_its_range() {
     log.roll(now(600)).unwrap();
     let aborted = |from: Offset, to: Offset| log.aborted_within(from, to).unwrap().len();
     assert_eq!(aborted(Offset(0), end), 1);
-    assert_eq!(aborted(Offset(0), end.plus(-1)), 0, "its marker lies behind");
+    assert_eq!(aborted(Offset(0), end.plus(-1)), 0, "the marker is past the range");
     assert_eq!(aborted(end, log.log_end()), 0);
     let producers = |at: Offset| {
         let bytes = log.producer_snapshot(at).unwrap();
@@ -212,7 +212,7 @@ fn a_log_restarted_at_the_uploaded_offset_keeps_its_epochs() {
     fill(&mut log, 3);
     assert_eq!(log.epoch_end_offset(LeaderEpoch(1)), (LeaderEpoch(1), Offset(80)));
     log.truncate_fully_and_start_at(Offset(100), now(600)).unwrap();
-    assert!(log.epochs().entries().is_empty(), "what lies between is nowhere");
+    assert!(log.epochs().entries().is_empty(), "a full truncation clears the epochs");
 }
 
 #[test]
@@ -224,7 +224,10 @@ fn an_active_segment_past_local_retention_is_rolled_and_stays_until_it_is_upload
     fill(&mut log, 3);
     let end = log.log_end();
     log.delete_old_segments(now(1_000), end).unwrap();
-    assert!(log.closed_ranges(Offset(0), end).unwrap().is_empty(), "it is still young");
+    assert!(
+        log.closed_ranges(Offset(0), end).unwrap().is_empty(),
+        "the segment is too new to roll"
+    );
     assert!(log.delete_old_segments(now(9_000), end).unwrap().is_empty());
     assert_eq!(log.closed_ranges(Offset(0), end).unwrap().len(), 1);
     log.set_tiered_range(tier(0, end.get()));
@@ -237,11 +240,14 @@ fn a_quiet_log_is_rolled_for_its_upload_by_the_clock() {
     fixture.settings.segment_age = Duration::from_secs(60);
     let mut log = fixture.create();
     let (start, age) = (Offset(0), Some(Duration::from_secs(10)));
-    assert!(!log.roll_for_upload(start, age, now(20_000)).unwrap(), "it is empty");
+    assert!(!log.roll_for_upload(start, age, now(20_000)).unwrap(), "the segment is empty");
     fill(&mut log, 3);
     let end = log.log_end();
     assert!(!log.roll_for_upload(start, age, now(9_000)).unwrap());
-    assert!(!log.roll_for_upload(end, age, now(20_000)).unwrap(), "the store has it all");
+    assert!(
+        !log.roll_for_upload(end, age, now(20_000)).unwrap(),
+        "every record is already uploaded"
+    );
     assert!(log.roll_for_upload(start, age, now(20_000)).unwrap());
     assert_eq!(log.age_at(start, now(30_000)).unwrap(), Some(Duration::from_secs(28)));
     assert_eq!(log.age_at(end, now(30_000)).unwrap(), None);

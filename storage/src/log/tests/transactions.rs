@@ -23,7 +23,10 @@ fn a_transaction_begins_only_with_its_verification_guard() {
     try_append(&mut log, first.clone(), AppendOrigin::Transaction(guard)).unwrap();
     assert_eq!(log.verify_transaction(&first.header, VerificationMode::Verify, Timestamp(0)), None);
     try_append(&mut log, from_producer(1, 0, 2, true), unverified).unwrap();
-    assert!(try_append(&mut log, first, unverified).unwrap().duplicate, "it is there already");
+    assert!(
+        try_append(&mut log, first, unverified).unwrap().duplicate,
+        "a duplicate needs no verification"
+    );
 }
 
 #[test]
@@ -37,7 +40,10 @@ fn a_marker_invalidates_an_earlier_verification() {
     let again = begin_verification(&mut log, &first, VerificationMode::Verify);
     assert_ne!(again, guard);
     let late = append_error(&mut log, first.clone(), AppendOrigin::Transaction(guard));
-    assert!(matches!(late, ProducerError::Unverified { .. }), "of an earlier transaction");
+    assert!(
+        matches!(late, ProducerError::Unverified { .. }),
+        "the guard belongs to an earlier transaction"
+    );
     try_append(&mut log, first, AppendOrigin::Transaction(again)).unwrap();
 }
 
@@ -67,7 +73,7 @@ fn a_marker_with_a_bumped_epoch_ends_no_later_transaction() {
     };
     append(&mut log, from_producer(1, 3, 0, true));
     put(&mut log, 4, ControlType::Commit).unwrap();
-    put(&mut log, 4, ControlType::Commit).expect("it may come again");
+    put(&mut log, 4, ControlType::Commit).expect("a marker may be repeated");
     append(&mut log, from_producer(1, 4, 0, true));
     let late = put(&mut log, 4, ControlType::Commit);
     assert!(matches!(late, Err(AppendError::Producer(ProducerError::InvalidEpoch { .. }))));
@@ -82,7 +88,11 @@ fn deleted_records_do_not_hold_back_the_last_stable_offset() {
     append(&mut log, from_producer(1, 0, 0, true));
     fill(&mut log, 8);
     log.advance_log_start(Offset(6)).unwrap();
-    assert_eq!(log.last_stable(log.log_end()), Offset(6), "where reading begins");
+    assert_eq!(
+        log.last_stable(log.log_end()),
+        Offset(6),
+        "the last stable offset is the log start"
+    );
     end(&mut log, 1, ControlType::Abort);
     assert_eq!(log.last_stable(log.log_end()), log.log_end());
 }

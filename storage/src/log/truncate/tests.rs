@@ -141,7 +141,7 @@ fn a_damaged_log_is_healthy_only_once_its_producers_are_known() {
     let LogHealth::Damaged(damage) = log.health().clone() else { panic!("{:?}", log.health()) };
     fs.fail_always(OpMatcher::op(Op::Open).on(".snapshot"), DiskError::Io);
     log.truncate_to(damage.from, now()).unwrap_err();
-    assert_ne!(log.health(), &LogHealth::Healthy, "it would take batches twice");
+    assert_ne!(log.health(), &LogHealth::Healthy, "a healthy log would accept duplicates");
     fs.clear_faults();
     assert_eq!(log.truncate_to(damage.from, now()).unwrap(), damage.from);
     assert_eq!(log.health(), &LogHealth::Healthy);
@@ -155,7 +155,7 @@ fn appends_fail_if_producers_cannot_be_reloaded_after_a_truncation() {
     fs.fail_always(OpMatcher::op(Op::Open).on(".snapshot"), DiskError::Io);
     log.truncate_to(Offset(RECORDS - 1), now()).unwrap_err();
     let stale = log.append_as_follower(&batch(RECORDS - 1), now());
-    assert!(stale.is_err(), "its producers are as of a longer log: {stale:?}");
+    assert!(stale.is_err(), "the producer state is ahead of the log: {stale:?}");
 }
 
 #[test]

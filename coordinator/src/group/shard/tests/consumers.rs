@@ -158,7 +158,7 @@ fn an_assignment_is_resent_after_a_lost_response() {
         assert_eq!(
             assigned(fixture.send(minimal("b", 3))),
             (3, Some(parts(t, 3..6))),
-            "partitions for it"
+            "the member gets its partitions"
         );
     }
     assert_eq!(assigned(fixture.send(owning("b", 3, parts(t, 3..6)))), (3, None));
@@ -496,7 +496,7 @@ fn a_member_gets_no_more_partitions_than_a_record_holds() {
     assert_eq!(
         share.map(|partitions| partitions.len()),
         Some(16),
-        "and 14 of the other's when it lets go"
+        "14 more follow when the other member revokes them"
     );
 }
 
@@ -508,7 +508,11 @@ fn a_join_replaces_all_member_metadata() {
     let as_static = |request| ConsumerHeartbeat { instance_id: Some("i".into()), ..request };
     let regex = Some(".*".into());
     let all = fixture.send(as_static(ConsumerHeartbeat { regex, ..joining("a", &[]) }));
-    assert_eq!(assigned(all).1.map(|partitions| partitions.len()), Some(2), "not what is internal");
+    assert_eq!(
+        assigned(all).1.map(|partitions| partitions.len()),
+        Some(2),
+        "internal topics do not match"
+    );
     fixture.send(as_static(minimal("a", -2))).unwrap();
     fixture.advance_ms(1_000);
     assert_eq!(assigned(fixture.send(as_static(joining("b", &["t-1"])))).1, Some(parts(one, 0..1)));

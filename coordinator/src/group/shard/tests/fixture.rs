@@ -140,7 +140,7 @@ impl Fixture {
 
     fn take_replies(&mut self, replies: Vec<(ReplyToken, Reply)>) {
         for (token, reply) in replies {
-            assert!(token.0 <= self.next, "{token:?} was never given");
+            assert!(token.0 <= self.next, "{token:?} was never issued");
             let before = self.replies.insert(token, reply);
             assert_eq!(before, None, "{token:?} is answered twice");
         }

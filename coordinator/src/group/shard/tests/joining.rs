@@ -96,7 +96,7 @@ fn a_pending_id_holds_up_the_rebalance_until_it_comes_or_expires() {
     let pending = JoinRequest { member_id_rule: MemberIdRule::Required, ..old_join("b") };
     fixture.join(pending);
     let leader = fixture.join(rejoin("a", &ids[0]));
-    assert!(fixture.is_waiting(leader), "b may still come");
+    assert!(fixture.is_waiting(leader), "b may still join");
     fixture.advance_ms(9_999);
     assert!(fixture.is_waiting(leader));
     fixture.advance_ms(1);
@@ -114,7 +114,7 @@ fn the_first_rebalance_waits_for_more_members() {
     assert!(fixture.is_waiting(first));
     let second = fixture.join(slow("b"));
     fixture.advance_ms(3_000);
-    assert!(fixture.is_waiting(first), "a second delay, because b came");
+    assert!(fixture.is_waiting(first), "a second delay, because b joined");
     let third = fixture.join(slow("c"));
     fixture.advance_ms(1_000);
     assert!(fixture.is_waiting(first), "the last delay is what is left of 7 s: one second");

@@ -89,7 +89,7 @@ fn a_group_changes_its_protocol_while_it_consumes_and_back() {
     let token = fixture.join(cooperative(&old, &[0, 1]));
     assert_eq!((fixture.joined(token).error, fixture.joined(token).generation), (None, 1));
     let token = sync(&mut fixture, &old, 1, &[]);
-    assert_eq!(synced_partitions(&fixture, token), [0], "it is to give one back");
+    assert_eq!(synced_partitions(&fixture, token), [0], "the member must revoke one partition");
     assert_eq!(fixture.send(minimal("new", 2)).unwrap().assignment, None);
     assert_eq!(fixture.heartbeat(&old, 1), Err(GroupError::RebalanceInProgress));
     let token = fixture.join(cooperative(&old, &[0]));
@@ -150,7 +150,11 @@ fn a_classic_member_that_does_not_rejoin_is_removed() {
         fixture.leave(&[(&again, None), ("nobody", None)]),
         [None, Some(GroupError::UnknownMemberId)]
     );
-    assert_eq!(fixture.leave(&[("new", None)]), [None], "whatever protocol it speaks");
+    assert_eq!(
+        fixture.leave(&[("new", None)]),
+        [None],
+        "LeaveGroup removes members of either protocol"
+    );
 }
 
 #[test]
@@ -260,7 +264,7 @@ fn a_large_group_does_not_reassign_on_every_join() {
         members.push((id, owned));
     }
     let (_, epoch, target) = fixture.epochs();
-    assert_eq!((epoch, target), (107, 101), "each began an epoch");
+    assert_eq!((epoch, target), (107, 101), "each change bumped the group epoch");
     // Heartbeats report the new target, and each member then rejoins for one step.
     for _ in 0..3 {
         fixture.advance_ms(1_000);

@@ -153,7 +153,7 @@ impl World {
             let stored = self
                 .state_epochs
                 .get(entry)
-                .unwrap_or_else(|| panic!("nothing is kept of {entry:?}"));
+                .unwrap_or_else(|| panic!("no state is stored for {entry:?}"));
             self.read.entry(*entry).or_insert(*stored);
         }
     }

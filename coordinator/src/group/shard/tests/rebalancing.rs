@@ -173,7 +173,7 @@ fn waiting_members_need_no_heartbeat() {
         fixture.advance_ms(9_000);
         assert_eq!(fixture.heartbeat(&ids[1], 1), Err(GroupError::RebalanceInProgress));
     }
-    assert!(fixture.is_waiting(a), "45 s after its last word a is still in the group");
+    assert!(fixture.is_waiting(a), "45 s after its last request a is still in the group");
     let b = fixture.join(rejoin("b", &ids[1]));
     fixture.sync_all(&[a, b]);
 }
@@ -266,7 +266,11 @@ fn changed_protocols_trigger_a_rebalance() {
     let mut fixture = Fixture::new();
     let ids = fixture.stable(&["a", "b"]);
     let same = fixture.join(rejoin("b", &ids[1]));
-    assert_eq!(fixture.joined(same).generation, 1, "a follower that only lost its place");
+    assert_eq!(
+        fixture.joined(same).generation,
+        1,
+        "an unchanged follower rejoins without a rebalance"
+    );
     let changed =
         JoinRequest { protocols: vec![subscription("range", "other")], ..rejoin("b", &ids[1]) };
     let changed = fixture.join(changed);
@@ -287,7 +291,7 @@ fn a_restart_keeps_the_generation_and_its_members() {
     let sync = fixture.sync(&ids[1], 1, &[]);
     assert_eq!(&fixture.synced(sync).assignment[..], b"work");
     fixture.advance_ms(10_000);
-    assert_eq!(fixture.state(), GroupState::Empty, "sessions run from the load on");
+    assert_eq!(fixture.state(), GroupState::Empty, "sessions restart when the shard loads");
 }
 
 #[test]

@@ -72,16 +72,20 @@ fn partitions_are_assigned_once_initialized() {
     assert_eq!(
         fixture.share(heartbeat("m", 2)).unwrap().to_initialize,
         None,
-        "it is asked for once"
+        "initialization is requested once"
     );
     fixture.initialize(&joined);
     let reply = fixture.share(heartbeat("m", 2)).unwrap();
     assert_eq!((reply.member_epoch, reply.assignment), (3, Some(partitions(t, &[0, 1]))));
-    assert_eq!(fixture.share(heartbeat("m", 3)).unwrap().assignment, None, "nothing is new");
+    assert_eq!(
+        fixture.share(heartbeat("m", 3)).unwrap().assignment,
+        None,
+        "the assignment is unchanged"
+    );
     fixture.topic("t", 3);
     let grown = fixture.share(heartbeat("m", 3)).unwrap();
     let pending = grown.to_initialize.clone().unwrap().partitions;
-    assert_eq!(pending, [(t, "t".into(), vec![(2, 0)])], "from its first record on");
+    assert_eq!(pending, [(t, "t".into(), vec![(2, 0)])], "a new partition starts at offset 0");
     fixture.initialize(&grown);
     fixture.advance_ms(1000);
     let reply = fixture.share(heartbeat("m", grown.member_epoch)).unwrap();
@@ -145,10 +149,10 @@ fn an_empty_group_can_be_reset_and_deleted() {
     fixture.share(heartbeat("m", -1)).unwrap();
     let init = fixture.share_request(moved(&to)).unwrap();
     assert_eq!(init.partitions, to);
-    assert!(init.state_epoch > 2, "leaders that are behind are fenced");
+    assert!(init.state_epoch > 2, "the new state epoch fences stale leaders");
     let begun =
         fixture.share_request(|token| ShareInput::ListInitialized(token, GROUP.into())).unwrap();
-    assert!(begun.partitions.is_empty(), "not before its state is kept");
+    assert!(begun.partitions.is_empty(), "not listed until its state is stored");
     fixture
         .share_request(|token| ShareInput::Initialized(token, GROUP.into(), init.clone()))
         .unwrap();
@@ -160,7 +164,7 @@ fn an_empty_group_can_be_reset_and_deleted() {
     let again = fixture
         .share_request(|token| ShareInput::DeleteOffsets(token, GROUP.into(), None))
         .unwrap();
-    assert_eq!(again.partitions, gone.partitions, "until nothing is kept any more");
+    assert_eq!(again.partitions, gone.partitions, "the deletion repeats until the state is gone");
     fixture
         .share_request(|token| ShareInput::OffsetsDeleted(token, GROUP.into(), vec![t]))
         .unwrap();
@@ -169,7 +173,7 @@ fn an_empty_group_can_be_reset_and_deleted() {
     let again = fixture
         .share_request(|token| ShareInput::DeleteOffsets(token, GROUP.into(), None))
         .unwrap();
-    assert_eq!(again.partitions, [], "nothing brings it back");
+    assert_eq!(again.partitions, [], "deleted state does not return");
     let token = fixture.token();
     fixture.step(Input::DeleteGroups(token, vec![GROUP.into()]));
     let Reply::DeleteGroups(deleted) = &fixture.replies[&token] else { panic!("another reply") };
@@ -196,7 +200,7 @@ fn pending_start_offsets_survive_a_failover() {
     assert_eq!(
         next.partitions,
         [(t, "t".into(), wanted)],
-        "as it was told, and as its settings say"
+        "an explicit offset, and -1 for the group's reset policy"
     );
 }
 
@@ -229,7 +233,7 @@ fn only_the_latest_initialization_bumps_the_state_epoch() {
     assert_eq!((next.state_epoch, &next.partitions), (41, &first.partitions));
     // A late copy of the first initialization finds the epoch of the second.
     let late = fixture.share_request(bump(&first, 41)).unwrap();
-    assert_eq!(late.partitions, [], "the group begins elsewhere");
+    assert_eq!(late.partitions, [], "the group already has another start offset");
     // So does a broker that coordinates the group once more, after another one has.
     fixture.restart();
     let late = fixture.share_request(bump(&next, 41)).unwrap();

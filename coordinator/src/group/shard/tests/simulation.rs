@@ -223,7 +223,7 @@ impl World {
             GroupError::UnknownMemberId
             | GroupError::FencedInstanceId
             | GroupError::GroupIdNotFound => ClientState::Out("".into()),
-            other => panic!("client {client} was told {other:?}"),
+            other => panic!("client {client} received {other:?}"),
         };
     }
 
@@ -270,7 +270,7 @@ impl World {
                 | GroupError::InconsistentGroupProtocol => {
                     ClientState::Out(Arc::clone(&reply.member_id))
                 }
-                other => panic!("a join was told {other:?}"),
+                other => panic!("JoinGroup returned {other:?}"),
             };
             return;
         }
@@ -288,7 +288,7 @@ impl World {
         }
         generation.joined.insert(Arc::clone(member));
         let leads = reply.leader == *member;
-        assert_eq!(leads, !reply.members.is_empty(), "the leader, and no one else, is told all");
+        assert_eq!(leads, !reply.members.is_empty(), "only the leader receives the member list");
         if leads && client > 1 {
             let reported: BTreeSet<Arc<str>> =
                 reply.members.iter().map(|m| Arc::clone(&m.member_id)).collect();
@@ -339,7 +339,7 @@ impl World {
                 let known = self.generations.get(&(self.incarnation, generation));
                 let assigned = known.and_then(|generation| generation.assigned.as_ref());
                 if let Some(expected) = assigned.and_then(|assigned| assigned.get(member)) {
-                    assert_eq!(reply.assignment, *expected, "what the leader gave {member}");
+                    assert_eq!(reply.assignment, *expected, "the leader's assignment for {member}");
                 }
                 ClientState::Member { member: Arc::clone(member), generation }
             }
@@ -351,7 +351,7 @@ impl World {
                 | GroupError::IllegalGeneration
                 | GroupError::NotCoordinator,
             ) => ClientState::Out(Arc::clone(member)),
-            Some(other) => panic!("a sync was told {other:?}"),
+            Some(other) => panic!("SyncGroup returned {other:?}"),
         };
     }
 }

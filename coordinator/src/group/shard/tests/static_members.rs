@@ -133,8 +133,8 @@ fn static_members_survive_a_missed_rebalance() {
         let _ = (fixture.heartbeat(&ids[0], 1), fixture.heartbeat(&ids[1], 1));
     }
     let reply = fixture.joined(newcomer);
-    assert_eq!(reply.leader, reply.member_id, "the leader did not come, so another was elected");
-    assert_eq!(reply.members.len(), 3, "yet both keep their places");
+    assert_eq!(reply.leader, reply.member_id, "the leader did not rejoin, so another was elected");
+    assert_eq!(reply.members.len(), 3, "both static members stay in the group");
 }
 
 #[test]

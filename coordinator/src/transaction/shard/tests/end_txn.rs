@@ -74,7 +74,7 @@ fn an_end_without_a_transaction() {
     }
     assert_eq!(fixture.end(first, Abort), Ok(producer(1000, 1)));
     assert!(fixture.actions.is_empty());
-    assert_eq!(fixture.end(first, Abort), Ok(producer(1000, 1)), "the answer was lost");
+    assert_eq!(fixture.end(first, Abort), Ok(producer(1000, 1)), "a retry after a lost response");
 }
 
 #[test]
@@ -113,14 +113,18 @@ fn a_timeout_and_a_commit_have_one_outcome() {
     assert_eq!(fixture.end(writer, Commit), Err(TransactionError::ProducerFenced));
     let next = producer(1000, 1);
     assert_eq!(fixture.end(writer, Abort), Ok(next), "an abort may follow");
-    assert_eq!(fixture.init(Some(writer)), Ok(next), "or a new start");
+    assert_eq!(fixture.init(Some(writer)), Ok(next), "InitProducerId may follow");
     fixture.add(next, "t", 0).unwrap();
 
     let mut fixture = Fixture::new();
     let writer = fixture.open_transaction();
     fixture.end(writer, Commit).unwrap();
     fixture.advance(Duration::from_secs(200));
-    assert_eq!(fixture.state(), TransactionState::PrepareCommit, "decided is decided");
+    assert_eq!(
+        fixture.state(),
+        TransactionState::PrepareCommit,
+        "a prepared commit does not time out"
+    );
 }
 
 #[test]
@@ -145,7 +149,7 @@ fn a_new_coordinator_completes_prepared_transactions() {
         fixture.write_markers();
         assert_eq!(fixture.end(writer, result), Ok(producer(1000, 1)));
         fixture.restart();
-        assert!(fixture.actions.is_empty(), "it is complete");
+        assert!(fixture.actions.is_empty(), "a complete transaction needs no markers");
         assert_eq!(fixture.end(writer, result), Ok(producer(1000, 1)));
     }
 }

@@ -19,7 +19,11 @@ fn ids_expire_unless_a_transaction_is_open() {
     let writer = fixture.open_transaction();
     fixture.end(writer, Commit).unwrap();
     fixture.advance(DAY * 8);
-    assert_eq!(fixture.state(), TransactionState::PrepareCommit, "its end is awaited");
+    assert_eq!(
+        fixture.state(),
+        TransactionState::PrepareCommit,
+        "a prepared transaction does not expire"
+    );
     fixture.write_markers();
     fixture.advance(DAY * 6);
     assert_eq!(fixture.state(), TransactionState::CompleteCommit);

@@ -90,7 +90,10 @@ impl Fixture {
             let effects = self.shard.tick(now);
             let replies = self.apply_effects(effects);
             self.late.extend(replies);
-            assert!(self.shard.deadline().is_none_or(|next| next > at), "time stands still");
+            assert!(
+                self.shard.deadline().is_none_or(|next| next > at),
+                "the deadline did not advance"
+            );
         }
         self.clock = end;
     }

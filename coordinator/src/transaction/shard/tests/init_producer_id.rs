@@ -63,9 +63,9 @@ fn a_producer_recovers_from_an_error() {
     let first = fixture.init(None).unwrap();
     let second = producer(1000, 1);
     assert_eq!(fixture.init(Some(first)), Ok(second));
-    assert_eq!(fixture.init(Some(first)), Ok(second), "the answer was lost");
+    assert_eq!(fixture.init(Some(first)), Ok(second), "a retry after a lost response");
     fixture.restart();
-    assert_eq!(fixture.init(Some(first)), Ok(second), "and lost again, with the coordinator");
+    assert_eq!(fixture.init(Some(first)), Ok(second), "a retry after a coordinator restart");
     // Another instance starts and fences the old one.
     assert_eq!(fixture.init(None), Ok(producer(1000, 2)));
     for late in [first, second] {
@@ -106,15 +106,15 @@ fn an_exhausted_epoch_rotates_the_producer_id() {
     by_init.restart();
     let next = by_init.init(Some(last)).unwrap();
     assert_eq!((next.id == last.id, next.epoch.get()), (false, 0));
-    assert_eq!(by_init.init(Some(last)), Ok(next), "the answer was lost");
+    assert_eq!(by_init.init(Some(last)), Ok(next), "a retry after a lost response");
     by_init.restart();
-    assert_eq!(by_init.init(Some(last)), Ok(next), "and the coordinator");
+    assert_eq!(by_init.init(Some(last)), Ok(next), "a retry after a coordinator restart");
     by_init.add(next, "t", 0).unwrap();
 
     fixture.add(last, "t", 0).unwrap();
     let next = fixture.end(last, Commit).unwrap();
     assert_eq!((next.id == last.id, next.epoch.get()), (false, 0));
-    assert_eq!(fixture.end(last, Commit), Ok(next), "the answer was lost");
+    assert_eq!(fixture.end(last, Commit), Ok(next), "a retry after a lost response");
     assert_eq!(fixture.add(next, "t", 0), Err(TransactionError::ConcurrentTransactions));
     fixture.restart();
     assert_eq!(fixture.actions[0].producer, producer(1000, 32_767), "the markers fence the old id");

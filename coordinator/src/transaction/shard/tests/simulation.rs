@@ -335,7 +335,7 @@ impl World {
         let mut open = [TransactionState::Ongoing, TransactionState::PrepareCommit].to_vec();
         open.push(TransactionState::PrepareAbort);
         if open.iter().any(|state| self.shard.count_in(*state) > 0) {
-            return Err("a transaction has no end".to_owned());
+            return Err("a transaction never ended".to_owned());
         }
         if self.partitions.iter().any(Partition::is_open) {
             return Err("a partition waits for a marker".to_owned());

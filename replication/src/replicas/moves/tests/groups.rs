@@ -155,7 +155,7 @@ fn a_moving_voter_keeps_its_vote_through_any_power_cut() {
         }
         if done {
             assert_eq!(directory(&replicas), to, "{context}");
-            assert!(between > 0, "some cuts come between the renames");
+            assert!(between > 0, "some power cuts fall between the renames");
             return;
         }
     }
@@ -177,12 +177,12 @@ fn a_replica_created_in_a_moved_voters_directory_gets_a_new_id() {
     let moved_to = local_of(&replicas, &partition);
     assert_eq!(start_replica(&moved_to, None).unwrap().0.directory, key);
     assert_eq!(replicas.identity_of(&name()), Some((key, 0)));
-    assert_eq!(stored_vote(&from), None, "nothing speaks for it here any more");
+    assert_eq!(stored_vote(&from), None, "the source directory no longer has the vote");
 
     // The replica is removed, and recreated in its original directory.
     replicas.delete_partition(&partition, crate::raft::journal::RemovalKind::ReplicaOnly);
     let preferred = replicas.alter_directory(&name(), &began, Uuid::from_u128(3));
-    assert!(preferred.is_err(), "it is not there yet");
+    assert!(preferred.is_err(), "the replica does not exist yet");
     let mut recreated = new_partition(2, History::New);
     recreated.replication = crate::partition::ReplicationMode::Raft;
     let partition = replicas.open_partition(recreated, now(0)).unwrap();
@@ -218,14 +218,14 @@ fn a_new_formation_keeps_the_surviving_log_through_any_power_cut() {
         assert_eq!((partition.log_end(), last), (end, before), "call {call}");
         let known = here.journal.group(group()).unwrap();
         let (purged, members) = known.purged.unwrap();
-        assert!(purged.term > 17, "later than whatever was heard of: {purged:?}");
+        assert!(purged.term > 17, "the term exceeds every known epoch: {purged:?}");
         assert_eq!(members.membership().voter_ids().collect::<Vec<_>>(), [me]);
         if began {
             assert!(call > 0, "something is written");
             return;
         }
     }
-    panic!("the group never begins");
+    panic!("the group never starts");
 }
 
 #[test]
@@ -261,5 +261,5 @@ fn a_replica_of_an_earlier_formation_discards_its_log() {
     assert_ne!(me.directory, key);
     assert_eq!((partition.log_end(), last), (Offset::ZERO, None));
     assert_eq!(start_replica(&here, new_formation(2)).unwrap(), (me, last), "once");
-    assert_eq!(stored_vote(&here.journal), Some(vote()), "what it voted counts");
+    assert_eq!(stored_vote(&here.journal), Some(vote()), "the vote is preserved");
 }

@@ -64,13 +64,13 @@ fn a_saved_remote_state_survives_any_power_cut() {
         let found = partition.remote_state().unwrap();
         let is_new = found == remote_state(2, 4, 9);
         assert!(is_new || found == remote_state(1, 3, 5), "call {call}: {found:?}");
-        assert!(is_new || !done, "call {call}: it was said to hold");
+        assert!(is_new || !done, "call {call}: the state was reported as durable");
         if done {
-            assert!(call > 2, "a mark takes more calls");
+            assert!(call > 2, "writing the state takes more than two calls");
             return;
         }
     }
-    panic!("it never holds");
+    panic!("the state never becomes durable");
 }
 
 #[test]
@@ -102,8 +102,8 @@ fn the_remote_state_governs_reads_and_retention_and_moves_with_its_log() {
     let now_start = partition.watermarks();
     assert_eq!((now_start.log_start, now_start.local_start), (Offset(4), marks.local_start));
     let kept = partition.inspect(|log, _| log.epochs().epoch_at(Offset(4))).unwrap();
-    assert_eq!(kept, Some(LeaderEpoch(0)), "the epochs of what is copied are known");
-    assert_eq!(append(&partition, 20), Offset(20), "so are producers");
+    assert_eq!(kept, Some(LeaderEpoch(0)), "the epochs of uploaded records are kept");
+    assert_eq!(append(&partition, 20), Offset(20), "the producer state is kept");
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn a_deletion_succeeds_only_once_it_is_durable() {
     assert_eq!(partition.delete_records(Offset(5)).unwrap(), Offset(5));
     let calls = sim.calls();
     assert_eq!(partition.delete_records(Offset(5)).unwrap(), Offset(5));
-    assert_eq!(sim.calls(), calls, "it is known by now");
+    assert_eq!(sim.calls(), calls, "a repeated request needs no I/O");
     sim.crash();
     let (_replicas, partition) = reopened(&sim, 2);
     assert_eq!(partition.watermarks().log_start, Offset(5));
