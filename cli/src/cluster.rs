@@ -8,8 +8,8 @@ mod backup;
 mod broker_checks;
 mod elections;
 mod health_report;
-mod moving;
 mod quorum;
+mod reassignments;
 mod recover;
 mod replication;
 mod resilience;
@@ -216,7 +216,7 @@ async fn health(context: &Context, args: HealthArgs) -> Result<Report, Failure> 
     // The checks above wait for a broker that is restarting. The first metadata may predate that restart,
     // and still list its replicas as in sync.
     let latest = if is_balancing && found.iter().all(|one| one.severity != "error") {
-        elections::wait(|| moving::metadata(&client)).await?
+        elections::wait(|| reassignments::metadata(&client)).await?
     } else {
         elections::wait(|| client.metadata(None)).await?
     };

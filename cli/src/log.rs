@@ -57,7 +57,7 @@ impl LogCommand {
         }
     }
 
-    /// Streams have no columns.
+    /// The table columns; empty for commands that stream their output.
     pub(crate) const fn columns(&self) -> &'static [Column] {
         match self {
             Self::Stat(_) => stat::COLUMNS,

@@ -49,8 +49,8 @@ pub async fn rebalance(bootstrap: &str, faults: &Faults, group: &str) -> Result<
     }
     let topology = match view.kind.as_str() {
         "share" => {
-            let why = "share their partitions, so there is no rebalance";
-            return Err(rejected(format!("the members of share group {group} {why}")));
+            let reason = "share their partitions, so there is no rebalance";
+            return Err(rejected(format!("the members of share group {group} {reason}")));
         }
         "streams" => Some(recorded_topology(faults, group)?),
         "consumer" => None,

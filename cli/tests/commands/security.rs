@@ -56,9 +56,9 @@ fn an_administrator_creates_a_user_and_grants_permissions() {
     let admin = |args: &str| run(&cluster, ["admin", "geheim", "PLAIN"], args);
     let ann = |args: &str| run(&cluster, ["ann", "anders", "SCRAM-SHA-512"], args);
     let ok = |output: Output| {
-        let said = output_text(&output);
-        assert!(output.status.success(), "{said}");
-        said
+        let printed = output_text(&output);
+        assert!(output.status.success(), "{printed}");
+        printed
     };
     ok(admin("topic create orders"));
     assert!(!ann("topic list").status.success(), "the user does not exist");

@@ -196,8 +196,8 @@ fn health() {
 }
 
 #[test]
-fn ours() {
-    let mut session = Session::start_embedded("ours");
+fn cluster_info_and_configs() {
+    let mut session = Session::start_embedded("cluster_info_and_configs");
     session.run("topic create snap-o:3 -c retention.ms=5000");
     session.run("cluster info");
     session.run("cluster info --format json");

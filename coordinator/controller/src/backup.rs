@@ -52,8 +52,8 @@ pub enum BackupError {
          ottla that wrote it ({release}), or a newer one"
     )]
     Newer { found: u32, release: String },
-    #[error("the backup is truncated: it has {found} of {said} records")]
-    Truncated { found: usize, said: usize },
+    #[error("the backup is truncated: it has {found} of {expected} records")]
+    Truncated { found: usize, expected: usize },
     #[error("line {line}: {error}")]
     Record { line: usize, error: RecordError },
     #[error("line {line}: {error}")]
@@ -105,7 +105,7 @@ impl Backup {
         }
         let lines: Vec<&[u8]> = lines.collect();
         if lines.len() != header.records {
-            return Err(BackupError::Truncated { found: lines.len(), said: header.records });
+            return Err(BackupError::Truncated { found: lines.len(), expected: header.records });
         }
         let mut image = MetadataImage::default();
         for (line, text) in (2..).zip(lines) {

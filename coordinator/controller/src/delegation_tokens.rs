@@ -329,10 +329,10 @@ mod tests {
     #[test]
     fn a_token_is_removed_on_request_or_after_expiry() {
         let mut cluster = cluster();
-        let [(kept, _), (_, told), (expired, _)] =
+        let [(kept, _), (_, second_hmac), (expired, _)] =
             [None, None, ms(100)].map(|lifetime| cluster.run(create(lifetime)).unwrap());
-        assert_eq!(cluster.run(expire("rita", &told, None, 50)), Ok(Timestamp(50)));
-        assert_eq!(cluster.run(expire("rita", &told, None, 50)), Err(TokenError::NotFound));
+        assert_eq!(cluster.run(expire("rita", &second_hmac, None, 50)), Ok(Timestamp(50)));
+        assert_eq!(cluster.run(expire("rita", &second_hmac, None, 50)), Err(TokenError::NotFound));
         assert_eq!(cluster.run(RemoveExpiredTokens { now: Timestamp(100) }), 0);
         assert!(cluster.image.security().tokens().contains_key(&expired.token_id));
         assert_eq!(cluster.run(RemoveExpiredTokens { now: Timestamp(101) }), 1);

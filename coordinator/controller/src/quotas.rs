@@ -240,8 +240,8 @@ mod tests {
                 "Proposed value for connection_creation_rate is too large for an INT.",
             ),
         ] {
-            let told = run(&mut cluster, vec![alteration(entity, changes)]);
-            assert_eq!(told, [(ErrorCode::InvalidRequest, message.to_owned())]);
+            let results = run(&mut cluster, vec![alteration(entity, changes)]);
+            assert_eq!(results, [(ErrorCode::InvalidRequest, message.to_owned())]);
         }
         let duplicate = vec![alteration(&ann, &[(rate, Some(1.0))]), alteration(&ann, &[])];
         let message = "Ignoring duplicate entity ClientQuotaEntity(entries={user=ann})".to_owned();

@@ -161,7 +161,7 @@ mod tests {
         };
         assert_eq!(read(&wire), (partitions.clone(), false));
         assert_eq!(read(&wire[..wire.len() - 10]), (NamedPartitions::new(), false));
-        let told = [&wire[..wire.len() - 4], &[0, 0, 0, 1, 9]].concat();
-        assert_eq!(read(&told), (partitions, true));
+        let with_user_data = [&wire[..wire.len() - 4], &[0, 0, 0, 1, 9]].concat();
+        assert_eq!(read(&with_user_data), (partitions, true));
     }
 }

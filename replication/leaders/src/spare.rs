@@ -56,12 +56,12 @@ pub struct SpareFollower {
     /// The number of commits since batching started. The next field is their mean latency.
     commits: u32,
     commit_time: Duration,
-    held: Option<Held>,
+    held: Option<DeferredEntries>,
 }
 
 /// The entries that are held back.
 #[derive(Clone, Copy, Debug)]
-struct Held {
+struct DeferredEntries {
     since: MonoTime,
     first: u64,
     last: u64,
@@ -114,8 +114,8 @@ impl SpareFollower {
     /// entry and each commit.
     pub fn hold(&mut self, progress: LeaderProgress, now: MonoTime) -> Option<MonoTime> {
         let LeaderProgress { last, committed } = progress;
-        let fresh = Held { since: now, first: last, last, uncommitted: None };
-        let mut held = Held { last, ..self.held.take().unwrap_or(fresh) };
+        let fresh = DeferredEntries { since: now, first: last, last, uncommitted: None };
+        let mut held = DeferredEntries { last, ..self.held.take().unwrap_or(fresh) };
         if let Some((_, since)) = held.uncommitted.take_if(|(index, _)| committed >= Some(*index)) {
             self.commits = self.commits.saturating_add(1);
             self.commit_time = moving_average(self.commit_time, now.since(since));

@@ -109,7 +109,7 @@ impl Replicas {
             if hosted.directory.is_uncleanable(name, now.mono) || self.moves.is_moving(name) {
                 return None;
             }
-            let cleaned = hosted.directory.cleaned(name);
+            let cleaned = hosted.directory.cleaned_offset(name);
             hosted.partition.purge_closed_segments();
             // A group's entries are the log's batches: those that it may still send must stay.
             let cleanable_end = hosted.partition.cleanable_end();
@@ -200,7 +200,7 @@ impl Replicas {
     pub fn cleaned_up_to(&self, name: &TopicPartition) -> Option<Offset> {
         let partitions = self.partitions.read();
         let directory = Arc::clone(&partitions.get(name)?.directory);
-        directory.cleaned(name)
+        directory.cleaned_offset(name)
     }
 }
 

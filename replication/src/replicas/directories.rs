@@ -173,7 +173,7 @@ impl Directory {
         self.uncleanable.lock().remove(partition);
     }
 
-    pub(super) fn cleaned(&self, partition: &TopicPartition) -> Option<Offset> {
+    pub(super) fn cleaned_offset(&self, partition: &TopicPartition) -> Option<Offset> {
         self.cleaned.lock().get(partition).copied()
     }
 

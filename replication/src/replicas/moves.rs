@@ -174,7 +174,7 @@ impl Replicas {
         tracing::info!(partition = %name, to = %to.log_dir().path().display(), "moving a replica");
         let job = Move {
             partition: Arc::clone(&hosted.partition),
-            cleaned: hosted.directory.cleaned(&name),
+            cleaned: hosted.directory.cleaned_offset(&name),
             to,
             dir_name,
             cancelled: AtomicBool::new(false),

@@ -1,9 +1,9 @@
-//! The histograms that openraft fills for each group, without their memory.
+//! A no-op replacement for `base2histogram`, which saves memory in each Raft group.
 //!
 //! Owns: the part of `base2histogram`'s interface that openraft uses, as of openraft 0.10.0-alpha.37.
-//! Never: keeps a figure. Those statistics are unused: ours are counted where they arise, and are in
-//! the broker's metrics. The real ones cost 26 MB of a process, tables of buckets for widths that
-//! openraft does not use, and 35 KB of every replica.
+//! It records nothing: openraft's statistics are unused, because the broker has its own metrics.
+//! The real histograms cost 26 MB per process, for bucket tables that openraft does not use, and 35 KB per
+//! replica.
 
 use std::fmt;
 use std::marker::PhantomData;

@@ -230,13 +230,13 @@ fn volatile_file_systems_flush_within_the_request() {
 #[test]
 fn a_request_from_within_a_completion_starts_the_next_batch() {
     #[derive(Debug)]
-    struct Again {
+    struct RequeueingTarget {
         ticket: FlushTicket,
         flush: FlushCoordinator,
         me: Mutex<Option<Arc<dyn FlushTarget>>>,
         completions: AtomicU64,
     }
-    impl FlushTarget for Again {
+    impl FlushTarget for RequeueingTarget {
         fn ticket(&self) -> &FlushTicket {
             &self.ticket
         }
@@ -252,7 +252,7 @@ fn a_request_from_within_a_completion_starts_the_next_batch() {
     }
     let fs: Arc<dyn FileSystem> = Arc::new(MemoryFileSystem::new());
     let flush = FlushCoordinator::inline(fs, "/".into());
-    let again = Arc::new(Again {
+    let again = Arc::new(RequeueingTarget {
         ticket: FlushTicket::new(),
         flush: flush.clone(),
         me: Mutex::new(None),

@@ -363,10 +363,10 @@ fn done_records_survive_a_lost_write_response() {
     assert_eq!(partition.take_update().unwrap().start, 3, "the stored start offset advances");
     partition.complete_write(false);
     let again = partition.take_update().unwrap();
-    let said: Vec<_> =
+    let stored_states: Vec<_> =
         again.batches.iter().map(|entry| (entry.first, entry.last, entry.state)).collect();
     assert_eq!(again.start, 0);
-    assert_eq!(said, [(0, 0, delivery::AVAILABLE), (1, 2, delivery::ACKNOWLEDGED)]);
+    assert_eq!(stored_states, [(0, 0, delivery::AVAILABLE), (1, 2, delivery::ACKNOWLEDGED)]);
 }
 
 #[test]

@@ -32,8 +32,8 @@ fn an_idle_replica_costs_a_bounded_number_of_tasks_and_bytes() {
     let name = format!("{here}::an_idle_replica_costs_a_bounded_number_of_tasks_and_bytes");
     let mut alone = Command::new(std::env::current_exe().unwrap());
     let ran = alone.args(["--exact", &name, "--nocapture"]).env(ALONE, "").output().unwrap();
-    let told = String::from_utf8_lossy(&ran.stderr);
-    assert!(ran.status.success() && told.contains("an idle replica: "), "{told}");
+    let stderr = String::from_utf8_lossy(&ran.stderr);
+    assert!(ran.status.success() && stderr.contains("an idle replica: "), "{stderr}");
 }
 
 async fn count_tasks_and_bytes() {

@@ -379,8 +379,8 @@ fn a_log_from_before_kafka_0_11_is_reported_and_kept() {
     for unsynced_damage in [UnsyncedDamage::Report, UnsyncedDamage::Truncate] {
         let context = OpenContext { unsynced_damage, ..fixture.context() };
         let (log, report) = fixture.open(&context);
-        let told = report.damage.unwrap().to_string();
-        assert!(told.contains("format 1, from before Apache Kafka 0.11"), "{told}");
+        let message = report.damage.unwrap().to_string();
+        assert!(message.contains("format 1, from before Apache Kafka 0.11"), "{message}");
         assert!(matches!(log.health(), LogHealth::Damaged(_)));
         drop(log);
         let file = fixture.fs.open(&Fixture::path(&names[0]), OpenMode::Read).unwrap();

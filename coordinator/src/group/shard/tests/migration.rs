@@ -229,9 +229,9 @@ fn a_group_with_custom_user_data_stays_classic() {
         fixture.end_initial_delay();
         let id = fixture.joined(token).member_id.to_string();
         let (member, assignment) = assignment_for(&id, &[0, 1]);
-        let told = [&assignment[..assignment.len() - 4], user_data].concat();
+        let with_user_data = [&assignment[..assignment.len() - 4], user_data].concat();
         let token = fixture.token();
-        let assignments = vec![(member, told.into())];
+        let assignments = vec![(member, with_user_data.into())];
         let protocol_name = Some(protocol.into());
         let request = SyncRequest { assignments, protocol_name, ..syncing(&id, 1) };
         fixture.step(Input::Sync(token, request));

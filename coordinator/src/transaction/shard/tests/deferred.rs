@@ -50,7 +50,7 @@ fn only_next_epoch_requests_are_deferred_up_to_a_limit() {
     assert_eq!(fixture.add_with_wait(last, 1).1, Some(CONCURRENT));
     let waiting = (0..1000).take_while(|_| fixture.add_with_wait(next, 1).1.is_none()).count();
     assert_eq!(waiting, 256);
-    let told = fixture.shard.unload().replies;
+    let replies = fixture.shard.unload().replies;
     let moved = Reply::AddPartitions(Err(TransactionError::NotCoordinator));
-    assert_eq!(told.iter().filter(|(_, reply)| *reply == moved).count(), waiting);
+    assert_eq!(replies.iter().filter(|(_, reply)| *reply == moved).count(), waiting);
 }

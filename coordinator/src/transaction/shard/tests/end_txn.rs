@@ -35,8 +35,8 @@ fn a_transaction_ends_once_its_markers_are_written() {
 #[test]
 fn a_second_end_txn_depends_on_epoch_and_state() {
     use TransactionError::{ConcurrentTransactions, InvalidTxnState, ProducerFenced};
-    type Case = (TransactionResult, i16, TransactionResult, Told, Told);
-    type Told = Result<i16, TransactionError>;
+    type Case = (TransactionResult, i16, TransactionResult, EndTxnResult, EndTxnResult);
+    type EndTxnResult = Result<i16, TransactionError>;
     let cases: &[Case] = &[
         (Commit, 0, Commit, Ok(1), Ok(1)),
         (Abort, 0, Abort, Ok(1), Ok(1)),
