@@ -119,16 +119,16 @@ fn check(choice: u8, sent: &Bytes) {
     let now = Timestamp(1_700_000_000_000);
     let Ok(valid) = validate(sent, &rules, now) else { return };
     let stored = valid.to_bytes(Offset(0), LeaderEpoch(0));
-    let batch = Batch::parse(&stored).expect("what is stored is a batch");
-    batch.check_crc().expect("with the right checksum");
+    let batch = Batch::parse(&stored).expect("the stored bytes parse as a batch");
+    batch.check_crc().expect("the checksum is valid");
     let mut count = 0;
-    for record in &batch.records(EXPANDED_MAX).expect("that expands") {
-        record.expect("into well-formed records").headers().for_each(|header| {
-            header.expect("with well-formed headers");
+    for record in &batch.records(EXPANDED_MAX).expect("the batch decompresses") {
+        record.expect("the record is well-formed").headers().for_each(|header| {
+            header.expect("the header is well-formed");
         });
         count += 1;
     }
-    assert_eq!(count, batch.header().records_count, "as many as its header says");
+    assert_eq!(count, batch.header().records_count, "the record count matches the header");
     assert_eq!(BatchHeader::parse(&stored).map(|header| header.size()), Ok(stored.len()));
     // On a CreateTime topic, Kafka accepts a batch flagged as LogAppendTime, clears the flag and keeps that
     // time as the max timestamp. A second validation would correct the timestamp.
@@ -139,7 +139,7 @@ fn check(choice: u8, sent: &Bytes) {
         && stored.len() <= rules.batch_bytes_max
     {
         // Validation is idempotent: a stored batch passes it unchanged.
-        let again = validate(&stored, &rules, now).expect("what is stored is valid");
+        let again = validate(&stored, &rules, now).expect("the stored batch is valid");
         assert_eq!(again.to_bytes(Offset(0), LeaderEpoch(0)), stored);
         assert_eq!(again.encode_header(Offset(0), LeaderEpoch(0)), stored[..HEADER]);
     }

@@ -294,7 +294,7 @@ fn decode_value(input: &mut &[u8], field: &Field, encoding: Encoding) -> Result<
 }
 
 fn take<'a>(input: &mut &'a [u8], length: usize) -> Result<&'a [u8]> {
-    ensure!(length <= input.len(), "{length} bytes wanted, {} left", input.len());
+    ensure!(length <= input.len(), "expected {length} bytes, but only {} are left", input.len());
     let (head, tail) = input.split_at(length);
     *input = tail;
     Ok(head)

@@ -81,7 +81,7 @@ pub fn compare(a: &[Entry], b: &[Entry], intended: &[IntendedDifference]) -> Rep
     let mut report = Report::default();
     let mut used = BTreeSet::new();
     for (left, right) in pair_entries(a, b) {
-        let entry = left.or(right).expect("one of a pair");
+        let entry = left.or(right).expect("a pair has at least one entry");
         let mut found = Vec::new();
         match (left, right) {
             (Some(l), Some(r)) => diff("", Some(&l.response), Some(&r.response), &mut found),

@@ -53,10 +53,10 @@ impl Connection {
         ] {
             let correlation = self.send(key, 1, &body)?;
             let Received::Response(frame) = self.receive(timeout)? else {
-                bail!("{user} is cut off")
+                bail!("no response while authenticating {user}")
             };
             let response = decode_response(key, 1, correlation, &frame)?;
-            ensure!(response["ErrorCode"] == 0, "{user} is not let in: {response}");
+            ensure!(response["ErrorCode"] == 0, "authentication of {user} failed: {response}");
         }
         Ok(())
     }
@@ -98,7 +98,7 @@ impl Connection {
             Err(_) => return Ok(Received::Closed),
         }
         let length = usize::try_from(i32::from_be_bytes(length))?;
-        ensure!(length <= RESPONSE_BYTES_MAX, "a response of {length} bytes");
+        ensure!(length <= RESPONSE_BYTES_MAX, "invalid response length: {length} bytes");
         let mut frame = vec![0; length];
         match self.stream.read_exact(&mut frame) {
             Ok(()) => Ok(Received::Response(frame)),
@@ -132,7 +132,7 @@ pub fn frame(message: &Message, version: i16, correlation: i32, body: &[u8]) -> 
 /// The correlation id does not match, or the body cannot be decoded.
 pub fn decode_response(key: i16, version: i16, correlation: i32, frame: &[u8]) -> Result<Value> {
     let message = Schemas::get().response(key);
-    ensure!(frame.len() >= 4, "a response of {} bytes", frame.len());
+    ensure!(frame.len() >= 4, "the response is too short: {} bytes", frame.len());
     let got = i32::from_be_bytes([frame[0], frame[1], frame[2], frame[3]]);
     ensure!(got == correlation, "correlation id {got} instead of {correlation}");
     let mut body = &frame[4..];

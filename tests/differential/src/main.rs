@@ -42,7 +42,7 @@ fn parse_options() -> Result<Options> {
     };
     let mut args = std::env::args().skip(1);
     while let Some(arg) = args.next() {
-        let mut value = || args.next().with_context(|| format!("{arg} wants a value"));
+        let mut value = || args.next().with_context(|| format!("{arg} needs a value"));
         match arg.as_str() {
             "--a" => options.a = value()?,
             "--b" => options.b = value()?,
@@ -84,7 +84,7 @@ fn run_scenarios(address: &str, options: &Options) -> (Vec<Entry>, Vec<String>) 
     if options.guarded {
         session.set_user(authorization::ADMIN);
         if let Err(e) = scenario::prepare(&mut session) {
-            return (Vec::new(), vec![format!("{address}: there is nothing to ask about: {e:#}")]);
+            return (Vec::new(), vec![format!("{address}: the scenarios' setup failed: {e:#}")]);
         }
     }
     for (name, run) in scenarios {
@@ -124,7 +124,7 @@ fn main() -> Result<()> {
         .stale
         .iter()
         .take(stale)
-        .for_each(|p| print_line(&format!("intended but not seen any more: {p}")));
+        .for_each(|p| print_line(&format!("an intended difference no longer occurs: {p}")));
     print_line(&format!("{same} passed, {} failed", differ + errors.len()));
     std::process::exit(i32::from(differ + errors.len() > 0));
 }

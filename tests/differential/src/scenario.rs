@@ -174,7 +174,7 @@ fn wait_until(what: &str, mut step: impl FnMut() -> Result<bool>) -> Result<()> 
     let deadline = Instant::now() + WAIT_TIMEOUT;
     while !step()? {
         if Instant::now() > deadline {
-            bail!("{what}: not within {WAIT_TIMEOUT:?}");
+            bail!("timed out after {WAIT_TIMEOUT:?} waiting for {what}");
         }
         // Paces a poll of the broker process, which sends no notification.
         std::thread::sleep(Duration::from_millis(5));

@@ -173,7 +173,7 @@ fn parse_field(text: &str) -> Field {
         None => (text, None),
     };
     let mut words = text.split(' ');
-    let mut word = || words.next().expect("a word more in schemas.txt");
+    let mut word = || words.next().expect("the line in schemas.txt has another word");
     let (name, kind, versions) = (word().to_owned(), word(), Versions::parse(word()));
     let mut field = Field {
         name,

@@ -22,7 +22,7 @@ async fn main() -> Result<(), ottla_harness::HarnessError> {
     Ok(())
 }
 
-#[allow(clippy::print_stdout, reason = "an example shows what it did")]
+#[allow(clippy::print_stdout, reason = "an example prints its result")]
 fn show(text: &str) {
     println!("{text}");
 }

@@ -29,7 +29,7 @@ async fn main() -> Result<(), ottla_harness::HarnessError> {
     Ok(())
 }
 
-#[allow(clippy::print_stdout, reason = "a program for people and scripts")]
+#[allow(clippy::print_stdout, reason = "this program prints its measurements")]
 fn show(times: &mut [Duration], label: &str) {
     times.sort_unstable();
     let millis = |at: usize| times[at].as_secs_f64() * 1e3;

@@ -318,8 +318,8 @@ impl TestCluster {
         let seen = self.faults.seen(&which.which);
         if self.faults.take_missed() {
             report(
-                "`seen` lacks the requests before the first `fault`, `seen` or `settled`: \
-                 call `seen` once before the client starts",
+                "requests are recorded only after the first call of `fault`, `seen` or \
+                 `settled`: call `seen` once before the client starts",
             );
         }
         seen.unwrap_or_else(|error| panic!("{error}"))

@@ -3,7 +3,7 @@
 //!
 //! Broker behaviour is tested elsewhere.
 
-#![allow(clippy::unwrap_used, reason = "tests stop at the first surprise")]
+#![allow(clippy::unwrap_used, reason = "a test may panic on an unexpected error")]
 
 use std::net::TcpStream;
 

@@ -3,7 +3,7 @@
 //! Runs the cases shared by all languages' helpers through the Rust API, and tests the controls for several
 //! brokers. No test sleeps.
 
-#![allow(clippy::unwrap_used, reason = "tests stop at the first surprise")]
+#![allow(clippy::unwrap_used, reason = "a test may panic on an unexpected error")]
 
 #[path = "controls/documented.rs"]
 mod documented;
@@ -256,7 +256,7 @@ async fn await_partitions(
         }
     };
     let waited = tokio::time::timeout(Duration::from_secs(30), heartbeats).await;
-    waited.unwrap_or_else(|_| panic!("it has {state:?}, and never {count} partitions"));
+    waited.unwrap_or_else(|_| panic!("the member never got {count} partitions: {state:?}"));
 }
 
 /// If one of a client's sessions would not expire yet, the client stays in all its groups.
@@ -371,8 +371,8 @@ async fn a_slow_disk_delays_writes_and_a_failing_one_halts_its_broker() {
     assert!(began.elapsed() >= Duration::from_millis(100), "{:?}", began.elapsed());
     cluster.disk(1, Health::Failing);
     assert!(cluster.produce("orders", 0, &[(b"k", b"lost")]).await.is_err());
-    let why = cluster.halted().await.unwrap();
-    assert!(why.contains("fail"), "{why}");
+    let reason = cluster.halted().await.unwrap();
+    assert!(reason.contains("fail"), "{reason}");
     cluster.disk(1, Health::Well);
     cluster.start_node(1).await.unwrap();
     produce(&cluster, "b").await.unwrap();
@@ -392,7 +392,7 @@ async fn later_a_compacted_topic_has_the_last_record_of_each_key() {
     }
     assert!(cluster.later(DAY, "pirces").await.is_err(), "there is no such topic");
     cluster.later(DAY, "prices").await.unwrap();
-    assert_eq!(cluster.records("prices").await.unwrap().len(), 6, "its segment is young");
+    assert_eq!(cluster.records("prices").await.unwrap().len(), 6, "the segment is still active");
     cluster.later(8 * DAY, "prices").await.unwrap();
     let left =
         cluster.records("prices").await.unwrap().into_iter().map(|record| record.value.unwrap());

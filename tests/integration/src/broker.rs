@@ -58,7 +58,7 @@ impl TestBroker {
     /// The HTTP listener is disabled.
     #[must_use]
     pub fn http_address(&self) -> String {
-        self.broker.http_address().expect("it is served").to_string()
+        self.broker.http_address().expect("the HTTP listener is enabled").to_string()
     }
 
     /// Runs a future on the broker's runtime.
@@ -66,7 +66,10 @@ impl TestBroker {
     /// # Panics
     /// The runtime has been shut down.
     pub fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
-        self.runtime.as_ref().expect("until it is dropped").block_on(work)
+        self.runtime
+            .as_ref()
+            .expect("the runtime exists until the broker is dropped")
+            .block_on(work)
     }
 }
 

@@ -11,7 +11,7 @@ use std::net::TcpStream;
 /// There is no response.
 #[must_use]
 pub fn get(address: &str, path: &str) -> String {
-    String::from_utf8(get_with_headers(address, path, "")).expect("an answer in text")
+    String::from_utf8(get_with_headers(address, path, "")).expect("the response is UTF-8")
 }
 
 /// Sends a GET with extra headers, each ending in CRLF, and returns the raw response.
@@ -20,9 +20,9 @@ pub fn get(address: &str, path: &str) -> String {
 /// There is no response.
 #[must_use]
 pub fn get_with_headers(address: &str, path: &str, headers: &str) -> Vec<u8> {
-    let mut stream = TcpStream::connect(address).expect("the HTTP port accepts");
+    let mut stream = TcpStream::connect(address).expect("the HTTP port accepts connections");
     let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\n{headers}Connection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).expect("the request is taken");
+    stream.write_all(request.as_bytes()).expect("the request is sent");
     let mut response = Vec::new();
     stream.read_to_end(&mut response).expect("an answer");
     response

@@ -34,18 +34,18 @@ impl Client {
     /// The connection fails. All methods here panic if the test cannot continue.
     #[must_use]
     pub fn open(address: &str) -> Self {
-        let connection = Connection::open(address).expect("the broker accepts");
+        let connection = Connection::open(address).expect("the broker accepts connections");
         Self { connection, address: address.to_owned() }
     }
 
     /// Sends a request and returns its correlation id.
     pub fn send(&mut self, key: i16, version: i16, body: &Value) -> i32 {
-        self.connection.send(key, version, body).expect("a body of the schema")
+        self.connection.send(key, version, body).expect("the request matches its schema")
     }
 
     /// Returns the next response frame, or the reason why there is none.
     pub fn receive_frame(&mut self) -> Received {
-        self.connection.receive(TIMEOUT).expect("a frame of a sound length")
+        self.connection.receive(TIMEOUT).expect("the frame length is valid")
     }
 
     /// Returns the response with this correlation id. Fetched [`payload`]s are checked.
@@ -53,7 +53,7 @@ impl Client {
         match self.receive_frame() {
             Received::Response(frame) => {
                 let response = decode_response(key, version, correlation, &frame);
-                let response = response.expect("an answer of the schema");
+                let response = response.expect("the response matches its schema");
                 payload::check_response(&self.address, key, &response);
                 response
             }
@@ -89,7 +89,10 @@ pub fn wait_until<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
         if let Some(found) = poll() {
             return found;
         }
-        assert!(started.elapsed() < WAIT_TIMEOUT, "{what}: not within {WAIT_TIMEOUT:?}");
+        assert!(
+            started.elapsed() < WAIT_TIMEOUT,
+            "timed out after {WAIT_TIMEOUT:?} waiting for {what}"
+        );
         // Paces a poll of the cluster.
         std::thread::sleep(Duration::from_millis(50));
     }

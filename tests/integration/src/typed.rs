@@ -19,8 +19,8 @@ where
     stream.flush().await.expect("an open connection");
     let size = stream.read_u32().await.expect("an answer");
     let mut response = vec![0; size as usize];
-    stream.read_exact(&mut response).await.expect("a whole answer");
+    stream.read_exact(&mut response).await.expect("a complete response");
     let mut response = Bytes::from(response);
     response.advance(if R::Response::header_version(version) >= 1 { 5 } else { 4 });
-    R::Response::decode(&mut response, version).expect("an answer of the schema")
+    R::Response::decode(&mut response, version).expect("the response matches its schema")
 }

@@ -8,7 +8,7 @@
 //! Invariants: no broker task panics, single allocations and total memory stay bounded, and the broker keeps
 //! serving.
 
-#![allow(clippy::unwrap_used, reason = "tests stop at the first surprise")]
+#![allow(clippy::unwrap_used, reason = "a test may panic on an unexpected error")]
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -97,12 +97,13 @@ fn send_malformed(
 ) {
     let api_versions = Schemas::get().request_by_name("ApiVersions");
     let marker = frame(api_versions, 0, MARKER, &[]);
-    let mut connection =
-        reused.take().unwrap_or_else(|| Connection::open(address).expect("the broker accepts"));
+    let mut connection = reused
+        .take()
+        .unwrap_or_else(|| Connection::open(address).expect("the broker accepts connections"));
     connection.send_raw(&[bytes, &marker].concat());
     outcome.sent += 1;
     loop {
-        match connection.receive(TIMEOUT).expect("a frame, an end or silence") {
+        match connection.receive(TIMEOUT).expect("a response, a closed connection or a timeout") {
             Received::Response(response) if response.starts_with(&MARKER.to_be_bytes()) => {
                 outcome.responded += 1;
                 *reused = Some(connection);

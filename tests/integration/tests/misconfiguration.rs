@@ -3,7 +3,7 @@
 //! Covers duplicate node ids, a wrong cluster id, clock skew, an unreachable peer, and two processes on one
 //! directory. Messages that are only logged are read from this process's captured log.
 
-#![allow(clippy::unwrap_used, reason = "tests stop at the first surprise")]
+#![allow(clippy::unwrap_used, reason = "a test may panic on an unexpected error")]
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -41,7 +41,7 @@ fn member(node: i32, controller: &str, voters: &str, data: &Path) -> Builder {
 /// The error message of a startup that must fail.
 async fn startup_error(builder: Builder) -> String {
     let started = tokio::time::timeout(TIMEOUT, builder.start()).await;
-    started.expect("it says so soon").unwrap_err().to_string()
+    started.expect("startup ends before the timeout").unwrap_err().to_string()
 }
 
 fn assert_contains_all(text: &str, parts: &[&str]) {
@@ -147,7 +147,7 @@ async fn a_peer_whose_name_does_not_resolve() {
     let voters = format!("7@{local},8@nowhere.invalid:9093");
     let start = member(7, &local, &voters, data.path()).start();
     tokio::select! {
-        started = start => panic!("it forms without the other: {started:?}"),
+        started = start => panic!("startup ended without the other voter: {started:?}"),
         () = wait_for_line(&["no cluster yet", "nowhere.invalid:9093", "correct its address in"]) => {}
     }
 }
@@ -165,8 +165,11 @@ async fn rejected_records_are_logged() {
         "TopicData": [{"Name": "refused", "PartitionData": [partition]}],
     });
     for _ in 0..3 {
-        let told = ottla_integration::assert_served(cluster.bootstrap(), 0, 8, &body);
-        assert_eq!(told["Responses"][0]["PartitionResponses"][0]["ErrorCode"], 32, "{told}");
+        let response = ottla_integration::assert_served(cluster.bootstrap(), 0, 8, &body);
+        assert_eq!(
+            response["Responses"][0]["PartitionResponses"][0]["ErrorCode"], 32,
+            "{response}"
+        );
     }
     wait_for_line(&[
         "rejected produced records",
@@ -176,7 +179,7 @@ async fn rejected_records_are_logged() {
     ])
     .await;
     let lines = log_capture::text().matches("rejected produced records").count();
-    assert_eq!(lines, 1, "the same fault is told once in a while");
+    assert_eq!(lines, 1, "repeats of the same error are rate-limited");
     let text = http::get(cluster.http_address().unwrap(), "/metrics");
     let series = "ottla_produce_batches_refused_total{error=\"INVALID_TIMESTAMP\"}";
     assert_eq!(http::metric_value(&text, series), Some(3.0));

@@ -2,7 +2,7 @@
 //!
 //! The broker has every kind of secret. Whether the secrets work is tested in `security.rs`.
 
-#![allow(clippy::unwrap_used, reason = "tests stop at the first surprise")]
+#![allow(clippy::unwrap_used, reason = "a test may panic on an unexpected error")]
 
 use std::num::NonZeroU32;
 
@@ -90,7 +90,7 @@ fn collect_admin_output(broker: &TestBroker, outputs: &mut Vec<String>) {
     let user = json!({"Name": "bob", "Mechanism": hash.id(), "Iterations": 4096, "Salt": hex(SALT),
         "SaltedPassword": hex(&salted)});
     let result = call(ALTER_SCRAM, 0, json!({"Upsertions": [user, user]}));
-    assert_ne!(result["Results"][0]["ErrorCode"], 0, "twice is refused: {result}");
+    assert_ne!(result["Results"][0]["ErrorCode"], 0, "a duplicate user is rejected: {result}");
     let result = call(ALTER_SCRAM, 0, json!({"Upsertions": [user]}));
     assert_eq!(result["Results"][0]["ErrorCode"], 0, "{result}");
     call(DESCRIBE_SCRAM, 0, json!({"Users": null}));
@@ -176,12 +176,9 @@ fn no_secret_is_leaked() {
             if let Some(at) = text.find(secret.as_str()) {
                 let start = text[..at].rfind('\n').map_or(0, |newline| newline + 1);
                 let line = text[start..].lines().next().unwrap_or_default();
-                panic!("{secret} is told: {line}");
+                panic!("{secret} was leaked: {line}");
             }
         }
     }
-    assert!(
-        outputs.iter().any(|text| text.contains("ottla")),
-        "there is something to look through"
-    );
+    assert!(outputs.iter().any(|text| text.contains("ottla")), "no output was captured");
 }

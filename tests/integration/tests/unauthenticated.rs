@@ -3,7 +3,7 @@
 //! Many are opened at once, and a regular client must not be affected. The tests use a manual clock and a
 //! counting allocator. The handshake messages are tested in `ottla_authentication`.
 
-#![allow(clippy::unwrap_used, reason = "tests stop at the first surprise")]
+#![allow(clippy::unwrap_used, reason = "a test may panic on an unexpected error")]
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -100,7 +100,7 @@ fn advance_until_closed(clock: &ManualClock, streams: Vec<TcpStream>) {
         while !is_closed(&mut stream) {
             clock.advance(Duration::from_secs(1));
             let elapsed = clock.now().mono.since_start();
-            assert!(elapsed < AUTH_TIMEOUT * 100, "it is still there after {elapsed:?}");
+            assert!(elapsed < AUTH_TIMEOUT * 100, "the connection is still open after {elapsed:?}");
         }
     }
 }
@@ -120,7 +120,7 @@ fn unauthenticated_clients_use_bounded_memory_and_block_no_others() {
                 stream
             })
             .collect();
-        wait_until("everybody is there", || {
+        wait_until("all connections to be accepted", || {
             let text = http::get(&broker.http_address(), "/metrics");
             let open = http::metric_value(
                 &text,
@@ -134,7 +134,7 @@ fn unauthenticated_clients_use_bounded_memory_and_block_no_others() {
     assert!(usage.largest < 1 << 20, "an allocation of {} bytes", usage.largest);
     clock.advance(AUTH_TIMEOUT - Duration::from_millis(1));
     assert_served(&mut control);
-    assert!(!streams.iter_mut().take(8).any(is_closed), "they still have time");
+    assert!(!streams.iter_mut().take(8).any(is_closed), "connections stay open until the timeout");
     advance_until_closed(&clock, streams);
     assert_served(&mut control);
 }
@@ -146,7 +146,7 @@ fn trickling_bytes_does_not_extend_the_authentication_timeout() {
     let mut slow = PartialHandshake::SaslRequest.connect(&broker);
     // Waits until the connection is accepted, because its timeout starts then.
     let mut control = Client::open(&broker.address("CONTROL"));
-    wait_until("it is there", || {
+    wait_until("the connection to be accepted", || {
         let text = http::get(&broker.http_address(), "/metrics");
         (http::metric_value(
             &text,
@@ -176,6 +176,6 @@ fn a_message_that_is_too_large_ends_the_connection() {
             clock.advance(Duration::from_millis(10));
         }
         let took = clock.now().mono.since(began);
-        assert!(took < AUTH_TIMEOUT / 2, "{size} bytes are waited for: {took:?}");
+        assert!(took < AUTH_TIMEOUT / 2, "the broker waited for a frame of {size} bytes: {took:?}");
     }
 }

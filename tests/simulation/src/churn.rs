@@ -83,7 +83,7 @@ impl ChurnTask {
                 }
             };
             if let Err(error) = done {
-                tracing::debug!(%error, "the operator tries something else");
+                tracing::debug!(%error, "the admin operation failed");
                 outcome_unknown = true;
             }
         }
@@ -112,8 +112,8 @@ impl ChurnTask {
         let from = if removes { &voters } else { &observers };
         let Some(voter) = self.random.pick(from).copied() else { return Ok(ErrorCode::None) };
         let what = format!(
-            "{} of n{} on the metadata",
-            if removes { "no vote" } else { "a vote" },
+            "{} n{} as a metadata voter",
+            if removes { "remove" } else { "add" },
             voter.node
         );
         let code = match removes {
@@ -136,7 +136,7 @@ impl ChurnTask {
                     let code = voters::add(&mut connection, voter).await?;
                     record_result(
                         &self.workload.history,
-                        &format!("a vote of n{} at last", voter.node),
+                        &format!("finally add n{} as a metadata voter", voter.node),
                         code,
                     );
                 }
@@ -157,8 +157,8 @@ impl ChurnTask {
         loop {
             match self.reassign(partition, all.clone()).await {
                 Ok(ErrorCode::None) if self.converges(&all, partition).await => return,
-                Ok(code) => tracing::debug!(?code, partition, "the operator asks again"),
-                Err(error) => tracing::debug!(%error, partition, "the operator asks again"),
+                Ok(code) => tracing::debug!(?code, partition, "retrying the reassignment"),
+                Err(error) => tracing::debug!(%error, partition, "retrying the reassignment"),
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

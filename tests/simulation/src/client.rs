@@ -124,7 +124,7 @@ impl Connection {
         tokio::spawn(async move {
             tokio::time::sleep(after).await;
             if let Err(error) = sent.replay(&format!("{host}:{PORT}")).await {
-                tracing::debug!(%error, host, "nothing is repeated");
+                tracing::debug!(%error, host, "replaying the request failed");
             }
         });
     }
@@ -157,7 +157,7 @@ impl Connection {
     pub async fn receive<R: Request>(&mut self, version: i16) -> io::Result<R::Response> {
         let length = self.stream.read_u32().await? as usize;
         if length > RESPONSE_BYTES_MAX {
-            return Err(invalid_data(format!("a response of {length} bytes")));
+            return Err(invalid_data(format!("invalid response length: {length} bytes")));
         }
         let mut result = vec![0; length];
         self.stream.read_exact(&mut result).await?;

@@ -347,7 +347,7 @@ impl CommittedReaderTask {
                     self.workload.history.record(&self.name, Kind::Ok, Op::FinalCommitted(poll));
                     return;
                 }
-                Err(error) => tracing::debug!(name = self.name, %error, "not at rest"),
+                Err(error) => tracing::debug!(name = self.name, %error, "the final read failed"),
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -394,7 +394,7 @@ impl CommittedReaderTask {
         while whole.high_watermark < end {
             let more = self.read(whole.high_watermark).await?;
             if more.high_watermark == whole.high_watermark {
-                return Err(io::Error::other("the log ends further on than it gives out"));
+                return Err(io::Error::other("fetches stop before the log end offset"));
             }
             whole.high_watermark = more.high_watermark;
             whole.records.extend(more.records);

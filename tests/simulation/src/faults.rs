@@ -543,7 +543,7 @@ impl Nemesis {
             3 => {
                 let node = &self.nodes[index];
                 node.disk.cut_power_soon(30);
-                self.history.note(format!("power of {} goes soon", node.name));
+                self.history.note(format!("{} is about to lose power", node.name));
             }
             4 | 5 if self.nodes.len() > 1 => self.isolate(sim, index, now),
             4..=6 => self.cut_client(sim, index, now),
@@ -628,7 +628,7 @@ impl Nemesis {
     fn pause_links(&mut self, sim: &Sim<'_>, index: usize, now: u64) {
         let name = self.nodes[index].name.clone();
         let end = now + self.random.between(300..2_500);
-        self.history.note(format!("{name} says and hears nothing for {} ms", end - now));
+        self.history.note(format!("the links of {name} pause for {} ms", end - now));
         let nodes = self.nodes.iter().map(|node| &node.name).filter(|other| **other != name);
         for other in nodes.chain(&self.config.clients) {
             sim.hold(name.clone(), other.clone());

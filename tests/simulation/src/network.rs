@@ -157,7 +157,7 @@ impl SimulatedNetwork for TurmoilNetwork {
             tokio::spawn(async move {
                 tokio::time::sleep(after).await;
                 if let Err(error) = recorded.replay(&to).await {
-                    tracing::debug!(%error, to, "nothing is repeated");
+                    tracing::debug!(%error, to, "replaying the request failed");
                 }
             });
             Ok(Box::new(RecordingStream { stream, sent }) as Box<dyn ByteStream>)

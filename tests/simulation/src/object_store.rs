@@ -125,10 +125,13 @@ fn random_faults(random: &mut Random) -> (&'static str, Faults) {
             "shows changes late",
             Faults { visibility_delay: random.millis(100..2_000), ..healthy },
         ),
-        4 => ("asks to slow down", Faults { busy: 400, ..healthy }),
-        5 => ("does what it tells as failed", Faults { lost: 300, ..healthy }),
-        6 => ("cuts and garbles answers", Faults { truncated: 200, corrupted: 200, ..healthy }),
-        7 => ("keeps parts of objects", Faults { torn: 300, ..healthy }),
+        4 => ("throttles requests", Faults { busy: 400, ..healthy }),
+        5 => ("applies requests but reports failure", Faults { lost: 300, ..healthy }),
+        6 => (
+            "truncates and corrupts responses",
+            Faults { truncated: 200, corrupted: 200, ..healthy },
+        ),
+        7 => ("stores partial objects", Faults { torn: 300, ..healthy }),
         _ => ("is well", healthy),
     }
 }

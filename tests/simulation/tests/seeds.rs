@@ -47,7 +47,7 @@ fn one_seed_gives_one_trace() {
     for (scenario, seed) in runs {
         let [first, second] = [0, 1].map(|_| text(&simulation(&["run", scenario, seed])));
         assert!(first.contains("trace="), "{first}");
-        assert_eq!(first, second, "{scenario} {seed}: two processes, two histories");
+        assert_eq!(first, second, "{scenario} {seed} is not deterministic");
     }
 }
 
@@ -97,7 +97,7 @@ fn the_balancer_converges_after_faults_and_then_moves_nothing() {
     assert_seeds_pass("balancing", 1, 1);
     let [first, second] = [0, 1].map(|_| simulation(&["run", "balancing", "2"]));
     assert!(first.status.success(), "{}", text(&first));
-    assert_eq!(text(&first), text(&second), "balancing 2: two processes, two histories");
+    assert_eq!(text(&first), text(&second), "balancing 2 is not deterministic");
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn tiered_storage_loses_nothing() {
     let summary =
         ["tier", "tiers", "losses", "archives"].map(|scenario| assert_seeds_pass(scenario, 1, 8));
     for summary in &summary[..3] {
-        assert!(!summary.contains(" 0 evictions"), "nothing left a disk: {summary}");
+        assert!(!summary.contains(" 0 evictions"), "no local segment was evicted: {summary}");
     }
 }
 

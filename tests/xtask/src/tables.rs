@@ -142,7 +142,7 @@ mod tests {
         assert_eq!(
             replace_tables("a.md", expected, made).unwrap(),
             expected,
-            "written once, it is not stale"
+            "a second run changes nothing"
         );
         assert_eq!(replace_tables("a.md", "no table", made).unwrap(), "no table");
     }

@@ -120,14 +120,26 @@ fn produce_consume() {
 fn codecs() {
     for codec in ["none", "gzip", "snappy", "lz4"] {
         let topic = unique("rust-codec");
-        send(&producer(&[("compression.type", codec), ("linger.ms", "20")]), &topic, &values(&topic, 500, "compress me "));
-        assert_eq!(texts(&read(&assigned(&topic, Offset::Beginning), 500)), values(&topic, 500, "compress me "), "{codec}");
+        send(
+            &producer(&[("compression.type", codec), ("linger.ms", "20")]),
+            &topic,
+            &values(&topic, 500, "compress me "),
+        );
+        assert_eq!(
+            texts(&read(&assigned(&topic, Offset::Beginning), 500)),
+            values(&topic, 500, "compress me "),
+            "{codec}"
+        );
     }
 }
 
 fn idempotent() {
     let topic = unique("rust-idempotent");
-    send(&producer(&[("enable.idempotence", "true"), ("linger.ms", "0")]), &topic, &values(&topic, 2000, "v"));
+    send(
+        &producer(&[("enable.idempotence", "true"), ("linger.ms", "0")]),
+        &topic,
+        &values(&topic, 2000, "v"),
+    );
     assert_eq!(texts(&read(&assigned(&topic, Offset::Beginning), 2000)), values(&topic, 2000, "v"));
 }
 
@@ -198,7 +210,7 @@ fn restart() {
     consumer.commit_consumer_state(CommitMode::Sync).expect("committed");
     println!("{}", serde_json::json!({"ask": "restart"}));
     let mut answer = String::new();
-    std::io::stdin().lock().read_line(&mut answer).expect("the runner's answer");
+    std::io::stdin().lock().read_line(&mut answer).expect("the runner responds");
     assert_eq!(answer.trim(), "restarted");
     send(&producer, &topic, &values(&topic, 500, "w"));
     got.extend(read(&consumer, 500));

@@ -140,7 +140,7 @@ fn cases(needs: &[Access]) -> Vec<Case> {
     for (index, missing) in needs.iter().enumerate() {
         let mut acls: Vec<_> = needs.iter().map(allowed).collect();
         acls[index] = (missing.unrelated(), Permission::Allow);
-        cases.push(Case { label: format!("another right than {missing}"), acls });
+        cases.push(Case { label: format!("a permission other than {missing}"), acls });
         let mut acls: Vec<_> = needs.iter().map(allowed).collect();
         acls.push((*missing, Permission::Deny));
         cases.push(Case { label: format!("{missing} is denied"), acls });
@@ -209,7 +209,7 @@ pub(super) fn prepare(s: &mut Session) -> Result<()> {
     let rejected = |result: &&Value| result["ErrorCode"] != 0;
     if let Some(rejected) = created["Results"].as_array().and_then(|all| all.iter().find(rejected))
     {
-        bail!("an ACL was not made: {rejected}");
+        bail!("an ACL was not created: {rejected}");
     }
     wait_for_metadata(s)
 }

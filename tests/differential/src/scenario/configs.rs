@@ -44,7 +44,7 @@ fn describe(s: &mut Session) -> Result<()> {
             ("unknown kind", json!([resource(99, "x", Value::Null)]), false),
             ("kind 0", json!([resource(0, "x", Value::Null)]), false),
             ("unknown broker", json!([resource(4, "77", Value::Null)]), false),
-            ("broker that is no number", json!([resource(4, "one", Value::Null)]), false),
+            ("non-numeric broker id", json!([resource(4, "one", Value::Null)]), false),
             (
                 "twice",
                 json!([resource(2, "dc", Value::Null), resource(2, "dc", Value::Null)]),
@@ -168,13 +168,13 @@ fn incremental(s: &mut Session) -> Result<()> {
                 false,
             ),
             (
-                "append to no list",
+                "append to a non-list key",
                 on(2, &name, json!([op("segment.ms", append, "1".into())])),
                 false,
             ),
             ("unknown operation", on(2, &name, json!([op("segment.ms", 9, "1".into())])), false),
             (
-                "twice the same key",
+                "duplicate key",
                 on(
                     2,
                     &name,

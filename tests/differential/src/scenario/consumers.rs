@@ -96,34 +96,34 @@ fn two_consumers(s: &mut Session) -> Result<()> {
     s.compare_error_messages();
     let topics = ["ct"];
     s.call("a joins", HEARTBEAT, 1, &join_body("ct", "a", &topics))?;
-    s.call("a beats", HEARTBEAT, 1, &heartbeat_body("ct", "a", 2))?;
+    s.call("a heartbeats", HEARTBEAT, 1, &heartbeat_body("ct", "a", 2))?;
     describe(s, "one member", &["ct"])?;
     s.call("b joins", HEARTBEAT, 0, &join_body("ct", "b", &topics))?;
-    s.call("a is to give back", HEARTBEAT, 1, &heartbeat_body("ct", "a", 2))?;
+    s.call("a must revoke", HEARTBEAT, 1, &heartbeat_body("ct", "a", 2))?;
     s.call("b waits", HEARTBEAT, 1, &heartbeat_body("ct", "b", 3))?;
-    describe(s, "on the way", &["ct"])?;
+    describe(s, "while reconciling", &["ct"])?;
     s.call(
         "a has all",
         HEARTBEAT,
         1,
         &with_owned(heartbeat_body("ct", "a", 2), &id, &[0, 1, 2, 3]),
     )?;
-    s.call(
-        "a has given back",
-        HEARTBEAT,
-        1,
-        &with_owned(heartbeat_body("ct", "a", 2), &id, &[0, 1]),
-    )?;
-    s.call("b gets them", HEARTBEAT, 1, &heartbeat_body("ct", "b", 3))?;
+    s.call("a has revoked", HEARTBEAT, 1, &with_owned(heartbeat_body("ct", "a", 2), &id, &[0, 1]))?;
+    s.call("b gets the partitions", HEARTBEAT, 1, &heartbeat_body("ct", "b", 3))?;
     describe(s, "two members", &["ct"])?;
     s.call("an old epoch", HEARTBEAT, 1, &heartbeat_body("ct", "a", 1))?;
-    s.call("a coming epoch", HEARTBEAT, 1, &heartbeat_body("ct", "a", 4))?;
-    s.call("the epoch before", HEARTBEAT, 1, &with_owned(heartbeat_body("ct", "a", 2), &id, &[0]))?;
+    s.call("a future epoch", HEARTBEAT, 1, &heartbeat_body("ct", "a", 4))?;
+    s.call(
+        "the previous epoch",
+        HEARTBEAT,
+        1,
+        &with_owned(heartbeat_body("ct", "a", 2), &id, &[0]),
+    )?;
     let full = join_body("ct", "a", &["ct", "cu"]);
     let full = with_owned(with(full, "MemberEpoch", 3.into()), &id, &[0, 1]);
     s.call("a wants another topic, too", HEARTBEAT, 1, &full)?;
     s.call(
-        "a says what it has",
+        "a reports its partitions",
         HEARTBEAT,
         1,
         &with_owned(heartbeat_body("ct", "a", 3), &other, &[0]),
@@ -159,7 +159,7 @@ fn static_consumers(s: &mut Session) -> Result<()> {
     let with_instance = |body| with(body, "InstanceId", "i".into());
     s.call("a joins", HEARTBEAT, 1, &with_instance(join_body("cs", "a", &["cs"])))?;
     s.call("b joins in its place", HEARTBEAT, 1, &with_instance(join_body("cs", "b", &["cs"])))?;
-    s.call("b beats", HEARTBEAT, 1, &with_instance(heartbeat_body("cs", "b", 2)))?;
+    s.call("b heartbeats", HEARTBEAT, 1, &with_instance(heartbeat_body("cs", "b", 2)))?;
     let unknown = with(heartbeat_body("cs", "a", 2), "InstanceId", "j".into());
     s.call("an unknown instance", HEARTBEAT, 1, &unknown)?;
     s.call("a leaves for a while", HEARTBEAT, 1, &with_instance(heartbeat_body("cs", "a", -2)))?;
@@ -177,7 +177,7 @@ fn offsets(s: &mut Session) -> Result<()> {
     s.call("joins", HEARTBEAT, 1, &join_body("co", "a", &["co"]))?;
     let offset = json!({"PartitionIndex": 0, "CommittedOffset": 3, "CommittedMetadata": null});
     let topics = json!([{"Name": "co", "TopicId": id, "Partitions": [offset]}]);
-    let members = [("itself", "a", 2), ("an old epoch", "a", 1), ("a coming epoch", "a", 3)];
+    let members = [("itself", "a", 2), ("an old epoch", "a", 1), ("a future epoch", "a", 3)];
     let others = [("from outside", "", -1), ("nobody", "nobody", 2), ("without an epoch", "a", -1)];
     for (label, member, epoch) in members.into_iter().chain(others) {
         for v in versions("OffsetCommit").iter() {
@@ -244,12 +244,12 @@ fn upgrade(s: &mut Session) -> Result<()> {
     s.call("old syncs", "SyncGroup", 5, &sync(1, Some(both)))?;
     s.call("new joins", HEARTBEAT, 1, &join_body("up", "new", &["up"]))?;
     describe(s, "both", &["up"])?;
-    s.call("old beats", "Heartbeat", 4, &heartbeat(1))?;
+    s.call("old heartbeats", "Heartbeat", 4, &heartbeat(1))?;
     s.call("old joins again", "JoinGroup", 9, &classic_join_body("up", &old))?;
     s.call("old syncs again", "SyncGroup", 5, &sync(2, None))?;
-    s.call("old beats again", "Heartbeat", 4, &heartbeat(2))?;
-    s.call("new beats", HEARTBEAT, 1, &heartbeat_body("up", "new", 2))?;
-    describe(s, "both have theirs", &["up"])?;
+    s.call("old heartbeats again", "Heartbeat", 4, &heartbeat(2))?;
+    s.call("new heartbeats", HEARTBEAT, 1, &heartbeat_body("up", "new", 2))?;
+    describe(s, "both are assigned", &["up"])?;
     s.call("new leaves", HEARTBEAT, 1, &heartbeat_body("up", "new", -1))?;
     s.call("the group is a classic one", "DescribeGroups", 6, &json!({"Groups": ["up"]}))?;
     s.call("old has to join", "Heartbeat", 4, &heartbeat(2))?;

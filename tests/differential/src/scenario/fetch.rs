@@ -41,7 +41,7 @@ fn every_version(s: &mut Session) -> Result<()> {
             ("from the start", one(0, 0)),
             ("in the middle of a batch", one(0, 4)),
             ("at the end", one(0, 18)),
-            ("behind the end", one(0, 19)),
+            ("beyond the end", one(0, 19)),
             ("negative", one(0, -1)),
             ("empty partition", one(1, 0)),
             ("unknown partition", one(9, 0)),
@@ -222,7 +222,7 @@ fn long_poll(s: &mut Session) -> Result<()> {
     s.send(1, "woken by an append", "Fetch", 11, &request(0, 1, 10_000))?;
     append(s, "fe-wait", 0, &Batch::new(1).hex())?;
     s.receive_on(1)?;
-    s.call("too little comes", "Fetch", 11, &request(0, 100_000, 50))?;
+    s.call("less than min bytes", "Fetch", 11, &request(0, 100_000, 50))?;
     s.call("an error does not wait", "Fetch", 11, &request(99, 1, 10_000))?;
     Ok(())
 }

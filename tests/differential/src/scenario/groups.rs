@@ -163,7 +163,12 @@ fn fetch(s: &mut Session) -> Result<()> {
         s.call("no topics", "OffsetFetch", v, &body("of-group", json!([])))?;
         if v >= 2 {
             s.call("everything", "OffsetFetch", v, &body("of-group", Value::Null))?;
-            s.call("everything of nobody", "OffsetFetch", v, &body("of-nobody", Value::Null))?;
+            s.call(
+                "all offsets of an unknown group",
+                "OffsetFetch",
+                v,
+                &body("of-nobody", Value::Null),
+            )?;
         }
         if v >= 7 {
             let mut stable = body("of-group", topic_list("of", &id, &[0, 1]));

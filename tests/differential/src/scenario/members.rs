@@ -188,7 +188,7 @@ fn two_members(s: &mut Session) -> Result<()> {
             response["MemberId"].as_str().unwrap_or_default().clone_into(&mut two);
             s.set_alias(&two, "two");
         }
-        s.send(1, "second joins for good", "JoinGroup", v, &join(&group, &two))?;
+        s.send(1, "second joins with its id", "JoinGroup", v, &join(&group, &two))?;
         super::wait_until("the group to rebalance", || {
             let beat = heartbeat(&group, &joined["GenerationId"], &one);
             Ok(s.call_unrecorded("Heartbeat", 0, &beat)?["ErrorCode"] == 27)
@@ -221,7 +221,12 @@ fn two_members(s: &mut Session) -> Result<()> {
         s.call("list", "ListGroups", 4, &json!({"StatesFilter": ["Stable"]}))?;
         let leave_v = v.min(5);
         s.call("leader leaves", "LeaveGroup", leave_v, &leave(leave_v, &group, &one, Value::Null))?;
-        s.call("second is told", "Heartbeat", v.min(4), &heartbeat(&group, generation, &two))?;
+        s.call(
+            "second sees the rebalance",
+            "Heartbeat",
+            v.min(4),
+            &heartbeat(&group, generation, &two),
+        )?;
         s.call("second is alone", "JoinGroup", v, &join(&group, &two))?;
         s.call("second leaves", "LeaveGroup", leave_v, &leave(leave_v, &group, &two, Value::Null))?;
         s.call("describe after", "DescribeGroups", 5, &json!({"Groups": [group]}))?;
@@ -257,27 +262,32 @@ fn static_members(s: &mut Session) -> Result<()> {
             s.join_named("join after a restart", v, &with_instance(""), "second life")?;
         let second = restarted["MemberId"].as_str().unwrap_or_default().to_owned();
         s.call(
-            "first life syncs",
+            "old instance syncs",
             "SyncGroup",
             v.min(5),
             &instance(sync(&group, &generation, &first, json!([]))),
         )?;
         s.call(
-            "first life beats",
+            "old instance heartbeats",
             "Heartbeat",
             4,
             &instance(heartbeat(&group, &generation, &first)),
         )?;
-        s.call("first life joins", "JoinGroup", v, &with_instance(&first))?;
+        s.call("old instance joins", "JoinGroup", v, &with_instance(&first))?;
         let now = &restarted["GenerationId"];
         s.call(
-            "second life syncs",
+            "new instance syncs",
             "SyncGroup",
             v.min(5),
             &instance(sync(&group, now, &second, json!([]))),
         )?;
-        s.call("second life beats", "Heartbeat", 4, &instance(heartbeat(&group, now, &second)))?;
-        s.call("unknown instance beats", "Heartbeat", 4, &{
+        s.call(
+            "new instance heartbeats",
+            "Heartbeat",
+            4,
+            &instance(heartbeat(&group, now, &second)),
+        )?;
+        s.call("unknown instance heartbeats", "Heartbeat", 4, &{
             let mut body = heartbeat(&group, now, &second);
             body["GroupInstanceId"] = "other".into();
             body
@@ -286,7 +296,7 @@ fn static_members(s: &mut Session) -> Result<()> {
             json!({"GroupId": group, "GenerationIdOrMemberEpoch": now, "MemberId": first, "Topics": [
             {"Name": "sm", "Partitions": [{"PartitionIndex": 0, "CommittedOffset": 3, "CommittedMetadata": null}]}]}),
         );
-        s.call("first life commits", "OffsetCommit", 8, &commit)?;
+        s.call("old instance commits", "OffsetCommit", 8, &commit)?;
         s.call("describe", "DescribeGroups", 5, &json!({"Groups": [group]}))?;
         s.call(
             "leave with the wrong id",

@@ -55,7 +55,7 @@ fn entities(s: &mut Session) -> Result<()> {
         ("default client of a user", json!([ann, part("client-id", None)])),
         ("no name", json!([part("user", Some(""))])),
         ("an odd name", json!([part("user", Some("zoë, =x"))])),
-        ("the default's word", json!([part("user", Some("<default>"))])),
+        ("a user named <default>", json!([part("user", Some("<default>"))])),
         ("nobody", json!([])),
         ("an unknown kind", json!([part("xser", Some("ann"))])),
         ("no kind", json!([part("", Some("ann"))])),
@@ -92,22 +92,22 @@ fn values(s: &mut Session) -> Result<()> {
         ("no key", json!([set("", 1e9)])),
         ("zero", json!([set("producer_byte_rate", 0.0)])),
         ("negative", json!([set("producer_byte_rate", -1.0)])),
-        ("a part of a byte", json!([set("producer_byte_rate", 1_000_000.5)])),
-        ("a part of a mutation", json!([set("controller_mutation_rate", 1_000_000.5)])),
-        ("beyond all numbers", json!([set("producer_byte_rate", 1e300)])),
+        ("fractional byte rate", json!([set("producer_byte_rate", 1_000_000.5)])),
+        ("fractional mutation rate", json!([set("controller_mutation_rate", 1_000_000.5)])),
+        ("a huge value", json!([set("producer_byte_rate", 1e300)])),
         ("key twice", json!([set("producer_byte_rate", 2e9), set("producer_byte_rate", 3e9)])),
         ("one of two wrong", json!([set("producer_byte_rate", 4e9), set("x", 1.0)])),
-        ("absent away", json!([remove("producer_byte_rate"), remove("request_percentage")])),
-        ("unknown away", json!([remove("producer_bite_rate")])),
-        ("away and back", json!([remove("consumer_byte_rate"), set("consumer_byte_rate", 5e9)])),
+        ("remove absent", json!([remove("producer_byte_rate"), remove("request_percentage")])),
+        ("remove unknown", json!([remove("producer_bite_rate")])),
+        ("remove and set", json!([remove("consumer_byte_rate"), set("consumer_byte_rate", 5e9)])),
         (
-            "the last away",
+            "remove the last keys",
             json!([remove("consumer_byte_rate"), remove("controller_mutation_rate")]),
         ),
     ] {
         alter(s, label, &json!([{"Entity": [part("user", Some("carl"))], "Ops": ops}]))?;
     }
-    for (label, value) in [("a part of a connection", 1_000_000.5), ("no connection", 0.0)] {
+    for (label, value) in [("fractional connection rate", 1_000_000.5), ("no connection", 0.0)] {
         let ops = json!([set("connection_creation_rate", value)]);
         // A documentation address that no client has (RFC 5737).
         alter(s, label, &json!([{"Entity": [part("ip", Some("192.0.2.1"))], "Ops": ops}]))?;
@@ -123,7 +123,7 @@ fn entries(s: &mut Session) -> Result<()> {
     alter(s, "two", &json!([good("dora", 1e9), good("emil", 1e9)]))?;
     alter(s, "one twice", &json!([good("dora", 2e9), good("dora", 3e9)]))?;
     alter(s, "one wrong", &json!([good("dora", 4e9), entry("emil", set("x", 1.0))]))?;
-    alter(s, "one away", &json!([entry("dora", remove("producer_byte_rate")), good("fred", 1e9)]))
+    alter(s, "remove one", &json!([entry("dora", remove("producer_byte_rate")), good("fred", 1e9)]))
 }
 
 /// Describes the quotas that the previous scenarios have set.

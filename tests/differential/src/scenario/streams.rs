@@ -90,10 +90,10 @@ fn invalid_requests(s: &mut Session) -> Result<()> {
         ("no topology", with(join(), "Topology", Value::Null)),
         ("joins with tasks", with_tasks(join(), &[0])),
         ("one kind of tasks", with(heartbeat_body("sw", "m", 2), "ActiveTasks", json!([]))),
-        ("a counted changelog", with(join(), "Topology", counted)),
+        ("changelog with a partition count", with(join(), "Topology", counted)),
         ("a regular expression", with(join(), "Topology", matching)),
         ("an internal topic", with(join(), "Topology", topology("__consumer_offsets", "sw-c"))),
-        ("a strange name", with(join(), "Topology", topology("a b", "sw-c"))),
+        ("an invalid topic name", with(join(), "Topology", topology("a b", "sw-c"))),
         ("epoch -3", heartbeat_body("sw", "m", -3)),
         ("leaves for a while without an instance id", heartbeat_body("sw", "m", -2)),
         ("unknown group", heartbeat_body("sw", "m", 3)),
@@ -114,27 +114,27 @@ fn two_threads(s: &mut Session) -> Result<()> {
     s.compare_error_messages();
     let join = |member| join_body("st", member, topology("st", "st-c"));
     s.call("a joins", HEARTBEAT, 1, &join("a"))?;
-    s.call("a beats", HEARTBEAT, 0, &heartbeat_body("st", "a", 2))?;
+    s.call("a heartbeats", HEARTBEAT, 0, &heartbeat_body("st", "a", 2))?;
     describe(s, "one member", &["st"])?;
     let other = join_body("st", "x", topology("st", "st-d"));
     s.call("another topology", HEARTBEAT, 1, &other)?;
     s.call("b joins", HEARTBEAT, 1, &join("b"))?;
-    s.call("a is to give back", HEARTBEAT, 1, &with_tasks(heartbeat_body("st", "a", 2), &[0, 1]))?;
+    s.call("a must revoke", HEARTBEAT, 1, &with_tasks(heartbeat_body("st", "a", 2), &[0, 1]))?;
     s.call("b waits", HEARTBEAT, 1, &heartbeat_body("st", "b", 3))?;
-    describe(s, "on the way", &["st"])?;
-    s.call("a has given back", HEARTBEAT, 1, &with_tasks(heartbeat_body("st", "a", 2), &[0]))?;
-    s.call("b gets it", HEARTBEAT, 1, &heartbeat_body("st", "b", 3))?;
+    describe(s, "while reconciling", &["st"])?;
+    s.call("a has revoked", HEARTBEAT, 1, &with_tasks(heartbeat_body("st", "a", 2), &[0]))?;
+    s.call("b gets the task", HEARTBEAT, 1, &heartbeat_body("st", "b", 3))?;
     describe(s, "two members", &["st"])?;
     s.call("an old epoch", HEARTBEAT, 1, &heartbeat_body("st", "a", 1))?;
-    s.call("a coming epoch", HEARTBEAT, 1, &heartbeat_body("st", "a", 9))?;
-    s.call("a strange task", HEARTBEAT, 1, &with_tasks(heartbeat_body("st", "a", 3), &[7]))?;
+    s.call("a future epoch", HEARTBEAT, 1, &heartbeat_body("st", "a", 9))?;
+    s.call("an unknown task", HEARTBEAT, 1, &with_tasks(heartbeat_body("st", "a", 3), &[7]))?;
     s.call("nobody", HEARTBEAT, 1, &heartbeat_body("st", "nobody", 3))?;
     let request = json!({"StatesFilter": [], "TypesFilter": ["streams"]});
     s.call("list", "ListGroups", 5, &request)?;
     s.call("delete", "DeleteGroups", 2, &json!({"GroupsNames": ["st"]}))?;
     let end = with(heartbeat_body("st", "b", 3), "ShutdownApplication", true.into());
     s.call("the application ends", HEARTBEAT, 1, &end)?;
-    s.call("a hears of it", HEARTBEAT, 1, &heartbeat_body("st", "a", 3))?;
+    s.call("a sees the shutdown", HEARTBEAT, 1, &heartbeat_body("st", "a", 3))?;
     s.call("b leaves", HEARTBEAT, 1, &heartbeat_body("st", "b", -1))?;
     s.call("a leaves", HEARTBEAT, 1, &heartbeat_body("st", "a", -1))?;
     describe(s, "empty", &["st"])?;

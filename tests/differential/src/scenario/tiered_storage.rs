@@ -41,9 +41,15 @@ fn settings(s: &mut Session) -> Result<()> {
     for (label, configs) in [
         ("compacted", &[("cleanup.policy", "compact")][..]),
         ("compacted and deleted", &[("cleanup.policy", "compact,delete")]),
-        ("more here than at all", &[("retention.ms", "1000"), ("local.retention.ms", "1001")]),
+        (
+            "local retention time above total",
+            &[("retention.ms", "1000"), ("local.retention.ms", "1001")],
+        ),
         ("everything here", &[("retention.bytes", "1000"), ("local.retention.bytes", "-1")]),
-        ("more bytes here", &[("retention.bytes", "1000"), ("local.retention.bytes", "1001")]),
+        (
+            "local retention bytes above total",
+            &[("retention.bytes", "1000"), ("local.retention.bytes", "1001")],
+        ),
         (
             "read only with a shorter local time",
             &[
@@ -63,12 +69,12 @@ fn settings(s: &mut Session) -> Result<()> {
         s.call(label, "CreateTopics", latest_version("CreateTopics"), &body)?;
     }
     create_topic_with(s, "ts", 1, &[])?;
-    alter(s, "a tier later", "ts", &[TIERED])?;
+    alter(s, "enable tiering later", "ts", &[TIERED])?;
     alter(s, "compacted later", "ts", &[("cleanup.policy", "compact")])?;
-    alter(s, "off, and its records stay", "ts", &[("remote.storage.enable", "false")])?;
+    alter(s, "disable without deletion", "ts", &[("remote.storage.enable", "false")])?;
     alter(s, "read only", "ts", &[("remote.log.copy.disable", "true")])?;
     let off = [("remote.storage.enable", "false"), ("remote.log.delete.on.disable", "true")];
-    alter(s, "off with its records", "ts", &off)?;
+    alter(s, "disable with deletion", "ts", &off)?;
     Ok(())
 }
 
@@ -144,7 +150,7 @@ fn reads(s: &mut Session) -> Result<()> {
             fetch(s, &label, &fetch_body("tr", offset, isolation))?;
         }
     }
-    s.call("behind the end", "Fetch", 12, &fetch_body("tr", 201, 0))?;
+    s.call("after the end", "Fetch", 12, &fetch_body("tr", 201, 0))?;
     let epoch = json!({"ReplicaId": -1, "Topics": [{"Topic": "tr", "Partitions": [
         {"Partition": 0, "CurrentLeaderEpoch": -1, "LeaderEpoch": 0}]}]});
     s.call("epoch 0", "OffsetForLeaderEpoch", latest_version("OffsetForLeaderEpoch"), &epoch)?;

@@ -62,7 +62,7 @@ impl<'a> Producer<'a> {
     fn new(s: &mut Session, name: &'a str) -> Result<Self> {
         wait_for_stable_state(s, name)?;
         let body = json!({"TransactionalId": name, "TransactionTimeoutMs": 600_000, "ProducerId": -1, "ProducerEpoch": -1});
-        let response = s.call("a new start", "InitProducerId", 4, &body)?;
+        let response = s.call("initialize the producer", "InitProducerId", 4, &body)?;
         let [id, epoch] =
             ["ProducerId", "ProducerEpoch"].map(|field| response[field].as_i64().unwrap_or(-1));
         Ok(Self { name, id, epoch, sequence: 0 })
@@ -140,7 +140,7 @@ fn record_state(s: &mut Session, protocol: &Protocol, group: &str) -> Result<()>
     }
     s.call("one", "DescribeTransactions", 0, &json!({"TransactionalIds": [name]}))?;
     let topics = json!({"Topics": [{"Name": name, "PartitionIndexes": [0]}]});
-    s.call("of the topic", "DescribeProducers", 0, &topics)?;
+    s.call("producers of the topic", "DescribeProducers", 0, &topics)?;
     let list = json!({"StateFilters": [], "ProducerIdFilters": [], "DurationFilter": -1, "TransactionalIdPattern": format!("{name}.*")});
     s.call("by name", "ListTransactions", 2, &list)?;
     Ok(())
@@ -152,7 +152,7 @@ fn commit_and_abort(s: &mut Session, protocol: &Protocol) -> Result<()> {
     create_topic(s, name, 2)?;
     wait_for_coordinator(s, &group)?;
     let mut producer = Producer::new(s, name)?;
-    s.call("an end of nothing", "EndTxn", protocol.end, &producer.end(true))?;
+    s.call("end without a transaction", "EndTxn", protocol.end, &producer.end(true))?;
     wait_for_stable_state(s, name)?;
     producer = Producer::new(s, name)?;
     for (round, commit) in [true, false, true].into_iter().enumerate() {
@@ -175,7 +175,7 @@ fn commit_and_abort(s: &mut Session, protocol: &Protocol) -> Result<()> {
         let ended = s.call("the end", "EndTxn", protocol.end, &producer.end(commit))?;
         wait_for_stable_state(s, name)?;
         record_state(s, protocol, &group)?;
-        s.call("the end again", "EndTxn", protocol.end, &producer.end(commit))?;
+        s.call("repeated end", "EndTxn", protocol.end, &producer.end(commit))?;
         s.call("the other end", "EndTxn", protocol.end, &producer.end(!commit))?;
         wait_for_stable_state(s, name)?;
         if protocol.adds_implicitly {
@@ -193,8 +193,8 @@ fn invalid_requests(s: &mut Session) -> Result<()> {
     wait_for_stable_state(s, name)?;
     for (label, id, timeout) in [
         ("no time", name, 0),
-        ("less than none", name, -1),
-        ("more than allowed", name, 900_001),
+        ("negative timeout", name, -1),
+        ("timeout above the maximum", name, 900_001),
         ("an empty id", "", 60_000),
     ] {
         let body = json!({"TransactionalId": id, "TransactionTimeoutMs": timeout, "ProducerId": -1, "ProducerEpoch": -1});
@@ -226,8 +226,8 @@ fn invalid_requests(s: &mut Session) -> Result<()> {
     }
     s.call("nobody", "DescribeTransactions", 0, &json!({"TransactionalIds": ["txn-nobody", ""]}))?;
     for (label, states, pattern) in [
-        ("a state that is none", json!(["Napping"]), Value::Null),
-        ("a pattern that is none", json!([]), "txn-(".into()),
+        ("an unknown state", json!(["Napping"]), Value::Null),
+        ("an invalid pattern", json!([]), "txn-(".into()),
         ("by state", json!(["Ongoing"]), "txn-refused".into()),
     ] {
         let body = json!({"StateFilters": states, "ProducerIdFilters": [], "DurationFilter": -1, "TransactionalIdPattern": pattern});
@@ -262,7 +262,7 @@ fn fenced(s: &mut Session) -> Result<()> {
     for version in [3, 4] {
         let mut body = first.body();
         body["TransactionTimeoutMs"] = 600_000.into();
-        s.call("too late to go on", "InitProducerId", version, &body)?;
+        s.call("too late to reinitialize", "InitProducerId", version, &body)?;
     }
     s.call("the second adds", "AddPartitionsToTxn", 3, &second.partitions(name, &[0]))?;
     s.call("the second writes", "Produce", 9, &second.records(name, 0, 1))?;

@@ -50,7 +50,7 @@ fn a_stopping_broker_does_not_keep_joins_waiting() {
             let response = decode_response(JOIN_GROUP, 2, waiting, &frame).unwrap();
             assert_eq!(response["ErrorCode"], 16, "{response}");
         }
-        other => panic!("the join that waited got {other:?}"),
+        other => panic!("the pending JoinGroup got {other:?}"),
     }
 }
 

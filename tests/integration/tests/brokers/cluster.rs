@@ -144,7 +144,7 @@ async fn any_broker_forwards_create_topics_and_then_lists_the_topic() {
     assert_eq!(create(cluster.address_of(other), "u", 3), 0);
     assert!(
         partition_of(cluster.address_of(other), "u").is_some(),
-        "at once, where it was asked for"
+        "the broker that received the request lists the topic immediately"
     );
     assert_eq!(create(cluster.address_of(other), "u", 3), 36, "TOPIC_ALREADY_EXISTS");
     cluster.produce("u", 0, &[(b"k", b"v")]).await.unwrap();
@@ -458,7 +458,7 @@ async fn a_preferred_election_restores_the_preferred_leader() {
     let mut cluster = three_brokers().await;
     let preferred = cluster.leader("t", 0).await.unwrap();
     let replicas = partition_of(cluster.address_of(1), "t").unwrap()["ReplicaNodes"].clone();
-    assert_eq!(replicas[0], preferred, "the first of the list leads to begin with");
+    assert_eq!(replicas[0], preferred, "the first replica is the initial leader");
     cluster.stop_node(preferred);
     assert_ne!(cluster.leader("t", 0).await.unwrap(), preferred);
     cluster.start_node(preferred).await.unwrap();
@@ -592,8 +592,11 @@ async fn a_broker_transfers_leadership_before_it_stops() {
     };
     // Clients are slow to switch if one Metadata response has both new leaders and a removed broker.
     let listed = lists_it();
-    assert!(listed || begun.elapsed() >= Duration::from_secs(3), "gone at once");
-    wait_until("a list without it", || (!lists_it()).then_some(()));
+    assert!(
+        listed || begun.elapsed() >= Duration::from_secs(3),
+        "the broker was unlisted too early"
+    );
+    wait_until("the broker to be unlisted", || (!lists_it()).then_some(()));
 }
 
 /// Asserts that the new leaders are in place immediately, without waiting for failure detection.

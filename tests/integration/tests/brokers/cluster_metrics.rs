@@ -72,8 +72,8 @@ async fn metrics_report_the_state_of_the_cluster() {
         ("current_offset", 1.0),
     ] {
         assert_eq!(metric_value(&at_leader, &of_t(name)), Some(expected), "{name}: {at_leader}");
-        let told = sum(&cluster, &of_t(name));
-        assert_eq!(told, expected, "{name} is told by the leader alone");
+        let reported = sum(&cluster, &of_t(name));
+        assert_eq!(reported, expected, "only the leader reports {name}");
     }
     wait_for_count_above(&cluster, leader, "ottla_elections_won_total", 0.0);
     let controller = cluster.controller().await.unwrap();
@@ -88,9 +88,11 @@ async fn metrics_report_the_state_of_the_cluster() {
     let shrinks = metric_value(&at_leader, "kafka_server_replicamanager_isrshrinks_total").unwrap();
     let expands = metric_value(&at_leader, "kafka_server_replicamanager_isrexpands_total").unwrap();
     cluster.kill(dead);
-    wait_until("a replica that is missed", || (sum(&cluster, behind) == 1.0).then_some(()));
+    wait_until("an under-replicated partition", || (sum(&cluster, behind) == 1.0).then_some(()));
     assert_eq!(sum(&cluster, below), 1.0);
-    wait_until("its own partition to be offline", || (sum(&cluster, offline) == 1.0).then_some(()));
+    wait_until("the dead broker's partition to be offline", || {
+        (sum(&cluster, offline) == 1.0).then_some(())
+    });
     cluster.start_node(dead).await.unwrap();
     wait_until("health again", || {
         (sum(&cluster, behind) + sum(&cluster, offline) == 0.0).then_some(())
@@ -181,7 +183,7 @@ async fn there_is_no_spare_follower_while_min_isr_needs_all_replicas() {
             return;
         }
     }
-    panic!("no broker is spared in {ROUNDS_MAX} rounds");
+    panic!("no follower became a spare in {ROUNDS_MAX} rounds");
 }
 
 /// Sets the throttle as `kafka-reassign-partitions --throttle` does: rates on the brokers, replicas on the
@@ -223,8 +225,8 @@ async fn a_throttled_reassignment_waits_until_the_throttle_is_removed() {
     };
     // Waits much longer than an unthrottled reassignment takes.
     let mut polls = 0;
-    wait_until("many looks", || {
-        assert!(is_ongoing(), "the throttle held nothing back");
+    wait_until("enough polls", || {
+        assert!(is_ongoing(), "the reassignment was not throttled");
         polls += 1;
         (polls == 40).then_some(())
     });

@@ -256,5 +256,9 @@ fn the_admin_client_may_write_to_internal_topics() {
             "{response}"
         );
     }
-    assert_eq!(committed(assert_served(address, OFFSET_COMMIT, 7, &commit)), 0, "groups go on");
+    assert_eq!(
+        committed(assert_served(address, OFFSET_COMMIT, 7, &commit)),
+        0,
+        "offset commits still succeed"
+    );
 }

@@ -47,8 +47,12 @@ fn members_keep_their_epoch_across_a_broker_restart() {
         (answer["ErrorCode"] != 14).then_some(answer)
     });
     assert_eq!((&again["ErrorCode"], &again["MemberEpoch"]), (&json!(0), &json!(2)), "{again}");
-    let told = &again["Assignment"]["TopicPartitions"][0]["Partitions"];
-    assert_eq!(told, &json!([0, 1]), "it has not said that it has them");
+    let assigned = &again["Assignment"]["TopicPartitions"][0]["Partitions"];
+    assert_eq!(
+        assigned,
+        &json!([0, 1]),
+        "the assignment is resent until the member acknowledges it"
+    );
 }
 
 #[tokio::test]
@@ -67,12 +71,16 @@ async fn members_survive_coordinator_failover_and_get_new_topics() {
         let made = Client::open(&survivor).call(CREATE_TOPICS, 5, &topic);
         [0, 36].iter().any(|code| made["Topics"][0]["ErrorCode"] == *code).then_some(())
     });
-    let told = wait_until("the new topic", || {
+    let assigned = wait_until("the new topic", || {
         let (_, address) = coordinator_of(&survivor).filter(|(node, _)| *node != first)?;
         let answer = send_heartbeat(&address, epoch, None);
         (answer["ErrorCode"] == 0 && answer["MemberEpoch"] != epoch).then_some(answer)
     });
-    assert_eq!(told["Assignment"]["TopicPartitions"][0]["Partitions"], json!([0]), "{told}");
+    assert_eq!(
+        assigned["Assignment"]["TopicPartitions"][0]["Partitions"],
+        json!([0]),
+        "{assigned}"
+    );
 }
 
 #[test]

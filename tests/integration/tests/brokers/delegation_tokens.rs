@@ -123,7 +123,7 @@ async fn a_token_works_on_every_broker_until_it_is_expired() {
     assert_eq!(code(ended.error_code), ErrorCode::None);
     assert!(
         connect_with_token(cluster.address_of(1), ScramHash::Sha256, &created).await.is_err(),
-        "it is gone"
+        "an expired token is rejected"
     );
     let again = call(&mut ann, 2, &end).await;
     assert_eq!(code(again.error_code), ErrorCode::DelegationTokenNotFound);
@@ -171,7 +171,7 @@ async fn acls_allow_creating_and_describing_other_users_tokens() {
     assert_eq!((&*denied.principal_name, denied.max_timestamp_ms), ("ann", -1));
     call(&mut admin, 2, &allow(Operation::CreateTokens)).await;
     let created = call(&mut bob, 3, &create_for("ann")).await;
-    assert_eq!(code(created.error_code), ErrorCode::None, "with the right");
+    assert_eq!(code(created.error_code), ErrorCode::None, "the ACL allows CreateTokens");
     assert_eq!(
         (&*created.principal_name, &*created.token_requester_principal_name),
         ("ann", "bob")
@@ -180,7 +180,11 @@ async fn acls_allow_creating_and_describing_other_users_tokens() {
     let own = call(&mut ann, 1, &create()).await;
     assert_eq!(code(own.error_code), ErrorCode::None);
     assert_eq!(visible_owners(&mut ann, None).await, ["ann", "ann"]);
-    assert_eq!(visible_owners(&mut bob, None).await, ["ann"], "he had one of them made");
+    assert_eq!(
+        visible_owners(&mut bob, None).await,
+        ["ann"],
+        "bob sees the token that he requested"
+    );
     call(&mut admin, 2, &allow(Operation::DescribeTokens)).await;
     assert_eq!(visible_owners(&mut bob, None).await, ["ann", "ann"]);
     assert_eq!(visible_owners(&mut admin, Some("ann")).await, ["ann", "ann"]);

@@ -115,7 +115,7 @@ fn a_scraper_gets_the_format_that_it_asks_for() {
     let head = packed.windows(4).position(|end| end == b"\r\n\r\n").unwrap();
     let (head, body) = packed.split_at(head + 4);
     assert!(String::from_utf8_lossy(head).contains("content-encoding: gzip"));
-    assert!(body.starts_with(b"\x1f\x8b"), "what gzip begins with");
+    assert!(body.starts_with(b"\x1f\x8b"), "the body starts with gzip's magic bytes");
 }
 
 #[test]

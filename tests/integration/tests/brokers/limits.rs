@@ -91,7 +91,7 @@ fn connections_beyond_the_limit_wait_until_another_one_ends() {
     assert!(matches!(early.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut), "{early}");
     drop(first);
     third.set_read_timeout(None).unwrap();
-    assert!(gets_response(&mut third), "it takes the place of the one that ended");
+    assert!(gets_response(&mut third), "the waiting connection gets the freed slot");
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn limits_change_while_the_broker_runs() {
         assert_eq!(response["Responses"][0]["ErrorCode"], 0, "{response}");
     };
     set("max.connections.per.ip", "1");
-    assert!(try_connect(IP_1, target).is_none(), "the client's own connection is the one");
+    assert!(try_connect(IP_1, target).is_none(), "the existing connection uses up the limit");
     let _other = try_connect(IP_2, target).unwrap();
     set("max.connections.per.ip", "9");
     set("max.connections", "2");
@@ -150,7 +150,7 @@ fn a_request_larger_than_the_cap_ends_the_connection() {
     let mut stream = TcpStream::connect(cluster.bootstrap()).unwrap();
     stream.write_all(&1025_u32.to_be_bytes()).unwrap();
     let mut rest = Vec::new();
-    assert_eq!(stream.read_to_end(&mut rest).unwrap(), 0, "closed without an answer");
+    assert_eq!(stream.read_to_end(&mut rest).unwrap(), 0, "closed without a response");
 }
 
 fn page(client: &mut Client, topics: &[&str], limit: i32, cursor: &Value) -> Value {

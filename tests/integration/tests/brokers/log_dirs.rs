@@ -133,7 +133,7 @@ fn topics_by_dir(cluster: &TestCluster) -> [Vec<String>; 2] {
     let found = directories(cluster);
     assert_eq!(found.iter().map(|dir| dir.1).collect::<Vec<_>>(), [0, 0], "{found:?}");
     let [first, second] = found.try_into().unwrap();
-    assert!(!first.2.is_empty() && !second.2.is_empty(), "both are used");
+    assert!(!first.2.is_empty() && !second.2.is_empty(), "both directories have partitions");
     [first.2, second.2]
 }
 
@@ -141,7 +141,7 @@ fn topics_by_dir(cluster: &TestCluster) -> [Vec<String>; 2] {
 fn await_leaderless(cluster: &TestCluster, topic: &str) {
     let begin = std::time::Instant::now();
     while leadership(cluster, topic).0 != -1 {
-        assert!(begin.elapsed() < TIMEOUT, "the cluster is never told");
+        assert!(begin.elapsed() < TIMEOUT, "the partition still has a leader");
         std::thread::yield_now();
     }
 }
@@ -166,20 +166,20 @@ fn check_failure(seed: u64, fault: OpMatcher, mut trigger: impl FnMut(&TestClust
     assert_eq!((described[0].1, described[1].1), (0, STORAGE_ERROR));
     for topic in ["new-1", "new-2"] {
         assert_eq!(create(&cluster, topic), 0);
-        assert_eq!(produce(&cluster, topic), Ok(0), "placed where it works");
+        assert_eq!(produce(&cluster, topic), Ok(0), "new topics use the healthy directory");
     }
 
     sim.clear_faults();
     assert_eq!(
         produce(&cluster, &failing[0]),
         Err(ErrorCode::KafkaStorageError),
-        "until a restart"
+        "the directory stays offline until a restart"
     );
     cluster.restart().unwrap();
     for topic in &failing {
         assert_eq!(leadership(&cluster, topic), (1, 0, json!([])));
         let before = cluster.records(topic).unwrap().len();
-        assert!((1..=6).contains(&before), "what was acknowledged is there");
+        assert!((1..=6).contains(&before), "acknowledged records survive");
         produce(&cluster, topic).unwrap();
     }
 }
@@ -227,7 +227,10 @@ fn a_broker_halts_when_the_metadata_log_directory_fails() {
     let _rejected = cluster.produce(&failing[0], 0, &[(b"k", b"v")]);
     let reason = cluster.halted().unwrap();
     assert!(reason.contains("/d1") && reason.contains("__cluster_metadata"), "{reason}");
-    assert!(Connection::open(cluster.bootstrap()).is_err(), "nothing is served any more");
+    assert!(
+        Connection::open(cluster.bootstrap()).is_err(),
+        "the halted broker refuses connections"
+    );
 }
 
 #[test]
@@ -251,7 +254,7 @@ fn a_broker_starts_without_a_directory_and_serves_the_others() {
     cluster.stop_for(|| sim.clear_faults()).unwrap();
     for topic in &lost {
         assert_eq!(leadership(&cluster, topic), (1, 0, json!([])));
-        assert_eq!(produce(&cluster, topic), Ok(1), "nothing was put in its place");
+        assert_eq!(produce(&cluster, topic), Ok(1), "no empty log replaced the offline one");
     }
 }
 
@@ -300,7 +303,11 @@ fn a_topic_created_on_a_full_disk_is_served_once_space_is_free() {
         .unwrap();
     sim.fail_always(OpMatcher::op(Op::Write).on("/late-0/"), DiskError::NoSpace);
     assert_eq!(create(&cluster, "late"), 0);
-    assert_eq!(produce(&cluster, "late"), Err(ErrorCode::KafkaStorageError), "to be tried again");
+    assert_eq!(
+        produce(&cluster, "late"),
+        Err(ErrorCode::KafkaStorageError),
+        "the error is retriable"
+    );
     assert_eq!(leadership(&cluster, "late"), (1, 0, json!([])));
     sim.clear_faults();
     wait_until("the log", || produce(&cluster, "late").ok());
@@ -322,14 +329,14 @@ fn a_replica_moves_between_directories_while_it_is_used() {
     assert_eq!(alter(&cluster, "/nowhere", topic), 57, "LOG_DIR_NOT_FOUND");
     assert_eq!(alter(&cluster, "/d2", "unknown"), 3, "UNKNOWN_TOPIC_OR_PARTITION");
     assert_eq!(alter(&cluster, "/d2", "__cluster_metadata"), 3);
-    assert_eq!(alter(&cluster, "/d1", topic), 0, "it is there");
+    assert_eq!(alter(&cluster, "/d1", topic), 0, "the replica is already in that directory");
     assert_eq!(alter(&cluster, "/d2", topic), 0);
     let begin = std::time::Instant::now();
     let mut next = 1;
     while !directories(&cluster)[1].2.contains(topic) || directories(&cluster)[0].2.contains(topic)
     {
-        assert!(begin.elapsed() < TIMEOUT, "it never moves");
-        assert_eq!(produce(&cluster, topic), Ok(next), "nothing is refused meanwhile");
+        assert!(begin.elapsed() < TIMEOUT, "the replica did not move");
+        assert_eq!(produce(&cluster, topic), Ok(next), "produce succeeds during the move");
         next += 1;
     }
     assert_eq!(produce(&cluster, topic), Ok(next));
@@ -339,7 +346,7 @@ fn a_replica_moves_between_directories_while_it_is_used() {
     // The controller knows the new directory: without /d2 the partition has no leader.
     cluster.stop_for(|| sim.fail_always(OpMatcher::any().on("/d2"), DiskError::Io)).unwrap();
     assert_eq!(leadership(&cluster, topic), (-1, LEADER_NOT_AVAILABLE, json!([1])));
-    assert_eq!(alter(&cluster, "/d1", topic), STORAGE_ERROR, "it cannot be read");
+    assert_eq!(alter(&cluster, "/d1", topic), STORAGE_ERROR, "the source directory is offline");
     assert_eq!(alter(&cluster, "/d2", topic), STORAGE_ERROR);
     cluster.stop_for(|| sim.clear_faults()).unwrap();
     assert_eq!(cluster.records(topic).unwrap().len() as i64, next + 1);

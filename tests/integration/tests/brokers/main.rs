@@ -3,7 +3,7 @@
 //! They share one test binary, because each binary has to link a broker and leaves cores idle during its last
 //! test. Only tests that count all allocations or capture all logs of their process have separate binaries.
 
-#![allow(clippy::unwrap_used, reason = "tests stop at the first surprise")]
+#![allow(clippy::unwrap_used, reason = "a test may panic on an unexpected error")]
 
 mod balancing;
 mod classic_groups;

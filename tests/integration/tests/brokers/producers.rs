@@ -33,13 +33,13 @@ async fn a_batch_does_not_overtake_a_rejected_one() {
     let leader = cluster.leader("t", 0).await.unwrap();
     cluster.kill(leader % 3 + 1);
     let mut client = Client::open(cluster.address_of(leader));
-    wait_until("a replica less", || {
+    wait_until("the ISR to shrink", || {
         let body = json!({
             "Topics": [{"Name": "t"}], "AllowAutoTopicCreation": false,
             "IncludeClusterAuthorizedOperations": false, "IncludeTopicAuthorizedOperations": false,
         });
-        let told = client.call(METADATA, 8, &body);
-        let in_sync = told["Topics"][0]["Partitions"][0]["IsrNodes"].as_array().unwrap().len();
+        let response = client.call(METADATA, 8, &body);
+        let in_sync = response["Topics"][0]["Partitions"][0]["IsrNodes"].as_array().unwrap().len();
         (in_sync == 2).then_some(())
     });
     assert_eq!(produce(&mut client, -1, 0)["ErrorCode"], NOT_ENOUGH_REPLICAS);

@@ -45,7 +45,7 @@ fn wait_until<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
         if let Some(found) = poll() {
             return found;
         }
-        assert!(began.elapsed() < TIMEOUT, "{what}: not within {TIMEOUT:?}");
+        assert!(began.elapsed() < TIMEOUT, "timed out after {TIMEOUT:?} waiting for {what}");
         // Paces a poll of the cluster.
         std::thread::sleep(Duration::from_millis(50));
     }
@@ -58,7 +58,7 @@ fn describe(address: &str) -> Value {
     let request =
         json!([{"TopicName": "__cluster_metadata", "Partitions": [{"PartitionIndex": 0}]}]);
     // Without a leader, the response has only one node's view.
-    let mut response = wait_until("a leader of the metadata", || {
+    let mut response = wait_until("a metadata leader", || {
         let response = call(address, DESCRIBE_QUORUM, 2, &json!({ "Topics": request }));
         (response["ErrorCode"] == 0).then_some(response)
     });
@@ -149,7 +149,7 @@ async fn one_node_grows_into_three_voters_and_shrinks_again() {
 
     let controller = free_address();
     let first = start_node(1, &controller, &controller, &dir("1")).await;
-    assert_eq!(first.cluster_id(), cluster_id, "it goes on as the same cluster");
+    assert_eq!(first.cluster_id(), cluster_id, "the cluster id is unchanged");
     assert_eq!(first.records("old").await.unwrap().len(), 1);
     let second = start_node(2, &free_address(), &controller, &dir("2")).await;
     let third = start_node(3, &free_address(), &controller, &dir("3")).await;
@@ -180,7 +180,7 @@ async fn one_node_grows_into_three_voters_and_shrinks_again() {
     first.stop();
     let at = second.address_of(1).to_owned();
     create_with_retries(&at, "new", 2);
-    assert_eq!(remove_voter(&at, &first_key), 0, "its directory is known, so it may follow");
+    assert_eq!(remove_voter(&at, &first_key), 0, "the stopped voter can be removed");
     assert_eq!(nodes(&quorum(&at).0), [2, 3]);
     // The leader can be removed, but the last voter cannot.
     wait_until("one voter", || (remove_voter(&at, &three) == 0).then_some(()));
@@ -190,7 +190,7 @@ async fn one_node_grows_into_three_voters_and_shrinks_again() {
     assert_eq!(remove_voter(&at, &two), VOTER_NOT_FOUND);
     assert_eq!(create(&at, "newer", 1), 0);
     third.stop();
-    assert_eq!(create(&at, "newest", 1), 0, "one voter decides alone");
+    assert_eq!(create(&at, "newest", 1), 0, "a single voter is a majority");
 }
 
 /// The node's local log still lists it as a voter, and no leader replicates to it unprompted.
@@ -207,7 +207,7 @@ async fn a_voter_removed_while_offline_returns_as_a_broker() {
     cluster.kill(3);
     // The leader keeps replicating to nodes that were recently alive as of the last membership record, and to
     // registered brokers. So the node's session has to expire first.
-    wait_until("its time to pass", || {
+    wait_until("the node's session to expire", || {
         let quorum = describe(&at);
         let voters = quorum["CurrentVoters"].as_array()?.iter();
         let mut times = voters.filter_map(|voter| voter["LastCaughtUpTimestamp"].as_i64());
@@ -215,14 +215,14 @@ async fn a_voter_removed_while_offline_returns_as_a_broker() {
             .try_fold((i64::MAX, 0), |(first, last), at| Some((first.min(at), last.max(at))))?;
         (last - first > 6_000).then_some(())
     });
-    wait_until("its end as a broker", || {
+    wait_until("the broker to be unregistered", || {
         (call(&at, UNREGISTER_BROKER, 0, &json!({"BrokerId": 3}))["ErrorCode"] == 0).then_some(())
     });
     wait_until("the removal", || (remove_voter(&at, &third) == 0).then_some(()));
     assert_eq!(nodes(&quorum(&at).1), Vec::<i64>::new());
     assert_eq!(create(&at, "meanwhile", 2), 0);
     let start = ottla_integration::start_with_retries(&mut cluster, 3);
-    tokio::time::timeout(TIMEOUT, start).await.expect("it is let in");
+    tokio::time::timeout(TIMEOUT, start).await.expect("the node rejoins");
     let (voters, observers) = quorum(&at);
     assert_eq!((nodes(&voters), nodes(&observers)), (vec![1, 2], vec![3]));
     let request = json!({
@@ -244,7 +244,9 @@ async fn a_wiped_initial_voter_rejoins_through_its_bootstrap_servers() {
     let at = second.address_of(1).to_owned();
     let (voters, _) = quorum(&at);
     assert_eq!(add_voter(&at, &cluster_id, &observer(&at, 2)), 0);
-    wait_until("the initial voter to go", || (remove_voter(&at, &voters[0]) == 0).then_some(()));
+    wait_until("the initial voter's removal", || {
+        (remove_voter(&at, &voters[0]) == 0).then_some(())
+    });
     wait_until("one voter", || (nodes(&quorum(&at).0) == [2]).then_some(()));
     // Node 1 was the leader when it was removed as a voter, and still runs as a broker.
     wait_until("another controller", || (describe(&at)["LeaderId"] == 2).then_some(()));
@@ -254,7 +256,8 @@ async fn a_wiped_initial_voter_rejoins_through_its_bootstrap_servers() {
     // The node info lists only the initial voters, and node 1 was the only one.
     let (list, home) = (format!("{first_address},{second_address}"), dir("1"));
     let start = start_node(1, &first_address, &list, &home);
-    let first = tokio::time::timeout(Duration::from_secs(60), start).await.expect("it is let in");
+    let first =
+        tokio::time::timeout(Duration::from_secs(60), start).await.expect("the node rejoins");
     assert_eq!(first.cluster_id(), cluster_id);
     let fresh = observer(&at, 1);
     assert_ne!(fresh.1, voters[0].1);
@@ -327,11 +330,11 @@ async fn a_failed_directory_is_reported_to_a_remote_controller() {
     assert_eq!(offline(controller), [0, 0]);
     let path = format!("/d2/{lost}");
     ottla_storage::fs::FileSystem::remove_dir_all(&sim, path.as_ref()).unwrap();
-    wait_until("the note", || {
+    wait_until("an offline replica", || {
         // One of the broker's two replicas was in that directory.
         (offline(controller) == [0, 1]).then_some(())
     });
-    assert!(cluster.running().contains(&lost), "it goes on with its other directory");
+    assert!(cluster.running().contains(&lost), "the broker keeps running on its other directory");
 }
 
 /// Starts a node with these properties in addition to `process.roles` and `node.id`.
@@ -389,7 +392,7 @@ async fn forwarded_requests_are_retried_across_a_change_of_controller() {
     // An observer never becomes the controller, so it forwards every request.
     let at = cluster.address_of(3);
     let remove = |node: i64| {
-        wait_until("the vote to end", || {
+        wait_until("the voter's removal", || {
             let voter = quorum(at).0.into_iter().find(|(id, _)| *id == node);
             voter.map(|voter| remove_voter(at, &voter)).is_none().then_some(())
         });

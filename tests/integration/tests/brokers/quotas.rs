@@ -150,7 +150,11 @@ fn a_consumer_gets_its_rate_and_nothing_while_it_is_over_it() {
         let response = client.call(FETCH, 12, &fetch_body(0, (0, -1)));
         let throttled = response["ThrottleTimeMs"] != 0;
         let records = response["Responses"][0]["Partitions"][0]["Records"].as_str();
-        assert_eq!(records.is_none(), throttled, "an answer has records or a pause: {response}");
+        assert_eq!(
+            records.is_none(),
+            throttled,
+            "a response has either records or a throttle time: {response}"
+        );
         refused += i32::from(throttled);
         (records.map_or(0.0, |hex| hex.len() as f64 / 2.0), response)
     });
@@ -221,7 +225,7 @@ fn a_client_gets_its_request_percentage() {
             &json!({"ClientSoftwareName": "x", "ClientSoftwareVersion": "1"}),
         );
         let pause = response["ThrottleTimeMs"].as_u64().unwrap();
-        assert!(pause <= 1_000, "no longer than a window: {pause} ms");
+        assert!(pause <= 1_000, "the throttle time exceeds a quota window: {pause} ms");
         pauses += i32::from(pause > 0);
         clock.0.advance(Duration::from_millis(pause));
         if from(&clock) < WARM_UP {
@@ -231,8 +235,11 @@ fn a_client_gets_its_request_percentage() {
         }
     }
     let least = requests * TICK.as_secs_f64() / (from(&clock) - began).as_secs_f64() * 100.0;
-    assert!(pauses > 0 && least < PERCENT * (1.0 + TOLERANCE), "{least} % of the time at least");
-    assert!(least * CLOCK_READS_MAX > PERCENT, "{least} % is less than it may use");
+    assert!(
+        pauses > 0 && least < PERCENT * (1.0 + TOLERANCE),
+        "requests used at least {least} % of the time"
+    );
+    assert!(least * CLOCK_READS_MAX > PERCENT, "{least} % is far below the quota");
 }
 
 /// Partition mutations are counted topic by topic. A rejected client gets a throttle time.
@@ -335,7 +342,7 @@ fn a_listener_limits_its_connection_rate() {
     }
     let mut second = connect_and_send(&slow);
     clock.advance(Duration::from_secs(60));
-    assert_eq!(try_read(&mut second), None, "there is room for one");
+    assert_eq!(try_read(&mut second), None, "the listener allows only one connection");
     for mut other in [(); 30].map(|()| connect_and_send(&fast)) {
         other.set_read_timeout(None).unwrap();
         assert_eq!(other.read(&mut [0]).unwrap(), 1, "the other listener has no limit");
@@ -365,7 +372,10 @@ fn the_inter_broker_listener_accepts_at_max_connections() {
     clock.advance(Duration::from_secs(1));
     ask(&mut busy);
     ask(&mut open("BROKERS"));
-    assert!(matches!(idle.receive_frame(), Received::Closed), "it was silent for longest");
+    assert!(
+        matches!(idle.receive_frame(), Received::Closed),
+        "the connection that was idle longest is closed"
+    );
     ask(&mut busy);
 }
 
@@ -380,7 +390,7 @@ fn an_ip_over_its_connection_rate_is_closed_after_a_delay() {
     let mut beyond = streams.split_off(10);
     for mut served in streams {
         served.set_read_timeout(None).unwrap();
-        assert_eq!(served.read(&mut [0]).unwrap(), 1, "ten seconds' worth may come at once");
+        assert_eq!(served.read(&mut [0]).unwrap(), 1, "a burst of ten seconds' quota is allowed");
     }
     assert!(beyond.iter_mut().all(|stream| try_read(stream).is_none()));
     // Throttled connections that wait to be closed do not count towards `max.connections`.

@@ -163,8 +163,12 @@ async fn a_replica_recreated_in_the_same_directory_gets_a_new_identity() {
     wait_until("the move", || (replica_dirs(&address) == [(moved.clone(), false)]).then_some(()));
     // The replica is removed, then recreated in its original directory, where its old id cannot be reused.
     reassign(&bootstrap, &[1, 2]);
-    wait_until("the end of the replica", || replica_dirs(&address).is_empty().then_some(()));
-    assert_eq!(alter(&address, &original), 9, "REPLICA_NOT_AVAILABLE: it is made there");
+    wait_until("the replica's deletion", || replica_dirs(&address).is_empty().then_some(()));
+    assert_eq!(
+        alter(&address, &original),
+        9,
+        "REPLICA_NOT_AVAILABLE: the directory is kept for a new replica"
+    );
     reassign(&bootstrap, &[1, 2, 3]);
     await_in_sync(&bootstrap, 3);
     assert_eq!(replica_dirs(&address), [(original, false)]);
@@ -218,7 +222,7 @@ async fn an_unclean_election_reports_the_loss_and_old_replicas_follow() {
     cluster.produce("t", 0, &[(b"k", b"a")]).await.unwrap();
     await_in_sync(&bootstrap, 3);
     // An in-sync replica may lack the last batch, because a commit needs only a majority.
-    wait_until("the record on the first", || has_records(cluster.address_of(1)).then_some(()));
+    wait_until("broker 1 to have the record", || has_records(cluster.address_of(1)).then_some(()));
     let before = partition(&bootstrap)["LeaderEpoch"].as_i64().unwrap();
 
     // Records that nodes 2 and 3 commit without node 1 are lost with them.
@@ -255,8 +259,12 @@ async fn an_unclean_election_reports_the_loss_and_old_replicas_follow() {
     assert_eq!(values(&cluster).await, ["a", "b", "c"]);
     cluster.kill(1);
     cluster.produce("t", 0, &[(b"k", b"d")]).await.unwrap();
-    assert_eq!(values(&cluster).await, ["a", "b", "c", "d"], "of those that came back");
-    wait_until("word of the new leader", || {
+    assert_eq!(
+        values(&cluster).await,
+        ["a", "b", "c", "d"],
+        "the returning replicas have every record"
+    );
+    wait_until("the metadata to name the new leader", || {
         [2, 3].contains(&partition(&bootstrap)["LeaderId"].as_i64()?).then_some(())
     });
     assert_eq!(elect_unclean(&bootstrap).0, 84, "ELECTION_NOT_NEEDED");

@@ -105,7 +105,7 @@ async fn a_consumer_is_sent_to_an_in_sync_replica_in_its_rack() {
         assert_eq!(response["PreferredReadReplica"], -1, "{what}: {response}");
     }
     let old = fetch(address, 10, rack, 0);
-    assert_ne!(old["Records"], "", "a client that cannot be sent away reads here: {old}");
+    assert_ne!(old["Records"], "", "the leader serves a client too old for redirects: {old}");
 
     let read = wait_until("the follower to know what is committed", || {
         let read = fetch(other, 11, rack, 0);
@@ -119,7 +119,7 @@ async fn a_consumer_is_sent_to_an_in_sync_replica_in_its_rack() {
 
     cluster.kill(follower);
     let address = cluster.address_of(leader);
-    wait_until("the leader to serve those of the dead replica's rack", || {
+    wait_until("the leader to serve clients in the dead replica's rack", || {
         (fetch(address, 11, rack, 0)["PreferredReadReplica"] == -1).then_some(())
     });
 }
@@ -176,13 +176,17 @@ async fn acks_all_honours_a_min_isr_above_the_majority() {
         wait_until("two in sync", || (in_sync(&address, "t").len() == 2).then_some(()));
         let end = fetch(&address, 10, "", 0)["HighWatermark"].clone();
         assert_eq!(produce(&address, -1, &records, 60_000), NOT_ENOUGH_REPLICAS);
-        assert_eq!(fetch(&address, 10, "", 0)["HighWatermark"], end, "before it is appended");
+        assert_eq!(
+            fetch(&address, 10, "", 0)["HighWatermark"],
+            end,
+            "the batch is rejected before the append"
+        );
         assert_eq!(produce(&address, 1, &records, 60_000), NONE, "acks=1 waits for no follower");
         cluster.start_node(dead).await.unwrap();
         if code == NOT_ENOUGH_REPLICAS_AFTER_APPEND {
             return;
         }
-        assert_eq!(code, NOT_ENOUGH_REPLICAS, "it was noticed sooner: once more");
+        assert_eq!(code, NOT_ENOUGH_REPLICAS, "the ISR shrank before the append");
     }
 }
 
@@ -204,7 +208,11 @@ async fn epochs_end_where_the_next_leader_began() {
         i32::try_from(leader).ok().filter(|leader| *leader > 0 && *leader != first)
     });
     let left: Vec<i64> = (1..=3).filter(|node| *node != i64::from(first)).collect();
-    assert_eq!(in_sync(cluster.address_of(second), "t"), left, "at once: acks=all needs them");
+    assert_eq!(
+        in_sync(cluster.address_of(second), "t"),
+        left,
+        "the surviving replicas are in the ISR immediately"
+    );
     cluster.produce("t", 0, &[(b"k", b"c")]).await.unwrap();
     let after = epoch(&cluster, second);
     assert!(after > before, "{after} after {before}");
@@ -238,7 +246,7 @@ async fn an_unclean_election_is_rejected_while_a_dead_replica_is_unfenced() {
         "ElectionType": 1, "TimeoutMs": 30_000,
         "TopicPartitions": [{"Topic": "t", "Partitions": [0]}],
     });
-    let refusal = wait_until("an answer of the controller", || {
+    let refusal = wait_until("a response from the controller", || {
         let response = assert_served(&asked, ELECT_LEADERS, 2, &body);
         let result = response["ReplicaElectionResults"][0]["PartitionResult"][0].clone();
         (result["ErrorCode"] == ELIGIBLE_LEADERS_NOT_AVAILABLE).then_some(result)
@@ -264,7 +272,7 @@ async fn a_leaderless_partition_keeps_its_epoch_and_shrinks_its_isr() {
     // After a restart this replica has seen no leader.
     cluster.kill(other);
     start_with_retries(&mut cluster, other).await;
-    let now = wait_until("the dead one is out of sync", || {
+    let now = wait_until("the dead replica to leave the ISR", || {
         let now = partition(cluster.address_of(other), "t");
         (now["IsrNodes"] == json!([other])).then_some(now)
     });

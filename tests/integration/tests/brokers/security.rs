@@ -145,7 +145,7 @@ async fn an_administrator_creates_a_user_and_grants_it_an_acl() {
     assert_eq!(
         orders_topic_error(&mut ann).await,
         ErrorCode::None,
-        "the same connection has the new right"
+        "the new ACL applies to the existing connection"
     );
     let denied = call(&mut ann, 5, &create).await;
     assert_eq!(denied.topics[0].error_code, ErrorCode::TopicAuthorizationFailed.code());
@@ -266,7 +266,7 @@ async fn a_shared_secret_is_all_that_brokers_need() {
     let socket = TcpStream::connect(address).await.unwrap();
     assert!(
         other.handshake("localhost", Stream::Tcp(socket)).await.is_err(),
-        "it has the name alone"
+        "the right user name with a wrong password is rejected"
     );
     wait_until("both refusals to be counted", || {
         let text = get(cluster.http_address_of(1).unwrap(), "/metrics");
@@ -292,7 +292,11 @@ async fn failed_authentication_closes_the_connection() {
     let hello = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str("PLAIN"));
     let word = |text: &'static str| SaslAuthenticateRequest::default().with_auth_bytes(text.into());
     assert_eq!(call(&mut ann, 1, &hello).await.error_code, 0);
-    assert_eq!(call(&mut ann, 2, &word("\0ann\0anders")).await.error_code, 0, "it goes on");
+    assert_eq!(
+        call(&mut ann, 2, &word("\0ann\0anders")).await.error_code,
+        0,
+        "reauthentication succeeds"
+    );
     assert_eq!(call(&mut ann, 1, &hello).await.error_code, 0);
     let began = Instant::now();
     let refused = call(&mut ann, 2, &word("\0admin\0falsch")).await;
@@ -362,7 +366,7 @@ async fn a_new_cluster_with_sasl_clients_requires_peer_authentication() {
     assert!(!serves_unauthenticated(&controller).await);
     assert!(accepts_as_broker(&controller, "admin", "geheim").await);
     assert!(!accepts_as_broker(&controller, "admin", "own").await);
-    assert!(!accepts_as_broker(&controller, "ann", "anders").await, "she may not do everything");
+    assert!(!accepts_as_broker(&controller, "ann", "anders").await, "ann is not a super user");
     let second = start_secured(2, dir.path(), &controller, &[ADMIN, SUPER]).await;
     assert_eq!(second.cluster_id(), first.cluster_id());
     // The second broker has learned that the cluster requires peer authentication.
@@ -383,14 +387,18 @@ async fn an_existing_cluster_requires_peer_authentication_only_once_enabled() {
     let own = "listener.name.sasl_plaintext.plain.sasl.jaas.config=x.PlainLoginModule required \
                user_admin=\"own\";";
     let second = start_secured(2, dir.path(), &controller, &[own, SUPER]).await;
-    assert_eq!(second.cluster_id(), first.cluster_id(), "brokers that ran go on");
+    assert_eq!(
+        second.cluster_id(),
+        first.cluster_id(),
+        "the existing cluster still accepts the broker"
+    );
     second.shutdown().await;
     first.shutdown().await;
     for closing in [&["ottla.cluster.secret.required=true"][..], &[]] {
         let first = start(&[&[ADMIN, SUPER], closing].concat()).await;
         assert!(
             !serves_unauthenticated(&controller).await,
-            "it stays closed without the line, too"
+            "authentication stays required after the setting is removed"
         );
         assert!(accepts_as_broker(&controller, "admin", "geheim").await);
         first.shutdown().await;
@@ -458,18 +466,18 @@ async fn the_audit_log_records_operations_and_rejected_clients() {
     broker.shutdown().await;
     let text = std::fs::read_to_string(&path).unwrap();
     assert!(!["geheim", "anders", "falsch"].iter().any(|secret| text.contains(secret)), "{text}");
-    let said = text.lines().map(|line| {
+    let entries = text.lines().map(|line| {
         let entry: Value = serde_json::from_str(line).unwrap();
         let parts = ["event", "principal", "operation", "resource", "allowed"];
         parts.map(|part| entry[part].to_string().replace('"', "")).join(" ")
     });
-    let said: Vec<String> = said.collect();
-    let count = |wanted: &str| said.iter().filter(|line| *line == wanted).count();
-    assert_eq!(count("login null null null false"), 1, "{said:?}");
-    assert_eq!(count("login User:ann null null true"), 1, "{said:?}");
-    assert_eq!(count("access User:admin CREATE CLUSTER true"), 1, "{said:?}");
-    assert_eq!(count("access User:admin CREATE TOPIC true"), 1, "{said:?}");
-    assert_eq!(count("access User:ann CREATE TOPIC false"), 2, "every attempt: {said:?}");
+    let entries: Vec<String> = entries.collect();
+    let count = |wanted: &str| entries.iter().filter(|line| *line == wanted).count();
+    assert_eq!(count("login null null null false"), 1, "{entries:?}");
+    assert_eq!(count("login User:ann null null true"), 1, "{entries:?}");
+    assert_eq!(count("access User:admin CREATE CLUSTER true"), 1, "{entries:?}");
+    assert_eq!(count("access User:admin CREATE TOPIC true"), 1, "{entries:?}");
+    assert_eq!(count("access User:ann CREATE TOPIC false"), 2, "every attempt: {entries:?}");
 }
 
 #[tokio::test]
@@ -538,9 +546,9 @@ async fn a_client_over_its_quota_is_throttled() {
     let began = Instant::now();
     let throttle_ms = call(&mut client, 9, &produce).await.throttle_time_ms;
     assert!((1_000..2_000).contains(&throttle_ms), "{throttle_ms}");
-    assert!(began.elapsed() < Duration::from_millis(900), "the answer itself does not wait");
+    assert!(began.elapsed() < Duration::from_millis(900), "the throttled response is not delayed");
     orders_topic_error(&mut client).await;
-    assert!(began.elapsed() >= Duration::from_millis(900), "the next request does");
+    assert!(began.elapsed() >= Duration::from_millis(900), "the next request is delayed");
 
     let response = call(&mut client, 1, &default_quota("controller_mutation_rate", 0.1)).await;
     assert_eq!(response.entries[0].error_code, 0);

@@ -208,5 +208,5 @@ async fn a_cluster_moves_to_tls_and_passwords_while_clients_write() {
 
     let found = read(options, written.len()).await;
     let wrong: Vec<_> = written.iter().filter(|value| found.get(*value) != Some(&1)).collect();
-    assert!(wrong.is_empty(), "lost or there twice, of {}: {wrong:?}", written.len());
+    assert!(wrong.is_empty(), "lost or duplicated, of {}: {wrong:?}", written.len());
 }

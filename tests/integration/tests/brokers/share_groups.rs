@@ -154,13 +154,13 @@ async fn a_record_is_acquired_by_one_member_at_a_time() {
     assert_eq!(two.fetch(4, &[]), [(4, 7, 1)]);
     // The first member accepts two of its records and releases one.
     assert_eq!(one.fetch(1, &[(0, 1, ACCEPT), (2, 2, RELEASE)]), [(8, 8, 1)]);
-    assert_eq!(two.fetch(1, &[]), [(2, 2, 2)], "what was let go of comes again");
+    assert_eq!(two.fetch(1, &[]), [(2, 2, 2)], "a released record is redelivered");
     let rejected = two.share_fetch(1, &[(3, 3, ACCEPT)]);
     let code = &rejected["Responses"][0]["Partitions"][0]["AcknowledgeErrorCode"];
-    assert_eq!(*code, 121, "the record is not its own: {rejected}");
+    assert_eq!(*code, 121, "another member holds the record: {rejected}");
     // A member's records are released when its connection closes.
     drop(one);
-    let rest = wait_until("the records of the other", || {
+    let rest = wait_until("the closed member's records", || {
         let got = two.fetch(10, &[]);
         (!got.is_empty()).then_some(got)
     });
@@ -199,7 +199,7 @@ async fn with_full_locks() -> (TestCluster, Member) {
 #[tokio::test]
 async fn accepting_at_the_lock_limit_acquires_more_in_the_same_response() {
     let (_cluster, mut member) = with_full_locks().await;
-    assert_eq!(member.fetch(100, &[]), [], "no more may be locked");
+    assert_eq!(member.fetch(100, &[]), [], "the lock limit is reached");
     assert_eq!(member.fetch(100, &[(0, 99, ACCEPT)]), [(100, 199, 1)]);
 }
 
@@ -222,7 +222,7 @@ async fn an_offset_reset_takes_effect_after_members_disconnect_uncleanly() {
     assert_eq!(one.fetch_waiting(10), [(0, 2, 1)]);
     assert!(one.fetch(10, &[(0, 2, ACCEPT)]).is_empty());
     drop(one);
-    wait_until("the end of its session", || {
+    wait_until("the share session to close", || {
         let text = get(cluster.http_address().unwrap(), "/metrics");
         let sessions = metric_value(&text, "kafka_server_sharesessioncache_sharesessionscount")?;
         (sessions == 0.0).then_some(())
@@ -307,7 +307,7 @@ async fn a_new_leader_resumes_from_the_stored_share_state() {
         let living = (1..=3).filter(|id| Some(*id) != without);
         let addresses: Vec<(i32, String)> =
             living.map(|id| (id, cluster.address_of(id).to_owned())).collect();
-        wait_until("a leader that gives records", || {
+        wait_until("a leader that delivers records", || {
             addresses.iter().find_map(|(id, address)| {
                 let client = Client::open(address);
                 let mut member =
@@ -328,7 +328,7 @@ async fn a_new_leader_resumes_from_the_stored_share_state() {
     member.fetch(1, &[(0, 2, ACCEPT), (4, 4, ACCEPT)]);
     cluster.kill(first);
     let (_, _, got) = lead(&cluster, Some(first));
-    let all = "nothing that was accepted comes again, and all the rest does";
+    let all = "exactly the records that were not accepted are redelivered";
     assert_eq!(got, [3, 5, 6, 7, 8, 9], "{all}");
 }
 

@@ -147,7 +147,9 @@ fn leaders_leave_a_disk_whose_writes_hang_and_its_replicas_rejoin() {
     let waiting: Vec<_> = (0..PARTITIONS).map(|index| nodes[bad].send(index)).collect();
     waiting.into_iter().for_each(|request| assert_eq!(error_of(request), NOT_LEADER));
     (0..PARTITIONS).for_each(|index| assert_ne!(write(&nodes, bad, index), bad));
-    wait_until("the disk is named", || nodes[bad].reports("hanging", "/bad").then_some(()));
+    wait_until("the hanging disk to be reported", || {
+        nodes[bad].reports("hanging", "/bad").then_some(())
+    });
 
     nodes[bad].disks.delay(None);
     // From here on every majority needs the recovered replicas.
@@ -166,7 +168,9 @@ fn a_followers_hanging_disk_does_not_hold_up_its_other_disk() {
         write(&nodes, 1, index);
     }
     write_all(&nodes);
-    wait_until("the disk is named", || nodes[0].reports("hanging", "/bad").then_some(()));
+    wait_until("the hanging disk to be reported", || {
+        nodes[0].reports("hanging", "/bad").then_some(())
+    });
     assert!(!nodes[0].reports("hanging", "/good"));
     let mut nodes = nodes;
     drop(nodes.pop());

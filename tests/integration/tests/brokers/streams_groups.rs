@@ -50,12 +50,12 @@ fn an_application_gets_its_topics_and_tasks_and_keeps_them_over_a_restart() {
     });
     assert_eq!(joined["Status"][0]["StatusCode"], MISSING_INTERNAL_TOPICS, "{joined}");
     let mut epoch = joined["MemberEpoch"].as_i64().unwrap();
-    let told = wait_until("the tasks", || {
-        let told = Client::open(cluster.bootstrap()).call(HEARTBEAT, 1, &heartbeat_body(epoch));
-        epoch = told["MemberEpoch"].as_i64().unwrap();
-        (told["ActiveTasks"][0]["Partitions"] == json!([0, 1])).then_some(told)
+    let response = wait_until("the tasks", || {
+        let response = Client::open(cluster.bootstrap()).call(HEARTBEAT, 1, &heartbeat_body(epoch));
+        epoch = response["MemberEpoch"].as_i64().unwrap();
+        (response["ActiveTasks"][0]["Partitions"] == json!([0, 1])).then_some(response)
     });
-    assert_eq!(told["Status"], json!([]), "{told}");
+    assert_eq!(response["Status"], json!([]), "{response}");
     cluster.restart().unwrap();
     let again = wait_until("the coordinator", || {
         let answer = Client::open(cluster.bootstrap()).call(HEARTBEAT, 1, &heartbeat_body(epoch));

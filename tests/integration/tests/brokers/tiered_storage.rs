@@ -191,7 +191,7 @@ fn readers_of_committed_records_see_no_aborted_one_in_either_tier() {
             .extend(transaction(address, 12, is_committed).into_iter().filter(|_| is_committed));
     }
     let before = read(address, 0, Isolation::Committed);
-    assert_eq!(visible_offsets(&before), committed, "while all is on the disk");
+    assert_eq!(visible_offsets(&before), committed, "before any local segment is deleted");
     assert_eq!(set_configs(address, &[("local.retention.bytes", "1")])["ErrorCode"], NONE);
     wait_for_eviction(address);
     let after = read(address, 0, Isolation::Committed);
@@ -304,12 +304,12 @@ async fn a_new_leader_resumes_uploads_and_a_new_replica_skips_remote_data() {
         }
         assert!(
             offset_at(&address, EARLIEST_LOCAL) >= uploaded,
-            "broker {next} has what the store lacks"
+            "broker {next} keeps only records that are not uploaded"
         );
         let read = read(&address, 0, Isolation::Uncommitted);
         assert!(read.batches.starts_with(&before.batches), "from broker {next}");
         fill(&address, 10);
-        wait_until("more to be copied", || {
+        wait_until("more segments to be uploaded", || {
             (offset_at(&address, EARLIEST_PENDING_UPLOAD) > uploaded).then_some(())
         });
     }
@@ -377,7 +377,7 @@ fn a_broker_serves_local_data_while_the_store_is_unavailable() {
     assert_eq!(read(address, 0, Isolation::Uncommitted).next, 400);
     assert_eq!((offset_at(address, EARLIEST_LOCAL), offset_at(address, LATEST_TIERED)), (0, -1));
     std::fs::create_dir(&mounted).unwrap();
-    assert!(wait_for_eviction(address) > 300, "it goes on by itself");
+    assert!(wait_for_eviction(address) > 300, "uploads resume without a restart");
     assert_eq!(read(address, 0, Isolation::Uncommitted).next, 400);
 }
 

@@ -154,7 +154,7 @@ fn markers_end_transactions_and_show_them() {
     assert_eq!(produce(address, Some("x"), (7, 0, 2)), NONE);
     assert_eq!(Marker::abort(7, 0).write(address), NONE);
     assert_eq!((last_stable(address), aborted(address, 0)), (6, vec![(7, 3)]));
-    assert_eq!(Marker::abort(7, 0).write(address), NONE, "it may come again");
+    assert_eq!(Marker::abort(7, 0).write(address), NONE, "a repeated marker is accepted");
     assert_eq!((last_stable(address), aborted(address, 0)), (7, vec![(7, 3)]));
 }
 
@@ -181,7 +181,11 @@ fn a_fenced_marker_ends_no_transaction() {
     assert_eq!(produce(address, Some("x"), (7, 2, 0)), NONE);
     assert_eq!(Marker::commit(7, 1).write(address), INVALID_PRODUCER_EPOCH);
     let own = |epoch| Marker { version: 2, ..Marker::commit(7, epoch) };
-    assert_eq!(own(2).write(address), INVALID_PRODUCER_EPOCH, "of the transaction before");
+    assert_eq!(
+        own(2).write(address),
+        INVALID_PRODUCER_EPOCH,
+        "a marker of the previous transaction is fenced"
+    );
     assert_eq!(last_stable(address), 0);
     assert_eq!((own(3).write(address), own(3).write(address)), (NONE, NONE));
     assert_eq!(produce(address, Some("x"), (7, 3, 0)), NONE);
@@ -203,7 +207,7 @@ fn a_partly_deleted_transaction_still_holds_back_the_stable_offset() {
         assert_served(address, DELETE_RECORDS, 2, &body)["Topics"][0]["Partitions"][0]["ErrorCode"],
         NONE
     );
-    assert_eq!(last_stable(address), 2, "no reader is sent to where there is nothing");
+    assert_eq!(last_stable(address), 2, "the last stable offset is not below the log start");
     assert_eq!(Marker::abort(7, 0).write(address), NONE);
     assert_eq!((last_stable(address), aborted(address, 2)), (5, vec![(7, 0)]));
 }
@@ -235,7 +239,7 @@ async fn transaction_state_survives_a_leader_election() {
         wait_until("a new leader", || Some(last_stable(&address)).filter(|offset| *offset >= 0));
     assert_eq!(seen, 3, "the transaction is still open");
     assert_eq!((describe_producer(&address, 8), aborted(&address, 0)), ((0, -1, 3), vec![(7, 0)]));
-    wait_until("its end is committed", || {
+    wait_until("the abort marker to commit", || {
         (Marker::abort(8, 0).write(&address) == NONE).then_some(())
     });
     assert!(last_stable(&address) >= 6);

@@ -140,7 +140,7 @@ fn offsets_and_records_appear_with_their_transaction() {
     assert_eq!(
         commit_offset_of("", address, first, 5),
         INVALID_GROUP_ID,
-        "a setting was forgotten"
+        "an empty group id is rejected"
     );
     let open = state(address);
     assert_eq!(
@@ -151,13 +151,13 @@ fn offsets_and_records_appear_with_their_transaction() {
 
     let second = (first.0, first.1 + 1);
     assert_eq!(end(address, first, true), (NONE, second));
-    assert_eq!(end(address, first, true), (NONE, second), "the answer was lost");
+    assert_eq!(end(address, first, true), (NONE, second), "a retry gets the same response");
     assert_eq!(end(address, first, false).0, INVALID_TXN_STATE);
     wait_until("the markers", || (last_stable(address) == 3).then_some(()));
     wait_until("the group's marker", || (stable_offset(address) == (5, NONE)).then_some(()));
 
     assert_eq!((produce(address, second, 0), commit_offset(address, second, 9)), (NONE, NONE));
-    assert_eq!(end(address, first, true).0, PRODUCER_FENCED, "a late one ends nothing");
+    assert_eq!(end(address, first, true).0, PRODUCER_FENCED, "a late EndTxn is fenced");
     assert_eq!(end(address, second, false).0, NONE);
     wait_until("the markers", || (last_stable(address) == 6).then_some(()));
     wait_until("the group's marker", || (stable_offset(address) == (5, NONE)).then_some(()));
@@ -169,7 +169,7 @@ fn offsets_and_records_appear_with_their_transaction() {
         let response = assert_served(address, LIST_TRANSACTIONS, 2, &body);
         response["TransactionStates"].as_array().unwrap().len()
     };
-    wait_until("the last note", || (list("cop.*") == 1).then_some(()));
+    wait_until("the transaction to be listed", || (list("cop.*") == 1).then_some(()));
     assert_eq!(list("cop"), 0);
 }
 

@@ -129,7 +129,7 @@ impl Group {
             let owner = owner.or_insert_with(|| member.to_owned());
             if owner != member {
                 let message = format!(
-                    "group {group} generation {generation}: {tp:?} is {owner}'s and {member}'s"
+                    "group {group} generation {generation}: both {owner} and {member} own {tp:?}"
                 );
                 findings.add("C9", message);
             }

@@ -140,7 +140,7 @@ mod tests {
         };
         assert_eq!(returns(&[1, 2], 9), 1);
         assert_eq!(returns(&[1, 2], 10), 0);
-        assert_eq!(returns(&[1, 2, 3], 9), 0, "a member may lag");
-        assert_eq!(returns(&[], 9), 0, "a guess drops no replica");
+        assert_eq!(returns(&[1, 2, 3], 9), 0, "an ISR member may lag");
+        assert_eq!(returns(&[], 9), 0, "a guessed leader's empty ISR is ignored");
     }
 }

@@ -139,7 +139,7 @@ impl Partition {
                 findings.add("C3", format!("{tp:?} offset {offset}: {value:x} was never sent"));
             }
             if self.rejected.contains(value) {
-                let message = format!("{tp:?} offset {offset}: {value:x} was refused for good");
+                let message = format!("{tp:?} offset {offset}: {value:x} was definitely rejected");
                 findings.add("C3", message);
             }
         }

@@ -103,10 +103,11 @@ fn check_poll(
         && last == Final::No
         && !state.compacted
     {
-        findings.add("C22", format!("{tp:?} node {node}: {offset} comes instead of {next}"));
+        findings.add("C22", format!("{tp:?} node {node}: expected offset {next}, got {offset}"));
     }
     if let Some((offset, _)) = poll.records.iter().find(|(offset, _)| *offset < poll.from) {
-        findings.add("C14", format!("{tp:?} node {node}: asked from {}, got {offset}", poll.from));
+        findings
+            .add("C14", format!("{tp:?} node {node}: fetched from {}, got {offset}", poll.from));
     }
     if let Some((offset, _)) = poll.records.iter().find(|(at, _)| *at >= poll.high_watermark) {
         let message = format!(

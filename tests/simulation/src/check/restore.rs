@@ -94,7 +94,8 @@ fn check_prefix(units: &[Unit<'_>], read: &ReadBack, findings: &mut Findings) {
     if let (Some(back), Some(lost)) = (last_restored, first_lost)
         && lost <= *back
     {
-        findings.add("C26", format!("{partition}@{lost} is lost, and {partition}@{back} is back"));
+        findings
+            .add("C26", format!("{partition}@{lost} is lost, but {partition}@{back} is restored"));
     }
 }
 
@@ -114,7 +115,7 @@ fn check_units(
         if visible > 0 && unit.kind == Kind::Fail {
             findings.add("C26", format!("{name} was aborted, and is read as committed"));
         } else if visible > 0 && visible < values.len() {
-            findings.add("C26", format!("{name} is back in part"));
+            findings.add("C26", format!("{name} is only partly restored"));
         }
         let is_due = unit.written.cluster == Cluster::New || unit.ended < safe_until;
         if unit.kind == Kind::Ok && is_due && visible == 0 {
@@ -140,7 +141,7 @@ fn check_reuse(units: &[Unit<'_>], read: &ReadBack, findings: &mut Findings) {
     if let (Some(old), Some(new)) = (offsets(Cluster::Old).max(), offsets(Cluster::New).min())
         && new <= old
     {
-        let message = format!("partition {partition} goes on at {new}, and had a record at {old}");
+        let message = format!("partition {partition} resumes at {new}, but had a record at {old}");
         findings.add("C29", message);
     }
     let old: BTreeSet<i64> =
@@ -149,7 +150,7 @@ fn check_reuse(units: &[Unit<'_>], read: &ReadBack, findings: &mut Findings) {
         written_to(units, Cluster::New).find(|unit| old.contains(&unit.written.producer))
     {
         findings
-            .add("C29", format!("both clusters gave out producer id {}", unit.written.producer));
+            .add("C29", format!("both clusters assigned producer id {}", unit.written.producer));
     }
 }
 

@@ -126,13 +126,14 @@ impl<'a> Checker<'a> {
                     format!("{} gets {tp:?} offset {offset}, {message}", event.proc)
                 };
                 if record.done.is_some_and(|done_at| done_at < member.last_fetch.0) {
-                    findings.add("C18", message("which was done with"));
+                    findings.add("C18", message("which was already accepted or rejected"));
                 }
                 if *deliveries > limit {
-                    findings.add("C21", message(&format!("for the {deliveries}. time of {limit}")));
+                    findings
+                        .add("C21", message(&format!("in delivery {deliveries}, limit {limit}")));
                 }
                 if !delivered.contains(&offset) {
-                    findings.add("C19", message("and no record"));
+                    findings.add("C19", message("but the response lacks the record"));
                 }
                 member.uncertain.push((tp.clone(), offset, record.acquisitions.len()));
                 record.acquisitions.push(Acquisition {
@@ -189,7 +190,7 @@ impl<'a> Checker<'a> {
         if event.kind == Kind::Fail && holds_lock {
             let ack_type = ack.ack_type;
             let message = format!(
-                "{} may not {ack_type:?} {tp:?} {:?}, which it has",
+                "{} failed to {ack_type:?} {tp:?} {:?} while holding the lock",
                 event.proc, ack.ranges
             );
             member.rejected_acks.push(message);
@@ -230,7 +231,7 @@ impl<'a> Checker<'a> {
         record.dead_lettered = true;
         if !record.rejected && deliveries < limit {
             let message =
-                format!("{tp:?} offset {offset} is given up after {deliveries} of {limit} times");
+                format!("{tp:?} offset {offset}: dead letter after {deliveries} of {limit} tries");
             findings.add("C21", message);
         }
     }
@@ -255,8 +256,9 @@ impl<'a> Checker<'a> {
                     });
                     for other in both {
                         let (first, second) = (&one.member, &other.member);
-                        let message =
-                            format!("{tp:?} offset {offset} is with {first} and with {second}");
+                        let message = format!(
+                            "{tp:?} offset {offset} is locked by both {first} and {second}"
+                        );
                         findings.add("C20", message);
                     }
                 }

@@ -167,7 +167,7 @@ fn a_log_start_that_goes_back_is_found() {
         let asked = event(8, Kind::Invoke, deleted.clone());
         failed_checks(with([asked, read_from(2), started, read_from(0)]))
     };
-    assert_eq!(after_a_start(3), ["C14"], "the others know");
+    assert_eq!(after_a_start(3), ["C14"], "the other replicas know the log start");
     assert_eq!(after_a_start(1), Vec::<&str>::new());
 }
 

@@ -37,8 +37,8 @@ pub(super) fn check(events: &[Event], findings: &mut Findings, counts: &mut Coun
                 let from = deleted.get(&tp).copied().unwrap_or_default();
                 if *local_start > from && local_start > copied {
                     let message = format!(
-                        "{tp:?} begins at {local_start} on the disk of node {node}, which knows of copies up to \
-                         {copied}"
+                        "{tp:?} begins at {local_start} on the disk of node {node}, whose \
+                         uploaded offset is {copied}"
                     );
                     findings.add("C23", message);
                 }
@@ -105,7 +105,7 @@ mod tests {
             found(Op::Disk { topic: topic(), partition: 0, node: 1, local_start, stored })
         };
         assert_eq!(disk(0, &[]), 0);
-        assert_eq!(disk(10, &[(0, 4), (3, 10)]), 0, "copied twice in part");
+        assert_eq!(disk(10, &[(0, 4), (3, 10)]), 0, "uploaded segments may overlap");
         assert_eq!(disk(10, &[(0, 4), (5, 10)]), 1);
         assert_eq!(disk(10, &[(0, 9)]), 1);
         let tiers = |local_start, copied| {

@@ -50,7 +50,7 @@ pub(super) fn check(events: &[Event], findings: &mut Findings, counts: &mut Coun
     }
     let seen: BTreeSet<u64> = values(&last).collect();
     if seen.len() != values(&last).count() {
-        findings.add("C3", "a copy stands twice in the output".to_owned());
+        findings.add("C3", "the output has a duplicate record".to_owned());
     }
     counts.acknowledged +=
         checker.transactions.iter().filter(|txn| txn.outcome == Kind::Ok).count();
@@ -127,7 +127,7 @@ impl<'a> Checker<'a> {
                 let end = ends.entry((&copied.topic, copied.partition)).or_default();
                 if copied.first < *end && copied.next != *end {
                     let message = format!(
-                        "{}:{offset} is a copy of {}..{}, behind one that ends at {end}",
+                        "{}:{offset} is a copy of {}..{}, after one that ends at {end}",
                         poll.partition, copied.first, copied.next
                     );
                     findings.add("C4", message);
@@ -160,7 +160,7 @@ impl<'a> Checker<'a> {
         for (first, next) in ranges {
             if first != expected {
                 let message =
-                    format!("{tp:?}: copies go on at {first}, and had come to {expected}");
+                    format!("{tp:?}: the next copy starts at {first}, expected {expected}");
                 findings.add("C11", message);
             }
             expected = next;

@@ -343,7 +343,7 @@ impl Script<'_> {
                 return Ok(value);
             }
         }
-        Err(liveness_violation(format!("waited {TIMEOUT} ms in vain until {what}")))
+        Err(liveness_violation(format!("timed out after {TIMEOUT} ms waiting until {what}")))
     }
 }
 

@@ -27,7 +27,7 @@ fn uploads_start_when_enabled_and_have_no_lag_while_disabled() {
     let metric =
         |series: &str| metric_value(&get(cluster.http_address().unwrap(), "/metrics"), series);
     let lag = "kafka_server_brokertopicmetrics_remotecopylagsegments{topic=\"t\"}";
-    assert_eq!(metric(lag), Some(0.0), "they are not due for upload");
+    assert_eq!(metric(lag), Some(0.0), "no segment is due for upload");
     assert_eq!(offset_at(address, LATEST_TIERED), -1);
 
     assert_eq!(set_configs(address, &[("remote.log.copy.disable", "false")])["ErrorCode"], NONE);
@@ -36,5 +36,5 @@ fn uploads_start_when_enabled_and_have_no_lag_while_disabled() {
     });
     assert_eq!(offset_at(address, EARLIEST_PENDING_UPLOAD), offset_at(address, LATEST_TIERED) + 1);
     let idle = "kafka_log_remote_remotelogmanager_remotelogmanagertasksavgidle_percent";
-    wait_until("places that are free again", || (metric(idle) == Some(1.0)).then_some(()));
+    wait_until("the upload tasks to be idle", || (metric(idle) == Some(1.0)).then_some(()));
 }

@@ -88,11 +88,11 @@ fn accepted_or_dead_lettered_records_pass() {
         DONE,
     );
     assert_eq!(history.clone().dead_letter(1, 1).violations(), Vec::<&str>::new());
-    assert_eq!(history.clone().violations(), ["C19"], "a record is gone");
+    assert_eq!(history.clone().violations(), ["C19"], "a rejected record has no dead letter");
     assert_eq!(
         history.dead_letter(1, 1).acquires("b", (0, 0), 1).violations(),
         ["C18"],
-        "it comes again"
+        "an accepted record is redelivered"
     );
 }
 
@@ -124,16 +124,24 @@ fn a_record_has_one_holder_until_its_lock_expires() {
     let takes = |history: HistoryBuilder, epoch| {
         ends(history.acquires("b", (0, 1), 2).sees_epoch("b", epoch))
     };
-    assert_eq!(takes(history.clone(), 1), ["C20", "C20"], "both have both");
-    assert_eq!(takes(history.clone(), 2), Vec::<&str>::new(), "another leader may have given them");
-    assert_eq!(takes(history.clone().waits(1_000), 1), Vec::<&str>::new(), "the lock has ended");
+    assert_eq!(takes(history.clone(), 1), ["C20", "C20"], "two members hold the same two records");
+    assert_eq!(
+        takes(history.clone(), 2),
+        Vec::<&str>::new(),
+        "a new leader may redeliver the records"
+    );
+    assert_eq!(takes(history.clone().waits(1_000), 1), Vec::<&str>::new(), "the lock has expired");
     assert_eq!(takes(history.clone().event("a", Kind::Ok, Op::ShareClose), 1), Vec::<&str>::new());
     let released = history.clone().acknowledges("a", AckType::Release, 0, DONE);
-    assert_eq!(takes(released, 1), ["C20"], "the other one is still its");
+    assert_eq!(takes(released, 1), ["C20"], "the first member still holds the other record");
     let kept = history.clone().waits(900).acknowledges("a", AckType::Renew, 0, DONE).waits(500);
-    assert_eq!(takes(kept, 1), ["C20"], "one is kept for longer");
+    assert_eq!(takes(kept, 1), ["C20"], "the renewed lock is still held");
     let refused = history
         .acknowledges("a", AckType::Release, 0, &[Kind::Invoke, Kind::Fail])
         .sees_epoch("a", 1);
-    assert_eq!(ends(refused.waits(1_000).acquires("b", (0, 1), 2)), ["C20"], "it had it");
+    assert_eq!(
+        ends(refused.waits(1_000).acquires("b", (0, 1), 2)),
+        ["C20"],
+        "the lock holder's acknowledgement was rejected"
+    );
 }

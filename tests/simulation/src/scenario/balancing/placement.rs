@@ -101,7 +101,7 @@ impl Placement {
             return Err("a topic is missing".to_owned());
         }
         if self.reassignments != 0 {
-            return Err("a reassignment is left".to_owned());
+            return Err("a reassignment is still running".to_owned());
         }
         let is_replicated = |partition: &Partition| {
             partition.replicas.len() == REPLICATION_FACTOR
