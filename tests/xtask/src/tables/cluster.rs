@@ -91,15 +91,12 @@ fn median(rounds: &Value, key: &str) -> Option<f64> {
 }
 
 fn conditions(part: &str, data: &Value) -> Result<String> {
-    let text = |key: &str| data[key].as_str().with_context(|| format!("{part}: {key}"));
+    let machine = data["machine"].as_str().with_context(|| format!("{part}: machine"))?;
     let load = &data["load"];
     Ok(format!(
-        "{part}: {}, {}; load average {} at the start and {} at the end; ottla {}.\n",
-        text("date")?,
-        text("machine")?,
+        "{part}: {machine}; load average {} at the start and {} at the end.\n",
         number(&load[0], 1),
         number(&load[1], 1),
-        text("ottla")?,
     ))
 }
 

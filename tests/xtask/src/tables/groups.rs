@@ -49,14 +49,12 @@ pub(super) fn render(data: &Value) -> Result<String> {
         share_rows.push(row);
     }
     Ok(format!(
-        "{}, {} ({} cores), the best of {} rounds; {}.\n\n{}\nIdle members cost only heartbeats: a program \
+        "{} ({} cores), the best of {} rounds.\n\n{}\nIdle members cost only heartbeats: a program \
          that only answers them takes {} % of a core, and Ottla {} % with \
          `group.consumer.heartbeat.interval.ms=15000` instead of 5 s.\n\n{}",
-        text(&data["date"]),
         text(&data["machine"]["cpu"]),
         text(&data["machine"]["cores"]),
         text(&data["rounds"]),
-        text(&data["note"]),
         markdown(&["load", "metric", "Kafka", "Ottla", "Ottla / Kafka"], &rows),
         number(figure("/idle/core_percent/floor")?),
         number(figure("/idle/core_percent/ottla_15_s")?),

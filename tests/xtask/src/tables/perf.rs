@@ -123,8 +123,8 @@ pub(super) fn durability(neither: &Value, both: &Value, ottla: &Value) -> Result
     let baseline = baseline.map_or_else(|| "-".to_owned(), |found| found.text());
     let header = ["fsync", "load", "metric", "Kafka", "Ottla", "Ottla / Kafka"];
     Ok(format!(
-        "{}\n{}\nBaseline of the second run, a loopback round trip with `write` and \
-         `fdatasync` and no broker: p50 {baseline} ms.\n\n{}",
+        "Neither fsyncs: {}\nBoth fsync: {}\nBaseline of the second run, a loopback round trip \
+         with `write` and `fdatasync` and no broker: p50 {baseline} ms.\n\n{}",
         conditions(neither)?,
         conditions(both)?,
         markdown(&header, &rows)
@@ -218,7 +218,7 @@ fn comparison_rows(row: &Value, words: &str, metrics: &[Metric]) -> Vec<Vec<Stri
         .collect()
 }
 
-/// One sentence on the run: machine, rounds, load.
+/// One sentence on the run: machine, rounds, load. Its date and commit stay in the result file.
 pub(super) fn conditions(data: &Value) -> Result<String> {
     let text = |value: &Value| match value {
         Value::String(text) => text.clone(),
@@ -226,16 +226,14 @@ pub(super) fn conditions(data: &Value) -> Result<String> {
     };
     let machine = data.get("machine").context("a perf file without a machine")?;
     Ok(format!(
-        "{}, {} ({} cores, {} GiB), medians of {} interleaved rounds (min..max); load average {} at \
-         the start and {} at the end; {}.",
-        text(&data["date"]),
+        "{} ({} cores, {} GiB), medians of {} interleaved rounds (min..max); load average {} at \
+         the start and {} at the end.",
         text(&machine["cpu"]),
         text(&machine["cores"]),
         text(&machine["memory_gib"]),
         text(&data["rounds"]),
         text(&data["load_start"]),
         text(&data["load_end"]),
-        text(&data["note"]),
     ))
 }
 
@@ -309,6 +307,17 @@ mod tests {
         let row = json!({"kafka": rounds([4.0, 2.0, 3.0]), "ottla": rounds([1.5, 1.5, 1.5])});
         let found = comparison_rows(&row, "a load", &[P50, P99]);
         assert_eq!(found, [["a load", "p50, ms", "3.00 (2.00..4.00)", "1.50", "0.50"]]);
+    }
+
+    #[test]
+    fn conditions_have_the_hardware_and_load_but_no_date_or_commit() {
+        let data = json!({
+            "date": "d", "machine": {"cpu": "c", "cores": 2, "memory_gib": 24}, "rounds": 3,
+            "load_start": 4, "load_end": 5, "note": "ottla abc+changes",
+        });
+        let expected = "c (2 cores, 24 GiB), medians of 3 interleaved rounds (min..max); \
+                        load average 4 at the start and 5 at the end.";
+        assert_eq!(conditions(&data).unwrap(), expected);
     }
 
     #[test]
