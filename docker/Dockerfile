@@ -1,7 +1,7 @@
-# The image of Ottla, at home where images of Kafka stood: docs/docker.md.
+# Ottla's image, which can replace the common Kafka images: docs/docker.md.
 # Build from the repository's root: docker build -f docker/Dockerfile -t ottla .
 #
-# tests/image carries out the second stage's steps without an engine; it knows the forms that stand here.
+# tests/image runs the second stage without a container engine, and supports only the syntax used here.
 FROM rust:1.95-slim-bookworm AS build
 WORKDIR /src
 COPY . .
@@ -10,7 +10,7 @@ RUN cargo build --release --locked --package ottla
 FROM debian:bookworm-slim
 COPY docker/image/ /
 COPY --from=build /src/target/release/ottla /usr/local/bin/ottla
-# Group 0 may do what the user may: some platforms choose the user's number themselves.
+# Group 0 gets the user's permissions, because some platforms assign an arbitrary uid.
 RUN useradd --uid 1000 --gid 0 --home-dir /var/lib/ottla ottla \
  && mkdir -p /opt/kafka/bin /opt/kafka/config /opt/bitnami /mnt/shared/config /etc/kafka/secrets \
         /var/lib/ottla /var/lib/kafka/data /bitnami/kafka/data \

@@ -1,4 +1,4 @@
-# Three durable nodes that form one cluster by themselves, from Kafka's own properties.
+# Three durable nodes that form a cluster automatically, configured with Kafka's properties.
 # `docker compose -f docker/compose.cluster.yaml up --build`, then `ottla -b localhost:19092 cluster health`.
 x-node: &node
   image: ottla

@@ -10,7 +10,7 @@ services:
       # To run another schema registry, remove this line and port 8081 below.
       OTTLA_SCHEMA_REGISTRY_LISTENER: "0.0.0.0:8081"
       OTTLA_SCHEMA_REGISTRY_TAKEOVER: first-write
-      # Published under another port, say 19092:9092? Clients on the host must be told so:
+      # If you publish another port, such as 19092:9092, advertise it to clients on the host:
       # OTTLA_PUBLISHED_PORT: "19092"
     ports:
       - "127.0.0.1:9092:9092"

@@ -1,5 +1,5 @@
 # Three nodes that form one cluster by themselves: kubectl apply -f docker/kubernetes.yaml
-# Clients in the cluster connect to ottla:9092, and are told each pod's own name.
+# Clients inside Kubernetes bootstrap from ottla:9092. Each broker advertises its pod's DNS name.
 apiVersion: v1
 kind: Service
 metadata:
@@ -11,7 +11,7 @@ spec:
     - {name: kafka, port: 9092}
     - {name: http, port: 9644}
 ---
-# Names of the pods. Nodes look for each other before any of them is ready, so the names are there from the start.
+# The pods' DNS names. They resolve before the pods are ready, because nodes must find each other first.
 apiVersion: v1
 kind: Service
 metadata:
@@ -25,7 +25,7 @@ spec:
     - {name: kafka, port: 9092}
     - {name: controller, port: 9093}
 ---
-# Maintenance takes one node at a time: two of three are a majority.
+# Evict one node at a time, so that a majority remains.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -50,10 +50,10 @@ spec:
     metadata:
       labels: {app: ottla}
     spec:
-      # Longer than a node takes to hand over what it leads.
+      # Longer than a node takes to transfer its leaderships.
       terminationGracePeriodSeconds: 60
       securityContext: {runAsNonRoot: true, runAsUser: 1000, runAsGroup: 0, fsGroup: 0}
-      # Variables that are made of services' names are none of ours.
+      # Do not inject service environment variables.
       enableServiceLinks: false
       containers:
         - name: ottla
@@ -75,7 +75,7 @@ spec:
             - {name: kafka, containerPort: 9092}
             - {name: controller, containerPort: 9093}
             - {name: http, containerPort: 9644}
-          # Both are answered from the start on: a node that recovers its logs, or waits for others, lives and is not ready.
+          # Both respond during startup: a node that recovers its logs or waits for peers is live but not ready.
           livenessProbe:
             httpGet: {path: /livez, port: 9644}
             failureThreshold: 6

@@ -1,4 +1,4 @@
-# Alert rules for Prometheus: docs/monitoring.md. `page` wants somebody now, `ticket` within days.
+# Prometheus alert rules: docs/monitoring.md. `page` needs immediate action, `ticket` action within days.
 groups:
   - name: ottla
     rules:

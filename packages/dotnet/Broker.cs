@@ -1,4 +1,4 @@
-// What a test holds: a broker from its start to its end, and the controls that concern all of it.
+// A test's broker: startup, disposal and the cluster-wide controls.
 using System.Globalization;
 using System.Text.Json;
 using System.Text.Json.Nodes;
@@ -6,7 +6,7 @@ using System.Text.Json.Nodes;
 namespace Ottla;
 
 /// <summary>A Kafka-compatible broker for tests, or several that form a cluster: in a process of its own, on free ports, in memory.</summary>
-/// <remarks>It ends when it is disposed, and in any case with this process.</remarks>
+/// <remarks>The broker stops when it is disposed, or when this process exits.</remarks>
 /// <example><code>await using var broker = await Broker.StartAsync();</code></example>
 public sealed class Broker : IAsyncDisposable
 {
@@ -28,7 +28,7 @@ public sealed class Broker : IAsyncDisposable
     /// <summary>For <c>BootstrapServers</c>.</summary>
     public string Bootstrap { get; }
 
-    /// <summary>Serves <c>/metrics</c>; empty where a setting has switched that off.</summary>
+    /// <summary>The address that serves <c>/metrics</c>. Empty if the HTTP listener is off.</summary>
     public string Http { get; }
 
     /// <summary>For <c>SchemaRegistryConfig.Url</c>: the first broker's schema registry. Empty if the registry is off.</summary>
@@ -37,17 +37,17 @@ public sealed class Broker : IAsyncDisposable
     /// <summary>The registry URL of every broker, for tests that stop brokers.</summary>
     public IReadOnlyList<string> SchemaRegistries { get; }
 
-    /// <summary>Starts one broker with the usual settings.</summary>
-    /// <exception cref="OttlaException">It did not start; the message says why.</exception>
+    /// <summary>Starts one broker with the default settings.</summary>
+    /// <exception cref="OttlaException">The broker did not start.</exception>
     public static Task<Broker> StartAsync(CancellationToken cancellationToken = default) =>
         StartAsync(new BrokerOptions(), cancellationToken);
 
     /// <summary>Starts a broker, or several that form a cluster.</summary>
-    /// <exception cref="OttlaException">It did not start; the message says why.</exception>
+    /// <exception cref="OttlaException">The broker did not start.</exception>
     public static Task<Broker> StartAsync(BrokerOptions options, CancellationToken cancellationToken = default)
     {
         ArgumentNullException.ThrowIfNull(options);
-        // Not async itself: what marks the caller's flow as the test's would stay in here.
+        // Not async, because an AsyncLocal value set in an async method does not reach the caller.
         return StartAsync(options, new LastException(), cancellationToken);
     }
 
@@ -71,7 +71,7 @@ public sealed class Broker : IAsyncDisposable
         }
     }
 
-    /// <summary>Makes a topic, with settings such as <c>cleanup.policy</c>; gives its name.</summary>
+    /// <summary>Creates a topic, with configs such as <c>cleanup.policy</c>, and returns its name.</summary>
     public async Task<string> TopicAsync(
         string name, int partitions = 1, int? replicas = null, IReadOnlyDictionary<string, string>? settings = null,
         CancellationToken cancellationToken = default)
@@ -82,7 +82,7 @@ public sealed class Broker : IAsyncDisposable
         return name;
     }
 
-    /// <summary>Has requests go wrong.</summary>
+    /// <summary>Injects a fault into matching requests.</summary>
     /// <example><code>await broker.FaultAsync(new() { Api = "Produce", Error = "NOT_LEADER_OR_FOLLOWER", Times = 2 });</code></example>
     public async Task<FaultHandle> FaultAsync(Fault fault, CancellationToken cancellationToken = default)
     {
@@ -91,7 +91,7 @@ public sealed class Broker : IAsyncDisposable
         return new FaultHandle(channel, made.GetProperty("fault").GetInt64());
     }
 
-    /// <summary>The requests so far; with <paramref name="wait"/>, once so many are answered.</summary>
+    /// <summary>Returns the matching requests, after waiting until <paramref name="wait"/> of them have a response.</summary>
     public async Task<IReadOnlyList<SeenRequest>> SeenAsync(
         Which? which = null, int? wait = null, TimeSpan? within = null, CancellationToken cancellationToken = default)
     {
@@ -120,13 +120,13 @@ public sealed class Broker : IAsyncDisposable
     public Task RebalanceAsync(string group, CancellationToken cancellationToken = default) =>
         channel.AskAsync("rebalance", new() { ["group"] = group }, cancellationToken);
 
-    /// <summary>Has a broker lead a partition.</summary>
+    /// <summary>Makes a broker the leader of a partition.</summary>
     public Task LeadAsync(string topic, int partition, int broker, CancellationToken cancellationToken = default) =>
         channel.AskAsync("lead", new() { ["topic"] = topic, ["partition"] = partition, ["broker"] = broker }, cancellationToken);
 
     /// <summary>
-    /// Does now what is due after so long, for one of these: a topic's retention and compaction, the end of a client's session,
-    /// the abort that fences a transaction's producer. The clock stays.
+    /// Runs now what would be due after the given time: a topic's retention and compaction, a client's session
+    /// expiry, or a transaction's timeout, which fences its producer. The clock does not change.
     /// </summary>
     /// <example><code>await broker.LaterAsync(TimeSpan.FromDays(8), topic: "orders");</code></example>
     public Task LaterAsync(
@@ -140,19 +140,19 @@ public sealed class Broker : IAsyncDisposable
     /// <summary>One of the brokers, by its node id: 1 and up.</summary>
     public Node Node(int number = 1) => new(channel, number);
 
-    /// <summary>Remembers all that the brokers hold.</summary>
+    /// <summary>Snapshots the brokers' data.</summary>
     public Task SaveAsync(string name = "", CancellationToken cancellationToken = default) =>
         channel.AskAsync("save", new() { ["name"] = name }, cancellationToken);
 
-    /// <summary>Goes back to what was saved, at the same address.</summary>
+    /// <summary>Restores a snapshot. The addresses stay the same.</summary>
     public Task LoadAsync(string name = "", CancellationToken cancellationToken = default) =>
         channel.AskAsync("load", new() { ["name"] = name }, cancellationToken);
 
-    /// <summary>Removes all faults and forgets the requests seen: for the end of each of the tests that share a broker.</summary>
+    /// <summary>Removes all faults and clears the request history. Call it after each test that shares a broker.</summary>
     /// <exception cref="OttlaException">A fault was never hit, so its test has not tested it.</exception>
     public Task EndTestAsync(CancellationToken cancellationToken = default) => EndTestAsync(null, cancellationToken);
 
-    /// <summary>Ends the test, and the broker at once: there is nothing to keep.</summary>
+    /// <summary>Kills the broker and discards its data.</summary>
     /// <exception cref="OttlaException">A fault was never hit. Where the test threw before, that is the inner exception.</exception>
     public async ValueTask DisposeAsync()
     {
@@ -185,18 +185,18 @@ public sealed class Broker : IAsyncDisposable
         }
     }
 
-    // As Kafka writes it, whatever the test's culture: true, 0.5.
+    // Formats values as Kafka does, with the invariant culture: true, 0.5.
     private static string? Plain(object value) =>
         value is bool yes ? (yes ? "true" : "false") : Convert.ToString(value, CultureInfo.InvariantCulture);
 }
 
-/// <summary>What a broker is started with.</summary>
+/// <summary>The options for starting a broker.</summary>
 /// <example><code>new() { Brokers = 3, Settings = { ["num.partitions"] = 3 } }</code></example>
 public sealed record BrokerOptions
 {
-    /// <summary>How many form the cluster.</summary>
+    /// <summary>The number of brokers in the cluster.</summary>
     public int Brokers { get; init; } = 1;
 
-    /// <summary>Those of a Kafka broker.</summary>
+    /// <summary>Broker configs, with Kafka's names.</summary>
     public IDictionary<string, object> Settings { get; init; } = new Dictionary<string, object>();
 }

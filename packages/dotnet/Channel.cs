@@ -1,4 +1,4 @@
-// How a control reaches the broker: JSON over HTTP. Without reflection, which a project that is compiled ahead of time has not.
+// Sends controls to the broker as JSON over HTTP. Avoids reflection, to support ahead-of-time compilation.
 using System.Text;
 using System.Text.Json;
 using System.Text.Json.Nodes;
@@ -7,7 +7,7 @@ namespace Ottla;
 
 internal sealed class Channel(string address) : IDisposable
 {
-    // Directly, whatever the environment says of proxies. The broker limits each wait itself.
+    // No proxy and no timeout: the broker limits each wait itself.
     private readonly HttpClient client = new(new SocketsHttpHandler { UseProxy = false })
     {
         Timeout = Timeout.InfiniteTimeSpan,

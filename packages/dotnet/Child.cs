@@ -1,4 +1,4 @@
-// The broker's process: its start, what it prints, its end. Knows no control.
+// Starts and stops the broker's process and reads its output. Sends no controls.
 using System.Collections.Concurrent;
 using System.ComponentModel;
 using System.Diagnostics;
@@ -8,7 +8,7 @@ namespace Ottla;
 
 internal sealed class Child : IAsyncDisposable
 {
-    // A broker ends when its stdin does. The collector would close that while a test has kept the address alone.
+    // A broker exits when its stdin closes. Keeps the GC from closing it while a test holds only the address.
     private static readonly ConcurrentDictionary<Process, bool> Running = new();
 
     private const int LinesKept = 20;
@@ -20,10 +20,10 @@ internal sealed class Child : IAsyncDisposable
     {
         var how = new ProcessStartInfo(Executable.Find(), ["dev", "--port=0", "--print=json", "--exit-with-parent", "--control", .. options])
         {
-            // The pipe belongs to this process, not to the thread of the pool that happens to be here.
+            // The pipe ties the broker's lifetime to this process, not to the current pool thread.
             RedirectStandardInput = true,
             RedirectStandardOutput = true,
-            // Test runners do not show what their own stderr gets.
+            // Test runners do not show their own stderr.
             RedirectStandardError = true,
         };
         try
@@ -40,7 +40,7 @@ internal sealed class Child : IAsyncDisposable
 
     public bool HasEnded => process.HasExited;
 
-    /// <summary>The line with its addresses.</summary>
+    /// <summary>Reads the line with the broker's addresses.</summary>
     public async Task<JsonElement> ReadyAsync(CancellationToken cancellationToken)
     {
         var line = await process.StandardOutput.ReadLineAsync(cancellationToken).ConfigureAwait(false);
@@ -52,18 +52,18 @@ internal sealed class Child : IAsyncDisposable
     public async ValueTask DisposeAsync()
     {
         process.Kill();
-        // Where OTTLA_PROGRAM is a script, this reaches the broker behind it.
+        // If OTTLA_PROGRAM is a wrapper script, closing stdin stops the broker that it started.
         process.StandardInput.Dispose();
         await process.WaitForExitAsync().ConfigureAwait(false);
         await complaints.ConfigureAwait(false);
-        // A process leaves open the pipes that somebody has asked it for.
+        // Process.Dispose does not close streams that have been accessed.
         process.StandardOutput.Dispose();
         process.StandardError.Dispose();
         process.Dispose();
         Running.TryRemove(process, out _);
     }
 
-    /// <summary>Copies the log to the test's console; gives its last lines.</summary>
+    /// <summary>Copies the log to the test's console and returns its last lines.</summary>
     private static async Task<string> PassOnAsync(StreamReader log)
     {
         var kept = new Queue<string>();

@@ -1,5 +1,5 @@
-// Where the program is. A build puts it beside the tests, but a package cannot say that it is executable, and that folder
-// may be read-only or somebody else's: so it goes to the user's cache once, where Java's and Go's helpers keep it too.
+// Locates the binary. A build puts it beside the tests, but a package cannot mark it executable, and that
+// directory may not be writable. So it is copied once to the user's cache, as the Java and Go helpers do.
 using System.Runtime.InteropServices;
 
 namespace Ottla;
@@ -8,14 +8,14 @@ internal static class Executable
 {
     private static readonly Lazy<string> Own = new(Cached);
 
-    /// <summary><c>OTTLA_PROGRAM</c> names another one.</summary>
+    /// <summary><c>OTTLA_PROGRAM</c> overrides the packaged binary.</summary>
     public static string Find() => Variable("OTTLA_PROGRAM") ?? Own.Value;
 
     private static string Cached()
     {
         var kernel = OperatingSystem.IsLinux() ? "linux" : OperatingSystem.IsMacOS() ? "osx" : "win";
         var system = $"{kernel}-{RuntimeInformation.ProcessArchitecture.ToString().ToLowerInvariant()}";
-        // A build for one system has no folder for each.
+        // A build for a single platform has no per-platform directories.
         string[] folders = [Path.Join(AppContext.BaseDirectory, "runtimes", system, "native"), AppContext.BaseDirectory];
         var packed = folders.Select(folder => new FileInfo(Path.Join(folder, "ottla"))).FirstOrDefault(file => file.Exists);
         if (packed is null || OperatingSystem.IsWindows())
@@ -27,7 +27,7 @@ internal static class Executable
         if (!program.Exists || program.Length != packed.Length)
         {
             Directory.CreateDirectory(folder);
-            // Tests run side by side: each sees the whole file or none.
+            // Tests run in parallel, so the file must appear atomically.
             var begun = packed.CopyTo(Path.Join(folder, Path.GetRandomFileName()));
             begun.UnixFileMode = UnixFileMode.UserRead | UnixFileMode.UserWrite | UnixFileMode.UserExecute;
             begun.MoveTo(program.FullName, overwrite: true);

@@ -1,21 +1,21 @@
-// Which requests a test means, how they go wrong, and the handle of a fault that was made.
+// Request filters, faults, and the handle of an injected fault.
 using System.Text.Json.Nodes;
 
 namespace Ottla;
 
-/// <summary>Certain requests; whatever is left out is any.</summary>
+/// <summary>A request filter. An unset property matches every request.</summary>
 public record Which
 {
     /// <summary>Kafka's name, such as <c>Produce</c>.</summary>
     public string? Api { get; init; }
 
-    /// <summary>A topic that they name.</summary>
+    /// <summary>A topic in the request.</summary>
     public string? Topic { get; init; }
 
-    /// <summary>One of Produce and Fetch.</summary>
+    /// <summary>A partition in a Produce or Fetch request.</summary>
     public int? Partition { get; init; }
 
-    /// <summary>A group that they name.</summary>
+    /// <summary>A group in the request.</summary>
     public string? Group { get; init; }
 
     /// <summary>A transactional id.</summary>
@@ -24,7 +24,7 @@ public record Which
     /// <summary>A client id.</summary>
     public string? Client { get; init; }
 
-    /// <summary>The one that is asked, by its node id.</summary>
+    /// <summary>The node id of the broker that receives the request.</summary>
     public int? Broker { get; init; }
 
     internal JsonObject Parameters() => new()
@@ -39,31 +39,31 @@ public record Which
     };
 }
 
-/// <summary>Certain requests, and how they go wrong: once unless <see cref="Times"/> says otherwise.</summary>
+/// <summary>A request filter and the failure to inject: once, unless <see cref="Times"/> is set.</summary>
 public sealed record Fault : Which
 {
     /// <summary>For <see cref="Times"/>: each time, until the fault is removed.</summary>
     public const int Always = -1;
 
-    /// <summary>So many requests pass first.</summary>
+    /// <summary>The number of matching requests to let through first.</summary>
     public int Skip { get; init; }
 
-    /// <summary>So many go wrong, or <see cref="Always"/>.</summary>
+    /// <summary>The number of requests to fail, or <see cref="Always"/>.</summary>
     public int Times { get; init; } = 1;
 
-    /// <summary>One of Kafka's, such as <c>NOT_LEADER_OR_FOLLOWER</c>.</summary>
+    /// <summary>A Kafka error name, such as <c>NOT_LEADER_OR_FOLLOWER</c>.</summary>
     public string? Error { get; init; }
 
-    /// <summary>They wait so long.</summary>
+    /// <summary>Delays the requests by this time.</summary>
     public TimeSpan? Delay { get; init; }
 
-    /// <summary>They wait for <see cref="FaultHandle.ReleaseAsync"/>.</summary>
+    /// <summary>Holds the requests until <see cref="FaultHandle.ReleaseAsync"/>.</summary>
     public bool Hold { get; init; }
 
-    /// <summary>The connection is lost.</summary>
+    /// <summary>Closes the connection.</summary>
     public bool Disconnect { get; init; }
 
-    /// <summary>There is never an answer.</summary>
+    /// <summary>Never sends a response.</summary>
     public bool Silence { get; init; }
 
     /// <summary>The request takes effect first.</summary>
@@ -84,7 +84,7 @@ public sealed record Fault : Which
     }
 }
 
-/// <summary>A fault that a test has made.</summary>
+/// <summary>An injected fault.</summary>
 public sealed class FaultHandle
 {
     private readonly Channel channel;
@@ -92,22 +92,22 @@ public sealed class FaultHandle
 
     internal FaultHandle(Channel channel, long number) => (this.channel, this.number) = (channel, number);
 
-    /// <summary>How many requests went wrong so far.</summary>
+    /// <summary>The number of requests that have hit the fault.</summary>
     public async Task<int> HitsAsync(CancellationToken cancellationToken = default)
     {
         var answer = await channel.AskAsync("hits", new() { ["fault"] = number }, cancellationToken).ConfigureAwait(false);
         return answer.GetProperty("hits").GetInt32();
     }
 
-    /// <summary>Waits until so many did.</summary>
+    /// <summary>Waits until the given number of requests have hit the fault.</summary>
     public Task WaitAsync(int hits = 1, TimeSpan? within = null, CancellationToken cancellationToken = default) =>
         channel.AskAsync("hits", new() { ["fault"] = number, ["wait"] = hits, ["within"] = Json.Span(within) }, cancellationToken);
 
-    /// <summary>Lets go of the requests that it holds.</summary>
+    /// <summary>Releases the held requests.</summary>
     public Task ReleaseAsync(CancellationToken cancellationToken = default) =>
         channel.AskAsync("release", new() { ["fault"] = number }, cancellationToken);
 
-    /// <summary>Ends it.</summary>
+    /// <summary>Removes the fault.</summary>
     public Task RemoveAsync(CancellationToken cancellationToken = default) =>
         channel.AskAsync("remove", new() { ["fault"] = number }, cancellationToken);
 }

@@ -1,17 +1,17 @@
-// The last exception in one test. A test that fails early leaves its faults unhit, and what `await using` throws about these
-// takes the place of the failure: nothing tells DisposeAsync that there is one. So it is noted here, and told along.
+// Records a test's last exception. A test that fails early leaves faults unhit, and the exception that
+// DisposeAsync throws for them would hide the failure. So it gets the recorded one as its inner exception.
 using System.Runtime.ExceptionServices;
 
 namespace Ottla;
 
 internal sealed class LastException : IDisposable
 {
-    // True in the flow that made this and in what it calls, not in the tests beside it.
+    // True in the async flow that created this object, and false in parallel tests.
     private readonly AsyncLocal<bool> inTest = new() { Value = true };
 
     public LastException() => AppDomain.CurrentDomain.FirstChanceException += Note;
 
-    /// <summary>Also one that the test has caught.</summary>
+    /// <summary>The last exception thrown, even if the test caught it.</summary>
     public Exception? Thrown { get; private set; }
 
     public void Dispose() => AppDomain.CurrentDomain.FirstChanceException -= Note;

@@ -1,4 +1,4 @@
-// The controls for one broker of a cluster: its life and its disk.
+// The controls for one broker of a cluster: its lifecycle and its disk.
 namespace Ottla;
 
 /// <summary>One broker of a cluster.</summary>
@@ -9,19 +9,19 @@ public sealed class Node
 
     internal Node(Channel channel, int number) => (this.channel, this.number) = (channel, number);
 
-    /// <summary>As <c>kill -9</c>.</summary>
+    /// <summary>Kills the broker, like <c>kill -9</c>.</summary>
     public Task KillAsync(CancellationToken cancellationToken = default) => ActAsync("kill", cancellationToken);
 
-    /// <summary>As SIGTERM: it hands over what it leads.</summary>
+    /// <summary>Stops the broker, like SIGTERM: it transfers its leaderships first.</summary>
     public Task StopAsync(CancellationToken cancellationToken = default) => ActAsync("stop", cancellationToken);
 
-    /// <summary>It stands still, and its connections with it.</summary>
+    /// <summary>Freezes the broker and its connections.</summary>
     public Task FreezeAsync(CancellationToken cancellationToken = default) => ActAsync("freeze", cancellationToken);
 
-    /// <summary>After any of the others, on the same address and data.</summary>
+    /// <summary>Brings back a killed, stopped or frozen broker, with the same address and data.</summary>
     public Task StartAsync(CancellationToken cancellationToken = default) => ActAsync("start", cancellationToken);
 
-    /// <summary>Makes its disk full, slow, failing or well.</summary>
+    /// <summary>Makes the broker's disk full, slow, failing or healthy.</summary>
     public Task DiskAsync(Disk health, CancellationToken cancellationToken = default) =>
         channel.AskAsync("disk", new() { ["broker"] = number, ["health"] = health.ToString().ToLowerInvariant() }, cancellationToken);
 
@@ -29,13 +29,13 @@ public sealed class Node
         await channel.AskAsync("broker", new() { ["broker"] = number, ["act"] = deed }, cancellationToken).ConfigureAwait(false);
 }
 
-/// <summary>How a broker's disk is.</summary>
+/// <summary>The state of a broker's disk.</summary>
 public enum Disk
 {
-    /// <summary>As it began.</summary>
+    /// <summary>Healthy, as at the start.</summary>
     Well,
 
-    /// <summary>There is no room for another byte.</summary>
+    /// <summary>No space is left.</summary>
     Full,
 
     /// <summary>Each write and each sync takes 100 ms more.</summary>

@@ -1,5 +1,5 @@
-// How the helper fails a test, with any runner.
+// The exception that fails a test, with any test runner.
 namespace Ottla;
 
-/// <summary>A broker did not start, or what a test asked of it makes no sense or did not happen in time.</summary>
+/// <summary>A broker did not start, or a control was invalid or timed out.</summary>
 public sealed class OttlaException(string message, Exception? innerException = null) : Exception(message, innerException);

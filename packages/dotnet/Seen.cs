@@ -1,10 +1,10 @@
-// What a broker tells a test: requests with their records, and a group's members.
+// The results of controls: recorded requests with their records, and a group's members.
 using System.Text;
 using System.Text.Json;
 
 namespace Ottla;
 
-/// <summary>A request as it came.</summary>
+/// <summary>A request that a broker received.</summary>
 public sealed record SeenRequest
 {
     /// <summary>Kafka's name, such as <c>Produce</c>.</summary>
@@ -13,10 +13,10 @@ public sealed record SeenRequest
     /// <summary>The version of that API.</summary>
     public required int Version { get; init; }
 
-    /// <summary>When it came.</summary>
+    /// <summary>When the request arrived.</summary>
     public required DateTimeOffset At { get; init; }
 
-    /// <summary>The one that was asked, by its node id.</summary>
+    /// <summary>The node id of the broker that received the request.</summary>
     public required int Broker { get; init; }
 
     /// <summary>The client id.</summary>
@@ -31,16 +31,16 @@ public sealed record SeenRequest
     /// <summary>The transactional ids that it names.</summary>
     public required IReadOnlyList<string> Transactions { get; init; }
 
-    /// <summary>Of Produce; -1 is all.</summary>
+    /// <summary>The acks of a Produce request; -1 is all.</summary>
     public required int? Acks { get; init; }
 
-    /// <summary>What Produce brought.</summary>
+    /// <summary>The records of a Produce request.</summary>
     public required IReadOnlyList<SeenRecord> Records { get; init; }
 
-    /// <summary>Whether it has its answer.</summary>
+    /// <summary>Whether the broker has responded.</summary>
     public required bool Answered { get; init; }
 
-    /// <summary>The first error of its answer.</summary>
+    /// <summary>The first error in the response.</summary>
     public required string? Error { get; init; }
 
     internal static SeenRequest Of(JsonElement seen) => new()
@@ -60,22 +60,22 @@ public sealed record SeenRequest
     };
 }
 
-/// <summary>A record that Produce brought.</summary>
+/// <summary>A record in a Produce request.</summary>
 public sealed record SeenRecord
 {
-    /// <summary>The topic that it is for.</summary>
+    /// <summary>The record's topic.</summary>
     public required string Topic { get; init; }
 
-    /// <summary>The partition that it is for.</summary>
+    /// <summary>The record's partition.</summary>
     public required int Partition { get; init; }
 
-    /// <summary>Null where there is none.</summary>
+    /// <summary>Null if the record has no key.</summary>
     public required byte[]? Key { get; init; }
 
     /// <summary>Null for a tombstone.</summary>
     public required byte[]? Value { get; init; }
 
-    /// <summary>Of several with one name, the last.</summary>
+    /// <summary>The headers. If a name repeats, the last value wins.</summary>
     public required IReadOnlyDictionary<string, byte[]?> Headers { get; init; }
 
     /// <summary>The key, read as UTF-8.</summary>
@@ -103,7 +103,7 @@ public sealed record SeenRecord
 
 /// <summary>A member of a group that is settled.</summary>
 /// <param name="Client">Its client id.</param>
-/// <param name="Partitions">Its own, such as <c>orders-0</c>.</param>
+/// <param name="Partitions">Its assigned partitions, such as <c>orders-0</c>.</param>
 public sealed record Member(string Client, IReadOnlyList<string> Partitions)
 {
     internal static Member Of(JsonElement member) => new(member.Text("client"), member.Texts("partitions"));

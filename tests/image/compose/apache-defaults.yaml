@@ -1,4 +1,4 @@
-# The image without a word of configuration.
+# The image without any configuration.
 x-bootstrap: localhost:9092
 services:
   broker:

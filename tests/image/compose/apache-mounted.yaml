@@ -1,4 +1,4 @@
-# A mounted server.properties, as for apache/kafka, and variables that win over it.
+# A mounted server.properties, as for apache/kafka, and environment variables that override it.
 x-bootstrap: localhost:9092
 x-data: broker:/var/lib/kafka/data
 services:

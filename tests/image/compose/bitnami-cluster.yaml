@@ -1,4 +1,4 @@
-# Three nodes, as for bitnami/kafka: what is advertised has no host, so that each is known by its own name.
+# Three nodes, as for bitnami/kafka: the advertised listeners have no host, so each node uses its own name.
 x-data: kafka-0:/bitnami/kafka/data
 x-bootstrap: kafka-0:9092
 x-inside: kafka-1

@@ -1,4 +1,4 @@
-# One node with settings of its own, as for bitnami/kafka, and the id that its cluster is to have.
+# One node with mounted settings, as for bitnami/kafka, and a preset cluster id.
 x-bootstrap: localhost:9092
 x-data: kafka:/bitnami/kafka/data
 services:

@@ -1,4 +1,4 @@
-# Two nodes that are told where the controllers are, as Kafka 4 has it, and the id of their cluster.
+# Two nodes with the controllers' addresses configured as in Kafka 4, and a preset cluster id.
 x-bootstrap: localhost:29092
 x-settings: &settings
   KAFKA_PROCESS_ROLES: broker,controller

@@ -1,4 +1,4 @@
-# One node, as for confluentinc/cp-kafka with a ZooKeeper, which is not needed: listeners are made of the advertised ones.
+# One node, as for confluentinc/cp-kafka with an unused ZooKeeper. Listeners derive from the advertised ones.
 x-bootstrap: localhost:9092
 x-data: broker:/var/lib/kafka/data
 services:

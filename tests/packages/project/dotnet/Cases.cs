@@ -3,7 +3,7 @@ using System.Text.Json.Nodes;
 
 static class Cases
 {
-    // Without -E it gives up when its only connection is lost.
+    // Without -E, kcat exits when its only connection is lost.
     private static readonly string[] Patient = ["-E", "-Xenable.idempotence=true", "-Xmessage.timeout.ms=30000"];
 
     public static IEnumerable<Test> All() =>
@@ -39,7 +39,7 @@ static class Cases
         Equal((int)one["records"]!, await Kcat.Records(broker));
     }
 
-    // It tells an error in words: Topic authorization failed.
+    // kcat prints an error's description, such as "Topic authorization failed".
     private static async Task IsRefused(Broker broker, string value, string error)
     {
         var told = await Throws<IOException>(() => Kcat.Produce(broker, value));

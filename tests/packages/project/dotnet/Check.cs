@@ -1,4 +1,4 @@
-// The assertions that a test framework would bring.
+// Assertions, in place of a test framework.
 static class Check
 {
     public static void Equal<T>(T expected, T got)

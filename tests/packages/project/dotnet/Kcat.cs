@@ -1,4 +1,4 @@
-// The client of these tests: kcat, which is librdkafka as Confluent.Kafka is. All of it concerns the topic orders.
+// The client of these tests: kcat, which uses librdkafka like Confluent.Kafka. The topic is always orders.
 using System.Diagnostics;
 
 sealed class Kcat : IDisposable
@@ -31,14 +31,14 @@ sealed class Kcat : IDisposable
         await kcat.End();
     }
 
-    /// <summary>How many it can read.</summary>
+    /// <summary>The number of records that kcat can read.</summary>
     public static async Task<int> Records(Broker broker)
     {
         using var kcat = new Kcat(broker, "-C", "-t", "orders", "-e", "-f", ".", "-Xfetch.wait.max.ms=10");
         return (await kcat.End()).Length;
     }
 
-    /// <summary>Ends its input; gives what it has printed once it is done.</summary>
+    /// <summary>Closes kcat's stdin, waits for it to exit and returns its output.</summary>
     public async Task<string> End()
     {
         process.StandardInput.Close();

@@ -1,4 +1,4 @@
-// How a broker begins and ends with its test.
+// Tests that a broker starts and stops with its test.
 using System.Globalization;
 
 static class Lifetime
@@ -24,7 +24,7 @@ static class Lifetime
         }
         catch (IOException)
         {
-            // It has ended meanwhile.
+            // The /proc entry has disappeared meanwhile.
             return false;
         }
     }
@@ -36,7 +36,7 @@ static class Lifetime
         await (await broker.FaultAsync(new() { Api = "Fetch", Silence = true })).RemoveAsync();
         var told = await Throws<OttlaException>(async () => await broker.DisposeAsync());
         Contains("never hit: Produce: disconnect; Fetch: silence", told.Message);
-        // What the tests beside this one throw is not told.
+        // Exceptions of parallel tests are not reported.
         Equal(null, told.InnerException);
         await broker.DisposeAsync();
     }

@@ -1,5 +1,5 @@
-// The runner, since test frameworks come from a registry that these tests do without. Its first word says what it runs:
-// `tests`, the crowd (`many`), or so many brokers that it `holds` until it is killed.
+// A test runner that needs no package registry. The first argument selects the mode: `tests`, `many`
+// (many parallel tests), or `holds` (keeps a number of brokers running until this process is killed).
 using System.Diagnostics;
 
 if (args is ["holds", var count])
@@ -7,7 +7,7 @@ if (args is ["holds", var count])
     var clock = Stopwatch.StartNew();
     var address = await Task.Run(async () => (await Broker.StartAsync(new BrokerOptions { Brokers = int.Parse(count) })).Bootstrap);
     var took = clock.Elapsed;
-    // Only the address is kept: the collector must not end the broker. The pauses are for the start to unwind, and for such an end.
+    // Only the address is kept: the GC must not stop the broker. The pauses let the start unwind and a stop show.
     await Task.Delay(100);
     GC.Collect();
     GC.WaitForPendingFinalizers();
@@ -35,7 +35,7 @@ await Parallel.ForEachAsync(tests, new ParallelOptions { MaxDegreeOfParallelism 
         Console.WriteLine($"FAILED {test.Name}: {error}");
     }
 });
-// While this process lives, nothing but the helper ends a broker.
+// While this process runs, only the helper stops brokers.
 Equal("", string.Join(' ', Lifetime.Children()));
 Console.WriteLine($"{tests.Length - failed} of {tests.Length} passed");
 return failed == 0 ? 0 : 1;
