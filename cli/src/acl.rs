@@ -21,6 +21,7 @@ use ottla_security::acl::{
 use serde_json::{Value, json};
 
 use crate::context::{Context, DryRun, warn};
+use crate::escape::bash_quote;
 use crate::failure::Failure;
 use crate::output::{Column, Report};
 use crate::{suggest, units};
@@ -311,7 +312,7 @@ pub(crate) async fn remaining_notes(client: &Client, users: &[&str]) -> Vec<Stri
     let notes = users.iter().filter_map(|user| {
         let owner = format!("User:{user}");
         let count = acls.iter().filter(|acl| acl.principal == owner).count();
-        let argument = if user.contains(':') { owner.as_str() } else { *user };
+        let argument = bash_quote(if user.contains(':') { &owner } else { user });
         (count > 0).then(|| {
             let count = units::count(count, "ACL");
             format!("{user} still has {count}: remove with `ottla acl revoke {argument} --all`")

@@ -13,6 +13,7 @@ use ottla_client::{Client, groups, transactions};
 use ottla_config::catalog;
 use ottla_config::key::Scope;
 
+use crate::escape::bash_quote;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::registry::Registry;
@@ -59,21 +60,6 @@ impl Shell {
             Self::Fish => format!("{word}\t{about}\n"),
         }
     }
-}
-
-/// Quotes a word for bash. Names are chosen by clients and can contain any character.
-fn bash_quote(word: &str) -> String {
-    if word.contains(char::is_control) {
-        let each = word.chars().map(|c| match c {
-            '\'' | '\\' => format!("\\{c}"),
-            c if c.is_control() => c.to_string().bytes().map(|b| format!("\\x{b:02x}")).collect(),
-            c => c.to_string(),
-        });
-        return format!("$'{}'", each.collect::<String>());
-    }
-    let is_plain = |c: char| c.is_alphanumeric() || "-_./:=,+@%^".contains(c);
-    let each = word.chars().map(|c| if is_plain(c) { c.to_string() } else { format!("\\{c}") });
-    each.collect()
 }
 
 /// Returns the text for stdout and the exit code. Exit code 3 makes the shell fall back to file completion.

@@ -1,10 +1,25 @@
-//! Escapes untrusted text for terminals and spreadsheets, in text, JSON and TSV output.
+//! Escapes untrusted text for terminals, shells and spreadsheets, in text, JSON and TSV output.
 //!
 //! The caller decides whether stdout is a terminal.
 //! Invariant: escaped JSON has the same value, and `printf %b` restores the bytes of a record's TSV cell.
 
 use std::borrow::Cow;
 use std::io::{self, Write};
+
+/// Quotes a word for bash. Names are chosen by clients and can contain any character.
+pub(crate) fn bash_quote(word: &str) -> String {
+    if word.contains(char::is_control) {
+        let each = word.chars().map(|c| match c {
+            '\'' | '\\' => format!("\\{c}"),
+            c if c.is_control() => c.to_string().bytes().map(|b| format!("\\x{b:02x}")).collect(),
+            c => c.to_string(),
+        });
+        return format!("$'{}'", each.collect::<String>());
+    }
+    let is_plain = |c: char| c.is_alphanumeric() || "-_./:=,+@%^".contains(c);
+    let each = word.chars().map(|c| if is_plain(c) { c.to_string() } else { format!("\\{c}") });
+    each.collect()
+}
 
 /// Whether a character can move the cursor, change colours or reverse the text after it.
 pub(crate) fn is_unsafe(c: char) -> bool {

@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use super::find_group;
 use crate::context::{ConfirmArgs, Confirmation, Context};
+use crate::escape::bash_quote;
 use crate::failure::Failure;
 use crate::output::{Column, Report};
 use crate::{rows, units};
@@ -106,8 +107,9 @@ fn plan(args: &RemoveMembersArgs, view: &GroupView) -> (Vec<Item>, Vec<Failure>)
         .filter(|id| view.members.iter().all(|member| member.instance_id.as_ref() != Some(*id)));
     let failures = missing.map(|id| {
         let message = format!("group {} has no member with this group.instance.id", view.id);
+        let group = bash_quote(&view.id);
         Failure::item(id, ErrorCode::UnknownMemberId.name(), message)
-            .fix(format!("`ottla group remove-members {} --all --dry-run` lists them", view.id))
+            .fix(format!("`ottla group remove-members {group} --all --dry-run` lists them"))
     });
     (items.collect(), failures.collect())
 }
