@@ -34,13 +34,16 @@ impl Links {
     }
 
     /// The link to a node. It is created and starts connecting on first use.
+    ///
+    /// A link to this node never connects. A group may still list an earlier replica of this node, which must
+    /// not treat its own heartbeats as a peer's.
     pub(crate) fn link(&self, node: NodeId, channel: PeerChannel) -> Arc<Link> {
         let mut links = self.links.lock();
         if let Some(link) = links.get(&(node, channel)) {
             return Arc::clone(link);
         }
         let link = Arc::new(Link::new(node, channel));
-        if !self.shared.is_stopping() {
+        if !self.shared.is_stopping() && node != self.shared.me {
             links.insert((node, channel), Arc::clone(&link));
             // As a task group, so that the thread that queues a frame also writes it.
             let running = Arc::clone(&link).run(Arc::clone(&self.shared));

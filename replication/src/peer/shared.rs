@@ -380,7 +380,8 @@ impl Shared {
     pub(crate) fn feed_failure_detector(&self) {
         let at = |micros: u64| MonoTime::from_start(Duration::from_micros(micros));
         let mut liveness = self.liveness.lock();
-        for (node, contact) in &*self.contacts.read() {
+        // Another process may connect with this node's id. A leader that suspects itself leaves its own ISR.
+        for (node, contact) in self.contacts.read().iter().filter(|(node, _)| **node != self.me) {
             match contact.last_two_way_contact() {
                 0 => {}
                 inbound => liveness.on_contact(*node, at(inbound)),

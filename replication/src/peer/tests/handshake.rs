@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use super::fixture::*;
 use crate::liveness::Liveness;
 use crate::peer::{HandshakeRejection, PeerProblem};
-use ottla_protocol::model::{NodeId, Timestamp};
+use ottla_protocol::model::{NodeId, Timestamp, Uuid};
 
 fn rejections(node: &Node) -> Vec<HandshakeRejection> {
     node.peers
@@ -173,4 +173,15 @@ async fn a_node_that_announced_its_shutdown_causes_no_warning() {
     assert_eq!([has_warned(2), has_warned(3)], [false, true]);
     ours.book.1.lock().clear();
     wait_until("a warning once it has registered again", || has_warned(2)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_neither_connects_to_itself_nor_suspects_itself() {
+    let nodes = three_nodes(&Arc::default());
+    let (peers, me) = (&nodes[0].peers, NodeId(1));
+    assert_eq!(peers.has_directory(me, Uuid::nil()), None);
+    peers.shared.record_inbound(&peers.shared.contact(me));
+    wait_connected(&nodes).await;
+    assert!(!peers.is_connected(me));
+    assert_eq!(peers.shared.liveness(me), Liveness::Unknown);
 }
