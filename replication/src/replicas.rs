@@ -441,8 +441,9 @@ impl Replicas {
                 }
                 if let Some(damage) = &report.damage {
                     tracing::error!(partition = %new.name, %damage, "log is damaged");
-                } else if report.torn.is_some() {
-                    tracing::warn!(partition = %new.name, ?report, "log recovered");
+                } else if let Some(torn) = &report.torn {
+                    tracing::warn!(partition = %new.name, log_end = %torn.end,
+                        truncated_bytes = torn.bytes, "log recovered");
                 }
                 Ok(log)
             }

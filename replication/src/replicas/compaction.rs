@@ -69,7 +69,10 @@ impl Replicas {
         let name = due.hosted.partition.name().clone();
         match self.clean(&due, memory, now, budget) {
             Ok(report) => {
-                tracing::info!(partition = %name, ?report, "log compacted");
+                tracing::info!(partition = %name, up_to = %report.cleaned_up_to,
+                    records_read = report.records_read, records_kept = report.records_kept,
+                    records_without_key = report.records_invalid, bytes_read = report.bytes_read,
+                    bytes_kept = report.bytes_kept, map_full = report.map_full, "log compacted");
                 if self.directory_of(&name) == Some(due.hosted.directory.id()) {
                     due.hosted.directory.set_cleaned(&name, Some(report.cleaned_up_to));
                     self.checkpoint_cleaned(&due.hosted);

@@ -112,7 +112,7 @@ pub enum HandshakeRejection {
          log.dirs beside it"
     )]
     DuplicateNode { node: NodeId },
-    #[error("the broker is stopping")]
+    #[error("the other node is stopping or restarting")]
     Stopping,
 }
 
