@@ -80,7 +80,11 @@ async fn connect(
                 }
                 _ => "the broker is too old or too new for this client",
             };
-            let cause = if is_tls { "it speaks TLS".to_owned() } else { error.to_string() };
+            let cause = if is_tls {
+                "connections to this port require TLS".to_owned()
+            } else {
+                error.to_string()
+            };
             let step = timer.finish(Outcome::Failed, cause).fix(fix);
             steps.push(Step { is_silent: timed_out && !is_tls, ..step });
             None

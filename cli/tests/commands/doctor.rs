@@ -112,7 +112,7 @@ fn every_connection_failure_is_reported_with_its_fix() {
         ("PASSWORD", &password(plain, "sasl.password=falsch"), "uthentication", "sasl.password"),
         ("PLAINTEXT", &password(plain, right), "does not use SASL", "=PLAINTEXT"),
         ("PLAINTEXT", &tls, "during the TLS handshake", "set security.protocol"),
-        ("GOOD", &[], "speaks TLS", "security.protocol=SSL"),
+        ("GOOD", &[], "require TLS", "security.protocol=SSL"),
         ("PASSWORD", &[], "", "security.protocol=SASL_PLAINTEXT"),
     ] {
         let address = cluster.listener_of(1, listener).unwrap();

@@ -193,7 +193,7 @@ mod tests {
         assert_eq!(never, [("group a".to_owned(), "no".to_owned())]);
         let later = permanent_failures(vec![rejected("group a", false), rejected("group b", true)])
             .unwrap_err();
-        assert!(later.cause.starts_with("group b "), "{}", later.cause);
+        assert!(later.cause.contains("group b:"), "{}", later.cause);
     }
 
     #[test]

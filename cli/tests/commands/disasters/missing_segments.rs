@@ -69,7 +69,7 @@ fn a_compacted_replica_without_its_first_segment_stays_offline_until_it_is_repai
     fs::remove_dir_all(cluster.folder(2)).unwrap();
     cluster.start(&[2]);
     cluster.await_success("cluster health");
-    cluster.await_success("partition move s:0 --to 2 --wait --yes");
+    cluster.await_success("partition move s:0 --to 2 --wait");
     let keys = cluster.keys();
     assert!(keys == "abc" || keys == "abbc", "{keys}");
 }
