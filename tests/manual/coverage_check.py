@@ -16,9 +16,6 @@ EXCUSES = [
     ("kubernetes", "kubectl delete pvc data", KUBERNETES),
     ("kubernetes", "kubectl delete pvc,secret", KUBERNETES),
     ("limits", "tests/evidence/scale", BENCHMARK),
-    ("performance", "ottla bench produce --compression", BENCHMARK),
-    ("production", "ottla bench produce", BENCHMARK),
-    ("records", "ottla bench produce", BENCHMARK),
 ]
 OR_EXCUSE = "If it cannot run in a test, add it to EXCUSES in tests/manual/coverage_check.py."
 
