@@ -340,7 +340,8 @@ impl PartitionLog {
         if end > bound || (is_last && first.size() == 0) {
             return Ok(None);
         }
-        if !is_last && end <= self.log_start {
+        // Unlike in Kafka, this includes the active segment, so that purging a topic frees its space.
+        if end <= self.log_start {
             return Ok(Some(DeletionReason::LogStart));
         }
         if !self.settings.cleanup.deletes() {

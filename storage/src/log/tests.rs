@@ -537,3 +537,17 @@ fn open_files_are_bounded() {
     assert_eq!(read_all(&log, 0), expected(0, 500));
     assert!(fixture.resources.handles().open_files() <= 16);
 }
+
+#[test]
+fn the_active_segment_is_deleted_once_all_its_records_are() {
+    let fixture = Fixture::small_segments();
+    let mut log = fixture.create();
+    fill(&mut log, 3);
+    for (start, deleted) in [(2, 0), (3, 1), (3, 0)] {
+        log.advance_log_start(Offset(start)).unwrap();
+        assert_eq!(log.delete_old_segments(now(0), log.log_end()).unwrap().len(), deleted);
+    }
+    assert_eq!(log.size_bytes(), 0);
+    fill(&mut log, 1);
+    assert_eq!(read_all(&log, 3), expected(3, 4));
+}

@@ -81,8 +81,9 @@ def racks_and_disks(page: Page) -> None:
     block.finish()
     eventually(lambda: [one["directory"] for one in node.items("partition dirs orders --broker 1") if one["partition"] == 0], ["/mnt/disk2/ottla"])
     assert f.orders(node) == f.ORDERS
-    page.inline("retention.ms=1s")
+    page.inline("--before end")
     eventually(lambda: f.orders(node), [])
+    eventually(lambda: node.run("find /var/lib/ottla /mnt/disk2 -path '*/orders-?/*.log' -size +0"), "")
 
 
 @scenario("balancing")
