@@ -63,7 +63,7 @@ fn a_log_begins_at_a_segment_that_was_cleaned_to_nothing() {
         let names = |fs: &MemoryFileSystem| -> Vec<String> {
             let mut names: Vec<String> =
                 fs.list(Path::new(DIR)).unwrap().into_iter().map(|entry| entry.name).collect();
-            names.retain(|name| name != "segment-seals");
+            names.retain(|name| name != "segment-seals" && name != "segments-from-0");
             names.sort();
             names
         };

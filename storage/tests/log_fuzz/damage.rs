@@ -4,8 +4,9 @@
 use std::path::Path;
 
 use ottla_protocol::model::Offset;
+use ottla_storage::file_name::SEGMENT_SEALS;
 use ottla_storage::fs::{DirEntry, FileSystem, OpenMode, SimFileSystem};
-use ottla_storage::{MinOneBatch, RecoveryReport, Shutdown, UnsyncedDamage};
+use ottla_storage::{MinOneBatch, RecoveryReport, Shutdown, UnsyncedDamage, seal};
 
 use crate::driver::History;
 use crate::model::Model;
@@ -31,11 +32,11 @@ pub(crate) fn history(mut history: History) {
     }
 }
 
-/// Corrupts each of the last bytes of every file in turn, and returns the file names. The log must have no
-/// recent truncation, because recovery scans from the truncation offset until the log has grown back.
-pub(crate) fn corrupt_every_byte(mut history: History) -> Vec<String> {
+/// Corrupts each of the last bytes of every file in turn, and returns the file names. Returns `None` after
+/// a recent truncation, because recovery scans from the truncation offset until the log has grown back.
+pub(crate) fn corrupt_every_byte(mut history: History) -> Option<Vec<String>> {
     const LAST: usize = 200;
-    let intact = IntactLog::after(&mut history).unwrap();
+    let intact = IntactLog::after(&mut history).filter(|log| !log.was_truncated())?;
     for file in &intact.files() {
         for at in file.1.len().saturating_sub(LAST)..file.1.len() {
             for kind in 0..KINDS.len() {
@@ -47,7 +48,7 @@ pub(crate) fn corrupt_every_byte(mut history: History) -> Vec<String> {
             }
         }
     }
-    intact.files().into_iter().map(|(name, _)| name).collect()
+    Some(intact.files().into_iter().map(|(name, _)| name).collect())
 }
 
 /// The position and kind of one corruption.
@@ -90,6 +91,14 @@ impl IntactLog {
         }
         let shutdown = if clean { Shutdown::Clean } else { Shutdown::Unclean };
         Some(Self { fs: history.fs.clone(), model: history.model.clone(), shutdown })
+    }
+
+    /// Whether the seal file records a truncation from which the log has not grown back.
+    fn was_truncated(&self) -> bool {
+        self.files()
+            .iter()
+            .filter(|(name, _)| name == SEGMENT_SEALS)
+            .any(|(_, bytes)| seal::parse(bytes).truncated_at.is_some())
     }
 
     /// The log's non-empty files.

@@ -70,14 +70,16 @@ fn histories_with_rot() {
 
 #[test]
 fn corruption_at_every_byte_of_the_last_batches() {
-    let files: Vec<String> = [2, 9]
-        .into_iter()
-        .flat_map(|seed| damage::corrupt_every_byte(History::new(seed)))
-        .collect();
-    for kind in [".log", ".index", ".timeindex", ".txnindex", ".snapshot", "-checkpoint", "-seals"]
-    {
-        assert!(files.iter().any(|name| name.ends_with(kind)), "{kind} in {files:?}");
+    let mut kinds =
+        vec![".log", ".index", ".timeindex", ".txnindex", ".snapshot", "-checkpoint", "-seals"];
+    let logs = (2..50).filter_map(|seed| damage::corrupt_every_byte(History::new(seed)));
+    for (earlier, files) in logs.enumerate() {
+        kinds.retain(|kind| !files.iter().any(|name| name.ends_with(kind)));
+        if kinds.is_empty() && earlier > 0 {
+            return;
+        }
     }
+    panic!("no history left files of these kinds: {kinds:?}");
 }
 
 #[test]
