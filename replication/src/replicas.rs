@@ -406,6 +406,7 @@ impl Replicas {
     ) -> Result<PartitionLog, LogError> {
         let path = directory.log_dir().partition_path(&new.name);
         let mut recovery_point = directory.recovery_point(&new.name);
+        let mut log_start = directory.log_start(&new.name);
         let mut unsynced_damage = UnsyncedDamage::Report;
         if directory.machine_restarted() {
             // Any subset of the unflushed blocks may have survived, and none was guaranteed to be durable.
@@ -418,11 +419,13 @@ impl Replicas {
             let group = GroupId { topic: new.topic_id, partition: new.name.partition };
             let known = directory.journal(&self.fs).ok().and_then(|journal| journal.group(group));
             recovery_point = recovery_point.max(known.map_or(Offset::ZERO, |group| group.synced));
+            // Ottla omits only a log start of 0. Kafka omits more, but wrote no Raft replica.
+            log_start.get_or_insert(Offset::ZERO);
         }
         let context = OpenContext {
             recovery_point,
             unsynced_damage,
-            log_start: directory.log_start(&new.name),
+            log_start,
             tiered_range: remote_state.map(RemoteState::tier),
             shutdown: if directory.was_clean() { Shutdown::Clean } else { Shutdown::Unclean },
             topic_id: new.topic_id,

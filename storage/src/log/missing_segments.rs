@@ -6,24 +6,29 @@
 //! that every segment from offset N on exists. The offset is in the name, so that it cannot be torn and needs
 //! no sync of its own.
 //!
-//! Invariant: a marker is durably removed before the log deletes a segment that it covers. Without a marker
-//! nothing is reported, so neither a crash nor a full disk causes a false alarm.
+//! Invariant: the marker is durably moved before the log deletes a segment that it covers, so a crash causes
+//! no false alarm.
 
+use std::io::ErrorKind;
 use std::ops::Range;
 
 use ottla_protocol::model::Offset;
 
 use super::PartitionLog;
-use super::open_context::OpenContext;
+use super::append::is_disk_full;
+use super::open_context::{OpenContext, Shutdown};
 use crate::error::LogError;
 use crate::file_name::{ACCEPT_DATA_LOSS, start_marker_name};
 use crate::fs::OpenMode;
+use crate::seal::CompactedBounds;
 
 /// The state of a log's check for missing segments.
 #[derive(Debug, Default)]
 pub(super) struct SegmentCheck {
-    /// The offsets of the markers that may exist. A crash can leave several, and the highest counts.
-    pub(super) markers: Vec<Offset>,
+    /// The marker's offset. If files that were copied back include an older marker, the highest counts.
+    pub(super) marker: Option<Offset>,
+    /// The lowest base offset of the `.log.deleted` files that opening found.
+    pub(super) first_deleted: Option<Offset>,
     /// Whether the file [`ACCEPT_DATA_LOSS`] exists.
     pub(super) may_accept_loss: bool,
     missing: Option<Range<Offset>>,
@@ -64,6 +69,11 @@ impl PartitionLog {
     /// The directory cannot be changed.
     pub fn accept_missing_segments(&mut self) -> Result<(), LogError> {
         match self.missing_segments() {
+            Some(missing) if self.may_accept_loss() => {
+                self.allow_gaps(missing.end)?;
+                self.raise_start_marker(self.segments[0].base())?;
+            }
+            // Without consent the gap stays visible to `ottla log verify`.
             Some(missing) => self.raise_start_marker(missing.end)?,
             None if self.may_accept_loss() => {}
             None => return Ok(()),
@@ -76,33 +86,58 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Compares the segments with the marker. A log without one is taken as it is, and gets one.
+    /// Durably records that gaps below `end` are no damage, as if Kafka's cleaner had left them.
+    fn allow_gaps(&mut self, end: Offset) -> Result<(), LogError> {
+        let bounds = CompactedBounds { within: end, between: end };
+        let written = self.seals.record_compaction(&self.dir, bounds);
+        let synced = written.and_then(|file| file.map_or(Ok(()), |file| file.sync_data()));
+        synced.map_err(LogError::io("write the seals of", &self.dir.root))
+    }
+
+    /// Compares the segments with the marker. A log without one keeps its gaps, and gets a marker.
     pub(super) fn find_missing_segments(&mut self, ctx: &OpenContext) -> Result<(), LogError> {
-        let first = self.segments[0].base();
-        let marker = self.segment_check.markers.iter().max().copied();
-        // Kafka and earlier releases do not move the marker, but they checkpoint the log start.
-        let from = marker.unwrap_or(first).max(ctx.log_start.unwrap_or(Offset::ZERO));
-        let local_from = self.tiered_range.map_or(from, |tier| from.max(tier.uploaded));
-        let mut missing = (local_from < first).then_some(local_from..first);
+        let (first, marker) = (self.segments[0].base(), self.segment_check.marker);
+        let expected = self.expected_start(ctx);
+        let mut missing = (expected < first).then_some(expected..first);
+        let from = marker.max(ctx.log_start).unwrap_or(first);
         for index in 0..self.segments.len() - 1 {
-            if let Some(gap) = self.gap_after(index)?.filter(|gap| gap.end > from) {
+            let gap = self.gap_after(index)?;
+            if let Some(gap) = gap.filter(|gap| gap.end > from || self.may_accept_loss()) {
                 let start = missing.map_or_else(|| gap.start.max(from), |earlier| earlier.start);
-                missing = Some(start..gap.end);
+                missing = Some(start.min(gap.end)..gap.end);
             }
         }
-        if marker.is_some() {
+        let is_checked = marker.is_some() || expected < first || self.may_accept_loss();
+        if is_checked && missing.is_some() {
             self.segment_check.missing = missing;
-        } else if self.segments.len() > 1 {
+        } else if marker.is_some() || self.segments.len() > 1 {
             self.raise_start_marker(missing.map_or(first, |missing| missing.end))?;
         }
         Ok(())
+    }
+
+    /// The offset at or before which the first segment must start.
+    fn expected_start(&self, ctx: &OpenContext) -> Offset {
+        let SegmentCheck { marker, first_deleted, .. } = self.segment_check;
+        let (first, has_retention) = (self.segments[0].base(), self.settings.cleanup.deletes());
+        // Kafka and earlier releases do not move the marker. They checkpoint the log start, and until then
+        // the renamed files show what retention deleted.
+        let was_deleting =
+            ctx.shutdown == Shutdown::Unclean && first_deleted.is_some_and(|base| base < first);
+        if has_retention && (marker.is_none() || was_deleting) {
+            return first;
+        }
+        // Without retention the checkpoint is enough, in case the marker was deleted too.
+        let recorded = marker.max(ctx.log_start).unwrap_or(first);
+        self.tiered_range.map_or(recorded, |tier| recorded.max(tier.uploaded))
     }
 
     /// The offsets between a closed segment and the next. Only Kafka's cleaner leaves such a gap.
     fn gap_after(&self, index: usize) -> Result<Option<Range<Offset>>, LogError> {
         let next = self.segments[index + 1].base();
         let ends_early = self.segments[index].seal().is_some_and(|seal| seal.next_offset < next);
-        if !ends_early || next <= self.seals.compacted.between {
+        // With consent, recovery has also let the gaps after unsealed segments pass.
+        if !(ends_early || self.may_accept_loss()) || next <= self.seals.compacted.between {
             return Ok(None);
         }
         // After a crash, a merged segment may still have the seal of a predecessor of the same size.
@@ -111,31 +146,33 @@ impl PartitionLog {
     }
 
     /// Makes the marker cover nothing below `start`. The caller syncs the directory before it deletes a
-    /// segment.
+    /// segment. A missing marker stays missing on a full disk, where opening and retention must work.
     pub(super) fn raise_start_marker(&mut self, start: Offset) -> Result<(), LogError> {
-        let start = self.segment_check.markers.iter().copied().fold(start, Offset::max);
-        if self.segment_check.markers == [start] {
-            return Ok(());
+        match self.set_start_marker(self.segment_check.marker.map_or(start, |old| old.max(start))) {
+            Err(LogError::Io { source, .. })
+                if is_disk_full(&source) && self.segment_check.marker.is_none() =>
+            {
+                Ok(())
+            }
+            result => result,
         }
-        self.remove_start_markers()?;
-        self.segment_check.markers.push(start);
-        let path = self.path_of(&start_marker_name(start));
-        // Retention must work on a full disk.
-        if let Err(error) = self.dir.fs.open(&path, OpenMode::Create) {
-            tracing::warn!(file = %path.display(), %error,
-                "cannot create a file; the next start does not check this log for missing segments");
-        }
-        Ok(())
     }
 
-    /// Removes the markers, the lowest first. The caller syncs the directory.
-    pub(super) fn remove_start_markers(&mut self) -> Result<(), LogError> {
-        self.segment_check.markers.sort_unstable();
-        while let Some(&start) = self.segment_check.markers.first() {
-            let path = self.path_of(&start_marker_name(start));
-            self.dir.remove(&path).map_err(LogError::io("remove", &path))?;
-            self.segment_check.markers.remove(0);
+    /// Renames or creates the marker. To lower it, a segment at `start` must be durable.
+    pub(super) fn set_start_marker(&mut self, start: Offset) -> Result<(), LogError> {
+        let path = self.path_of(&start_marker_name(start));
+        let renamed = match self.segment_check.marker {
+            Some(old) if old == start => return Ok(()),
+            Some(old) => self.dir.fs.rename(&self.path_of(&start_marker_name(old)), &path),
+            None => Err(ErrorKind::NotFound.into()),
+        };
+        if renamed.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
+            self.segment_check.marker = None;
+            self.dir.fs.open(&path, OpenMode::Create).map_err(LogError::io("create", &path))?;
+        } else {
+            renamed.map_err(LogError::io("rename a file to", &path))?;
         }
+        self.segment_check.marker = Some(start);
         Ok(())
     }
 }

@@ -93,9 +93,12 @@ fn list(dir: &PartitionDir) -> Result<(Files, SegmentCheck), LogError> {
     let (mut files, mut check) = (Files::new(), SegmentCheck::default());
     for entry in entries.into_iter().filter(|entry| entry.kind == EntryKind::File) {
         files.extend(SegmentFileName::parse(&entry.name).map(|name| (name, entry.len)));
-        check.markers.extend(parse_start_marker_name(&entry.name));
+        check.marker = check.marker.max(parse_start_marker_name(&entry.name));
         check.may_accept_loss |= entry.name == ACCEPT_DATA_LOSS;
     }
+    let deleted =
+        files.keys().filter(|file| (file.kind, file.stage) == (FileKind::Log, FileStage::Deleted));
+    check.first_deleted = deleted.map(|file| file.base).min();
     Ok((files, check))
 }
 

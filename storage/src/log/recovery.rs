@@ -174,6 +174,7 @@ impl PartitionLog {
             } else if segment.size() == seal.log_bytes
                 && self.gaps_in(segment) == Gaps::Rejected
                 && seal.next_offset < next
+                && !self.may_accept_loss()
             {
                 DamageFault::EndsEarly { synced: next, found: seal.next_offset }
             } else {
@@ -254,8 +255,8 @@ impl PartitionLog {
             let base = segment.base();
             // Ottla's cleaner keeps each segment's last batch, so its gaps are inside segments. A gap between
             // segments means data lost in a power failure, unless Kafka compacted them.
-            let compacted = expected < base && base <= self.seals.compacted.between;
-            if index > from && expected != base && !compacted {
+            let allows_gap = base <= self.seals.compacted.between || self.may_accept_loss();
+            if index > from && (expected > base || expected < base && !allows_gap) {
                 let fault = DamageFault::EndsEarly { synced: base, found: expected };
                 let position = self.segments[index - 1].size();
                 return Ok(Err(ScanFailure { index: index - 1, position, expected, fault }));

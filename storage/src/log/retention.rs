@@ -69,8 +69,8 @@ impl PartitionLog {
         let base = self.log_end;
         self.ensure_seal_file()?;
         self.sync_dir_before_roll()?;
-        if self.segment_check.markers.is_empty() {
-            self.raise_start_marker(self.segments[0].base())?;
+        if self.segments.len() == 1 && self.missing_segments().is_none() {
+            self.set_start_marker(self.segments[0].base())?;
         }
         // The snapshot preserves the open transactions after older segments are deleted.
         self.take_producer_snapshot()?;

@@ -162,14 +162,15 @@ impl PartitionLog {
         let bases: Vec<Offset> = self.segments.iter().map(Segment::base).collect();
         // All segments are removed first. A crash before the new one exists must not look like data loss.
         let first = bases.first().map_or(start, |first| start.min(*first));
+        if start > self.segment_check.marker.unwrap_or(Offset::ZERO) {
+            self.set_start_marker(start)?;
+        }
         self.record_truncation(&bases, first)?;
         let dir = self.dir.root.to_path_buf();
         let mut obsolete: Vec<Segment> = self.segments.drain(..).collect();
         obsolete.append(&mut self.detached);
         obsolete.sort_by_key(|segment| std::cmp::Reverse(segment.base()));
-        let removed = self
-            .remove_start_markers()
-            .and_then(|()| obsolete.iter_mut().try_for_each(|segment| self.remove_files(segment)));
+        let removed = obsolete.iter_mut().try_for_each(|segment| self.remove_files(segment));
         // Remove the snapshots first, or a stale one at the new base offset would be loaded.
         let cleared = removed.and_then(|()| self.drop_snapshots_beyond(Offset::NONE));
         let created = cleared.and_then(|()| {

@@ -56,15 +56,14 @@ fn a_compacted_replica_without_its_first_segment_stays_offline_until_it_is_repai
     });
     cluster.stop(2);
     fs::remove_file(cluster.segment(2, 0)).unwrap();
+    // A cleanup by file age deletes the marker too.
+    fs::remove_file(cluster.folder(2).join("segments-from-0")).unwrap();
     // The first stop writes checkpoints, which must not hide the loss from the second start.
     for _ in 0..2 {
         fs::remove_file(cluster.path("2.log")).unwrap();
         cluster.start(&[2]);
         cluster.await_text("2.log", ERROR);
         cluster.stop(2);
-        let (is_good, text) =
-            cluster.run(&format!("log verify {}", cluster.folder(2).display()), "");
-        assert!(!is_good && text.contains("offsets from 0 up to"), "{text}");
     }
     fs::remove_dir_all(cluster.folder(2)).unwrap();
     cluster.start(&[2]);
@@ -87,6 +86,9 @@ fn a_partition_that_lost_a_segment_on_every_replica_continues_once_the_loss_is_a
     }
     cluster.kill(&ALL);
     for id in ALL {
+        let (is_good, text) =
+            cluster.run(&format!("log verify {}", cluster.folder(id).display()), "");
+        assert!(!is_good && text.contains("offsets from 0 up to 1 are in no segment"), "{text}");
         File::create(cluster.folder(id).join("accept-data-loss")).unwrap();
     }
     for (key, wanted) in [("d", "bbcd"), ("e", "bbcde")] {

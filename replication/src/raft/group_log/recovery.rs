@@ -145,26 +145,32 @@ impl LogRecovery<'_> {
         self.commit_records(&[Record::Emptied(*id)]).await
     }
 
-    /// Fails if segment files are missing, unless an operator has accepted the loss. The log is not emptied
-    /// for the peers to refill, because the same files may have been deleted from every replica.
+    /// Fails if segment files are missing, unless their records are deleted or in tiered storage, or an
+    /// operator has accepted the loss. The log is not emptied for the peers to refill, because the same files
+    /// may have been deleted from every replica.
     async fn check_segments(&mut self) -> Result<(), RecoverError> {
         let GroupLogParts { partition, .. } = self.parts;
         let purged = self.purged_offset();
-        let (missing, may_accept) = partition.inspect(|log, _| {
+        let (first, missing, may_accept) = partition.inspect(|log, _| {
             let first = log.segments().next().map_or(Offset::ZERO, |(base, _)| base);
             let entries = (purged < first).then_some(purged..first);
-            (log.missing_segments().or(entries), log.may_accept_loss())
+            (first, log.missing_segments().or(entries), log.may_accept_loss())
         })?;
         if let Some(Range { start: from, end: to }) = missing {
             let name = partition.name();
-            if !may_accept {
+            let uploaded =
+                self.records.remote.as_ref().map_or(Offset::ZERO, |remote| remote.uploaded);
+            let is_loss = to > first || to > uploaded.max(self.records.log_start);
+            if is_loss && !may_accept {
                 return Err(RecoverError::SegmentsMissing { partition: name.clone(), from, to });
             }
             if purged < to {
                 self.purge_to_anchor(to).await?;
             }
-            tracing::error!(partition = %name, %from, %to,
-                "continuing without the records of missing segment files, as an operator requested");
+            if is_loss {
+                tracing::error!(partition = %name, %from, %to,
+                    "continuing without the records of missing segment files, as requested");
+            }
         }
         Ok(partition.maintain(|log, _| log.accept_missing_segments())??)
     }

@@ -92,7 +92,8 @@ fn segments_below_the_checkpoint_or_in_tiered_storage_are_not_missing() {
     delete(&fixture, &log_name(bases[0]));
     let after_downgrade = OpenContext { log_start: Some(bases[1]), ..fixture.context() };
     assert_eq!(missing(&fixture, after_downgrade), None);
-    let tiered_range = Some(TieredRange { start: Offset::ZERO, uploaded: bases[1] });
+    delete(&fixture, &log_name(bases[1]));
+    let tiered_range = Some(TieredRange { start: Offset::ZERO, uploaded: bases[2] });
     assert_eq!(missing(&fixture, OpenContext { tiered_range, ..fixture.context() }), None);
 }
 
@@ -125,4 +126,48 @@ fn consent_to_a_loss_is_used_up_even_if_nothing_is_missing() {
     assert!(log.may_accept_loss());
     log.accept_missing_segments().unwrap();
     assert!(!log.may_accept_loss() && !fixture.open_clean().may_accept_loss());
+}
+
+#[test]
+fn a_compacted_log_is_checked_against_the_checkpoint_if_its_marker_was_deleted_too() {
+    let (fixture, bases) = closed_log();
+    for name in [start_marker_name(Offset::ZERO), SEGMENT_SEALS.to_owned(), log_name(bases[0])] {
+        delete(&fixture, &name);
+    }
+    let ctx = OpenContext { log_start: Some(Offset::ZERO), ..fixture.context() };
+    assert_eq!(missing(&fixture, ctx), Some(bases[0]..bases[1]));
+}
+
+#[test]
+fn retention_by_an_earlier_release_just_before_a_crash_is_no_loss() {
+    let fixture = Fixture::small_segments();
+    fill(&mut fixture.create(), 100);
+    let name = log_name(Offset::ZERO);
+    fixture.fs.rename(&Fixture::path(&name), &Fixture::path(&format!("{name}.deleted"))).unwrap();
+    for _ in 0..2 {
+        assert_eq!(fixture.open(&fixture.context()).0.missing_segments(), None);
+    }
+}
+
+#[test]
+fn with_consent_a_gap_in_a_log_without_compaction_is_no_damage() {
+    for shutdown in [Shutdown::Clean, Shutdown::Unclean] {
+        let fixture = Fixture::small_segments();
+        let mut log = fixture.create();
+        fill(&mut log, 100);
+        log.close_clean(now(0)).unwrap();
+        let bases: Vec<Offset> = log.segments().map(|(base, _)| base).collect();
+        drop(log);
+        delete(&fixture, &log_name(bases[2]));
+        let ctx = OpenContext { shutdown, ..fixture.context() };
+        assert!(fixture.open(&ctx).1.damage.is_some());
+        lookups::write(&fixture, ACCEPT_DATA_LOSS, &[]);
+        let rest = [expected(0, bases[2].get()), expected(bases[3].get(), 100)].concat();
+        for wanted in [Some(bases[2]..bases[3]), None] {
+            let (mut log, report) = fixture.open(&ctx);
+            assert_eq!((report.damage, log.missing_segments()), (None, wanted), "{shutdown:?}");
+            log.accept_missing_segments().unwrap();
+            assert_eq!(read_all(&log, 0), rest);
+        }
+    }
 }
