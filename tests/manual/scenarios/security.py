@@ -85,6 +85,22 @@ def users_acls_and_quotas(page: Page) -> None:
     node.run(f"ottla topic list {AS_ANN}", *REFUSED)
 
 
+@scenario("security")
+def password_rotation(page: Page) -> None:
+    node = sasl_broker(page, page.properties("Authorization"))
+    f.create_orders(node)
+    page.paste("Create a user")
+    page.paste("Authorization")
+    page.paste("Rotate a password")
+    as_ann2 = "-X sasl.username=ann2 -X sasl.password=new-secret"
+    assert f.orders(node, f"--group app --offset start {AS_ANN}") == f.ORDERS
+    node.run("echo other-secret | ottla user set ann")
+    node.run(f"ottla topic list {AS_ANN}", *REFUSED)
+    node.run(f"echo 150 | ottla produce orders {as_ann2}")
+    assert f.orders(node, f"--group app {as_ann2}") == [150]
+    assert node.column("quota list", "user") == ["ann2", "ann2"]
+
+
 def base64url(data: bytes) -> str:
     return base64.urlsafe_b64encode(data).decode().rstrip("=")
 
