@@ -183,4 +183,6 @@ async fn rejected_records_are_logged() {
     let text = http::get(cluster.http_address().unwrap(), "/metrics");
     let series = "ottla_produce_batches_refused_total{error=\"INVALID_TIMESTAMP\"}";
     assert_eq!(http::metric_value(&text, series), Some(3.0));
+    let errors = text.matches("ottla_produce_batches_refused_total{").count();
+    assert_eq!(errors, 1, "an error that has not occurred has no series");
 }
