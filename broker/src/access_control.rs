@@ -191,6 +191,12 @@ impl AccessControl {
         self.authorizer.as_ref()
     }
 
+    /// The listeners that cannot reload their certificates.
+    pub(crate) fn failed_tls_reloads(&self) -> Vec<String> {
+        let failed = self.authenticators.iter().filter(|(_, one)| one.has_failed_tls_reload());
+        failed.map(|(name, _)| name.clone()).collect()
+    }
+
     /// When each listener's certificate expires, in seconds since 1970.
     pub(crate) fn certificate_expiries(&self) -> impl Iterator<Item = (&str, i64)> {
         let expiry = |authenticator: &Arc<Authenticator>| authenticator.certificate_expiry();

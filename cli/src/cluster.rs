@@ -16,6 +16,7 @@ mod resilience;
 mod restore;
 mod secret;
 mod stalled_disks;
+mod tls_reloads;
 
 use std::collections::BTreeSet;
 

@@ -10,6 +10,7 @@ mod authorizer_settings;
 mod delete_groups;
 mod describe_log_dirs;
 mod directory_stall;
+mod failed_tls_reloads;
 mod flexible;
 mod list_offsets;
 mod offset_commit;
@@ -39,6 +40,7 @@ pub use self::describe_log_dirs::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
 };
 pub use self::directory_stall::DirectoryStall;
+pub use self::failed_tls_reloads::FailedTlsReloads;
 pub use self::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
 pub use self::offset_commit::OffsetCommitRequest;
 pub use self::offset_fetch::OffsetFetchRequest;

@@ -5,7 +5,7 @@
 //! KAFKA_STORAGE_ERROR. A moving replica is listed in both directories, in the target as a future replica
 //! with its lag (KIP-113). Sizes are those on the local disk. Ottla tagged fields report a leader's data in
 //! tiered storage ([`TieredPartitionStatus`]) and a directory that hangs or is very slow
-//! ([`DirectoryStall`]).
+//! ([`DirectoryStall`]). On request, another reports [`FailedTlsReloads`].
 //! Differences from Apache Kafka: only a whole broker can be cordoned; a tagged field marks a disk that is
 //! filling up.
 
@@ -17,7 +17,7 @@ use kafka_protocol::messages::describe_log_dirs_response::{
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult, DirectoryStall,
-    ReservedSpace, TieredPartitionStatus,
+    FailedTlsReloads, ReservedSpace, TieredPartitionStatus,
 };
 use ottla_protocol::model::{TopicName, TopicPartition};
 use ottla_replication::partition::Partition;
@@ -69,7 +69,12 @@ impl ApiHandler for DescribeLogDirs {
                 described
             })
             .collect();
-        Reply::message(DescribeLogDirsResponse::default().with_results(results))
+        let mut response = DescribeLogDirsResponse::default().with_results(results);
+        if request.unknown_tagged_fields.contains_key(&FailedTlsReloads::TAG) {
+            FailedTlsReloads(ctx.services.access.failed_tls_reloads())
+                .write(&mut response.unknown_tagged_fields);
+        }
+        Reply::message(response)
     }
 }
 

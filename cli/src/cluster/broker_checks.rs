@@ -11,7 +11,7 @@ use ottla_balancer::Liveness;
 use ottla_client::Client;
 use ottla_client::metadata::{BrokerView, ClusterView};
 
-use super::{Finding, resilience, stalled_disks};
+use super::{Finding, resilience, stalled_disks, tls_reloads};
 use crate::{balancer, store_status};
 
 /// How long a broker may take before the cluster is asked about it.
@@ -54,6 +54,7 @@ async fn check(client: &Client, broker: &BrokerView) -> (i32, Vec<Finding>) {
     }
     let mut found = resilience::check_free_space(client, id).await;
     found.extend(stalled_disks::findings(client, id).await);
+    found.extend(tls_reloads::findings(client, id).await);
     let alone = ClusterView { brokers: vec![broker.clone()], ..ClusterView::default() };
     for (_, status) in store_status::fetch_all(client, &alone).await {
         let retry =

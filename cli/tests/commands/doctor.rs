@@ -137,6 +137,23 @@ fn every_connection_failure_is_reported_with_its_fix() {
 }
 
 #[test]
+fn a_failed_certificate_reload_is_a_health_risk_until_one_succeeds() {
+    let dir = tempfile::tempdir().unwrap();
+    make_certificates(dir.path());
+    let cluster = start(dir.path());
+    // No client connects to the listener whose file changes.
+    let address = cluster.listener_of(1, "PLAINTEXT").unwrap();
+    for (file, expected) in [("ca.pem", true), ("other.pem", false)] {
+        std::fs::copy(dir.path().join(file), dir.path().join("good.pem")).unwrap();
+        for _ in 0..2 {
+            let (exit, printed) = run(address, "cluster health", &[]);
+            let is_reported = printed.contains("listener GOOD cannot reload");
+            assert_eq!((exit, is_reported), (Some(0), expected), "{file}: {printed}");
+        }
+    }
+}
+
+#[test]
 fn an_open_controller_listener_in_a_secured_cluster_is_a_warning() {
     let cluster = TestCluster::builder()
         .brokers(2)

@@ -128,6 +128,12 @@ impl Authenticator {
         self.tls.as_ref().map(TlsServer::not_after)
     }
 
+    /// Whether the listener keeps its previous certificates, because it cannot load the current ones.
+    #[must_use]
+    pub fn has_failed_tls_reload(&self) -> bool {
+        self.tls.as_ref().is_some_and(TlsServer::has_failed_reload)
+    }
+
     /// Authenticates a connection with the current settings.
     ///
     /// # Errors

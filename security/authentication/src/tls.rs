@@ -39,7 +39,7 @@ pub use probe::probe_certificate;
 use stream::TlsStream;
 use trust::TrustStore;
 
-/// The minimum interval between checks of the files. Only new connections trigger a check.
+/// The minimum interval between checks of the files that new connections trigger.
 const RELOAD_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why TLS cannot be set up with these settings.
@@ -78,6 +78,37 @@ struct ServerState {
     stamps: FileStamps,
     checked_at: MonoTime,
     acceptor: Acceptor,
+    /// Why the latest reload failed, if it did.
+    reload_error: Option<TlsError>,
+}
+
+impl ServerState {
+    fn reload_if_changed(&mut self, config: &TlsConfig) {
+        let has_changed = self.config != *config || self.stamps.have_changed();
+        // Correcting a file's owner or mode does not change its stamp.
+        let was_unreadable = matches!(self.reload_error, Some(TlsError::File { .. }));
+        if !has_changed && !was_unreadable {
+            return;
+        }
+        self.stamps = stamps(config);
+        self.config = config.clone();
+        match Acceptor::new(config) {
+            Ok(acceptor) => {
+                tracing::info!(not_after = acceptor.not_after, "reloaded the TLS certificates");
+                self.acceptor = acceptor;
+                self.reload_error = None;
+            }
+            Err(error) => {
+                if has_changed || !matches!(error, TlsError::File { .. }) {
+                    tracing::error!(
+                        %error,
+                        "cannot reload the TLS certificates; keeping the previous ones"
+                    );
+                }
+                self.reload_error = Some(error);
+            }
+        }
+    }
 }
 
 /// The configuration used for one handshake.
@@ -109,6 +140,7 @@ impl TlsServer {
             stamps,
             checked_at: now,
             acceptor,
+            reload_error: None,
         })))
     }
 
@@ -118,28 +150,22 @@ impl TlsServer {
         self.0.lock().acceptor.not_after
     }
 
+    /// Whether the latest reload failed. Checks the files first, because an idle listener does not.
+    #[must_use]
+    pub fn has_failed_reload(&self) -> bool {
+        let mut state = self.0.lock();
+        let config = state.config.clone();
+        state.reload_if_changed(&config);
+        state.reload_error.is_some()
+    }
+
     /// Returns the acceptor, after rebuilding it if the settings or files have changed.
     fn current(&self, config: &TlsConfig, now: MonoTime) -> Acceptor {
         let mut state = self.0.lock();
         let is_due =
             state.config != *config || now.since(state.checked_at) >= RELOAD_CHECK_INTERVAL;
-        if is_due && (state.config != *config || state.stamps.have_changed()) {
-            state.stamps = stamps(config);
-            state.config = config.clone();
-            match Acceptor::new(config) {
-                Ok(acceptor) => {
-                    state.acceptor = acceptor;
-                    tracing::info!(
-                        not_after = state.acceptor.not_after,
-                        "reloaded the TLS certificates"
-                    );
-                }
-                Err(error) => {
-                    tracing::error!(%error, "cannot reload the TLS certificates; keeping the previous ones")
-                }
-            }
-        }
         if is_due {
+            state.reload_if_changed(config);
             state.checked_at = now;
         }
         state.acceptor.clone()
