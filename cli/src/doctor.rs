@@ -11,6 +11,7 @@ mod controllers;
 mod handshake;
 mod object_store;
 mod settings;
+mod stale_addresses;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -74,6 +75,9 @@ struct Step {
     /// The server accepted the connection, and then did not respond.
     #[serde(skip)]
     is_silent: bool,
+    /// The target is a dead bootstrap address that belongs to no broker.
+    #[serde(skip)]
+    is_stale: bool,
 }
 
 /// Measures the duration of a step.
@@ -98,6 +102,7 @@ impl StepTimer {
             detail: detail.into(),
             fix: None,
             is_silent: false,
+            is_stale: false,
         }
     }
 }
@@ -136,6 +141,7 @@ pub(crate) async fn run(context: &Context, args: &DoctorArgs) -> Result<Report, 
                 steps.push(timer.finish(Outcome::Ok, summary(&view)));
                 steps.extend(check_clock(&client).await);
                 let view = check_advertised((&client, security), view, &address, &mut steps).await;
+                Box::pin(stale_addresses::mark(&client, &view, &mut steps)).await;
                 steps.extend(controllers::check(&client, security).await);
                 steps.extend(settings::check(&client, &view).await);
                 steps.extend(object_store::check_access(&client).await);
@@ -297,7 +303,8 @@ async fn write_and_read(client: &Arc<Client>, topic: &str) -> Result<String, Fai
 
 fn report(steps: &[Step]) -> Report {
     let failed: Vec<&Step> = steps.iter().filter(|s| s.result == Outcome::Failed).collect();
-    let verdict = match failed.first() {
+    let verdict = match failed.iter().find(|step| !step.is_stale) {
+        None if !failed.is_empty() => stale_addresses::verdict(&failed),
         None if steps.iter().any(|step| step.result == Outcome::Warning) => {
             "clients can work with this cluster, with the warnings above".to_owned()
         }

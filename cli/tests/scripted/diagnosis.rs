@@ -65,6 +65,27 @@ fn doctor_does_not_blame_settings_that_work_with_another_broker() {
     assert!(!err.contains("security.protocol") && !err.contains("advertised.listeners"), "{err}");
 }
 
+#[test]
+fn doctor_calls_a_dead_bootstrap_address_stale_unless_a_broker_is_missing() {
+    // A socket that is bound but does not listen accepts no connections, and keeps its port.
+    let dead = tokio::net::TcpSocket::new_v4().unwrap();
+    dead.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let address = dead.local_addr().unwrap();
+    for (replicas, is_stale) in [(1, true), (2, false)] {
+        let mock = MockCluster::start(1, move |state, received| {
+            received.is::<MetadataRequest>().then(|| {
+                let mut response = metadata(state);
+                let partition = &mut response.topics[0].partitions[0];
+                partition.replica_nodes = (1..=replicas).map(BrokerId).collect();
+                received.respond::<MetadataRequest>(&response)
+            })
+        });
+        let (code, _, err) = run(&mock, &format!("doctor -b {address},{}", mock.address(1)));
+        assert_eq!((code, err.contains(&format!("{address} is stale"))), (3, is_stale), "{err}");
+        assert_ne!(err.contains("clients fail") || err.contains("start the"), is_stale, "{err}");
+    }
+}
+
 /// Responds to DescribeConfigs with one config.
 fn config_reply(received: &ReceivedRequest, name: &str, value: &str) -> Option<Reply> {
     received.is::<DescribeConfigsRequest>().then(|| {
