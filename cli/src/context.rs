@@ -98,7 +98,7 @@ impl Context {
         self.confirm_with_undo(plan, args, prompt, None)
     }
 
-    /// Like [`Self::confirm`]. `undo` is the command that reverses the action, if there is one.
+    /// Like [`Self::confirm`]. `undo` completes "This can be undone", if the action is reversible.
     pub(crate) fn confirm_with_undo(
         &self,
         plan: Report,
@@ -113,7 +113,7 @@ impl Context {
             return Confirmation::Proceed;
         }
         let effect = match undo {
-            Some(command) => format!("can be undone with `{command}`"),
+            Some(how) => format!("can be undone {how}"),
             None => "cannot be undone".to_owned(),
         };
         let interactive = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();

@@ -137,7 +137,10 @@ pub(super) async fn remove(context: &Context, args: &RemoveArgs) -> Result<Repor
         return Ok(report.with_errors(vec![failure]));
     }
     let prompt = format!("Remove broker {id} from the cluster");
-    let report = match context.confirm(report, args.danger, &prompt) {
+    // A running broker is only cordoned and emptied.
+    let uncordon = format!("ottla config unset --broker {id} cordoned.log.dirs");
+    let undo = alive.then(|| format!("with `{uncordon}` and `ottla partition rebalance --apply`"));
+    let report = match context.confirm_with_undo(report, args.danger, &prompt, undo.as_deref()) {
         Confirmation::Stop(result) => return Ok(*result),
         Confirmation::Proceed => moves_report("broker remove", &plan),
     };

@@ -156,7 +156,10 @@ pub(super) async fn remove(context: &Context, args: &RemoveArgs) -> Result<Repor
     let mut report = moves_report("broker remove", &steps);
     let names: Vec<String> = ids.iter().map(|id| format!("broker {id}")).collect();
     let prompt = format!("Remove {} from the cluster", names.join(", "));
-    if let Confirmation::Stop(result) = context.confirm(report.clone(), args.danger, &prompt) {
+    let resume: Vec<String> = ids.iter().map(|id| format!("`ottla broker resume {id}`")).collect();
+    let undo = format!("with {} until the broker is empty and stopped", resume.join(" and "));
+    let answer = context.confirm_with_undo(report.clone(), args.danger, &prompt, Some(&undo));
+    if let Confirmation::Stop(result) = answer {
         return Ok(*result);
     }
     let request = Request::Remove { brokers: ids.clone(), if_exists: args.if_exists };

@@ -233,7 +233,7 @@ async fn remove(
     }
     let prompt =
         format!("Remove node {} from the voters, which leaves {}", args.node, remaining.len());
-    let undo = format!("ottla cluster quorum add {}", args.node);
+    let undo = format!("with `ottla cluster quorum add {}`", args.node);
     let preview = plan().note(format!("{target} would lose its vote and become an observer"));
     match context.confirm_with_undo(preview, args.danger, &prompt, Some(&undo)) {
         Confirmation::Stop(report) => return Ok(*report),

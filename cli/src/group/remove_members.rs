@@ -68,7 +68,9 @@ pub(super) async fn run(context: &Context, args: &RemoveMembersArgs) -> Result<R
         });
     }
     let prompt = format!("Remove {} of group {}", units::count(items.len(), "member"), args.group);
-    if let Confirmation::Stop(preview) = context.confirm(report(&items), args.danger, &prompt) {
+    let undo = Some("by restarting the consumers");
+    let answer = context.confirm_with_undo(report(&items), args.danger, &prompt, undo);
+    if let Confirmation::Stop(preview) = answer {
         return Ok(preview.with_errors(failures));
     }
     let response = leave(&client, &args.group, &items).await?;

@@ -101,7 +101,10 @@ pub(super) async fn run(context: &Context, args: &SeekArgs) -> Result<Report, Fa
         return Ok(empty.note("the group has committed nothing; name topics with --topic"));
     }
     let prompt = format!("Move {} offsets of group {}", items.len(), args.group);
-    match context.confirm(report(&items), args.danger, &prompt) {
+    // A share group also loses its delivery state.
+    let is_reversible = !is_share && items.iter().all(|item| item.before.is_some());
+    let undo = is_reversible.then_some("by seeking each partition to its BEFORE offset");
+    match context.confirm_with_undo(report(&items), args.danger, &prompt, undo) {
         Confirmation::Stop(preview) => return Ok(preview.with_errors(failures)),
         Confirmation::Proceed => {}
     }
