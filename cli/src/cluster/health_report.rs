@@ -53,14 +53,27 @@ fn add_risk(found: &mut Vec<Finding>, risk: &Risk) {
     }
 }
 
+/// Merges the one-replica risks of a single broker, which every topic has and which share their fix.
+fn merge_single_broker_risks(risks: &[Risk]) -> Vec<Risk> {
+    let (same, mut merged): (Vec<Risk>, Vec<Risk>) = risks
+        .iter()
+        .cloned()
+        .partition(|risk| risk.kind == RiskKind::OneReplica && risk.severity == Severity::Info);
+    // The entry that sums up the unlisted topics has another fix.
+    let Some(listed) = same.iter().find(|risk| risk.topic.is_some()) else { return risks.to_vec() };
+    let message = "one replica: offline without the broker, lost with its disk".to_owned();
+    merged.insert(0, Risk { subject: "all topics".to_owned(), message, ..listed.clone() });
+    merged
+}
+
 pub(super) fn build(
     mut found: Vec<Finding>,
     cluster: Option<&ClusterReport>,
     args: HealthArgs,
     style: TableStyle,
 ) -> Report {
-    for risk in cluster.iter().flat_map(|cluster| &cluster.risks) {
-        add_risk(&mut found, risk);
+    for risk in cluster.iter().flat_map(|cluster| merge_single_broker_risks(&cluster.risks)) {
+        add_risk(&mut found, &risk);
     }
     let healthy = found.iter().all(|finding| finding.severity != "error");
     let condition_failed = !healthy || args.strict && !found.is_empty();
@@ -134,6 +147,23 @@ mod tests {
             assert!(report.notes.last().unwrap().ends_with("1 risk"));
             assert!(health(Vec::new(), &cluster, strict).condition_failed);
         }
+    }
+
+    #[test]
+    fn the_topics_of_a_single_broker_share_one_line() {
+        let risk = |topic: Option<&str>| Risk {
+            kind: RiskKind::OneReplica,
+            severity: Severity::Info,
+            topic: topic.map(str::to_owned),
+            command: topic.map(|_| "fix".to_owned()),
+            ..Risk::default()
+        };
+        let risks = vec![risk(None), risk(Some("a")), risk(Some("b"))];
+        let cluster = ClusterReport { risks, ..ClusterReport::default() };
+        let Report { notes, items, .. } = health(Vec::new(), &cluster, HealthArgs::default());
+        assert!(notes[0].starts_with("risk: all topics: ") && notes[0].ends_with("`fix`"));
+        assert!(notes[1].ends_with("1 risk"), "{notes:?}");
+        assert_eq!(items[0]["risks"][2]["topic"], "b");
     }
 
     #[test]

@@ -80,7 +80,10 @@ impl Fix {
 
     pub(super) fn add_broker(context: &Context<'_>) -> Self {
         let advice = match context.cluster.brokers.len() {
-            1 => "add two brokers, as in docs/clusters.md#grow-one-node-into-three",
+            1 => {
+                "follow docs/clusters.md#grow-one-node-into-three to prepare this node and add \
+                 two brokers, each on another machine"
+            }
             _ => "add a broker, with its own address and log directory",
         };
         let rack = if context.racks > 0 { " --set broker.rack=RACK" } else { "" };
