@@ -28,6 +28,7 @@ use ottla_client::metadata::ClusterView;
 use ottla_client::outage::Outage;
 use ottla_client::quorum::{Quorum, ReplicaStatus};
 use ottla_client::{Client, quorum as voters};
+use ottla_protocol::error_code::ErrorCode;
 use serde::Serialize;
 use serde_json::json;
 
@@ -37,7 +38,7 @@ use self::recover::RecoverArgs;
 use self::restore::RestoreArgs;
 use self::secret::SecretArgs;
 use crate::context::Context;
-use crate::failure::Failure;
+use crate::failure::{Failure, denial};
 use crate::output::{Column, Report};
 use crate::partition::copying::AddingReplicas;
 use crate::partition::min_isr::MinIsr;
@@ -209,6 +210,10 @@ async fn health(context: &Context, args: HealthArgs) -> Result<Report, Failure> 
         }
         // A ZooKeeper-based cluster has no metadata quorum.
         Err(ClientError::Unsupported { .. }) => {}
+        Err(error @ ClientError::Rejected { code: ErrorCode::ClusterAuthorizationFailed, .. }) => {
+            let grant = denial::grant_hint("describe", "cluster");
+            found.push(Finding::error("controller", format!("{error} ({grant})")));
+        }
         Err(error) => found.push(Finding::error("controller", error.to_string())),
     }
     found.extend(Box::pin(broker_checks::findings(&client, &view)).await);

@@ -237,7 +237,9 @@ async fn check_round_trip(client: &Arc<Client>, topic: &str) -> Step {
         Ok(location) => {
             timer.finish(Outcome::Ok, format!("a record was produced to {location} and consumed"))
         }
-        Err(failure) => {
+        Err(mut failure) => {
+            // A denied write already has its fix.
+            failure.explain_denial("consume");
             let step = timer.finish(Outcome::Failed, failure.message);
             match failure.fix {
                 Some(fix) => step.fix(fix),
@@ -248,7 +250,9 @@ async fn check_round_trip(client: &Arc<Client>, topic: &str) -> Step {
 }
 
 async fn write_and_read(client: &Arc<Client>, topic: &str) -> Result<String, Failure> {
-    let found = client.topic_for_produce(topic).await?.ok_or_else(|| {
+    let found = client.topic_for_produce(topic).await;
+    let found = found.map_err(|error| Failure::from(error).explain_denied_write(Some(topic)))?;
+    let found = found.ok_or_else(|| {
         Failure::item(topic, "UNKNOWN_TOPIC_OR_PARTITION", "there is no such topic")
             .fix(format!("ottla topic create {topic}"))
     })?;

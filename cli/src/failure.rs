@@ -3,6 +3,8 @@
 //! This module formats errors as text and JSON, but does not print them.
 //! Invariant: a failure names the object that it concerns, and `fix` is a sentence that the user can act on.
 
+pub(crate) mod denial;
+
 use ottla_client::configs::Resource;
 use ottla_client::error::ClientError;
 use ottla_client::leaders::PartitionError;
@@ -27,6 +29,9 @@ pub(crate) struct Failure {
     pub(crate) fix: Option<String>,
     #[serde(skip)]
     pub(crate) exit: Exit,
+    /// The topic, group or transactional id to name in the fix of a denial.
+    #[serde(skip)]
+    pub(crate) resource_name: Option<Box<str>>,
 }
 
 impl Failure {
@@ -49,13 +54,16 @@ impl Failure {
         let message = error_message
             .filter(|error_message| !error_message.is_empty())
             .unwrap_or_else(|| code.message());
-        Self::item(target, code.name(), message)
+        let target: String = target.into();
+        Self::item(&target, code.name(), message).with_resource_name(Some(&target))
     }
 
     /// A partition for which a request failed.
     pub(crate) fn partition((topic, index): &Partition, error: impl Into<PartitionError>) -> Self {
         let error = error.into();
+        let name = (error.code == ErrorCode::TopicAuthorizationFailed).then_some(topic.as_str());
         Self::rejected(format!("{topic}-{index}"), error.code, Some(&error.to_string()))
+            .with_resource_name(name)
     }
 
     /// A failed DescribeConfigs request. A denial names the missing permission.
@@ -70,8 +78,7 @@ impl Failure {
             Resource::Broker(_) | Resource::BrokerLogger(_) => "cluster".to_owned(),
         };
         let message = format!("reading the settings needs the DescribeConfigs permission on {on}");
-        let command = format!("ottla acl grant USER describe-configs {on}");
-        Self { message, ..failure }.fix(format!("an administrator can allow it with `{command}`"))
+        Self { message, ..failure }.fix(denial::grant_hint("describe-configs", &on))
     }
 
     /// Formats the failure as a warning, for a command that still has a result.
@@ -86,6 +93,7 @@ impl Failure {
             message: message.into(),
             fix: None,
             exit,
+            resource_name: None,
         }
     }
 
@@ -106,6 +114,19 @@ impl Failure {
         self
     }
 
+    #[must_use]
+    pub(crate) fn with_resource_name(mut self, name: Option<&str>) -> Self {
+        self.resource_name = name.map(Box::from);
+        self
+    }
+
+    /// Gives a denial that has no fix yet the permission that `command` needs.
+    pub(crate) fn explain_denial(&mut self, command: &str) {
+        if self.fix.is_none() {
+            self.fix = denial::hint(command, &self.code, self.resource_name.as_deref());
+        }
+    }
+
     /// Names the topic and the permission that a denied producer lacks. Other failures are unchanged.
     #[must_use]
     pub(crate) fn explain_denied_write(self, topic: Option<&str>) -> Self {
@@ -118,8 +139,7 @@ impl Failure {
             Some(topic) => format!("you may not write to topic {topic}"),
             None => "you may not write to any topic".to_owned(),
         };
-        let command = format!("ottla acl grant USER --produce {}", topic.unwrap_or("TOPIC"));
-        Self { message, ..self }.fix(format!("an administrator can allow it with `{command}`"))
+        Self { message, ..self }.fix(denial::grant_hint("--produce", topic.unwrap_or("TOPIC")))
     }
 
     /// Formats the failure for stderr.
@@ -171,6 +191,9 @@ impl From<ClientError> for Failure {
             ClientError::TimedOut { .. } => {
                 failure.fix("raise --timeout, or run `ottla doctor` to see which step hangs")
             }
+            ClientError::Rejected { what, code, .. } => {
+                failure.with_resource_name(denial::resource_name(&what, code))
+            }
             _ => failure,
         }
     }
@@ -188,7 +211,7 @@ impl From<ProduceError> for Failure {
                         "send smaller records or batches (-X batch.size), or raise \
                          max.message.bytes of the topic",
                     ),
-                    _ => failure.explain_denied_write(Some(&topic)),
+                    _ => failure.with_resource_name(None).explain_denied_write(Some(&topic)),
                 }
             }
             ProduceError::NoPartition { topic, .. } => {

@@ -171,7 +171,11 @@ fn run(cli: &Cli, context: &Context) -> Exit {
 
 async fn run_once(cli: &Cli, context: &Context) -> Report {
     let result = cli.command.run(context).await;
-    result.unwrap_or_else(|failure| Report::failed(cli.command.name(), failure))
+    let mut report = result.unwrap_or_else(|failure| Report::failed(cli.command.name(), failure));
+    for failure in &mut report.errors {
+        failure.explain_denial(cli.command.name());
+    }
+    report
 }
 
 async fn watch(

@@ -12,7 +12,7 @@ use ottla_client::offsets::Partition;
 use ottla_protocol::error_code::ErrorCode;
 
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::failure::{Failure, denial};
 use crate::glob::Glob;
 use crate::{suggest, units};
 
@@ -59,8 +59,9 @@ pub(crate) async fn topics(client: &Client, names: &[String]) -> Result<Selectio
         if let Some(topic) =
             named.topics.iter().find(|topic| topic.name == failure.target && topic.error == denied)
         {
+            let grant = denial::grant_hint("describe", &format!("topic:{}", topic.name));
             *failure = Failure::item(&topic.name, denied.name(), "you may not describe this topic")
-                .fix("check the name; an administrator can allow access with `ottla acl grant`");
+                .fix(format!("check the name; {grant}"));
         }
     }
     Ok(selection)

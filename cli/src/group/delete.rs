@@ -99,7 +99,8 @@ pub(super) async fn run(context: &Context, args: &DeleteArgs) -> Result<Report, 
             Ok(code) if code.is_none() => done.push(Item { state: "deleted", ..item }),
             Ok(code) => {
                 let failure = Failure::rejected(&item.group, code, None);
-                failures.push(if item.members > 0 {
+                let is_denied = code == ErrorCode::GroupAuthorizationFailed;
+                failures.push(if item.members > 0 && !is_denied {
                     failure.fix("stop its members first; `ottla group describe` names them")
                 } else {
                     failure

@@ -123,6 +123,8 @@ pub(super) async fn run(context: &Context, args: &SeekArgs) -> Result<Report, Fa
         // A partition that is missing from the response counts as failed.
         match codes.get(&partition).copied().unwrap_or(ErrorCode::UnknownServerError) {
             ErrorCode::None => done.push(item),
+            code @ ErrorCode::GroupAuthorizationFailed => failures
+                .push(Failure::partition(&partition, code).with_resource_name(Some(&args.group))),
             code => failures.push(Failure::partition(&partition, code)),
         }
     }

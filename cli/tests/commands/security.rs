@@ -110,6 +110,37 @@ fn an_administrator_creates_a_user_and_grants_permissions() {
 }
 
 #[test]
+fn a_denial_names_the_permission_that_ends_it() {
+    let cluster = start_with_sasl();
+    let admin = |args: &str| {
+        let output = run(&cluster, ["admin", "geheim", "PLAIN"], args);
+        assert!(output.status.success(), "{args}: {}", output_text(&output));
+    };
+    let ann = |args: &str| run(&cluster, ["ann", "anders", "SCRAM-SHA-512"], args);
+    admin("user set ann < anders\n");
+    for (args, permission) in [
+        ("topic create t-1", "create topic:t-1"),
+        ("topic offsets t-1", "describe topic:t-1"),
+        ("produce t-1 < one\n", "--produce t-1"),
+        ("produce t-1 --transactional-id x < two\n", "write txn:x"),
+        ("consume t-1 -o start -n 1", "read topic:t-1"),
+        ("consume t-1 -g app -o start -n 1", "read group:app"),
+        ("group delete app --yes", "delete group:app"),
+        ("topic set t-1 retention.ms=86400000", "alter-configs topic:t-1"),
+        ("topic delete t-1 --yes", "delete topic:t-1"),
+        ("quota list", "describe-configs cluster"),
+        ("quota set --user bob produce=1MiB", "alter-configs cluster"),
+        ("cluster health", "describe cluster"),
+        ("user set bob < anders\n", "alter cluster"),
+    ] {
+        assert_fails_with(&ann(args), &format!("`ottla acl grant USER {permission}`"));
+        admin(&format!("acl grant ann {permission}"));
+        let allowed = ann(args);
+        assert!(allowed.status.success(), "{args}: {}", output_text(&allowed));
+    }
+}
+
+#[test]
 fn acl_check_knows_the_settings_that_describe_configs_withholds() {
     let cluster = TestCluster::builder()
         .config("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
