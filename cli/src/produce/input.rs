@@ -101,7 +101,11 @@ impl Read for StoppableStdin {
                 self.state = State::Draining(MAX_DRAIN_BYTES);
             }
         }
-        let State::Draining(remaining) = self.state else { return self.file.read(buffer) };
+        let remaining = match self.state {
+            State::Open => return self.file.read(buffer),
+            State::Draining(remaining) => remaining,
+            State::Stopped => return Ok(0),
+        };
         let mut input = [PollFd::new(&self.file, PollFlags::IN)];
         let is_readable = poll(&mut input, Some(&Timespec { tv_sec: 0, tv_nsec: 0 }))? > 0;
         let limit = remaining.min(buffer.len());
@@ -173,5 +177,7 @@ mod tests {
         // The write end is still open, so there is no EOF.
         input.read_to_end(&mut bytes).expect("an end");
         assert_eq!((&bytes[..], input.state), (&b"one\ntwo"[..], State::Stopped));
+        writer.write_all(b"late").expect("room");
+        assert_eq!(input.read(&mut [0; 4]).expect("an end"), 0, "a stop is final");
     }
 }
