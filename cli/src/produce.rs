@@ -4,7 +4,7 @@
 //! Invariants: lines are produced in order; the report counts the acknowledged records, also after a failure.
 
 mod encoder;
-mod input;
+pub(crate) mod input;
 mod json_input;
 mod retention;
 
@@ -23,7 +23,6 @@ use ottla_client::producer::{
 use ottla_protocol::model::Timestamp;
 use ottla_protocol::records::{Codec, Compression, NewRecord};
 use serde::Serialize;
-use tokio::sync::mpsc;
 
 use crate::context::{Context, warn};
 use crate::failure::Failure;
@@ -35,7 +34,7 @@ use crate::settings::Settings;
 use crate::signals::Interrupt;
 use crate::{rows, select, units};
 use encoder::{Encoder, SchemaArgs};
-use input::{Chunk, LineEnding};
+use input::{Input, LineEnding};
 use json_input::JsonInput;
 use retention::RetentionCheck;
 
@@ -47,6 +46,9 @@ pub(crate) const COLUMNS: &[Column] = &[
     Column::number("LAST-OFFSET", "last_offset"),
     Column::new("BYTES", "bytes", CellKind::Bytes),
 ];
+
+pub(crate) const NOTHING_SENT: &str = "interrupted while connecting: no record was sent";
+pub(crate) const ABORTED: &str = "the open transaction was aborted";
 
 #[derive(Args, Debug)]
 pub(crate) struct ProduceArgs {
@@ -122,7 +124,10 @@ pub(crate) async fn run(context: &Context, args: &ProduceArgs) -> Result<Report,
     }
     let lines = LineReader::new(args, context.format)?;
     let interrupt = Interrupt::install()?;
-    let mut writer = interrupt.until_signal(open_writer(context, args, settings)).await??;
+    let mut writer = match interrupt.until_signal(open_writer(context, args, settings)).await {
+        Ok(opened) => opened?,
+        Err(interrupted) => return Ok(Report::failed("produce", interrupted).note(NOTHING_SENT)),
+    };
     let failure =
         send_until_interrupted(&lines, &mut writer, &interrupt, is_transactional).await.err();
     let acknowledged = items(writer.producer.acknowledged().clone());
@@ -173,15 +178,18 @@ fn unfinished_report(acknowledged: &[Item], is_transactional: bool) -> Report {
     if acknowledged.is_empty() {
         report.notes.clear();
     }
-    report.note(if is_transactional {
+    report.note(unfinished_note(is_transactional))
+}
+
+pub(crate) const fn unfinished_note(is_transactional: bool) -> &'static str {
+    if is_transactional {
         "the last transaction did not end in time: `ottla txn list` shows its state"
     } else {
         "not everything was acknowledged in time: the last records may be missing"
-    })
+    }
 }
 
-/// Produces stdin until EOF or a signal. After a signal, input that is already available is still sent,
-/// except in a transaction, which is aborted as a whole.
+/// Produces stdin until EOF or a signal.
 async fn send_until_interrupted(
     lines: &LineReader,
     writer: &mut Writer,
@@ -189,15 +197,8 @@ async fn send_until_interrupted(
     is_transactional: bool,
 ) -> Result<(), Failure> {
     let (input, stop) = input::start().map_err(|error| stdin_failure(&error))?;
-    let mut sending = std::pin::pin!(send_input(lines, writer, input));
-    if let Ok(sent) = interrupt.until_signal(&mut sending).await {
-        return sent;
-    }
-    if !is_transactional {
-        drop(stop);
-        interrupt.with_grace(sending).await??;
-    }
-    Err(Failure::interrupted())
+    let sending = Box::pin(send_input(lines, writer, input, interrupt));
+    input::send_until_signal(sending, stop, interrupt, is_transactional).await?
 }
 
 fn stdin_failure(error: &io::Error) -> Failure {
@@ -268,13 +269,14 @@ impl Writer {
 async fn send_input(
     lines: &LineReader,
     writer: &mut Writer,
-    mut input: mpsc::Receiver<io::Result<Chunk>>,
+    mut input: Input,
+    interrupt: &Interrupt,
 ) -> Result<(), Failure> {
     // A progress line would garble the records that a user types on a terminal.
     let mut progress = (!io::stdin().is_terminal()).then(|| Progress::new("produced", None));
     let mut number = 0u64;
     let mut json = JsonInput::default();
-    while let Some(chunk) = input.recv().await {
+    while let Some(chunk) = input.recv(interrupt).await {
         let chunk = chunk.map_err(|error| stdin_failure(&error))?;
         let mut bytes = 0;
         for line in chunk.lines(lines.line_ending()) {
@@ -312,7 +314,7 @@ async fn finish(producer: Producer, failure: Option<Failure>, is_transactional: 
         report.notes.retain(|_| !report.items.is_empty());
     }
     if is_aborted {
-        report.notes.push("the open transaction was aborted".to_owned());
+        report.notes.push(ABORTED.to_owned());
     }
     report.with_errors(failures)
 }

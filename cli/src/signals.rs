@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt, Shared};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -24,6 +24,8 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 const GRACE_PERIOD: Duration = Duration::from_millis(4_500);
 /// Signals this close together count as one, because `timeout` signals both its child and the process group.
 const REPEAT_WINDOW: Duration = Duration::from_millis(200);
+/// How much later than the other processes of a pipeline this one may notice a signal to all of them.
+const DELIVERY_WINDOW: Duration = Duration::from_millis(100);
 
 /// Remembers a signal for the rest of a command, so that none is lost between two waits.
 pub(crate) struct Interrupt {
@@ -32,6 +34,13 @@ pub(crate) struct Interrupt {
 }
 
 impl Interrupt {
+    /// A signal that arrives within `DELIVERY_WINDOW`.
+    #[cfg(test)]
+    pub(crate) fn late() -> Self {
+        let received = sleep(DELIVERY_WINDOW / 2).map(|()| Instant::now()).boxed().shared();
+        Self { received, grace_ended: std::future::pending::<()>().boxed().shared() }
+    }
+
     /// Installs the handlers. From now on the process exits within `EXIT_TIMEOUT` of a signal.
     pub(crate) fn install() -> Result<Self, Failure> {
         let received = shutdown_signal().map(|()| Instant::now()).boxed().shared();
@@ -44,6 +53,15 @@ impl Interrupt {
     /// Completes once a signal has arrived, also if that was before this call.
     pub(crate) async fn received(&self) {
         self.received.clone().await;
+    }
+
+    pub(crate) fn has_arrived(&self) -> bool {
+        self.received().now_or_never().is_some()
+    }
+
+    /// Whether a signal has arrived, or does within `DELIVERY_WINDOW`.
+    pub(crate) async fn arrives_soon(&self) -> bool {
+        timeout(DELIVERY_WINDOW, self.received()).await.is_ok()
     }
 
     /// Runs `work`, and cancels it at a signal.

@@ -1,19 +1,20 @@
 //! `kafka-console-producer`: each line of stdin becomes a record.
 //!
 //! Invariant: the lines before a malformed one, or before a signal, are still sent; a record that is not
-//! acknowledged makes the exit code 1.
+//! acknowledged makes the exit code 1, or after a signal causes a warning.
 
-use std::io::{self, BufRead};
+use std::io;
 use std::sync::Arc;
 
 use ottla_client::producer::{Acks, Producer, ProducerSettings, Target, TransactionSettings};
 use ottla_protocol::model::Timestamp;
 use ottla_protocol::records::NewRecord;
-use tokio::sync::mpsc;
 
 use super::error::{ToolError, ToolResult};
 use super::options::{Options, Properties, Spec, connect};
-use crate::produce::parse_compression;
+use super::output::err;
+use crate::produce::input::{self, Input, LineEnding};
+use crate::produce::{ABORTED, NOTHING_SENT, parse_compression, unfinished_note};
 use crate::settings::Settings;
 use crate::signals::Interrupt;
 
@@ -43,7 +44,6 @@ const SETTINGS: [(&str, &str); 7] = [
     ("request-required-acks", "acks"),
     ("request-timeout-ms", "request.timeout.ms"),
 ];
-const QUEUED_LINES: usize = 1024;
 
 pub(super) async fn run(options: &Options) -> ToolResult {
     let topic = options.required("topic")?;
@@ -61,38 +61,34 @@ pub(super) async fn run(options: &Options) -> ToolResult {
     }
     let settings = options.settings(overrides)?;
     let interrupt = Interrupt::install()?;
-    let producing = produce(&settings, topic, &format, options.has("sync"), &interrupt);
-    interrupt.with_grace(producing).await.unwrap_or(Err(ToolError::Interrupted))
+    let Ok(opened) = interrupt.until_signal(open(&settings, topic)).await else {
+        err(NOTHING_SENT);
+        return Err(ToolError::Interrupted);
+    };
+    let mut producer = opened?;
+    let is_transactional = settings.get("transactional.id").is_some();
+    let (lines, stop) = input::start().map_err(|error| stdin_error(&error))?;
+    let sending =
+        Box::pin(send_lines(&mut producer, topic, &format, lines, options.has("sync"), &interrupt));
+    let sent = input::send_until_signal(sending, stop, &interrupt, is_transactional).await;
+    let closing = close(producer, sent.unwrap_or(Err(ToolError::Interrupted)), is_transactional);
+    interrupt.with_grace(closing).await.unwrap_or_else(|_| {
+        err(unfinished_note(is_transactional));
+        Err(ToolError::Interrupted)
+    })
 }
 
-/// Sends stdin until it ends or a signal arrives, and closes the producer.
-async fn produce(
-    settings: &Settings,
-    topic: &str,
-    format: &LineFormat,
-    is_sync: bool,
-    interrupt: &Interrupt,
-) -> ToolResult {
-    let opened = interrupt.until_signal(open(settings, topic)).await;
-    let mut producer = opened.unwrap_or(Err(ToolError::Interrupted))?;
-    let sent = {
-        let (stop, lines) = read_lines();
-        let mut sending = Box::pin(send_lines(&mut producer, topic, format, lines, is_sync));
-        tokio::select! {
-            biased;
-            () = interrupt.received() => {
-                // Sending is not cancelled: it stops after the lines that were already read.
-                let (_, sent) = tokio::join!(stop.send(None), sending);
-                sent.and(Err(ToolError::Interrupted))
-            }
-            sent = &mut sending => sent,
-        }
-    };
-    if sent.is_err() && settings.get("transactional.id").is_some() {
+/// Waits for the acknowledgements, or aborts the transaction if not all input was sent.
+async fn close(producer: Producer, sent: ToolResult, is_transactional: bool) -> ToolResult {
+    if sent.is_err() && is_transactional {
         producer.cancel().await;
+        err(ABORTED);
         return sent;
     }
     let (_, finished) = Box::pin(producer.finish()).await;
+    if let (Err(ToolError::Interrupted), Err(error)) = (&sent, &finished) {
+        err(format!("the last records may be missing: {error}"));
+    }
     sent.and_then(|()| finished.map_err(ToolError::failed))
 }
 
@@ -135,38 +131,34 @@ async fn open(settings: &Settings, topic: &str) -> ToolResult<Producer> {
     Ok(producer)
 }
 
-/// `None` ends the input.
-type Line = Option<io::Result<Vec<u8>>>;
-
-fn read_lines() -> (mpsc::Sender<Line>, mpsc::Receiver<Line>) {
-    let (sender, lines) = mpsc::channel(QUEUED_LINES);
-    let stop = sender.clone();
-    std::thread::spawn(move || {
-        let mut all = io::stdin().lock().split(b'\n').map(Some).chain([None]);
-        all.try_for_each(|line| sender.blocking_send(line)).ok();
-    });
-    (stop, lines)
+fn stdin_error(error: &io::Error) -> ToolError {
+    ToolError::failed(format!("cannot read stdin: {error}"))
 }
 
 async fn send_lines(
     producer: &mut Producer,
     topic: &str,
     format: &LineFormat,
-    mut lines: mpsc::Receiver<Line>,
+    mut lines: Input,
     is_sync: bool,
+    interrupt: &Interrupt,
 ) -> ToolResult {
     let mut number = 0_u64;
-    while let Some(Some(line)) = lines.recv().await {
-        let line =
-            line.map_err(|error| ToolError::failed(format!("cannot read stdin: {error}")))?;
-        number += 1;
-        let parsed = format.parse(line.strip_suffix(b"\r").unwrap_or(&line));
-        let Fields { headers, key, value } = parsed
-            .map_err(|cause| ToolError::failed(format!("{cause} on line number {number}")))?;
-        let timestamp = Timestamp(jiff::Timestamp::now().as_millisecond());
-        let record = NewRecord { timestamp, key, value, headers: &headers };
-        producer.push(topic, Target::Any, record).await.map_err(ToolError::failed)?;
-        if is_sync || lines.is_empty() {
+    while let Some(chunk) = lines.recv(interrupt).await {
+        let chunk = chunk.map_err(|error| stdin_error(&error))?;
+        for line in chunk.lines(LineEnding::Lf) {
+            number += 1;
+            let parsed = format.parse(line.strip_suffix(b"\r").unwrap_or(line));
+            let Fields { headers, key, value } = parsed
+                .map_err(|cause| ToolError::failed(format!("{cause} on line number {number}")))?;
+            let timestamp = Timestamp(jiff::Timestamp::now().as_millisecond());
+            let record = NewRecord { timestamp, key, value, headers: &headers };
+            producer.push(topic, Target::Any, record).await.map_err(ToolError::failed)?;
+            if is_sync {
+                producer.flush().await.map_err(ToolError::failed)?;
+            }
+        }
+        if lines.is_empty() {
             producer.flush().await.map_err(ToolError::failed)?;
         }
     }

@@ -2,7 +2,8 @@
 //!
 //! This module does not parse the lines.
 //! Invariant: the chunks contain stdin's lines in order, the last one with or without a line break. A line
-//! that is incomplete when reading is stopped is dropped.
+//! that is incomplete at a signal is dropped. Ctrl-C also ends the process that writes to stdin, so EOF just
+//! before a signal does not count as the end of the input.
 
 use std::fs::File;
 use std::io::{self, BufRead, PipeReader, PipeWriter, Read};
@@ -11,6 +12,9 @@ use std::os::fd::AsFd;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::sync::mpsc;
 
+use crate::failure::Failure;
+use crate::signals::Interrupt;
+
 const BUFFER_BYTES: usize = 256 << 10;
 /// The most that is still read after a stop. It exceeds a pipe's capacity, so data already in the pipe is not
 /// lost.
@@ -18,11 +22,11 @@ const MAX_DRAIN_BYTES: usize = 1 << 20;
 
 /// Whole lines, each ending in a line break except perhaps the last of the input.
 #[derive(Debug, Default)]
-pub(super) struct Chunk(Vec<u8>);
+pub(crate) struct Chunk(Vec<u8>);
 
 /// The bytes that end a line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum LineEnding {
+pub(crate) enum LineEnding {
     /// The line feed alone.
     Lf,
     /// A line feed with an optional carriage return before it, as in Windows files.
@@ -31,7 +35,7 @@ pub(super) enum LineEnding {
 
 impl Chunk {
     /// The lines, without their breaks.
-    pub(super) fn lines(&self, ending: LineEnding) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn lines(&self, ending: LineEnding) -> impl Iterator<Item = &[u8]> {
         self.0.split_inclusive(|byte| *byte == b'\n').map(move |line| {
             let Some(line) = line.strip_suffix(b"\n") else { return line };
             if ending == LineEnding::Lf { line } else { line.strip_suffix(b"\r").unwrap_or(line) }
@@ -41,12 +45,53 @@ impl Chunk {
 
 /// Dropping this stops the reader, after the input that was written to stdin until then.
 #[derive(Debug)]
-pub(super) struct StopGuard(
+pub(crate) struct StopGuard(
     #[expect(dead_code, reason = "the pipe is only held to be closed on drop")] PipeWriter,
 );
 
-/// Starts reading; the channel closes at the end of the input.
-pub(super) fn start() -> io::Result<(mpsc::Receiver<io::Result<Chunk>>, StopGuard)> {
+/// The chunks that the reader has queued.
+#[derive(Debug)]
+pub(crate) struct Input(mpsc::Receiver<io::Result<Chunk>>);
+
+impl Input {
+    /// The next chunk; `None` at the end of the input.
+    pub(crate) async fn recv(&mut self, interrupt: &Interrupt) -> Option<io::Result<Chunk>> {
+        let chunk = self.0.recv().await?;
+        // A line without a break is alone in the last chunk.
+        let lacks_break = chunk.as_ref().is_ok_and(|chunk| !chunk.0.ends_with(b"\n"));
+        if lacks_break && interrupt.arrives_soon().await {
+            return None;
+        }
+        Some(chunk)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+/// Runs `sending`, which consumes the input, until EOF or a signal. After a signal, input that is already
+/// available is still sent, except in a transaction. The outer error is the interruption.
+pub(crate) async fn send_until_signal<E>(
+    mut sending: impl Future<Output = Result<(), E>> + Unpin,
+    stop: StopGuard,
+    interrupt: &Interrupt,
+    is_transactional: bool,
+) -> Result<Result<(), E>, Failure> {
+    let outcome = interrupt.until_signal(&mut sending).await;
+    drop(stop);
+    let sent = match outcome {
+        Ok(sent) => sent,
+        Err(interrupted) if is_transactional => return Err(interrupted),
+        Err(_) => interrupt.with_grace(sending).await?,
+    };
+    let is_interrupted =
+        if is_transactional { interrupt.arrives_soon().await } else { interrupt.has_arrived() };
+    if is_interrupted && sent.is_ok() { Err(Failure::interrupted()) } else { Ok(sent) }
+}
+
+/// Starts reading.
+pub(crate) fn start() -> io::Result<(Input, StopGuard)> {
     let (stop_signal, stop) = io::pipe()?;
     let file = File::from(io::stdin().as_fd().try_clone_to_owned()?);
     let (sender, receiver) = mpsc::channel(8);
@@ -55,20 +100,14 @@ pub(super) fn start() -> io::Result<(mpsc::Receiver<io::Result<Chunk>>, StopGuar
             BUFFER_BYTES,
             StoppableStdin { file, stop_signal, state: State::Open },
         );
-        loop {
-            let chunk = read_chunk(&mut input).transpose();
-            let Some(mut chunk) = chunk else { return };
-            if let (Ok(Chunk(bytes)), State::Stopped) = (&mut chunk, &input.get_ref().state) {
-                let complete = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-                bytes.truncate(complete);
-            }
+        while let Some(chunk) = read_chunk(&mut input).transpose() {
             let failed = chunk.is_err();
             if sender.blocking_send(chunk).is_err() || failed {
                 return;
             }
         }
     });
-    Ok((receiver, StopGuard(stop)))
+    Ok((Input(receiver), StopGuard(stop)))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -179,5 +218,24 @@ mod tests {
         assert_eq!((&bytes[..], input.state), (&b"one\ntwo"[..], State::Stopped));
         writer.write_all(b"late").expect("room");
         assert_eq!(input.read(&mut [0; 4]).expect("an end"), 0, "a stop is final");
+    }
+
+    #[tokio::test]
+    async fn eof_just_before_a_signal_does_not_complete_a_line() {
+        let (sender, receiver) = mpsc::channel(2);
+        for text in ["whole\n", "hal"] {
+            sender.try_send(Ok(Chunk(text.into()))).expect("room");
+        }
+        let (mut input, interrupt) = (Input(receiver), Interrupt::late());
+        assert!(input.recv(&interrupt).await.is_some());
+        assert!(input.recv(&interrupt).await.is_none());
+    }
+
+    #[tokio::test]
+    async fn eof_just_before_a_signal_does_not_commit() {
+        let stop = StopGuard(io::pipe().expect("a pipe").1);
+        let sending = std::future::ready(Ok::<(), ()>(()));
+        let outcome = send_until_signal(sending, stop, &Interrupt::late(), true).await;
+        assert_eq!(outcome, Err(Failure::interrupted()));
     }
 }

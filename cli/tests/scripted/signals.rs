@@ -28,7 +28,12 @@ fn check_unanswered(line: &str, api: ApiKey, expected: &str) {
     let mock = MockCluster::start(1, move |_, received| {
         (received.key == api as i16).then_some(Reply::NoResponse)
     });
-    let mut process = start(&mock, &format!("{line} --timeout 10m -X request.timeout.ms=600000"));
+    let timeouts = if line.starts_with("kafka-") {
+        "--max-block-ms 600000 --request-timeout-ms 600000"
+    } else {
+        "--timeout 10m -X request.timeout.ms=600000"
+    };
+    let mut process = start(&mock, &format!("{line} {timeouts}"));
     process.0.stdin.take().unwrap().write_all(b"x\n").unwrap();
     mock.wait_until(line, |state| state.count(api) > 0);
     let err = interrupt(process, line);
@@ -38,10 +43,12 @@ fn check_unanswered(line: &str, api: ApiKey, expected: &str) {
 #[test]
 fn a_signal_ends_the_wait_for_any_response() {
     let cases = [
-        ("produce t", ApiKey::Metadata, ""),
+        ("produce t", ApiKey::Metadata, "no record was sent"),
         ("produce t", ApiKey::InitProducerId, ""),
         ("produce t --transactional-id a", ApiKey::FindCoordinator, ""),
         ("produce t", ApiKey::Produce, "the last records may be missing"),
+        ("kafka-console-producer --topic t", ApiKey::Metadata, "no record was sent"),
+        ("kafka-console-producer --topic t", ApiKey::Produce, "the last records may be missing"),
         ("consume t", ApiKey::ListOffsets, ""),
         ("consume t -g g", ApiKey::OffsetCommit, "closing timed out"),
         ("consume t -g g -e", ApiKey::LeaveGroup, "closing timed out"),
@@ -83,4 +90,17 @@ fn a_signal_ends_the_console_producers_wait_for_an_abort() {
     process.0.stdin.as_mut().unwrap().write_all(b"x\n").unwrap();
     mock.wait_until(line, |state| state.count(ApiKey::Produce) > 0);
     interrupt(process, line);
+}
+
+#[test]
+fn a_signal_drops_an_incomplete_line_without_waiting_for_the_rest() {
+    for line in ["produce t", "kafka-console-producer --topic t"] {
+        let mock = MockCluster::start(1, no_script);
+        let mut process = start(&mock, line);
+        process.0.stdin.as_mut().unwrap().write_all(b"whole\nhal").unwrap();
+        mock.wait_until(line, |state| state.count(ApiKey::Produce) > 0);
+        let err = interrupt(process, line);
+        assert!(!err.contains("may be missing"), "{line}: {err}");
+        assert_eq!(mock.with_state(|state| state.count(ApiKey::Produce)), 1, "{line}");
+    }
 }
