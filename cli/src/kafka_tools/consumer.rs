@@ -80,7 +80,7 @@ pub(super) async fn run(options: &Options) -> ToolResult {
         _ = interrupt.with_grace(consumer.leave()) => {}
         () = sleep(CLOSE_TIMEOUT), if outcome.is_err() => {}
     }
-    err(format!("Processed a total of {} messages", consumer.printer.count));
+    err(format!("Processed a total of {} messages", consumer.printer.printed()));
     outcome.and(flushed)
 }
 

@@ -104,3 +104,16 @@ fn a_signal_drops_an_incomplete_line_without_waiting_for_the_rest() {
         assert_eq!(mock.with_state(|state| state.count(ApiKey::Produce)), 1, "{line}");
     }
 }
+
+#[test]
+fn the_console_consumer_counts_only_what_a_blocked_stdout_accepted() {
+    let mock = MockCluster::start(1, no_script);
+    mock.with_state(|state| (0..2000).for_each(|_| state.append(0, &[b'x'; 999])));
+    let line = "kafka-console-consumer --topic t --partition 0 --offset 0";
+    let mut process = start(&mock, line);
+    let mut stdout = process.0.stdout.take().unwrap();
+    stdout.read_exact(&mut [0]).unwrap();
+    let err = interrupt(process, line);
+    let printed = std::io::read_to_string(stdout).unwrap().lines().count();
+    assert!(err.contains(&format!("a total of {printed} messages")), "{printed}: {err}");
+}

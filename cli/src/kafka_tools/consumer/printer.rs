@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Write};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ottla_client::fetcher::FetchPosition;
 use ottla_client::offsets::Partition;
@@ -15,12 +17,17 @@ use tokio::task::JoinHandle;
 use super::formatter::Formatter;
 use crate::kafka_tools::error::{ToolError, ToolResult};
 
+/// `PIPE_BUF`: a pipe accepts a write of up to this size whole or not at all.
+const ATOMIC_WRITE_BYTES: usize = 4096;
+
 #[derive(Debug)]
 pub(super) struct Printer {
     formatter: Formatter,
     /// `--max-messages`.
     limit: u64,
-    pub(super) count: u64,
+    /// The number of records formatted, including those that are still being written.
+    count: u64,
+    printed: Arc<AtomicUsize>,
     pub(super) positions: BTreeMap<Partition, FetchPosition>,
     /// The write in progress, with the position after it.
     writing: Option<(JoinHandle<io::Result<()>>, Partition, FetchPosition)>,
@@ -33,10 +40,16 @@ impl Printer {
             formatter,
             limit,
             count: 0,
+            printed: Arc::default(),
             positions: BTreeMap::new(),
             writing: None,
             is_closed: false,
         }
+    }
+
+    /// The number of records that stdout has accepted.
+    pub(super) fn printed(&self) -> usize {
+        self.printed.load(Ordering::Relaxed)
     }
 
     pub(super) const fn is_done(&self) -> bool {
@@ -53,6 +66,7 @@ impl Printer {
         let stamped: Vec<_> =
             stamped.map(|header| header.base_offset.0..header.next_offset().0).collect();
         let (mut bytes, mut position) = (Vec::new(), FetchPosition::at(chunk.from));
+        let mut ends = Vec::new();
         let visited = chunk.visit(|record| {
             let batch = stamped.get(stamped.partition_point(|batch| batch.end <= record.offset));
             self.formatter.write(
@@ -61,16 +75,15 @@ impl Printer {
                 &mut bytes,
             );
             position = FetchPosition { offset: record.offset + 1, epoch: record.epoch };
+            ends.push(bytes.len());
             self.count += 1;
             if self.count >= self.limit { Step::Stop } else { Step::Next }
         });
         if visited == Ok(Step::Next) {
             position = chunk.next_position();
         }
-        let write = tokio::task::spawn_blocking(move || {
-            let mut out = io::stdout().lock();
-            out.write_all(&bytes).and_then(|()| out.flush())
-        });
+        let printed = Arc::clone(&self.printed);
+        let write = tokio::task::spawn_blocking(move || write_records(&bytes, &ends, &printed));
         self.writing = Some((write, (chunk.topic.to_string(), chunk.partition), position));
         self.flush().await?;
         visited.map(|_| ()).map_err(ToolError::failed)
@@ -91,4 +104,20 @@ impl Printer {
         }
         Ok(())
     }
+}
+
+/// Writes a few records at a time, so that `printed` is right while stdout is blocked. `ends` has the end of
+/// each record in `bytes`.
+fn write_records(bytes: &[u8], mut ends: &[usize], printed: &AtomicUsize) -> io::Result<()> {
+    let mut out = io::stdout().lock();
+    let mut start = 0;
+    while !ends.is_empty() {
+        let count = ends.partition_point(|end| *end <= start + ATOMIC_WRITE_BYTES).max(1);
+        let end = ends[count - 1];
+        out.write_all(&bytes[start..end])?;
+        out.flush()?;
+        printed.fetch_add(count, Ordering::Relaxed);
+        (start, ends) = (end, &ends[count..]);
+    }
+    Ok(())
 }
