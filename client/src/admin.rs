@@ -215,7 +215,18 @@ pub async fn leader_sizes(
     client: &Client,
     view: &ClusterView,
 ) -> Result<BTreeMap<Partition, i64>, ClientError> {
-    Ok(replica_sizes(client, view).await.require_complete()?.partition_sizes(view))
+    let mut needed: BTreeSet<i32> = BTreeSet::new();
+    for partition in view.topics.iter().flat_map(|topic| &topic.partitions) {
+        if view.brokers.iter().any(|broker| broker.id == partition.leader) {
+            needed.insert(partition.leader);
+        } else {
+            needed.extend(&partition.replicas);
+        }
+    }
+    let brokers =
+        view.brokers.iter().filter(|broker| needed.contains(&broker.id)).cloned().collect();
+    let asked = ClusterView { brokers, ..ClusterView::default() };
+    Ok(replica_sizes(client, &asked).await.require_complete()?.partition_sizes(view))
 }
 
 /// The replica sizes that the brokers report.

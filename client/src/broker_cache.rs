@@ -4,8 +4,16 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::metadata::ClusterView;
+
+/// The connect timeout for a broker that has just timed out: enough to notice that it is back.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long `PROBE_TIMEOUT` applies. By then a frozen broker is fenced, and a slow one gets the full timeout.
+const PROBE_PERIOD: Duration = Duration::from_secs(20);
 
 /// The FindCoordinator key type, and the group id or transactional id.
 type CoordinatorKey<'a> = (i8, &'a str);
@@ -18,6 +26,8 @@ struct CacheState {
     brokers: BTreeMap<i32, String>,
     /// Addresses that did not respond, with the most recent failure last.
     failed: Vec<String>,
+    /// When each address last used up a full timeout.
+    timed_out: BTreeMap<String, Instant>,
     coordinators: BTreeMap<(i8, String), i32>,
 }
 
@@ -48,6 +58,17 @@ impl BrokerCache {
         let mut state = self.state();
         state.failed.retain(|failed| failed != address);
         state.failed.push(address.to_owned());
+    }
+
+    pub(crate) fn record_timeout(&self, address: &str, now: Instant) {
+        self.state().timed_out.insert(address.to_owned(), now);
+    }
+
+    /// The timeout for connecting to `address`: `full`, unless the address has just timed out.
+    pub(crate) fn connect_timeout(&self, address: &str, full: Duration, now: Instant) -> Duration {
+        let is_recent =
+            self.state().timed_out.get(address).is_some_and(|at| now < *at + PROBE_PERIOD);
+        if is_recent { full.min(PROBE_TIMEOUT) } else { full }
     }
 
     /// The addresses to try, in order: bootstrap addresses, then addresses from the metadata. Failed
@@ -99,5 +120,14 @@ mod tests {
         cache.record_failure("h:2");
         cache.record_failure("h:1");
         assert_eq!(cache.candidates(&bootstrap), ["h:3", "h:2", "h:1"]);
+    }
+
+    #[test]
+    fn an_address_that_timed_out_is_only_probed_for_a_while() {
+        let (cache, full, now) = (BrokerCache::default(), Duration::from_secs(10), Instant::now());
+        cache.record_timeout("h:1", now);
+        assert_eq!(cache.connect_timeout("h:1", full, now), PROBE_TIMEOUT);
+        assert_eq!(cache.connect_timeout("h:2", full, now), full);
+        assert_eq!(cache.connect_timeout("h:1", full, now + PROBE_PERIOD), full);
     }
 }

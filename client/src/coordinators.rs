@@ -5,11 +5,16 @@
 //! Invariant: the state of a broker that has just failed is reported by the new coordinator, or the call
 //! returns an error.
 
+use std::time::Duration;
+
 use ottla_protocol::error_code::ErrorCode;
 
 use crate::Client;
 use crate::error::ClientError;
 use crate::metadata::ClusterView;
+
+/// How long to wait for a broker that is asked only in case the metadata is stale.
+const NON_LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the responses, with broker ids, of all brokers that may lead a partition of `topic`, the
 /// coordinators' internal topic. A failed broker stays in the metadata for a few seconds, but not as a
@@ -24,10 +29,16 @@ pub(crate) async fn query_all<T>(
         let view = client.metadata(Some(&[topic])).await?;
         let (mut responses, mut failure) = (Vec::new(), None);
         for broker in &view.brokers {
-            match send(broker.id).await {
+            let is_needed = may_lead(&view, topic, broker.id);
+            let result = tokio::select! {
+                biased;
+                result = send(broker.id) => result,
+                () = tokio::time::sleep(NON_LEADER_TIMEOUT), if !is_needed => continue,
+            };
+            match result {
                 Ok(response) => responses.push((broker.id, response)),
                 Err(error) if !error.retriable() => return Err(error),
-                Err(error) if may_lead(&view, topic, broker.id) => failure = Some(error),
+                Err(error) if is_needed => failure = Some(error),
                 Err(_) => {}
             }
         }

@@ -358,7 +358,13 @@ impl Client {
         timeout: Duration,
     ) -> Result<R::Response, ClientError> {
         let shared = self.connection(kind, id).await?;
-        call(&shared, &build, timeout).await
+        let result = call(&shared, &build, timeout).await;
+        if let Err(ClientError::TimedOut { .. }) = &result
+            && let Some(address) = self.directory.address(id)
+        {
+            self.directory.record_timeout(&address, Instant::now());
+        }
+        result
     }
 
     /// The pooled connection to broker `id`, opened when there is none.
@@ -379,9 +385,21 @@ impl Client {
                 return Ok(shared);
             }
         }
-        let shared = Arc::new(Mutex::new(self.open(&address).await?));
+        let shared = Arc::new(Mutex::new(Box::pin(self.open_or_probe(&address)).await?));
         self.pool.lock().await.insert((kind, id), Arc::clone(&shared));
         Ok(shared)
+    }
+
+    /// Opens a connection, without waiting out a second timeout for a frozen broker.
+    async fn open_or_probe(&self, address: &str) -> Result<Connection, ClientError> {
+        let (full, started) = (self.options.connect_timeout, Instant::now());
+        let connect_timeout = self.directory.connect_timeout(address, full, started);
+        let options = ClientOptions { connect_timeout, ..self.options.clone() };
+        let opened = Connection::open(address, &options).await;
+        if opened.is_err() && started.elapsed() >= full {
+            self.directory.record_timeout(address, Instant::now());
+        }
+        opened
     }
 
     /// Finds the coordinator, retrying until there is one.

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::Args;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use ottla_client::configs::{self, Resource};
 use ottla_client::metadata::ClusterView;
 use ottla_client::offsets::{self, EARLIEST, Isolation, LATEST};
@@ -16,6 +18,9 @@ use crate::failure::Failure;
 use crate::output::{CellKind, Column, Report};
 use crate::rows;
 use crate::select::{self, Selection};
+
+/// How long the controller has to report a setting before the other brokers are asked too.
+const CONTROLLER_HEAD_START: Duration = Duration::from_millis(500);
 
 pub(super) const COLUMNS: &[Column] = &[
     Column::text("NAME", "name"),
@@ -92,13 +97,25 @@ pub(super) async fn run(context: &Context, args: &DeleteArgs) -> Result<Report, 
 
 /// Reads `delete.topic.enable`, because DeleteTopics has no validate-only mode. False if it cannot be read.
 async fn is_deletion_disabled(client: &Client, view: &ClusterView) -> bool {
-    let controller = view.brokers.iter().find(|broker| broker.id == view.controller);
-    let broker = controller.or_else(|| view.brokers.first()).map(|broker| broker.id);
-    let entries = configs::describe(client, &Resource::Broker(broker)).await.unwrap_or_default();
-    entries.iter().any(|entry| {
-        entry.name == "delete.topic.enable"
-            && entry.value.as_deref().is_some_and(|value| value.eq_ignore_ascii_case("false"))
-    })
+    let mut lookups = FuturesUnordered::new();
+    for broker in &view.brokers {
+        lookups.push(async move {
+            if broker.id != view.controller {
+                tokio::time::sleep(CONTROLLER_HEAD_START).await;
+            }
+            configs::describe(client, &Resource::Broker(Some(broker.id))).await
+        });
+    }
+    while let Some(result) = lookups.next().await {
+        if matches!(&result, Err(error) if error.retriable()) {
+            continue;
+        }
+        return result.unwrap_or_default().iter().any(|entry| {
+            entry.name == "delete.topic.enable"
+                && entry.value.as_deref().is_some_and(|value| value.eq_ignore_ascii_case("false"))
+        });
+    }
+    false
 }
 
 async fn plan(client: &Arc<Client>, selection: &Selection) -> Result<Vec<Item>, Failure> {

@@ -132,3 +132,35 @@ fn doctor_warns_of_configs_that_should_agree_and_does_not_fail() {
         assert_eq!((code, warns), (0, expected), "{out}{err}");
     }
 }
+
+#[test]
+fn a_deletion_preview_does_not_wait_for_a_frozen_broker_that_leads_nothing() {
+    let mock = MockCluster::start(2, |_, received| match received.broker {
+        2 => Some(Reply::NoResponse),
+        _ => config_reply(received, "delete.topic.enable", "false"),
+    });
+    mock.with_state(|state| state.controller = 2);
+    let command = start(&mock, &format!("topic delete t --dry-run {LONG_TIMEOUTS}"));
+    mock.wait_until("broker 1 is asked", |state| state.count(ApiKey::DescribeConfigs) > 0);
+    let (code, _, err) = command.output();
+    assert!(code == 1 && err.contains("TOPIC_DELETION_DISABLED"), "{code} {err}");
+}
+
+#[test]
+fn group_list_does_not_wait_for_a_frozen_broker_that_coordinates_nothing() {
+    let mock = MockCluster::start(2, |state, received| {
+        if received.broker == 1 {
+            return Some(Reply::NoResponse);
+        }
+        if received.is::<ListGroupsRequest>() {
+            return Some(received.respond::<ListGroupsRequest>(&ListGroupsResponse::default()));
+        }
+        let mut response = metadata(state);
+        response.topics[0].name = Some(TopicName(string("__consumer_offsets")));
+        received.is::<MetadataRequest>().then(|| received.respond::<MetadataRequest>(&response))
+    });
+    mock.with_state(|state| state.leader = 2);
+    let command = start(&mock, &format!("group list -b {} {LONG_TIMEOUTS}", mock.address(2)));
+    mock.wait_until("broker 2 is asked", |state| state.count(ApiKey::ListGroups) > 0);
+    assert_eq!(command.output().0, 0);
+}
