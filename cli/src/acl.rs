@@ -144,7 +144,13 @@ impl AclCommand {
                 let matching = all.iter().filter(|acl| {
                     wanted.as_ref().is_none_or(|principal| *principal == acl.principal)
                 });
-                Ok(Report::table(self.name(), COLUMNS, matching.map(row).collect()))
+                let mut report = Report::table(self.name(), COLUMNS, matching.map(row).collect());
+                if report.items.is_empty() {
+                    report
+                        .notes
+                        .extend(args.user.as_deref().and_then(|user| principal_hint(&all, user)));
+                }
+                Ok(report)
             }
             Self::Grant(args) => grant(context, args).await,
             Self::Revoke(args) => revoke(context, args).await,
@@ -155,6 +161,14 @@ impl AclCommand {
 
 fn principal(user: &str) -> String {
     if user.contains(':') { user.to_owned() } else { format!("User:{user}") }
+}
+
+/// Suggests `User:svc:a` for `svc:a`, which `acl list` prints but which parses as a principal of type `svc`.
+fn principal_hint(all: &AclSet, user: &str) -> Option<String> {
+    let full = format!("User:{user}");
+    all.iter()
+        .any(|acl| acl.principal == full)
+        .then(|| format!("did you mean `{}`?", bash_quote(&full)))
 }
 
 fn parse_operation(name: &str) -> Result<Operation, Failure> {
@@ -354,7 +368,8 @@ async fn acls_of(context: &Context, user: &str) -> Result<Vec<Acl>, Failure> {
     let owner = principal(user);
     let acls: Vec<Acl> = all.iter().filter(|acl| acl.principal == owner).cloned().collect();
     if acls.is_empty() {
-        return Err(Failure::item(user, "RESOURCE_NOT_FOUND", "this user has no ACLs"));
+        let failure = Failure::item(user, "RESOURCE_NOT_FOUND", "this user has no ACLs");
+        return Err(Failure { fix: principal_hint(&all, user), ..failure });
     }
     Ok(acls)
 }

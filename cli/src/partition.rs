@@ -495,12 +495,11 @@ async fn elect(context: &Context, args: &ElectArgs) -> Result<Report, Failure> {
             "broker {id} is in maintenance, and is skipped until `ottla broker resume {id}`"
         ));
     }
-    let wanted: Vec<Partition> = found
+    let (wanted, states): (Vec<Partition>, Vec<PartitionView>) = found
         .into_iter()
         .filter(|(_, info)| info.replicas.first() != Some(&info.leader))
         .filter(|(_, info)| info.replicas.first().is_none_or(|id| !drained.contains(id)))
-        .map(|(partition, _)| partition)
-        .collect();
+        .unzip();
     if wanted.is_empty() {
         let empty =
             Report::table("partition elect", ELECT_COLUMNS, Vec::new()).with_errors(failures);
@@ -510,6 +509,12 @@ async fn elect(context: &Context, args: &ElectArgs) -> Result<Report, Failure> {
     if args.danger.dry_run {
         let mut report =
             Report::table("partition elect", ELECT_COLUMNS, partition_rows(wanted.iter()));
+        report.notes.extend(
+            wanted
+                .iter()
+                .zip(&states)
+                .filter_map(|(partition, info)| election_warning(partition, info)),
+        );
         report.dry_run = true;
         return Ok(report.with_errors(failures));
     }
@@ -523,6 +528,19 @@ async fn elect(context: &Context, args: &ElectArgs) -> Result<Report, Failure> {
         report = report.note("preferred replicas lead already; nothing to do");
     }
     Ok(with_outcomes(report.with_errors(failures), "elected the preferred leader of", results))
+}
+
+/// A warning if the preferred replica cannot become the leader.
+fn election_warning((topic, index): &Partition, info: &PartitionView) -> Option<String> {
+    let id = info.replicas.first()?;
+    let state = match (info.offline.contains(id), info.in_sync.contains(id)) {
+        (true, _) => "offline",
+        (false, false) => "not in sync",
+        (false, true) => return None,
+    };
+    Some(format!(
+        "warning: {topic}-{index} would fail: its preferred replica on broker {id} is {state}"
+    ))
 }
 
 fn partition_rows<'a>(partitions: impl Iterator<Item = &'a Partition>) -> Vec<serde_json::Value> {
@@ -605,6 +623,14 @@ async fn cancel(context: &Context, args: &CancelArgs) -> Result<Report, Failure>
     let mut moves = replicas::list_reassignments(&client).await?;
     moves.retain(|ongoing| args.topics.is_empty() || args.topics.contains(&ongoing.partition.0));
     let mut report = moves_report("partition cancel", &client, &moves).await?;
+    if !args.topics.is_empty()
+        && let Ok(view) = client.metadata(None).await
+    {
+        let is_moving = |name: &str| moves.iter().any(|ongoing| ongoing.partition.0 == name);
+        let unknown =
+            args.topics.iter().filter(|name| view.topic(name).is_none() && !is_moving(name));
+        report.notes.extend(unknown.map(|name| select::no_such_topic(name, &view).warning()));
+    }
     if args.dry_run.dry_run || moves.is_empty() {
         report.dry_run = args.dry_run.dry_run;
         return Ok(report);

@@ -177,13 +177,38 @@ fn parse_limit(text: &str) -> Result<(QuotaKind, f64), Failure> {
         Failure::usage(format!("{text}: write KIND=LIMIT, such as produce=10MiB"))
     })?;
     let kind = parse_kind(name)?;
-    let bytes = || units::parse_bytes(value).map(|bytes| bytes as f64);
-    let number = value.parse().ok().or_else(|| match kind {
-        QuotaKind::Produce | QuotaKind::Fetch => bytes(),
+    let unit = if kind == QuotaKind::Request { "%" } else { "/s" };
+    let amount = value.strip_suffix(unit).unwrap_or(value);
+    let number = amount.parse().ok().or_else(|| match kind {
+        QuotaKind::Produce | QuotaKind::Fetch => parse_size(amount),
         _ => None,
     });
     let invalid = || Failure::usage(format!("{text}: {value} is not a valid limit"));
     number.map(|number| (kind, number)).ok_or_else(invalid)
+}
+
+/// Parses a size that may have a fraction, such as `1.5 MiB`. Brokers accept only whole bytes.
+fn parse_size(text: &str) -> Option<f64> {
+    let text = text.trim();
+    let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
+    let (number, unit) = text.split_at(digits);
+    let factor = units::parse_bytes(&format!("1{unit}"))?;
+    Some((number.parse::<f64>().ok()? * factor as f64).round())
+}
+
+/// One note for each of these deleted users that still has quotas. Empty if the quotas cannot be listed.
+pub(crate) async fn remaining_notes(client: &Client, users: &[&str]) -> Vec<String> {
+    let Ok(quotas) = describe_quotas(client).await else { return Vec::new() };
+    let notes = users.iter().filter_map(|user| {
+        let owner = Some(EntityName::Named((*user).to_owned()));
+        let owned = quotas.iter().filter(|(entity, _)| entity.user == owner);
+        let count: usize = owned.map(|(_, limits)| limits.len()).sum();
+        (count > 0).then(|| {
+            let count = units::count(count, "quota");
+            format!("{user} still has {count}: see `ottla quota list`")
+        })
+    });
+    notes.collect()
 }
 
 fn row(entity: &QuotaEntity, key: &str, limit: Option<f64>) -> Value {
@@ -297,5 +322,18 @@ mod tests {
         assert!(
             parse_limit("produze=1").unwrap_err().fix.is_some_and(|fix| fix.contains("produce"))
         );
+    }
+
+    #[test]
+    fn limits_are_read_as_they_are_listed() {
+        for (listed, plain) in [
+            ("produce=10.0 MiB/s", "produce=10MiB"),
+            ("consume=1.1 KiB/s", "consume=1126"),
+            ("requests=50%", "requests=50"),
+            ("mutations=2.5/s", "mutations=2.5"),
+        ] {
+            assert_eq!(parse_limit(listed).unwrap(), parse_limit(plain).unwrap());
+        }
+        assert!(parse_limit("produce=50%").is_err() && parse_limit("requests=5/s").is_err());
     }
 }

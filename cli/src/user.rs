@@ -23,11 +23,11 @@ use ottla_security::sasl::scram::ScramHash;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use serde_json::{Value, json};
 
-use crate::acl;
 use crate::context::{ConfirmArgs, Confirmation, Context};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{Column, Report};
+use crate::{acl, quota};
 
 /// The default iteration count of Kafka's tools.
 const DEFAULT_ITERATIONS: i32 = 4_096;
@@ -210,6 +210,7 @@ async fn delete(context: &Context, client: &Client, args: &DeleteArgs) -> Result
     }
     report.notes.extend(users.iter().map(|user| format!("deleted user {user}")));
     report.notes.extend(acl::remaining_notes(client, &users).await);
+    report.notes.extend(quota::remaining_notes(client, &users).await);
     Ok(report.note(
         "a user who also has a password in the brokers' configuration (user_NAME in \
          sasl.jaas.config) can now log in with that one: remove it there too",

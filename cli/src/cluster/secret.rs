@@ -55,10 +55,16 @@ pub(super) fn run(args: &SecretArgs) -> Result<Report, Failure> {
     file::write(path, &text, FileAccess::Owner)?;
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.clone());
     let (name, setting) = (path.display().to_string(), absolute.display());
-    let report =
+    let mut report =
         Report::table("cluster secret", COLUMNS, vec![json!({"file": name, "state": state})]);
     if state == "added" {
         return Ok(report.note(ROTATION_STEPS));
+    }
+    if args.add {
+        report.notes.push(format!(
+            "warning: {name} did not exist, so it has only the new secret; to rotate a secret, \
+             name the file that the brokers use"
+        ));
     }
     Ok(report.note(format!(
         "give every broker a copy, and this line in its settings:\n  ottla.cluster.secret.file={setting}"
@@ -86,5 +92,12 @@ mod tests {
         assert_eq!(mode & 0o777, 0o600);
         std::fs::write(directory.path().join("secret"), "geheim").unwrap();
         assert!(run(&args(true)).is_err(), "--add rejects an invalid secret file");
+    }
+
+    #[test]
+    fn adding_to_a_missing_file_warns() {
+        let directory = tempfile::tempdir().unwrap();
+        let report = run(&SecretArgs { file: directory.path().join("typo"), add: true }).unwrap();
+        assert!(report.notes[0].contains("did not exist"));
     }
 }

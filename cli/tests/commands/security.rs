@@ -204,3 +204,16 @@ fn quotas_have_units_only_in_tables() {
         ("quota unset --user ann produce", 0, "unset 1 quota"),
     ]);
 }
+
+#[test]
+fn mistaken_names_and_leftover_quotas_are_pointed_out() {
+    check_steps(&[
+        ("acl grant User:svc:a read news", 0, "svc:a"),
+        ("acl list svc:a", 0, "did you mean"),
+        ("acl revoke svc:a --all", 1, "did you mean"),
+        ("partition cancel typo", 0, "warning: typo: there is no such topic"),
+        ("user set ann < anders\n", 0, "ann"),
+        ("quota set --user ann --client-id app requests=50%", 0, "set 1 quota"),
+        ("user delete ann --yes", 0, "ann still has 1 quota"),
+    ]);
+}

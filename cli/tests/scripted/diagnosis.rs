@@ -164,3 +164,16 @@ fn group_list_does_not_wait_for_a_frozen_broker_that_coordinates_nothing() {
     mock.wait_until("broker 2 is asked", |state| state.count(ApiKey::ListGroups) > 0);
     assert_eq!(command.output().0, 0);
 }
+
+#[test]
+fn an_election_preview_warns_of_an_offline_preferred_replica() {
+    let mock = MockCluster::start(1, |state, received| {
+        let mut response = metadata(state);
+        let partition = &mut response.topics[0].partitions[0];
+        partition.replica_nodes = vec![BrokerId(2), BrokerId(1)];
+        partition.offline_replicas = vec![BrokerId(2)];
+        received.is::<MetadataRequest>().then(|| received.respond::<MetadataRequest>(&response))
+    });
+    let (code, _, err) = run(&mock, "partition elect t --dry-run");
+    assert!(code == 0 && err.contains("t-0 would fail") && err.contains("2 is offline"), "{err}");
+}
