@@ -7,6 +7,7 @@
 mod backup;
 mod broker_checks;
 mod elections;
+mod finding_order;
 mod health_report;
 mod quorum;
 mod reassignments;

@@ -7,7 +7,7 @@ use clap::Args;
 use ottla_balancer::{Report as ClusterReport, Risk, RiskKind, Severity};
 use serde_json::{Value, json};
 
-use super::{FINDING_COLUMNS, Finding};
+use super::{FINDING_COLUMNS, Finding, finding_order};
 use crate::output::{CellKind, Column, Format, Report, TableStyle};
 use crate::{balancer, rows, units};
 
@@ -80,14 +80,14 @@ pub(super) fn build(
     // Every single broker and every upgraded cluster has informational risks. They go to stderr, because
     // scripts compare stdout with "healthy" and know two severities in `findings`.
     let summary = (healthy && !found.is_empty()).then(|| {
-        format!("nothing has failed, but the cluster has {}", units::count(found.len(), "risk"))
+        format!("the cluster is available, but has {}", units::count(found.len(), "risk"))
     });
     let notes: Vec<String> = found
         .extract_if(.., |one| one.severity == "info")
         .map(|one| format!("risk: {}: {}", one.subject, one.finding))
         .chain(summary)
         .collect();
-    let mut text = details(&found, cluster, style);
+    let mut text = details(&finding_order::sorted(&found), cluster, style);
     if healthy {
         text.push_str("healthy\n");
     }
