@@ -181,7 +181,12 @@ impl Cluster {
         let table = self.peers.leaderships();
         let local = self.groups.get(group).map(|group| {
             let voters = if group.is_new() { GroupRpc::voters(&*group) } else { Vec::new() };
-            (group.leadership(), voters)
+            let mut local = group.leadership();
+            // A leader known only from the journal no longer leads unless its claims say so.
+            if local == group.leadership_at_start() {
+                local.leader = local.leader.filter(|one| !self.peers.has_claims_from(one.node));
+            }
+            (local, voters)
         });
         let claims = (table.leader(group), table.last_known(group));
         leader_change::newest_claim(claims, local, self.me, |node| self.is_alive(node))

@@ -14,6 +14,7 @@ use tempfile::TempDir;
 use tokio::net::TcpSocket;
 
 mod missing_segments;
+mod unclean_elections;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 const ALL: [usize; 3] = [0, 1, 2];

@@ -353,6 +353,12 @@ impl Group {
         self.log.leadership()
     }
 
+    /// The leadership that this instance read from its journal. That leader may have restarted since.
+    #[must_use]
+    pub fn leadership_at_start(&self) -> Leadership {
+        self.log.leadership_at_start
+    }
+
     /// The node that this replica's latest vote is for.
     #[must_use]
     pub fn voted_for(&self) -> Option<NodeId> {

@@ -130,6 +130,8 @@ pub(crate) struct GroupLog {
     failure: Mutex<Option<String>>,
     /// When the leader's last request arrived, in microseconds. Zero means never.
     last_leader_contact: AtomicU64,
+    /// The leadership according to the journal when the instance started.
+    pub(super) leadership_at_start: Leadership,
 }
 
 /// The identity and the storage of a replica.
@@ -230,6 +232,7 @@ impl GroupLog {
             last_recordless: Mutex::default(),
             failure: Mutex::new(None),
             last_leader_contact: AtomicU64::new(0),
+            leadership_at_start: announced,
         });
         let events: Weak<dyn GroupLogEvents> = Arc::downgrade(&log) as _;
         // Deleted records were committed, however old the last anchor is.

@@ -6,7 +6,7 @@ const ERROR: &str = "segment files of s-0 are missing";
 
 impl Cluster {
     /// Adds topic `s` with four segments of one record each, and the keys `a`, `b`, `b` and `c`.
-    fn with_segments(policy: &str) -> Self {
+    pub(super) fn with_segments(policy: &str) -> Self {
         let cluster = Self::new();
         cluster.await_success("config set --broker default log.cleaner.backoff.ms=100");
         cluster.await_success(&format!(
@@ -32,17 +32,17 @@ impl Cluster {
         folders.into_iter().find(|folder| folder.exists()).unwrap()
     }
 
-    fn segment(&self, id: usize, base: u64) -> PathBuf {
+    pub(super) fn segment(&self, id: usize, base: u64) -> PathBuf {
         self.folder(id).join(format!("{base:020}.log"))
     }
 
-    fn stop(&mut self, id: usize) {
+    pub(super) fn stop(&mut self, id: usize) {
         let mut child = self.nodes[id].take().unwrap();
         kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
         child.wait().unwrap();
     }
 
-    fn keys(&self) -> String {
+    pub(super) fn keys(&self) -> String {
         self.await_success("consume s -e -f %k")
     }
 }

@@ -1,0 +1,20 @@
+//! Tests how partitions with damaged replicas are reported, and their recovery by an unclean election.
+
+use super::*;
+
+#[test]
+fn no_broker_reports_a_former_leader_while_most_replicas_cannot_vote() {
+    let mut cluster = Cluster::with_segments("delete");
+    for id in ALL {
+        cluster.stop(id);
+    }
+    for id in [0, 1] {
+        fs::remove_file(cluster.segment(id, 1)).unwrap();
+    }
+    cluster.start(&ALL);
+    for address in &cluster.addresses[..3] {
+        cluster.await_output(&format!("partition list s -b {address}"), "leaderless");
+    }
+    cluster.await_output("partition elect s --unclean --yes", "elected a new leader");
+    assert_eq!(cluster.keys(), "abbc");
+}
