@@ -21,6 +21,7 @@ use ottla_protocol::model::{LeaderEpoch, NodeId, PartitionId, Uuid};
 use ottla_replication::peer::ControlError;
 use ottla_replication::raft::GroupId;
 use serde::{Deserialize, Serialize};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::command::{CommandResponse, ControllerCommand};
 use crate::controller_client::ControllerClient;
@@ -33,6 +34,8 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for the new leader's claim.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
+/// The controller runs one command at a time, so a longer queue there would only time out.
+const COMMANDS_IN_FLIGHT_MAX: usize = 4;
 
 const NO_CONTROLLER: &str = "an unclean election needs a controller, and this broker reaches no majority of \
     the metadata voters. Start them; if their disks are lost for good, run `ottla cluster recover` on a \
@@ -149,6 +152,7 @@ pub async fn elect(
     let replicas = partitions.iter().filter_map(state_of).flat_map(|state| state.replicas.clone());
     let nodes: BTreeSet<NodeId> = replicas.chain(alive).collect();
     let reports = query_nodes(cluster, &image, partitions, &nodes).await;
+    let permits = &Semaphore::new(COMMANDS_IN_FLIGHT_MAX);
     let one = |key: PartitionRef| {
         let reports = &reports;
         let image = &image;
@@ -159,11 +163,20 @@ pub async fn elect(
                 let text = "the partition no longer exists".to_owned();
                 return (key, (ErrorCode::UnknownTopicOrPartition, text));
             };
+            let Ok(permit) = permits.acquire().await else {
+                let text = "not attempted, because the controller does not respond; retry";
+                return (key, (ErrorCode::RequestTimedOut, text.to_owned()));
+            };
+            // An absent broker may have returned during the wait.
             let is_unfenced =
-                |node: &NodeId| image.broker(*node).is_some_and(|broker| !broker.fenced);
+                |node: &NodeId| leaders.image().broker(*node).is_some_and(|broker| !broker.fenced);
             match choose(key, state, reports, is_unfenced) {
                 Ok(mut choice) => {
                     let view = leaders.view(id.topic, id.partition, state);
+                    if view.leader.is_some() && view.epoch.get() > choice.epoch {
+                        let text = "the partition has elected a leader meanwhile".to_owned();
+                        return (key, (ErrorCode::ElectionNotNeeded, text));
+                    }
                     // A leader without a majority steps down, so the last claim counts, too. That proves
                     // nothing if the absent replicas could have elected another leader among themselves.
                     let last = cluster.peers.leaderships().last_known(&id);
@@ -178,7 +191,7 @@ pub async fn elect(
                             choice.leader, choice.message
                         );
                     }
-                    (key, execute((cluster, client), key, state, choice).await)
+                    (key, execute((cluster, client), (permits, permit), key, state, choice).await)
                 }
                 Err(rejection) => (key, (ErrorCode::EligibleLeadersNotAvailable, rejection)),
             }
@@ -361,8 +374,10 @@ fn loss_message(leader: NodeId, best: &ReplicaReport, committed: i64, absent: &[
     message
 }
 
+/// Holds the permit until the controller responds. If it does not, the waiting elections are cancelled.
 async fn execute(
     (cluster, client): (&Cluster, &ControllerClient),
+    (permits, permit): (&Semaphore, SemaphorePermit<'_>),
     key: PartitionRef,
     state: &PartitionImage,
     choice: Choice,
@@ -379,8 +394,12 @@ async fn execute(
         Ok(CommandResponse::Refused { code, message }) => {
             return (ErrorCode::from_code(code), message);
         }
-        Ok(_) => {}
-        Err(code) => return (code, code.message().to_owned()),
+        Ok(_) => drop(permit),
+        Err(code) => {
+            permits.close();
+            let text = "the controller did not confirm the election, which may still take effect";
+            return (code, format!("{text}: {words}"));
+        }
     }
     tracing::error!(group = %group_of(key), "UNCLEAN ELECTION: {words}");
     match tokio::time::timeout(LEADER_TIMEOUT, await_leader(cluster, key, epoch)).await {

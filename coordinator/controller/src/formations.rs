@@ -17,7 +17,8 @@ use super::record::{Formation, MetadataRecord, PartitionChange};
 pub struct StartFormation {
     pub topic_id: Uuid,
     pub partition: PartitionId,
-    /// The partition epoch on which the choice was based. The command is rejected if it has changed.
+    /// The partition epoch on which the choice was based. The command is rejected if it has changed,
+    /// unless the current formation is this same choice.
     pub partition_epoch: i32,
     /// The node with the most complete replica.
     pub leader: NodeId,
@@ -35,6 +36,14 @@ impl Command for StartFormation {
     ) -> Decision<Self::Reply> {
         let state =
             image.topic_by_id(self.topic_id).and_then(|topic| topic.partition(self.partition));
+        // A broker sends the command again if the response is late or lost.
+        let applied = state
+            .filter(|state| state.partition_epoch > self.partition_epoch)
+            .and_then(|state| state.formation)
+            .filter(|formation| formation.leader == self.leader && formation.epoch == self.epoch);
+        if let Some(formation) = applied {
+            return Decision::reply_only(Ok(formation));
+        }
         let state = state.filter(|state| {
             state.partition_epoch == self.partition_epoch
                 && state.replicas.len() > 1
@@ -110,12 +119,23 @@ mod tests {
     }
 
     #[test]
+    fn a_repeated_command_succeeds_and_writes_nothing() {
+        let (mut cluster, id) = cluster();
+        let command = start_formation(&cluster, id, 1);
+        let formation = cluster.run(command).unwrap();
+        let end = cluster.image.end();
+        assert_eq!(cluster.run(command), Ok(formation));
+        assert_eq!(cluster.image.end(), end);
+    }
+
+    #[test]
     fn a_stale_choice_or_an_ineligible_leader_is_rejected() {
         let (mut cluster, id) = cluster();
         let late = start_formation(&cluster, id, 1);
         cluster.run(late).unwrap();
         for wrong in [
-            late,
+            StartFormation { leader: NodeId(2), ..late },
+            StartFormation { epoch: LeaderEpoch(8), ..late },
             start_formation(&cluster, id, 9),
             start_formation(&cluster, Uuid::from_u128(5), 1),
         ] {

@@ -18,3 +18,19 @@ fn no_broker_reports_a_former_leader_while_most_replicas_cannot_vote() {
     cluster.await_output("partition elect s --unclean --yes", "elected a new leader");
     assert_eq!(cluster.keys(), "abbc");
 }
+
+#[test]
+fn one_request_elects_and_reports_many_partitions() {
+    let mut cluster = Cluster::new();
+    cluster.await_success("topic create w:60:3");
+    cluster.await_success("cluster health");
+    cluster.await_success("partition move w --to 0,2 --wait");
+    cluster.await_success("cluster health");
+    cluster.stop(2);
+    cluster.poll("every election to be possible", || {
+        let (_, text) = cluster.run("partition elect w --unclean --dry-run", "");
+        (text.matches("would lead").count() == 60, text)
+    });
+    let (is_done, text) = cluster.run("partition elect w --unclean --yes --timeout 90s", "");
+    assert!(is_done && text.contains("for 60 partitions"), "{text}");
+}
