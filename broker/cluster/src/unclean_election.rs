@@ -275,7 +275,7 @@ struct Choice {
 
 fn format_nodes(nodes: &[NodeId]) -> String {
     let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
-    if ids.is_empty() { "none".to_owned() } else { ids.join(", ") }
+    format!("broker{} {}", if ids.len() == 1 { "" } else { "s" }, ids.join(", "))
 }
 
 /// Chooses the replica to restart the group from, or returns why the election is rejected.
@@ -306,20 +306,18 @@ fn choose(
         (replica.last.is_some(), replica.is_complete, replica.last)
     };
     let Some((leader, best)) = replicas.iter().max_by_key(order) else {
-        return Err(format!(
-            "no replica of the partition is running: brokers {} are unavailable, and the \
-             available ones ({}) have no running replica. Start one of them, or fix its disk",
-            format_nodes(&absent),
-            format_nodes(&present)
-        ));
+        return Err(no_replica_message(&present, &absent));
     };
     let votes = |(node, replica): &&(NodeId, &ReplicaReport)| replica.votes_with(*node, best);
     let (voting, needed) = (replicas.iter().filter(votes).count(), best.voters.len() / 2 + 1);
+    let is_intact = |node: NodeId| replicas.iter().filter(votes).any(|(voter, _)| *voter == node);
+    let mut lost = state.replicas.clone();
+    lost.retain(|node| node != leader && !is_intact(*node));
     if best.voters.is_empty() {
         return Err(format!(
-            "the available replica on broker {leader} never had the log: start one of {}, or \
-             delete the topic",
-            format_nodes(&absent)
+            "the available replica on broker {leader} never had the log: start or repair a \
+             replica on {}, or delete the topic",
+            format_nodes(&lost)
         ));
     }
     if voting >= needed {
@@ -338,8 +336,20 @@ fn choose(
         log_end: best.log_end,
         epoch,
         is_complete,
-        message: loss_message(*leader, best, committed, &absent),
+        message: loss_message(*leader, best, committed, &lost),
     })
+}
+
+/// The rejection for a partition without a running replica.
+fn no_replica_message(present: &[NodeId], absent: &[NodeId]) -> String {
+    let mut fixes = Vec::new();
+    if !absent.is_empty() {
+        fixes.push(format!("start {}", format_nodes(absent)));
+    }
+    if !present.is_empty() {
+        fixes.push(format!("see the log output of {} for the cause", format_nodes(present)));
+    }
+    format!("no replica of the partition is running: {}", fixes.join(", or "))
 }
 
 /// The message for a partition whose remaining replica has all acknowledged records.
@@ -349,19 +359,23 @@ fn no_loss_message(leader: NodeId) -> String {
     )
 }
 
-/// Describes the data loss, as far as it can be known.
-fn loss_message(leader: NodeId, best: &ReplicaReport, committed: i64, absent: &[NodeId]) -> String {
+/// Describes the data loss, as far as it can be known. `lost` has the other replicas that cannot vote.
+fn loss_message(leader: NodeId, best: &ReplicaReport, committed: i64, lost: &[NodeId]) -> String {
     let end = best.log_end;
     let mut message = if committed > end {
         format!("offsets {end} to {} were acknowledged and are LOST; ", committed - 1)
     } else {
         String::new()
     };
+    let holders = if lost.is_empty() {
+        String::new()
+    } else {
+        format!(", and only {} can have had them", format_nodes(lost))
+    };
     message += &format!(
-        "any acknowledged records from offset {end} on are LOST: their number is unknown, only \
-         brokers {} can have had them, and their logs are discarded when they return. The log of \
-         broker {leader} is kept, up to offset {end}",
-        format_nodes(absent)
+        "any acknowledged records from offset {end} on are LOST: their number is unknown{holders}. \
+         The other replicas discard their logs. The log of broker {leader} is kept, up to offset \
+         {end}"
     );
     if best.committed < end {
         let from = best.committed;
@@ -510,6 +524,17 @@ mod tests {
     }
 
     #[test]
+    fn failed_replicas_on_running_brokers_are_named() {
+        let damaged = has(4, 2, 5, 5).map(|has| ReplicaReport { is_complete: false, ..has });
+        let reports = answers(&[(1, None), (2, damaged), (3, has(4, 9, 30, 30))]);
+        let message = choose(PARTITION, &state(0), &reports, all_fenced).unwrap().message;
+        assert!(message.contains("only brokers 1, 2 can have had them"), "{message}");
+        let reports = answers(&[(1, None), (2, None), (3, None)]);
+        let message = choose(PARTITION, &state(0), &reports, all_fenced).unwrap_err();
+        assert!(message.contains("running: see the log output of brokers 1, 2, 3"), "{message}");
+    }
+
+    #[test]
     fn a_replica_on_a_replaced_disk_is_no_voter() {
         let keyed = |key, has: Option<ReplicaReport>| {
             has.map(|has| ReplicaReport { keys: Some((key, vec![1, 2, 3])), ..has })
@@ -546,9 +571,8 @@ mod tests {
         assert!(message.contains("wait some seconds"), "{message}");
         let message = rejection(&answers(&[(1, None)]), &state(0), all_fenced);
         assert!(
-            message.starts_with(
-                "no replica of the partition is running: brokers 2, 3 are unavailable"
-            ),
+            message
+                .starts_with("no replica of the partition is running: start brokers 2, 3, or see"),
             "{message}"
         );
         let message = rejection(&one, &state(1), all_fenced);
