@@ -265,6 +265,10 @@ impl<'a> Sources<'a> {
             self.statuses.get(node).is_some_and(|status| status.failed_directories > 0)
                 && !self.image.is_directory_online(state, *node)
         });
+        let unstarted = state
+            .replicas
+            .iter()
+            .filter(|node| self.replica(id, **node).is_some_and(|replica| replica.failed_to_start));
         let mut partition = Partition {
             index: id.partition.0,
             replicas: ids(&state.replicas),
@@ -272,6 +276,7 @@ impl<'a> Sources<'a> {
             leader: view.leader.map(|node| node.0),
             isr: Some(ids(&view.isr)),
             failed_replicas: failed.map(|node| node.0).collect(),
+            failed_to_start: unstarted.map(|node| node.0).collect(),
             size_bytes: led.map(|leader| leader.size).or_else(largest),
             ..Partition::default()
         };

@@ -57,6 +57,9 @@ pub(crate) struct ReplicaStatus {
     /// It lost entries, and cannot vote yet. Its leader may count it as in sync.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) lacks_vote: bool,
+    /// Its log is open, but its Raft group failed to start.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) failed_to_start: bool,
     /// From the leader: the followers that lack committed records. The ISR keeps them for a while.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) lagging: Vec<i32>,
@@ -129,6 +132,11 @@ impl NodeStatus {
         }
         if let Some(cluster) = &parts.cluster {
             status.add_followers(cluster);
+            for id in cluster.groups.failed_to_start() {
+                if let Some(replica) = status.replica_mut(id) {
+                    replica.failed_to_start = true;
+                }
+            }
         }
         status
     }

@@ -157,6 +157,13 @@ impl LocalGroups {
         self.slots.lock().values().filter_map(|slot| slot.group.lock().clone()).collect()
     }
 
+    /// Groups whose last start failed. One that stopped by itself keeps its instance until it is restarted.
+    pub fn failed_to_start(&self) -> Vec<GroupId> {
+        let mut stopped = self.registry.all_stopped();
+        stopped.retain(|id| self.get(id).is_none());
+        stopped
+    }
+
     /// Groups that this node leads.
     pub fn led(&self) -> Vec<Arc<Group>> {
         let mut all = self.all();

@@ -186,6 +186,8 @@ pub struct Partition {
     pub isr: Option<Vec<BrokerId>>,
     /// The replicas in failed log directories.
     pub failed_replicas: Vec<BrokerId>,
+    /// The replicas that failed to start on a running broker, only for the report.
+    pub failed_to_start: Vec<BrokerId>,
     /// The local bytes of one replica, without those only in tiered storage.
     pub size_bytes: Option<u64>,
     /// Averaged over several intervals; 0 if unknown.

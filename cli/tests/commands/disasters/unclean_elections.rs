@@ -34,3 +34,17 @@ fn one_request_elects_and_reports_many_partitions() {
     let (is_done, text) = cluster.run("partition elect w --unclean --yes --timeout 90s", "");
     assert!(is_done && text.contains("for 60 partitions"), "{text}");
 }
+
+#[test]
+fn health_names_the_brokers_whose_replicas_failed_to_start() {
+    let mut cluster = Cluster::with_segments("delete");
+    for (id, brokers) in [(2, "broker 2"), (1, "brokers 1, 2")] {
+        cluster.stop(id);
+        fs::remove_file(cluster.segment(id, 0)).unwrap();
+        cluster.start(&[id]);
+        cluster.await_output("cluster health", &format!("failed to start on {brokers}:"));
+    }
+    cluster.await_output("partition elect s --unclean --yes", "elected a new leader");
+    cluster.await_success("cluster health");
+    assert_eq!(cluster.keys(), "abbc");
+}

@@ -124,13 +124,21 @@ fn fix(
         return Some(start);
     }
     Some(match kind {
-        RiskKind::Offline => Fix::new(
-            "start or restart the replicas' brokers; if they are lost, see what an unclean \
-             election loses",
-            format!("ottla partition elect --unclean --dry-run {name}"),
-        ),
+        RiskKind::Offline => {
+            let advice = match start_failure(context, partitions) {
+                Some(failure) => format!("{failure}; if the replicas are lost"),
+                None => "start or restart the replicas' brokers; if they are lost".to_owned(),
+            };
+            Fix::new(
+                format!("{advice}, see what an unclean election loses"),
+                format!("ottla partition elect --unclean --dry-run {name}"),
+            )
+        }
         RiskKind::UnderReplicated => {
             let command = format!("ottla partition list --watch --unhealthy {name}");
+            if let Some(failure) = start_failure(context, partitions) {
+                return Some(Fix::new(format!("{failure}; then watch the partitions"), command));
+            }
             Fix::start(context, partitions.iter().flat_map(|partition| partition.original()))
                 .unwrap_or_else(|| Fix::new("wait for the replicas to catch up", command))
         }
@@ -154,6 +162,21 @@ fn fix(
         }
         _ => reassign(context, kind, first, &format!("{}:{}", topic.name, first.index)),
     })
+}
+
+/// The advice for replicas that failed to start, which neither waiting nor a restart repairs.
+fn start_failure(context: &Context<'_>, partitions: &[&Partition]) -> Option<String> {
+    let list = |mut ids: Vec<BrokerId>| {
+        ids.sort_unstable();
+        ids.dedup();
+        (!ids.is_empty()).then(|| text::brokers(&ids))
+    };
+    let failed = list(partitions.iter().flat_map(|one| &one.failed_to_start).copied().collect())?;
+    let down = partitions.iter().flat_map(|one| one.original()).filter(|id| context.is_down(*id));
+    let start = list(down.collect()).map_or_else(String::new, |down| format!(", and start {down}"));
+    Some(format!(
+        "a replica failed to start on {failed}: fix the cause shown in the broker's log{start}"
+    ))
 }
 
 fn reassign(context: &Context<'_>, kind: RiskKind, first: &Partition, selector: &str) -> Fix {

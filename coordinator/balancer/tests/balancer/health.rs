@@ -67,6 +67,19 @@ fn every_risk_is_found_and_has_its_fix() {
 }
 
 #[test]
+fn a_replica_that_failed_to_start_is_named() {
+    for (kind, leader) in [(RiskKind::UnderReplicated, Some(0)), (RiskKind::Offline, None)] {
+        let mut cluster = healthy();
+        let partition = first(&mut cluster);
+        partition.leader = leader;
+        partition.isr = Some(vec![0, 1]);
+        partition.failed_to_start = vec![2];
+        let risk = health(&cluster).risks.into_iter().find(|risk| risk.kind == kind).unwrap();
+        assert!(risk.advice.starts_with("a replica failed to start on broker 2:"), "{risk:?}");
+    }
+}
+
+#[test]
 fn topics_are_summed_up_hidden_and_quoted() {
     let mut cluster = cluster("---", &[&[0]]);
     cluster.topics = vec![cluster.topics[0].clone(); 30];
