@@ -27,7 +27,7 @@ impl Cluster {
         assert!(is_done, "{text}");
     }
 
-    fn folder(&self, id: usize) -> PathBuf {
+    pub(super) fn folder(&self, id: usize) -> PathBuf {
         let folders = ["a", "b"].map(|dir| self.path(format!("{id}/{dir}/s-0")));
         folders.into_iter().find(|folder| folder.exists()).unwrap()
     }
@@ -38,6 +38,8 @@ impl Cluster {
 
     pub(super) fn stop(&mut self, id: usize) {
         let mut child = self.nodes[id].take().unwrap();
+        // `wait` would close stdin, and the node would exit without a clean shutdown.
+        let _stdin = child.stdin.take();
         kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
         child.wait().unwrap();
     }
