@@ -436,7 +436,8 @@ impl Replicas {
                 // A Raft replica decides this when its group starts.
                 if new.replication != ReplicationMode::Raft {
                     if let Some(missing) = log.missing_segments() {
-                        tracing::error!(partition = %new.name, from = %missing.start, to = %missing.end,
+                        tracing::error!(partition = %new.name,
+                            from = %missing.start, to = %missing.end,
                             "segment files are missing; continuing without their records, because \
                              there is no other replica");
                     }
