@@ -236,9 +236,9 @@ fn assert_found(scenario: &str, bug: &str) {
 const LAST_FOUND_BY: [(&str, u64); 5] = [
     ("early-marker", 4),
     ("held-is-answered", 6),
-    ("leader-restore", 42),
+    ("leader-restore", 45),
     ("truncate-on-bad-checksum", 16),
-    ("vote-not-synced", 23),
+    ("vote-not-synced", 43),
 ];
 
 fn assert_found_by(scenario: &str, bug: &str, prefixes: &[&str]) {
