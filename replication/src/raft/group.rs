@@ -17,6 +17,7 @@ use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::{Config, SnapshotPolicy};
 use ottla_leaders::isr::IsrTracker;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Offset};
+use ottla_storage::PartitionLog;
 use ottla_storage::activity::DiskActivity;
 use parking_lot::Mutex;
 
@@ -644,50 +645,47 @@ impl Group {
 }
 
 /// The journal records that adopt an unreplicated log: a single-voter membership, followed by the log's
-/// batches as applied entries from index 1 on.
+/// batches as applied entries from index 1 on. If they cannot be entries, other replicas get them as a
+/// snapshot.
 fn adoption_records(
     id: GroupId,
     replica: ReplicaId,
     partition: &Partition,
 ) -> Result<Vec<Record>, RecoverError> {
-    if partition.inspect(|log, _| log.settings().cleanup.compacts())? {
-        return compacted_adoption_records(id, replica, partition);
-    }
     partition.inspect(|log, marks| {
-        let (mut first, mut count) = (None, 0);
-        let (mut last_term, mut end) = (0, log.log_end());
-        log.for_each_header(log.log_start(), |header| {
-            first.get_or_insert(header.base_offset);
-            count += 1;
-            last_term = u64::try_from(header.leader_epoch.get()).unwrap_or(0);
-            end = header.next_offset();
-            ControlFlow::Continue(())
-        })?;
-        let start = Point { index: 0, term: 0, end: first.unwrap_or(marks.log_end) };
+        let latest = log.latest_epoch().map_or(0, |epoch| u64::try_from(epoch.get()).unwrap_or(0));
+        let whole_log = Point { index: 0, term: latest, end: marks.log_end };
+        let (start, last) = entry_range(log)?.unwrap_or((whole_log, whole_log));
         let voters = Membership::new_with_defaults(vec![BTreeSet::from([replica])], []);
         let members = StoredMembership::new(Some(start.log_id()), voters);
-        let latest = log.latest_epoch().map_or(0, |epoch| u64::try_from(epoch.get()).unwrap_or(0));
         let mut records =
             vec![Record::Purge(id, start, members), Record::Vote(id, Vote::new(latest, replica))];
-        if count > 0 {
-            records.push(Record::Anchor(id, Point { index: count, term: last_term, end }));
+        if last.index > 0 {
+            records.push(Record::Anchor(id, last));
         }
         Ok(records)
     })?
 }
 
-/// The adoption records for a log that is or was compacted. Its batches cannot be entries, because they have
-/// gaps and may be merged. Other replicas get the log as a snapshot.
-fn compacted_adoption_records(
-    id: GroupId,
-    replica: ReplicaId,
-    partition: &Partition,
-) -> Result<Vec<Record>, RecoverError> {
-    Ok(partition.inspect(|log, marks| {
-        let latest = log.latest_epoch().map_or(0, |epoch| u64::try_from(epoch.get()).unwrap_or(0));
-        let start = Point { index: 0, term: latest, end: marks.log_end };
-        let voters = Membership::new_with_defaults(vec![BTreeSet::from([replica])], []);
-        let members = StoredMembership::new(Some(start.log_id()), voters);
-        vec![Record::Purge(id, start, members), Record::Vote(id, Vote::new(latest, replica))]
-    })?)
+/// The positions before the first batch and at the last, if the batches can be entries. They cannot if
+/// compaction may still change them, or if they have gaps, which recovery would take for damage. Gaps remain
+/// from an earlier cleanup policy, or from lost segment files.
+fn entry_range(log: &PartitionLog) -> Result<Option<(Point, Point)>, RecoverError> {
+    if log.settings().cleanup.compacts() {
+        return Ok(None);
+    }
+    let mut start = Point { index: 0, term: 0, end: log.log_end() };
+    let mut last = start;
+    log.for_each_header(log.log_start(), |header| {
+        if last.index == 0 {
+            start.end = header.base_offset;
+        } else if header.base_offset != last.end {
+            return ControlFlow::Break(());
+        }
+        let term = u64::try_from(header.leader_epoch.get()).unwrap_or(0);
+        last = Point { index: last.index + 1, term, end: header.next_offset() };
+        ControlFlow::Continue(())
+    })?;
+    // Compaction can also leave a batch with fewer records, or none, without leaving a gap.
+    Ok((last.end == log.log_end() && !log.was_compacted()).then_some((start, last)))
 }

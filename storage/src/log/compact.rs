@@ -214,6 +214,12 @@ impl PartitionLog {
         Ok(())
     }
 
+    /// Whether compaction may have changed any of the log's records, regardless of the current policy.
+    #[must_use]
+    pub fn was_compacted(&self) -> bool {
+        self.log_start < self.seals.compacted.within
+    }
+
     /// All but the active segment.
     fn closed_segments(&self) -> impl Iterator<Item = &Segment> {
         self.segments[..self.segments.len() - 1].iter()

@@ -102,3 +102,43 @@ fn a_partition_that_lost_a_segment_on_every_replica_continues_once_the_loss_is_a
     }
     assert!(!cluster.folder(0).join("accept-data-loss").exists());
 }
+
+#[test]
+fn a_single_replica_with_gaps_keeps_its_records_when_it_gets_more_replicas() {
+    let mut cluster = Cluster::new();
+    cluster.await_success("config set --broker default log.cleaner.backoff.ms=100");
+    for policy in ["compact", "delete"] {
+        cluster.await_success(&format!(
+            "topic create s:1:1 -c cleanup.policy={policy} -c segment.bytes=1048576 \
+             -c min.cleanable.dirty.ratio=0"
+        ));
+        cluster.produce_segment("a");
+        // Compaction removes the first of these batches, and leaves the second one empty.
+        for _ in 0..2 {
+            assert!(cluster.run("produce s -k =", "b=old\n").0);
+        }
+        for key in ["b", "c"] {
+            cluster.produce_segment(key);
+        }
+        let wanted = if policy == "compact" {
+            cluster.await_output("consume s -e -f %k", "abc");
+            cluster.await_success("topic set s cleanup.policy=delete");
+            "abcd"
+        } else {
+            let listed = cluster.await_success("partition list s --format tsv");
+            let id: usize = listed.split('\t').nth(2).unwrap().parse().unwrap();
+            cluster.stop(id);
+            fs::remove_file(cluster.segment(id, 3)).unwrap();
+            File::create(cluster.folder(id).join("accept-data-loss")).unwrap();
+            cluster.start(&[id]);
+            "abbcd"
+        };
+        cluster.produce_segment("d");
+        for replicas in ["0,1,2", "0", "1"] {
+            cluster
+                .await_success(&format!("partition move s --to {replicas} --wait --timeout 90s"));
+            assert_eq!(cluster.keys(), wanted, "{policy} on {replicas}");
+        }
+        cluster.await_success("topic delete s --yes");
+    }
+}
