@@ -8,6 +8,7 @@ mod dump;
 mod items;
 pub(crate) mod location;
 mod records;
+mod skipped;
 mod stat;
 mod verify;
 

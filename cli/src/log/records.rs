@@ -144,13 +144,11 @@ fn stream(
     let mut corrupt = false;
     let mut uncommitted = UncommittedCounts::default();
     for path in paths.paths.iter().filter(|_| limit != Some(0)) {
-        let (fs, path) = match location::open(path) {
-            Ok(opened) => opened,
-            Err(failure) => {
-                failures.push(failure);
-                continue;
-            }
-        };
+        let opened = location::open(path).map_err(|failure| failures.push(failure));
+        let Ok((fs, path)) = opened else { continue };
+        if command == "log find" {
+            super::skipped::print_warnings(&*fs, &path);
+        }
         let mut current: Option<TopicPartition> = None;
         let is_data_dir = matches!(classify(&*fs, &path), Ok(PathKind::DataDirectory));
         let mut sink = |item: RecordItem| -> ControlFlow<()> {
@@ -193,8 +191,7 @@ fn stream(
     lines.finish()?;
     uncommitted.print_warning(selection.isolation);
     if command == "log find" && limit.unwrap_or(u64::MAX) == remaining && failures.is_empty() {
-        let message = "no record matches";
-        failures.push(Failure::new("NOT_FOUND", message, Exit::ConditionNotMet));
+        failures.push(Failure::new("NOT_FOUND", "no record matches", Exit::ConditionNotMet));
     }
     Ok(stream_report(command, failures, corrupt))
 }

@@ -263,3 +263,24 @@ fn corruption_exits_with_code_3() {
     assert_eq!(log(root, "find", PARTITION, &["--key", "nobody"]).code, 3);
     assert_eq!(log(root, "verify", "absent", &[]).code, 1);
 }
+
+#[test]
+fn find_warns_about_the_files_that_it_skips() {
+    let directory = samples();
+    let root = directory.path();
+    let find = |path: &str| log(root, "find", path, &["--key", "no-such-key"]);
+    assert!(!find(PARTITION).errors.contains("did not search"));
+    std::fs::copy(root.join(INDEX), root.join(format!("{INDEX}.deleted"))).unwrap();
+    for name in [format!("{SEGMENT}.deleted"), SEGMENT.replace(".log", ".aside")] {
+        std::fs::copy(root.join(SEGMENT), root.join(&name)).unwrap();
+        let named = log(root, "find", &name, &["--format", "json"]);
+        assert!(named.code == 0 && !named.errors.contains("did not search"), "{}", named.errors);
+    }
+    assert_eq!(find(PARTITION).code, 3);
+    for path in [PARTITION, ""] {
+        let errors = find(path).errors;
+        for part in ["search 1 .log.deleted file", "file.delete.delay.ms", "search 1 .aside file"] {
+            assert!(errors.contains(part), "{errors}");
+        }
+    }
+}
