@@ -240,7 +240,17 @@ async fn run_round(
         interrupt.until_signal(measure(&client, &name, is_temporary, common, load)).await;
     if is_temporary {
         let deleting = admin::delete_topics(&client, std::slice::from_ref(&name));
-        interrupt.with_grace(deleting).await.inspect_err(warn_of_topic)??;
+        let response = interrupt.with_grace(deleting).await.inspect_err(warn_of_topic)?;
+        for result in response.map_err(Failure::from).inspect_err(warn_of_topic)? {
+            if !matches!(result.code, ErrorCode::None | ErrorCode::UnknownTopicOrPartition) {
+                let cause = Failure::rejected(&name, result.code, result.message.as_deref());
+                warn(&format!(
+                    "could not delete the temporary topic {name} ({}: {}); use --topic to run \
+                     against an existing topic instead",
+                    cause.code, cause.message
+                ));
+            }
+        }
     }
     let stats = measured??;
     stats.summarize(common.duration).ok_or_else(|| {

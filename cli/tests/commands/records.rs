@@ -192,6 +192,19 @@ fn a_bench_that_is_interrupted_leaves_no_topic() {
 }
 
 #[test]
+fn a_bench_names_the_topic_that_it_cannot_delete() {
+    let cluster =
+        TestCluster::builder().config("delete.topic.enable", "false").start_blocking().unwrap();
+    let (code, _, err) =
+        run_text(&cluster, "bench produce --duration 1s --warm-up 50ms --rate 100", "");
+    // A stalled machine may get no response within the measurement.
+    assert!(code == 0 || err.contains("NOTHING_MEASURED"), "{err}");
+    for part in ["temporary topic ottla-bench-", "TOPIC_DELETION_DISABLED", "--topic"] {
+        assert!(err.contains(part), "{err}");
+    }
+}
+
+#[test]
 fn last_skips_markers_and_aborted_or_filtered_records() {
     let cluster = TestCluster::builder().topic("t", 1).topic("u", 2).start_blocking().unwrap();
     let numbers = |from: usize| (from..=20).map(|number| format!("{number}\n")).collect::<String>();
