@@ -116,12 +116,17 @@ pub(crate) fn time(epoch_ms: i64) -> String {
     }
 }
 
-/// Formats a timestamp in `zone`, with the UTC offset: `2026-12-20T09:00:00+05:30`.
+/// Formats a timestamp in `zone`, with any milliseconds and the UTC offset: `2026-12-20T09:00:00+05:30`.
 #[must_use]
 pub(crate) fn local_time(epoch_ms: i64, zone: &TimeZone) -> String {
     match Timestamp::from_millisecond(epoch_ms) {
         Ok(timestamp) => {
-            timestamp.to_zoned(zone.clone()).strftime("%Y-%m-%dT%H:%M:%S%:z").to_string()
+            let format = if epoch_ms % 1000 == 0 {
+                "%Y-%m-%dT%H:%M:%S%:z"
+            } else {
+                "%Y-%m-%dT%H:%M:%S%.3f%:z"
+            };
+            timestamp.to_zoned(zone.clone()).strftime(format).to_string()
         }
         Err(_) => epoch_ms.to_string(),
     }
@@ -202,5 +207,13 @@ mod tests {
         assert_eq!(read("yesterday"), None);
         assert_eq!(time(now), "2023-11-14T22:13:20.000Z");
         assert_eq!(time(-1), "-");
+    }
+
+    #[test]
+    fn a_local_time_keeps_its_milliseconds() {
+        for text in ["2023-11-14T22:13:20+00:00", "2023-11-14T22:13:20.060+00:00"] {
+            let parsed = parse_time(text, 0, &TimeZone::UTC).unwrap();
+            assert_eq!(local_time(parsed, &TimeZone::UTC), text);
+        }
     }
 }
