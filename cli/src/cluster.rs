@@ -215,7 +215,7 @@ async fn health(context: &Context, args: HealthArgs) -> Result<Report, Failure> 
             let grant = denial::grant_hint("describe", "cluster");
             found.push(Finding::error("controller", format!("{error} ({grant})")));
         }
-        Err(error) => found.push(Finding::error("controller", error.to_string())),
+        Err(error) => found.push(controller_finding(&error)),
     }
     found.extend(Box::pin(broker_checks::findings(&client, &view)).await);
     // With balancing on, moves are routine. Listing them needs a controller, which a failed cluster may lack.
@@ -264,11 +264,21 @@ async fn min_isr_findings(client: &Client, view: &ClusterView) -> Vec<Finding> {
     found
 }
 
+fn controller_finding(error: &ClientError) -> Finding {
+    let fix = match error {
+        ClientError::NoMajority { .. } => {
+            "; start them, or if their disks are lost for good, run `ottla cluster recover` on a \
+             surviving node. Do this first: an unclean election needs a controller"
+        }
+        _ => "",
+    };
+    Finding::error("controller", format!("{error}{fix}"))
+}
+
 /// Findings about the metadata voters. A silent or lagging voter reduces fault tolerance, even if it holds no
 /// partition.
 fn voter_findings(quorum: &Quorum) -> Vec<Finding> {
-    let lost =
-        quorum.no_majority_error().map(|lost| Finding::error("controller", lost.to_string()));
+    let lost = quorum.no_majority_error().map(|lost| controller_finding(&lost));
     let voters = quorum.partition.current_voters.iter();
     let each = voters.filter_map(|state| {
         let finding = match quorum.status(state) {
@@ -370,6 +380,13 @@ mod tests {
             offline: (1..=3).filter(|id| !in_sync.contains(id)).collect(),
             ..PartitionView::default()
         }
+    }
+
+    #[test]
+    fn a_lost_metadata_majority_names_the_recovery_as_the_first_step() {
+        let lost = ClientError::NoMajority { silent: vec![2, 3], voters: 3 };
+        let text = controller_finding(&lost).finding;
+        assert!(text.contains("`ottla cluster recover`") && text.contains("this first"), "{text}");
     }
 
     #[test]
