@@ -333,12 +333,15 @@ fn metadata_findings(view: &ClusterView, controller: i32) -> Vec<Finding> {
             let text = format!("no leader for partitions {}{causes}", format_ranges(&leaderless));
             add(format!("topic {}", topic.name), text);
         }
+        // Metadata lists the assigned replicas, not the Raft voters, so it does not show a recovery.
         let stuck = listed(|partition| partition.leader >= 0 && partition.lacks_majority());
         if !stuck.is_empty() {
             let text = format!(
-                "no majority of replicas for partitions {}: unless they were recovered, writes are \
-                 not acknowledged until a replica returns, or `ottla partition elect --unclean` \
-                 continues with the remaining ones",
+                "no majority of replicas for partitions {}: if `ottla cluster recover` or an \
+                 unclean election has continued them since the replicas went down, they accept \
+                 writes (subject to min.insync.replicas) and need no election. If writes time \
+                 out, start a replica, or `ottla partition elect --unclean` continues with the \
+                 remaining ones",
                 format_ranges(&stuck)
             );
             add(format!("topic {}", topic.name), text);
@@ -408,6 +411,7 @@ mod tests {
         let [leaderless, stuck, behind] = texts[..] else { panic!("{texts:?}") };
         assert_eq!(leaderless, "no leader for partitions 0-1; brokers 1, 2, 3 are down");
         assert!(stuck.starts_with("no majority of replicas for partitions 4: "), "{stuck}");
+        assert!(stuck.contains("need no election. If writes time out"), "{stuck}");
         assert_eq!(behind, "replicas behind in partitions 2");
         assert!(found.iter().all(|finding| finding.severity == "error"));
         assert_eq!(metadata_findings(&ClusterView::default(), -1).len(), 1);
