@@ -21,7 +21,7 @@ use tokio::net::TcpStream;
 use crate::context::{ConfirmArgs, Confirmation, Context};
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::output::{Column, Report};
+use crate::output::{Column, Format, Report};
 use crate::server::{config, environment};
 
 pub(super) const NAME: &str = "cluster recover";
@@ -73,7 +73,7 @@ pub(super) async fn run(context: &Context, args: &RecoverArgs) -> Result<Report,
             .map_err(failed)?;
     let lost = survivor.lost(&args.lost).map_err(failed)?;
     let names = lost.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-    let rows = rows(&survivor, &lost);
+    let rows = collapse_internal(rows(&survivor, &lost), context.format);
     let plan = || {
         Report::table(NAME, COLUMNS, rows.clone()).note(format!(
         "node {node} becomes the only metadata voter. Nodes {names} are treated as lost; if they \
@@ -89,7 +89,9 @@ pub(super) async fn run(context: &Context, args: &RecoverArgs) -> Result<Report,
     }
     survivor.recover(&lost).map_err(failed)?;
     Ok(plan()
-        .note("start this node, then the others or their replacements, and run `ottla cluster quorum add ID` for each controller")
+        .note("start this node, then the others or their replacements")
+        .note("the controllers get their votes back automatically; if balancing is off, \
+             run `ottla cluster quorum add ID` for each")
         .note("producers with acks=all are rejected until a partition has min.insync.replicas again")
         .note("committed offsets and transactions may have gone back: check `ottla group lag` and `ottla txn hanging`"))
 }
@@ -144,4 +146,55 @@ fn rows(survivor: &Survivor, lost: &[NodeId]) -> Vec<Value> {
         }
     }
     rows
+}
+
+/// In the default table, merges the partitions of an internal topic that have the same outcome.
+fn collapse_internal(rows: Vec<Value>, format: Format) -> Vec<Value> {
+    if format != Format::Table {
+        return rows;
+    }
+    let (mut internal, others): (Vec<Value>, Vec<Value>) = rows
+        .into_iter()
+        .partition(|row| row["topic"].as_str().is_some_and(|name| name.starts_with("__")));
+    let key = |row: &Value| (row["topic"].to_string(), row["outcome"].to_string());
+    internal.sort_by_cached_key(key);
+    let merge = |group: &[Value]| {
+        let mut merged = group[0].clone();
+        if group.len() > 1 {
+            merged["partition"] = json!(format!("{} partitions", group.len()));
+        }
+        if group.iter().any(|row| row["lost"] != group[0]["lost"]) {
+            merged["lost"] = json!("differs by partition: see --format wide");
+        }
+        merged
+    };
+    internal.chunk_by(|a, b| key(a) == key(b)).map(merge).chain(others).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn row(topic: &str, partition: i32, outcome: &str) -> Value {
+        json!({ "topic": topic, "partition": partition, "outcome": outcome, "lost": partition })
+    }
+
+    #[test]
+    fn only_the_table_collapses_internal_partitions_with_the_same_outcome() {
+        let rows = vec![
+            row("t", 0, "continues"),
+            row("t", 1, "continues"),
+            row("__consumer_offsets", 0, "continues"),
+            row("__consumer_offsets", 1, "offline"),
+            row("__consumer_offsets", 2, "continues"),
+        ];
+        let table = collapse_internal(rows.clone(), Format::Table);
+        assert_eq!(table[0]["partition"], "2 partitions");
+        assert_eq!(table[0]["lost"], "differs by partition: see --format wide");
+        assert_eq!(table[1], rows[3]);
+        assert_eq!(table[2..], rows[..2]);
+        for format in [Format::Wide, Format::Json, Format::Yaml, Format::Tsv] {
+            assert_eq!(collapse_internal(rows.clone(), format), rows);
+        }
+    }
 }

@@ -245,7 +245,8 @@ fn a_survivor_recovers_the_cluster_and_the_lost_nodes_rejoin() {
     cluster.await_output(RECOVER, "CONSENT_NEEDED");
     cluster.await_output(&format!("{RECOVER} --yes --lost 7"), "node 7 is not another node");
     assert_eq!(fs::read(cluster.path("0/a/ottla-quorum.json")).unwrap(), identity);
-    cluster.await_success(&format!("{RECOVER} --yes"));
+    let report = cluster.await_success(&format!("{RECOVER} --yes"));
+    assert!(report.contains("votes back automatically; if balancing is off"), "{report}");
     cluster.start(&[0]);
     cluster.produce("second");
     cluster.await_output("group lag g --by partition --format tsv", "g\tt\t0\t-\t1\t");
