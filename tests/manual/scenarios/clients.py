@@ -20,6 +20,26 @@ def compaction(page: Page) -> None:
     assert "max.compaction.lag.ms" not in page.node.column("config list --topic prices --non-default", "name")
 
 
+@scenario("topics")
+def erasure(page: Page) -> None:
+    node = f.single(page)
+    node.run("ottla topic create users --partitions 3 --config cleanup.policy=compact")
+    node.run(r"printf 'ann@example.com=Elm Street\nbob=Oak Street\n' | ottla produce users -k = --partition 2 --compression none")
+    search = "grep -rl -e ann@example.com -e 'Elm Street' /var/lib/ottla"
+    assert "users-2" in node.run(search)
+    block = page.block("Erase a key")
+    assert block.through("consume").split() == ["2"]
+    block.finish()
+    block = page.block("Erase a key", 1)
+    compact = block.take("log find")
+    eventually(lambda: node.run(compact, 0, 3), "")
+    block.repeat("*.deleted", until=lambda output: not output)
+    block.finish()
+    assert node.run(search, 1) == ""
+    assert node.run("ottla consume users --key bob --exit-at-end") == "Oak Street\n"
+    assert not {"max.compaction.lag.ms", "delete.retention.ms"} & set(node.column("config list --topic users --non-default", "name"))
+
+
 @scenario("records")
 def consuming(page: Page) -> None:
     node = f.single(page, "log.retention.ms=-1", f"log.message.timestamp.after.max.ms={2**63 - 1}")
