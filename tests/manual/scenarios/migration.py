@@ -1,4 +1,6 @@
 """Migrating from a real Apache Kafka."""
+import json
+
 import fixtures as f
 from machines import Machine, add_host
 from scenario import Page, scenario
@@ -17,12 +19,42 @@ def records(node: Machine) -> list[str]:
     return sorted(node.run("ottla consume orders --exit-at-end --format json").splitlines())
 
 
-@scenario("migrating")
-def from_kafka(page: Page) -> None:
+def start_kafka(page: Page) -> Machine:
     kafka = page.machine("kafka")
     kafka.configure(KAFKA, f.AUTHORIZER)
     kafka.start("kafka-storage format --standalone -t MkU3OEVBNTcwNTJENDM2Qg -c server.properties; kafka-server-start server.properties")
     f.wait_for_brokers(kafka, 1)
+    return kafka
+
+
+@scenario("migrating")
+def group_offsets(page: Page) -> None:
+    kafka, node = start_kafka(page), f.single(page)
+    add_host(node.address, "ottla")
+    kafka.run("ottla topic create orders --partitions 3 -c retention.ms=-1")
+    # The value is the offset in Kafka. Timestamps rise by a millisecond, except at offsets 43 (equal) and 46 (out of order).
+    rows = [{"partition": partition, "value": str(offset), "timestamp": 1_700_000_000_000 + {43: 42, 46: 20}.get(offset, offset)}
+            for partition in range(3) for offset in range(50)]
+    (kafka.home / "rows").write_text("".join(f"{json.dumps(row)}\n" for row in rows))
+    # The trim makes the copy's offsets differ.
+    kafka.run("ottla produce orders --input json < rows; ottla topic trim orders --before 10 --yes")
+    kafka.run("ottla group seek app --topic orders --to end --yes; ottla group seek app --topic orders:0 --to 40 --yes")
+    page.paste("From a running Kafka: a one-time")
+    block = page.block("Set consumer group offsets")
+    assert "COMMITTED" in block.through("group describe")
+    look_up = block.take("consume")
+    for committed, resumed in ((40, 40), (43, 42), (46, 20)):
+        node.run(look_up.replace("--offset 40", f"--offset {committed}"))
+        page.paste("Set consumer group offsets", 1)
+        assert f.committed(node) == [resumed - 10, 40, 40]
+        assert f.orders(node, "--group app") == list(range(resumed, 50))
+    # `export` would hide the exit code.
+    assert node.run(look_up.replace("--offset 40", "--offset 50").removeprefix("export ") + '; printf %s "$NEXT"') == ""
+
+
+@scenario("migrating")
+def from_kafka(page: Page) -> None:
+    kafka = start_kafka(page)
     f.create_orders(kafka)
     kafka.run("ottla acl grant ann read orders; ottla quota set --user ann produce=1MiB")
     original, node = records(kafka), page.node
