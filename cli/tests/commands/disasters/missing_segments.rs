@@ -113,9 +113,9 @@ fn a_single_replica_with_gaps_keeps_its_records_when_it_gets_more_replicas() {
              -c min.cleanable.dirty.ratio=0"
         ));
         cluster.produce_segment("a");
-        // Compaction removes the first of these batches, and leaves the second one empty.
+        // Compaction removes the first of these batches. It would keep an idempotent producer's last one.
         for _ in 0..2 {
-            assert!(cluster.run("produce s -k =", "b=old\n").0);
+            assert!(cluster.run("produce s -k = -X enable.idempotence=false", "b=old\n").0);
         }
         for key in ["b", "c"] {
             cluster.produce_segment(key);
