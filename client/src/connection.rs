@@ -346,7 +346,8 @@ impl Connection {
         }
         let hint = if api == ApiVersionsRequest::KEY {
             "the listener may require TLS: set security.protocol=SSL, or SASL_SSL if it also \
-             requires SASL"
+             requires SASL; or the broker may have reached a connection limit, such as \
+             max.connections.per.ip: check its log"
         } else {
             "the listener may require SASL authentication: set security.protocol=SASL_PLAINTEXT, \
              sasl.mechanism, sasl.username and sasl.password"

@@ -73,7 +73,8 @@ async fn connect(
                     "the broker may be frozen: try another one, and check security.protocol"
                 }
                 (ClientError::Closed { .. }, None) => {
-                    "the listener may require TLS or SASL: set security.protocol"
+                    "the listener may require TLS or SASL: set security.protocol; or the broker \
+                     may have reached a connection limit, such as max.connections.per.ip"
                 }
                 (ClientError::NotKafka { .. }, None) => {
                     "this port does not serve the Kafka protocol: check the port number"

@@ -1,4 +1,4 @@
-//! Tests of the refusals of `topic delete` and `topic trim`.
+//! Tests of the refusals, warnings and fixes of the `topic` and `config` commands.
 
 use std::process::Command;
 

@@ -177,3 +177,15 @@ fn an_election_preview_warns_of_an_offline_preferred_replica() {
     let (code, _, err) = run(&mock, "partition elect t --dry-run");
     assert!(code == 0 && err.contains("t-0 would fail") && err.contains("2 is offline"), "{err}");
 }
+
+#[test]
+fn a_connection_that_closes_at_once_may_be_over_a_limit() {
+    let mock = MockCluster::start(1, |_, _| None);
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    std::thread::spawn(move || listener.incoming().for_each(drop));
+    for command in ["topic list", "doctor"] {
+        let (_, _, err) = run(&mock, &format!("{command} -b {address} --timeout 3s"));
+        assert!(err.contains("max.connections.per.ip"), "{command}: {err}");
+    }
+}
