@@ -226,6 +226,7 @@ pub(crate) async fn apply_changes(
         };
         if result.code.is_none() {
             notes.extend(no_effect_warnings(resource, changes, &before));
+            notes.extend(not_set_notes(resource, changes, &before));
             if matches!(resource, Resource::Broker(_)) {
                 let set = changes.iter().filter(|(_, change)| matches!(change, Change::Set(_)));
                 notes.extend(set.filter_map(|(key, _)| misspelling_warning(key)));
@@ -378,15 +379,35 @@ fn is_secret(resource: &Resource, key: &str, current: Option<&ConfigEntry>) -> b
 
 /// The value that applies once the resource's override is removed: the next synonym.
 fn default_value(entry: &ConfigEntry, resource: &Resource) -> Option<String> {
-    let own_source = match resource {
+    let rest = entry.synonyms.iter().find(|synonym| synonym.source != own_source(resource));
+    rest.and_then(|synonym| synonym.value.clone())
+}
+
+/// The source of a value that is set on the resource itself.
+const fn own_source(resource: &Resource) -> &'static str {
+    match resource {
         Resource::Topic(_) => "DYNAMIC_TOPIC_CONFIG",
         Resource::Group(_) => "DYNAMIC_GROUP_CONFIG",
         Resource::Broker(Some(_)) => "DYNAMIC_BROKER_CONFIG",
         Resource::Broker(None) => "DYNAMIC_DEFAULT_BROKER_CONFIG",
         Resource::BrokerLogger(_) => "DYNAMIC_BROKER_LOGGER_CONFIG",
-    };
-    let rest = entry.synonyms.iter().find(|synonym| synonym.source != own_source);
-    rest.and_then(|synonym| synonym.value.clone())
+    }
+}
+
+/// A note for each key that is unset although the resource has no override for it.
+fn not_set_notes(
+    resource: &Resource,
+    changes: &[(String, Change)],
+    entries: &[ConfigEntry],
+) -> Vec<String> {
+    let source = own_source(resource);
+    let is_set =
+        |key: &str| entries.iter().any(|entry| entry.name == key && entry.source == source);
+    changes
+        .iter()
+        .filter(|(key, change)| matches!(change, Change::Delete) && !is_set(key))
+        .map(|(key, _)| format!("{}: no override of {key} was set", resource.title()))
+        .collect()
 }
 
 #[cfg(test)]

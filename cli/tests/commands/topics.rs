@@ -41,3 +41,20 @@ fn trim_does_not_advise_retention_for_an_internal_topic() {
         assert!(code == 1 && text.contains("keep this policy") && !text.contains("+="), "{text}");
     }
 }
+
+#[test]
+fn a_repeated_unset_says_that_no_override_was_set() {
+    let cluster = TestCluster::builder().topic("t", 1).start_blocking().unwrap();
+    assert_eq!(run(&cluster, "topic set t retention.ms=1d").0, 0);
+    for is_repeat in [false, true] {
+        let (code, text) = run(&cluster, "topic unset t retention.ms");
+        assert_eq!((code, text.contains("no override of retention.ms")), (0, is_repeat), "{text}");
+    }
+}
+
+#[test]
+fn growing_to_the_current_count_names_that_count() {
+    let cluster = TestCluster::builder().topic("t", 1).start_blocking().unwrap();
+    let (code, text) = run(&cluster, "topic grow t 1");
+    assert!(code == 1 && text.contains("already has 1 partition"), "{text}");
+}
