@@ -4,7 +4,10 @@
 
 use clap::Args;
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
+use ottla_client::Client;
 use ottla_client::admin::{self, ApplyMode, NewTopic};
+use ottla_client::configs::{self, Resource};
+use ottla_client::metadata::TopicView;
 use ottla_config::catalog;
 use ottla_config::key::Scope;
 use ottla_protocol::error_code::ErrorCode;
@@ -63,7 +66,7 @@ pub(super) async fn run(context: &Context, args: &CreateArgs) -> Result<Report, 
     let client = context.client().await?;
     let effect = if args.dry_run.dry_run { ApplyMode::ValidateOnly } else { ApplyMode::Apply };
     let response = admin::create_topics(&client, &wanted, effect).await?;
-    let (mut items, mut failures) = (Vec::new(), Vec::new());
+    let (mut items, mut failures, mut notes) = (Vec::new(), Vec::new(), Vec::new());
     for topic in &wanted {
         let found = response.topics.iter().find(|result| result.name.0.as_str() == topic.name);
         let Some(result) = found else { continue };
@@ -72,6 +75,7 @@ pub(super) async fn run(context: &Context, args: &CreateArgs) -> Result<Report, 
             ErrorCode::None => items.push(item(result, effect)),
             ErrorCode::TopicAlreadyExists if args.if_not_exists => {
                 items.push(Item { state: "exists", ..item(result, effect) });
+                notes.extend(mismatch_warnings(&client, topic).await);
             }
             _ => failures.push(create_failure(topic, code, result.error_message.as_deref())),
         }
@@ -82,7 +86,59 @@ pub(super) async fn run(context: &Context, args: &CreateArgs) -> Result<Report, 
     }
     let mut report = Report::table("topic create", COLUMNS, rows::from_items(&items));
     report.dry_run = args.dry_run.dry_run;
+    report.notes = notes;
     Ok(report.with_errors(failures))
+}
+
+/// A warning for each explicit argument that an existing topic does not match. Lookup errors are ignored,
+/// because a client that may create a topic may lack the permission to describe it.
+async fn mismatch_warnings(client: &Client, wanted: &NewTopic) -> Vec<String> {
+    let name = wanted.name.as_str();
+    let mut found = Vec::new();
+    if let Ok(view) = client.metadata(Some(&[name])).await {
+        found.extend(view.topics.iter().flat_map(|topic| count_mismatches(wanted, topic)));
+    }
+    if !wanted.configs.is_empty() {
+        let resource = Resource::Topic(name.to_owned());
+        let entries = configs::describe(client, &resource).await.unwrap_or_default();
+        for (key, value) in &wanted.configs {
+            let entry = entries.iter().find(|entry| entry.name == *key);
+            let actual = entry.and_then(|entry| entry.value.as_deref());
+            if let Some(actual) = actual.filter(|actual| !is_same_value(actual, value)) {
+                found.push(format!("{key}={actual}, not {value}"));
+            }
+        }
+    }
+    found.iter().map(|text| format!("warning: {name} already exists with {text}")).collect()
+}
+
+fn count_mismatches(wanted: &NewTopic, topic: &TopicView) -> Vec<String> {
+    let Some(first) = topic.partitions.first() else { return Vec::new() };
+    // A count that was not given is -1.
+    let (partitions, replicas) = match wanted.assignment.first() {
+        Some(brokers) => (Some(wanted.assignment.len()), Some(brokers.len())),
+        None => (
+            usize::try_from(wanted.partitions).ok(),
+            usize::try_from(wanted.replication_factor).ok(),
+        ),
+    };
+    [
+        ("partition count", topic.partitions.len(), partitions),
+        ("replication factor", first.replicas.len(), replicas),
+    ]
+    .into_iter()
+    .filter_map(|(label, actual, given)| {
+        let given = given.filter(|given| *given != actual)?;
+        Some(format!("{label} {actual}, not {given}"))
+    })
+    .collect()
+}
+
+/// The broker normalizes values: the spaces in a list, the case of a boolean and the digits of a ratio.
+fn is_same_value(actual: &str, given: &str) -> bool {
+    let number = |text: &str| text.trim().parse::<f64>().ok().map(f64::to_bits);
+    actual.replace(' ', "").eq_ignore_ascii_case(&given.replace(' ', ""))
+        || (number(actual).is_some() && number(actual) == number(given))
 }
 
 fn create_failure(topic: &NewTopic, code: ErrorCode, message: Option<&str>) -> Failure {

@@ -58,3 +58,16 @@ fn growing_to_the_current_count_names_that_count() {
     let (code, text) = run(&cluster, "topic grow t 1");
     assert!(code == 1 && text.contains("already has 1 partition"), "{text}");
 }
+
+#[test]
+fn if_not_exists_warns_of_explicit_differences() {
+    let cluster = TestCluster::builder().topic("t", 1).start_blocking().unwrap();
+    let (code, text) = run(&cluster, "topic create t:2:3 -c retention.ms=5 --if-not-exists");
+    for part in ["count 1, not 2", "factor 1, not 3", "retention.ms=604800000, not 5"] {
+        assert!(code == 0 && text.contains(part), "{text}");
+    }
+    for same in ["t", "t:1:1 -c retention.ms=7d -c min.cleanable.dirty.ratio=0.50"] {
+        let (code, text) = run(&cluster, &format!("topic create {same} --if-not-exists"));
+        assert!(code == 0 && !text.contains("warning"), "{text}");
+    }
+}
