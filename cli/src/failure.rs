@@ -14,6 +14,7 @@ use ottla_protocol::error_code::ErrorCode;
 use serde::Serialize;
 
 use crate::exit::Exit;
+use crate::glob::Glob;
 
 /// One error. In JSON output it is an entry of `errors`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -69,6 +70,13 @@ impl Failure {
     /// A failed DescribeConfigs request. A denial names the missing permission.
     pub(crate) fn describing_configs(resource: &Resource, error: ClientError) -> Self {
         let failure = Self::from(error);
+        if matches!(resource, Resource::Topic(name) if Glob::is_pattern(name)) {
+            return failure.fix(format!(
+                "--topic takes one topic; `ottla topic describe '{}' --section configs` shows the \
+                 non-default settings of several",
+                resource.name()
+            ));
+        }
         if !failure.code.ends_with("_AUTHORIZATION_FAILED") {
             return failure;
         }

@@ -71,3 +71,11 @@ fn if_not_exists_warns_of_explicit_differences() {
         assert!(code == 0 && !text.contains("warning"), "{text}");
     }
 }
+
+#[test]
+fn config_list_refers_a_pattern_to_topic_describe() {
+    let cluster = TestCluster::builder().topic("t", 1).start_blocking().unwrap();
+    let (code, text) = run(&cluster, "config list --topic *");
+    assert!(code == 1 && text.contains("topic describe '*' --section configs"), "{text}");
+    assert_eq!(run(&cluster, "topic describe * --section configs").0, 0);
+}
