@@ -237,7 +237,7 @@ pub(crate) async fn apply_changes(
             }));
         } else {
             let failure = Failure::rejected(title, result.code, result.message.as_deref());
-            let hint = restart_hint(&failure).or_else(|| suggest_key(changes, &before));
+            let hint = read_only_hint(&failure).or_else(|| suggest_key(changes, &before));
             failures.push(match hint {
                 Some(hint) => failure.fix(hint),
                 None => failure,
@@ -318,9 +318,25 @@ fn check_unset_keys(
 }
 
 /// The fix for read-only keys. Their error has no code of its own, but Kafka and Ottla word it alike.
-fn restart_hint(failure: &Failure) -> Option<String> {
+fn read_only_hint(failure: &Failure) -> Option<String> {
+    let (_, refused) = failure.message.split_once("Cannot update these configs dynamically")?;
     let hint = "set them in the broker's configuration file, and restart the broker";
-    failure.message.contains("Cannot update these configs dynamically").then(|| hint.to_owned())
+    let replacements: Vec<String> = refused
+        .split(['[', ']', '(', ')', ',', ' '])
+        .filter_map(|key| dynamic_synonym(key).map(|name| format!("{name} instead of {key}")))
+        .collect();
+    Some(if replacements.is_empty() {
+        hint.to_owned()
+    } else {
+        format!("at run time, use {}; or {hint}", replacements.join(", "))
+    })
+}
+
+/// Another name of a broker key, under which it can change without a restart.
+fn dynamic_synonym(key: &str) -> Option<&str> {
+    catalog::synonyms(key).into_iter().find(|name| {
+        *name != key && catalog::broker_key(name).is_some_and(|known| !known.needs_restart())
+    })
 }
 
 /// A suggestion for the first changed key that the resource does not have.

@@ -79,3 +79,12 @@ fn config_list_refers_a_pattern_to_topic_describe() {
     assert!(code == 1 && text.contains("topic describe '*' --section configs"), "{text}");
     assert_eq!(run(&cluster, "topic describe * --section configs").0, 0);
 }
+
+#[test]
+fn a_read_only_key_is_refused_with_its_dynamic_synonym() {
+    let cluster = TestCluster::builder().topic("t", 1).start_blocking().unwrap();
+    for stem in ["log.retention", "log.roll", "log.roll.jitter"] {
+        let (code, text) = run(&cluster, &format!("config set --broker default {stem}.hours=1"));
+        assert!(code == 1 && text.contains(&format!("use {stem}.ms instead")), "{text}");
+    }
+}
