@@ -62,6 +62,12 @@ pub(super) async fn run(context: &Context, args: &ExplainArgs) -> Result<Report,
         .await
         .map_err(|error| Failure::describing_configs(&resource, error))?;
     let Some(entry) = entries.iter().find(|entry| entry.name == args.key) else {
+        for (scope, flag) in [(Scope::Topic, "--topic TOPIC"), (Scope::Group, "--group GROUP")] {
+            if allows_default && catalog::lookup(scope, &args.key).is_some() {
+                let note = format!("showing Ottla's default; add {flag} for the value in effect");
+                return Ok(explain_offline(&args.key)?.note(note));
+            }
+        }
         if let Some(failure) = unset_failure(&resource, &args.key) {
             return Err(failure);
         }

@@ -88,3 +88,13 @@ fn a_read_only_key_is_refused_with_its_dynamic_synonym() {
         assert!(code == 1 && text.contains(&format!("use {stem}.ms instead")), "{text}");
     }
 }
+
+#[test]
+fn a_topic_key_is_explained_without_a_topic() {
+    let cluster = TestCluster::builder().topic("t", 1).start_blocking().unwrap();
+    let line = "config explain message.timestamp.after.max.ms";
+    let (code, text) = run(&cluster, line);
+    assert!(code == 0 && text.contains("for topics") && text.contains("add --topic"), "{text}");
+    // A script must not take the default for the cluster's value.
+    assert_eq!(run(&cluster, &format!("{line} --format json")).0, 1);
+}

@@ -160,7 +160,7 @@ fn settings() {
     session.run("config get --topic snap-s retention.* max.message.bytes");
     session.run("config get --topic snap-s retention.mss");
     session.run("config explain retention.mz --topic snap-s");
-    session.run("config explain retention.ms");
+    session.run("config explain retention.ms --broker 0");
     session.run("config explain retention.mz");
     session.run("config list --topic snap-s --non-default");
     session.run("config list --topic snap-s --non-default --format json");
