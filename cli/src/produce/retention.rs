@@ -39,8 +39,9 @@ impl RetentionCheck {
             let retention =
                 units::duration(std::time::Duration::from_millis(retention.unsigned_abs()));
             warn(&format!(
-                "{topic}: records here are older than its retention.ms ({retention}), so the broker soon deletes \
-                 them; `ottla topic set {topic} retention.ms=-1` keeps them"
+                "{topic}: records here are older than its retention.ms ({retention}), so the \
+                 broker soon deletes them; to keep them, run `ottla topic set {topic} \
+                 retention.ms=-1`, or drop their timestamps (in JSON: `jq -c 'del(.timestamp)'`)"
             ));
         }
     }

@@ -145,6 +145,7 @@ fn records_that_are_too_old_for_their_topic_are_warned_of() {
     let old = "{\"timestamp\":1600000000000,\"value\":\"old\"}\n".repeat(2);
     let (code, _, err) = run_text(&cluster, "produce t --input json", &old);
     assert_eq!((code, err.matches("older than its retention.ms (7d)").count()), (0, 1), "{err}");
+    assert!(err.contains("jq -c 'del(.timestamp)'"), "{err}");
     let (_, _, err) = run_text(&cluster, "produce kept --input json", &old);
     assert!(!err.contains("warning"), "{err}");
 }
