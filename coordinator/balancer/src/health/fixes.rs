@@ -40,6 +40,11 @@ impl Fix {
         Self { advice: format!("{other}, or {}", self.advice), ..self }
     }
 
+    /// Puts the reason before advice that does not follow from the problem alone.
+    pub(super) fn because(self, reason: &str) -> Self {
+        Self { advice: format!("{reason}, so {}", self.advice), ..self }
+    }
+
     pub(super) fn watch(advice: &str) -> Self {
         Self::new(advice, "ottla cluster health --watch")
     }

@@ -183,8 +183,9 @@ fn reassign(context: &Context<'_>, kind: RiskKind, first: &Partition, selector: 
     let factor = first.original().count().max(3);
     let to = spread(context, first, factor);
     if to.len() < factor {
+        let reason = format!("{factor} replicas need {factor} available brokers");
         return Fix::start(context, context.cluster.staying().map(|broker| broker.id))
-            .unwrap_or_else(|| Fix::add_broker(context));
+            .map_or_else(|| Fix::add_broker(context), |start| start.because(&reason));
     }
     if kind == RiskKind::RackMajority && context.critical_rack(&to).is_some() {
         return Fix::add_rack(context).or("use three replicas");

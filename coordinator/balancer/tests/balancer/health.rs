@@ -231,6 +231,20 @@ fn an_offline_partition_needs_its_broker_before_more_replicas() {
 }
 
 #[test]
+fn advice_to_start_a_broker_without_a_replica_says_why() {
+    for (kind, replicas) in [(RiskKind::OneReplica, vec![0]), (RiskKind::TwoReplicas, vec![0, 1])] {
+        let mut cluster = cluster("---", &[replicas.as_slice()]);
+        cluster.topics[0].wanted_replicas = None;
+        cluster.brokers[2].liveness = Liveness::Down;
+        let risk = health(&cluster).risks.into_iter().find(|risk| risk.kind == kind).unwrap();
+        assert_eq!(
+            risk.advice,
+            "3 replicas need 3 available brokers, so start or restart broker 2 on its machine"
+        );
+    }
+}
+
+#[test]
 fn an_absence_that_was_only_just_noticed_has_no_duration() {
     for (elapsed, expected) in [(0, "down"), (5_000, "down for at least 5 s")] {
         let mut cluster = healthy();
