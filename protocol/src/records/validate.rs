@@ -384,11 +384,15 @@ impl<'r> RecordChecker<'r> {
             if age > self.rules.timestamp_before_max_ms
                 || age.wrapping_neg() > self.rules.timestamp_after_max_ms
             {
-                self.reject(RecordIssueKind::Timestamp {
-                    timestamp,
-                    earliest: self.now.0.wrapping_sub(self.rules.timestamp_before_max_ms),
-                    latest: self.now.0.wrapping_add(self.rules.timestamp_after_max_ms),
-                });
+                let distance_ms = timestamp.0.abs_diff(self.now.0);
+                let issue = if timestamp.0 < self.now.0 {
+                    let max_ms = self.rules.timestamp_before_max_ms;
+                    RecordIssueKind::TooOld { timestamp, distance_ms, max_ms }
+                } else {
+                    let max_ms = self.rules.timestamp_after_max_ms;
+                    RecordIssueKind::TooNew { timestamp, distance_ms, max_ms }
+                };
+                self.reject(issue);
             }
         } else if self.sent_append_time.is_some() {
             self.reject(RecordIssueKind::AppendTimeFromClient);

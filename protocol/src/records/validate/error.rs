@@ -70,8 +70,16 @@ pub struct RecordIssue {
 pub enum RecordIssueKind {
     #[error("the topic is compacted and the record has no key")]
     NoKey,
-    #[error("timestamp {timestamp} is outside the topic's bounds, {earliest} to {latest}")]
-    Timestamp { timestamp: Timestamp, earliest: i64, latest: i64 },
+    #[error(
+        "timestamp {timestamp} is {distance_ms} ms behind the broker's clock and \
+         message.timestamp.before.max.ms is {max_ms}"
+    )]
+    TooOld { timestamp: Timestamp, distance_ms: u64, max_ms: i64 },
+    #[error(
+        "timestamp {timestamp} is {distance_ms} ms ahead of the broker's clock and \
+         message.timestamp.after.max.ms is {max_ms}"
+    )]
+    TooNew { timestamp: Timestamp, distance_ms: u64, max_ms: i64 },
     #[error("only brokers set the timestamp type LogAppendTime")]
     AppendTimeFromClient,
 }

@@ -221,6 +221,23 @@ fn timestamps_are_bounded() {
 }
 
 #[test]
+fn a_rejected_timestamp_names_its_distance_and_the_config() {
+    let rules = ValidationRules {
+        timestamp_before_max_ms: 5,
+        timestamp_after_max_ms: 3,
+        ..ValidationRules::default()
+    };
+    for (skew, expected) in [
+        (8, "8 ms behind the broker's clock and message.timestamp.before.max.ms is 5"),
+        (-7, "7 ms ahead of the broker's clock and message.timestamp.after.max.ms is 3"),
+    ] {
+        let now = Timestamp(NOW.0 + skew);
+        let error = validate(&batch(Codec::None), &rules, now).expect_err("out of bounds");
+        assert!(error.to_string().ends_with(expected), "{error}");
+    }
+}
+
+#[test]
 fn only_the_broker_sets_the_append_time() {
     let rules = ValidationRules {
         timestamp_type: TimestampType::LogAppendTime,
