@@ -88,8 +88,7 @@ impl ClassicGroup {
             .map(|m| Arc::clone(&m.id))
             .collect();
         for member_id in absent {
-            events::member_timed_out(&self.id, &member_id, &TimerKind::Join);
-            self.remove(ctx, &member_id);
+            self.evict(ctx, &member_id, &TimerKind::Join);
         }
         if !self.members.is_empty() && !self.elect_joined_leader() {
             // Only static members remain and none has rejoined. They stay in the group.
@@ -97,6 +96,9 @@ impl ClassicGroup {
             self.join_phase = JoinPhase::Rebalance;
             self.schedule_join(ctx, timeout_ms);
             return;
+        }
+        for member in self.members.values().filter(|member| member.awaiting_join.is_none()) {
+            events::static_member_absent(&self.id, member);
         }
         self.next_generation(ctx.now);
         self.new_member_added = false;
@@ -116,8 +118,7 @@ impl ClassicGroup {
             return;
         }
         for member_id in std::mem::take(&mut self.pending_sync) {
-            events::member_timed_out(&self.id, &member_id, &TimerKind::Sync);
-            self.remove(ctx, &member_id);
+            self.evict(ctx, &member_id, &TimerKind::Sync);
         }
         self.prepare_rebalance(ctx);
     }

@@ -70,11 +70,19 @@ impl ClassicGroup {
             }
             Arc::clone(&leaving.member_id)
         };
-        if self.members.contains_key(&member_id) {
-            events::member_left(&self.id, &member_id);
+        if let Some(member) = self.members.get(&member_id) {
+            events::classic_member_left(&self.id, member, self.state);
         }
         self.remove(ctx, &member_id);
         Ok(())
+    }
+
+    /// Removes a member whose timer expired, and logs why.
+    pub(crate) fn evict(&mut self, ctx: &mut StepContext<'_>, id: &Arc<str>, timer: &TimerKind) {
+        if let Some(member) = self.members.get(id) {
+            events::classic_member_timed_out(&self.id, member, timer);
+        }
+        self.remove(ctx, id);
     }
 
     /// Handles the session timeout of a member or of a pending member id.
@@ -84,8 +92,7 @@ impl ClassicGroup {
             self.complete_join_if_all_joined(ctx);
         } else if self.members.get(member_id).is_some_and(|member| !member.is_awaiting_reply()) {
             let timer = TimerKind::Session(Arc::clone(member_id));
-            events::member_timed_out(&self.id, member_id, &timer);
-            self.remove(ctx, member_id);
+            self.evict(ctx, member_id, &timer);
             match self.state {
                 GroupState::CompletingRebalance | GroupState::Stable => {
                     self.prepare_rebalance(ctx);
