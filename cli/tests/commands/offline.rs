@@ -284,3 +284,13 @@ fn find_warns_about_the_files_that_it_skips() {
         }
     }
 }
+
+#[test]
+fn export_warns_about_the_folders_of_deleted_topics() {
+    let directory = samples();
+    let root = directory.path();
+    let warns = |path: &str| log(root, "export", path, &[]).errors.contains("reading 1 folder of");
+    assert!(!warns(""));
+    std::fs::create_dir(root.join(format!("old-0.{}-delete", "a".repeat(32)))).unwrap();
+    assert!(warns("") && !warns(PARTITION));
+}
