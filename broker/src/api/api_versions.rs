@@ -28,6 +28,8 @@ const SOFTWARE_FROM: i16 = 3;
 const MIN_LEVEL_ZERO_FROM: i16 = 4;
 /// The node id sent by a client that expects no particular broker.
 const NO_NODE: i32 = -1;
+/// Limits the logged software name and version, which a client sends before it authenticates.
+const LOGGED_BYTES_MAX: usize = 128;
 
 #[derive(Debug)]
 pub(crate) struct ApiVersions;
@@ -41,6 +43,9 @@ impl ApiHandler for ApiVersions {
         let well_formed = ctx.version < SOFTWARE_FROM
             || (is_software_text(&request.client_software_name)
                 && is_software_text(&request.client_software_version));
+        if well_formed && ctx.version >= SOFTWARE_FROM {
+            log_software(ctx, &request.client_software_name, &request.client_software_version);
+        }
         let image = ctx.services.metadata.image();
         let local = (image.cluster_id(), ctx.services.node_id.get());
         let code =
@@ -50,6 +55,19 @@ impl ApiHandler for ApiVersions {
             code => ApiVersionsResponse(Fields::default().with_error_code(code.code())),
         })
     }
+}
+
+/// Logs the client's software to `kafka.request.logger`. `name` and `version` must be ASCII.
+fn log_software(ctx: &RequestContext, name: &str, version: &str) {
+    tracing::debug!(
+        target: "request",
+        client_software_name = name.get(..LOGGED_BYTES_MAX).unwrap_or(name),
+        client_software_version = version.get(..LOGGED_BYTES_MAX).unwrap_or(version),
+        client_id = ctx.client_id.as_deref(),
+        peer = %ctx.connection.peer,
+        listener = &*ctx.connection.listener,
+        "client reported its software"
+    );
 }
 
 /// Checks that the client reached the cluster and broker that it expects. It must name both or neither.

@@ -113,6 +113,20 @@ fn every_change_is_logged_once_and_not_again_at_a_restart() {
 }
 
 #[test]
+fn only_the_request_logger_logs_client_versions() {
+    let software_line = |filter: &str| {
+        let server = Server::start(&["--log", filter]);
+        server.run("topic list", "");
+        server.stop().into_iter().find(|line| line["message"] == "client reported its software")
+    };
+    assert_eq!(software_line("info"), None);
+    let line = software_line("warn,request=debug").unwrap();
+    assert_eq!(line["client_software_name"], "ottla-cli");
+    assert_eq!(line["client_software_version"], env!("CARGO_PKG_VERSION"));
+    assert!(line["client_id"].is_string() && line["peer"].is_string(), "{line}");
+}
+
+#[test]
 fn many_topics_in_one_request_are_summarized() {
     let server = Server::start(&["--log", "info"]);
     let names: Vec<String> = (0..50).map(|number| format!("t{number}")).collect();
