@@ -61,7 +61,7 @@ pub enum AuthError {
     Sasl(String),
     #[error("the client did not authenticate in time")]
     Timeout,
-    #[error("it broke: {0}")]
+    #[error("the connection failed: {0}")]
     Io(#[from] io::Error),
 }
 
