@@ -407,7 +407,10 @@ async fn delete_acls(context: &Context, acls: &[Acl]) -> Result<Report, Failure>
             if has_match {
                 warn(&format!("{}: {message}", resource_text(acl)));
             } else {
-                errors.push(Failure::item(resource_text(acl), "RESOURCE_NOT_FOUND", message));
+                let failure = Failure::item(resource_text(acl), "RESOURCE_NOT_FOUND", message);
+                errors.push(failure.fix(
+                    "`ottla acl list` shows the existing ACLs; --deny and --host must match too",
+                ));
             }
         } else {
             deleted.push(row(acl));

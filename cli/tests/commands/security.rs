@@ -182,6 +182,7 @@ fn the_acls_of_a_deleted_user_are_mentioned_and_revoked() {
         ("acl grant ann --produce a --consume a", 0, "added 4 ACLs for ann"),
         ("acl grant ann read b* --deny --host 127.0.0.1", 0, "added 1 ACL for ann"),
         ("acl grant * read news", 0, "news"),
+        ("acl revoke ann read b* --host 127.0.0.1", 1, "acl list` shows the existing ACLs; --deny"),
         ("acl revoke ann read a", 0, "removed 1 ACL for ann"),
         ("user delete ann --yes", 0, "deleted user ann\nann still has 4 ACLs"),
         ("acl revoke ann --all --produce a", 2, "cannot be used with"),
