@@ -150,6 +150,7 @@ mod tests {
             ("ottla log stat -h", "--format", "--bootstrap-server"),
             ("ottla topics ls -h", "--watch", "ottla topic create"),
             ("ottla topic create -h", "--bootstrap-server", "--watch"),
+            ("ottla group delete -h", "Group names, not patterns", "--watch"),
             ("ottla consume --help", "Record formats:", "--color"),
         ] {
             let text = help_of(line);

@@ -195,6 +195,11 @@ pub(crate) fn parse_partition_list(text: &str) -> Result<Vec<i32>, Failure> {
 /// The failure for a group that does not exist, which suggests the most similar name.
 pub(crate) fn no_such_group<'a>(name: &str, names: impl IntoIterator<Item = &'a str>) -> Failure {
     let failure = Failure::item(name, "GROUP_ID_NOT_FOUND", "there is no such group");
+    if Glob::is_pattern(name) {
+        return failure.fix(format!(
+            "group names are not patterns here; `ottla group list '{name}'` shows the matches"
+        ));
+    }
     match suggest::did_you_mean(name, names) {
         Some(hint) => failure.fix(hint),
         None => failure.fix("`ottla group list` shows the existing groups"),
@@ -234,6 +239,13 @@ mod tests {
         let (found, failures) = chosen(&["order", "orders"]);
         assert_eq!(found, ["orders"]);
         assert_eq!(failures[0].fix.as_deref(), Some("did you mean \"orders\"?"));
+    }
+
+    #[test]
+    fn a_group_pattern_points_to_group_list() {
+        let fix = |name: &str| no_such_group(name, ["old-1"]).fix.expect("a fix");
+        assert!(fix("old-*").contains("not patterns here; `ottla group list 'old-*'`"));
+        assert!(fix("old-2").contains("did you mean"));
     }
 
     #[test]

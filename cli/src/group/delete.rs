@@ -34,6 +34,7 @@ pub(super) const OFFSET_COLUMNS: &[Column] = &[
 
 #[derive(Args, Debug)]
 pub(crate) struct DeleteArgs {
+    /// Group names, not patterns
     #[arg(required = true)]
     groups: Vec<String>,
     #[command(flatten)]

@@ -61,6 +61,7 @@ const TASK_COLUMNS: &[Column] = &[
 
 #[derive(Args, Debug)]
 pub(crate) struct DescribeArgs {
+    /// Group names, not patterns
     #[arg(required = true)]
     groups: Vec<String>,
 }
