@@ -149,6 +149,15 @@ impl Exchange {
         })
     }
 
+    /// Why the token was rejected, while the client has not acknowledged the error challenge.
+    #[must_use]
+    pub const fn pending_error(&self) -> Option<&SaslError> {
+        match &self.0 {
+            State::Token(server) => server.pending_error(),
+            State::Plain | State::Scram(_) | State::Finished => None,
+        }
+    }
+
     /// Processes the client's next message. `now_ms` is Unix time.
     ///
     /// # Errors

@@ -177,7 +177,13 @@ impl Authenticator {
             versions,
             clock,
         };
-        let result = with_deadline(clock, deadline, connection.run()).await?;
+        let result = with_deadline(clock, deadline, connection.run()).await;
+        // A client may disconnect or stall after its token is rejected. The rejection is the cause to log.
+        let rejection = connection.negotiation.pending_error().map(AuthError::Sasl);
+        let result = match result {
+            Ok(result) => result,
+            Err(timeout) => return Err(rejection.unwrap_or(timeout)),
+        };
         let buffered = std::mem::take(&mut connection.buffer);
         match result {
             Ok(identity) => {
@@ -193,7 +199,7 @@ impl Authenticator {
                 };
                 let _sent =
                     with_deadline(clock, clock.now().mono.plus(HANDSHAKE_TIMEOUT), respond).await;
-                Err(refused)
+                Err(rejection.unwrap_or(refused))
             }
         }
     }

@@ -12,7 +12,7 @@ use ottla_platform::stream::Stream;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::frame;
 use ottla_security::sasl::Mechanism;
-use ottla_security::sasl::client::{Login, LoginExchange};
+use ottla_security::sasl::client::{ClientError, Login, LoginExchange};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -171,6 +171,11 @@ async fn authenticate(login: &Login, stream: &mut Stream, is_encrypted: bool) ->
         match exchange.step(&response.auth_bytes) {
             Ok(Some(next)) => message = next,
             Ok(None) => return Ok(()),
+            Err(error @ ClientError::Token) if login.mechanism == Mechanism::OAuthBearer => {
+                let reason = error.to_string();
+                let problem = SecurityProblem::authentication_failed(login.mechanism, &reason);
+                return Err(io_error(problem));
+            }
             Err(error) => {
                 let hint = "check that you are connecting to the right server";
                 return Err(io_error(SecurityProblem::new(error.to_string(), hint)));

@@ -184,7 +184,8 @@ impl SecurityProblem {
     pub(crate) fn authentication_failed(mechanism: Mechanism, reason: &str) -> Self {
         let hint = match mechanism {
             Mechanism::OAuthBearer => {
-                "get a new token; the broker's log says why this one was rejected"
+                "check the token's expiry, audience and issuer; the broker's log says why it was \
+                 rejected"
             }
             Mechanism::Plain => "check sasl.username and sasl.password",
             Mechanism::Scram(_) => {

@@ -282,6 +282,10 @@ pub(super) struct Server {
 }
 
 impl Server {
+    pub(super) const fn pending_error(&self) -> Option<&SaslError> {
+        self.pending_error.as_ref()
+    }
+
     pub(super) fn step(
         &mut self,
         message: &[u8],

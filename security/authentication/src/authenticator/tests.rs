@@ -276,3 +276,53 @@ async fn our_own_client_authenticates() {
         assert_eq!(server.await.unwrap().is_ok(), allowed);
     }
 }
+
+fn connect_with_oauth(provider: &MockProvider) -> Fixture {
+    let mut security = security(None);
+    let sasl = security.sasl.as_mut().unwrap();
+    let (name, jaas, session_max) = ("OAUTHBEARER".to_owned(), None, None);
+    sasl.mechanisms = vec![MechanismConfig { name, jaas, session_max }];
+    sasl.tokens = provider.config();
+    sasl.tokens.audiences = vec!["kafka".to_owned()];
+    connect_to(security)
+}
+
+#[tokio::test]
+async fn a_rejected_token_is_explained_if_the_client_disconnects_or_stalls() {
+    let provider = MockProvider::start(&["key"]).await;
+    for disconnects in [true, false] {
+        let mut fixture = connect_with_oauth(&provider);
+        assert_eq!(fixture.handshake(1, "OAUTHBEARER").await, 0);
+        let message = provider.first_message_with(r#""sub":"ann","aud":"wiki""#);
+        let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
+        let response = fixture.send(2, &request).await;
+        assert_eq!(&response.auth_bytes[..], br#"{"status":"invalid_token"}"#);
+        if disconnects {
+            fixture.client.shutdown().await.unwrap();
+        } else {
+            fixture.clock.advance(HANDSHAKE_TIMEOUT * 2);
+        }
+        assert_eq!(fixture.client.read(&mut [0; 1]).await.unwrap(), 0, "nothing more is sent");
+        assert_eq!(
+            fixture.failure().await,
+            "SASL: Authentication failed: the token was rejected (it is for another audience)"
+        );
+    }
+}
+
+#[tokio::test]
+async fn our_own_client_suggests_what_to_check_in_a_rejected_token() {
+    use ottla_security::sasl::Mechanism;
+    use ottla_security::sasl::client::Login;
+    let provider = MockProvider::start(&["key"]).await;
+    let fixture = connect_with_oauth(&provider);
+    let message = provider.first_message_with(r#""sub":"ann","aud":"wiki""#);
+    let (_, token) = std::str::from_utf8(&message).unwrap().split_once(' ').unwrap();
+    let (user, secret) = (String::new(), token.trim_end_matches('\x01').to_owned());
+    let login = Login { mechanism: Mechanism::OAuthBearer, user, secret, is_delegated: false };
+    let client = crate::ClientSecurity { tls: None, login: Some(login) };
+    let mut stream = Stream::Custom(Box::new(fixture.client));
+    let error = client.log_in(&mut stream).await.unwrap_err();
+    let problem = diagnosis::SecurityProblem::from_io_error(&error).unwrap();
+    assert!(problem.hint.contains("expiry, audience and issuer"), "{problem:?}");
+}

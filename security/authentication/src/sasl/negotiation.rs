@@ -68,6 +68,12 @@ impl Negotiation {
         }
     }
 
+    /// See [`Exchange::pending_error`].
+    pub(crate) fn pending_error(&self) -> Option<String> {
+        let (_, exchange) = self.exchange.as_ref()?;
+        exchange.pending_error().map(ToString::to_string)
+    }
+
     /// Processes the client's next message.
     ///
     /// # Errors
