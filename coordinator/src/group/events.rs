@@ -71,6 +71,12 @@ pub(crate) fn rebalanced(group: &str, generation: i32, members: usize) {
     }
 }
 
+/// `count` is the number of partitions whose offsets one retention check removed.
+pub(crate) fn offsets_expired(group: &str, count: usize) {
+    let reason = "offsets.retention.minutes, or the retention time set by the client, has passed";
+    tracing::info!(group, count, reason, "committed offsets expired");
+}
+
 pub(crate) fn deleted(group: &str) {
     tracing::info!(group, "group deleted");
 }

@@ -18,6 +18,7 @@ use std::time::Duration;
 use ottla_protocol::model::Timestamp;
 
 use super::classic::{ClassicGroup, GroupState};
+use super::events;
 pub(crate) use super::kind::RetentionStart;
 use super::kind::Subscribed;
 use super::offsets::Offsets;
@@ -59,6 +60,9 @@ pub(crate) fn expire_offsets(
                 kept = true;
             }
         }
+    }
+    if !expired.is_empty() {
+        events::offsets_expired(group.id, expired.len());
     }
     for (topic, partition) in expired {
         offsets.delete_offset(group.id, &topic, partition, records);

@@ -1,11 +1,11 @@
-//! Tests that the log names the classic group member that blocks a rebalance.
+//! Tests that the log reports expired offsets and names the classic group member that blocks a rebalance.
 //!
 //! It is a separate executable because it captures the whole process's log at `info`.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic on an unexpected error")]
 
 use ottla_harness::blocking::TestCluster;
-use ottla_integration::group::{JOIN_GROUP, Member, REBALANCE_IN_PROGRESS, join};
+use ottla_integration::group::{JOIN_GROUP, Member, OFFSET_COMMIT, REBALANCE_IN_PROGRESS, join};
 use ottla_integration::{log_capture, wait_until};
 use serde_json::{Value, json};
 use tracing_subscriber::filter::LevelFilter;
@@ -65,5 +65,34 @@ fn a_member_that_misses_the_rebalance_timeout_is_named() {
         assert_eq!(a.0.call(JOIN_GROUP, 2, &dynamic)["ErrorCode"], 0);
         assert_logged(&absent, message, "did not rejoin within the rebalance timeout");
         assert_logged(&leader, "member left the group", "reason=\"LeaveGroup request\"");
+    }
+}
+
+#[test]
+fn expired_offsets_are_logged_once_per_group_and_not_in_a_replay() {
+    log_capture::init(LevelFilter::INFO);
+    let builder = TestCluster::builder().config("offsets.retention.check.interval.ms", "50");
+    let mut cluster = builder.topic("t", 2).disk().start_blocking().unwrap();
+    let mut member = Member::open(cluster.bootstrap());
+    member.find_coordinator();
+    let partition =
+        |id: i32| json!({"PartitionIndex": id, "CommittedOffset": 1, "CommittedMetadata": ""});
+    let body = json!({
+        "GroupId": "g",
+        "GenerationIdOrMemberEpoch": -1,
+        "MemberId": "",
+        "RetentionTimeMs": 1,
+        "Topics": [{"Name": "t", "Partitions": [partition(0), partition(1)]}],
+    });
+    let response = member.0.call(OFFSET_COMMIT, 2, &body);
+    assert_eq!(response["Topics"][0]["Partitions"][0]["ErrorCode"], 0, "{response}");
+    wait_until("the offsets to expire", || (member.committed() == -1).then_some(()));
+    cluster.restart().unwrap();
+    assert_eq!(Member::open(cluster.bootstrap()).committed(), -1);
+    let log = log_capture::text();
+    let lines: Vec<_> = log.lines().filter(|line| line.contains("offsets expired")).collect();
+    assert_eq!(lines.len(), 1, "{log}");
+    for part in ["group=\"g\"", "count=2", "offsets.retention.minutes"] {
+        assert!(lines[0].contains(part), "{part} is not in {lines:?}");
     }
 }
