@@ -30,9 +30,10 @@ pub use log::snapshot_transfer::{
     IncomingLog, IncomingLogError, LogManifest, OutgoingLog, ReplaceLogError,
 };
 pub use log::{
-    AppendInfo, CloseStep, ClosedRange, DeletedSegment, DeletionReason, LeaderAppend, LeaderBatch,
-    LogHealth, LogRead, LogResources, LogSlice, MinOneBatch, OpenContext, PartitionLog,
-    RecoveryReport, Shutdown, TailBudget, TieredRange, TimestampedOffset, TornTail, UnsyncedDamage,
+    AfterDamage, AppendInfo, CloseStep, ClosedRange, DeletedSegment, DeletionReason, LeaderAppend,
+    LeaderBatch, LogHealth, LogRead, LogResources, LogSlice, MinOneBatch, OpenContext,
+    PartitionLog, RecoveryReport, Shutdown, TailBudget, TieredRange, TimestampedOffset, TornTail,
+    UnsyncedDamage,
 };
 pub use producer_state::{AppendOrigin, ProducerError, VerificationGuard, VerificationMode};
 pub use remote_state_file::RemoteStateFile;

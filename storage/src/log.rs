@@ -38,6 +38,7 @@ use crate::settings::LogSettings;
 mod append;
 mod close;
 mod compact;
+mod damage;
 mod durability;
 mod lookup;
 mod missing_segments;
@@ -58,6 +59,7 @@ mod tests;
 
 pub use append::{AppendInfo, LeaderAppend, LeaderBatch};
 pub use close::CloseStep;
+pub use damage::AfterDamage;
 pub use lookup::TimestampedOffset;
 pub use open_context::{OpenContext, Shutdown, UnsyncedDamage};
 pub use recovery::{RecoveryReport, TornTail};

@@ -246,7 +246,13 @@ impl PartitionLog {
         self.durability.flushed < self.log_end
             || !self.durability.dirty_files.is_empty()
             || !self.durability.dirty_dirs.is_empty()
-            || self.durability.epoch_file != EpochFileState::Saved
+            || self.durability.epoch_file != EpochFileState::Saved && self.may_write_epochs()
+    }
+
+    /// A damaged log has dropped the epochs after the damage. The file keeps them, in case the damaged
+    /// segment is restored.
+    const fn may_write_epochs(&self) -> bool {
+        !matches!(self.health, LogHealth::Damaged(_))
     }
 
     /// Whether only new files await a flush, as in a new log without appends. They stay open until the flush.
@@ -316,6 +322,9 @@ impl PartitionLog {
 
     /// Writes the epochs to the temporary checkpoint file, if they changed.
     fn write_epochs(&mut self) -> Result<(), LogError> {
+        if !self.may_write_epochs() {
+            return Ok(());
+        }
         let start = match self.durability.epoch_file {
             EpochFileState::Stale(start) => start,
             EpochFileState::Written(start) => {

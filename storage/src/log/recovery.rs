@@ -526,7 +526,7 @@ impl PartitionLog {
         result: Result<(), LogError>,
         report: &mut RecoveryReport,
     ) -> Result<Lost, LogError> {
-        let damage = match result {
+        let mut damage = match result {
             Ok(()) => return Ok(Lost::No),
             Err(LogError::Damaged(damage)) => *damage,
             Err(error) => return Err(error),
@@ -539,6 +539,7 @@ impl PartitionLog {
             .map_or(damage.from, |name| name.base);
         let index = self.segment_index(base);
         let position = damage.position;
+        damage.to = self.next_valid_batch(index, position, self.file_len(index)?, damage.from)?;
         report.damage = Some(damage.clone());
         self.mark_damaged(index, position, damage);
         Ok(Lost::Yes)
@@ -573,7 +574,11 @@ impl PartitionLog {
             break;
         }
         self.producers.expire(ctx.now.wall, self.settings.producer_id_expiration);
-        self.drop_snapshots_beyond(self.log_end)
+        match self.health {
+            // They apply again if the damaged file is restored. A truncation removes them.
+            LogHealth::Damaged(_) => Ok(()),
+            _ => self.drop_snapshots_beyond(self.log_end),
+        }
     }
 
     /// Removes the unreadable snapshots between `usable` and the log end offset, so that they can be

@@ -171,3 +171,28 @@ fn with_consent_a_gap_in_a_log_without_compaction_is_no_damage() {
         }
     }
 }
+
+#[test]
+fn a_log_that_ran_with_a_gap_is_whole_again_once_the_file_is_restored() {
+    let fixture = Fixture::small_segments();
+    let mut log = fixture.create();
+    fill(&mut log, 100);
+    log.assign_epoch(LeaderEpoch(7), Offset(100));
+    log.close_clean(now(0)).unwrap();
+    let bases: Vec<Offset> = log.segments().map(|(base, _)| base).collect();
+    drop(log);
+    let name = log_name(bases[2]);
+    let bytes = lookups::contents_of(&fixture, &name);
+    delete(&fixture, &name);
+    let ctx = OpenContext { recovery_point: Offset(100), ..fixture.context() };
+    let (mut log, _) = fixture.open(&ctx);
+    assert_eq!(log.after_damage(log.log_end()), AfterDamage::SegmentsFrom(bases[3]));
+    log.flush_now().unwrap();
+    assert!(!log.needs_flush());
+    drop(log);
+
+    lookups::write(&fixture, &name, &bytes);
+    let (log, report) = fixture.open(&ctx);
+    assert_eq!(read_all(&log, 0), expected(0, 100));
+    assert_eq!((log.latest_epoch(), report.snapshot), (Some(LeaderEpoch(7)), Some(Offset(100))));
+}
