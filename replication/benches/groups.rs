@@ -29,7 +29,8 @@ use ottla_replication::peer::{
 };
 use ottla_replication::raft::journal::Journal;
 use ottla_replication::raft::{
-    Group, GroupId, GroupParts, GroupSettings, ReplicaId, SnapshotContent, notify_driver_of_changes,
+    Group, GroupId, GroupParts, GroupSettings, OnDamage, ReplicaId, SnapshotContent,
+    notify_driver_of_changes,
 };
 use ottla_replication::wait::{Countdown, Waiting};
 use ottla_storage::flush::FlushCoordinator;
@@ -257,6 +258,7 @@ async fn start_groups(broker: &mut Broker, count: i32, start: Instant) {
             partition,
             journal: Arc::clone(&journal),
             settings: GroupSettings::new(Arc::new(move || clock(start))),
+            on_damage: OnDamage::Truncate,
         };
         let network = broker.peers.network::<SnapshotContent>(id);
         let group = Group::start(parts, network).await.unwrap();

@@ -38,7 +38,7 @@ pub(crate) use group::SNAPSHOT_STEP_TIMEOUT;
 pub use group::{FollowerProgress, Group, GroupError, GroupParts, GroupSettings};
 #[cfg(test)]
 pub(crate) use group_log::GroupLog;
-pub use group_log::{Clock, Leadership, LeadershipListener};
+pub use group_log::{Clock, Leadership, LeadershipListener, OnDamage};
 pub use journal::Journal;
 pub use membership::RemovedVoters;
 pub use reidentify::{LocalLog, NewFormation};

@@ -21,8 +21,8 @@ use ottla_protocol::model::{NodeId, PartitionId, Uuid};
 use ottla_replication::partition::Partition;
 use ottla_replication::peer::{GroupNetwork, GroupRegistry, GroupStarter, Peers};
 use ottla_replication::raft::{
-    Group, GroupError, GroupId, GroupParts, GroupSettings, LocalLog, NewFormation, ReplicaId,
-    SnapshotContent, notify_driver_of_changes, reidentify,
+    Group, GroupError, GroupId, GroupParts, GroupSettings, LocalLog, NewFormation, OnDamage,
+    ReplicaId, SnapshotContent, notify_driver_of_changes, reidentify,
 };
 use ottla_replication::replicas::Replicas;
 use parking_lot::Mutex;
@@ -64,6 +64,8 @@ struct Slot {
     group: Mutex<Option<Arc<Group>>>,
     /// Set once the group is removed.
     removed: AtomicBool,
+    /// The last start found damage, and no leader that could repair it.
+    needs_leader: AtomicBool,
     lifecycle: tokio::sync::Mutex<()>,
 }
 
@@ -73,6 +75,7 @@ impl Slot {
             spec: Mutex::new(spec),
             group: Mutex::default(),
             removed: AtomicBool::new(false),
+            needs_leader: AtomicBool::new(false),
             lifecycle: tokio::sync::Mutex::default(),
         })
     }
@@ -230,7 +233,10 @@ impl LocalGroups {
     /// Starts the group. The caller holds the slot's lifecycle lock.
     async fn start_locked(&self, id: GroupId, slot: &Slot) {
         let spec = slot.spec.lock().clone();
-        match self.start(spec).await {
+        let started = self.start(spec).await;
+        let needs_leader = started.as_ref().is_err_and(GroupError::needs_leader);
+        slot.needs_leader.store(needs_leader, Ordering::Relaxed);
+        match started {
             Ok(group) => {
                 group.set_preference(slot.spec.lock().preference.clone());
                 *slot.group.lock() = Some(Arc::clone(&group));
@@ -271,7 +277,9 @@ impl LocalGroups {
             clock: Arc::clone(&settings.clock),
         };
         let replica = reidentify::identify(&local, spec.formed).await?;
-        let parts = GroupParts { id, replica, partition, journal, settings };
+        let on_damage =
+            if self.has_remote_leader(&id) { OnDamage::Truncate } else { OnDamage::StayOffline };
+        let parts = GroupParts { id, replica, partition, journal, settings, on_damage };
         let is_sole_voter =
             spec.voters.iter().all(|only| only.node == replica.node) && spec.voters.len() == 1;
         if is_sole_voter {
@@ -286,6 +294,13 @@ impl LocalGroups {
             return Err(error);
         }
         Ok(group)
+    }
+
+    /// Whether another broker, which is alive, leads the group.
+    fn has_remote_leader(&self, id: &GroupId) -> bool {
+        self.parts.get().is_some_and(|(peers, _)| {
+            peers.leaderships().leader(id).is_some_and(|claim| claim.leader != peers.me())
+        })
     }
 
     /// Stops and removes a group. Its partition remains.
@@ -326,6 +341,12 @@ impl GroupStarter for LocalGroups {
     /// A failed log directory stays offline. One attempt is still needed, to release the stopped instance.
     fn should_restart(&self, id: &GroupId) -> bool {
         let slot = self.slots.lock().get(id).cloned();
+        let needs_leader =
+            slot.as_ref().is_some_and(|slot| slot.needs_leader.load(Ordering::Relaxed));
+        if needs_leader && !self.has_remote_leader(id) {
+            // Another attempt would only read the damaged log again.
+            return false;
+        }
         let is_offline = slot.is_some_and(|slot| slot.spec.lock().partition.is_offline());
         !is_offline || self.get(id).is_some()
     }

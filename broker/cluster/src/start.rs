@@ -20,7 +20,8 @@ use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::{NodeId, Uuid};
 use ottla_replication::peer::{Dial, GroupRegistry, PeerParts, PeerSettings, Peers};
 use ottla_replication::raft::{
-    Group, GroupParts, LocalLog, NewFormation, ReplicaId, notify_driver_of_changes, reidentify,
+    Group, GroupParts, LocalLog, NewFormation, OnDamage, ReplicaId, notify_driver_of_changes,
+    reidentify,
 };
 use ottla_replication::replicas::{NodeIdentity, OpenError, Replicas};
 use ottla_storage::fs::FileSystem;
@@ -360,8 +361,9 @@ async fn metadata_group(
     let directory = replicas.directory_of(partition.name()).unwrap_or_default();
     let replica = ReplicaId { node: me, directory };
     let journal = replicas.journal_of(partition.name()).ok_or(JoinClusterError::NoJournal)??;
-    let parts =
-        GroupParts { id: METADATA_GROUP, replica, partition, journal, settings: local.settings() };
+    // A node cannot run without its metadata replica, so it cannot wait for a leader first.
+    let (settings, on_damage) = (local.settings(), OnDamage::Truncate);
+    let parts = GroupParts { id: METADATA_GROUP, replica, partition, journal, settings, on_damage };
     let mut formed: BTreeSet<ReplicaId> = formation
         .voters
         .iter()

@@ -17,11 +17,11 @@ use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::{Config, SnapshotPolicy};
 use ottla_leaders::isr::IsrTracker;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Offset};
-use ottla_storage::PartitionLog;
 use ottla_storage::activity::DiskActivity;
+use ottla_storage::{LogHealth, PartitionLog};
 use parking_lot::Mutex;
 
-use super::group_log::{Clock, GroupLog, GroupLogParts, RecoverError};
+use super::group_log::{Clock, GroupLog, GroupLogParts, OnDamage, RecoverError};
 use super::journal::{Point, Record};
 use super::log_store::LogStore;
 use super::proposer::Proposer;
@@ -125,6 +125,7 @@ pub struct GroupParts {
     /// The journal of the log directory that holds the partition.
     pub journal: Arc<Journal>,
     pub settings: GroupSettings,
+    pub on_damage: OnDamage,
 }
 
 impl std::fmt::Debug for GroupParts {
@@ -152,6 +153,14 @@ pub enum GroupError {
     VotersUnavailable(GroupId, BTreeSet<ReplicaId>),
     #[error(transparent)]
     Io(#[from] io::Error),
+}
+
+impl GroupError {
+    /// Whether the start failed because of [`OnDamage::StayOffline`].
+    #[must_use]
+    pub const fn needs_leader(&self) -> bool {
+        matches!(self, Self::Recover(_, RecoverError::Gap { .. } | RecoverError::Damaged { .. }))
+    }
 }
 
 fn format_nodes(replicas: &BTreeSet<ReplicaId>) -> String {
@@ -231,12 +240,11 @@ impl Group {
         N: RaftNetworkFactory<TypeConfig>,
         N::Network: NetSnapshot<TypeConfig, SnapshotData = SnapshotContent>,
     {
-        let GroupParts { id, replica, partition, journal, settings } = parts;
+        let GroupParts { id, replica, partition, journal, settings, on_damage } = parts;
         let config = settings.config()?;
         let clock = Arc::clone(&settings.clock);
-        let log = GroupLog::recover(GroupLogParts { id, me: replica, partition, journal, clock })
-            .await
-            .map_err(|error| GroupError::Recover(id, error))?;
+        let parts = GroupLogParts { id, me: replica, partition, journal, clock, on_damage };
+        let log = GroupLog::recover(parts).await.map_err(|error| GroupError::Recover(id, error))?;
         let store = LogStore::new(Arc::clone(&log), settings.append_bytes_max.into());
         let machine = StateMachine::new(Arc::clone(&log));
         let runtime = tokio::runtime::Handle::current();
@@ -288,6 +296,11 @@ impl Group {
             return Ok(());
         }
         let recover = |error| GroupError::Recover(*id, error);
+        // A damaged log ends at the damage, and the journal must not record that as its end.
+        let is_damaged = |log: &PartitionLog| matches!(log.health(), LogHealth::Damaged(_));
+        if partition.inspect(|log, _| is_damaged(log)).map_err(|error| recover(error.into()))? {
+            parts.on_damage.check(partition, partition.log_end()).map_err(recover)?;
+        }
         partition.require_group();
         partition
             .maintain(|log, _| log.flush_now())

@@ -8,6 +8,8 @@
 //! entry order.
 
 mod cold_reads;
+mod damage;
+mod error;
 mod follower_append;
 pub(super) mod install_marker;
 mod leadership;
@@ -23,7 +25,10 @@ use std::time::Duration;
 use crate::executor::lock::Mutex;
 use openraft::storage::IOFlushed;
 use openraft::type_config::TypeConfigExt;
-use ottla_protocol::model::{LeaderEpoch, MonoTime, Now, Offset, TopicPartition};
+use ottla_protocol::model::{LeaderEpoch, MonoTime, Now, Offset};
+
+pub use damage::OnDamage;
+pub(super) use error::RecoverError;
 
 use super::entry_map::EntryMap;
 use super::journal::{
@@ -141,29 +146,7 @@ pub(crate) struct GroupLogParts {
     pub(crate) partition: Arc<Partition>,
     pub(crate) journal: Arc<Journal>,
     pub(crate) clock: Clock,
-}
-
-/// Why a replica's log cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub enum RecoverError {
-    #[error("the log and the replica journal are inconsistent: {0}")]
-    Inconsistent(String),
-    #[error(
-        "segment files of {partition} are missing between offsets {from} and {to}, so this replica \
-         stays offline; see \"Missing segment files\" in docs/disaster-recovery.md"
-    )]
-    SegmentsMissing { partition: TopicPartition, from: Offset, to: Offset },
-    #[error(transparent)]
-    Partition(#[from] crate::partition::PartitionError),
-    #[error(transparent)]
-    Log(#[from] ottla_storage::LogError),
-    #[error("the replica journal failed: {0}")]
-    Journal(#[from] io::Error),
-    #[error(
-        "the log exists, but the journal has no vote for this replica; the replica must be \
-         recreated from its peers"
-    )]
-    NoJournal,
+    pub(crate) on_damage: OnDamage,
 }
 
 impl GroupLog {
@@ -193,7 +176,7 @@ impl GroupLog {
     }
 
     fn assemble(parts: GroupLogParts, map: EntryMap, records: &GroupRecords) -> Arc<Self> {
-        let GroupLogParts { id, me, partition, journal, clock } = parts;
+        let GroupLogParts { id, me, partition, journal, clock, .. } = parts;
         let applied = records.applied();
         let membership = membership_at(&map, records.purged.as_ref(), applied.map(|p| p.index));
         let term = records.vote.map_or(0, |vote| vote.leader_id.term);

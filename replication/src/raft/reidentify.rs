@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use ottla_protocol::model::{LeaderEpoch, NodeId, Offset, Uuid};
 
-use super::group_log::{Clock, GroupLog, GroupLogParts, RecoverError};
+use super::group_log::{Clock, GroupLog, GroupLogParts, OnDamage, RecoverError};
 use super::journal::{
     GroupRecords, Identity, MoveStage, Point, Record, decode_frames, encode_frames,
 };
@@ -69,10 +69,11 @@ impl LocalLog {
         ReplicaId { node: self.node, directory: key }
     }
 
-    /// The arguments for opening this log as replica `me`.
+    /// The arguments for opening this log as replica `me`, without a leader that could repair it.
     pub(crate) fn log_parts(&self, me: ReplicaId) -> GroupLogParts {
         let (partition, journal) = (Arc::clone(&self.partition), Arc::clone(&self.journal));
-        GroupLogParts { id: self.id, me, partition, journal, clock: Arc::clone(&self.clock) }
+        let (clock, on_damage) = (Arc::clone(&self.clock), OnDamage::StayOffline);
+        GroupLogParts { id: self.id, me, partition, journal, clock, on_damage }
     }
 
     fn journal_state(&self) -> GroupRecords {

@@ -21,7 +21,7 @@ impl Cluster {
         cluster
     }
 
-    fn produce_segment(&self, key: &str) {
+    pub(super) fn produce_segment(&self, key: &str) {
         let record = format!("{key}={}", "x".repeat(600_000));
         let (is_done, text) = self.run("produce s -k = --compression none", &record);
         assert!(is_done, "{text}");

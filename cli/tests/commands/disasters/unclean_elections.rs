@@ -9,7 +9,7 @@ fn no_broker_reports_a_former_leader_while_most_replicas_cannot_vote() {
         cluster.stop(id);
     }
     for id in [0, 1] {
-        fs::remove_file(cluster.segment(id, 1)).unwrap();
+        fs::remove_file(cluster.segment(id, 3)).unwrap();
     }
     cluster.start(&ALL);
     for address in &cluster.addresses[..3] {

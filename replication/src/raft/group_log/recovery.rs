@@ -61,6 +61,8 @@ impl LogRecovery<'_> {
             Rebuilt::Consistent(map, lost) => (map, lost),
             Rebuilt::Inconsistent { reason, .. } => return Err(RecoverError::Inconsistent(reason)),
         };
+        // This also ends the operator's consent, which the truncations above may need.
+        self.parts.partition.maintain(|log, _| log.accept_missing_segments())??;
         let short = self.records.synced > map.end();
         if short && !self.was_truncated()? {
             self.record_data_loss("durable entries are missing").await?;
@@ -119,6 +121,7 @@ impl LogRecovery<'_> {
             _ => Ok(None),
         })??;
         let Some(damage) = damage else { return Ok(()) };
+        self.parts.on_damage.check(partition, damage)?;
         self.record_data_loss(&format!("damage from offset {damage} on")).await?;
         partition.truncate_damaged(damage, clock())?;
         Ok(())
@@ -172,7 +175,7 @@ impl LogRecovery<'_> {
                     "continuing without the records of missing segment files, as requested");
             }
         }
-        Ok(partition.maintain(|log, _| log.accept_missing_segments())??)
+        Ok(())
     }
 
     /// Purges the entries up to the first anchor at or after `offset`. Without the batches before it, only an
@@ -200,10 +203,11 @@ impl LogRecovery<'_> {
         reason: &str,
     ) -> Result<(), RecoverError> {
         let GroupLogParts { partition, clock, .. } = self.parts;
-        self.record_data_loss(reason).await?;
         let from = self.purged_offset();
         let bad = partition.inspect(|log, _| log.first_damage(from))??;
         let at = bad.map_or(at, |bad| bad.min(at)).max(from);
+        self.parts.on_damage.check(partition, at)?;
+        self.record_data_loss(reason).await?;
         partition.truncate_damaged(at, clock())?;
         // Journal entries after the truncation point are useless.
         self.records.recordless.retain(|_, entry| entry.offset <= at);

@@ -106,6 +106,8 @@ impl GroupRecords {
                 self.anchors.split_off(first);
             }
             Record::Purge(_, point, members) => {
+                // A replica purges only after its start has verified the log.
+                self.verify = false;
                 self.purge(*point, members);
             }
             Record::Installed(_, point, members) => {

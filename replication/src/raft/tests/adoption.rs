@@ -14,7 +14,9 @@ use super::crashes::{disk_of, now, open_partition, with_flushes};
 use crate::partition::{AckLevel, Outcome, ReplicationMode, SubmittedBatch};
 use crate::raft::group_log::{GroupLog, GroupLogParts};
 use crate::raft::journal::{Point, Record};
-use crate::raft::{Group, GroupId, GroupParts, GroupSettings, Membership, StoredMembership, Vote};
+use crate::raft::{
+    Group, GroupId, GroupParts, GroupSettings, Membership, OnDamage, StoredMembership, Vote,
+};
 
 const RECORDS: i64 = 6;
 /// The leader epoch in the metadata at the time of the adoption.
@@ -70,7 +72,14 @@ impl Unreplicated {
         let (partition, journal, flusher) =
             open_partition(fs, Durability::Fsync, ReplicationMode::Single).unwrap();
         let settings = GroupSettings::new(Arc::new(now));
-        let parts = GroupParts { id: GROUP, replica: replica(1), partition, journal, settings };
+        let parts = GroupParts {
+            id: GROUP,
+            replica: replica(1),
+            partition,
+            journal,
+            settings,
+            on_damage: OnDamage::Truncate,
+        };
         Self { parts, flusher }
     }
 
@@ -80,7 +89,14 @@ impl Unreplicated {
         let adopted = with_flushes(&flusher, Group::adopt(&parts)).await;
         adopted.map_err(|error| error.to_string())?;
         let GroupParts { id, replica, partition, journal, .. } = parts;
-        let log_parts = GroupLogParts { id, me: replica, partition, journal, clock: Arc::new(now) };
+        let log_parts = GroupLogParts {
+            id,
+            me: replica,
+            partition,
+            journal,
+            clock: Arc::new(now),
+            on_damage: OnDamage::Truncate,
+        };
         let recovered = GroupLog::recover(log_parts);
         with_flushes(&flusher, recovered).await.map_err(|error| error.to_string())
     }

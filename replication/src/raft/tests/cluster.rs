@@ -31,7 +31,7 @@ use crate::partition::{
     AckLevel, Outcome, Partition, PartitionParts, ReplicationMode, Submission, SubmittedBatch,
 };
 use crate::raft::journal::Journal;
-use crate::raft::{Group, GroupError, GroupId, GroupParts, GroupSettings, ReplicaId};
+use crate::raft::{Group, GroupError, GroupId, GroupParts, GroupSettings, OnDamage, ReplicaId};
 
 pub(super) const GROUP: GroupId = GroupId { topic: Uuid::from_u128(77), partition: PartitionId(0) };
 
@@ -270,6 +270,7 @@ impl Cluster {
             partition: Arc::clone(&partition),
             journal,
             settings: GroupSettings::new(Arc::new(move || now_since(start))),
+            on_damage: OnDamage::Truncate,
         };
         Ok((parts, flusher))
     }

@@ -20,7 +20,7 @@ use crate::defects::Defect;
 use crate::partition::{Partition, PartitionParts, ReplicationMode};
 use crate::raft::group_log::{GroupLog, GroupLogParts};
 use crate::raft::journal::{Journal, Point, Record};
-use crate::raft::{Batch, CommittedLeaderId, Entry, GroupId, Payload, TypeConfig, Vote};
+use crate::raft::{Batch, CommittedLeaderId, Entry, GroupId, OnDamage, Payload, TypeConfig, Vote};
 
 pub(super) const STEPS: u64 = 14;
 /// Two batches end here, with nothing in the journal between them.
@@ -42,8 +42,14 @@ pub(super) async fn open_as(
     durability: Durability,
 ) -> Result<(Arc<GroupLog>, FlushCoordinator), String> {
     let (partition, journal, flusher) = open_partition(fs, durability, ReplicationMode::Raft)?;
-    let parts =
-        GroupLogParts { id: GROUP, me: replica(1), partition, journal, clock: Arc::new(now) };
+    let parts = GroupLogParts {
+        id: GROUP,
+        me: replica(1),
+        partition,
+        journal,
+        clock: Arc::new(now),
+        on_damage: OnDamage::Truncate,
+    };
     let recovered = GroupLog::recover(parts);
     let log = with_flushes(&flusher, recovered).await.map_err(|error| error.to_string())?;
     Ok((log, flusher))

@@ -19,7 +19,9 @@ use super::cluster::{GROUP, batch, replica, simulate};
 use super::crashes::{STEPS, disk, entry, now, open_as, open_partition, with_flushes};
 use crate::partition::{AckLevel, Outcome, ReplicationMode, SubmittedBatch};
 use crate::raft::group_log::{GroupLog, GroupLogParts};
-use crate::raft::{Batch, CommittedLeaderId, Entry, Payload, StateMachine, TypeConfig, Vote};
+use crate::raft::{
+    Batch, CommittedLeaderId, Entry, OnDamage, Payload, StateMachine, TypeConfig, Vote,
+};
 
 type DurableReceiver = tokio::sync::oneshot::Receiver<std::io::Result<()>>;
 
@@ -285,8 +287,14 @@ fn a_replica_resumes_once_its_disk_has_space_again() {
         // As the driver does with a stopped instance.
         let (partition, journal) = (Arc::clone(&log.partition), Arc::clone(&log.journal));
         drop(log);
-        let parts =
-            GroupLogParts { id: GROUP, me: replica(1), partition, journal, clock: Arc::new(now) };
+        let parts = GroupLogParts {
+            id: GROUP,
+            me: replica(1),
+            partition,
+            journal,
+            clock: Arc::new(now),
+            on_damage: OnDamage::Truncate,
+        };
         let log = with_flushes(&flusher, GroupLog::recover(parts)).await.unwrap();
         assert_eq!(log.with_map(|map| map.next_index()), 2);
         assert!(becomes_durable(&flusher, &mut append(&log, &flusher, entry(2)).await));

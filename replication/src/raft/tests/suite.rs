@@ -17,7 +17,7 @@ use crate::partition::{Partition, PartitionParts, ReplicationMode};
 use crate::raft::group_log::{GroupLog, GroupLogParts};
 use crate::raft::journal::Journal;
 use crate::raft::log_store::LogStore;
-use crate::raft::{GroupParts, GroupSettings, ReplicaId, StateMachine, TypeConfig};
+use crate::raft::{GroupParts, GroupSettings, OnDamage, ReplicaId, StateMachine, TypeConfig};
 
 impl From<u64> for ReplicaId {
     fn from(number: u64) -> Self {
@@ -51,18 +51,26 @@ pub(super) fn parts() -> GroupParts {
         flush_is_free: true,
     });
     let settings = GroupSettings::new(Arc::new(move || now));
-    GroupParts { id: GROUP, replica: replica(1), partition, journal, settings }
+    GroupParts {
+        id: GROUP,
+        replica: replica(1),
+        partition,
+        journal,
+        settings,
+        on_damage: OnDamage::Truncate,
+    }
 }
 
 impl StoreBuilder<TypeConfig, LogStore, StateMachine> for Builder {
     async fn build(&self) -> Result<((), LogStore, StateMachine), StorageError<TypeConfig>> {
-        let GroupParts { id, replica, partition, journal, settings } = parts();
+        let GroupParts { id, replica, partition, journal, settings, .. } = parts();
         let log = GroupLog::recover(GroupLogParts {
             id,
             me: replica,
             partition,
             journal,
             clock: settings.clock,
+            on_damage: OnDamage::Truncate,
         });
         let log = log.await.unwrap();
         Ok(((), LogStore::new(Arc::clone(&log), 1 << 20), StateMachine::new(log)))

@@ -10,7 +10,7 @@ use crate::partition::{Partition, RemoteState};
 use crate::raft::journal::{Journal, MoveStage, Record};
 use crate::raft::reidentify::{LocalLog, NewFormation, identify, identity_of};
 use crate::raft::{
-    Group, GroupError, GroupId, GroupLog, GroupParts, GroupSettings, ReplicaId, Vote,
+    Group, GroupError, GroupId, GroupLog, GroupParts, GroupSettings, OnDamage, ReplicaId, Vote,
 };
 use crate::replicas::{History, MoveStep, Replicas};
 
@@ -75,6 +75,7 @@ fn disk_with_replica(seed: u64) -> (SimFileSystem, Uuid) {
         partition,
         journal: Arc::clone(&local.journal),
         settings: GroupSettings::new(Arc::clone(&local.clock)),
+        on_damage: OnDamage::Truncate,
     };
     block_on(async {
         Group::adopt(&parts).await.unwrap();

@@ -14,7 +14,7 @@ use openraft::raft::{
 };
 use ottla_protocol::model::PartitionId;
 use ottla_replication::raft::{
-    self, Group, GroupId, GroupParts, ReplicaId, Snapshot, SnapshotContent, TypeConfig,
+    self, Group, GroupId, GroupParts, OnDamage, ReplicaId, Snapshot, SnapshotContent, TypeConfig,
 };
 use tokio::sync::watch;
 
@@ -83,6 +83,7 @@ impl Fixture {
             partition: Arc::clone(&self.partition),
             journal: journal.expect("a fresh disk"),
             settings,
+            on_damage: OnDamage::Truncate,
         };
         let group =
             Group::start_with_network(parts, UnreachableNetwork).await.expect("a valid log");

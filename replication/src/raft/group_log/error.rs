@@ -1,0 +1,41 @@
+//! The errors that keep a replica from starting.
+
+use std::io;
+use std::path::PathBuf;
+
+use ottla_protocol::model::{Offset, TopicPartition};
+
+/// Why a replica's log cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum RecoverError {
+    #[error("the log and the replica journal are inconsistent: {0}")]
+    Inconsistent(String),
+    #[error(
+        "segment files of {partition} are missing between offsets {from} and {to}, so this replica \
+         stays offline; see \"Missing segment files\" in docs/disaster-recovery.md"
+    )]
+    SegmentsMissing { partition: TopicPartition, from: Offset, to: Offset },
+    #[error(
+        "segment files of {partition} are missing between offsets {from} and {to}, so this replica \
+         stays offline until it can copy them from a leader; see \"Missing segment files\" in \
+         docs/disaster-recovery.md"
+    )]
+    Gap { partition: TopicPartition, from: Offset, to: Offset },
+    #[error(
+        "{} is corrupt at offset {from}, so this replica of {partition} stays offline until it can \
+         copy the records from a leader; see \"No intact replica\" in docs/disaster-recovery.md",
+        file.display()
+    )]
+    Damaged { partition: TopicPartition, file: PathBuf, from: Offset },
+    #[error(transparent)]
+    Partition(#[from] crate::partition::PartitionError),
+    #[error(transparent)]
+    Log(#[from] ottla_storage::LogError),
+    #[error("the replica journal failed: {0}")]
+    Journal(#[from] io::Error),
+    #[error(
+        "the log exists, but the journal has no vote for this replica; the replica must be \
+         recreated from its peers"
+    )]
+    NoJournal,
+}
