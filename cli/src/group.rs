@@ -45,7 +45,7 @@ pub(crate) enum GroupCommand {
     Delete(delete::DeleteArgs),
     /// Delete a group's offsets for some partitions
     DeleteOffsets(delete::DeleteOffsetsArgs),
-    /// Evict static members by instance id, or all members, without waiting for their sessions to time out
+    /// Evict members by instance id or member id, without waiting for their sessions to time out
     RemoveMembers(remove_members::RemoveMembersArgs),
 }
 

@@ -4,7 +4,7 @@ use clap::Args;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::{GroupId, LeaveGroupRequest, LeaveGroupResponse};
 use ottla_client::error::ClientError;
-use ottla_client::groups::GroupView;
+use ottla_client::groups::{GroupMemberView, GroupView};
 use ottla_client::{Client, CoordinatorKey, text};
 use ottla_protocol::error_code::ErrorCode;
 use serde::Serialize;
@@ -28,11 +28,11 @@ pub(super) const COLUMNS: &[Column] = &[
 #[derive(Args, Debug)]
 pub(crate) struct RemoveMembersArgs {
     group: String,
-    /// The group.instance.id of each static member to remove
-    #[arg(value_name = "INSTANCE", required_unless_present = "all")]
-    instances: Vec<String>,
+    /// The group.instance.id or member id of each member to remove
+    #[arg(value_name = "ID", required_unless_present = "all")]
+    ids: Vec<String>,
     /// Remove every member, static or not
-    #[arg(long, conflicts_with = "instances")]
+    #[arg(long, conflicts_with = "ids")]
     all: bool,
     #[command(flatten)]
     danger: ConfirmArgs,
@@ -91,10 +91,19 @@ pub(super) async fn run(context: &Context, args: &RemoveMembersArgs) -> Result<R
     })
 }
 
+/// An id selects at most one member. An instance id takes precedence over an equal member id.
+fn find_member<'a>(view: &'a GroupView, id: &str) -> Option<&'a GroupMemberView> {
+    let by_instance = view.members.iter().find(|member| member.instance_id.as_deref() == Some(id));
+    by_instance.or_else(|| view.members.iter().find(|member| member.member_id == id))
+}
+
 fn plan(args: &RemoveMembersArgs, view: &GroupView) -> (Vec<Item>, Vec<Failure>) {
-    let selected = view.members.iter().filter(|member| {
-        args.all || member.instance_id.as_ref().is_some_and(|id| args.instances.contains(id))
-    });
+    let named: Vec<&GroupMemberView> =
+        args.ids.iter().filter_map(|id| find_member(view, id)).collect();
+    let selected = view
+        .members
+        .iter()
+        .filter(|member| args.all || named.iter().any(|found| found.member_id == member.member_id));
     let items = selected.map(|member| Item {
         group: view.id.clone(),
         instance: member.instance_id.clone(),
@@ -103,12 +112,10 @@ fn plan(args: &RemoveMembersArgs, view: &GroupView) -> (Vec<Item>, Vec<Failure>)
         partitions: member.partitions.len(),
         state: "would be removed",
     });
-    let missing = args
-        .instances
-        .iter()
-        .filter(|id| view.members.iter().all(|member| member.instance_id.as_ref() != Some(*id)));
+    let missing = args.ids.iter().filter(|id| find_member(view, id).is_none());
     let failures = missing.map(|id| {
-        let message = format!("group {} has no member with this group.instance.id", view.id);
+        let message =
+            format!("group {} has no member with this group.instance.id or member id", view.id);
         let group = bash_quote(&view.id);
         Failure::item(id, ErrorCode::UnknownMemberId.name(), message)
             .fix(format!("`ottla group remove-members {group} --all --dry-run` lists them"))
@@ -145,4 +152,33 @@ fn error_code(response: &LeaveGroupResponse, item: &Item) -> ErrorCode {
         None => member.member_id.as_str() == item.member,
     });
     found.map_or(ErrorCode::UnknownServerError, |member| ErrorCode::from_code(member.error_code))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_id_selects_one_member() {
+        let members =
+            [("a", None), ("b", None), ("c", Some("b"))].map(|(id, instance)| GroupMemberView {
+                member_id: id.to_owned(),
+                instance_id: instance.map(str::to_owned),
+                ..GroupMemberView::default()
+            });
+        let view = GroupView { members: members.into(), ..GroupView::default() };
+        for (ids, expected, missing) in
+            [("a", "a", 0), ("b", "c", 0), ("b c", "c", 0), ("a x", "a", 1)]
+        {
+            let args = RemoveMembersArgs {
+                group: "g".to_owned(),
+                ids: ids.split(' ').map(str::to_owned).collect(),
+                all: false,
+                danger: ConfirmArgs::default(),
+            };
+            let (items, failures) = plan(&args, &view);
+            let selected: Vec<&str> = items.iter().map(|item| item.member.as_str()).collect();
+            assert_eq!((selected, failures.len()), (vec![expected], missing), "{ids}");
+        }
+    }
 }
