@@ -10,6 +10,7 @@ use ottla_protocol::error_code::ErrorCode;
 
 use crate::error::ClientError;
 use crate::offsets::Partition;
+use crate::rebalance::Blockers;
 use crate::{CoordinatorKey, coordinator_error};
 
 #[derive(Clone, Debug, Default)]
@@ -20,6 +21,8 @@ pub struct GroupView {
     pub assignor: String,
     pub coordinator: i32,
     pub members: Vec<GroupMemberView>,
+    /// The members that block a rebalance; `None` if the broker does not report them.
+    pub blockers: Option<Blockers>,
 }
 
 #[derive(Clone, Debug, Default)]

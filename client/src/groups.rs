@@ -20,12 +20,14 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Decodable, StrBytes};
 use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::BlocksRebalance;
 
 use crate::coordinators::query_all;
 use crate::error::ClientError;
 pub use crate::group_view::{GroupMemberView, GroupView, PartitionCodes, TaskView};
 use crate::group_view::{is_described, sorted_members};
 use crate::offsets::Partition;
+use crate::rebalance::{classic_blockers, consumer_blockers};
 use crate::{
     Client, ConnectionKind, CoordinatorKey, coordinator_error, share_groups, streams_groups, text,
 };
@@ -125,8 +127,12 @@ async fn describe_at(
         return Ok(view);
     }
     let response = client
-        .send_to::<DescribeGroupsRequest>(coordinator, |_| {
-            DescribeGroupsRequest::default().with_groups(vec![GroupId(text(group))])
+        .send_to::<DescribeGroupsRequest>(coordinator, |version| {
+            let request = DescribeGroupsRequest::default().with_groups(vec![GroupId(text(group))]);
+            if version < BlocksRebalance::FIRST_VERSION {
+                return request;
+            }
+            request.with_unknown_tagged_field(BlocksRebalance::TAG, Bytes::new())
         })
         .await?;
     let Some(found) = response.groups.into_iter().next() else {
@@ -146,6 +152,7 @@ async fn describe_at(
     if !code.is_none() {
         return Err(ClientError::rejected(format!("group {group}"), code));
     }
+    let blockers = classic_blockers(&found);
     let members = found.members.into_iter().map(|member| GroupMemberView {
         member_id: member.member_id.to_string(),
         instance_id: member.group_instance_id.map(|id| id.to_string()),
@@ -161,6 +168,7 @@ async fn describe_at(
         assignor: found.protocol_data.to_string(),
         coordinator,
         members: sorted_members(members.collect()),
+        blockers,
     })
 }
 
@@ -178,6 +186,7 @@ async fn describe_consumer(
     if !is_described(group, found.error_code, found.error_message.as_ref())? {
         return Ok(None);
     }
+    let blockers = Some(consumer_blockers(&found));
     let members = found.members.into_iter().map(|member| GroupMemberView {
         member_id: member.member_id.to_string(),
         instance_id: member.instance_id.map(|id| id.to_string()),
@@ -201,6 +210,7 @@ async fn describe_consumer(
         assignor: found.assignor_name.to_string(),
         coordinator,
         members: sorted_members(members.collect()),
+        blockers,
     }))
 }
 

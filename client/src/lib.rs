@@ -44,6 +44,7 @@ pub mod partitioner;
 mod position;
 pub mod producer;
 pub mod quorum;
+pub mod rebalance;
 pub mod records;
 pub mod replicas;
 mod sequencer;

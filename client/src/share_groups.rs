@@ -22,6 +22,7 @@ use crate::error::ClientError;
 use crate::group_view::is_described;
 use crate::groups::{GroupMemberView, GroupView, PartitionCodes};
 use crate::offsets::Partition;
+use crate::rebalance::Blockers;
 use crate::{Client, CoordinatorKey, coordinator_error, text};
 
 /// The group type name of share groups.
@@ -79,6 +80,8 @@ pub(crate) async fn describe_at(
         assignor: found.assignor_name.to_string(),
         coordinator,
         members,
+        // Members share their partitions, so none waits for another.
+        blockers: Some(Blockers::new()),
     }))
 }
 

@@ -11,6 +11,7 @@ use ottla_protocol::messages::{
 use crate::error::ClientError;
 use crate::group_view::{GroupMemberView, GroupView, TaskView, is_described, sorted_members};
 use crate::offsets::Partition;
+use crate::rebalance::streams_blockers;
 use crate::{Client, text};
 
 /// The topics that the tasks of each subtopology read.
@@ -38,6 +39,7 @@ pub(crate) async fn describe(
     let topics = client.metadata(Some(&names)).await?.topics;
     let counts: BTreeMap<&str, usize> =
         topics.iter().map(|topic| (topic.name.as_str(), topic.partitions.len())).collect();
+    let blockers = Some(streams_blockers(&found));
     let members = found.members.iter().map(|described| member_view(described, &sources, &counts));
     Ok(Some(GroupView {
         id: group.to_owned(),
@@ -46,6 +48,7 @@ pub(crate) async fn describe(
         assignor: found.assignor_name.map(|name| name.to_string()).unwrap_or_default(),
         coordinator,
         members: sorted_members(members.collect()),
+        blockers,
     }))
 }
 

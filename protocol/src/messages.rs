@@ -7,6 +7,7 @@
 mod add_raft_voter;
 mod api_versions;
 mod authorizer_settings;
+mod blocks_rebalance;
 mod delete_groups;
 mod describe_log_dirs;
 mod directory_stall;
@@ -35,6 +36,7 @@ pub use kafka_protocol::protocol::{
 pub use self::add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse};
 pub use self::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 pub use self::authorizer_settings::AuthorizerSettings;
+pub use self::blocks_rebalance::BlocksRebalance;
 pub use self::delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroupResult};
 pub use self::describe_log_dirs::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,

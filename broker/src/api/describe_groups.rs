@@ -3,7 +3,8 @@
 //! Behaviour: returns state, protocol and members; member metadata only for stable groups. A missing group,
 //! or one that is not classic, is `Dead`, from v6 on with GROUP_ID_NOT_FOUND (KIP-1043). The handler
 //! reports all operations as authorized (v3, KIP-430), as a broker without an authorizer does.
-//! Differences from Apache Kafka: groups are in request order.
+//! Differences from Apache Kafka: groups are in request order. On request, a tagged field marks the members
+//! that block a rebalance (`BlocksRebalance`).
 
 use std::sync::Arc;
 
@@ -15,6 +16,7 @@ use ottla_coordinator::group::{
     DescribedGroup, DescribedMember, GroupError, Input, Reply as GroupReply,
 };
 use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::messages::BlocksRebalance;
 
 use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
@@ -44,6 +46,7 @@ impl ApiHandler for DescribeGroups {
         let format = ResponseFormat {
             version: ctx.version,
             operations: if requested { GROUP_OPERATIONS } else { OPERATIONS_OMITTED },
+            marks_blockers: request.unknown_tagged_fields.contains_key(&BlocksRebalance::TAG),
         };
         let submitted: Vec<(GroupId, Result<GroupReplyHandle, GroupError>)> = request
             .groups
@@ -66,6 +69,7 @@ impl ApiHandler for DescribeGroups {
 struct ResponseFormat {
     version: i16,
     operations: i32,
+    marks_blockers: bool,
 }
 
 async fn gather(
@@ -99,7 +103,7 @@ impl ResponseFormat {
             .with_group_state(wire::text(state.name()))
             .with_protocol_type(wire::text(&group.protocol_type))
             .with_protocol_data(wire::text(&group.protocol_name))
-            .with_members(group.members.iter().map(member).collect())
+            .with_members(group.members.iter().map(|member| self.member(member)).collect())
             .with_authorized_operations(self.operations)
     }
 
@@ -119,16 +123,20 @@ impl ResponseFormat {
             .with_error_message(Some(wire::text(&message)))
             .with_group_id(id)
     }
-}
 
-fn member(member: &DescribedMember) -> DescribedGroupMember {
-    DescribedGroupMember::default()
-        .with_member_id(wire::text(&member.member_id))
-        .with_group_instance_id(member.instance_id.as_deref().map(wire::text))
-        .with_client_id(wire::text(&member.client_id))
-        .with_client_host(wire::text(&member.client_host))
-        .with_member_metadata(member.metadata.clone())
-        .with_member_assignment(member.assignment.clone())
+    fn member(self, member: &DescribedMember) -> DescribedGroupMember {
+        let mut described = DescribedGroupMember::default()
+            .with_member_id(wire::text(&member.member_id))
+            .with_group_instance_id(member.instance_id.as_deref().map(wire::text))
+            .with_client_id(wire::text(&member.client_id))
+            .with_client_host(wire::text(&member.client_host))
+            .with_member_metadata(member.metadata.clone())
+            .with_member_assignment(member.assignment.clone());
+        if self.marks_blockers {
+            BlocksRebalance(member.blocks_rebalance).write(&mut described.unknown_tagged_fields);
+        }
+        described
+    }
 }
 
 fn error_result(id: GroupId, error: GroupError) -> WireGroup {

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use ottla_client::groups::{GroupMemberView, GroupView, TaskView};
+use ottla_client::rebalance::AwaitedStep;
 use serde::Serialize;
 
 use super::{GroupOffsets, fetch_offsets};
@@ -38,6 +39,14 @@ const MEMBER_COLUMNS: &[Column] = &[
     Column::text("HOST", "host"),
     Column::text("INSTANCE", "instance"),
     Column::number("PARTITIONS", "partitions"),
+];
+
+const BLOCKER_COLUMNS: &[Column] = &[
+    Column::text("MEMBER", "member"),
+    Column::text("CLIENT", "client_id"),
+    Column::text("HOST", "host"),
+    Column::text("INSTANCE", "instance"),
+    Column::text("WAITING-FOR", "waiting_for"),
 ];
 
 /// The columns for the in-flight records of a share group.
@@ -78,12 +87,24 @@ struct Item {
     lag: Option<i64>,
     partitions: Vec<PartitionItem>,
     members: Vec<MemberItem>,
+    /// The members that a rebalance waits for.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    blocking_members: Vec<BlockerItem>,
     /// The in-flight records of a share group, by partition.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     work: Vec<ShareItem>,
     /// The tasks of a streams group.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     tasks: Vec<TaskItem>,
+}
+
+#[derive(Serialize, Debug)]
+struct BlockerItem {
+    member: String,
+    instance: Option<String>,
+    client_id: String,
+    host: String,
+    waiting_for: &'static str,
 }
 
 #[derive(Serialize, Debug)]
@@ -144,6 +165,11 @@ pub(super) async fn run(context: &Context, args: &DescribeArgs) -> Result<Report
         match fetch_offsets(&client, group).await {
             Ok(offsets) => {
                 notes.extend(offsets.lag_failures().iter().map(Failure::warning));
+                if offsets.view.blockers.is_none() {
+                    notes.push(format!(
+                        "the broker does not report which members block the rebalance of {group}"
+                    ));
+                }
                 items.push(item(&offsets));
             }
             Err(failure) => failures.push(failure),
@@ -163,8 +189,35 @@ pub(super) async fn run(context: &Context, args: &DescribeArgs) -> Result<Report
         if !item.tasks.is_empty() {
             report = report.with_view(title("Tasks"), TASK_COLUMNS, rows::from_items(&item.tasks));
         }
+        if !item.blocking_members.is_empty() {
+            let blocking = rows::from_items(&item.blocking_members);
+            report = report.with_view(
+                title("Members that block the rebalance"),
+                BLOCKER_COLUMNS,
+                blocking,
+            );
+        }
     }
     Ok(report.with_errors(failures))
+}
+
+fn blocking_members(view: &GroupView) -> Vec<BlockerItem> {
+    let blocker = |member: &GroupMemberView| {
+        let waiting_for = match view.blockers.as_ref()?.get(&member.member_id)? {
+            AwaitedStep::Rejoin => "rejoin",
+            AwaitedStep::Sync => "sync",
+            AwaitedStep::Revoke => "revoke",
+            AwaitedStep::Reconcile => "reconcile",
+        };
+        Some(BlockerItem {
+            member: member.member_id.clone(),
+            instance: member.instance_id.clone(),
+            client_id: member.client_id.clone(),
+            host: member.host.clone(),
+            waiting_for,
+        })
+    };
+    view.members.iter().filter_map(blocker).collect()
 }
 
 fn tasks(view: &GroupView) -> Vec<TaskItem> {
@@ -233,6 +286,7 @@ fn item(offsets: &GroupOffsets) -> Item {
                 partitions: member.partitions.len(),
             })
             .collect(),
+        blocking_members: blocking_members(view),
         tasks: tasks(view),
         partitions,
         work: work.collect(),

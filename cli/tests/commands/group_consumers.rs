@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use ottla_harness::blocking::TestCluster;
 use rustix::process::{Pid, Signal, kill_process};
@@ -114,4 +115,43 @@ fn stopped_members_are_removed_by_instance_id_or_all_at_once() {
         check(&format!("{target} --yes"), 0, "  removed");
         check("--all", 0, "the group has no members");
     }
+}
+
+#[test]
+fn the_member_that_blocks_a_rebalance_is_shown_and_removed_by_its_id() {
+    let cluster = TestCluster::builder()
+        .topic("t", 1)
+        .config("group.initial.rebalance.delay.ms", "0")
+        .start_blocking()
+        .unwrap();
+    cluster.produce("t", 0, &[(b"", b"first")]).unwrap();
+    let run = |args: &str| {
+        let output = ottla(cluster.bootstrap(), args).output().unwrap();
+        assert!(output.status.success(), "{args}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let consume = |client: &str| {
+        let settings = "-X enable.auto.commit=false -X session.timeout.ms=300000";
+        let line = format!("consume t -o start -g g {settings} -X client.id={client}");
+        let mut consumer = Consumer(ottla(cluster.bootstrap(), &line).spawn().unwrap());
+        let lines = BufReader::new(consumer.0.stdout.take().unwrap()).lines();
+        (consumer, lines)
+    };
+    let (killed, mut lines) = consume("killed");
+    assert_eq!(lines.next().unwrap().unwrap(), "first");
+    drop(killed);
+    let (mut waiting, mut lines) = consume("waiting");
+    while !run("group describe g").contains("waiting-") {
+        assert!(waiting.0.try_wait().unwrap().is_none(), "the second consumer has exited");
+        // Paces a poll for the second member's JoinGroup.
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    let described = run("group describe g");
+    let (_, table) = described.split_once("WAITING-FOR").expect(&described);
+    let cells: Vec<&str> = table.split_whitespace().collect();
+    assert!(matches!(cells[..], [_, "killed", _, "-", "rejoin"]), "{described}");
+    let removed = run(&format!("group remove-members g {} --yes", cells[0]));
+    assert!(!removed.contains("waiting-"), "{removed}");
+    assert_eq!(lines.next().unwrap().unwrap(), "first");
+    assert!(!run("group describe g").contains("WAITING-FOR"));
 }

@@ -44,6 +44,11 @@ impl ClassicGroup {
             client_host: Arc::clone(&member.client_host),
             metadata: stable.and_then(|p| member.metadata(p)).cloned().unwrap_or_default(),
             assignment: member.assignment.clone(),
+            blocks_rebalance: match self.state {
+                GroupState::PreparingRebalance => member.awaiting_join.is_none(),
+                GroupState::CompletingRebalance => self.is_leader(&member.id),
+                GroupState::Empty | GroupState::Stable => false,
+            },
         };
         DescribedGroup {
             group_id: Arc::clone(&self.id),

@@ -240,6 +240,8 @@ pub struct DescribedMember {
     /// Empty unless the group is stable.
     pub metadata: Bytes,
     pub assignment: Bytes,
+    /// Whether a rebalance waits for this member's JoinGroup or, if it is the leader, its SyncGroup.
+    pub blocks_rebalance: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]

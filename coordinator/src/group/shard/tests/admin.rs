@@ -86,6 +86,21 @@ fn describe_returns_metadata_only_for_a_stable_group() {
 }
 
 #[test]
+fn describe_marks_the_members_that_block_a_rebalance() {
+    let blocking = |fixture: &mut Fixture| -> Vec<bool> {
+        describe(fixture, GROUP).members.iter().map(|member| member.blocks_rebalance).collect()
+    };
+    let mut fixture = Fixture::new();
+    let ids = fixture.stable(&["a", "b"]);
+    let leader = fixture.join(rejoin("a", &ids[0]));
+    assert_eq!(blocking(&mut fixture), [false, true], "b has not rejoined");
+    let follower = fixture.join(rejoin("b", &ids[1]));
+    assert_eq!(blocking(&mut fixture), [true, false], "the leader has not synced");
+    fixture.sync_all(&[leader, follower]);
+    assert_eq!(blocking(&mut fixture), [false, false]);
+}
+
+#[test]
 fn only_empty_groups_are_deleted_and_their_offsets_with_them() {
     let mut fixture = Fixture::new();
     let ids = fixture.stable(&["a"]);
