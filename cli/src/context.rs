@@ -80,7 +80,11 @@ pub(crate) enum Confirmation {
 
 impl Context {
     pub(crate) async fn client(&self) -> Result<Arc<Client>, Failure> {
-        let options = self.settings.client_options()?;
+        let mut options = self.settings.client_options()?;
+        // In JSON and YAML, the document is the only output.
+        if !matches!(self.format, Format::Json | Format::Yaml) {
+            options.on_slow_connect = Some(warn);
+        }
         Ok(Client::connect(options).await?)
     }
 

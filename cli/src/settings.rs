@@ -379,6 +379,7 @@ impl Settings {
                 .millis("socket.connection.setup.timeout.ms", 10_000)?
                 .min(api_timeout),
             handshake: security::connector(self)?,
+            on_slow_connect: None,
         })
     }
 }

@@ -27,6 +27,8 @@ use crate::{ClientOptions, Throttled};
 
 /// The largest response that is read. Fetch responses are bounded by the requested size.
 pub const MAX_RESPONSE_BYTES: usize = 512 << 20;
+/// When an attempt to connect is reported as slow. Longer than the wait for a broker that is not needed.
+const SLOW_CONNECT_AFTER: Duration = Duration::from_secs(3);
 /// The first bytes of a TLS alert.
 const TLS_ALERT_PREFIX: &str = "\u{15}\u{3}";
 
@@ -58,6 +60,20 @@ impl Connection {
     /// Connects to `address` (`host:port`), trying each address that its name resolves to, and requests the
     /// API versions.
     pub async fn open(address: &str, options: &ClientOptions) -> Result<Self, ClientError> {
+        let mut opening = Box::pin(Self::connect(address, options));
+        if let Some(report) = options.on_slow_connect
+            && options.connect_timeout > SLOW_CONNECT_AFTER
+        {
+            if let Ok(opened) = timeout(SLOW_CONNECT_AFTER, &mut opening).await {
+                return opened;
+            }
+            let limit = span(options.connect_timeout);
+            report(&format!("the broker at {address} does not respond; waiting up to {limit}"));
+        }
+        opening.await
+    }
+
+    async fn connect(address: &str, options: &ClientOptions) -> Result<Self, ClientError> {
         let time_limit = options.connect_timeout;
         let stream = timeout(time_limit, connect_tcp(address)).await.unwrap_or_else(|_| {
             Err(unreachable(address, format!("no response within {}", span(time_limit)), None))

@@ -91,6 +91,8 @@ pub struct ClientOptions {
     pub connect_timeout: Duration,
     /// The TLS and SASL handshake that the listeners require; `None` for plaintext.
     pub handshake: Option<Arc<dyn Handshake>>,
+    /// Called with a message for the user when an attempt to connect is slow. The attempt continues.
+    pub on_slow_connect: Option<fn(&str)>,
 }
 
 impl ClientOptions {
@@ -104,6 +106,7 @@ impl ClientOptions {
             delivery_timeout: Duration::from_secs(120),
             connect_timeout: Duration::from_secs(10),
             handshake: None,
+            on_slow_connect: None,
         }
     }
 }

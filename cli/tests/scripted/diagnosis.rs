@@ -1,5 +1,7 @@
 //! Tests of how commands cope with frozen or misconfigured brokers, and what they say about them.
 
+use std::io::{BufRead, BufReader};
+
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult,
 };
@@ -23,6 +25,16 @@ fn a_frozen_bootstrap_server_is_not_waited_for() {
     let command = start(&mock, &format!("partition list -b {servers} {LONG_TIMEOUTS}"));
     mock.wait_until("the second server is used", |state| state.count(ApiKey::Metadata) > 0);
     assert_eq!(command.output().0, 0);
+}
+
+#[test]
+fn a_command_names_the_frozen_broker_that_it_waits_for() {
+    let mock = with_frozen_broker(2);
+    mock.with_state(|state| state.leader = 2);
+    let mut command = start(&mock, "topic offsets t");
+    let mut lines = BufReader::new(command.0.stderr.take().unwrap()).lines();
+    let expected = format!("warning: the broker at {} does not respond", mock.address(2));
+    assert!(lines.any(|line| line.unwrap().starts_with(&expected)));
 }
 
 #[test]
