@@ -10,7 +10,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     group("consumer.assignment.interval.ms", Int)
         .default("1000")
         .at_least(0)
-        .used("Minimum interval between assignment updates of this streams group."),
+        .used("Minimum interval between assignment updates of this consumer group."),
     group("consumer.assignor.offload.enable", Boolean)
         .default("true")
         .internal()
@@ -18,7 +18,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     group("consumer.heartbeat.interval.ms", Int)
         .default("5000")
         .at_least(1)
-        .used("Heartbeat interval for members of this streams group."),
+        .used("Heartbeat interval for members of this consumer group."),
     group("consumer.session.timeout.ms", Int)
         .default("45000")
         .at_least(1)
@@ -34,7 +34,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     group("share.assignment.interval.ms", Int)
         .default("1000")
         .at_least(0)
-        .used("Minimum interval between assignment updates of this streams group."),
+        .used("Minimum interval between assignment updates of this share group."),
     group("share.assignor.offload.enable", Boolean)
         .default("true")
         .internal()
@@ -50,7 +50,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     group("share.heartbeat.interval.ms", Int)
         .default("5000")
         .at_least(1)
-        .used("Heartbeat interval for members of this streams group."),
+        .used("Heartbeat interval for members of this share group."),
     group("share.isolation.level", String)
         .default("read_uncommitted")
         .one_of(&["read_committed", "read_uncommitted"])
