@@ -346,17 +346,44 @@ pub fn is_blank(fs: &dyn FileSystem, path: &Path, meta: &MetaProperties) -> bool
     meta.directory_id.is_none() && scan(fs, path).is_ok_and(|found| found.partition_dirs.is_empty())
 }
 
+/// Reads `meta.properties` and verifies that this node may use the directory. `None` if it is unformatted.
+///
+/// # Errors
+/// The directory cannot be read, or belongs to another or an unknown node or cluster.
+pub fn read_identity(
+    fs: &dyn FileSystem,
+    path: &Path,
+    node: NodeId,
+    cluster_id: Option<&str>,
+) -> Result<Option<MetaProperties>, LogDirError> {
+    let Some(meta) = MetaProperties::read(fs, path)? else {
+        if let Some(entry) = scan(fs, path)?.partition_dirs.first() {
+            let example = entry.name.text();
+            return Err(LogDirError::NoIdentity { path: path.to_owned(), example });
+        }
+        return Ok(None);
+    };
+    if let Some(wanted) = cluster_id
+        && wanted != meta.cluster_id
+    {
+        let (found, wanted) = (meta.cluster_id, wanted.to_owned());
+        return Err(LogDirError::OtherCluster { path: path.to_owned(), found, wanted });
+    }
+    if meta.node_id != node && !is_blank(fs, path, &meta) {
+        let (found, wanted) = (meta.node_id, node);
+        return Err(LogDirError::OtherNode { path: path.to_owned(), found, wanted });
+    }
+    Ok(Some(meta))
+}
+
 /// Reads and verifies `meta.properties`, or creates it.
 fn load_or_create_identity(
     fs: &dyn FileSystem,
     path: &Path,
     identity: &DirIdentity,
 ) -> Result<(MetaProperties, Uuid), LogDirError> {
-    let Some(mut meta) = MetaProperties::read(fs, path)? else {
-        if let Some(entry) = scan(fs, path)?.partition_dirs.first() {
-            let example = entry.name.text();
-            return Err(LogDirError::NoIdentity { path: path.to_owned(), example });
-        }
+    let found = read_identity(fs, path, identity.node_id, identity.cluster_id.as_deref())?;
+    let Some(mut meta) = found else {
         let cluster_id = identity.cluster_id.as_ref().unwrap_or(&identity.new_cluster_id).clone();
         let directory_id = identity.new_directory_id;
         let meta = MetaProperties {
@@ -369,19 +396,8 @@ fn load_or_create_identity(
         meta.write(fs, path)?;
         return Ok((meta, directory_id));
     };
-    if let Some(wanted) = &identity.cluster_id
-        && *wanted != meta.cluster_id
-    {
-        let (found, wanted) = (meta.cluster_id, wanted.clone());
-        return Err(LogDirError::OtherCluster { path: path.to_owned(), found, wanted });
-    }
-    if meta.node_id != identity.node_id && is_blank(fs, path, &meta) {
-        meta.node_id = identity.node_id;
-    }
-    if meta.node_id != identity.node_id {
-        let (found, wanted) = (meta.node_id, identity.node_id);
-        return Err(LogDirError::OtherNode { path: path.to_owned(), found, wanted });
-    }
+    // A blank directory may have been formatted with another node id.
+    meta.node_id = identity.node_id;
     let directory_id = match meta.directory_id {
         Some(id) => id,
         None => {

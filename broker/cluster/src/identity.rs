@@ -11,6 +11,7 @@ use std::sync::Arc;
 use ottla_broker_metadata::service::METADATA_TOPIC;
 use ottla_coordinator::formation::{Formation, Recovery, Voter};
 use ottla_protocol::model::{NodeId, Uuid, kafka_uuid_text};
+use ottla_replication::replicas::OpenError;
 use ottla_storage::checkpoint::{MetaProperties, replace_file};
 use ottla_storage::fs::{FileSystem, OpenMode};
 use ottla_storage::log_dir::is_blank;
@@ -39,6 +40,8 @@ pub enum IdentityError {
          cluster"
     )]
     StandaloneData { path: PathBuf, cluster: String },
+    #[error(transparent)]
+    Ownership(#[from] OpenError),
 }
 
 /// The node's persistent cluster identity.

@@ -2,7 +2,8 @@
 //!
 //! In this order, it starts the peer links, forms or joins the cluster, opens the log directories and starts
 //! the metadata group. It does not interpret the log.
-//! Invariant: log directories are formatted with a cluster id only once that id is decided.
+//! Invariants: no peer is contacted before the log directories are known to be this node's. They are
+//! formatted with a cluster id only once that id is decided.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -23,7 +24,7 @@ use ottla_replication::raft::{
     Group, GroupParts, LocalLog, NewFormation, OnDamage, ReplicaId, notify_driver_of_changes,
     reidentify,
 };
-use ottla_replication::replicas::{NodeIdentity, OpenError, Replicas};
+use ottla_replication::replicas::{NodeIdentity, OpenError, Replicas, check_ownership};
 use ottla_storage::fs::FileSystem;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
@@ -192,8 +193,8 @@ fn serve_peers(
     targets.handler
 }
 
-/// Reads the node's identity and formation from its log directories. Changes are persisted before any other
-/// node learns of them.
+/// Reads and checks the node's identity and formation in its log directories. Changes are persisted before
+/// any other node learns of them.
 fn load_identity(
     args: &JoinParts<'_>,
     file: &IdentityFile,
@@ -208,6 +209,8 @@ fn load_identity(
         preset_cluster_id: preset_id,
     });
     let mut identity = file.read(first.as_ref(), || args.random.next_uuid())?;
+    let cluster_id = identity.formation.as_ref().map(|formation| formation.cluster_id.clone());
+    check_ownership(&*args.fs, args.dirs, node, cluster_id)?;
     let changed =
         identity.formation.as_mut().is_some_and(|formation| sync_auth_requirement(auth, formation));
     if first.is_some() || changed {

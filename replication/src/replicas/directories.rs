@@ -22,6 +22,7 @@ use ottla_storage::log_dir::{
 };
 use tokio::sync::Notify;
 
+use super::ownership::{check_unique_ids, reject_kafka_directory};
 use super::{NodeIdentity, OpenError};
 use crate::dir_handle::LogDirHandle;
 use crate::raft::journal::{FILE_NAME as JOURNAL_FILE, Journal, JournalError};
@@ -232,9 +233,6 @@ pub(super) struct Directories {
     _threads: Vec<FlushThread>,
 }
 
-/// Identifies an Apache Kafka log directory. Ottla stores its votes under other names.
-const KAFKA_QUORUM_FILE: &str = "__cluster_metadata-0/quorum-state";
-
 impl Directories {
     pub(super) fn open(
         fs: &Arc<dyn FileSystem>,
@@ -247,10 +245,7 @@ impl Directories {
         let mut failed = Vec::new();
         let mut cluster_id = identity.cluster_id.clone();
         for path in paths {
-            // On a disk error, opening the directory below reports the cause.
-            if fs.exists(&path.join(KAFKA_QUORUM_FILE)).unwrap_or(false) {
-                return Err(OpenError::KafkaDirectory { path: path.clone() });
-            }
+            reject_kafka_directory(&**fs, path)?;
             let dir_identity = DirIdentity {
                 cluster_id: cluster_id.clone(),
                 node_id: identity.node,
@@ -278,7 +273,7 @@ impl Directories {
             let reasons: Vec<_> = failed.iter().map(|(_, reason)| reason.as_str()).collect();
             return Err(OpenError::NoDirectory(reasons.join("; ")));
         };
-        check_unique_ids(&opened)?;
+        check_unique_ids(opened.iter().map(|dir| (dir.directory_id(), dir.path())))?;
         let failure_signal = Arc::new(Notify::new());
         let mut flushers = Flushers { options: flush, ..Flushers::default() };
         let mut all = Vec::with_capacity(opened.len());
@@ -439,20 +434,6 @@ fn finish_moves(fs: &dyn FileSystem, all: &[Arc<Directory>]) -> Result<(), OpenE
             let renamed = fs.rename(&from, &to).and_then(|()| fs.sync_dir(root));
             renamed.map_err(|source| LogDirError::Io { path: from, source })?;
             directory.add_partition(&future.partition);
-        }
-    }
-    Ok(())
-}
-
-/// The metadata and Raft identify a directory by its id, so two with the same id would be confused (KIP-858;
-/// Kafka's `MetaPropertiesEnsemble` rejects this too).
-fn check_unique_ids(opened: &[LogDir]) -> Result<(), OpenError> {
-    let mut seen: BTreeMap<Uuid, &LogDir> = BTreeMap::new();
-    for second in opened {
-        let id = second.directory_id();
-        if let Some(first) = seen.insert(id, second) {
-            let (first, second) = (first.path().to_path_buf(), second.path().to_path_buf());
-            return Err(OpenError::DuplicateDirectoryId { id, first, second });
         }
     }
     Ok(())

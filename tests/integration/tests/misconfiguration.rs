@@ -92,6 +92,31 @@ async fn a_cluster_of_one_that_lists_another_cluster() {
 }
 
 #[tokio::test]
+async fn a_wrong_directory_is_rejected_before_any_peer_is_contacted() {
+    let (data, local) = (tempfile::tempdir().unwrap(), free_address());
+    let first = member(9, &local, &format!("9@{local}"), data.path()).start().await.unwrap();
+    let id = first.cluster_id().to_owned();
+    let peer = TcpListener::bind("127.0.0.1:0").unwrap();
+    peer.set_nonblocking(true).unwrap();
+    let voters = format!("8@{},9@{local}", peer.local_addr().unwrap());
+    let check = async |wanted: &str| {
+        let message = startup_error(member(9, "127.0.0.1:0", &voters, data.path())).await;
+        assert_contains_all(&message, &[wanted]);
+        assert!(peer.accept().is_err(), "a peer was contacted before: {message}");
+    };
+    check("is in use by another process").await;
+    first.stop();
+    let path = data.path().join("meta.properties");
+    let text = std::fs::read_to_string(&path).unwrap();
+    std::fs::write(&path, text.replace("node.id=9", "node.id=7")).unwrap();
+    check("belongs to node 7, and this is node 9").await;
+    std::fs::write(&path, text.replace(&id, "another")).unwrap();
+    check("belongs to cluster another").await;
+    std::fs::remove_file(&path).unwrap();
+    check("but no meta.properties").await;
+}
+
+#[tokio::test]
 async fn standalone_data_with_a_list_of_other_voters() {
     let data = tempfile::tempdir().unwrap();
     let alone = TestCluster::builder().data_dir(data.path()).start().await.unwrap();
