@@ -37,7 +37,9 @@ mod transactions;
 
 pub(crate) use group_defaults::ottla_group_default;
 pub use schema_validation::is_schema_validation_key;
-pub use synonyms::{broker_default_of_group_key, broker_default_of_topic_key, synonyms};
+pub use synonyms::{
+    broker_default_of_group_key, broker_default_of_topic_key, synonym_unit_ms, synonyms,
+};
 
 /// The prefix of Ottla-specific keys.
 pub const OTTLA_PREFIX: &str = "ottla.";

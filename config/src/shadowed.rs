@@ -54,11 +54,7 @@ fn is_same(own: Setting<'_>, dynamic: Setting<'_>) -> bool {
 
 /// Synonyms are durations in different units. Any negative one means no limit.
 fn millis((name, text): Setting<'_>) -> Option<i64> {
-    let unit = match name.rsplit('.').next() {
-        Some("hours") => 3_600_000,
-        Some("minutes") => 60_000,
-        _ => 1,
-    };
+    let unit = catalog::synonym_unit_ms(name);
     Some(text.trim().parse::<i64>().ok()?.saturating_mul(unit).max(-1))
 }
 

@@ -200,12 +200,7 @@ pub(crate) fn defaults(broker_values: &Values) -> Result<Values, ConfigError> {
 fn chain_millis(broker: TypedValues<'_>, chain: &[&str]) -> Result<Option<i64>, ConfigError> {
     for name in chain {
         if let Some(amount) = broker.optional_long(name)? {
-            let scale = match name.rsplit('.').next() {
-                Some("hours") => 3_600_000,
-                Some("minutes") => 60_000,
-                _ => 1,
-            };
-            return Ok(Some(amount.saturating_mul(scale)));
+            return Ok(Some(amount.saturating_mul(catalog::synonym_unit_ms(name))));
         }
     }
     Ok(None)

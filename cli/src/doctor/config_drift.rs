@@ -70,11 +70,7 @@ fn effective_value(key: &str, entries: &[ConfigEntry]) -> Option<String> {
         let entry = entries.iter().find(|entry| entry.name == name);
         let value = entry.and_then(|entry| entry.value.as_deref());
         let Some(value) = value.filter(|value| !value.is_empty()) else { continue };
-        let unit_ms = match name.rsplit('.').next() {
-            Some("hours") if name != key => 3_600_000,
-            Some("minutes") if name != key => 60_000,
-            _ => 1,
-        };
+        let unit_ms = if name == key { 1 } else { catalog::synonym_unit_ms(name) };
         if let Ok(number @ 0..) = value.parse::<i64>() {
             return Some(number.saturating_mul(unit_ms).to_string());
         }

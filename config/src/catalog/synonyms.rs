@@ -60,6 +60,15 @@ pub fn synonyms(name: &str) -> Vec<&str> {
     chain.map_or_else(|| vec![name], |chain| chain.to_vec())
 }
 
+/// The milliseconds in one unit of a synonym, such as `log.retention.hours`.
+pub fn synonym_unit_ms(name: &str) -> i64 {
+    match name.rsplit('.').next() {
+        Some("hours") => 3_600_000,
+        Some("minutes") => 60_000,
+        _ => 1,
+    }
+}
+
 /// The broker key that gives a topic key its default.
 pub fn broker_default_of_topic_key(name: &str) -> Option<&'static str> {
     TOPIC_DEFAULTS
