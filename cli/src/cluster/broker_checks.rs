@@ -6,10 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use kafka_protocol::messages::DescribeLogDirsRequest;
 use ottla_balancer::Liveness;
 use ottla_client::Client;
 use ottla_client::metadata::{BrokerView, ClusterView};
+use ottla_protocol::messages::FailedTlsReloads;
 
 use super::{Finding, resilience, stalled_disks, tls_reloads};
 use crate::{balancer, store_status};
@@ -52,9 +55,7 @@ async fn check(client: &Client, broker: &BrokerView) -> (i32, Vec<Finding>) {
     if let Err(error) = client.open(&broker.address()).await {
         return (id, vec![unreachable(id, &error.to_string())]);
     }
-    let mut found = resilience::check_free_space(client, id).await;
-    found.extend(stalled_disks::findings(client, id).await);
-    found.extend(tls_reloads::findings(client, id).await);
+    let mut found = log_dir_findings(client, id).await;
     let alone = ClusterView { brokers: vec![broker.clone()], ..ClusterView::default() };
     for (_, status) in store_status::fetch_all(client, &alone).await {
         let retry =
@@ -66,6 +67,20 @@ async fn check(client: &Client, broker: &BrokerView) -> (i32, Vec<Finding>) {
         }));
     }
     (id, found)
+}
+
+/// The findings in a broker's DescribeLogDirs response and its tagged fields.
+async fn log_dir_findings(client: &Client, id: i32) -> Vec<Finding> {
+    let request = |_| {
+        DescribeLogDirsRequest::default()
+            .with_topics(Some(Vec::new()))
+            .with_unknown_tagged_field(FailedTlsReloads::TAG, Bytes::new())
+    };
+    let Ok(response) = client.send_to(id, request).await else { return Vec::new() };
+    let mut found = resilience::check_free_space(&response, id);
+    found.extend(stalled_disks::findings(&response, id));
+    found.extend(tls_reloads::findings(&response, id));
+    found
 }
 
 /// Returns once each of these brokers is fenced, or no other broker hears from it.

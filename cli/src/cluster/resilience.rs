@@ -4,9 +4,9 @@
 
 use std::collections::BTreeSet;
 
+use kafka_protocol::messages::DescribeLogDirsResponse;
 use ottla_broker::SPACE_LEVEL_TAG;
 use ottla_client::metadata::ClusterView;
-use ottla_client::{Client, admin};
 use ottla_storage::log_dir::SpaceLevel;
 
 use super::{Finding, format_ranges};
@@ -81,10 +81,9 @@ pub(super) fn check_racks(view: &ClusterView) -> Vec<Finding> {
     found
 }
 
-pub(super) async fn check_free_space(client: &Client, broker: i32) -> Vec<Finding> {
+pub(super) fn check_free_space(response: &DescribeLogDirsResponse, broker: i32) -> Vec<Finding> {
     let mut found = Vec::new();
-    let Ok(response) = admin::log_dirs(client, broker).await else { return found };
-    for dir in response.results {
+    for dir in &response.results {
         let code = dir.unknown_tagged_fields.get(&SPACE_LEVEL_TAG).and_then(|tag| tag.first());
         let (severity, state) = match code.copied().map(SpaceLevel::from_code) {
             Some(SpaceLevel::Low) => ("warning", "nearly full"),
