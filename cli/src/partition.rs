@@ -4,6 +4,7 @@
 //! previewed before it is made.
 
 pub(crate) mod copying;
+pub(crate) mod damage;
 mod dirs;
 pub(crate) mod min_isr;
 pub(crate) mod plan;
@@ -95,7 +96,7 @@ pub(crate) struct ListArgs {
     /// Only partitions with a replica on this broker
     #[arg(long)]
     broker: Option<i32>,
-    /// Only leaderless or under-replicated partitions
+    /// Only leaderless, under-replicated or damaged partitions
     #[arg(long)]
     unhealthy: bool,
 }
@@ -290,6 +291,7 @@ async fn list(context: &Context, args: &ListArgs) -> Result<Report, Failure> {
     let adding = AddingReplicas::fetch(&client, found.iter().map(|(_, info)| info).collect()).await;
     let named: Vec<_> = found.iter().map(|((topic, _), info)| (topic.as_str(), info)).collect();
     let min_isr = MinIsr::fetch(&client, &named).await;
+    let mut damaged = damage::fetch(&client, &named).await;
     let mut items: Vec<Item> = found
         .into_iter()
         .filter(|(_, info)| args.broker.is_none_or(|id| info.replicas.contains(&id)))
@@ -304,8 +306,17 @@ async fn list(context: &Context, args: &ListArgs) -> Result<Report, Failure> {
             in_sync: join_ids(&info.in_sync),
             state: state(&info).to_owned(),
         })
-        .filter(|item| !args.unhealthy || ["leaderless", "behind"].contains(&item.state.as_str()))
         .collect();
+    let mut notes = Vec::new();
+    for item in &mut items {
+        if let Some(text) = damaged.remove(&(item.topic.clone(), item.partition)) {
+            "damaged".clone_into(&mut item.state);
+            notes.push(format!("warning: {text}"));
+        }
+    }
+    if args.unhealthy {
+        items.retain(|item| ["leaderless", "behind", "damaged"].contains(&item.state.as_str()));
+    }
     // Scripts compare the state, so only tables extend it.
     if matches!(context.format, Format::Table | Format::Wide) {
         for item in &mut items {
@@ -317,8 +328,8 @@ async fn list(context: &Context, args: &ListArgs) -> Result<Report, Failure> {
             }
         }
     }
-    Ok(Report::table("partition list", LIST_COLUMNS, rows::from_items(&items))
-        .with_errors(failures))
+    let report = Report::table("partition list", LIST_COLUMNS, rows::from_items(&items));
+    Ok(Report { notes, ..report }.with_errors(failures))
 }
 
 fn plan_report(command: &'static str, steps: &[Reassignment], sizes: &PartitionSizes) -> Report {

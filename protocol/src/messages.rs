@@ -8,6 +8,7 @@ mod add_raft_voter;
 mod api_versions;
 mod authorizer_settings;
 mod blocks_rebalance;
+mod damaged_logs;
 mod delete_groups;
 mod describe_log_dirs;
 mod directory_stall;
@@ -37,6 +38,7 @@ pub use self::add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse};
 pub use self::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 pub use self::authorizer_settings::AuthorizerSettings;
 pub use self::blocks_rebalance::BlocksRebalance;
+pub use self::damaged_logs::DamagedLog;
 pub use self::delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroupResult};
 pub use self::describe_log_dirs::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,

@@ -5,7 +5,7 @@
 //! KAFKA_STORAGE_ERROR. A moving replica is listed in both directories, in the target as a future replica
 //! with its lag (KIP-113). Sizes are those on the local disk. Ottla tagged fields report a leader's data in
 //! tiered storage ([`TieredPartitionStatus`]) and a directory that hangs or is very slow
-//! ([`DirectoryStall`]). On request, another reports [`FailedTlsReloads`].
+//! ([`DirectoryStall`]). On request, others report [`FailedTlsReloads`] and each [`DamagedLog`].
 //! Differences from Apache Kafka: only a whole broker can be cordoned; a tagged field marks a disk that is
 //! filling up.
 
@@ -16,12 +16,13 @@ use kafka_protocol::messages::describe_log_dirs_response::{
 };
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::{
-    DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult, DirectoryStall,
-    FailedTlsReloads, ReservedSpace, TieredPartitionStatus,
+    DamagedLog, DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
+    DirectoryStall, FailedTlsReloads, ReservedSpace, TieredPartitionStatus,
 };
 use ottla_protocol::model::{TopicName, TopicPartition};
 use ottla_replication::partition::Partition;
 use ottla_replication::replicas::{DirectoryReport, FutureReplica};
+use ottla_storage::LogHealth;
 use ottla_storage::activity::DiskCondition;
 use ottla_storage::log_dir::SpaceLevel;
 use ottla_tiering::tier_status;
@@ -55,10 +56,8 @@ impl ApiHandler for DescribeLogDirs {
                 })
                 .collect()
         });
-        let results = ctx
-            .services
-            .replicas
-            .directories()
+        let directories = ctx.services.replicas.directories();
+        let results = directories
             .iter()
             .map(|directory| {
                 let mut described = result(ctx, directory, requested.as_ref());
@@ -74,8 +73,31 @@ impl ApiHandler for DescribeLogDirs {
             FailedTlsReloads(ctx.services.access.failed_tls_reloads())
                 .write(&mut response.unknown_tagged_fields);
         }
+        if request.unknown_tagged_fields.contains_key(&DamagedLog::TAG) {
+            DamagedLog::write_all(&damaged_logs(&directories), &mut response.unknown_tagged_fields);
+        }
         Reply::message(response)
     }
+}
+
+/// Omits Raft replicas, which repair themselves or leave the ISR.
+fn damaged_logs(directories: &[DirectoryReport]) -> Vec<DamagedLog> {
+    let responsive =
+        directories.iter().filter(|dir| !matches!(dir.condition, DiskCondition::Hanging));
+    let mut found = Vec::new();
+    for partition in responsive.flat_map(|dir| &dir.partitions) {
+        if let Ok(LogHealth::Damaged(damage)) = partition.try_inspect(|log, _| log.health().clone())
+            && !partition.is_replicated()
+        {
+            let (name, from) = (partition.name(), damage.from.get());
+            found.push(DamagedLog {
+                topic: name.topic.to_string(),
+                partition: name.partition.0,
+                from,
+            });
+        }
+    }
+    found
 }
 
 fn result(

@@ -12,9 +12,10 @@ use kafka_protocol::messages::DescribeLogDirsRequest;
 use ottla_balancer::Liveness;
 use ottla_client::Client;
 use ottla_client::metadata::{BrokerView, ClusterView};
-use ottla_protocol::messages::FailedTlsReloads;
+use ottla_protocol::messages::{DamagedLog, FailedTlsReloads};
 
 use super::{Finding, resilience, stalled_disks, tls_reloads};
+use crate::partition::damage;
 use crate::{balancer, store_status};
 
 /// How long a broker may take before the cluster is asked about it.
@@ -75,11 +76,15 @@ async fn log_dir_findings(client: &Client, id: i32) -> Vec<Finding> {
         DescribeLogDirsRequest::default()
             .with_topics(Some(Vec::new()))
             .with_unknown_tagged_field(FailedTlsReloads::TAG, Bytes::new())
+            .with_unknown_tagged_field(DamagedLog::TAG, Bytes::new())
     };
     let Ok(response) = client.send_to(id, request).await else { return Vec::new() };
     let mut found = resilience::check_free_space(&response, id);
     found.extend(stalled_disks::findings(&response, id));
     found.extend(tls_reloads::findings(&response, id));
+    for log in DamagedLog::read_all(&response.unknown_tagged_fields) {
+        found.push(Finding::error(format!("topic {}", log.topic), damage::describe(&log, id)));
+    }
     found
 }
 

@@ -1,0 +1,29 @@
+//! Tests how a partition is reported whose only replica has a damaged log.
+
+use super::*;
+
+#[test]
+fn a_damaged_single_replica_is_reported_until_its_files_are_restored() {
+    let mut cluster = Cluster::new();
+    cluster.await_success("topic create s --assignment 2 -c segment.bytes=1048576");
+    for _ in 0..3 {
+        let (is_done, text) = cluster.run("produce s --compression none", &"x".repeat(600_000));
+        assert!(is_done, "{text}");
+    }
+    cluster.stop(2);
+    fs::rename(cluster.segment(2, 1), cluster.path("backup")).unwrap();
+    cluster.start(&[2]);
+    let hint = "s-0 is damaged: writes are refused, and reads end at offset 1; on broker 2";
+    cluster.await_output("partition list s --unhealthy --format tsv", "\tdamaged\n");
+    cluster.await_output("partition list s", hint);
+    cluster.poll("cluster health fails", || {
+        let (is_healthy, text) = cluster.run("cluster health", "");
+        (!is_healthy && text.contains(hint), text)
+    });
+
+    cluster.stop(2);
+    fs::rename(cluster.path("backup"), cluster.segment(2, 1)).unwrap();
+    cluster.start(&[2]);
+    cluster.await_success("cluster health");
+    cluster.await_output("partition list s --format tsv", "\tok\n");
+}
