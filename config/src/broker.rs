@@ -145,6 +145,8 @@ pub struct LogConfig {
     pub dirs: Vec<PathBuf>,
     /// Produce requests are rejected below this much free space; `None` derives it from the disk's size.
     pub min_free_bytes: Option<u64>,
+    /// How long the deleted partitions that are found at startup stay on disk.
+    pub delete_delay: Duration,
     pub retention_check_interval: Duration,
     /// The delay between startup and the first retention check.
     pub initial_task_delay: Duration,
@@ -419,6 +421,7 @@ impl LogConfig {
         Ok(Self {
             dirs: dirs.into_iter().map(PathBuf::from).collect(),
             min_free_bytes: u64::try_from(typed.long("ottla.log.dir.min.free.bytes")?).ok(),
+            delete_delay: typed.millis("log.segment.delete.delay.ms")?,
             retention_check_interval: typed.millis("log.retention.check.interval.ms")?,
             initial_task_delay: typed.millis("log.initial.task.delay.ms")?,
             recovery_checkpoint_interval: typed

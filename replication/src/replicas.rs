@@ -14,6 +14,7 @@ mod monitored_fs;
 mod moves;
 mod ownership;
 mod recovery_flush;
+mod removal;
 mod space;
 mod stalls;
 
@@ -21,6 +22,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_config::topic::Durability;
 use ottla_protocol::model::{
@@ -42,6 +44,7 @@ use self::moves::Moves;
 pub use self::moves::{AlterDirectoryError, FutureReplica, MoveStep};
 pub use self::ownership::check_ownership;
 use self::recovery_flush::RecoveryFlushes;
+use self::removal::Removal;
 pub use self::stalls::StallMonitor;
 use crate::partition::remote::{RemoteState, load_remote_state};
 use crate::partition::{Partition, PartitionParts, ReplicationMode};
@@ -495,16 +498,22 @@ impl Replicas {
     /// Stops serving a partition and renames its directory for removal. Its group, if any, must have stopped
     /// here. `removal` specifies whether the group continues elsewhere.
     pub fn delete_partition(&self, partition: &Arc<Partition>, removal: RemovalKind) {
+        let delay = match removal {
+            RemovalKind::TopicDeleted => {
+                partition.inspect(|log, _| log.settings().file_delete_delay).ok()
+            }
+            RemovalKind::ReplicaOnly => Some(Duration::ZERO),
+        };
         self.remove_from_journal(partition, removal);
         partition.mark_deleted();
         self.cancel_move(partition.name());
         let Some(hosted) = self.partitions.write().remove(partition.name()) else { return };
         hosted.directory.remove_partition(partition.name());
-        let renamed = self.rename_to_stage(&hosted.directory, partition.name(), DirStage::Deleting);
-        if let Err(error) = renamed {
-            tracing::warn!(partition = %partition.name(), %error,
+        match self.rename_to_stage(&hosted.directory, partition.name(), DirStage::Deleting) {
+            Ok(path) => hosted.directory.schedule_removal(Removal::after(path, delay)),
+            Err(error) => tracing::warn!(partition = %partition.name(), %error,
                 "cannot rename the directory of a deleted partition; it stays until the next \
-                 start");
+                 start"),
         }
     }
 
@@ -526,13 +535,13 @@ impl Replicas {
         }
     }
 
-    /// Renames a partition's directory to free its name.
+    /// Renames a partition's directory to free its name, and returns the new path.
     fn rename_to_stage(
         &self,
         directory: &Directory,
         partition: &TopicPartition,
         stage: DirStage,
-    ) -> Result<(), LogError> {
+    ) -> Result<PathBuf, LogError> {
         let from = directory.log_dir().partition_path(partition);
         let io = |source| LogError::Io { action: "rename", path: from.clone(), source };
         let to = loop {
@@ -546,10 +555,7 @@ impl Replicas {
         };
         self.fs.rename(&from, &to).map_err(io)?;
         self.fs.sync_dir(directory.log_dir().path()).map_err(io)?;
-        if stage == DirStage::Deleting {
-            directory.schedule_removal(to);
-        }
-        Ok(())
+        Ok(to)
     }
 
     #[must_use]

@@ -157,7 +157,13 @@ fn expire_producers(context: &Maintenance) {
 }
 
 fn remove_deleted(context: &Maintenance) {
-    context.replicas.remove_deleted(context.clock.now());
+    context.replicas.remove_deleted_segments(context.clock.now());
+    remove_deleted_partitions(context);
+}
+
+fn remove_deleted_partitions(context: &Maintenance) {
+    let default_delay = context.config.get().broker.log.delete_delay;
+    context.replicas.remove_deleted_partitions(context.clock.now(), default_delay);
 }
 
 fn probe_directories(context: &Maintenance) {
@@ -170,6 +176,8 @@ fn refresh_free_space(context: &Maintenance) {
     if context.replicas.has_full_disk() {
         // Producers are waiting for the space that deleted files still occupy.
         remove_deleted(context);
+    } else if context.replicas.is_short_of_space() {
+        remove_deleted_partitions(context);
     }
     context.replicas.refresh_space();
 }

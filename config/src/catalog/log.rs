@@ -224,7 +224,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(0)
         .high()
         .cluster_wide()
-        .used("Delay before a deleted segment's file is removed from disk."),
+        .used("Delay before the files of a deleted segment or topic are removed from disk."),
     broker("max.decompressed.message.bytes", Int)
         .default("2147483639")
         .between(1, 2_147_483_639)

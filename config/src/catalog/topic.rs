@@ -37,7 +37,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     topic("file.delete.delay.ms", Long)
         .default("60000")
         .at_least(0)
-        .used("Delay before a deleted segment's file is removed from disk."),
+        .used("Delay before the files of a deleted segment or topic are removed from disk."),
     topic("flush.messages", Long).default("9223372036854775807").at_least(1).used(
         "Number of records after which a partition is flushed to disk (fsync); only matters \
          with `ottla.durability=page-cache`.",

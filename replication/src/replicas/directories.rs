@@ -23,6 +23,7 @@ use ottla_storage::log_dir::{
 use tokio::sync::Notify;
 
 use super::ownership::{check_unique_ids, reject_kafka_directory};
+use super::removal::Removal;
 use super::{NodeIdentity, OpenError};
 use crate::dir_handle::LogDirHandle;
 use crate::raft::journal::{FILE_NAME as JOURNAL_FILE, Journal, JournalError};
@@ -48,7 +49,7 @@ pub(super) struct Directory {
     /// The directories of replicas that were moving here when the process ended.
     futures: Mutex<Vec<PartitionDirName>>,
     /// The directories of deleted partitions.
-    removals: Mutex<Vec<PathBuf>>,
+    removals: Mutex<Vec<Removal>>,
     unique: AtomicU64,
     /// Opened with the first group.
     journal: Mutex<Option<Arc<Journal>>>,
@@ -203,15 +204,15 @@ impl Directory {
         self.uncleanable.lock().remove(partition);
     }
 
-    pub(super) fn schedule_removal(&self, path: PathBuf) {
-        self.removals.lock().push(path);
+    pub(super) fn schedule_removal(&self, removal: Removal) {
+        self.removals.lock().push(removal);
     }
 
     pub(super) fn take_futures(&self) -> Vec<PartitionDirName> {
         std::mem::take(&mut self.futures.lock())
     }
 
-    pub(super) fn take_removals(&self) -> Vec<PathBuf> {
+    pub(super) fn take_removals(&self) -> Vec<Removal> {
         std::mem::take(&mut self.removals.lock())
     }
 
@@ -386,7 +387,7 @@ fn load_directory(
             DirStage::Live => {
                 partition_dirs.insert(entry.name.partition);
             }
-            DirStage::Deleting => removals.push(entry.path),
+            DirStage::Deleting => removals.push(Removal::after(entry.path, None)),
             DirStage::Future => futures.push(entry.name),
             DirStage::Stray => {}
         }
@@ -422,7 +423,7 @@ fn finish_moves(fs: &dyn FileSystem, all: &[Arc<Directory>]) -> Result<(), OpenE
         for future in futures {
             let old_name = PartitionDirName { stage: DirStage::Deleting, ..future.clone() }.text();
             let is_old_dir =
-                |path: &PathBuf| path.file_name().is_some_and(|name| *name == *old_name);
+                |old: &Removal| old.path.file_name().is_some_and(|name| *name == *old_name);
             let live = |dir: &Arc<Directory>| dir.partition_dirs.lock().contains(&future.partition);
             if all.iter().any(live)
                 || !all.iter().any(|dir| dir.removals.lock().iter().any(is_old_dir))

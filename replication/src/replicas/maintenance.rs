@@ -7,9 +7,11 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_protocol::model::{Now, Offset, TopicPartition};
 use ottla_storage::checkpoint::{CheckpointKind, PartitionOffsets};
+use ottla_storage::log_dir::SpaceLevel;
 use ottla_storage::{CloseStep, LogHealth, PartitionLog};
 
 use super::directories::Directory;
@@ -143,20 +145,33 @@ impl Replicas {
         }
     }
 
-    /// Removes the segment files and partition directories that are due for deletion.
-    pub fn remove_deleted(&self, now: Now) {
+    /// Removes the segment files that are due for deletion.
+    pub fn remove_deleted_segments(&self, now: Now) {
         for partition in self.responsive_partitions() {
             if let Ok(Err(error)) = partition.maintain(|log, _| log.remove_deleted(now.mono)) {
                 tracing::warn!(partition = %partition.name(), %error, "cannot remove deleted segment files");
                 partition.report_log_error(&error);
             }
         }
+    }
+
+    /// Removes the partition directories that are due for deletion, and all deleted ones on a disk that is
+    /// short of space. `default_delay` applies to those that were found at startup.
+    pub fn remove_deleted_partitions(&self, now: Now, default_delay: Duration) {
         for directory in self.directories.all().iter().filter(|dir| dir.is_responsive()) {
-            for path in directory.take_removals() {
-                match self.fs.remove_dir_all(&path) {
+            // An operator cannot copy a directory that is only in memory.
+            let may_wait = !self.fs.is_volatile()
+                && directory.log_dir().health().space().level() == SpaceLevel::Enough;
+            for mut removal in directory.take_removals() {
+                if may_wait && !removal.poll_due(now.mono, default_delay) {
+                    directory.schedule_removal(removal);
+                    continue;
+                }
+                match self.fs.remove_dir_all(&removal.path) {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                        tracing::warn!(path = %path.display(), %error, "cannot remove the directory of a deleted partition");
-                        directory.schedule_removal(path);
+                        tracing::warn!(path = %removal.path.display(), %error,
+                            "cannot remove the directory of a deleted partition");
+                        directory.schedule_removal(removal);
                     }
                     _ => {}
                 }

@@ -26,6 +26,7 @@ use ottla_storage::log_dir::{DirStage, PartitionDirName};
 use tokio::sync::Notify;
 
 use super::directories::Directory;
+use super::removal::Removal;
 use super::{HostedPartition, Replicas};
 use crate::partition::Partition;
 
@@ -206,7 +207,7 @@ impl Replicas {
         let deleted = PartitionDirName { stage: DirStage::Deleting, ..dir_name.clone() };
         let to = root.join(deleted.text());
         match self.fs.rename(&from, &to) {
-            Ok(()) => directory.schedule_removal(to),
+            Ok(()) => directory.schedule_removal(Removal::immediate(to)),
             Err(error) => {
                 tracing::warn!(path = %from.display(), %error, "cannot remove the partial copy of a replica");
             }

@@ -56,6 +56,11 @@ impl Replicas {
         self.online_health().map(|health| (health.path(), health.space().level()))
     }
 
+    /// Whether any directory is full or nearly full.
+    pub fn is_short_of_space(&self) -> bool {
+        self.space_levels().any(|(_, level)| level != SpaceLevel::Enough)
+    }
+
     /// Whether any directory is so full that it rejects producers.
     pub fn has_full_disk(&self) -> bool {
         self.space_levels().any(|(_, level)| level == SpaceLevel::Full)

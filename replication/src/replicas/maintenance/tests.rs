@@ -1,9 +1,10 @@
-//! Tests closing many logs with shared syncs.
+//! Tests closing many logs with shared syncs, and the removal of deleted partitions.
 
 use ottla_protocol::model::Offset;
 use ottla_storage::fs::sim::{SimFileSystem, SimOptions};
 
 use super::*;
+use crate::raft::journal::RemovalKind;
 use crate::replicas::moves::tests::{append, contents, new_partition, now, open};
 use crate::replicas::{History, NewPartition};
 
@@ -47,4 +48,55 @@ fn logs_share_their_syncs_when_they_are_closed() {
     }
     let again = count_close_syncs(&sim, &replicas);
     assert!(again < first, "{again} instead of {first}: nothing was written since");
+}
+
+/// Deletes a partition whose `file.delete.delay.ms` is 60 seconds.
+fn with_deleted(sim: &SimFileSystem, kind: RemovalKind) -> Replicas {
+    let replicas = open(sim);
+    let partition = replicas.open_partition(numbered(0, History::New), now(0)).unwrap();
+    replicas.delete_partition(&partition, kind);
+    replicas
+}
+
+/// Runs the removal with a broker default of 5 seconds, and returns whether a partition directory remains.
+fn is_kept_at(replicas: &Replicas, millis: i64) -> bool {
+    replicas.remove_deleted_partitions(now(millis), Duration::from_secs(5));
+    let all = replicas.directories.all();
+    all.iter().any(|dir| !dir.log_dir().scan().unwrap().partition_dirs.is_empty())
+}
+
+#[test]
+fn a_deleted_topic_is_kept_for_its_delay() {
+    let sim = SimFileSystem::new(1, SimOptions::default());
+    let replicas = with_deleted(&sim, RemovalKind::TopicDeleted);
+    assert_eq!([0, 59_999, 60_000].map(|at| is_kept_at(&replicas, at)), [true, true, false]);
+}
+
+#[test]
+fn after_a_restart_a_deleted_topic_is_kept_for_the_brokers_delay() {
+    let sim = SimFileSystem::new(1, SimOptions::default());
+    drop(with_deleted(&sim, RemovalKind::TopicDeleted));
+    sim.crash();
+    let replicas = open(&sim);
+    assert_eq!([0, 4_999, 5_000].map(|at| is_kept_at(&replicas, at)), [true, true, false]);
+}
+
+#[test]
+fn a_reassigned_replica_is_not_kept() {
+    let sim = SimFileSystem::new(1, SimOptions::default());
+    assert!(!is_kept_at(&with_deleted(&sim, RemovalKind::ReplicaOnly), 0));
+}
+
+#[test]
+fn a_shortage_of_space_ends_the_delay() {
+    for (min_free, is_full) in [(600_000, false), (1_000_000, true)] {
+        let sim = SimFileSystem::new(1, SimOptions::default());
+        let replicas = with_deleted(&sim, RemovalKind::TopicDeleted);
+        assert!(is_kept_at(&replicas, 0));
+        sim.set_capacity(1_000_000);
+        replicas.set_min_free(Some(min_free));
+        replicas.refresh_space();
+        assert_eq!((replicas.is_short_of_space(), replicas.has_full_disk()), (true, is_full));
+        assert!(!is_kept_at(&replicas, 1));
+    }
 }

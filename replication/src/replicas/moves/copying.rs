@@ -26,6 +26,7 @@ use crate::raft::journal::JournalError;
 use crate::raft::{GroupId, reidentify};
 use crate::replicas::HostedPartition;
 use crate::replicas::directories::Directory;
+use crate::replicas::removal::Removal;
 
 /// How much is read at once while appends wait.
 const STEP_BYTES: u32 = 4 << 20;
@@ -291,7 +292,7 @@ impl Replicas {
         job.to.set_cleaned(name, job.cleaned);
         from.remove_partition(name);
         self.checkpoint_moved(&from, &job.to);
-        from.schedule_removal(old_dir);
+        from.schedule_removal(Removal::immediate(old_dir));
         tracing::info!(partition = %name, from = %from.log_dir().path().display(),
             to = %job.to.log_dir().path().display(), "a replica has moved");
     }

@@ -187,7 +187,7 @@ fn a_moved_replica_has_its_records_its_producers_and_its_start() {
     assert_eq!(append(&partition, 20), Offset(20), "a duplicate is detected");
     assert_eq!(append(&partition, 21), Offset(21));
     await_commit(&partition);
-    replicas.remove_deleted(now(100_000));
+    replicas.remove_deleted_partitions(now(100_000), Duration::ZERO);
     assert_eq!(partition_dirs(&sim), ["t-0"]);
 
     replicas.close(now(4_000));
@@ -241,7 +241,7 @@ fn a_move_survives_a_power_cut_at_every_call() {
         }
         assert!(contents(&partition).starts_with(&before), "{context}");
         assert_eq!(append(&partition, 20), Offset(20), "{context}");
-        replicas.remove_deleted(now(100_000));
+        replicas.remove_deleted_partitions(now(100_000), Duration::ZERO);
         assert_eq!(partition_dirs(&sim), ["t-0"], "{context}");
         if done {
             assert_eq!(directory(&replicas), to, "{context}");
@@ -299,7 +299,7 @@ fn a_move_is_cancelled_by_a_move_back_or_a_topic_deletion() {
         }
         assert_eq!(replicas.advance_move(&name(), STEP, now(3_000)), MoveStep::Ended);
         assert_eq!(replicas.next_move(), None);
-        replicas.remove_deleted(now(100_000));
+        replicas.remove_deleted_partitions(now(100_000), Duration::ZERO);
         let left: &[&str] = if end == "back" { &["t-0"] } else { &[] };
         assert_eq!(partition_dirs(&sim), left);
     }
