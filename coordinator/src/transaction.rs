@@ -20,11 +20,11 @@
 //! transaction, if that has begun.
 
 mod add_partitions;
-mod defects;
 mod deferred;
 mod end;
 mod init;
 mod markers;
+mod planted_bugs;
 mod queries;
 mod record;
 mod reply;
@@ -33,11 +33,11 @@ mod settings;
 mod shard;
 mod state;
 
-pub use defects::PlantedBug;
 pub use markers::{
     MarkerBatch, MarkerBatchId, MarkerDestination, MarkerOutcome, MarkerTracker, MetadataSync,
     ShardEpoch,
 };
+pub use planted_bugs::PlantedTransactionBug;
 pub use queries::unknown_states;
 pub use reply::{
     DescribedTransaction, ListedTransaction, Reply, TransactionDetails, TransactionError,

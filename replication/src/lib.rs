@@ -12,13 +12,13 @@
 //!              (under lock)      (group commit)       (under lock)                (after the lock)
 //! ```
 
-pub mod defects;
 pub mod dir_handle;
 mod disk_frame;
 pub mod executor;
 mod model;
 pub mod partition;
 pub mod peer;
+pub mod planted_bugs;
 pub mod raft;
 pub mod replicas;
 pub mod wire;

@@ -31,7 +31,7 @@ use ottla_config::topic::Durability;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Now, Offset, TopicPartition, Uuid};
 use ottla_protocol::records::HEADER;
 use ottla_storage::flush::{DeferredFlush, FlushTarget};
-use ottla_storage::known_bugs::PlantedStorageBug;
+use ottla_storage::planted_bugs::PlantedStorageBug;
 use ottla_storage::{
     AbortedTxn, AppendError, AppendInfo, AppendOrigin, CloseStep, LeaderAppend, LeaderBatch,
     LogError, LogHealth, LogRead, LogSettings, LogSlice, MinOneBatch, PartitionLog, ReadError,
@@ -271,7 +271,7 @@ impl Partition {
             leader: Mutex::new(leader),
             stall: stall::Stall::default(),
             saved_remote_state: Mutex::default(),
-            flush_is_free: parts.flush_is_free || PlantedStorageBug::AckBeforeFsync.is_planted(),
+            flush_is_free: parts.flush_is_free || PlantedStorageBug::AckBeforeFsync.is_active(),
             offline: AtomicBool::new(false),
             full: AtomicBool::new(false),
             log_replaced: AtomicBool::new(false),
@@ -477,7 +477,7 @@ impl Partition {
                 .then(|| state.log.aborted_transactions(plan.from, read.next_offset))
                 .transpose()?
                 .map(|mut aborted| {
-                    if PlantedStorageBug::ShortAbortedList.is_planted() {
+                    if PlantedStorageBug::ShortAbortedList.is_active() {
                         aborted.pop();
                     }
                     aborted

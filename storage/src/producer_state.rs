@@ -14,7 +14,7 @@ use ottla_protocol::model::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use ottla_protocol::records::{BatchHeader, NO_SEQUENCE, decrement_sequence};
 use thiserror::Error;
 
-use crate::known_bugs::PlantedStorageBug;
+use crate::planted_bugs::PlantedStorageBug;
 
 pub mod snapshot;
 mod stage;
@@ -278,7 +278,7 @@ impl ProducerState {
             return Ok(Verdict::Append);
         }
         let known = self.producers.get(&header.producer_id);
-        if PlantedStorageBug::NoDedup.is_planted() {
+        if PlantedStorageBug::NoDedup.is_active() {
             let known = known.unwrap_or(&ProducerEntry::UNKNOWN);
             staged.append(known, batch, AppendOrigin::Replication)?;
             return Ok(Verdict::Append);

@@ -25,7 +25,7 @@ use ottla_protocol::model::{ProducerEpoch, ProducerId};
 use ottla_protocol::records::{BatchHeader, ControlType, EndTxnMarker, HEADER};
 use ottla_replication::partition::{AckLevel, Outcome, Partition, Submission, SubmittedBatch};
 use ottla_replication::wait::{Countdown, Waiting};
-use ottla_storage::known_bugs::PlantedStorageBug;
+use ottla_storage::planted_bugs::PlantedStorageBug;
 use ottla_storage::{AppendOrigin, LeaderBatch};
 
 use super::error::KafkaError;
@@ -132,7 +132,7 @@ fn write(
     let origin =
         if bumps_epoch { AppendOrigin::BumpedEpochMarker } else { AppendOrigin::Coordinator };
     let batch = SubmittedBatch { batch, origin, frame_bytes };
-    let early = PlantedStorageBug::EarlyMarker.is_planted();
+    let early = PlantedStorageBug::EarlyMarker.is_active();
     let until = if early { AckLevel::Appended } else { AckLevel::Committed };
     Ok(MarkerWrite::Log(partition.submit(batch, ctx.now, until, Some(wait))))
 }

@@ -9,12 +9,12 @@
 //!                                      (partition's leader)         (share coordinator)
 //! ```
 
-mod defects;
 pub mod partition;
+mod planted_bugs;
 mod range_map;
 pub mod state;
 
-pub use defects::PlantedBug;
+pub use planted_bugs::PlantedShareBug;
 pub use range_map::RangeMap;
 
 /// The persisted state of a range of records, with Kafka's state codes.

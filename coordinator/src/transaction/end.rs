@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ottla_protocol::model::{Now, ProducerEpoch, ProducerId};
 
-use super::defects::PlantedBug;
+use super::planted_bugs::PlantedTransactionBug;
 use super::reply::TransactionError;
 use super::request::{Action, EndRequest, MarkersAction};
 use super::shard::{TransactionEffects, TransactionShard};
@@ -105,7 +105,7 @@ impl TransactionShard {
 
     /// After a load, resends the markers of prepared transactions, since some may not have been written.
     pub(super) fn resume(&mut self, now: Now, effects: &mut TransactionEffects) {
-        if PlantedBug::ForgetPrepared.is_active() {
+        if PlantedTransactionBug::ForgetPrepared.is_active() {
             return;
         }
         let ending = self.transactions.iter().filter(|(_, t)| t.state.is_prepared());

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ottla_protocol::model::{Now, ProducerEpoch, ProducerId, Timestamp};
 
-use super::defects::PlantedBug;
+use super::planted_bugs::PlantedTransactionBug;
 use crate::shard::{Producer, TransactionResult};
 
 /// Partitions by topic.
@@ -160,7 +160,7 @@ impl Transaction {
         };
         self.updated = now.wall;
         self.version = version;
-        if version == EndVersion::NewEpoch && !PlantedBug::NoNewEpoch.is_active() {
+        if version == EndVersion::NewEpoch && !PlantedTransactionBug::NoNewEpoch.is_active() {
             self.last_epoch = self.producer.epoch;
             self.producer.epoch = ProducerEpoch(self.producer.epoch.get().saturating_add(1));
             self.next_id = next_id;

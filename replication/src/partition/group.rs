@@ -27,8 +27,8 @@ use super::{
     Partition, PartitionError, Proposal, RemoteState, RemoteStateError, ServingStatus, State,
     SubmittedBatch, Wakeups, Watermarks,
 };
-use crate::defects::Defect;
 use crate::executor::wait::Countdown;
+use crate::planted_bugs::PlantedReplicationBug;
 
 /// The requests that a partition makes of its running Raft group.
 pub(crate) trait RunningGroup: Any + Send + Sync {
@@ -206,7 +206,7 @@ impl Partition {
         self.check_writable(&state)?;
         let append = LeaderAppend {
             batches: std::slice::from_ref(&proposal.batch),
-            origin: match Defect::NoDedup.is_active() {
+            origin: match PlantedReplicationBug::NoDedup.is_active() {
                 true => ottla_storage::AppendOrigin::Replication,
                 false => proposal.origin,
             },

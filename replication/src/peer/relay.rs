@@ -16,8 +16,8 @@ use ottla_protocol::model::NodeId;
 use super::connect::{Connected, connect, connect_via};
 use super::dial::PeerStream;
 use super::shared::{PeerContact, Shared};
-use crate::defects::Defect;
 use crate::liveness::Liveness;
+use crate::planted_bugs::PlantedReplicationBug;
 
 /// The maximum interval between attempts to find a relay, and the interval between checks of the direct
 /// route.
@@ -38,7 +38,7 @@ pub(super) async fn find(
     loop {
         let backoff = (interval * 2).saturating_mul(1 << (failures / 4).min(4)).min(RETRY_MAX);
         tokio::time::sleep_until(shared.next_tick(backoff)).await;
-        if !is_cut() || Defect::NoRelay.is_active() {
+        if !is_cut() || PlantedReplicationBug::NoRelay.is_active() {
             failures = 0;
             continue;
         }

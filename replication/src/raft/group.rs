@@ -30,10 +30,10 @@ use super::{
     Batch, GroupId, Journal, Leadership, LeadershipListener, Membership, Proposal, Raft, ReplicaId,
     SnapshotContent, StateMachine, StoredMembership, TypeConfig, Vote,
 };
-use crate::defects::Defect;
 use crate::executor::task_group::TaskGroup;
 use crate::partition::Partition;
 use crate::peer::GroupNetwork;
+use crate::planted_bugs::PlantedReplicationBug;
 
 /// The settings of a group.
 #[derive(Clone)]
@@ -90,7 +90,7 @@ impl GroupSettings {
             enable_elect: false,
             // A restarted leader that lost unsynced entries would continue in its old term and reuse an
             // index.
-            enable_leader_restore: Some(Defect::LeaderRestore.is_active()),
+            enable_leader_restore: Some(PlantedReplicationBug::LeaderRestore.is_active()),
             enable_pre_vote: Some(true),
             // Resend lost entries to a follower whose log shrank, through damage or a power cut under
             // `ottla.durability=page-cache`. Without this the leader would stop.

@@ -38,9 +38,9 @@ use super::{
     Batch, Entry, GroupId, InFlightProposal, LogId, Payload, ReplicaId, StoredMembership,
     TypeConfig, Vote,
 };
-use crate::defects::Defect;
 use crate::partition::group::GroupLogEvents;
 use crate::partition::{Partition, PartitionError};
+use crate::planted_bugs::PlantedReplicationBug;
 use recovery::LogRecovery;
 
 /// A group's leader according to one replica.
@@ -181,7 +181,7 @@ impl GroupLog {
         let membership = membership_at(&map, records.purged.as_ref(), applied.map(|p| p.index));
         let term = records.vote.map_or(0, |vote| vote.leader_id.term);
         // A replica that led before it stopped is no longer the leader.
-        let restored = Defect::LeaderRestore.is_active();
+        let restored = PlantedReplicationBug::LeaderRestore.is_active();
         let leader = records
             .vote
             .filter(|vote| vote.committed && (restored || vote.leader_id.voted_for != me));
@@ -283,9 +283,9 @@ impl GroupLog {
             self.announce_leadership();
         }
         let position = self.journal.write(&[Record::Vote(self.id, *vote)])?;
-        if Defect::VoteOvertakes.is_active() {
+        if PlantedReplicationBug::VoteOvertakes.is_active() {
             self.journal.wait_durable(position).await?;
-        } else if !Defect::VoteNotSynced.is_active() {
+        } else if !PlantedReplicationBug::VoteNotSynced.is_active() {
             // openraft tracks a single flush position, ordered by vote first. Once this vote is saved, it
             // acknowledges every earlier entry.
             let (sender, saved) = TypeConfig::oneshot();
@@ -414,7 +414,7 @@ impl GroupLog {
         // A majority must never lose records that the remote state lists as uploaded or uploading: their
         // offsets would be reused.
         let free = self.partition.flushes_are_free(has_remote_state);
-        let relaxed = free || Defect::AckBeforeSync.is_active();
+        let relaxed = free || PlantedReplicationBug::AckBeforeFsync.is_active();
         let offset = if relaxed { Offset::ZERO } else { self.map.lock().end() };
         self.complete_when_durable(position, offset, callback);
         if relaxed {
@@ -425,7 +425,7 @@ impl GroupLog {
 
     /// Waits until the journal entries that precede the next batch are durable.
     async fn durable_before_batch(&self) -> io::Result<()> {
-        if Defect::RecordlessNotSynced.is_active() {
+        if PlantedReplicationBug::RecordlessNotSynced.is_active() {
             return Ok(());
         }
         let position = *self.last_recordless.lock();

@@ -26,7 +26,7 @@ use super::{LogHealth, PartitionLog};
 use crate::error::{Damage, DamageFault, LogError};
 use crate::file_name::{FileKind, SegmentFileName, aside_file_name};
 use crate::fs::OpenMode;
-use crate::known_bugs::PlantedStorageBug;
+use crate::planted_bugs::PlantedStorageBug;
 use crate::producer_state::ProducerState;
 use crate::producer_state::snapshot::{self, Expiry};
 use crate::seal::{Seal, Seals};
@@ -364,7 +364,7 @@ impl PartitionLog {
         if let Some(magic) = old {
             fault = DamageFault::OldFormat(magic);
         }
-        let always_truncate = PlantedStorageBug::TruncateOnBadChecksum.is_planted();
+        let always_truncate = PlantedStorageBug::TruncateOnBadChecksum.is_active();
         let was_synced = ctx.shutdown == Shutdown::Clean || expected < ctx.recovery_point;
         let whole = self.is_valid_batch_at(index, position, file_len)?;
         let ambiguous = next_valid.is_some() || whole;

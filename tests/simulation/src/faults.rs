@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ottla_protocol::records::Batch;
-use ottla_replication::defects::Defect;
+use ottla_replication::planted_bugs::PlantedReplicationBug;
 use ottla_storage::fs::sim::{DiskError, Fault, FaultRates, Op, OpMatcher};
 use ottla_storage::fs::{FileSystem as _, OpenMode};
 use turmoil::Sim;
@@ -225,7 +225,7 @@ impl Nemesis {
         let mut timing = FaultTiming::random(&mut random);
         if config.pattern == FaultPattern::Elections {
             // The two candidates must not learn of each other.
-            Defect::NoRelay.activate_too();
+            PlantedReplicationBug::NoRelay.activate_too();
         }
         let slow = match config.pattern {
             FaultPattern::Mixed

@@ -17,9 +17,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use ottla_coordinator::transaction::PlantedBug as EndDefect;
-use ottla_replication::defects::Defect;
-use ottla_share::PlantedBug as QueueDefect;
+use ottla_coordinator::transaction::PlantedTransactionBug;
+use ottla_replication::planted_bugs::PlantedReplicationBug;
+use ottla_share::PlantedShareBug;
 use ottla_simulation::check;
 use ottla_simulation::churn::Churn;
 use ottla_simulation::clock;
@@ -31,7 +31,7 @@ use ottla_simulation::scenario::brokers::{self, ScenarioConfig};
 use ottla_simulation::scenario::lasting_faults::Fault;
 use ottla_simulation::scenario::restore::Loss;
 use ottla_simulation::workload::Replays;
-use ottla_storage::known_bugs::PlantedStorageBug;
+use ottla_storage::planted_bugs::PlantedStorageBug;
 use rand::SeedableRng as _;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
@@ -49,7 +49,7 @@ scenarios: single, holes, rot; cluster, torn, decay, restarts, churn,
            no-outbound, blocked-port, hanging-syncs, paused, returning,
            replaced-disks, full-disk, out-of-files
 options: --millis N    how long faults go on, in simulated milliseconds
-         --bug NAME    puts a known bug back
+         --bug NAME    enables a planted bug
          --history F   writes the history as JSON lines
          --tell        prints events as they happen; with OTTLA_SIM_LOG=debug the product's log, too";
 
@@ -224,33 +224,33 @@ impl FormatTime for SimulatedTimer {
 /// name.
 fn plant_bug(name: &str) -> bool {
     let raft_bug = match name {
-        "ack-before-fsync" => Some(Defect::AckBeforeSync),
-        "vote-not-synced" => Some(Defect::VoteNotSynced),
-        "vote-overtakes" => Some(Defect::VoteOvertakes),
-        "leader-restore" => Some(Defect::LeaderRestore),
-        "recordless-not-synced" => Some(Defect::RecordlessNotSynced),
-        "held-is-answered" => Some(Defect::HeldIsAnswered),
-        "no-relay" => Some(Defect::NoRelay),
-        "no-dedup" => Some(Defect::NoDedup),
-        "truncate-on-bad-checksum" => Some(Defect::CutDamage),
+        "ack-before-fsync" => Some(PlantedReplicationBug::AckBeforeFsync),
+        "vote-not-synced" => Some(PlantedReplicationBug::VoteNotSynced),
+        "vote-overtakes" => Some(PlantedReplicationBug::VoteOvertakes),
+        "leader-restore" => Some(PlantedReplicationBug::LeaderRestore),
+        "recordless-not-synced" => Some(PlantedReplicationBug::RecordlessNotSynced),
+        "held-is-answered" => Some(PlantedReplicationBug::AckDeferredEntries),
+        "no-relay" => Some(PlantedReplicationBug::NoRelay),
+        "no-dedup" => Some(PlantedReplicationBug::NoDedup),
+        "truncate-on-bad-checksum" => Some(PlantedReplicationBug::TruncateOnBadChecksum),
         _ => None,
     };
-    Defect::activate(raft_bug);
+    PlantedReplicationBug::activate(raft_bug);
     let transaction_bug = match name {
-        "no-new-epoch" => Some(EndDefect::NoNewEpoch),
-        "forget-prepared" => Some(EndDefect::ForgetPrepared),
+        "no-new-epoch" => Some(PlantedTransactionBug::NoNewEpoch),
+        "forget-prepared" => Some(PlantedTransactionBug::ForgetPrepared),
         _ => None,
     };
-    EndDefect::activate(transaction_bug);
+    PlantedTransactionBug::activate(transaction_bug);
     let share_bug = match name {
-        "lock-twice" => Some(QueueDefect::LockTwice),
-        "forget-accepted" => Some(QueueDefect::ForgetAccepted),
-        "no-letter" => Some(QueueDefect::NoLetter),
+        "lock-twice" => Some(PlantedShareBug::LockTwice),
+        "forget-accepted" => Some(PlantedShareBug::ForgetAccepted),
+        "no-letter" => Some(PlantedShareBug::NoDeadLetter),
         _ => None,
     };
-    QueueDefect::activate(share_bug);
+    PlantedShareBug::activate(share_bug);
     let storage_bug = PlantedStorageBug::by_name(name);
-    storage_bug.into_iter().for_each(PlantedStorageBug::plant);
+    storage_bug.into_iter().for_each(PlantedStorageBug::activate);
     let is_known = raft_bug.is_some() || transaction_bug.is_some() || share_bug.is_some();
     is_known || storage_bug.is_some()
 }

@@ -19,8 +19,8 @@ use ottla_protocol::model::{
     LeaderEpoch, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp, Uuid,
 };
 use ottla_protocol::records::{Batch, ControlType, EndTxnMarker, HEADER};
-use ottla_storage::known_bugs::PlantedStorageBug;
 use ottla_storage::leader_epoch::LeaderEpochCache;
+use ottla_storage::planted_bugs::PlantedStorageBug;
 use ottla_storage::producer_state::{ProducerState, snapshot};
 use ottla_tiering_model::indexes::{AbortedEntry, Indexer, concat_indexes};
 use ottla_tiering_model::manifest::{IndexSpans, RemoteSegmentMetadata};
@@ -118,7 +118,7 @@ type Markers = (Offset, Vec<u8>, Vec<AbortedEntry>);
 impl Boundary {
     /// `known` is the partition's position as the lost cluster last recorded it.
     pub(crate) fn decide(mut tail: RemoteTail, known: PartitionPosition, gap: OffsetGap) -> Self {
-        if PlantedStorageBug::RestoreLeavesOpen.is_planted() {
+        if PlantedStorageBug::RestoreLeavesOpen.is_active() {
             tail.open.clear();
         }
         // Deleted records stay deleted.
@@ -129,7 +129,7 @@ impl Boundary {
             OffsetGap::OnlyIfRecordsLost if known.high_watermark <= end => 0,
             OffsetGap::OnlyIfRecordsLost => OFFSET_GAP,
         };
-        let unused = match PlantedStorageBug::RestoreReusesOffsets.is_planted() {
+        let unused = match PlantedStorageBug::RestoreReusesOffsets.is_active() {
             true => end,
             false => end.max(known.high_watermark).plus(gap),
         };

@@ -35,11 +35,11 @@ use ottla_protocol::model::MonoTime;
 use tokio::time::Sleep;
 
 use super::{AppendResult, ReplicaClient, RpcError, rpc_error};
-use crate::defects::Defect;
 use crate::model::{Batch, Entry, LogId, Payload, Probe, TypeConfig};
 use crate::peer::calls::{CallResult, ResponseReceiver};
 use crate::peer::groups::SnapshotSource;
 use crate::peer::raft_codec::{self as codec, APPEND_ENTRIES_MAX, AppendPart};
+use crate::planted_bugs::PlantedReplicationBug;
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
@@ -191,7 +191,7 @@ where
                     {
                         Box::pin(self.send(request, has_waited)).await;
                     }
-                    if Defect::HeldIsAnswered.is_active()
+                    if PlantedReplicationBug::AckDeferredEntries.is_active()
                         && self.sent.is_empty()
                         && let Some(last) =
                             self.held.as_ref().and_then(|held| held.request.entries.last())

@@ -13,7 +13,7 @@ use ottla_protocol::model::Offset;
 use ottla_storage::{LogError, LogHealth, PartitionLog};
 
 use super::{GroupLogParts, RecoverError};
-use crate::defects::Defect;
+use crate::planted_bugs::PlantedReplicationBug;
 use crate::raft::entry_map::{EntryMap, EntryMapBuilder};
 use crate::raft::journal::{GroupRecords, Point, Record};
 
@@ -219,7 +219,7 @@ impl LogRecovery<'_> {
         let GroupLogParts { id, journal, .. } = self.parts;
         tracing::error!(group = %id, why,
             "truncating a damaged log; the lost records must be recovered from other replicas");
-        if Defect::CutDamage.is_active() {
+        if PlantedReplicationBug::TruncateOnBadChecksum.is_active() {
             return Ok(());
         }
         let term = self.records.vote.map_or(u64::MAX, |vote| vote.leader_id.term);

@@ -16,8 +16,8 @@ use ottla_storage::fs::sim::{SimFileSystem, SimOptions};
 use ottla_storage::{LogResources, LogSettings, OpenContext, PartitionLog, UnsyncedDamage};
 
 use super::cluster::{GROUP, batch, dir_handle, replica, simulate};
-use crate::defects::Defect;
 use crate::partition::{Partition, PartitionParts, ReplicationMode};
+use crate::planted_bugs::PlantedReplicationBug;
 use crate::raft::group_log::{GroupLog, GroupLogParts};
 use crate::raft::journal::{Journal, Point, Record};
 use crate::raft::{Batch, CommittedLeaderId, Entry, GroupId, OnDamage, Payload, TypeConfig, Vote};
@@ -249,25 +249,25 @@ fn every_entry_is_at_its_index_after_a_crash_at_every_call() {
 
 #[test]
 fn a_recordless_entry_that_is_not_waited_for_is_found() {
-    Defect::activate(Some(Defect::RecordlessNotSynced));
+    PlantedReplicationBug::activate(Some(PlantedReplicationBug::RecordlessNotSynced));
     let found = crash_everywhere();
-    Defect::activate(None);
+    PlantedReplicationBug::activate(None);
     assert!(found.is_err(), "the crash tests miss the planted bug");
 }
 
 #[test]
 fn a_vote_that_overtakes_entries_is_found() {
-    Defect::activate(Some(Defect::VoteOvertakes));
+    PlantedReplicationBug::activate(Some(PlantedReplicationBug::VoteOvertakes));
     let found = crash_everywhere();
-    Defect::activate(None);
+    PlantedReplicationBug::activate(None);
     assert!(found.is_err(), "the crash tests miss the planted bug");
 }
 
 #[test]
 fn an_acknowledgement_before_the_sync_is_found() {
-    Defect::activate(Some(Defect::AckBeforeSync));
+    PlantedReplicationBug::activate(Some(PlantedReplicationBug::AckBeforeFsync));
     let found = crash_everywhere();
-    Defect::activate(None);
+    PlantedReplicationBug::activate(None);
     assert!(found.is_err(), "the crash tests miss the planted bug");
 }
 

@@ -10,8 +10,8 @@ use ottla_protocol::model::Offset;
 
 use super::cluster::{Cluster, batch, simulate, submit};
 use super::network::SeededRng;
-use crate::defects::Defect;
 use crate::partition::{AckLevel, Outcome};
+use crate::planted_bugs::PlantedReplicationBug;
 
 /// The requests and acknowledgements of all producers.
 #[derive(Default)]
@@ -297,12 +297,12 @@ fn nothing_acknowledged_is_lost() {
 }
 
 /// Runs seeds with a planted bug until one detects it.
-fn assert_bug_is_found(defect: Defect, seeds: u64) {
+fn assert_bug_is_found(bug: PlantedReplicationBug, seeds: u64) {
     let mut found = BTreeSet::new();
     for seed in 0..seeds {
-        Defect::activate(Some(defect));
+        PlantedReplicationBug::activate(Some(bug));
         let result = std::panic::catch_unwind(|| run_seed(seed));
-        Defect::activate(None);
+        PlantedReplicationBug::activate(None);
         match result {
             Ok(Ok(_)) => {}
             Ok(Err(error)) => {
@@ -315,10 +315,10 @@ fn assert_bug_is_found(defect: Defect, seeds: u64) {
             }
         }
     }
-    assert!(!found.is_empty(), "{defect:?} was not found in {seeds} seeds");
+    assert!(!found.is_empty(), "{bug:?} was not found in {seeds} seeds");
 }
 
 #[test]
 fn a_missing_dedup_is_found() {
-    assert_bug_is_found(Defect::NoDedup, 200);
+    assert_bug_is_found(PlantedReplicationBug::NoDedup, 200);
 }

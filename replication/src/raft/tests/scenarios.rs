@@ -9,9 +9,9 @@ use ottla_protocol::model::Offset;
 use ottla_storage::LogSettings;
 
 use super::cluster::{Cluster, batch, replica, simulate, submit};
-use crate::defects::Defect;
 use crate::partition::{AckLevel, Outcome};
 use crate::peer::GroupRpc;
+use crate::planted_bugs::PlantedReplicationBug;
 use crate::raft::Vote;
 
 #[test]
@@ -178,9 +178,9 @@ async fn leads_after_a_restart() -> bool {
 #[test]
 fn a_restarted_leader_does_not_resume_its_term() {
     assert!(!simulate(leads_after_a_restart()));
-    Defect::activate(Some(Defect::LeaderRestore));
+    PlantedReplicationBug::activate(Some(PlantedReplicationBug::LeaderRestore));
     let with_it = simulate(leads_after_a_restart());
-    Defect::activate(None);
+    PlantedReplicationBug::activate(None);
     assert!(with_it, "the planted bug restores the leadership");
 }
 
@@ -212,9 +212,9 @@ fn a_vote_survives_a_crash() {
         assert!(!simulate(votes_twice(seed)), "seed {seed}");
     }
     let found = (0..8).any(|seed| {
-        Defect::activate(Some(Defect::VoteNotSynced));
+        PlantedReplicationBug::activate(Some(PlantedReplicationBug::VoteNotSynced));
         let twice = simulate(votes_twice(seed));
-        Defect::activate(None);
+        PlantedReplicationBug::activate(None);
         twice
     });
     assert!(found, "the test misses an unsynced vote");
@@ -293,9 +293,9 @@ async fn corrupt_replica_with_a_stale_majority() -> (bool, usize) {
 #[test]
 fn a_replica_that_lost_acked_entries_votes_only_after_recovering_them() {
     assert_eq!(simulate(corrupt_replica_with_a_stale_majority()), (false, 62));
-    Defect::activate(Some(Defect::CutDamage));
+    PlantedReplicationBug::activate(Some(PlantedReplicationBug::TruncateOnBadChecksum));
     let (led, values) = simulate(corrupt_replica_with_a_stale_majority());
-    Defect::activate(None);
+    PlantedReplicationBug::activate(None);
     assert!(led && values < 62, "with the planted bug, {values} of 62 are left");
 }
 

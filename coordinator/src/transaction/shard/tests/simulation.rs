@@ -25,8 +25,9 @@ use super::fixture::{check_replay, replayed};
 use crate::shard::TransactionResult::{Abort, Commit};
 use crate::shard::{Effects, Producer, ReplyToken, Shard, ShardRecord, TransactionResult};
 use crate::transaction::{
-    Action, AddPartitionsRequest, EndRequest, InitRequest, Input, MarkersAction, PlantedBug, Reply,
-    TransactionError, TransactionSettings, TransactionShard, TransactionState,
+    Action, AddPartitionsRequest, EndRequest, InitRequest, Input, MarkersAction,
+    PlantedTransactionBug, Reply, TransactionError, TransactionSettings, TransactionShard,
+    TransactionState,
 };
 
 const PARTITIONS: usize = 3;
@@ -51,10 +52,10 @@ fn random_lives_of_transactions() {
 
 #[test]
 fn planted_bugs_are_found() {
-    for bug in [PlantedBug::NoNewEpoch, PlantedBug::ForgetPrepared] {
-        PlantedBug::activate(Some(bug));
+    for bug in [PlantedTransactionBug::NoNewEpoch, PlantedTransactionBug::ForgetPrepared] {
+        PlantedTransactionBug::activate(Some(bug));
         let found = (0..200).find(|seed| World::new(*seed).run(1_000).is_err());
-        PlantedBug::activate(None);
+        PlantedTransactionBug::activate(None);
         assert!(found.is_some(), "{bug:?} was not found");
     }
 }

@@ -5,9 +5,9 @@
 
 /// A planted bug that this design is prone to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Defect {
+pub enum PlantedReplicationBug {
     /// Entries are reported to Raft as durable when they are only written.
-    AckBeforeSync,
+    AckBeforeFsync,
     /// A vote is granted before it is durable.
     VoteNotSynced,
     /// A vote is reported as durable while earlier entries are not.
@@ -19,9 +19,9 @@ pub enum Defect {
     /// A producer's retried batch is appended again.
     NoDedup,
     /// A log with damage in its durable part is truncated there, and the replica keeps voting.
-    CutDamage,
+    TruncateOnBadChecksum,
     /// Entries held for a spare follower count as acknowledged by it.
-    HeldIsAnswered,
+    AckDeferredEntries,
     /// A cut link stays cut, although a third node reaches both ends.
     NoRelay,
 }
@@ -32,11 +32,11 @@ thread_local! {
     static ACTIVE: std::cell::Cell<u32> = const { std::cell::Cell::new(0) };
 }
 
-impl Defect {
+impl PlantedReplicationBug {
     /// Switches a bug on for this thread, or all off.
     #[cfg(any(test, feature = "defects"))]
-    pub fn activate(defect: Option<Self>) {
-        ACTIVE.set(defect.map_or(0, |defect| 1 << defect as u32));
+    pub fn activate(bug: Option<Self>) {
+        ACTIVE.set(bug.map_or(0, |bug| 1 << bug as u32));
     }
 
     /// Switches a bug on in addition to the active ones.

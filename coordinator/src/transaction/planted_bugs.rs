@@ -5,7 +5,7 @@
 
 /// A bug that a transaction coordinator could have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum PlantedBug {
+pub enum PlantedTransactionBug {
     /// A transaction of version 2 ends and its producer keeps the epoch.
     NoNewEpoch,
     /// A new coordinator does not complete prepared transactions.
@@ -14,10 +14,11 @@ pub enum PlantedBug {
 
 #[cfg(any(test, feature = "defects"))]
 thread_local! {
-    static ACTIVE: std::cell::Cell<Option<PlantedBug>> = const { std::cell::Cell::new(None) };
+    static ACTIVE: std::cell::Cell<Option<PlantedTransactionBug>> =
+        const { std::cell::Cell::new(None) };
 }
 
-impl PlantedBug {
+impl PlantedTransactionBug {
     /// Enables one bug on this thread, or none.
     #[cfg(any(test, feature = "defects"))]
     pub fn activate(bug: Option<Self>) {

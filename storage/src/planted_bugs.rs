@@ -41,9 +41,9 @@ impl PlantedStorageBug {
     /// Whether the bug is enabled in this process.
     #[must_use]
     #[inline]
-    pub fn is_planted(self) -> bool {
+    pub fn is_active(self) -> bool {
         #[cfg(feature = "known-bugs")]
-        return switch::PLANTED.load(std::sync::atomic::Ordering::Relaxed) == self as u8;
+        return switch::ACTIVE.load(std::sync::atomic::Ordering::Relaxed) == self as u8;
         #[cfg(not(feature = "known-bugs"))]
         false
     }
@@ -55,7 +55,7 @@ mod switch {
 
     use super::PlantedStorageBug;
 
-    pub(super) static PLANTED: AtomicU8 = AtomicU8::new(0);
+    pub(super) static ACTIVE: AtomicU8 = AtomicU8::new(0);
 
     impl PlantedStorageBug {
         /// The bug of this name.
@@ -65,8 +65,8 @@ mod switch {
         }
 
         /// Enables the bug for the whole process.
-        pub fn plant(self) {
-            PLANTED.store(self as u8, Ordering::Relaxed);
+        pub fn activate(self) {
+            ACTIVE.store(self as u8, Ordering::Relaxed);
         }
     }
 }
@@ -76,7 +76,7 @@ mod tests {
     use super::PlantedStorageBug;
 
     #[test]
-    fn no_bug_is_back_in_the_product() {
-        assert!(PlantedStorageBug::ALL.iter().all(|(_, bug)| !bug.is_planted()));
+    fn no_bug_is_active_without_the_feature() {
+        assert!(PlantedStorageBug::ALL.iter().all(|(_, bug)| !bug.is_active()));
     }
 }

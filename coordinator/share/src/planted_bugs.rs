@@ -5,21 +5,21 @@
 
 /// A bug that the leader of a share partition could have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum PlantedBug {
+pub enum PlantedShareBug {
     /// A locked record is also delivered to the next member that fetches.
     LockTwice,
     /// A new leader forgets which records were accepted.
     ForgetAccepted,
     /// A record that no member accepts is archived without a dead letter.
-    NoLetter,
+    NoDeadLetter,
 }
 
 #[cfg(any(test, feature = "defects"))]
 thread_local! {
-    static ACTIVE: std::cell::Cell<Option<PlantedBug>> = const { std::cell::Cell::new(None) };
+    static ACTIVE: std::cell::Cell<Option<PlantedShareBug>> = const { std::cell::Cell::new(None) };
 }
 
-impl PlantedBug {
+impl PlantedShareBug {
     /// Enables one bug on this thread, or none.
     #[cfg(any(test, feature = "defects"))]
     pub fn activate(bug: Option<Self>) {
