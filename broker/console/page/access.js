@@ -133,13 +133,13 @@ export function Access({ session }) {
   const may = session.may_change;
   const last = may && html`<td></td>`;
   return html`<h1>Access</h1><${Trouble} problem=${problem} />
-    ${!supers && html`<p><${State} kind="idle">Everybody may do everything: there are no ACLs as long as authorizer.class.name is not set.</${State}></p>`}
+    ${!supers && html`<p><${State} kind="idle">Authorization is disabled, so all requests are allowed. Set authorizer.class.name to enable ACLs.</${State}></p>`}
     <h2>May this user do that?</h2><${May} answer=${answer} />
     ${supers && html`<${Part} title="ACLs" make="New rule" may=${may} again=${again} form=${(/** @type {Change} */ change) => html`<${Grant} answer=${answer} change=${change} />`}>${(/** @type {Change} */ change) => html`
       <${Rows} part=${acls} empty=${html`<p class="dim">There are none. This one would let ann read a topic:</p><${Command} text="ottla acl grant ann read orders" />`}>
         <table><thead><tr><th scope="col">Who</th><th scope="col">Rule</th><th scope="col">What</th><th scope="col">With</th><th scope="col">From</th>${last}</tr></thead><tbody>${acls.rows?.map((/** @type {any} */ of) => html`<tr key=${JSON.stringify(of)}><${Acl} of=${of} />
           ${may && html`<td class="right"><${Sure} says="Delete" sure="The rule ends now." act=${() => change('revoke', of)} /></td>`}</tr>`)}</tbody></table></${Rows}>`}</${Part}>`}
-    ${supers?.length > 0 && html`<p class="dim">May do everything: ${supers.join(', ')}</p>`}
+    ${supers?.length > 0 && html`<p class="dim">Super users: ${supers.join(', ')}</p>`}
     <${Part} title="Users" make="New user" may=${may} again=${again} form=${(/** @type {Change} */ change) => html`<${Password} change=${change} />`}>${(/** @type {Change} */ change) => html`
       <${Rows} part=${users} empty=${html`<p class="dim">None in the cluster's metadata. This makes one:</p><${Command} text="ottla user set ann" />`}>
         <table><thead><tr><th scope="col">Name</th><th scope="col">Signs in by</th>${last}</tr></thead><tbody>${users.rows?.map((/** @type {any} */ of) => html`<${User} key=${of.name} of=${of} may=${may} change=${change} />`)}</tbody></table></${Rows}>`}</${Part}>

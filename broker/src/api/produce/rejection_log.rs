@@ -25,7 +25,7 @@ pub(super) fn report(
 
 /// Logs a rejection if the rate limit allows.
 pub(super) fn log(ctx: &RequestContext, topic: &TopicEntry, partition: i32, rejection: &Rejection) {
-    let Some(untold) =
+    let Some(suppressed) =
         ctx.services.rejected_batches.record(&topic.name, rejection.code, ctx.now.mono)
     else {
         return;
@@ -33,7 +33,7 @@ pub(super) fn log(ctx: &RequestContext, topic: &TopicEntry, partition: i32, reje
     let (error, reason) = (rejection.code.name(), rejection.message.as_deref().unwrap_or_default());
     let (client, address) = (ctx.client_id.as_deref().unwrap_or_default(), ctx.connection.peer);
     tracing::warn!(
-        topic = &*topic.name, partition, client, %address, error, reason, untold,
+        topic = &*topic.name, partition, client, %address, error, reason, suppressed,
         "rejected produced records"
     );
 }
