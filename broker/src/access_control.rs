@@ -13,7 +13,7 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use ottla_authentication::{AuthSetupError, Authenticator, Credentials, Machine};
+use ottla_authentication::{AuthSetupError, Authenticator, Credentials, HostEnv};
 use ottla_authorization::{Audit, Permissions};
 use ottla_config::BrokerConfig;
 use ottla_config::security::AuthorizerConfig;
@@ -95,7 +95,7 @@ impl Credentials for UserStore {
 impl AccessControl {
     /// # Errors
     /// A security setting, or a file that it names, is invalid.
-    pub(crate) fn new(config: &BrokerConfig, machine: &Machine) -> Result<Self, AccessError> {
+    pub(crate) fn new(config: &BrokerConfig, host_env: &HostEnv) -> Result<Self, AccessError> {
         let delegated = config.security.delegation.as_ref().map(TokenCredentials::new);
         let users = Arc::new(UserStore { delegated, ..UserStore::default() });
         let mut authenticators = BTreeMap::new();
@@ -107,13 +107,16 @@ impl AccessControl {
                 && config.listeners.broker_listeners().all(|listener| listener.name != name);
             let users = if is_for_brokers { Arc::default() } else { Arc::clone(&users) };
             let credentials: Arc<dyn Credentials> = users;
-            let authenticator = Authenticator::new(name, security, credentials, machine.clone())?;
+            let authenticator = Authenticator::new(name, security, credentials, host_env.clone())?;
             authenticators.insert(name.to_owned(), Arc::new(authenticator));
         }
         let authorizer = config.security.authorizer.as_ref().map(authorizer).transpose()?;
         let node = NodeId(config.node.node_id);
-        let audit =
-            config.security.audit.as_ref().map(|audit| AuditLog::open(audit, node, &machine.clock));
+        let audit = config
+            .security
+            .audit
+            .as_ref()
+            .map(|audit| AuditLog::open(audit, node, &host_env.clock));
         let (audit_log, writer) = audit.transpose()?.unzip();
         let audit_log = audit_log.map(Arc::new);
         let is_audit_only =

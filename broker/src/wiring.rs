@@ -22,7 +22,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use ottla_authentication::Machine;
+use ottla_authentication::HostEnv;
 use ottla_config::security::HTTP;
 use ottla_config::{BrokerConfig, ByteSize, ConfigError, ConfigLayers, ignored};
 use ottla_coordinator::metadata::MetadataImage;
@@ -259,9 +259,9 @@ impl Broker {
         let random = Arc::new(RandomSource::seeded(options.seed.unwrap_or_else(random_seed)));
         let node_id = NodeId(configuration.broker.node.node_id);
         let host = options.host;
-        let machine = Machine { clock: Arc::clone(&clock), host: host.clone() };
+        let host_env = HostEnv { clock: Arc::clone(&clock), host: host.clone() };
         let Preflight { access, tier } =
-            Preflight::run(&configuration.broker, &machine, (&fs, &dirs), store)?;
+            Preflight::run(&configuration.broker, &host_env, (&fs, &dirs), store)?;
         let listeners = bind_all(&host, &configuration.broker).await?;
         let socket = bind_http(&host, &configuration.broker)?;
         let registry_port = bind_registry(&host, &configuration.broker).await?;
@@ -303,7 +303,7 @@ impl Broker {
         let broker = registration(&configuration.broker, advertised, incarnation, &replicas, &host);
         let metrics = Arc::new(Metrics::new(&api::names()));
         let config = Arc::new(LiveConfig::new(configuration));
-        let tier = tier.map(|tier| tier.open(&config, &machine, &replicas)).transpose()?;
+        let tier = tier.map(|tier| tier.open(&config, &host_env, &replicas)).transpose()?;
         let base = BaseLayer { node_id, config, host, clock, random, metrics, stopping };
         let cluster = member.as_ref().map(|member| Arc::clone(&member.cluster));
         let layers = Layers::new(base, (replicas, metadata), cluster, tier, &access);

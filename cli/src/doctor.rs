@@ -163,7 +163,7 @@ pub(crate) async fn run(context: &Context, args: &DoctorArgs) -> Result<Report, 
                 });
             }
         }
-        connectivity::explain_silence(&mut steps);
+        connectivity::explain_unresponsive_brokers(&mut steps);
     }
     Ok(report(&steps))
 }

@@ -155,7 +155,7 @@ async fn fetch_offsets(client: &Arc<Client>, group: &str) -> Result<GroupOffsets
     let mut offsets = GroupOffsets { view, committed, ends, unavailable, share_lag, share_stats };
     let queries = offsets.partitions().into_iter().map(|partition| (partition, LATEST));
     let results =
-        offsets::list_explained(client, &queries.collect(), Isolation::ReadUncommitted).await?;
+        offsets::list_detailed(client, &queries.collect(), Isolation::ReadUncommitted).await?;
     for (partition, result) in results {
         match result {
             Ok(end) => {

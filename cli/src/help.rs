@@ -65,7 +65,10 @@ pub(crate) fn run(args: &HelpArgs) -> Result<String, Failure> {
 /// If parsing `arguments` ended in help, returns that help with examples and only the options that apply.
 /// Other errors are returned unchanged.
 #[cold]
-pub(crate) fn refine(error: clap::Error, arguments: impl Iterator<Item = OsString>) -> clap::Error {
+pub(crate) fn expand_help(
+    error: clap::Error,
+    arguments: impl Iterator<Item = OsString>,
+) -> clap::Error {
     if !matches!(
         error.kind(),
         ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
@@ -137,7 +140,7 @@ mod tests {
 
     fn help_of(line: &str) -> String {
         let error = Cli::try_parse_from(line.split(' ')).expect_err("help");
-        refine(error, line.split(' ').map(OsString::from)).to_string()
+        expand_help(error, line.split(' ').map(OsString::from)).to_string()
     }
 
     #[test]

@@ -6,9 +6,9 @@
 
 mod dump;
 mod items;
-mod leftovers;
 pub(crate) mod location;
 mod records;
+mod stale_files;
 mod stat;
 mod verify;
 

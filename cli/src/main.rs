@@ -69,7 +69,9 @@ fn main() -> ExitCode {
     }
     let cli = match Cli::from_process_args() {
         Ok(cli) => cli,
-        Err(error) => return report_parse_error(&help::refine(error, std::env::args_os())).into(),
+        Err(error) => {
+            return report_parse_error(&help::expand_help(error, std::env::args_os())).into();
+        }
     };
     let style = table_style(&cli.global);
     let format = cli.global.format.unwrap_or_default();

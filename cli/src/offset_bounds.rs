@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use ottla_client::Client;
 use ottla_client::error::ClientError;
-use ottla_client::offsets::{self, EARLIEST, ExplainedOffsets, Isolation, LATEST, Partition};
+use ottla_client::offsets::{self, DetailedOffsetResults, EARLIEST, Isolation, LATEST, Partition};
 
 use crate::failure::Failure;
 use crate::position::{Bounds, Position};
@@ -22,13 +22,13 @@ pub(crate) async fn fetch(
     let list_offsets = async |time: i64| {
         let queries: BTreeMap<Partition, i64> =
             partitions.iter().map(|partition| (partition.clone(), time)).collect();
-        offsets::list_explained(client, &queries, Isolation::ReadUncommitted).await
+        offsets::list_detailed(client, &queries, Isolation::ReadUncommitted).await
     };
     let starts = list_offsets(EARLIEST).await?;
     let ends = list_offsets(LATEST).await?;
     let times = match position.and_then(Position::time) {
         Some(time) => list_offsets(time).await?,
-        None => ExplainedOffsets::new(),
+        None => DetailedOffsetResults::new(),
     };
     let (mut found, mut failures) = (Vec::new(), Vec::new());
     for partition in partitions {

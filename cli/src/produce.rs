@@ -481,7 +481,7 @@ impl LineReader {
         let is_text = self.input == InputFormat::Lines;
         // Files of JSON lines often have blank lines. Without a schema, or for a string, they are records.
         let is_blank = is_text && line.is_empty() && self.null.as_deref() != Some(line);
-        if is_blank && writer.values.refuses(topic, line).await? {
+        if is_blank && writer.values.schema_rejects(topic, line).await? {
             return Ok(());
         }
         let (key, value) = self.split(line, number)?;

@@ -183,7 +183,7 @@ impl Registry {
             Transport::Http(client) => (client.address(), Box::pin(client.call(&request)).await?),
         };
         if !(200..300).contains(&status) {
-            return Err(refusal(status, &body).with_target(origin));
+            return Err(error_response_failure(status, &body).with_target(origin));
         }
         serde_json::from_slice(&body).map_err(|error| {
             let message = format!("the response to {} is invalid: {error}", request.target);
@@ -212,7 +212,7 @@ async fn call_broker(client: &Client, request: &RestRequest) -> Result<(u16, Byt
     })
 }
 
-fn refusal(status: u16, body: &[u8]) -> Failure {
+fn error_response_failure(status: u16, body: &[u8]) -> Failure {
     let error: Value = serde_json::from_slice(body).unwrap_or_default();
     let message = error["message"]
         .as_str()

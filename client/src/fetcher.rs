@@ -503,8 +503,7 @@ impl FetchLoop {
             }
         };
         let query = BTreeMap::from([(partition.clone(), time)]);
-        let results =
-            offsets::list_explained(&self.client, &query, self.settings.isolation).await?;
+        let results = offsets::list_detailed(&self.client, &query, self.settings.isolation).await?;
         let found = match results.get(partition) {
             Some(Ok(found)) => found.offset,
             Some(Err(error)) => return Err(error.to_client_error(partition)),

@@ -49,24 +49,24 @@ pub struct OffsetAt {
 pub type OffsetResults = BTreeMap<Partition, Result<OffsetAt, ErrorCode>>;
 
 /// Results whose errors name the broker that a partition is waiting for.
-pub type ExplainedOffsets = leaders::PartitionResults<OffsetAt>;
+pub type DetailedOffsetResults = leaders::PartitionResults<OffsetAt>;
 
-/// [`list_explained`] for callers that need only Kafka's error codes.
+/// [`list_detailed`] for callers that need only Kafka's error codes.
 pub async fn list(
     client: &Arc<Client>,
     timestamps: &BTreeMap<Partition, i64>,
     isolation: Isolation,
 ) -> Result<OffsetResults, ClientError> {
-    let results = list_explained(client, timestamps, isolation).await?.into_iter();
+    let results = list_detailed(client, timestamps, isolation).await?.into_iter();
     Ok(results.map(|(partition, result)| (partition, result.map_err(|error| error.code))).collect())
 }
 
 /// Looks up the offset for each partition and timestamp in `timestamps`.
-pub async fn list_explained(
+pub async fn list_detailed(
     client: &Arc<Client>,
     timestamps: &BTreeMap<Partition, i64>,
     isolation: Isolation,
-) -> Result<ExplainedOffsets, ClientError> {
+) -> Result<DetailedOffsetResults, ClientError> {
     leaders::query_leaders(client, timestamps, |queries| list_at_leader(client, queries, isolation))
         .await
 }

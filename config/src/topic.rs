@@ -182,7 +182,7 @@ pub(crate) fn defaults(broker_values: &Values) -> Result<Values, ConfigError> {
         let Some(source) = broker_default_of_topic_key(key.name) else { continue };
         let text = match synonyms(source).as_slice() {
             [only] => broker.value(only)?.map(|value| value.text()),
-            chain => chain_millis(broker, chain)?.map(|millis| millis.to_string()),
+            chain => first_synonym_millis(broker, chain)?.map(|millis| millis.to_string()),
         };
         if let Some(text) = text {
             defaults.insert(key.name.to_owned(), text);
@@ -197,7 +197,10 @@ pub(crate) fn defaults(broker_values: &Values) -> Result<Values, ConfigError> {
 }
 
 /// The first non-null value in a chain of synonyms, in milliseconds.
-fn chain_millis(broker: TypedValues<'_>, chain: &[&str]) -> Result<Option<i64>, ConfigError> {
+fn first_synonym_millis(
+    broker: TypedValues<'_>,
+    chain: &[&str],
+) -> Result<Option<i64>, ConfigError> {
     for name in chain {
         if let Some(amount) = broker.optional_long(name)? {
             return Ok(Some(amount.saturating_mul(catalog::synonym_unit_ms(name))));

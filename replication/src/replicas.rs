@@ -273,7 +273,7 @@ impl Replicas {
         }
         let name = new.name.clone();
         let failed = |error| OpenError::Log { partition: name.clone(), error };
-        let holding = self.directories.holding(&new.name);
+        let holding = self.directories.find_by_partition(&new.name);
         let recovered = holding.is_some();
         if holding.as_ref().is_some_and(|directory| self.has_group(directory, &new)) {
             new.replication = ReplicationMode::Raft;
@@ -546,7 +546,7 @@ impl Replicas {
         let io = |source| LogError::Io { action: "rename", path: from.clone(), source };
         let to = loop {
             let name =
-                PartitionDirName::in_stage(partition.clone(), stage, directory.next_unique());
+                PartitionDirName::in_stage(partition.clone(), stage, directory.next_unique_id());
             let to = directory.log_dir().path().join(name.text());
             // The previous process used the same counter, and may have left a directory with this name.
             if !self.fs.exists(&to).map_err(io)? {

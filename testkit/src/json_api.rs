@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ottla_client::admin::NewTopic;
 use ottla_client::records::{Chunk, RecordView, Step};
-use ottla_faults::{Batch, End, Fault, FaultHandle, Seen, Which};
+use ottla_faults::{Batch, End, Fault, FaultHandle, RequestFilter, Seen};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -229,7 +229,7 @@ struct SeenParams {
 }
 
 /// Removes the parameters that select requests, and returns them as a filter.
-fn take_request_filter(params: &mut Map<String, Value>) -> Result<Which, ControlError> {
+fn take_request_filter(params: &mut Map<String, Value>) -> Result<RequestFilter, ControlError> {
     let mut text = |key: &str| match params.remove(key) {
         None | Some(Value::Null) => Ok(None),
         Some(Value::String(text)) => Ok(Some(text)),
@@ -245,7 +245,7 @@ fn take_request_filter(params: &mut Map<String, Value>) -> Result<Which, Control
         },
     };
     let (partition, broker) = (number("partition")?, number("broker")?);
-    Ok(Which { api, topic, partition, group, transaction, client, broker })
+    Ok(RequestFilter { api, topic, partition, group, transaction, client, broker })
 }
 
 fn fault(cluster: &EmbeddedCluster, mut params: Map<String, Value>) -> ControlResult {

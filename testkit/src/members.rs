@@ -21,7 +21,7 @@ use ottla_client::configs::{self, Resource};
 use ottla_client::error::ClientError;
 use ottla_client::groups::{self, GroupMemberView, GroupView};
 use ottla_client::{Client, ConnectionKind, text};
-use ottla_faults::{Faults, Which};
+use ottla_faults::{Faults, RequestFilter};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsTopology};
 
@@ -64,7 +64,7 @@ pub async fn rebalance(bootstrap: &str, faults: &Faults, group: &str) -> Result<
 /// The topology that the group's members last sent. A member that joins a streams group must send the same
 /// one.
 fn recorded_topology(faults: &Faults, group: &str) -> Result<Arc<StreamsTopology>, ControlError> {
-    let joins = Which { group: Some(group.to_owned()), ..Which::default() };
+    let joins = RequestFilter { group: Some(group.to_owned()), ..RequestFilter::default() };
     let last = faults.latest(&joins, |seen| seen.topology.clone());
     last.ok_or_else(|| {
         rejected(format!(
@@ -246,7 +246,7 @@ async fn session_timeout(
 ) -> Result<Duration, ControlError> {
     let millis = if view.kind == "classic" {
         let (group, client) = (Some(view.id.clone()), Some(id.to_owned()));
-        let joins = Which { group, client, ..Which::default() };
+        let joins = RequestFilter { group, client, ..RequestFilter::default() };
         faults.latest(&joins, |seen| seen.session_ms).map(i64::from)
     } else {
         let settings = configs::describe(client, &Resource::Group(view.id.clone())).await?;

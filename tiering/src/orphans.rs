@@ -46,7 +46,7 @@ impl OrphanCleaner {
 
     /// The objects of an abandoned step are deleted at once, and again when no broker can still write them.
     fn needs_first_sweep(&self, cleanup: &PendingCleanup) -> bool {
-        !cleanup.step.was_in_use() && !self.swept.contains(&cleanup.step.id)
+        !cleanup.step.may_have_readers() && !self.swept.contains(&cleanup.step.id)
     }
 
     /// Deletes the orphans that are due, which frees capacity in the upload state for another step.
@@ -83,7 +83,7 @@ fn is_final_sweep(state: &UploadState, cleanup: &PendingCleanup, now: Timestamp)
     // Without a current list, no reader uses an old one. If a list must be deleted early, its readers find
     // the next one.
     let is_unread = state.list.is_none() || !state.has_capacity();
-    cleanup.deadline <= now || (cleanup.step.was_in_use() && is_unread)
+    cleanup.deadline <= now || (cleanup.step.may_have_readers() && is_unread)
 }
 
 async fn delete(

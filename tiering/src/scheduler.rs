@@ -200,7 +200,7 @@ impl Tiering {
             let rules = TieringPolicy::from_config(&topic.config);
             interval = interval.min(rules.check_interval().unwrap_or(Duration::MAX));
             for (_, partition) in topic.partitions() {
-                if partition.is_leader() && (rules.is_tiered || has_leftovers(partition)) {
+                if partition.is_leader() && (rules.is_tiered || has_remote_objects(partition)) {
                     let key = key_of(topic, partition);
                     scheduler.register(
                         key.clone(),
@@ -223,7 +223,7 @@ fn key_of(topic: &TopicEntry, partition: &Partition) -> PartitionKey {
 }
 
 /// Whether a partition with tiered storage disabled still has objects in the store.
-fn has_leftovers(partition: &Partition) -> bool {
+fn has_remote_objects(partition: &Partition) -> bool {
     let state = partition.remote_state();
     state.is_some_and(|state| {
         UploadState::decode(&state.upload_state)

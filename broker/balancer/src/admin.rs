@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_balancer::admin::{Rebalance, Request, Response};
-use ottla_balancer::{Action, BrokerId, BrokerState, Plan, Step, name_leaderless};
+use ottla_balancer::{Action, BrokerId, BrokerState, Plan, Step, add_leaderless_names};
 use ottla_broker_cluster::groups::{preferred_transfer, request_transfers};
 use ottla_broker_cluster::unclean_election::{self, PartitionRef};
 use ottla_coordinator::metadata::{
@@ -82,7 +82,7 @@ fn report(snapshot: &Snapshot, visible: &VisibleTopics) -> Response {
     let Snapshot { cluster, settings, now, .. } = snapshot;
     let mut blockers = ottla_balancer::plan(cluster, settings, *now).blockers;
     let visible = |topic: &str| visible.contains(topic);
-    name_leaderless(&mut blockers, cluster, settings, &visible);
+    add_leaderless_names(&mut blockers, cluster, settings, &visible);
     let mut report = ottla_balancer::report(cluster, settings, &blockers, *now, &visible);
     report.removed_brokers = snapshot.image.removed_brokers().iter().map(|id| id.0).collect();
     for broker in &mut report.brokers {
@@ -133,7 +133,7 @@ fn preview(
         broker.state = BrokerState::Active;
     }
     let mut plan = ottla_balancer::preview(cluster, settings, *now);
-    name_leaderless(&mut plan.blockers, cluster, settings, &|topic| visible.contains(topic));
+    add_leaderless_names(&mut plan.blockers, cluster, settings, &|topic| visible.contains(topic));
     plan.steps.retain(|step| matches!(step.action, Action::Move { .. } | Action::Reorder { .. }));
     plan.steps.truncate(scope.max_moves.unwrap_or(usize::MAX));
     Ok(plan)

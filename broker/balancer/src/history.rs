@@ -47,9 +47,9 @@ impl Rate {
 
 /// A value, and since when it has been the same.
 #[derive(Clone, Copy, Debug)]
-struct Unchanged<T>(T, Millis);
+struct ValueSince<T>(T, Millis);
 
-impl<T: PartialEq> Unchanged<T> {
+impl<T: PartialEq> ValueSince<T> {
     fn since(&mut self, value: T, now: Millis) -> Millis {
         if self.0 != value {
             *self = Self(value, now);
@@ -61,11 +61,11 @@ impl<T: PartialEq> Unchanged<T> {
 #[derive(Debug)]
 struct BrokerHistory {
     /// The broker epoch shows a restart between two observations.
-    process: Unchanged<(i64, Liveness)>,
+    process: ValueSince<(i64, Liveness)>,
     /// The first and the latest of a series of starts.
     starts: Option<(Millis, Millis)>,
-    state: Unchanged<BrokerState>,
-    disk_fault: Unchanged<Option<DiskFault>>,
+    state: ValueSince<BrokerState>,
+    disk_fault: ValueSince<Option<DiskFault>>,
     bytes_in: Rate,
     bytes_out: Rate,
 }
@@ -73,7 +73,7 @@ struct BrokerHistory {
 #[derive(Debug, Default)]
 struct PartitionHistory {
     written: Rate,
-    copied: Option<Unchanged<u64>>,
+    copied: Option<ValueSince<u64>>,
     copy_rate: Rate,
     moved_at: Option<Millis>,
     leaderless_since: Option<Millis>,
@@ -106,10 +106,10 @@ impl History {
         let is_settled = !self.has_observed && broker.liveness == Liveness::Up;
         let first = if is_settled { self.since } else { now };
         let known = self.brokers.entry(broker.id).or_insert_with(|| BrokerHistory {
-            process: Unchanged((epoch, broker.liveness), first),
+            process: ValueSince((epoch, broker.liveness), first),
             starts: None,
-            state: Unchanged(broker.state, now),
-            disk_fault: Unchanged(None, now),
+            state: ValueSince(broker.state, now),
+            disk_fault: ValueSince(None, now),
             bytes_in: Rate::default(),
             bytes_out: Rate::default(),
         });
@@ -157,7 +157,7 @@ impl History {
             known.written.update(appended, settings.interval_ms * AVERAGED_INTERVALS, now);
         }
         if let Some(moving) = &mut partition.reassignment {
-            let copied = known.copied.get_or_insert(Unchanged(moving.copied_bytes, now));
+            let copied = known.copied.get_or_insert(ValueSince(moving.copied_bytes, now));
             moving.progressed_at = copied.since(moving.copied_bytes, now);
             known.copy_rate.update((0, moving.copied_bytes), settings.interval_ms, now);
             moving.bytes_per_second = known.copy_rate.per_second;

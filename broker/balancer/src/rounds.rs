@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use ottla_balancer::{Blocker, BlockerKind, BrokerId, name_leaderless};
+use ottla_balancer::{Blocker, BlockerKind, BrokerId, add_leaderless_names};
 use ottla_broker_cluster::Cluster;
 use ottla_config::balance::BalanceMode;
 use ottla_coordinator::metadata::{AdminState, CompleteRemoval, MetadataImage};
@@ -26,7 +26,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(250);
 const BUSY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The blockers that were logged and still last.
-type Logged = BTreeSet<(BlockerKind, Option<BrokerId>)>;
+type LoggedBlockers = BTreeSet<(BlockerKind, Option<BrokerId>)>;
 
 fn leaving(image: &MetadataImage) -> Vec<NodeId> {
     let all = image.brokers().map(|broker| broker.registration.id);
@@ -37,7 +37,7 @@ fn has_replicas(image: &MetadataImage, id: NodeId) -> bool {
     image.topics().flat_map(|topic| &topic.partitions).any(|state| state.replicas.contains(&id))
 }
 
-fn log_new_blockers(blockers: &[Blocker], logged: &mut Logged) {
+fn log_new_blockers(blockers: &[Blocker], logged: &mut LoggedBlockers) {
     let before = std::mem::take(logged);
     for blocker in blockers.iter().filter(|blocker| blocker.kind.needs_operator()) {
         let key = (blocker.kind, blocker.broker);
@@ -71,7 +71,7 @@ impl Balancer {
         let (clock, metadata) = (&self.parts.clock, &self.parts.metadata);
         *self.history.lock().await = History::new(planner_time(clock));
         *self.report.lock() = None;
-        let (mut last, mut logged) = (clock.now().mono, Logged::new());
+        let (mut last, mut logged) = (clock.now().mono, LoggedBlockers::new());
         let (mut planned_for, mut was_busy, mut has_acted) = (None, false, false);
         loop {
             let (image, config) = (metadata.image(), self.parts.config.get().broker.balance);
@@ -105,13 +105,13 @@ impl Balancer {
     async fn round(
         self: &Arc<Self>,
         cluster: &Cluster,
-        logged: &mut Logged,
+        logged: &mut LoggedBlockers,
     ) -> Result<bool, ErrorCode> {
         let mut has_acted = self.unregister_removed(cluster).await?;
         let plan = |snapshot: Snapshot| {
             let Snapshot { cluster, settings, now, image, .. } = snapshot;
             let mut plan = ottla_balancer::plan(&cluster, &settings, now);
-            name_leaderless(&mut plan.blockers, &cluster, &settings, &|_| true);
+            add_leaderless_names(&mut plan.blockers, &cluster, &settings, &|_| true);
             (plan, image)
         };
         let (plan, image) = self.observe(Purpose::Planning, plan).await?;

@@ -50,7 +50,7 @@ impl Balancer {
     ) -> BoxFuture<'static, Response> {
         Box::pin(async move {
             let forwarded = Forwarded { request, visible };
-            match self.ask_controller(&forwarded).await {
+            match self.forward_to_controller(&forwarded).await {
                 Some(response) => response,
                 None => self.execute(forwarded.request, forwarded.visible).await,
             }
@@ -58,7 +58,7 @@ impl Balancer {
     }
 
     /// Returns `None` if this node should answer.
-    async fn ask_controller(&self, forwarded: &Forwarded) -> Option<Response> {
+    async fn forward_to_controller(&self, forwarded: &Forwarded) -> Option<Response> {
         let (cluster, clock) = (self.parts.cluster.as_deref()?, &self.parts.clock);
         let deadline = clock.now().mono.plus(ELECTION_TIMEOUT);
         while !self.is_controller() {

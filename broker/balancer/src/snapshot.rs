@@ -121,7 +121,7 @@ impl<'a> Sources<'a> {
         let observer_controllers = observers.map(|(id, _)| id.0).collect();
         let brokers = nodes.into_iter().map(|id| Broker {
             version: self.statuses.get(&id).and_then(|status| status.version.clone()),
-            never_voter: !voters.contains(&id) && !self.may_get_vote(id),
+            never_voter: !voters.contains(&id) && !self.may_become_voter(id),
             metadata_lagging: !self.has_current_metadata(id, controller),
             ..self.broker(id, history)
         });
@@ -151,7 +151,7 @@ impl<'a> Sources<'a> {
         Snapshot { cluster, settings, now, image, has_outdated_node, joining }
     }
 
-    fn may_get_vote(&self, id: NodeId) -> bool {
+    fn may_become_voter(&self, id: NodeId) -> bool {
         // A node that is restarting keeps counting towards the number of voters.
         self.statuses.get(&id).is_none_or(|status| status.may_vote)
             && !self.image.stays_observer(id)

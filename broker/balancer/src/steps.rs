@@ -144,7 +144,7 @@ impl Balancer {
     pub(crate) async fn change_voter(&self, cluster: &Cluster, step: &Step) -> bool {
         let (broker, result) = match step.action {
             Action::AddVoter { broker } => {
-                let Some(addition) = addition(cluster, NodeId(broker)) else { return false };
+                let Some(addition) = voter_addition(cluster, NodeId(broker)) else { return false };
                 (broker, self.parts.voters.add(addition).await)
             }
             Action::RemoveVoter { broker } => {
@@ -169,7 +169,7 @@ impl Balancer {
 }
 
 /// The request that gives a vote to the node's replica of the metadata log.
-fn addition(cluster: &Cluster, node: NodeId) -> Option<VoterAddition> {
+fn voter_addition(cluster: &Cluster, node: NodeId) -> Option<VoterAddition> {
     let is_current = |learner: &ReplicaId| {
         learner.node == node && cluster.peers.has_directory(node, learner.directory) == Some(true)
     };

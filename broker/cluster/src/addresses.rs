@@ -25,12 +25,12 @@ struct Sources {
     /// The nodes that formed the cluster.
     formed: BTreeMap<NodeId, String>,
     /// Nodes that requested to join, or connected, and are not registered yet.
-    introduced: BTreeMap<NodeId, String>,
+    announced: BTreeMap<NodeId, String>,
 }
 
 impl Sources {
     fn all(&self) -> [&BTreeMap<NodeId, String>; 5] {
-        [&self.configured, &self.discovered, &self.registered, &self.formed, &self.introduced]
+        [&self.configured, &self.discovered, &self.registered, &self.formed, &self.announced]
     }
 
     fn best(&self, node: NodeId) -> Option<&String> {
@@ -68,8 +68,8 @@ impl Addresses {
         self.sources.write().formed = voters.collect();
     }
 
-    pub(crate) fn introduce(&self, node: NodeId, address: String) {
-        self.sources.write().introduced.insert(node, address);
+    pub(crate) fn set_announced(&self, node: NodeId, address: String) {
+        self.sources.write().announced.insert(node, address);
     }
 
     /// Every address that these nodes may have.
@@ -152,7 +152,7 @@ impl AddressBook for Addresses {
         let announced =
             serde_json::from_slice::<FormationStatus>(&peer.node_info).map(|info| info.address);
         if let Some(address) = announced.ok().filter(|address| !address.is_empty()) {
-            self.introduce(peer.node, address);
+            self.set_announced(peer.node, address);
         }
     }
 }

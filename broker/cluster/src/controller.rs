@@ -362,7 +362,7 @@ impl ControllerService {
         }
         let node = NodeId(follower.node);
         let replica = ReplicaId { node, directory: Uuid::from_u128(follower.directory) };
-        cluster.addresses.introduce(node, follower.address);
+        cluster.addresses.set_announced(node, follower.address);
         cluster.peers.addresses_changed();
         let membership = cluster.metadata.membership();
         if membership.get_node(&replica).is_some() {

@@ -456,7 +456,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_partition_reassigned_before_its_group_started_uses_its_founders() {
+    fn a_partition_reassigned_before_its_group_started_uses_its_initial_replicas() {
         let initial_replicas = BTreeSet::from([replica(0), replica(1), replica(2)]);
         let mut moving = image(&[3, 0, 1, 2], &[3], 4);
         moving.initial_replicas = [0, 1, 2].map(|node| (NodeId(node), directory(node))).to_vec();

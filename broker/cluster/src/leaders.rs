@@ -144,7 +144,7 @@ impl Leaders {
 impl PartitionView {
     /// Whether the leader is a guess of [`Leaders::route`].
     #[must_use]
-    pub fn is_guess(&self) -> bool {
+    pub fn is_leader_guessed(&self) -> bool {
         self.leader.is_some() && self.epoch == LeaderEpoch::NONE
     }
 }

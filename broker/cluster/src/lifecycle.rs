@@ -113,13 +113,13 @@ impl BrokerLifecycle {
             }
             self.pause().await;
         }
-        self.await_vote().await;
+        self.await_voter_status().await;
         Ok(())
     }
 
     /// Delays readiness while this node's vote is on its former disk: an operator takes "ready" as the signal
     /// to work on the next node.
-    async fn await_vote(&self) {
+    async fn await_voter_status(&self) {
         let group = &self.parts.cluster.metadata;
         let (me, deadline) = (group.replica(), self.parts.clock.now().mono.plus(VOTE_TIMEOUT));
         let is_pending =
@@ -145,7 +145,7 @@ impl BrokerLifecycle {
             self.log_waiting(&mut last_logged, self.wait_reason());
             self.pause().await;
         }
-        self.await_vote().await;
+        self.await_voter_status().await;
         Ok(())
     }
 

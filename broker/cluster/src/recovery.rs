@@ -53,7 +53,7 @@ pub enum RecoveryError {
 
 /// A stopped node. It cannot start while this value exists.
 #[derive(Debug)]
-pub struct Survivor {
+pub struct SurvivingNode {
     pub node: NodeId,
     /// The metadata that the cluster would continue with.
     pub image: MetadataImage,
@@ -64,7 +64,7 @@ pub struct Survivor {
     _lock: Box<dyn LockGuard>,
 }
 
-impl Survivor {
+impl SurvivingNode {
     /// Locks the node's metadata directory and reads it.
     ///
     /// # Errors

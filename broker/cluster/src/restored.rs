@@ -16,7 +16,8 @@ pub(crate) fn initialize_log(
     (me, partition): (NodeId, &Partition),
     now: Now,
 ) -> Result<(), PartitionError> {
-    let Some(point) = image.restore_point(topic, index).filter(|_| is_sole_founder(state, me))
+    let Some(point) =
+        image.restore_point(topic, index).filter(|_| is_sole_initial_replica(state, me))
     else {
         return Ok(());
     };
@@ -37,7 +38,7 @@ fn remote_state(point: &RestorePoint) -> RemoteState {
 }
 
 /// Whether this is the partition's only replica, apart from those that are being added.
-fn is_sole_founder(state: &PartitionImage, me: NodeId) -> bool {
+fn is_sole_initial_replica(state: &PartitionImage, me: NodeId) -> bool {
     let mut existing = state.replicas.iter().filter(|node| !state.adding.contains(node));
     existing.next() == Some(&me) && existing.next().is_none()
 }
@@ -48,8 +49,9 @@ mod tests {
     use crate::groups::tests::image;
 
     #[test]
-    fn only_the_sole_founder_initializes_the_log() {
-        let is_first = |state: &PartitionImage, node| super::is_sole_founder(state, NodeId(node));
+    fn only_the_sole_initial_replica_initializes_the_log() {
+        let is_first =
+            |state: &PartitionImage, node| super::is_sole_initial_replica(state, NodeId(node));
         let begun = image(&[1, 2, 3], &[1, 3], 0);
         assert!(is_first(&begun, 2) && !is_first(&begun, 1));
         let grown = image(&[1, 2, 3], &[], 0);

@@ -74,7 +74,7 @@ struct ReplicaReport {
 
 impl ReplicaReport {
     /// Whether the replica is one of the voters that `best` knows. One on a replaced disk is not.
-    fn votes_with(&self, node: NodeId, best: &Self) -> bool {
+    fn is_voter_known_to(&self, node: NodeId, best: &Self) -> bool {
         let is_same = match (&self.keys, &best.keys) {
             (Some((key, _)), Some((_, voters))) => voters.contains(key),
             _ => self.last.is_some(),
@@ -308,7 +308,8 @@ fn choose(
     let Some((leader, best)) = replicas.iter().max_by_key(order) else {
         return Err(no_replica_message(&present, &absent));
     };
-    let votes = |(node, replica): &&(NodeId, &ReplicaReport)| replica.votes_with(*node, best);
+    let votes =
+        |(node, replica): &&(NodeId, &ReplicaReport)| replica.is_voter_known_to(*node, best);
     let (voting, needed) = (replicas.iter().filter(votes).count(), best.voters.len() / 2 + 1);
     let is_intact = |node: NodeId| replicas.iter().filter(votes).any(|(voter, _)| *voter == node);
     let mut lost = state.replicas.clone();

@@ -124,7 +124,7 @@ impl Voters {
         let address = listener.as_ref().ok().cloned().flatten();
         self.quorum().with_voter(key, addition.cluster_id.as_deref(), listener.map(|_| ()))?;
         if let Some(address) = address {
-            cluster.addresses.introduce(key.node, address);
+            cluster.addresses.set_announced(key.node, address);
             cluster.peers.addresses_changed();
         }
         let deadline = self.clock.now().mono.plus(addition.timeout.min(CATCH_UP_TIMEOUT));

@@ -89,7 +89,7 @@ impl Decoder {
     }
 
     /// Whether one of `partitions` scans has used its share of the work. Never true before its first record.
-    pub(crate) fn is_spent(&self, partitions: usize) -> bool {
+    pub(crate) fn is_over_budget(&self, partitions: usize) -> bool {
         self.work_bytes.saturating_mul(partitions) > WORK_BYTES_MAX
             || self.seen_ids.len() >= SCHEMAS_MAX
     }
@@ -209,10 +209,10 @@ mod tests {
         let loaded = (SchemaLink { subject: "s".into(), version: 1 }, Arc::new(schema));
         let table = SchemaTable::from([((Part::Value, SchemaId::Number(1)), Ok(loaded))]);
         let mut decoder = Decoder::new(Some(Arc::new(table)));
-        assert!(!decoder.is_spent(usize::MAX));
+        assert!(!decoder.is_over_budget(usize::MAX));
         // The id, a block of 65,536 items, and the end of the array.
         let data = [vec![0_u8, 0, 0, 0, 1, 0x80, 0x80, 8], vec![0; 65_537]].concat();
         let reason = decoder.decode_bytes(Part::Value, &data, None).unwrap().json.unwrap_err();
-        assert!(reason.contains("limit") && decoder.is_spent(1), "{reason}");
+        assert!(reason.contains("limit") && decoder.is_over_budget(1), "{reason}");
     }
 }

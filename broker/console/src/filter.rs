@@ -207,7 +207,7 @@ impl SearchFilter {
                     continue;
                 }
                 let is_full = !self.backwards && matches.is_full();
-                if offset >= span.high || is_full || decoder.is_spent(sharing) {
+                if offset >= span.high || is_full || decoder.is_over_budget(sharing) {
                     let (records, next) = (matches.rows.into(), offset.min(span.high));
                     return Ok(ScanResult { records, next, ..result });
                 }

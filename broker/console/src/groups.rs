@@ -173,7 +173,7 @@ pub(crate) async fn lag_history(
         .await?;
     let mut ends = Vec::with_capacity(times.len());
     for time in &times {
-        ends.push(history::ends_at(&context.internal, &topics, *time).await);
+        ends.push(history::end_offsets_at(&context.internal, &topics, *time).await);
     }
     let lag = history::lag_at(&times, &commits, &now, &ends);
     let points: Vec<_> = times.iter().zip(lag).collect();

@@ -312,7 +312,7 @@ pub(crate) fn lag_at(
 }
 
 /// Returns the partitions' end offsets at a past time: the offset of the first later record.
-pub(crate) async fn ends_at(
+pub(crate) async fn end_offsets_at(
     internal: &KafkaClient,
     topics: &BTreeMap<Arc<str>, (&Topic, Vec<i32>)>,
     moment: i64,

@@ -103,7 +103,7 @@ async fn to_bytes(
 }
 
 /// The broker's message for the batch, and its message for the record if that says more.
-fn refusal(response: &PartitionProduceResponse) -> String {
+fn rejection_message(response: &PartitionProduceResponse) -> String {
     let summary = response.error_message.as_deref().unwrap_or_default();
     let record = response.record_errors.first();
     match record.and_then(|error| error.batch_index_error_message.as_deref()) {
@@ -172,7 +172,7 @@ pub(crate) async fn send(context: &QueryContext, args: ProduceArgs) -> Result<Va
     let stored = response.responses.into_iter().flat_map(|topic| topic.partition_responses).next();
     let stored =
         stored.ok_or_else(|| ConsoleError::unavailable("the broker returned no offset"))?;
-    error::check(stored.error_code, Some(refusal(&stored).as_str()))?;
+    error::check(stored.error_code, Some(rejection_message(&stored).as_str()))?;
     Ok(json!({ "partition": partition, "offset": stored.base_offset.to_string() }))
 }
 

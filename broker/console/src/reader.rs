@@ -120,10 +120,10 @@ impl RecordReader<'_> {
                 has_moved |= self.add_to_merge(fetched, &mut progress).await?;
             }
             let now = clock.now().mono;
-            let is_spent = now.since(began) >= TIME_MAX || progress.stats.bytes >= BYTES_MAX;
+            let is_over_budget = now.since(began) >= TIME_MAX || progress.stats.bytes >= BYTES_MAX;
             // The next request would not know about an open transaction that this round has found.
             let may_end = progress.stable.len() == stable_before;
-            if may_end && (is_spent || progress.merge.follows() && !has_moved) {
+            if may_end && (is_over_budget || progress.merge.follows() && !has_moved) {
                 break;
             }
             due = progress.merge.next_spans(window_min);

@@ -199,7 +199,7 @@ impl Console {
         let body = self.read_body(body, bytes_max).await;
         match name {
             "session" => return Ok(self.session_info(origin, &head.headers, client)),
-            "sign-in" => return self.sign_in(origin, parse_args(&body?)?, client).await,
+            "sign-in" => return self.log_in(origin, parse_args(&body?)?, client).await,
             "sign-out" => {
                 self.sessions.end(cookies(&head.headers));
                 return Ok(json_response(StatusCode::OK, &json!({})));
@@ -348,7 +348,7 @@ impl Console {
         json_response(StatusCode::OK, &response)
     }
 
-    async fn sign_in(
+    async fn log_in(
         &self,
         origin: &RequestOrigin<'_>,
         credentials: Credentials,

@@ -214,7 +214,7 @@ mod tests {
         assert!(sessions.lookup("ottla=", at(0)).is_none() && sessions.lookup("", at(0)).is_none());
     }
 
-    fn sign_in(sessions: &Sessions, user: &str, now: MonoTime) -> String {
+    fn log_in(sessions: &Sessions, user: &str, now: MonoTime) -> String {
         let caller = Arc::new(MockCaller(AtomicBool::new(true), user.to_owned()));
         let (name, id) = sessions.begin(caller, now).unwrap();
         format!("{name}={id}")
@@ -223,7 +223,7 @@ mod tests {
     #[test]
     fn a_session_in_constant_use_ends_at_its_maximum_age() {
         let sessions = Sessions::new();
-        let cookies = sign_in(&sessions, "ann", at(0));
+        let cookies = log_in(&sessions, "ann", at(0));
         let ended = (0..24 * 60).find(|minute| sessions.lookup(&cookies, at(*minute)).is_none());
         assert_eq!(ended, Some(12 * 60));
     }
@@ -232,9 +232,9 @@ mod tests {
     fn signing_in_many_times_does_not_end_the_sessions_of_others() {
         for accounts in [1, 11] {
             let sessions = Sessions::new();
-            let cookies = sign_in(&sessions, "ann", at(0));
+            let cookies = log_in(&sessions, "ann", at(0));
             for index in 0..=SESSIONS_MAX {
-                sign_in(&sessions, &format!("eve-{}", index % accounts), at(1));
+                log_in(&sessions, &format!("eve-{}", index % accounts), at(1));
             }
             assert!(sessions.lookup(&cookies, at(1)).is_some(), "{accounts} accounts");
             let most = SESSIONS_MAX.min(1 + accounts * USER_SESSIONS_MAX);

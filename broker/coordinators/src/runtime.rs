@@ -181,7 +181,7 @@ impl<S: Shard> Runtime<S> {
 
     /// Unloads the shards whose partitions this broker no longer leads, and loads those that it leads.
     pub fn sync_with_leadership(self: &Arc<Self>) {
-        for driver in self.drivers().iter().filter(|driver| driver.is_deposed()) {
+        for driver in self.drivers().iter().filter(|driver| driver.has_lost_leadership()) {
             driver.close(CoordinatorError::NotCoordinator);
         }
         let Some(entry) = self.topic_entry() else { return };
@@ -331,7 +331,7 @@ impl<S: Shard> Runtime<S> {
                 Slot::Loading(_) => counts.loading += 1,
                 Slot::Failed(..) => counts.failed += 1,
                 Slot::Ready(driver) if driver.is_alive() => counts.active += 1,
-                Slot::Ready(driver) if driver.is_deposed() || driver.is_offline() => {}
+                Slot::Ready(driver) if driver.has_lost_leadership() || driver.is_offline() => {}
                 Slot::Ready(_) => counts.interrupted += 1,
             }
         }
@@ -357,7 +357,7 @@ impl<S: Shard> Runtime<S> {
     pub fn active(&self) -> Vec<(i32, LeaderEpoch)> {
         let slots = self.slots.lock();
         let active = slots.iter().filter_map(|(index, slot)| match slot {
-            Slot::Ready(driver) if driver.is_alive() && !driver.is_deposed() => {
+            Slot::Ready(driver) if driver.is_alive() && !driver.has_lost_leadership() => {
                 Some((*index, driver.epoch()))
             }
             Slot::Ready(_) | Slot::Loading(_) | Slot::Failed(..) => None,

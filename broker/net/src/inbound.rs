@@ -159,7 +159,7 @@ impl Inbound {
 
     /// Lowers the wake threshold to one byte, however much is missing. Returns false if it was already one
     /// byte.
-    pub fn wake_for_any(&mut self, stream: &Stream) -> bool {
+    pub fn reset_wake_threshold(&mut self, stream: &Stream) -> bool {
         let changes = self.wake_threshold != WakeThreshold::Any;
         if changes {
             stream.set_wake_threshold(WakeThreshold::Any);
@@ -291,7 +291,7 @@ mod tests {
         })
         .await;
         far.write_all(&[7; 10]).await.unwrap();
-        assert!(inbound.wake_for_any(&stream) && !inbound.wake_for_any(&stream));
+        assert!(inbound.reset_wake_threshold(&stream) && !inbound.reset_wake_threshold(&stream));
         let read = std::future::poll_fn(|cx| inbound.poll_read(cx, &mut stream)).await;
         assert_eq!(read.unwrap(), 10);
     }

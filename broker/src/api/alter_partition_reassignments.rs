@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, TopicName,
 };
 use ottla_coordinator::metadata::{
-    AlterPartitionReassignments as AlterPartitionReassignmentsCommand, FactorChange,
+    AlterPartitionReassignments as AlterPartitionReassignmentsCommand, ReplicationFactorChange,
     TopicReassignments,
 };
 use ottla_protocol::model::PartitionId;
@@ -56,7 +56,11 @@ impl ApiHandler for AlterPartitionReassignments {
                     .collect(),
             })
             .collect();
-        let factor_change = if allowed { FactorChange::Allowed } else { FactorChange::Forbidden };
+        let factor_change = if allowed {
+            ReplicationFactorChange::Allowed
+        } else {
+            ReplicationFactorChange::Forbidden
+        };
         let command = AlterPartitionReassignmentsCommand { topics, factor_change };
         Reply::staged(async move {
             let response = AlterPartitionReassignmentsResponse::default()

@@ -193,7 +193,7 @@ impl PendingFetch {
             let view = services.leaders.current(*topic, *partition);
             view.is_some_and(|view| view.leader.is_none())
         };
-        let misdirected = results.iter().filter_map(PartitionFetch::misdirected);
+        let misdirected = results.iter().filter_map(PartitionFetch::needing_leader_hint);
         misdirected.filter(leaderless).collect()
     }
 

@@ -158,7 +158,7 @@ fn coordinator(
     let index = PartitionId(kind.partition_of(services, key));
     let view = services.leaders.route(topic.id, index, topic.partition(index).ok_or(unavailable)?);
     let leader = view.leader.ok_or(unavailable)?;
-    if matches!(kind, CoordinatorType::Group) && view.is_guess() {
+    if matches!(kind, CoordinatorType::Group) && view.is_leader_guessed() {
         // The consumer must not keep asking this broker. The guess may be wrong. And once librdkafka learns
         // that this broker is fenced, it drops its requests in flight here and does not repeat them.
         ctx.connection.client.redirect();

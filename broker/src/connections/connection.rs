@@ -466,7 +466,7 @@ impl Connection {
             let deadline = since.plus(silence_max);
             if deadline > now {
                 self.idle_timer = self.services.clock.sleep_until(deadline);
-            } else if self.inbound.wake_for_any(&self.stream) {
+            } else if self.inbound.reset_wake_threshold(&self.stream) {
                 // A slow client's bytes may have arrived without waking this task.
                 self.idle_timer = self.services.clock.sleep_until(now.plus(FINAL_READ_GRACE));
             } else {

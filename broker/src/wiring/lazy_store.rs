@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use ottla_authentication::Machine;
+use ottla_authentication::HostEnv;
 use ottla_config::tiered_storage::StoreConfig;
 use ottla_object_store::{
     KeyRing, ObjectInfo, ObjectStore, ObjectStream, StoreError, StoreErrorKind, StoreOptions,
@@ -21,9 +21,9 @@ use ottla_object_store::{
 /// A setting is invalid.
 pub(super) fn open(
     config: &StoreConfig,
-    machine: &Machine,
+    host_env: &HostEnv,
 ) -> Result<Arc<dyn ObjectStore>, StoreError> {
-    match open_now(config, machine) {
+    match open_now(config, host_env) {
         Err(error) if is_transient(&error) => {
             tracing::warn!(
                 %error,
@@ -33,7 +33,7 @@ pub(super) fn open(
             Ok(Arc::new(LazyStore {
                 keys: Arc::new(keys.unwrap_or_default()),
                 config: config.clone(),
-                machine: machine.clone(),
+                host_env: host_env.clone(),
                 opened: OnceLock::new(),
             }))
         }
@@ -49,19 +49,19 @@ fn is_transient(error: &StoreError) -> bool {
     )
 }
 
-fn open_now(config: &StoreConfig, machine: &Machine) -> Result<Arc<dyn ObjectStore>, StoreError> {
+fn open_now(config: &StoreConfig, host_env: &HostEnv) -> Result<Arc<dyn ObjectStore>, StoreError> {
     let (prefix, credentials) = (config.prefix.as_str(), config.credentials.as_slice());
     let encryption = config.encryption.as_ref();
     let access =
         StoreOptions { prefix, credentials, encryption, ..StoreOptions::new(&config.address) };
-    ottla_object_store::open(access, machine)
+    ottla_object_store::open(access, host_env)
 }
 
 #[derive(Debug)]
 struct LazyStore {
     keys: Arc<KeyRing>,
     config: StoreConfig,
-    machine: Machine,
+    host_env: HostEnv,
     opened: OnceLock<Arc<dyn ObjectStore>>,
 }
 
@@ -70,8 +70,8 @@ impl LazyStore {
         if let Some(store) = self.opened.get() {
             return Ok(&**store);
         }
-        let (config, machine) = (self.config.clone(), self.machine.clone());
-        let opened = self.machine.host.run_blocking(move || open_now(&config, &machine)).await;
+        let (config, host_env) = (self.config.clone(), self.host_env.clone());
+        let opened = self.host_env.host.run_blocking(move || open_now(&config, &host_env)).await;
         let store = opened.map_err(|error| {
             StoreError::new(StoreErrorKind::Unavailable, error.to_string(), "the broker will retry")
         })??;

@@ -8,7 +8,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ottla_authentication::Machine;
+use ottla_authentication::HostEnv;
 use ottla_config::BrokerConfig;
 use ottla_object_store::ObjectStore;
 use ottla_protocol::model::NodeId;
@@ -36,18 +36,18 @@ pub(super) struct Preflight {
 impl Preflight {
     pub(super) fn run(
         config: &BrokerConfig,
-        machine: &Machine,
+        host_env: &HostEnv,
         disk: (&Arc<dyn FileSystem>, &[PathBuf]),
         store: Option<Arc<dyn ObjectStore>>,
     ) -> Result<Self, StartError> {
-        let access = AccessControl::new(config, machine)?;
+        let access = AccessControl::new(config, host_env)?;
         let registry = config.schema_registry.as_ref();
         if let Some(warning) = registry.and_then(|registry| registry.warning(&config.security)) {
             tracing::warn!("ottla.schema.registry.listener: {warning}");
         }
         Ok(Self {
             access,
-            tier: remote_store::StoreSetup::from_config(config, machine, disk, store)?,
+            tier: remote_store::StoreSetup::from_config(config, host_env, disk, store)?,
         })
     }
 }
@@ -75,8 +75,8 @@ fn check_in_runtime(options: BrokerOptions) -> Result<(), StartError> {
         audit::check(&audit.destination).map_err(AccessError::from)?;
     }
     let (fs, dirs) = storage(&options.storage, &config);
-    let machine = Machine { clock: SystemClock::shared(), host: options.host };
-    let Preflight { access, .. } = Preflight::run(&config, &machine, (&fs, &dirs), None)?;
+    let host_env = HostEnv { clock: SystemClock::shared(), host: options.host };
+    let Preflight { access, .. } = Preflight::run(&config, &host_env, (&fs, &dirs), None)?;
     let ports = check_addresses(&config)?;
     check_directories(&*fs, &dirs, NodeId(config.node.node_id)).map_err(OpenError::Directory)?;
     let file = IdentityFile::new(fs, dirs);
@@ -84,7 +84,8 @@ fn check_in_runtime(options: BrokerOptions) -> Result<(), StartError> {
     if ClusterMode::detect(&config, &file, &addresses) == ClusterMode::Standalone {
         return Ok(());
     }
-    let links = PeerAuthSetup::new(&config, ports.first(), &machine.host, &access, &machine.clock)?;
+    let links =
+        PeerAuthSetup::new(&config, ports.first(), &host_env.host, &access, &host_env.clock)?;
     // Only a start can tell whether such a node forms a cluster or joins one that exists.
     match links.formation_error.filter(|_| config.node.quorum.is_controller && file.is_new()) {
         Some(reason) => Err(StartError::OpenCluster(reason)),

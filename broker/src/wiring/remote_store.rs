@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ottla_authentication::Machine;
+use ottla_authentication::HostEnv;
 use ottla_backup::StaleFile;
 use ottla_config::BrokerConfig;
 use ottla_object_store::{LeasedStore, ObjectStore, StoreError};
@@ -67,7 +67,7 @@ impl StoreSetup {
     /// A setting is invalid.
     pub(super) fn from_config(
         config: &BrokerConfig,
-        machine: &Machine,
+        host_env: &HostEnv,
         (files, dirs): (&Arc<dyn FileSystem>, &[PathBuf]),
         given: Option<Arc<dyn ObjectStore>>,
     ) -> Result<Option<Self>, StoreError> {
@@ -79,8 +79,8 @@ impl StoreSetup {
             (None, None) => PathBuf::from(CACHE_DIR),
         };
         let cache = config.node.quorum.is_broker.then(|| (Arc::clone(files), directory));
-        let store = given.map_or_else(|| lazy_store::open(store_config, machine), Ok)?;
-        let (address, clock) = (store_config.address.clone(), Arc::clone(&machine.clock));
+        let store = given.map_or_else(|| lazy_store::open(store_config, host_env), Ok)?;
+        let (address, clock) = (store_config.address.clone(), Arc::clone(&host_env.clock));
         let leased =
             Arc::new(LeasedStore::new(Arc::clone(&store), clock, address.starts_with("file:")));
         Ok(Some(Self {
@@ -96,7 +96,7 @@ impl StoreSetup {
     pub(super) fn open(
         self,
         config: &Arc<LiveConfig>,
-        machine: &Machine,
+        host_env: &HostEnv,
         replicas: &Replicas,
     ) -> Result<OpenedStore, StartError> {
         let Self { bucket, cache } = self;
@@ -105,8 +105,8 @@ impl StoreSetup {
         };
         let parts = RemoteReaderParts {
             store: Arc::clone(&bucket.leased) as _,
-            clock: Arc::clone(&machine.clock),
-            host: machine.host.clone(),
+            clock: Arc::clone(&host_env.clock),
+            host: host_env.host.clone(),
             config: Arc::clone(config),
             files,
             cache_dir: directory.clone(),
@@ -114,7 +114,7 @@ impl StoreSetup {
         match RemoteReader::new(parts) {
             Ok(reader) => Ok(OpenedStore { bucket, reader: Some(reader) }),
             Err(error) => {
-                replicas.close(machine.clock.now());
+                replicas.close(host_env.clock.now());
                 Err(StartError::RemoteCache { folder: directory, error })
             }
         }

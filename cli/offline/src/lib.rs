@@ -106,8 +106,8 @@ impl Finding {
 pub enum FindingKind {
     #[error(
         "damaged from byte {position} to {}: {fault}; offsets from {from} up to {} are lost",
-        shown(resumes),
-        shown(to)
+        display_or_end(resumes),
+        display_or_end(to)
     )]
     Frame {
         position: u64,
@@ -238,7 +238,7 @@ pub enum RecordFault {
     Delta { delta: i32, last: i32 },
 }
 
-fn shown<T: std::fmt::Display>(value: &Option<T>) -> String {
+fn display_or_end<T: std::fmt::Display>(value: &Option<T>) -> String {
     value.as_ref().map_or_else(|| "the end".to_owned(), ToString::to_string)
 }
 

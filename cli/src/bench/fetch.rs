@@ -168,7 +168,7 @@ impl BenchTarget {
         let queries =
             self.topic.partitions.iter().map(|partition| query(partition.index)).collect();
         let results =
-            offsets::list_explained(&self.client, &queries, Isolation::ReadUncommitted).await?;
+            offsets::list_detailed(&self.client, &queries, Isolation::ReadUncommitted).await?;
         results
             .into_iter()
             .map(|((topic, index), result)| match result {

@@ -147,7 +147,7 @@ pub(super) async fn remove(context: &Context, args: &RemoveArgs) -> Result<Repor
             Ok(Some(Response::Plan { plan, .. })) => plan,
             Ok(Some(_)) => return Err(balancer::bad_response()),
             Ok(None) => return client_side::remove(context, args).await,
-            Err(failure) => return Err(explain_refusal(&client, ids, failure).await?),
+            Err(failure) => return Err(explain_rejected_removal(&client, ids, failure).await?),
         };
     if args.danger.dry_run && !args.if_exists {
         require_known(&client, ids).await?;
@@ -221,7 +221,7 @@ async fn removal_wait(
 }
 
 /// Gives a refused removal the error codes that it has on every cluster, `NO_COPY` and `NO_ROOM`.
-async fn explain_refusal(
+async fn explain_rejected_removal(
     client: &Client,
     ids: &[i32],
     failure: Failure,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ottla_broker::backup_status::{BackupRequest, BackupStatus, STILL_LOADING, Written};
+use ottla_broker::backup_status::{BackupRequest, BackupResult, BackupStatus, STILL_LOADING};
 use ottla_client::Client;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::Offset;
@@ -105,7 +105,7 @@ fn summarize(
     offsets_partitions: usize,
 ) -> Report {
     let lacks_metadata = results.iter().all(
-        |(_, result)| matches!(result, Ok(status) if status.written == Some(Written::Offsets)),
+        |(_, result)| matches!(result, Ok(status) if status.written == Some(BackupResult::Offsets)),
     );
     // A broker of an earlier release does not say what it covers.
     let is_covered = |index: &i32| {
@@ -118,13 +118,13 @@ fn summarize(
         let schemas =
             if matches!(&result, Ok(status) if status.has_schemas) { ", schemas" } else { "" };
         let written = result.and_then(|status| match status.written.unwrap_or_default() {
-            Written::Nothing => {
+            BackupResult::Nothing => {
                 let cause = "nothing was written: a cluster without topics is not backed up";
                 Err(Failure::item("", FAILED, cause).fix("create a topic first"))
             }
-            Written::Offsets => Ok(format!("offsets{schemas}")),
-            Written::Metadata => Ok(format!("offsets, metadata{schemas}")),
-            Written::Failed => {
+            BackupResult::Offsets => Ok(format!("offsets{schemas}")),
+            BackupResult::Metadata => Ok(format!("offsets, metadata{schemas}")),
+            BackupResult::Failed => {
                 Err(Failure::item("", FAILED, "a write failed").fix("run the command again"))
             }
         });
@@ -155,17 +155,17 @@ mod tests {
             covered: Some(vec![index]),
             ..BackupStatus::default()
         };
-        let alone = summarize(vec![(1, Ok(status(Written::Metadata, 0)))], 2);
+        let alone = summarize(vec![(1, Ok(status(BackupResult::Metadata, 0)))], 2);
         assert_eq!(alone.errors[0].target, OFFSETS_TOPIC);
         let failed = |second| {
             let report = summarize(
-                vec![(1, Ok(status(Written::Offsets, 0))), (2, Ok(status(second, 1)))],
+                vec![(1, Ok(status(BackupResult::Offsets, 0))), (2, Ok(status(second, 1)))],
                 2,
             );
             report.errors.into_iter().map(|failure| failure.target).collect::<String>()
         };
-        assert_eq!(failed(Written::Metadata), "");
-        assert_eq!(failed(Written::Offsets), "metadata");
-        assert_eq!(failed(Written::Failed), "broker 2");
+        assert_eq!(failed(BackupResult::Metadata), "");
+        assert_eq!(failed(BackupResult::Offsets), "metadata");
+        assert_eq!(failed(BackupResult::Failed), "broker 2");
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use clap::Args;
 use futures_util::future::join_all;
 use ottla_broker::clock::SystemClock;
-use ottla_broker::recovery::{PartitionRecovery, RecoveryError, Survivor};
+use ottla_broker::recovery::{PartitionRecovery, RecoveryError, SurvivingNode};
 use ottla_config::BrokerConfig;
 use ottla_protocol::model::{NodeId, TopicPartition};
 use ottla_storage::fs::OsFileSystem;
@@ -69,7 +69,7 @@ pub(super) async fn run(context: &Context, args: &RecoverArgs) -> Result<Report,
         |error: RecoveryError| Failure::new("NOT_RECOVERED", error.to_string(), Exit::ItemFailed);
     let (node, now) = (NodeId(config.node.node_id), SystemClock::shared().now());
     let survivor =
-        Survivor::open(Arc::new(OsFileSystem::new()), config.log.dirs.clone(), node, now)
+        SurvivingNode::open(Arc::new(OsFileSystem::new()), config.log.dirs.clone(), node, now)
             .map_err(failed)?;
     let lost = survivor.lost(&args.lost).map_err(failed)?;
     let names = lost.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
@@ -98,7 +98,10 @@ pub(super) async fn run(context: &Context, args: &RecoverArgs) -> Result<Report,
 
 /// A failure if a majority of the controllers may still be running. A recovery would make that majority
 /// discard the writes that it has acknowledged since this node stopped.
-async fn check_majority_is_down(config: &BrokerConfig, survivor: &Survivor) -> Option<Failure> {
+async fn check_majority_is_down(
+    config: &BrokerConfig,
+    survivor: &SurvivingNode,
+) -> Option<Failure> {
     let probes = config.node.quorum.addresses().into_iter().map(async |address| {
         let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await;
         matches!(connected, Ok(Ok(_))).then_some(address)
@@ -115,7 +118,7 @@ async fn check_majority_is_down(config: &BrokerConfig, survivor: &Survivor) -> O
 }
 
 /// One row for the metadata log, and one for each partition that has lost its majority.
-fn rows(survivor: &Survivor, lost: &[NodeId]) -> Vec<Value> {
+fn rows(survivor: &SurvivingNode, lost: &[NodeId]) -> Vec<Value> {
     let row = |topic: &str, partition: i32, outcome: &str, lost: &str| json!({ "topic": topic, "partition": partition, "outcome": outcome, "lost": lost });
     let (image, here) = (&survivor.image, format!("continues from node {}", survivor.node));
     let changes =

@@ -79,7 +79,7 @@ pub(super) async fn resolve(
         let available = partitions.iter().filter(|partition| !unavailable.contains(partition));
         let queries = available.map(|partition| (partition.clone(), time)).collect();
         for (partition, result) in
-            offsets::list_explained(client, &queries, plan.fetch.isolation).await?
+            offsets::list_detailed(client, &queries, plan.fetch.isolation).await?
         {
             match result {
                 Ok(at) => found.extend((at.offset >= 0).then_some((partition, at.offset))),

@@ -30,7 +30,7 @@ pub(super) async fn probe(
 }
 
 /// Replaces the advice for silent servers, once another broker has shown that the client's settings work.
-pub(super) fn explain_silence(steps: &mut [Step]) {
+pub(super) fn explain_unresponsive_brokers(steps: &mut [Step]) {
     let fix = "a broker accepts connections but does not respond, while another responds with the \
                same settings: restart it if its process is frozen, or else check its \
                max.connections and that the address leads to it";

@@ -274,7 +274,7 @@ impl Consumer {
         }
         if !queries.is_empty() {
             let results =
-                offsets::list_explained(&self.client, &queries, self.plan.fetch.isolation).await?;
+                offsets::list_detailed(&self.client, &queries, self.plan.fetch.isolation).await?;
             for (partition, result) in results {
                 match result {
                     Ok(found) => {

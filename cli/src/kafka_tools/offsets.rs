@@ -51,7 +51,7 @@ pub(super) async fn run(options: &Options) -> ToolResult {
         ));
     }
     for ((topic, index), result) in
-        offsets::list_explained(&client, &queries, Isolation::ReadUncommitted).await?
+        offsets::list_detailed(&client, &queries, Isolation::ReadUncommitted).await?
     {
         match result {
             Ok(found) if found.offset >= 0 => out(format!("{topic}:{index}:{}", found.offset)),

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use ottla_authentication::Machine;
+use ottla_authentication::HostEnv;
 use ottla_broker::clock::SystemClock;
 use ottla_broker::host::Host;
 use ottla_config::tiered_storage::{EncryptionConfig, KeyPairConfig};
@@ -63,7 +63,7 @@ struct BlockingStore {
 
 impl BlockingStore {
     fn open(address: &str) -> io::Result<Self> {
-        let machine = Machine { clock: SystemClock::shared(), host: Host::System };
+        let host_env = HostEnv { clock: SystemClock::shared(), host: Host::System };
         let keys = parse_keys(&std::env::var(KEYS_VARIABLE).unwrap_or_default())
             .map_err(io::Error::other)?;
         let access = StoreOptions {
@@ -71,7 +71,7 @@ impl BlockingStore {
             encryption: Some(&keys),
             ..StoreOptions::new(address)
         };
-        let store = ottla_object_store::open(access, &machine).map_err(io::Error::other)?;
+        let store = ottla_object_store::open(access, &host_env).map_err(io::Error::other)?;
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         Ok(Self { store, runtime: Some(runtime) })
     }

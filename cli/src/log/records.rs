@@ -146,7 +146,7 @@ fn stream(
     for path in paths.paths.iter().filter(|_| limit != Some(0)) {
         let opened = location::open(path).map_err(|failure| failures.push(failure));
         let Ok((fs, path)) = opened else { continue };
-        super::leftovers::print_warnings(command, &*fs, &path);
+        super::stale_files::print_warnings(command, &*fs, &path);
         let mut current: Option<TopicPartition> = None;
         let is_data_dir = matches!(classify(&*fs, &path), Ok(PathKind::DataDirectory));
         let mut sink = |item: RecordItem| -> ControlFlow<()> {

@@ -89,7 +89,11 @@ impl Encoder {
     }
 
     /// Whether the topic has a schema that cannot encode this text.
-    pub(super) async fn refuses(&mut self, topic: &str, text: &[u8]) -> Result<bool, Failure> {
+    pub(super) async fn schema_rejects(
+        &mut self,
+        topic: &str,
+        text: &[u8],
+    ) -> Result<bool, Failure> {
         Ok(self.schema(topic).await?.is_some_and(|found| found.encode(text).is_err()))
     }
 

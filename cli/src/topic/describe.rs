@@ -7,7 +7,7 @@ use ottla_client::Client;
 use ottla_client::admin::{self, TieredPartitionStatus};
 use ottla_client::configs::{self, Resource};
 use ottla_client::metadata::TopicView;
-use ottla_client::offsets::{self, EARLIEST, ExplainedOffsets, Isolation, LATEST, Partition};
+use ottla_client::offsets::{self, DetailedOffsetResults, EARLIEST, Isolation, LATEST, Partition};
 use ottla_protocol::model::kafka_uuid_text;
 use serde::Serialize;
 
@@ -127,8 +127,8 @@ struct ConfigItem {
 
 /// Offsets, sizes and tiered storage state, which the metadata does not include.
 struct PartitionDetails {
-    starts: ExplainedOffsets,
-    ends: ExplainedOffsets,
+    starts: DetailedOffsetResults,
+    ends: DetailedOffsetResults,
     sizes: Option<BTreeMap<Partition, i64>>,
     tiers: BTreeMap<Partition, TieredPartitionStatus>,
 }
@@ -146,10 +146,9 @@ pub(super) async fn run(context: &Context, args: &DescribeArgs) -> Result<Report
     };
     let sizes = admin::replica_sizes(&client, &selection.view).await;
     let details = PartitionDetails {
-        starts: offsets::list_explained(&client, &queries(EARLIEST), Isolation::ReadUncommitted)
+        starts: offsets::list_detailed(&client, &queries(EARLIEST), Isolation::ReadUncommitted)
             .await?,
-        ends: offsets::list_explained(&client, &queries(LATEST), Isolation::ReadUncommitted)
-            .await?,
+        ends: offsets::list_detailed(&client, &queries(LATEST), Isolation::ReadUncommitted).await?,
         tiers: sizes.tiers().clone(),
         sizes: sizes.require_complete().ok().map(|sizes| sizes.partition_sizes(&selection.view)),
     };
@@ -180,7 +179,7 @@ async fn non_default_configs(client: &Client, topic: &str) -> Result<Vec<ConfigI
 }
 
 fn item(topic: &TopicView, details: &PartitionDetails, configs: Vec<ConfigItem>) -> Item {
-    let offset = |results: &ExplainedOffsets, index: i32| {
+    let offset = |results: &DetailedOffsetResults, index: i32| {
         results
             .get(&(topic.name.clone(), index))
             .and_then(|result| result.as_ref().ok())

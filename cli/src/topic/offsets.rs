@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use ottla_client::offsets::{
-    self, EARLIEST, ExplainedOffsets, Isolation, LATEST, MAX_TIMESTAMP, Partition,
+    self, DetailedOffsetResults, EARLIEST, Isolation, LATEST, MAX_TIMESTAMP, Partition,
 };
 use serde::Serialize;
 
@@ -76,7 +76,7 @@ pub(super) async fn run(context: &Context, args: &OffsetsArgs) -> Result<Report,
     let list_offsets = async |time: i64, isolation: Isolation| {
         let queries: BTreeMap<Partition, i64> =
             partitions.iter().map(|partition| (partition.clone(), time)).collect();
-        offsets::list_explained(&client, &queries, isolation).await
+        offsets::list_detailed(&client, &queries, isolation).await
     };
     let plain = Isolation::ReadUncommitted;
     let starts = list_offsets(EARLIEST, plain).await?;
@@ -93,7 +93,7 @@ pub(super) async fn run(context: &Context, args: &OffsetsArgs) -> Result<Report,
             failures.push(Failure::partition(partition, error.clone()));
             continue;
         }
-        let found = |results: &ExplainedOffsets| {
+        let found = |results: &DetailedOffsetResults| {
             results.get(partition).and_then(|result| result.as_ref().ok().copied())
         };
         let (start, end) = (found(&starts).map(|o| o.offset), found(&ends).map(|o| o.offset));

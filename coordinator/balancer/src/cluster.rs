@@ -249,7 +249,7 @@ impl Cluster {
     }
 
     /// The nodes that can hold replicas and are not leaving.
-    pub(crate) fn staying(&self) -> impl Iterator<Item = &Broker> + Clone {
+    pub(crate) fn remaining_brokers(&self) -> impl Iterator<Item = &Broker> + Clone {
         self.brokers.iter().filter(|one| !one.controller_only && one.state != BrokerState::Leaving)
     }
 

@@ -8,7 +8,7 @@ use crate::text;
 pub(crate) const EXPLANATION: &str = "there is no leader; if a replica's disk was emptied, run `ottla partition elect --unclean TOPIC`";
 
 /// Adds a partition's name to each [`BlockerKind::NoLeader`]. Topics that `visible` rejects are not named.
-pub fn name_leaderless(
+pub fn add_leaderless_names(
     blockers: &mut [Blocker],
     cluster: &Cluster,
     settings: &Settings,
@@ -29,7 +29,7 @@ pub fn name_leaderless(
         let named = format!(
             "{name} {verb} no leader; if a replica's disk was emptied, run \
              `ottla partition elect --unclean {}`",
-            text::last_argument(&name)
+            text::quote_last_argument(&name)
         );
         blocker.message = blocker.message.replace(EXPLANATION, &named);
     }

@@ -37,7 +37,7 @@ pub use cluster::{
     Reassignment, Topic,
 };
 pub use health::report;
-pub use leaderless::name_leaderless;
+pub use leaderless::add_leaderless_names;
 pub use may_stop::{StopVerdict, may_stop};
 pub use plan::{Action, Blocker, BlockerKind, Plan, Step};
 pub use planner::plan;

@@ -46,9 +46,9 @@ pub(crate) fn plan_at(pace: Pace, cluster: &Cluster, settings: &Settings, now: M
             repairs::replace_unregistered(&mut draft);
             repairs::add_missing(&mut draft);
             repairs::spread_over_racks(&mut draft);
-            disks::relieve(&mut draft);
+            disks::offload_full_disks(&mut draft);
         }
-        repairs::empty_leaving(&mut draft);
+        repairs::drain_leaving_brokers(&mut draft);
         if settings.mode == Mode::On && draft.conditions.stable {
             balance(&mut draft);
         }

@@ -87,10 +87,10 @@ fn prepare(cluster: &mut Cluster) -> Vec<String> {
         topic.partitions.sort_by_key(|partition| partition.index);
         for partition in &mut topic.partitions {
             let size = *partition.size_bytes.get_or_insert(0);
-            account(cluster, partition.adding(), |used| {
+            update_disk_usage(cluster, partition.adding(), |used| {
                 used.saturating_add(partition.bytes_left())
             });
-            account(cluster, partition.removing(), |used| used.saturating_sub(size));
+            update_disk_usage(cluster, partition.removing(), |used| used.saturating_sub(size));
             partition.pinned |=
                 partition.reassignment.as_ref().is_some_and(|one| one.reason.is_none());
             set_replicas(partition, partition.target().collect());
@@ -100,7 +100,7 @@ fn prepare(cluster: &mut Cluster) -> Vec<String> {
     names
 }
 
-fn account(cluster: &mut Cluster, brokers: &[BrokerId], change: impl Fn(u64) -> u64) {
+fn update_disk_usage(cluster: &mut Cluster, brokers: &[BrokerId], change: impl Fn(u64) -> u64) {
     for id in brokers {
         let broker = cluster.brokers.iter_mut().find(|broker| broker.id == *id);
         if let Some(disk) = broker.and_then(|broker| broker.disk.as_mut()) {
@@ -128,8 +128,8 @@ fn apply(cluster: &mut Cluster, action: &Action) -> Option<((usize, usize), Vec<
             let at = partitions.binary_search_by_key(partition, |one| one.index).ok()?;
             let size = partitions[at].bytes_left();
             set_replicas(&mut partitions[at], to.clone());
-            account(cluster, to, |used| used.saturating_add(size));
-            account(cluster, from, |used| used.saturating_sub(size));
+            update_disk_usage(cluster, to, |used| used.saturating_add(size));
+            update_disk_usage(cluster, from, |used| used.saturating_sub(size));
             return Some(((topic, at), from.clone()));
         }
         Action::Cancel { .. } | Action::TransferLeader { .. } | Action::Unknown => {}

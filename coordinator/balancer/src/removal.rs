@@ -1,7 +1,7 @@
 //! Checks whether removing brokers can finish, by planning the whole removal on a copy of the cluster.
 
 use crate::cluster::{BrokerId, BrokerState, Cluster, majority};
-use crate::leaderless::name_leaderless;
+use crate::leaderless::add_leaderless_names;
 use crate::plan::{Blocker, BlockerKind};
 use crate::preview::converge;
 use crate::settings::{Mode, Settings};
@@ -46,7 +46,7 @@ pub fn check_removal(
     if is_repeated {
         return Ok(());
     }
-    let remaining = after.staying().count();
+    let remaining = after.remaining_brokers().count();
     if remaining == 0 {
         return Err(RemovalError::LastBroker);
     }
@@ -61,7 +61,7 @@ pub fn check_removal(
     // Every broker that is down counts as lost, so the removal does not rely on its return.
     let settings = Settings { mode: Mode::Off, absent_ms: 0, ..*settings };
     let mut blockers = converge(after, &settings, cluster.observed_since).blockers;
-    name_leaderless(&mut blockers, cluster, &settings, visible);
+    add_leaderless_names(&mut blockers, cluster, &settings, visible);
     let blocker = blockers.into_iter().find(|blocker| blocker.kind != BlockerKind::Queued);
     blocker.map_or(Ok(()), |blocker| Err(RemovalError::Blocked(blocker)))
 }

@@ -12,7 +12,7 @@ use super::brokers::{UnregisterBroker, registered};
 use super::decide::{Command, DecideContext, Decision};
 use super::error::ControllerError;
 use super::image::MetadataImage;
-use super::reassignments::{FactorChange, reassign};
+use super::reassignments::{ReplicationFactorChange, reassign};
 use super::record::MetadataRecord;
 use super::topic_name;
 
@@ -86,7 +86,8 @@ impl PlannedChange {
             return Ok(false);
         }
         let name = (&*topic.name, self.partition);
-        let change = reassign(image, context, name, target.as_deref(), FactorChange::Allowed)?;
+        let change =
+            reassign(image, context, name, target.as_deref(), ReplicationFactorChange::Allowed)?;
         if change.is_empty() {
             return Ok(false);
         }

@@ -117,11 +117,14 @@ fn elect(
         }
         ElectionType::Unclean if has_leader => Err(ControllerError::ElectionNotNeeded),
         _ => {
-            let goal =
-                if election == ElectionType::Unclean { Goal::AnyReplica } else { Goal::Preferred };
+            let policy = if election == ElectionType::Unclean {
+                ElectionPolicy::AnyReplica
+            } else {
+                ElectionPolicy::Preferred
+            };
             let active = |node| image.may_lead(state, node);
             let mut change = PartitionChange::new(known.id, partition);
-            match choose_leader(state, &state.replicas, &state.isr, goal, active) {
+            match choose_leader(state, &state.replicas, &state.isr, policy, active) {
                 Some(leader) if leader != state.leader => {
                     change.leader = Some(leader);
                     if !state.isr.contains(&leader) {
@@ -129,7 +132,9 @@ fn elect(
                     }
                     Ok(change)
                 }
-                _ if goal == Goal::Preferred => Err(ControllerError::PreferredLeaderNotAvailable),
+                _ if policy == ElectionPolicy::Preferred => {
+                    Err(ControllerError::PreferredLeaderNotAvailable)
+                }
                 _ => Err(ControllerError::EligibleLeadersNotAvailable),
             }
         }
@@ -138,7 +143,7 @@ fn elect(
 
 /// The policy for choosing a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Goal {
+pub(super) enum ElectionPolicy {
     /// The first replica, if it may lead.
     Preferred,
     /// The current leader, if it may still lead.
@@ -152,18 +157,18 @@ pub(super) fn choose_leader(
     state: &PartitionImage,
     replicas: &[NodeId],
     isr: &[NodeId],
-    goal: Goal,
+    policy: ElectionPolicy,
     active: impl Fn(NodeId) -> bool,
 ) -> Option<NodeId> {
     let valid = |node: &NodeId| isr.contains(node) && active(*node);
-    let preferred = replicas.first().copied().filter(|_| goal == Goal::Preferred);
+    let preferred = replicas.first().copied().filter(|_| policy == ElectionPolicy::Preferred);
     preferred
         .filter(valid)
         .or_else(|| Some(state.leader).filter(valid))
         .or_else(|| replicas.iter().copied().find(valid))
         .or_else(|| {
             let any = || replicas.iter().copied().find(|node| active(*node));
-            (goal == Goal::AnyReplica).then(any).flatten()
+            (policy == ElectionPolicy::AnyReplica).then(any).flatten()
         })
 }
 
@@ -189,7 +194,7 @@ pub(super) fn changes_for_broker(
                 isr.retain(|node| *node != broker);
                 change.isr = Some(isr.clone());
             }
-            let leader = choose_leader(state, &state.replicas, &isr, Goal::Keep, active)
+            let leader = choose_leader(state, &state.replicas, &isr, ElectionPolicy::Keep, active)
                 .unwrap_or(super::image::NO_LEADER);
             if leader != state.leader {
                 change.leader = Some(leader);

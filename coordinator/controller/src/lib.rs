@@ -104,7 +104,7 @@ pub use quotas::{
 pub use random::{Random, is_reserved};
 pub use reassignments::{
     AlterPartitionReassignments, AlterPartitionReassignmentsReply, CompleteReassignment,
-    FactorChange, OngoingReassignment, TopicReassignments,
+    OngoingReassignment, ReplicationFactorChange, TopicReassignments,
 };
 pub use record::{
     BrokerRecord, DelegationToken, Endpoint, Formation, MetadataRecord, PartitionChange,

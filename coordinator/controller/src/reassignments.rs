@@ -11,7 +11,7 @@ use ottla_protocol::model::{NodeId, PartitionId, Uuid};
 
 use super::assignment;
 use super::decide::{Command, DecideContext, Decision};
-use super::elections::{Goal, as_set, choose_leader};
+use super::elections::{ElectionPolicy, as_set, choose_leader};
 use super::error::ControllerError;
 use super::image::{MetadataImage, NO_LEADER, PartitionImage, TopicImage};
 use super::record::{MetadataRecord, PartitionChange};
@@ -20,12 +20,12 @@ use super::record::{MetadataRecord, PartitionChange};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlterPartitionReassignments {
     pub topics: Vec<TopicReassignments>,
-    pub factor_change: FactorChange,
+    pub factor_change: ReplicationFactorChange,
 }
 
 /// Whether a reassignment may change the replication factor (KIP-860).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub enum FactorChange {
+pub enum ReplicationFactorChange {
     #[default]
     Allowed,
     Forbidden,
@@ -133,7 +133,7 @@ pub(super) fn reassign(
     context: &mut DecideContext<'_>,
     (topic, partition): (&str, PartitionId),
     target: Option<&[NodeId]>,
-    factor_change: FactorChange,
+    factor_change: ReplicationFactorChange,
 ) -> Result<PartitionChange, ControllerError> {
     let known = image
         .topic(topic)
@@ -193,11 +193,11 @@ fn start(
     image: &MetadataImage,
     state: &PartitionImage,
     target: &[NodeId],
-    factor_change: FactorChange,
+    factor_change: ReplicationFactorChange,
 ) -> Result<Target, ControllerError> {
     assignment::check(image, target, None)?;
     let original = state.replication_factor();
-    if factor_change == FactorChange::Forbidden && original != target.len() {
+    if factor_change == ReplicationFactorChange::Forbidden && original != target.len() {
         return Err(ControllerError::ReplicationFactorChanged { from: original, to: target.len() });
     }
     let (current, desired) = (as_set(&state.replicas), as_set(target));
@@ -238,10 +238,11 @@ impl Target {
         state: &PartitionImage,
         mut change: PartitionChange,
     ) -> PartitionChange {
-        let leader = choose_leader(state, &self.replicas, &self.isr, Goal::Keep, |node| {
-            image.may_lead(state, node)
-        })
-        .unwrap_or(NO_LEADER);
+        let leader =
+            choose_leader(state, &self.replicas, &self.isr, ElectionPolicy::Keep, |node| {
+                image.may_lead(state, node)
+            })
+            .unwrap_or(NO_LEADER);
         let removes_replicas = state.replicas.iter().any(|node| !self.replicas.contains(node));
         if leader != state.leader || removes_replicas {
             // Replicas that leave are fenced by a new leader epoch.

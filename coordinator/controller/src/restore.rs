@@ -166,7 +166,7 @@ fn create(
         match &lost.restore_point {
             None => records.push(new),
             Some(at) => {
-                records.push(with_sole_founder(new, lost.epoch));
+                records.push(with_sole_initial_replica(new, lost.epoch));
                 let (topic_id, at) = (id, at.clone());
                 records.push(MetadataRecord::PartitionRestored { topic_id, partition, at });
             }
@@ -180,7 +180,7 @@ fn create(
 
 /// Makes the leader the partition's only initial voter. It starts with the restored log and adds the other
 /// replicas.
-fn with_sole_founder(mut new: MetadataRecord, epoch: LeaderEpoch) -> MetadataRecord {
+fn with_sole_initial_replica(mut new: MetadataRecord, epoch: LeaderEpoch) -> MetadataRecord {
     if let MetadataRecord::Partition {
         replicas,
         directories,

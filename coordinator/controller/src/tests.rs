@@ -95,7 +95,7 @@ fn run_step(cluster: &mut Cluster, step: Step) {
         Step::Reassign { topic, partition, target } => {
             let partitions = vec![(PartitionId(partition), target.map(nodes))];
             let topics = vec![TopicReassignments { topic: name(topic), partitions }];
-            let factor_change = FactorChange::Allowed;
+            let factor_change = ReplicationFactorChange::Allowed;
             cluster.run(AlterPartitionReassignments { topics, factor_change });
         }
         Step::State { broker, state } => {

@@ -13,7 +13,7 @@ use ottla_security::Principal;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 
 /// A model type with a plain JSON form.
-pub(super) trait Plain: Sized {
+pub(super) trait JsonForm: Sized {
     type Form: Serialize + for<'de> Deserialize<'de>;
 
     fn to_form(&self) -> Self::Form;
@@ -41,7 +41,7 @@ impl fmt::Display for ParseError {
 
 macro_rules! plain_integer {
     ($($name:ident: $inner:ty),*) => {$(
-        impl Plain for $name {
+        impl JsonForm for $name {
             type Form = $inner;
 
             fn to_form(&self) -> $inner {
@@ -59,7 +59,7 @@ plain_integer!(
     NodeId: i32, PartitionId: i32, LeaderEpoch: i32, Offset: i64, ProducerId: i64, Timestamp: i64
 );
 
-impl Plain for Uuid {
+impl JsonForm for Uuid {
     type Form = String;
 
     fn to_form(&self) -> String {
@@ -72,7 +72,7 @@ impl Plain for Uuid {
 }
 
 /// For example `User:ann`. The name may contain any character.
-impl Plain for Principal {
+impl JsonForm for Principal {
     type Form = String;
 
     fn to_form(&self) -> String {
@@ -87,11 +87,11 @@ impl Plain for Principal {
     }
 }
 
-impl<T: Plain> Plain for Vec<T> {
+impl<T: JsonForm> JsonForm for Vec<T> {
     type Form = Vec<T::Form>;
 
     fn to_form(&self) -> Self::Form {
-        self.iter().map(Plain::to_form).collect()
+        self.iter().map(JsonForm::to_form).collect()
     }
 
     fn from_form(form: Self::Form) -> Result<Self, ParseError> {
@@ -99,11 +99,11 @@ impl<T: Plain> Plain for Vec<T> {
     }
 }
 
-impl<T: Plain> Plain for Option<T> {
+impl<T: JsonForm> JsonForm for Option<T> {
     type Form = Option<T::Form>;
 
     fn to_form(&self) -> Self::Form {
-        self.as_ref().map(Plain::to_form)
+        self.as_ref().map(JsonForm::to_form)
     }
 
     fn from_form(form: Self::Form) -> Result<Self, ParseError> {
@@ -111,14 +111,14 @@ impl<T: Plain> Plain for Option<T> {
     }
 }
 
-pub(super) fn serialize<T: Plain, S: Serializer>(
+pub(super) fn serialize<T: JsonForm, S: Serializer>(
     value: &T,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
     value.to_form().serialize(serializer)
 }
 
-pub(super) fn deserialize<'de, T: Plain, D: Deserializer<'de>>(
+pub(super) fn deserialize<'de, T: JsonForm, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<T, D::Error> {
     T::from_form(T::Form::deserialize(deserializer)?).map_err(D::Error::custom)

@@ -56,7 +56,7 @@ pub enum VoterError {
     NoListener(String),
     #[error(
         "Cluster doesn't support {} voter because the {KRAFT_VERSION} feature is {level}",
-        change.doing()
+        change.verb()
     )]
     NotSupported { change: Change, level: i16 },
     #[error("The voter id for {key} is already part of the set of voters {}.", set(voters))]
@@ -89,7 +89,7 @@ pub enum Change {
 }
 
 impl Change {
-    const fn doing(self) -> &'static str {
+    const fn verb(self) -> &'static str {
         match self {
             Self::Add => "adding",
             Self::Remove => "removing",

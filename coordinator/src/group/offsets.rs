@@ -136,7 +136,7 @@ impl Offsets {
         let mut all: Vec<i32> = offsets
             .filter_map(|topics| topics.get(&topic.name))
             .flatten()
-            .filter(|(_, offset)| !differ(offset.value.topic_id, topic.id))
+            .filter(|(_, offset)| !topic_ids_differ(offset.value.topic_id, topic.id))
             .map(|(partition, _)| *partition)
             .collect();
         all.sort_unstable();
@@ -210,7 +210,7 @@ impl Offsets {
                 return no_offset(partition, Some(GroupError::UnstableOffsetCommit));
             }
             match committed.and_then(|t| t.get(topic)).and_then(|p| p.get(&partition)) {
-                Some(offset) if !differ(offset.value.topic_id, id) => FetchedOffset {
+                Some(offset) if !topic_ids_differ(offset.value.topic_id, id) => FetchedOffset {
                     partition,
                     offset: offset.value.offset,
                     leader_epoch: offset.value.leader_epoch,
@@ -306,7 +306,7 @@ impl OffsetCommitRequest {
         }
     }
 
-    pub(crate) fn names_a_member(&self) -> bool {
+    pub(crate) fn has_member_identity(&self) -> bool {
         self.generation >= 0 || !self.member_id.is_empty() || self.instance_id.is_some()
     }
 }
@@ -318,7 +318,7 @@ impl ClassicGroup {
             // Consumers without membership, and administrators.
             return Ok(());
         }
-        if !request.names_a_member() {
+        if !request.has_member_identity() {
             return Err(GroupError::UnknownMemberId);
         }
         self.check_generation(request)?;
@@ -335,7 +335,7 @@ impl ClassicGroup {
         request: &OffsetCommitRequest,
     ) -> Result<(), GroupError> {
         let without_members = request.generation < 0 && self.state == GroupState::Empty;
-        if without_members || !request.names_a_member() {
+        if without_members || !request.has_member_identity() {
             return Ok(());
         }
         self.check_generation(request)
@@ -375,7 +375,7 @@ fn exceeds(metadata: &str, max: usize) -> bool {
 }
 
 /// Whether both topic ids are known and different.
-fn differ(stored: Uuid, wanted: Uuid) -> bool {
+fn topic_ids_differ(stored: Uuid, wanted: Uuid) -> bool {
     !stored.is_nil() && !wanted.is_nil() && stored != wanted
 }
 

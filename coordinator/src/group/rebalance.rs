@@ -106,7 +106,7 @@ impl ClassicGroup {
             events::rebalanced(&self.id, self.generation, 0);
             ctx.effects.records.push(group_record(&self.id, &self.to_value()));
         } else {
-            self.announce_generation(ctx);
+            self.send_join_responses(ctx);
         }
     }
 
@@ -131,7 +131,7 @@ impl ClassicGroup {
         }
     }
 
-    fn announce_generation(&mut self, ctx: &mut StepContext<'_>) {
+    fn send_join_responses(&mut self, ctx: &mut StepContext<'_>) {
         let all_members = self.joined_members();
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in ids {

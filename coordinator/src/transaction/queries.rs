@@ -33,7 +33,7 @@ impl TransactionShard {
 
     pub(super) fn list(&self, now: Now, request: &ListRequest) -> Vec<ListedTransaction> {
         let states: Vec<TransactionState> =
-            request.states.iter().filter_map(|name| state_named(name)).collect();
+            request.states.iter().filter_map(|name| state_from_name(name)).collect();
         let longer_than =
             request.longer_than.map(|span| i64::try_from(span.as_millis()).unwrap_or(i64::MAX));
         let admitted = self.transactions.iter().filter(|(_, transaction)| {
@@ -52,13 +52,13 @@ impl TransactionShard {
     }
 }
 
-fn state_named(name: &str) -> Option<TransactionState> {
+fn state_from_name(name: &str) -> Option<TransactionState> {
     TransactionState::ALL.into_iter().find(|state| state.name() == name)
 }
 
 /// The names in a filter that are not Kafka transaction states.
 #[must_use]
 pub fn unknown_states(names: &[Arc<str>]) -> Vec<Arc<str>> {
-    let known = |name: &str| state_named(name).is_some() || TRANSIENT_STATES.contains(&name);
+    let known = |name: &str| state_from_name(name).is_some() || TRANSIENT_STATES.contains(&name);
     names.iter().filter(|name| !known(name)).cloned().collect()
 }

@@ -30,14 +30,14 @@ thread_local! {
     /// Set on the threads of a runtime that has a watchdog.
     static REGISTRY: RefCell<Option<Arc<Registry>>> = const { RefCell::new(None) };
     /// The future whose task this thread runs.
-    static CURRENT: RefCell<Option<Arc<Movable>>> = const { RefCell::new(None) };
+    static CURRENT: RefCell<Option<Arc<MovableFuture>>> = const { RefCell::new(None) };
 }
 
 /// The movable futures of one runtime.
 #[derive(Default)]
-pub(crate) struct Registry(Mutex<Vec<Weak<Movable>>>);
+pub(crate) struct Registry(Mutex<Vec<Weak<MovableFuture>>>);
 
-struct Movable {
+struct MovableFuture {
     uses_inline_scope: bool,
     state: Mutex<State>,
 }
@@ -121,7 +121,7 @@ async fn run_as_owner<T: Send + 'static>(
     let (sender, mut result) = oneshot::channel();
     let future = AssertUnwindSafe(future).catch_unwind().map(|output| drop(sender.send(output)));
     let state = Mutex::new(State { future: Some(Box::pin(future)), ..State::default() });
-    let owner = Owner(Arc::new(Movable { uses_inline_scope, state }));
+    let owner = Owner(Arc::new(MovableFuture { uses_inline_scope, state }));
     registry.add(&owner.0);
     poll_fn(|cx| owner.0.poll(0, cx)).await;
     match result.try_recv() {
@@ -132,7 +132,7 @@ async fn run_as_owner<T: Send + 'static>(
     }
 }
 
-struct Owner(Arc<Movable>);
+struct Owner(Arc<MovableFuture>);
 
 impl Drop for Owner {
     fn drop(&mut self) {
@@ -145,7 +145,7 @@ impl Drop for Owner {
     }
 }
 
-impl Movable {
+impl MovableFuture {
     fn poll(self: &Arc<Self>, generation: u64, cx: &mut Context<'_>) -> Poll<()> {
         let before = CURRENT.replace(Some(Arc::clone(self)));
         let mut step = || self.step(generation, cx);
@@ -202,7 +202,7 @@ impl Registry {
         REGISTRY.set(Some(Arc::clone(self)));
     }
 
-    fn add(&self, movable: &Arc<Movable>) {
+    fn add(&self, movable: &Arc<MovableFuture>) {
         let mut all = self.0.lock();
         if all.len() == all.capacity() {
             all.retain(|movable| movable.strong_count() > 0);
@@ -213,7 +213,7 @@ impl Registry {
         all.push(Arc::downgrade(movable));
     }
 
-    fn all(&self) -> Vec<Arc<Movable>> {
+    fn all(&self) -> Vec<Arc<MovableFuture>> {
         self.0.lock().iter().filter_map(Weak::upgrade).collect()
     }
 

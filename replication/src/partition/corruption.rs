@@ -44,7 +44,7 @@ impl Partition {
             let is_valid = one.to_bytes().map_or(true, |bytes| {
                 Batch::parse(&bytes).is_ok_and(|batch| batch.check_crc().is_ok())
             });
-            if !is_valid && self.repair_if_dispensable(one.first_offset) {
+            if !is_valid && self.try_repair_from_peers(one.first_offset) {
                 return Err(PartitionError::NotLeader(self.name.clone()));
             }
         }
@@ -53,8 +53,8 @@ impl Partition {
 
     /// Handles a damaged batch at `base`. If the group can do without this leader, the replica stops and
     /// recovers the batch from its peers. Returns whether it does.
-    fn repair_if_dispensable(&self, base: Offset) -> bool {
-        let can_stop = self.running_group().is_some_and(|group| group.is_dispensable());
+    fn try_repair_from_peers(&self, base: Offset) -> bool {
+        let can_stop = self.running_group().is_some_and(|group| group.has_quorum_without_leader());
         if !can_stop {
             tracing::error!(partition = %self.name, offset = %base, "a batch is damaged");
         }

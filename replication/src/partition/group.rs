@@ -40,7 +40,7 @@ pub(crate) trait RunningGroup: Any + Send + Sync {
     /// The other voters are a majority.
     fn is_replaceable(&self) -> bool;
     /// This replica leads, and the others can elect a leader and commit without it.
-    fn is_dispensable(&self) -> bool;
+    fn has_quorum_without_leader(&self) -> bool;
     fn give_up_leadership(&self);
     /// Deletes the records below `offset` on every replica.
     fn delete_expired(self: Arc<Self>, offset: Offset);
@@ -255,7 +255,7 @@ impl Partition {
 
     /// Whether an append counts as durable at once. With `force_sync`, external state depends on the append,
     /// so the topic's `ottla.durability` cannot waive the sync.
-    pub(crate) fn flushes_are_free(&self, force_sync: bool) -> bool {
+    pub(crate) fn is_durable_on_append(&self, force_sync: bool) -> bool {
         let is_relaxed = || self.state.lock().durability == Durability::PageCache;
         self.flush_is_free || (!force_sync && is_relaxed())
     }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use crate::wire::error::{HandshakeRejection, LinkError};
 use crate::wire::frame::{FrameKind, FrameReader, OutFrame};
 use crate::wire::handshake::{
-    HELLO_BYTES_MAX, Hello, MAGIC, PeerChannel, PeerInfo, VERSION, check_welcome, read_info,
+    HELLO_BYTES_MAX, Hello, MAGIC, PeerChannel, PeerInfo, VERSION, check_hello_response, read_info,
 };
 use crate::wire::primitives::WireReader;
 use ottla_protocol::model::NodeId;
@@ -83,7 +83,7 @@ async fn handshake(
         FrameKind::Rejected => return Err(HandshakeRejection::read(&mut reader)?.into()),
         _ => return Err(LinkError::UnexpectedFrame),
     };
-    check_welcome(&me, to.filter(|_| channel != PeerChannel::Relay), &info)?;
+    check_hello_response(&me, to.filter(|_| channel != PeerChannel::Relay), &info)?;
     frames.set_frame_bytes_max(shared.settings.frame_bytes_max);
     Ok(Connected { info, read, write, frames })
 }

@@ -76,7 +76,7 @@ impl Connection {
     }
 
     /// Sends a further frame of request `correlation`. The frame gets no response of its own.
-    pub(crate) async fn follow_up(
+    pub(crate) async fn send_continuation(
         &self,
         kind: FrameKind,
         correlation: u64,
@@ -89,7 +89,7 @@ impl Connection {
         Ok(())
     }
 
-    /// As [`Self::request`], with the correlation id for [`Self::follow_up`].
+    /// As [`Self::request`], with the correlation id for [`Self::send_continuation`].
     pub(crate) async fn begin(
         &self,
         shared: &Shared,

@@ -334,12 +334,12 @@ impl<S: SnapshotSource> ReplicaClient<S> {
             shared.move_throttle.set_snapshot_bytes(&(self.group, self.target.node), at);
             self.links.throttle_bulk(self.target.node, chunk.len()).await;
             link.touch(shared.now());
-            let step = connection.follow_up(FrameKind::SnapshotChunk, correlation, chunk);
+            let step = connection.send_continuation(FrameKind::SnapshotChunk, correlation, chunk);
             tokio::time::timeout(timeout, step)
                 .await
                 .map_err(|_| PeerError::Timeout(timeout))??;
         }
-        connection.follow_up(FrameKind::SnapshotEnd, correlation, Bytes::new()).await?;
+        connection.send_continuation(FrameKind::SnapshotEnd, correlation, Bytes::new()).await?;
         sending.complete = true;
         link.touch(shared.now());
         let head =

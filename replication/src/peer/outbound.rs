@@ -99,7 +99,11 @@ impl Outbound {
         self.reserve.close();
     }
 
-    fn take_round(&self, sequence: &mut u32, buffers: &mut VecDeque<Bytes>) -> Vec<QueuePermit> {
+    fn take_write_batch(
+        &self,
+        sequence: &mut u32,
+        buffers: &mut VecDeque<Bytes>,
+    ) -> Vec<QueuePermit> {
         let mut queue = self.queue.lock();
         let (mut frames, mut bytes, mut permits) = (0, 0, Vec::new());
         while bytes < ROUND_BYTES {
@@ -125,7 +129,7 @@ impl Outbound {
     ) -> io::Result<()> {
         let mut buffers = VecDeque::new();
         loop {
-            let permits = self.take_round(&mut sequence, &mut buffers);
+            let permits = self.take_write_batch(&mut sequence, &mut buffers);
             if buffers.is_empty() {
                 self.ready.notified().await;
                 continue;

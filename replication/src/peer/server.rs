@@ -321,7 +321,7 @@ impl InboundConnection {
                 recorder.record_inbound(&contact);
             }
         };
-        let silence = wait_for_silence(Arc::clone(&shared), last, self.idle_timeout);
+        let silence = wait_for_idle_timeout(Arc::clone(&shared), last, self.idle_timeout);
         let serving = async {
             loop {
                 let bytes_max = shared.settings.inflight_bytes_max;
@@ -543,7 +543,7 @@ impl InboundConnection {
 }
 
 /// Completes once nothing has been received for `limit`.
-async fn wait_for_silence(
+async fn wait_for_idle_timeout(
     shared: Arc<Shared>,
     last: Arc<PeerContact>,
     limit: Duration,

@@ -36,7 +36,7 @@ impl TrafficCounters {
         self.bytes_in.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    pub(crate) fn gathered(&self, batches: usize) {
+    pub(crate) fn record_gathered(&self, batches: usize) {
         self.gathered.fetch_add(batches as u64, Ordering::Relaxed);
     }
 

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use ottla_protocol::model::{LeaderEpoch, Offset};
 use ottla_protocol::records::BatchHeader;
 
-use super::journal::{GroupRecords, Point, RecordlessKind};
+use super::journal::{EntryPosition, GroupRecords, RecordlessKind};
 use super::{Batch, Entry, LogId, Payload};
 use slots::Slots;
 
@@ -44,11 +44,11 @@ pub enum MapError {
 /// All entries of one replica's log.
 #[derive(Clone, Debug, Default)]
 pub struct EntryMap {
-    purged: Option<Point>,
+    purged: Option<EntryPosition>,
     /// The first index if nothing was purged: 0, except in openraft's own tests.
     start: u64,
     /// The [`cold`] entries that stay in memory, ascending. The slots follow the last one.
-    landmarks: Vec<Point>,
+    landmarks: Vec<EntryPosition>,
     slots: Slots,
     recordless: BTreeMap<u64, RecordlessKind>,
 }
@@ -63,12 +63,12 @@ impl EntryMap {
     }
 
     #[must_use]
-    pub fn starting_after(purged: Option<Point>) -> Self {
+    pub fn starting_after(purged: Option<EntryPosition>) -> Self {
         Self { purged, ..Self::default() }
     }
 
     #[must_use]
-    pub const fn purged(&self) -> Option<Point> {
+    pub const fn purged(&self) -> Option<EntryPosition> {
         self.purged
     }
 
@@ -79,12 +79,12 @@ impl EntryMap {
     }
 
     /// The last cold entry, or the purge point.
-    fn before_slots(&self) -> Option<Point> {
+    fn last_cold_or_purged(&self) -> Option<EntryPosition> {
         self.landmarks.last().copied().or(self.purged)
     }
 
     fn first_slot(&self) -> u64 {
-        self.before_slots().map_or(self.start, |point| point.index + 1)
+        self.last_cold_or_purged().map_or(self.start, |point| point.index + 1)
     }
 
     /// Index of the entry that comes next.
@@ -96,26 +96,26 @@ impl EntryMap {
     /// Where the next batch begins.
     #[must_use]
     pub fn end(&self) -> Offset {
-        let before = || self.before_slots().map_or(Offset::ZERO, |point| point.end);
+        let before = || self.last_cold_or_purged().map_or(Offset::ZERO, |point| point.end);
         self.slots.back().map_or_else(before, |slot| slot.end)
     }
 
     fn last_term(&self) -> u64 {
-        let before = || self.before_slots().map_or(0, |point| point.term);
+        let before = || self.last_cold_or_purged().map_or(0, |point| point.term);
         self.slots.back().map_or_else(before, |slot| slot.term.into())
     }
 
     /// The last entry, or the purge point.
     #[must_use]
-    pub fn last(&self) -> Option<Point> {
+    pub fn last(&self) -> Option<EntryPosition> {
         let slot = self.slots.back();
         let last = slot.map(|slot| point(self.next_index() - 1, &slot));
-        last.or_else(|| self.before_slots())
+        last.or_else(|| self.last_cold_or_purged())
     }
 
     /// The entry with this index; the purge point counts. Of cold entries only landmarks are known.
     #[must_use]
-    pub fn point(&self, index: u64) -> Option<Point> {
+    pub fn point(&self, index: u64) -> Option<EntryPosition> {
         if let Some(slot) = self.slot(index) {
             return Some(point(index, &slot));
         }
@@ -132,14 +132,14 @@ impl EntryMap {
     pub fn log_id(&self, index: u64) -> Option<LogId> {
         if self.is_cold(index) {
             let landmark = self.last_landmark(|point| point.index <= index)?;
-            return Some(Point { index, ..landmark }.log_id());
+            return Some(EntryPosition { index, ..landmark }.log_id());
         }
         self.point(index).map(|point| point.log_id())
     }
 
     /// The last entry of each term among the entries `first..=last`.
     #[must_use]
-    pub fn last_of_terms(&self, mut first: u64, last: u64) -> Vec<LogId> {
+    pub fn last_log_id_per_term(&self, mut first: u64, last: u64) -> Vec<LogId> {
         let mut found = Vec::new();
         while let Some(mut low) = self.log_id(first).filter(|_| first <= last) {
             let mut high = last;
@@ -158,8 +158,8 @@ impl EntryMap {
 
     /// The newest entry all of whose records lie below `offset`; `None` where that is cold or purged.
     #[must_use]
-    pub fn ending_by(&self, offset: Offset) -> Option<Point> {
-        let count = self.slots.ending_by(offset);
+    pub fn last_entry_below(&self, offset: Offset) -> Option<EntryPosition> {
+        let count = self.slots.count_below(offset);
         let index = (self.first_slot() + count as u64).checked_sub(1)?;
         self.point(index).filter(|point| point.end <= offset)
     }
@@ -227,7 +227,7 @@ impl EntryMap {
     }
 
     /// Removes the entries up to and including `point`.
-    pub fn purge(&mut self, point: Point) {
+    pub fn purge(&mut self, point: EntryPosition) {
         let purged_count = (point.index + 1).saturating_sub(self.first_slot());
         let purged_count =
             usize::try_from(purged_count).unwrap_or(usize::MAX).min(self.slots.len());
@@ -238,8 +238,8 @@ impl EntryMap {
     }
 }
 
-fn point(index: u64, slot: &Slot) -> Point {
-    Point { index, term: slot.term.into(), end: slot.end }
+fn point(index: u64, slot: &Slot) -> EntryPosition {
+    EntryPosition { index, term: slot.term.into(), end: slot.end }
 }
 
 /// Rebuilds the map from the journal and the log.

@@ -22,7 +22,7 @@ use ottla_storage::{LogHealth, PartitionLog};
 use parking_lot::Mutex;
 
 use super::group_log::{Clock, GroupLog, GroupLogParts, OnDamage, RecoverError};
-use super::journal::{Point, Record};
+use super::journal::{EntryPosition, Record};
 use super::log_store::LogStore;
 use super::proposer::Proposer;
 use super::stall::pause;
@@ -460,7 +460,7 @@ impl Group {
         let end = self.log.partition.log_end();
         let mut progress = self.progress.lock();
         let last_check = progress.last_check.map(|(at, end)| (at.max(idle_at), end));
-        let matched = |index: u64| self.log.end_at_least(index).unwrap_or(Offset::ZERO);
+        let matched = |index: u64| self.log.min_end_offset(index).unwrap_or(Offset::ZERO);
         let mut followers = Vec::new();
         for (replica, log_id) in replication {
             if *replica == self.replica() {
@@ -621,7 +621,7 @@ impl Group {
     pub fn purge_below(self: &Arc<Self>, offset: Offset) {
         let group = Arc::clone(self);
         self.runtime.spawn(async move {
-            let point = group.log.find_ending_by(offset).await.unwrap_or_else(|error| {
+            let point = group.log.find_last_entry_below(offset).await.unwrap_or_else(|error| {
                 tracing::warn!(group = %group.id(), %offset, %error, "cannot purge entries");
                 None
             });
@@ -667,7 +667,7 @@ fn adoption_records(
 ) -> Result<Vec<Record>, RecoverError> {
     partition.inspect(|log, marks| {
         let latest = log.latest_epoch().map_or(0, |epoch| u64::try_from(epoch.get()).unwrap_or(0));
-        let whole_log = Point { index: 0, term: latest, end: marks.log_end };
+        let whole_log = EntryPosition { index: 0, term: latest, end: marks.log_end };
         let (start, last) = entry_range(log)?.unwrap_or((whole_log, whole_log));
         let voters = Membership::new_with_defaults(vec![BTreeSet::from([replica])], []);
         let members = StoredMembership::new(Some(start.log_id()), voters);
@@ -683,11 +683,11 @@ fn adoption_records(
 /// The positions before the first batch and at the last, if the batches can be entries. They cannot if
 /// compaction may still change them, or if they have gaps, which recovery would take for damage. Gaps remain
 /// from an earlier cleanup policy, or from lost segment files.
-fn entry_range(log: &PartitionLog) -> Result<Option<(Point, Point)>, RecoverError> {
+fn entry_range(log: &PartitionLog) -> Result<Option<(EntryPosition, EntryPosition)>, RecoverError> {
     if log.settings().cleanup.compacts() {
         return Ok(None);
     }
-    let mut start = Point { index: 0, term: 0, end: log.log_end() };
+    let mut start = EntryPosition { index: 0, term: 0, end: log.log_end() };
     let mut last = start;
     log.for_each_header(log.log_start(), |header| {
         if last.index == 0 {
@@ -696,7 +696,7 @@ fn entry_range(log: &PartitionLog) -> Result<Option<(Point, Point)>, RecoverErro
             return ControlFlow::Break(());
         }
         let term = u64::try_from(header.leader_epoch.get()).unwrap_or(0);
-        last = Point { index: last.index + 1, term, end: header.next_offset() };
+        last = EntryPosition { index: last.index + 1, term, end: header.next_offset() };
         ControlFlow::Continue(())
     })?;
     // Compaction can also leave a batch with fewer records, or none, without leaving a gap.

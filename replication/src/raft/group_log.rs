@@ -32,7 +32,7 @@ pub(super) use error::RecoverError;
 
 use super::entry_map::EntryMap;
 use super::journal::{
-    GroupRecords, Journal, JournalPosition, Point, Record, Recordless, RecordlessKind,
+    EntryPosition, GroupRecords, Journal, JournalPosition, Record, Recordless, RecordlessKind,
 };
 use super::{
     Batch, Entry, GroupId, InFlightProposal, LogId, Payload, ReplicaId, StoredMembership,
@@ -92,14 +92,14 @@ struct Role {
 }
 
 impl Role {
-    fn has_given_up(&self) -> bool {
+    fn gave_up_leadership(&self) -> bool {
         self.given_up_epoch == Some(self.announced.epoch)
     }
 }
 
 /// The applied state of a replica.
 pub(super) struct Applied {
-    pub(super) last: Option<Point>,
+    pub(super) last: Option<EntryPosition>,
     pub(super) membership: StoredMembership,
     /// Bytes applied since the last anchor.
     bytes: u64,
@@ -122,13 +122,13 @@ pub(crate) struct GroupLog {
     /// Held while the partition and the listeners are notified.
     announce_lock: Mutex<()>,
     /// Where retention wants the next snapshot to end.
-    pub(super) snapshot_target: Mutex<Option<Point>>,
+    pub(super) snapshot_target: Mutex<Option<EntryPosition>>,
     /// The snapshot that was built last.
-    pub(super) last_snapshot: Mutex<Option<(Point, StoredMembership)>>,
+    pub(super) last_snapshot: Mutex<Option<(EntryPosition, StoredMembership)>>,
     /// This replica may have lost acknowledged entries of terms up to this one.
     lost_term: Mutex<Option<u64>>,
     /// This replica had acknowledged entries up to this point before it was removed and added again.
-    removed_at: Option<Point>,
+    removed_at: Option<EntryPosition>,
     /// The journal position of the newest entry without a batch.
     last_recordless: Mutex<JournalPosition>,
     /// The error that stopped the instance.
@@ -239,7 +239,7 @@ impl GroupLog {
 
     pub(super) fn leadership(&self) -> Leadership {
         let role = self.role.lock();
-        match role.has_given_up() {
+        match role.gave_up_leadership() {
             true => Leadership { leader: None, leads_here: false, ..role.announced },
             false => role.announced,
         }
@@ -413,7 +413,7 @@ impl GroupLog {
         }
         // A majority must never lose records that the remote state lists as uploaded or uploading: their
         // offsets would be reused.
-        let free = self.partition.flushes_are_free(has_remote_state);
+        let free = self.partition.is_durable_on_append(has_remote_state);
         let relaxed = free || PlantedReplicationBug::AckBeforeFsync.is_active();
         let offset = if relaxed { Offset::ZERO } else { self.map.lock().end() };
         self.complete_when_durable(position, offset, callback);
@@ -446,7 +446,7 @@ impl GroupLog {
     /// Appends a producer's batch, or reports that the entry has no records.
     fn append_proposed(&self, term: u64, in_flight: &InFlightProposal) -> io::Result<AppendedAs> {
         let proposal = &in_flight.proposal;
-        if self.role.lock().has_given_up() {
+        if self.role.lock().gave_up_leadership() {
             // This batch, or the one before it, may already have been rejected to its producer.
             proposal.submission.mark_not_leader();
             return Ok(AppendedAs::Recordless);
@@ -520,7 +520,7 @@ impl GroupLog {
             loop {
                 let flushed = flushes.flushed;
                 let Some(front) = flushes.pending.front() else { break };
-                let journal = self.journal.durable_now(front.position);
+                let journal = self.journal.check_durable(front.position);
                 let result = match journal {
                     _ if flushes.failed => Err(io::Error::other("the log could not be flushed")),
                     Some(Err(error)) => Err(error),
@@ -617,14 +617,14 @@ impl GroupLog {
             // offsets are unknown, and a crash leaves the log unchanged.
             None if self.applied.lock().last.is_none_or(|last| last.index < upto.index) => {
                 let end = purged.map_or(Offset::ZERO, |purged| purged.end);
-                let point = Point { index: upto.index, term: upto.leader_id.term, end };
+                let point = EntryPosition { index: upto.index, term: upto.leader_id.term, end };
                 self.map.lock().purge(point);
                 return Ok(());
             }
             // openraft leaves a gap before the next entries when the state machine is ahead of the log.
             None => {
                 let end = self.map.lock().end();
-                Point { index: upto.index, term: upto.leader_id.term, end }
+                EntryPosition { index: upto.index, term: upto.leader_id.term, end }
             }
         };
         let members = self.membership_at(point.index);
@@ -751,7 +751,7 @@ pub(super) fn epoch_of(term: u64) -> LeaderEpoch {
 /// The newest membership at or before `index`.
 fn membership_at(
     map: &EntryMap,
-    purged: Option<&(Point, StoredMembership)>,
+    purged: Option<&(EntryPosition, StoredMembership)>,
     index: Option<u64>,
 ) -> StoredMembership {
     let Some(index) = index else { return StoredMembership::default() };

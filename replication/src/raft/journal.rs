@@ -28,7 +28,7 @@ use ottla_storage::log_dir::{SpaceGuard, is_disk_fault};
 use tokio::sync::{Semaphore, oneshot};
 
 pub(super) use anchors::ANCHOR_GAP;
-pub use record::{Identity, MoveStage, Point, Record, Recordless, RecordlessKind};
+pub use record::{EntryPosition, Identity, MoveStage, Record, Recordless, RecordlessKind};
 pub use state::GroupRecords;
 
 use super::GroupId;
@@ -199,12 +199,12 @@ impl Journal {
     pub(super) fn last_anchor(
         &self,
         group: GroupId,
-        is_before: impl Fn(&Point) -> bool,
-    ) -> Option<Point> {
+        is_before: impl Fn(&EntryPosition) -> bool,
+    ) -> Option<EntryPosition> {
         // The election driver calls this, and must not wait for a disk.
         let inner = self.inner.lock_unless(|| self.dir_handle.health.activity().is_overdue())?;
         let anchors = inner.state.group(group)?.anchors.iter();
-        anchors.map(|(&index, &(term, end))| Point { index, term, end }).rfind(is_before)
+        anchors.map(|(&index, &(term, end))| EntryPosition { index, term, end }).rfind(is_before)
     }
 
     /// Drops superseded records from the file, so that the next start does not read them. Blocks.
@@ -326,7 +326,7 @@ impl Journal {
     /// # Errors
     /// It never will be: a sync failed.
     pub async fn wait_durable(&self, position: JournalPosition) -> io::Result<()> {
-        if let Some(known) = self.durable_now(position) {
+        if let Some(known) = self.check_durable(position) {
             return known;
         }
         let (sender, receiver) = oneshot::channel();
@@ -339,7 +339,7 @@ impl Journal {
 
     /// Whether `position` is durable, or the error if it never will be.
     #[must_use]
-    pub fn durable_now(&self, position: JournalPosition) -> Option<io::Result<()>> {
+    pub fn check_durable(&self, position: JournalPosition) -> Option<io::Result<()>> {
         let inner = self.inner.lock();
         match inner.failed {
             _ if inner.durable >= position => Some(Ok(())),

@@ -10,7 +10,7 @@ use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 
 use super::entry_map::EntryMap;
 use super::group_log::GroupLog;
-use super::journal::Point;
+use super::journal::EntryPosition;
 use super::{Batch, Entry, LogId, Payload, Probe, TypeConfig, Vote};
 
 /// Within so many entries of the log's end openraft's search for a follower's position sends all of them.
@@ -25,7 +25,7 @@ pub(super) struct LogStore {
     /// The index after the entries that replication read last.
     next_index: u64,
     /// The cold entry that was read last: a follower that catches up needs no search for the next.
-    cursor: Option<Point>,
+    cursor: Option<EntryPosition>,
     /// The last probe, with the index of the entry that it replaced.
     probe: Option<(u64, Arc<Probe>)>,
 }
@@ -110,7 +110,9 @@ impl RaftLogReader<TypeConfig> for LogStore {
         &mut self,
         range: RangeInclusive<LogId>,
     ) -> Result<Vec<LogId>, io::Error> {
-        Ok(self.log.with_map(|map| map.last_of_terms(range.start().index, range.end().index)))
+        Ok(self
+            .log
+            .with_map(|map| map.last_log_id_per_term(range.start().index, range.end().index)))
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {

@@ -6,12 +6,12 @@
 use std::io;
 
 use super::group::Group;
-use super::journal::Point;
+use super::journal::EntryPosition;
 
 impl Group {
     /// The last entry, if this replica leads in that entry's term.
     #[must_use]
-    pub fn last_entry_as_leader(&self) -> Option<Point> {
+    pub fn last_entry_as_leader(&self) -> Option<EntryPosition> {
         let before = self.leadership();
         let last = self.log.with_map(|map| map.last())?;
         let is_own_term = u64::try_from(before.epoch.get()) == Ok(last.term);
@@ -23,7 +23,7 @@ impl Group {
     ///
     /// # Errors
     /// The journal cannot be written.
-    pub fn regain_vote(&self, leader_last: Point) -> io::Result<()> {
+    pub fn regain_vote(&self, leader_last: EntryPosition) -> io::Result<()> {
         // The next instance may record a new loss, which this one must not overwrite.
         let is_stopped = self.is_stopped.lock();
         if *is_stopped || self.disk.hangs() { Ok(()) } else { self.log.clear_loss(leader_last) }

@@ -39,8 +39,8 @@ impl RunningGroup for Group {
         Self::is_replaceable(self)
     }
 
-    fn is_dispensable(&self) -> bool {
-        Self::is_dispensable(self)
+    fn has_quorum_without_leader(&self) -> bool {
+        Self::has_quorum_without_leader(self)
     }
 
     fn give_up_leadership(&self) {

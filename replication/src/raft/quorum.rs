@@ -60,7 +60,7 @@ impl Group {
     }
 
     /// This replica leads, and the others can elect a leader and commit without it.
-    pub(crate) fn is_dispensable(&self) -> bool {
+    pub(crate) fn has_quorum_without_leader(&self) -> bool {
         let now = self.now().mono;
         let keeps_up = |follower: &&FollowerProgress| {
             follower.voter && follower.caught_up.is_some_and(|at| now.since(at) <= self.lag_max)

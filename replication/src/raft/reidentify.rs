@@ -22,7 +22,7 @@ use ottla_protocol::model::{LeaderEpoch, NodeId, Offset, Uuid};
 
 use super::group_log::{Clock, GroupLog, GroupLogParts, OnDamage, RecoverError};
 use super::journal::{
-    GroupRecords, Identity, MoveStage, Point, Record, decode_frames, encode_frames,
+    EntryPosition, GroupRecords, Identity, MoveStage, Record, decode_frames, encode_frames,
 };
 use super::{Group, GroupError, GroupId, Journal, Membership, ReplicaId, StoredMembership, Vote};
 use crate::partition::Partition;
@@ -131,9 +131,9 @@ pub async fn identify(
         None if is_blank => key,
         None => local.unused_id,
     };
-    let is_founder =
+    let is_initial_voter =
         new_formation.leader == local.node && (new_formation.key.is_some() || !is_blank);
-    if is_founder {
+    if is_initial_voter {
         start_formation(local, key, (new, new_formation)).await?;
     } else if is_blank {
         local.set_identity(new, new_formation.number).await?;
@@ -213,7 +213,7 @@ async fn start_formation(
     ];
     // Higher than any known term, so that earlier votes no longer bind any replica.
     let term = terms.into_iter().flatten().max().unwrap_or(0) + 1;
-    let point = Point { index: last.map_or(0, |last| last.index), term, end };
+    let point = EntryPosition { index: last.map_or(0, |last| last.index), term, end };
     let me = local.replica(key);
     let voters = Membership::new_with_defaults(vec![BTreeSet::from([me])], []);
     let members = StoredMembership::new(Some(point.log_id()), voters);
@@ -255,7 +255,7 @@ async fn discard_log(
         marks.log_start,
         marks.log_end
     );
-    let nothing = Point { index: 0, term: 0, end: Offset::ZERO };
+    let nothing = EntryPosition { index: 0, term: 0, end: Offset::ZERO };
     let identity = Identity { key, formation: new_formation.number, move_id: Uuid::nil() };
     let records = [Record::Removed(local.id, nothing), Record::Identity(local.id, identity)];
     Ok(local.journal.commit(&records).await?)

@@ -17,7 +17,7 @@ use ottla_storage::LogManifest;
 use super::entry_map::EntryMap;
 use super::group_log::GroupLog;
 use super::group_log::install_marker::{record_install, remove_install_marker};
-use super::journal::{Point, Record, encode_frames};
+use super::journal::{EntryPosition, Record, encode_frames};
 use super::snapshot::{ReceivedLog, SnapshotLog, read_head};
 use super::{
     GroupId, Raft, Snapshot, SnapshotContent, SnapshotMeta, StoredMembership, TypeConfig, Vote,
@@ -72,9 +72,9 @@ impl SnapshotSink for SnapshotReceiver {
     }
 }
 
-fn point_of(meta: &SnapshotMeta, end: Offset) -> io::Result<Point> {
+fn point_of(meta: &SnapshotMeta, end: Offset) -> io::Result<EntryPosition> {
     let id = meta.last_log_id.ok_or_else(|| io::Error::other("the snapshot has no last entry"))?;
-    Ok(Point { index: id.index, term: id.leader_id.term, end })
+    Ok(EntryPosition { index: id.index, term: id.leader_id.term, end })
 }
 
 impl GroupLog {
@@ -174,7 +174,7 @@ impl GroupLog {
         remove_install_marker(self.id, &self.partition);
     }
 
-    fn reset_map_after(&self, point: Point) {
+    fn reset_map_after(&self, point: EntryPosition) {
         self.replace_map(EntryMap::starting_after(Some(point)), point.end);
     }
 }
@@ -182,7 +182,7 @@ impl GroupLog {
 /// The journal records that describe an installed snapshot.
 fn install_records(
     id: GroupId,
-    point: Point,
+    point: EntryPosition,
     members: &StoredMembership,
     remote: Option<&RemoteState>,
 ) -> Vec<Record> {

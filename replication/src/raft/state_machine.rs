@@ -12,7 +12,7 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use ottla_protocol::model::Offset;
 
 use super::group_log::GroupLog;
-use super::journal::Point;
+use super::journal::EntryPosition;
 use super::{
     Batch, LogId, Payload, Snapshot, SnapshotContent, SnapshotMeta, StoredMembership, TypeConfig,
 };
@@ -34,13 +34,13 @@ impl StateMachine {
     }
 
     /// The point and membership of the snapshot that covers all entries that are purged or about to be.
-    fn current_snapshot_point(&self) -> Option<(Point, StoredMembership)> {
+    fn current_snapshot_point(&self) -> Option<(EntryPosition, StoredMembership)> {
         let purged = self.log.journal.group(self.log.id).and_then(|records| records.purged);
         let built = self.log.last_snapshot.lock().clone();
         purged.into_iter().chain(built).max_by_key(|(point, _)| point.index)
     }
 
-    fn snapshot(&self, point: Point, members: StoredMembership) -> Snapshot {
+    fn snapshot(&self, point: EntryPosition, members: StoredMembership) -> Snapshot {
         Snapshot {
             meta: SnapshotMeta { last_log_id: Some(point.log_id()), last_membership: members },
             snapshot: SnapshotContent::local(
@@ -105,7 +105,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 Payload::Blank | Payload::Batch(_) => {}
             }
             term = Some(entry.term.term);
-            applied.last = Some(Point { index: entry.index, term: entry.term.term, end });
+            applied.last = Some(EntryPosition { index: entry.index, term: entry.term.term, end });
             drop(applied);
             responders.extend(responder.map(|responder| (responder, update)));
         }
@@ -164,7 +164,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         content: SnapshotContent,
     ) -> Result<(), io::Error> {
         let Some(id) = meta.last_log_id else { return Ok(()) };
-        let point = Point { index: id.index, term: id.leader_id.term, end: content.next };
+        let point = EntryPosition { index: id.index, term: id.leader_id.term, end: content.next };
         let log_start = content.log_start();
         self.log.record_log_start(log_start).map_err(|error| self.log.fatal(error))?;
         let known = self.log.with_map(|map| map.point(id.index));

@@ -208,7 +208,7 @@ impl Directory {
         self.removals.lock().push(removal);
     }
 
-    pub(super) fn take_futures(&self) -> Vec<PartitionDirName> {
+    pub(super) fn take_future_dirs(&self) -> Vec<PartitionDirName> {
         std::mem::take(&mut self.futures.lock())
     }
 
@@ -217,7 +217,7 @@ impl Directory {
     }
 
     /// An id for a renamed partition directory, unique within this log directory.
-    pub(super) fn next_unique(&self) -> Uuid {
+    pub(super) fn next_unique_id(&self) -> Uuid {
         let count = self.unique.fetch_add(1, Ordering::Relaxed);
         Uuid::from_u128(self.id().as_u128().wrapping_add(u128::from(count) << 16))
     }
@@ -314,7 +314,7 @@ impl Directories {
         self.all.iter().find(|directory| directory.id() == id).cloned()
     }
 
-    pub(super) fn holding(&self, partition: &TopicPartition) -> Option<Arc<Directory>> {
+    pub(super) fn find_by_partition(&self, partition: &TopicPartition) -> Option<Arc<Directory>> {
         self.all.iter().find(|directory| directory.holds(partition)).cloned()
     }
 
@@ -419,7 +419,7 @@ fn load_directory(
 fn finish_moves(fs: &dyn FileSystem, all: &[Arc<Directory>]) -> Result<(), OpenError> {
     for directory in all {
         let root = directory.log_dir.path();
-        let futures = directory.take_futures();
+        let futures = directory.take_future_dirs();
         for future in futures {
             let old_name = PartitionDirName { stage: DirStage::Deleting, ..future.clone() }.text();
             let is_old_dir =

@@ -230,7 +230,7 @@ impl Replicas {
     pub fn resume_moves(&self) {
         let complete = self.offline_directories().is_empty();
         for directory in self.directories.all() {
-            for dir_name in directory.take_futures() {
+            for dir_name in directory.take_future_dirs() {
                 let hosted = self.partitions.read().get(&dir_name.partition).cloned();
                 match hosted {
                     Some(hosted)

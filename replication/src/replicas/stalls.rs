@@ -68,7 +68,7 @@ impl StallMonitor {
                     .unwrap_or_default()
             };
             let (syncs, accesses) = (worst(|sample| sample.syncs), worst(|sample| sample.accesses));
-            self.monitors[index].act(&self.replicas, directory, syncs, accesses);
+            self.monitors[index].apply_samples(&self.replicas, directory, syncs, accesses);
         }
         if directories.iter().any(|directory| directory.activity().is_overdue()) {
             // A blocked thread may have taken on the flush of another disk.
@@ -107,7 +107,7 @@ impl DirMonitor {
             || !(self.syncs.is_clear() && self.accesses.is_clear())
     }
 
-    fn act(
+    fn apply_samples(
         &mut self,
         replicas: &Replicas,
         directory: &Directory,

@@ -117,7 +117,7 @@ impl Hello {
 ///
 /// # Errors
 /// The reason for the rejection.
-pub fn check_welcome(
+pub fn check_hello_response(
     me: &PeerInfo,
     expected: Option<NodeId>,
     peer: &PeerInfo,
@@ -205,7 +205,10 @@ mod tests {
             [(None, None), (Some("a"), None), (None, Some("a")), (Some("a"), Some("a"))]
         {
             assert_eq!(hello(info(1, theirs)).check(&info(2, ours)), Ok(()));
-            assert_eq!(check_welcome(&info(1, theirs), Some(NodeId(2)), &info(2, ours)), Ok(()));
+            assert_eq!(
+                check_hello_response(&info(1, theirs), Some(NodeId(2)), &info(2, ours)),
+                Ok(())
+            );
         }
     }
 
@@ -221,7 +224,7 @@ mod tests {
         twin.incarnation = 100;
         let refusal = hello(twin.clone()).check(&info(2, None)).unwrap_err();
         assert_eq!(refusal, HandshakeRejection::DuplicateNode { node: NodeId(2) });
-        assert_eq!(check_welcome(&info(2, None), None, &twin).unwrap_err(), refusal);
+        assert_eq!(check_hello_response(&info(2, None), None, &twin).unwrap_err(), refusal);
 
         let mut old = hello(info(1, None));
         old.version = 0;

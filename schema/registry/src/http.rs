@@ -32,14 +32,16 @@ impl HttpRequest<'_> {
     /// The media type with the highest quality in `Accept`.
     pub(crate) fn response_type(&self) -> Option<&'static str> {
         let accept = self.accept.filter(|accept| !accept.trim().is_empty()).unwrap_or("*/*");
-        let rated =
-            MEDIA_TYPES.into_iter().rev().filter_map(|name| Some((rating(accept, name)?, name)));
+        let rated = MEDIA_TYPES
+            .into_iter()
+            .rev()
+            .filter_map(|name| Some((accept_quality(accept, name)?, name)));
         rated.max_by_key(|(rating, _)| *rating).map(|(_, name)| name)
     }
 }
 
 /// The quality in thousandths that `accept` gives a media type, and how specific the matching range is.
-fn rating(accept: &str, media_type: &str) -> Option<(u16, usize)> {
+fn accept_quality(accept: &str, media_type: &str) -> Option<(u16, usize)> {
     let matches = accept.split(',').filter_map(|range| {
         let specificity = ["*/*", "application/*", media_type]
             .iter()

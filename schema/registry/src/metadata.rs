@@ -30,7 +30,7 @@ impl Metadata {
     }
 
     /// Whether this is `wanted` (where absent, nothing) plus the version number that the registry added.
-    pub(crate) fn is_numbered(&self, wanted: Option<&Self>) -> bool {
+    pub(crate) fn equals_with_version(&self, wanted: Option<&Self>) -> bool {
         let empty = Self::default();
         let wanted = wanted.unwrap_or(&empty);
         let others = self.properties.iter().filter(|(name, _)| *name != VERSION_PROPERTY);

@@ -32,4 +32,4 @@ pub use message::{Caller, RestRequest, RestResponse};
 pub use parts::{AuditSink, RegistryParts};
 pub use registry::Registry;
 pub use topic::registration_feature;
-pub use validation::{BatchRefusal, Validator};
+pub use validation::{BatchRejection, Validator};

@@ -176,7 +176,7 @@ impl Registry {
         }
         let routed = match request.route() {
             Ok(routed) => Arc::new(routed),
-            Err(response) => return self.counted(UNROUTED, response),
+            Err(response) => return self.count_response(UNROUTED, response),
         };
         // A consumer that waits through an election decodes its records afterwards.
         let may_wait = !request.is_implicit
@@ -194,7 +194,7 @@ impl Registry {
             }
             Err(error) => error.response(),
         };
-        self.counted(routed.name(), response)
+        self.count_response(routed.name(), response)
     }
 
     /// Answers an implicit lookup without retries, so that topics without schemas do not wait for the
@@ -351,7 +351,11 @@ impl Registry {
         }
     }
 
-    pub(crate) fn counted(&self, operation: &'static str, response: RestResponse) -> RestResponse {
+    pub(crate) fn count_response(
+        &self,
+        operation: &'static str,
+        response: RestResponse,
+    ) -> RestResponse {
         *self.responses.lock().entry((operation, response.status)).or_default() += 1;
         response
     }

@@ -38,10 +38,10 @@ const CONFIGS: [(&str, &str); 5] = [
 /// The entry in a broker's registration that tells the other brokers about its registry listener.
 #[must_use]
 pub fn registration_feature(config: &BrokerConfig) -> Option<(String, (i16, i16))> {
-    Some((SCHEMA_REGISTRY_FEATURE.to_owned(), (0, own_level(config)?)))
+    Some((SCHEMA_REGISTRY_FEATURE.to_owned(), (0, local_feature_level(config)?)))
 }
 
-fn own_level(config: &BrokerConfig) -> Option<i16> {
+fn local_feature_level(config: &BrokerConfig) -> Option<i16> {
     Some(match config.schema_registry.as_ref()?.takeover {
         Takeover::FirstWrite => LEVEL_FIRST_WRITE,
         Takeover::Start => LEVEL_START,
@@ -54,8 +54,10 @@ pub(crate) fn takeover(parts: &RegistryParts) -> Option<Takeover> {
     let others = image.brokers().filter(|broker| broker.registration.id != parts.me);
     let levels =
         others.filter_map(|broker| broker.registration.features.get(SCHEMA_REGISTRY_FEATURE));
-    let level =
-        levels.map(|(_, level)| *level).chain(own_level(&parts.config.get().broker)).max()?;
+    let level = levels
+        .map(|(_, level)| *level)
+        .chain(local_feature_level(&parts.config.get().broker))
+        .max()?;
     Some(if level >= LEVEL_START { Takeover::Start } else { Takeover::FirstWrite })
 }
 

@@ -31,9 +31,9 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a lookup that the leader could not satisfy either.
 const LOOKUP_BACKOFF: Duration = Duration::from_millis(50);
 
-/// Why a batch for a topic with schema validation is refused.
+/// Why a batch for a topic with schema validation is rejected.
 #[derive(Debug)]
-pub enum BatchRefusal {
+pub enum BatchRejection {
     /// It breaks a rule that does not concern schemas.
     Batch(ValidationError),
     /// The first invalid records: the index in the batch, and a message. Never empty.
@@ -75,20 +75,20 @@ impl<'a> Validator<'a> {
         topic: &TopicEntry,
         (rules, settings): (&ValidationRules, SchemaValidation),
         records: &Bytes,
-    ) -> Result<ValidatedBatch, BatchRefusal> {
+    ) -> Result<ValidatedBatch, BatchRejection> {
         let result = match self.decompress(topic, rules, records).await {
             Ok((batch, plain)) => {
                 let records = RecordIter::new(&batch.header, &plain);
                 let checked = self.check(topic, settings, &records, plain.len()).await;
                 checked.map(|()| batch)
             }
-            Err(error) => Err(BatchRefusal::Batch(error)),
+            Err(error) => Err(BatchRejection::Batch(error)),
         };
         self.permit = None;
         let counter = match &result {
-            Err(BatchRefusal::Records(_)) => &self.registry.invalid_batches,
-            Err(BatchRefusal::Registry(_)) => &self.registry.unchecked_batches,
-            Ok(_) | Err(BatchRefusal::Batch(_)) => return result,
+            Err(BatchRejection::Records(_)) => &self.registry.invalid_batches,
+            Err(BatchRejection::Registry(_)) => &self.registry.unchecked_batches,
+            Ok(_) | Err(BatchRejection::Batch(_)) => return result,
         };
         counter.fetch_add(1, Ordering::Relaxed);
         result
@@ -118,14 +118,14 @@ impl<'a> Validator<'a> {
         settings: SchemaValidation,
         records: &RecordIter<'_>,
         bytes: usize,
-    ) -> Result<(), BatchRefusal> {
+    ) -> Result<(), BatchRejection> {
         for (part, rule) in [(Part::Key, settings.key), (Part::Value, settings.value)] {
             let Some(rule) = rule else { continue };
             let check = BatchCheck { topic: &topic.name, part, rule, records: records.clone() };
             let findings = self.check_part(topic, &check, bytes).await;
-            let invalid = findings.map_err(BatchRefusal::Registry)?.invalid;
+            let invalid = findings.map_err(BatchRejection::Registry)?.invalid;
             if !invalid.is_empty() {
-                return Err(BatchRefusal::Records(invalid));
+                return Err(BatchRejection::Records(invalid));
             }
         }
         Ok(())
@@ -140,7 +140,7 @@ impl<'a> Validator<'a> {
         let used = self.run(topic, bytes, || check.used_ids()).await;
         loop {
             let state = Arc::clone(&self.state);
-            if check.passes_by_ids(&state, &used) {
+            if check.is_valid_by_schema_ids(&state, &used) {
                 return Ok(Findings::default());
             }
             let schemas = self.load(&state, check, &used).await?;

@@ -147,7 +147,7 @@ impl<'a> Reader<'a> {
 
 /// The depth of the values inside a record, array or map.
 #[inline]
-pub(super) fn deeper(depth: usize) -> Result<usize, PayloadError> {
+pub(super) fn child_depth(depth: usize) -> Result<usize, PayloadError> {
     if depth == PAYLOAD_DEPTH {
         return Err(PayloadError::new(format_args!(
             "nested more than {PAYLOAD_DEPTH} levels deep"

@@ -33,7 +33,7 @@ pub(super) fn compare(reader: &Model, writer: &Model) -> Result<Vec<Incompatibil
         graph.expand(next)?;
         next += 1;
     }
-    graph.spread_failures();
+    graph.propagate_failures();
     Ok(graph.report(root)?)
 }
 
@@ -175,7 +175,7 @@ impl<'a> Graph<'a> {
         Ok(())
     }
 
-    fn spread_failures(&mut self) {
+    fn propagate_failures(&mut self) {
         let mut pending: Vec<_> =
             (0..self.pairs.len()).filter(|id| !self.pairs[*id].mismatches.is_empty()).collect();
         while let Some(id) = pending.pop() {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::binary::{Reader, deeper};
+use super::binary::{Reader, child_depth};
 use super::budget::{BYTES_PER_STEP, Budget};
 use super::logical::Logical;
 use super::model::{Kind, Model, Record, Type, TypeId};
@@ -50,9 +50,9 @@ impl Decoder<'_> {
             Kind::Enum(enum_type) => {
                 reader.choice(&enum_type.symbols, "enum index").cloned().map(Value::Enum)
             }
-            Kind::Array(items) => self.array(reader, *items, deeper(depth)?),
-            Kind::Map(values) => self.map(reader, *values, deeper(depth)?),
-            Kind::Record(record_type) => self.record(reader, record_type, deeper(depth)?),
+            Kind::Array(items) => self.array(reader, *items, child_depth(depth)?),
+            Kind::Map(values) => self.map(reader, *values, child_depth(depth)?),
+            Kind::Record(record_type) => self.record(reader, record_type, child_depth(depth)?),
         }?;
         let text_bytes = match &value {
             Value::Enum(symbol) => symbol.len(),

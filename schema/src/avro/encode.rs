@@ -3,7 +3,7 @@
 //! A union takes the most specific branch that accepts the value. If none does, `{"branch": value}` selects
 //! a branch by name, as in Avro's JSON encoding.
 
-use super::binary::{deeper, write_bytes, write_long};
+use super::binary::{child_depth, write_bytes, write_long};
 use super::budget::{BYTES_PER_STEP, Budget};
 use super::logical::Logical;
 use super::model::{Kind, Model, Record, Type, TypeId};
@@ -42,7 +42,7 @@ impl Encoder<'_> {
     fn value(&mut self, id: TypeId, json: &Json, context: Context) -> Result<(), PayloadError> {
         self.budget.spend(defaults::steps(json))?;
         let ty = &self.model[id];
-        let inner = || deeper(context.depth).map(|depth| Context { depth, ..context });
+        let inner = || child_depth(context.depth).map(|depth| Context { depth, ..context });
         match (&ty.kind, json) {
             (Kind::Union(branches), _) => self.union(branches, json, context),
             (Kind::Record(record), Json::Object(members)) => self.record(record, members, inner()?),
@@ -134,7 +134,7 @@ impl Encoder<'_> {
             let Err(error) = self.value(branches[index], value, context) else { return Ok(()) };
             self.output.truncate(start);
             self.budget.spend(FAILED_BRANCH_STEPS)?;
-            if best_error.is_none() || fit >= Fit::FullName {
+            if best_error.is_none() || fit >= BranchMatch::FullName {
                 best_error = Some(error);
             }
         }
@@ -146,7 +146,7 @@ impl Encoder<'_> {
 
 /// How well a branch suits a JSON value, best first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Fit {
+enum BranchMatch {
     /// The branch accepts only values of its own form, as an enum does.
     Specific,
     /// The branch accepts nearly all values of this JSON type, as a string does.
@@ -165,16 +165,20 @@ fn candidates<'a, 'j>(
     branches: impl Iterator<Item = &'a Type>,
     json: &'j Json,
     source: Source,
-) -> Vec<(Fit, usize, &'j Json)> {
+) -> Vec<(BranchMatch, usize, &'j Json)> {
     let mut candidates = Vec::new();
     for (index, branch) in branches.enumerate() {
         candidates.extend(fit(branch, json).map(|fit| (fit, index, json)));
         if let (Source::Input, Some([(key, value)])) = (source, json.as_object())
             && branch
                 .name()
-                .map_or_else(|| key == branch.kind.keyword(), |name| name.is_spelled(key))
+                .map_or_else(|| key == branch.kind.keyword(), |name| name.matches_name(key))
         {
-            let fit = if branch.to_string() == *key { Fit::FullName } else { Fit::ShortName };
+            let fit = if branch.to_string() == *key {
+                BranchMatch::FullName
+            } else {
+                BranchMatch::ShortName
+            };
             candidates.push((fit, index, value));
         }
     }
@@ -182,37 +186,39 @@ fn candidates<'a, 'j>(
         Source::Input => candidates.sort_by_key(|(fit, ..)| *fit),
         // A default belongs to the first branch that it matches, and never quotes a number in a union.
         Source::Default => {
-            candidates.retain(|(fit, ..)| *fit != Fit::Coerced || json.as_str().is_none())
+            candidates.retain(|(fit, ..)| *fit != BranchMatch::Coerced || json.as_str().is_none())
         }
     }
     candidates
 }
 
-fn fit(ty: &Type, json: &Json) -> Option<Fit> {
+fn fit(ty: &Type, json: &Json) -> Option<BranchMatch> {
     Some(match (json, &ty.kind, ty.logical) {
         (Json::Null, Kind::Null, _)
         | (Json::Bool(_), Kind::Boolean, _)
         | (Json::Array(_), Kind::Array(_), _)
         | (Json::Number(_), Kind::Int | Kind::Long, None)
         | (Json::String(_), Kind::Enum(_), _)
-        | (Json::String(_), Kind::Fixed(_), Some(Logical::Uuid)) => Fit::Specific,
+        | (Json::String(_), Kind::Fixed(_), Some(Logical::Uuid)) => BranchMatch::Specific,
         (Json::String(text), Kind::Int | Kind::Long, Some(_)) if text.parse::<i64>().is_err() => {
-            Fit::Specific
+            BranchMatch::Specific
         }
         (Json::Object(members), Kind::Record(record), _)
             if members.len() == record.fields.len() =>
         {
-            Fit::Specific
+            BranchMatch::Specific
         }
         (Json::Number(_), _, Some(Logical::Decimal(_)))
         | (Json::Number(_), Kind::Int | Kind::Long, _)
         | (Json::String(_), Kind::String, _)
-        | (Json::Object(_), Kind::Map(_), _) => Fit::General,
+        | (Json::Object(_), Kind::Map(_), _) => BranchMatch::General,
         (Json::Number(_), Kind::Double, _)
         | (Json::String(_), Kind::Bytes | Kind::Fixed(_), _)
-        | (Json::Object(_), Kind::Record(_), _) => Fit::Converted,
+        | (Json::Object(_), Kind::Record(_), _) => BranchMatch::Converted,
         (Json::Number(_), Kind::Float, _)
-        | (Json::String(_), Kind::Int | Kind::Long | Kind::Float | Kind::Double, _) => Fit::Coerced,
+        | (Json::String(_), Kind::Int | Kind::Long | Kind::Float | Kind::Double, _) => {
+            BranchMatch::Coerced
+        }
         _ => return None,
     })
 }

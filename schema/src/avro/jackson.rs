@@ -44,15 +44,15 @@ fn string_length(text: &str) -> Option<usize> {
 }
 
 /// Copies a value. Integers stay exact, and other numbers become doubles.
-pub(super) fn reprinted(json: &Json) -> Json {
+pub(super) fn normalize_numbers(json: &Json) -> Json {
     match json {
         Json::Number(text) if text == "-0" => Json::Number("0".to_owned()),
         Json::Number(text) if text.contains(['.', 'e', 'E']) => {
             text.parse().map_or_else(|_| json.clone(), double)
         }
-        Json::Array(items) => Json::Array(items.iter().map(reprinted).collect()),
+        Json::Array(items) => Json::Array(items.iter().map(normalize_numbers).collect()),
         Json::Object(members) => Json::Object(
-            members.iter().map(|(key, value)| (key.clone(), reprinted(value))).collect(),
+            members.iter().map(|(key, value)| (key.clone(), normalize_numbers(value))).collect(),
         ),
         _ => json.clone(),
     }

@@ -42,7 +42,7 @@ impl Name {
     }
 
     /// Whether `text` is the short or the full name.
-    pub(super) fn is_spelled(&self, text: &str) -> bool {
+    pub(super) fn matches_name(&self, text: &str) -> bool {
         text.strip_suffix(&*self.short)
             .is_some_and(|rest| rest.is_empty() || rest.strip_suffix('.') == Some(&self.namespace))
     }

@@ -198,7 +198,7 @@ impl Parser {
         let is_floating = matches!(self.types[type_id].kind, Kind::Float | Kind::Double);
         let default = json.get("default").map(|default| {
             let number = default.as_str().filter(|_| is_floating).and_then(jackson::parse_double);
-            number.map_or_else(|| jackson::reprinted(default), jackson::double)
+            number.map_or_else(|| jackson::normalize_numbers(default), jackson::double)
         });
         Ok(Field {
             name,
@@ -293,7 +293,7 @@ fn properties(json: &Json, reserved: &[&str]) -> Properties {
     let members = json.as_object().unwrap_or_default().iter();
     members
         .filter(|(key, _)| !reserved.contains(&key.as_str()))
-        .map(|(key, value)| (key.clone(), jackson::reprinted(value)))
+        .map(|(key, value)| (key.clone(), jackson::normalize_numbers(value)))
         .collect()
 }
 

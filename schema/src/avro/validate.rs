@@ -2,7 +2,7 @@
 //!
 //! A logical type is checked as its underlying type.
 
-use super::binary::{Reader, deeper};
+use super::binary::{Reader, child_depth};
 use super::model::{Kind, Model, Record, TypeId};
 use crate::error::PayloadError;
 
@@ -36,9 +36,9 @@ fn value(
             Kind::String => reader.string_bytes().map(drop),
             Kind::Fixed(size) => reader.take(*size).map(drop),
             Kind::Enum(enum_type) => reader.choice(&enum_type.symbols, "enum index").map(drop),
-            Kind::Array(items) => array(model, reader, *items, deeper(depth)?),
-            Kind::Map(values) => map(model, reader, *values, deeper(depth)?),
-            Kind::Record(record_type) => record(model, reader, record_type, deeper(depth)?),
+            Kind::Array(items) => array(model, reader, *items, child_depth(depth)?),
+            Kind::Map(values) => map(model, reader, *values, child_depth(depth)?),
+            Kind::Record(record_type) => record(model, reader, record_type, child_depth(depth)?),
         };
     }
 }

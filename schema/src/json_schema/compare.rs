@@ -30,7 +30,7 @@ enum Limit {
     Depth,
 }
 
-type Compared<T = ()> = Result<T, Limit>;
+type CompareResult<T = ()> = Result<T, Limit>;
 
 pub(super) fn incompatibilities(
     reader: &Graph,
@@ -83,7 +83,7 @@ struct Comparison<'a> {
 
 impl<'a> Comparison<'a> {
     /// Reports the pair's problems, and returns whether there are none.
-    fn compare(&mut self, reader: View<'a>, writer: View<'a>) -> Compared<bool> {
+    fn compare(&mut self, reader: View<'a>, writer: View<'a>) -> CompareResult<bool> {
         let (reader, writer) = (self.resolve(reader)?, self.resolve(writer)?);
         let pair = [reader.key(), writer.key()];
         if let Some(verdict) = self.known_verdict(pair) {
@@ -126,7 +126,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Whether the pair is compatible. Reports nothing.
-    fn reads(&mut self, reader: View<'a>, writer: View<'a>) -> Compared<bool> {
+    fn reads(&mut self, reader: View<'a>, writer: View<'a>) -> CompareResult<bool> {
         let before = (self.is_quiet, self.problems);
         self.is_quiet = true;
         let verdict = self.compare(reader, writer);
@@ -134,7 +134,7 @@ impl<'a> Comparison<'a> {
         verdict
     }
 
-    fn shapes(&mut self, reader: View<'a>, writer: View<'a>) -> Compared {
+    fn shapes(&mut self, reader: View<'a>, writer: View<'a>) -> CompareResult {
         match (reader.shape(), writer.shape()) {
             (Shape::Any, _) | (_, Shape::False) => {}
             (Shape::Combined(_), _) | (_, Shape::Combined(_)) => self.combined(reader, writer)?,
@@ -165,7 +165,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Follows `$ref`s. A cycle of nothing but `$ref`s restricts nothing.
-    fn resolve(&mut self, mut view: View<'a>) -> Compared<View<'a>> {
+    fn resolve(&mut self, mut view: View<'a>) -> CompareResult<View<'a>> {
         for _ in 0..view.graph.nodes.len() {
             self.charge(1)?;
             let Some(target) = view.target() else { break };
@@ -195,11 +195,11 @@ impl<'a> Comparison<'a> {
         self.reported.push(problem.at(&path));
     }
 
-    fn charge_bytes(&mut self, bytes: usize) -> Compared {
+    fn charge_bytes(&mut self, bytes: usize) -> CompareResult {
         self.charge(1 + bytes / 256)
     }
 
-    fn charge(&mut self, steps: usize) -> Compared {
+    fn charge(&mut self, steps: usize) -> CompareResult {
         self.steps += steps as u64;
         if self.steps > COMPARISON_STEPS { Err(Limit::Steps) } else { Ok(()) }
     }

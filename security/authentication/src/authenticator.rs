@@ -31,7 +31,7 @@ use crate::sasl::negotiation::{Negotiation, SaslIdentity};
 use crate::sasl::{SaslServer, SaslSetupError};
 use crate::session::AuthSession;
 use crate::tls::{TlsError, TlsServer};
-use crate::{Machine, diagnosis};
+use crate::{HostEnv, diagnosis};
 
 mod console_login;
 
@@ -80,7 +80,7 @@ pub struct Authenticator {
     tls: Option<TlsServer>,
     sasl: Mutex<Option<(SaslConfig, Arc<SaslServer>)>>,
     credentials: Arc<dyn Credentials>,
-    machine: Machine,
+    host_env: HostEnv,
     anonymous: Arc<AuthSession>,
 }
 
@@ -99,12 +99,12 @@ impl Authenticator {
         listener: &str,
         security: &ListenerSecurity,
         credentials: Arc<dyn Credentials>,
-        machine: Machine,
+        host_env: HostEnv,
     ) -> Result<Self, AuthSetupError> {
         let name = || listener.to_owned();
-        let tls = security.tls.as_ref().map(|tls| TlsServer::new(tls, machine.clock.now().mono));
+        let tls = security.tls.as_ref().map(|tls| TlsServer::new(tls, host_env.clock.now().mono));
         let sasl = security.sasl.as_ref().map(|sasl| {
-            let rules = SaslServer::new(listener, sasl, Arc::clone(&credentials), &machine)?;
+            let rules = SaslServer::new(listener, sasl, Arc::clone(&credentials), &host_env)?;
             Ok((sasl.clone(), Arc::new(rules)))
         });
         let tls =
@@ -113,7 +113,7 @@ impl Authenticator {
         let sasl = sasl.map_err(|error| AuthSetupError::Sasl { listener: name(), error })?;
         let anonymous = Arc::new(AuthSession::anonymous());
         let sasl = Mutex::new(sasl);
-        Ok(Self { listener: name(), tls, sasl, credentials, machine, anonymous })
+        Ok(Self { listener: name(), tls, sasl, credentials, host_env, anonymous })
     }
 
     /// The listener's name.
@@ -209,7 +209,7 @@ impl Authenticator {
         let mut cached = self.sasl.lock();
         if cached.as_ref().is_none_or(|(applied, _)| applied != config) {
             let credentials = Arc::clone(&self.credentials);
-            match SaslServer::new(&self.listener, config, credentials, &self.machine) {
+            match SaslServer::new(&self.listener, config, credentials, &self.host_env) {
                 Ok(new) => *cached = Some((config.clone(), Arc::new(new))),
                 Err(error) => {
                     tracing::error!(listener = self.listener, %error, "invalid SASL settings; keeping the previous ones");

@@ -33,7 +33,7 @@ pub use session::AuthSession;
 
 /// The clock and the network access that a listener needs, the latter to reach a JWKS endpoint.
 #[derive(Clone, Debug)]
-pub struct Machine {
+pub struct HostEnv {
     pub clock: Clock,
     pub host: Host,
 }

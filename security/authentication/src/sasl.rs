@@ -20,7 +20,7 @@ pub(crate) mod negotiation;
 use accounts::{Credentials, JaasUsers};
 use jwks::JwksSource;
 
-use crate::Machine;
+use crate::HostEnv;
 
 /// Why a listener's SASL cannot be set up.
 #[derive(Debug, thiserror::Error)]
@@ -78,7 +78,7 @@ impl SaslServer {
         listener: &str,
         config: &SaslConfig,
         credentials: Arc<dyn Credentials>,
-        machine: &Machine,
+        host_env: &HostEnv,
     ) -> Result<Self, SaslSetupError> {
         let (mut mechanisms, mut tokens) = (Vec::new(), JwksSource::Unconfigured);
         for entry in &config.mechanisms {
@@ -87,7 +87,7 @@ impl SaslServer {
             let module = parse_login_module(entry, &key)?;
             check_module(mechanism, module.as_ref(), &key)?;
             if mechanism == Mechanism::OAuthBearer {
-                tokens = JwksSource::new(&config.tokens, module.as_ref(), machine)?;
+                tokens = JwksSource::new(&config.tokens, module.as_ref(), host_env)?;
             }
             let users = JaasUsers::from_module(mechanism, module.as_ref(), &key)?;
             mechanisms.push(EnabledMechanism { mechanism, session_max: entry.session_max, users });

@@ -166,7 +166,7 @@ impl Permissions {
     }
 
     /// Checks a cluster permission that the request can do without. Its absence is not audited as a denial.
-    pub(crate) fn has_optional_cluster(&self, operation: Operation) -> bool {
+    pub(crate) fn may_cluster_optional(&self, operation: Operation) -> bool {
         self.decide(operation, ResourceKind::Cluster, CLUSTER_NAME, None)
             && self.may_cluster(operation)
     }
@@ -175,7 +175,7 @@ impl Permissions {
     /// the topic.
     #[must_use]
     pub fn may_cluster_or_topic(&self, operation: Operation, name: &str) -> bool {
-        if !self.has_optional_cluster(operation) {
+        if !self.may_cluster_optional(operation) {
             return self.may_topic(operation, name);
         }
         self.audit_topic(operation, name, (operation, ResourceKind::Cluster, CLUSTER_NAME));

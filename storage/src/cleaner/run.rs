@@ -152,7 +152,7 @@ impl CleanRun {
             }
         }
         let replaced = sources.iter().map(|segment| (segment.base, segment.log_bytes)).collect();
-        let aborted = self.transactions.take_kept();
+        let aborted = self.transactions.take_retained_aborts();
         let group = writer.finish(&aborted, replaced, throttle)?;
         Ok((CleanedGroup { truncations: self.plan.truncations, ..group }, changed))
     }

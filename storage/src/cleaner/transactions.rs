@@ -105,7 +105,7 @@ impl CleanedTransactions {
     }
 
     /// The aborted transactions whose markers stay in the segment that was just written.
-    pub(super) fn take_kept(&mut self) -> Vec<AbortedTxn> {
+    pub(super) fn take_retained_aborts(&mut self) -> Vec<AbortedTxn> {
         std::mem::take(&mut self.kept)
     }
 }

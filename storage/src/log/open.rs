@@ -116,7 +116,7 @@ impl PartitionLog {
         log.remove_failed_rolls(&mut report)?;
         log.find_end(ctx, &seals, &mut report)?;
         log.init_log_start(ctx)?;
-        if epochs_lost == Lost::Yes || log.epochs_begin_late()? {
+        if epochs_lost == Lost::Yes || log.lacks_first_epoch()? {
             log.rebuild_epochs(&mut report)?;
         }
         log.load_producers(ctx, &mut report)?;
@@ -189,7 +189,7 @@ impl PartitionLog {
 
     /// Whether the log has batches before its first epoch. This happens if a crash restores a deleted segment
     /// but not its epochs. It is false if compaction removed the first batches.
-    fn epochs_begin_late(&self) -> Result<bool, LogError> {
+    fn lacks_first_epoch(&self) -> Result<bool, LogError> {
         let first = self.epochs.entries().first().map_or(self.log_end, |entry| entry.start);
         if first <= self.log_start {
             return Ok(false);

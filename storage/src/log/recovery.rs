@@ -377,7 +377,7 @@ impl PartitionLog {
         }
         let bytes = file_len.saturating_sub(position);
         if ambiguous {
-            let kept = self.save_aside(index, position, file_len, expected)?;
+            let kept = self.save_aside_file(index, position, file_len, expected)?;
             tracing::error!(file = %path.display(), position, %fault, kept = %kept.display(),
                 "truncating at an invalid batch; the removed data was not known to be durable");
         } else {
@@ -402,7 +402,7 @@ impl PartitionLog {
     }
 
     /// Copies all data from `position` on to an `.aside` file in the partition directory, for inspection.
-    fn save_aside(
+    fn save_aside_file(
         &self,
         index: usize,
         position: u64,

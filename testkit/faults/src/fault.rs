@@ -1,6 +1,6 @@
 //! Fault definitions: which requests a fault matches, how often it fires, and its effect.
 //!
-//! [`Which`] and [`Fault`] hold no runtime state. Validation rejects a fault that can never be hit.
+//! [`RequestFilter`] and [`Fault`] hold no runtime state. Validation rejects a fault that can never be hit.
 
 use std::fmt;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::history::Seen;
 
 /// A request filter. An unset field matches any request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Which {
+pub struct RequestFilter {
     /// Kafka's name of the API, such as `Produce`.
     pub api: Option<String>,
     pub topic: Option<String>,
@@ -44,7 +44,7 @@ pub enum End {
 /// A fault to inject into matching requests. Created with [`on`]; fires once by default.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    pub which: Which,
+    pub which: RequestFilter,
     /// How many matching requests pass before the fault fires.
     pub skip: u64,
     /// How many times the fault fires; `None` for no limit.
@@ -60,13 +60,16 @@ pub struct Fault {
 /// Starts a fault for the API with this Kafka name: `on("Produce").error(ErrorCode::NotLeaderOrFollower)`.
 #[must_use]
 pub fn on(api: &str) -> Fault {
-    Fault { which: Which { api: Some(api.to_owned()), ..Which::default() }, ..Fault::default() }
+    Fault {
+        which: RequestFilter { api: Some(api.to_owned()), ..RequestFilter::default() },
+        ..Fault::default()
+    }
 }
 
 impl Default for Fault {
     fn default() -> Self {
         Self {
-            which: Which::default(),
+            which: RequestFilter::default(),
             skip: 0,
             times: Some(1),
             delay: Duration::ZERO,
@@ -90,7 +93,7 @@ pub enum InvalidFault {
     Never,
 }
 
-impl Which {
+impl RequestFilter {
     /// # Errors
     /// The filter can never match a request.
     pub fn check(&self) -> Result<(), InvalidFault> {
@@ -110,7 +113,7 @@ impl Which {
 
     /// Whether the filter matches a request.
     #[must_use]
-    pub fn takes(&self, seen: &Seen) -> bool {
+    pub fn matches(&self, seen: &Seen) -> bool {
         let is = |wanted: &Option<String>, found: Option<&str>| {
             wanted.is_none() || wanted.as_deref() == found
         };
@@ -129,11 +132,12 @@ impl Which {
     fn matches_topic(&self, topic: &crate::TopicNames) -> bool {
         let all = self.partition.is_none();
         self.topic.as_ref().is_none_or(|wanted| *wanted == topic.name)
-            && (all || topic.partitions.iter().any(|index| self.concerns(&topic.name, *index)))
+            && (all
+                || topic.partitions.iter().any(|index| self.matches_partition(&topic.name, *index)))
     }
 
     /// Whether the filter selects this partition of a matching request.
-    pub(crate) fn concerns(&self, topic: &str, partition: i32) -> bool {
+    pub(crate) fn matches_partition(&self, topic: &str, partition: i32) -> bool {
         self.topic.as_ref().is_none_or(|wanted| wanted == topic)
             && self.partition.is_none_or(|wanted| wanted == partition)
     }
@@ -282,7 +286,8 @@ impl Fault {
 /// The description used in test failure messages.
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Which { api, topic, partition, group, transaction, client, broker } = &self.which;
+        let RequestFilter { api, topic, partition, group, transaction, client, broker } =
+            &self.which;
         f.write_str(api.as_deref().unwrap_or("any request"))?;
         for (label, name) in
             [("topic", topic), ("group", group), ("transaction", transaction), ("client", client)]

@@ -12,7 +12,7 @@ use kafka_protocol::protocol::{Decodable as _, Encodable as _};
 use ottla_protocol::error_code::ErrorCode;
 
 use crate::error_fields::{ResponseSource, edit_response};
-use crate::fault::Which;
+use crate::fault::RequestFilter;
 use crate::history::RequestDetails;
 use crate::names::TopicNames;
 use crate::raw_request::RawRequest;
@@ -39,7 +39,11 @@ pub(crate) fn inspect(raw: &RawRequest<'_>) -> RequestDetails {
     details
 }
 
-pub(crate) fn inject_error(raw: &RawRequest<'_>, filter: &Which, code: ErrorCode) -> Injection {
+pub(crate) fn inject_error(
+    raw: &RawRequest<'_>,
+    filter: &RequestFilter,
+    code: ErrorCode,
+) -> Injection {
     let Ok(mut request) = FetchRequest::decode(&mut raw.body.clone(), raw.version) else {
         return Injection::Closed;
     };
@@ -48,7 +52,7 @@ pub(crate) fn inject_error(raw: &RawRequest<'_>, filter: &Which, code: ErrorCode
         let name = topic_name(raw, topic);
         let all = std::mem::take(&mut topic.partitions);
         let (matched, kept): (Vec<_>, Vec<_>) =
-            all.into_iter().partition(|entry| filter.concerns(&name, entry.partition));
+            all.into_iter().partition(|entry| filter.matches_partition(&name, entry.partition));
         topic.partitions = kept;
         let partitions = matched.iter().map(|entry| {
             PartitionData::default()

@@ -7,14 +7,14 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_security::acl::{ResourceKind, WILDCARD};
 
 use crate::error_fields::{Remainder, remove_denied};
-use crate::fault::Which;
+use crate::fault::RequestFilter;
 use crate::raw_request::RawRequest;
 use crate::responses::{Injection, error_response, patch_with_error, serve_remainder, with_error};
 use crate::{fetch, metadata, names, produce};
 
 /// Fails the parts of a request that the filter matches.
 #[must_use]
-pub fn inject_error(raw: &RawRequest<'_>, filter: &Which, code: ErrorCode) -> Injection {
+pub fn inject_error(raw: &RawRequest<'_>, filter: &RequestFilter, code: ErrorCode) -> Injection {
     match raw.key {
         produce::KEY => produce::inject_error(raw, filter, code),
         fetch::KEY => fetch::inject_error(raw, filter, code),
@@ -29,7 +29,7 @@ pub fn inject_error(raw: &RawRequest<'_>, filter: &Which, code: ErrorCode) -> In
 }
 
 /// The path for most APIs: denies the fault's resource, then replaces the error code.
-fn inject_via_denial(raw: &RawRequest<'_>, filter: &Which, code: ErrorCode) -> Injection {
+fn inject_via_denial(raw: &RawRequest<'_>, filter: &RequestFilter, code: ErrorCode) -> Injection {
     let named = [
         (ResourceKind::Topic, &filter.topic),
         (ResourceKind::Group, &filter.group),

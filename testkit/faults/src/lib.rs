@@ -26,7 +26,7 @@ mod registry;
 mod responses;
 
 pub use error_fields::supported_api_keys;
-pub use fault::{End, Fault, InvalidFault, Which, on};
+pub use fault::{End, Fault, InvalidFault, RequestFilter, on};
 pub use fetch::without_session;
 pub use history::{Batch, Seen};
 pub use injection::inject_error;

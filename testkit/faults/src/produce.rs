@@ -11,7 +11,7 @@ use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 use kafka_protocol::protocol::{Decodable as _, Encodable as _};
 use ottla_protocol::error_code::ErrorCode;
 
-use crate::fault::Which;
+use crate::fault::RequestFilter;
 use crate::history::{Batch, RequestDetails};
 use crate::names::{Names, TopicNames};
 use crate::raw_request::RawRequest;
@@ -45,7 +45,11 @@ pub(crate) fn inspect(raw: &RawRequest<'_>) -> RequestDetails {
     details
 }
 
-pub(crate) fn inject_error(raw: &RawRequest<'_>, filter: &Which, code: ErrorCode) -> Injection {
+pub(crate) fn inject_error(
+    raw: &RawRequest<'_>,
+    filter: &RequestFilter,
+    code: ErrorCode,
+) -> Injection {
     let Ok(mut request) = ProduceRequest::decode(&mut raw.body.clone(), raw.version) else {
         return Injection::Closed;
     };
@@ -54,7 +58,7 @@ pub(crate) fn inject_error(raw: &RawRequest<'_>, filter: &Which, code: ErrorCode
         let name = topic_name(raw, topic);
         let data = std::mem::take(&mut topic.partition_data);
         let (matched, kept): (Vec<_>, Vec<_>) =
-            data.into_iter().partition(|data| filter.concerns(&name, data.index));
+            data.into_iter().partition(|data| filter.matches_partition(&name, data.index));
         topic.partition_data = kept;
         let partitions = matched.iter().map(|data| {
             PartitionProduceResponse::default()

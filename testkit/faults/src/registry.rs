@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::fault::{End, Fault, InvalidFault, Which};
+use crate::fault::{End, Fault, InvalidFault, RequestFilter};
 use crate::history::{RequestHistory, Seen};
 use crate::inspection::inspect;
 use crate::raw_request::RawRequest;
@@ -32,7 +32,7 @@ pub struct Intercepted {
 /// The effect of a fault on one request.
 #[derive(Clone, Debug)]
 pub struct FaultAction {
-    pub which: Which,
+    pub which: RequestFilter,
     pub delay: Duration,
     pub hold: Option<Hold>,
     pub end: End,
@@ -116,7 +116,7 @@ impl FaultState {
 
 impl State {
     fn action_for(&mut self, seen: &Seen) -> Option<FaultAction> {
-        self.faults.iter_mut().filter(|(_, entry)| entry.fault.which.takes(seen)).find_map(
+        self.faults.iter_mut().filter(|(_, entry)| entry.fault.which.matches(seen)).find_map(
             |(id, entry)| {
                 let hit = entry.hit()?;
                 let fault = &entry.fault;
@@ -150,7 +150,7 @@ impl Faults {
 
     /// Whether requests were served before recording began. True only once, for one warning.
     #[must_use]
-    pub fn take_missed(&self) -> bool {
+    pub fn take_missed_requests(&self) -> bool {
         self.has_missed.swap(false, Ordering::Relaxed)
     }
 
@@ -256,17 +256,21 @@ impl Faults {
     ///
     /// # Errors
     /// The filter can never match a request.
-    pub fn seen(&self, which: &Which) -> Result<Vec<Seen>, InvalidFault> {
+    pub fn seen(&self, which: &RequestFilter) -> Result<Vec<Seen>, InvalidFault> {
         which.check()?;
         self.start_recording();
         let state = self.state.lock();
-        Ok(state.history.current_test().filter(|seen| which.takes(seen)).cloned().collect())
+        Ok(state.history.current_test().filter(|seen| which.matches(seen)).cloned().collect())
     }
 
     /// The newest value that `pick` finds in matching requests, including those of earlier tests.
-    pub fn latest<T>(&self, which: &Which, pick: impl FnMut(&Seen) -> Option<T>) -> Option<T> {
+    pub fn latest<T>(
+        &self,
+        which: &RequestFilter,
+        pick: impl FnMut(&Seen) -> Option<T>,
+    ) -> Option<T> {
         self.start_recording();
-        self.state.lock().history.iter().rev().filter(|seen| which.takes(seen)).find_map(pick)
+        self.state.lock().history.iter().rev().filter(|seen| which.matches(seen)).find_map(pick)
     }
 
     /// The consumers that have fetched since a group's latest assignment.
@@ -279,11 +283,15 @@ impl Faults {
     ///
     /// # Errors
     /// The filter can never match a request.
-    pub async fn wait_for(&self, which: &Which, count: usize) -> Result<Vec<Seen>, InvalidFault> {
+    pub async fn wait_for(
+        &self,
+        which: &RequestFilter,
+        count: usize,
+    ) -> Result<Vec<Seen>, InvalidFault> {
         which.check()?;
         self.start_recording();
         let enough = |state: &State| {
-            let found = || state.history.current_test().filter(|seen| which.takes(seen));
+            let found = || state.history.current_test().filter(|seen| which.matches(seen));
             let answered = found().filter(|seen| seen.answered).count();
             (answered >= count).then(|| found().cloned().collect())
         };
@@ -418,7 +426,7 @@ mod tests {
     #[tokio::test]
     async fn the_next_test_has_neither_the_faults_nor_the_requests_of_the_last() {
         let faults = Arc::new(Faults::default());
-        let all = Which::default();
+        let all = RequestFilter::default();
         faults.add(on("Produce").silence()).expect("sound");
         faults.state.lock().history.push(Seen { answered: true, ..heartbeat(1, "a") });
         faults.end_test();

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
 use ottla_authorization::TopicLookup;
-use ottla_faults::{Faults, Injection, RawRequest, Which, inject_error, on, supported_api_keys};
+use ottla_faults::{
+    Faults, Injection, RawRequest, RequestFilter, inject_error, on, supported_api_keys,
+};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::guard::{self, sample};
 use ottla_protocol::model::Uuid;
@@ -36,7 +38,7 @@ fn injected_error(raw: &RawRequest<'_>, code: ErrorCode) -> Option<Option<ErrorC
     let faults = Arc::new(Faults::default());
     faults.start_recording();
     let intercepted = faults.intercept(raw);
-    let Injection::Response(frame) = inject_error(raw, &Which::default(), code) else {
+    let Injection::Response(frame) = inject_error(raw, &RequestFilter::default(), code) else {
         return None;
     };
     faults.record_response(intercepted.number, (raw.key, raw.version), Some(frame));

@@ -316,7 +316,7 @@ impl TestCluster {
     #[must_use]
     pub fn seen(&self, which: &Fault) -> Vec<Seen> {
         let seen = self.faults.seen(&which.which);
-        if self.faults.take_missed() {
+        if self.faults.take_missed_requests() {
             report(
                 "requests are recorded only after the first call of `fault`, `seen` or \
                  `settled`: call `seen` once before the client starts",

@@ -54,7 +54,7 @@ fn table(root: &Path, name: &str) -> Result<String> {
         "clients" => clients::render(&results(root, "clients.json")?),
         "engines" => engines::render(root),
         "suites" => suites::render(root),
-        "suites-on-three" => suites::on_three(root),
+        "suites-on-three" => suites::three_broker_summary(root),
         "perf" => perf::speed(&results(root, "perf-fsync.json")?),
         "long" => {
             perf::long(&results(root, "perf-long.json")?, &results(root, "perf-generator.json")?)

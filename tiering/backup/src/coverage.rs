@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// In which leader epoch, and at what time, a coordinator's offsets were read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Reading {
+pub(crate) struct ReadStamp {
     pub epoch: i32,
     pub at: i64,
 }
@@ -17,7 +17,7 @@ pub(crate) struct Reading {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Coverage {
     pub partition_count: u32,
-    pub partitions: BTreeMap<i32, Reading>,
+    pub partitions: BTreeMap<i32, ReadStamp>,
 }
 
 impl Coverage {
@@ -25,7 +25,7 @@ impl Coverage {
         NonZeroU32::new(self.partition_count).map(|count| partition_for(group, count).0)
     }
 
-    pub(crate) fn reading_of(&self, group: &str) -> Option<Reading> {
+    pub(crate) fn read_stamp_of(&self, group: &str) -> Option<ReadStamp> {
         self.partitions.get(&self.partition_of(group)?).copied()
     }
 

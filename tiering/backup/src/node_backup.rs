@@ -186,20 +186,20 @@ impl NodeBackup {
         self.remove_superseded(other);
         // Offsets that an earlier release wrote have no epoch to compare.
         self.offsets.retain(|key, saved| {
-            self.coverage.reading_of(&key.group).is_some()
-                || other.reading_of(&key.group).is_none_or(|read| read.at <= saved.at.0)
+            self.coverage.read_stamp_of(&key.group).is_some()
+                || other.read_stamp_of(&key.group).is_none_or(|read| read.at <= saved.at.0)
         });
     }
 
     /// Whether this has anything from other partitions of `__consumer_offsets` than these.
     pub(crate) fn exceeds(&self, is_loaded: impl Fn(i32) -> bool) -> bool {
         self.coverage.partitions.keys().any(|index| !is_loaded(*index))
-            || self.offsets.keys().any(|key| self.coverage.reading_of(&key.group).is_none())
+            || self.offsets.keys().any(|key| self.coverage.read_stamp_of(&key.group).is_none())
     }
 
     /// Removes the offsets of the partitions that were just read, for the caller to add. The others stay.
-    pub(crate) fn cover(&mut self, read: Coverage) {
-        self.offsets.retain(|key, _| read.reading_of(&key.group).is_none());
+    pub(crate) fn update_coverage(&mut self, read: Coverage) {
+        self.offsets.retain(|key, _| read.read_stamp_of(&key.group).is_none());
         if read.partition_count == self.coverage.partition_count {
             self.coverage.partitions.extend(read.partitions);
         } else if !read.partitions.is_empty() {
@@ -271,7 +271,7 @@ impl NodeBackup {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::coverage::Reading;
+    use crate::coverage::ReadStamp;
 
     pub(crate) fn offset_key(group: &str, topic: &str, partition: i32) -> OffsetKey {
         let (group, topic) = (group.to_owned(), topic.to_owned());
@@ -345,7 +345,7 @@ pub(crate) mod tests {
 
     /// Group "h" is in partition 0, and "g" in partition 1.
     fn coverage(partitions: &[i32], epoch: i32, at: i64) -> Coverage {
-        let partitions = partitions.iter().map(|index| (*index, Reading { epoch, at })).collect();
+        let partitions = partitions.iter().map(|index| (*index, ReadStamp { epoch, at })).collect();
         Coverage { partition_count: 2, partitions }
     }
 
@@ -357,7 +357,7 @@ pub(crate) mod tests {
     fn a_broker_keeps_offsets_until_another_has_backed_them_up() {
         for before in [coverage(&[0, 1], 3, 10), Coverage::default()] {
             let mut own = NodeBackup { coverage: before, ..node_backup(1, 1, 1) };
-            own.cover(coverage(&[1], 4, 20));
+            own.update_coverage(coverage(&[1], 4, 20));
             own.remove_covered_by(&coverage(&[0], 2, 5));
             assert_eq!(groups(&own), "h");
             assert!(own.exceeds(|index| index == 1));

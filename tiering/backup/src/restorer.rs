@@ -184,7 +184,7 @@ impl Restorer {
             let last = successor::last_successor(&**store, lineage.0).await?;
             let objects = clusters.get(&last).filter(|_| last != me);
             lost.notes.extend(
-                objects.and_then(|objects| still_alive_note(objects, time, clock.now().mono)),
+                objects.and_then(|objects| recent_heartbeat_note(objects, time, clock.now().mono)),
             );
         } else {
             self.begin_step("waiting until the lost cluster's lease has expired", 0);
@@ -422,7 +422,11 @@ fn name_conflict_error(cause: &str) -> RestoreError {
 }
 
 /// The dry run's note about a cluster with a recent heartbeat.
-fn still_alive_note(objects: &ClusterObjects, time: StoreTime, now: MonoTime) -> Option<String> {
+fn recent_heartbeat_note(
+    objects: &ClusterObjects,
+    time: StoreTime,
+    now: MonoTime,
+) -> Option<String> {
     let age = time.since(objects.last_heartbeat?, now);
     (age < HEARTBEAT_TIMEOUT).then(|| {
         let seconds = age.as_secs();

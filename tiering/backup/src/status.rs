@@ -38,7 +38,7 @@ pub struct BackupStatus {
     /// The end offset of the broker's metadata.
     pub metadata_end: i64,
     /// The answer to [`BackupRequest::Write`]. Earlier releases omit it.
-    pub written: Option<Written>,
+    pub written: Option<BackupResult>,
     /// The broker has completed no backup since it started, so the backup is older than its reported age.
     pub is_age_since_start: bool,
     /// The `__consumer_offsets` partitions that its last backup read. Earlier releases omit it.
@@ -50,7 +50,7 @@ pub struct BackupStatus {
 /// What a broker has backed up on request. The leader of `_schemas` also writes the schemas.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Written {
+pub enum BackupResult {
     /// The cluster has no topic yet.
     Nothing,
     /// The offsets of its groups and partitions.

@@ -38,7 +38,7 @@ use crate::paths::{self, BackupObject};
 use crate::plan::is_tiered;
 use crate::renewer_election::{self, HEARTBEAT_INTERVAL, RenewerElection};
 use crate::stale_file::StaleFile;
-use crate::status::{BackupStatus, Written};
+use crate::status::{BackupResult, BackupStatus};
 use crate::store_marker::{self, StoreMarker};
 use crate::versions::{self, SPARE_VERSIONS};
 
@@ -212,10 +212,10 @@ impl BackupWriter {
             let failure = result.clone().err();
             let was_failing =
                 std::mem::replace(&mut self.backup_state.state.lock().failure, failure).is_some();
-            let written = result.clone().unwrap_or(Written::Failed);
+            let written = result.clone().unwrap_or(BackupResult::Failed);
             self.record_staleness(written).await;
             if let Some(request) = progress.request {
-                requests.answer(request, written);
+                requests.complete(request, written);
             }
             let pause = if result.is_ok() { POLL_INTERVAL } else { retry_after };
             retry_after =
@@ -248,11 +248,11 @@ impl BackupWriter {
     }
 
     /// Writes the [`StaleFile`] when the backup begins to fail, and removes it when the backup resumes.
-    async fn record_staleness(&self, written: Written) {
+    async fn record_staleness(&self, written: BackupResult) {
         let now = self.clock.now();
         let since = {
             let mut state = self.backup_state.state.lock();
-            let is_stale = written == Written::Failed || state.schemas.failure.is_some();
+            let is_stale = written == BackupResult::Failed || state.schemas.failure.is_some();
             if !is_stale {
                 state.stale_since = None;
             }
@@ -350,7 +350,7 @@ impl BackupWriter {
     }
 
     /// Renews the lease and writes the backups that are due.
-    async fn tick(&self, progress: &mut WriterProgress) -> Result<Written, StoreError> {
+    async fn tick(&self, progress: &mut WriterProgress) -> Result<BackupResult, StoreError> {
         let (image, now) = (self.metadata.image(), self.clock.now());
         let cluster = paths::backup_name(&image);
         let is_replaced = || self.backup_state.state.lock().replaced_by.is_some();
@@ -362,13 +362,13 @@ impl BackupWriter {
             self.renew_lease(&cluster, progress).await?;
         }
         if is_replaced() {
-            return Ok(Written::Failed);
+            return Ok(BackupResult::Failed);
         }
         // The renewal may have taken long.
         let (image, now) = (self.metadata.image(), self.clock.now());
         if !has_topics(&image, progress) {
             self.mark_saved(now.mono);
-            return Ok(Written::Nothing);
+            return Ok(BackupResult::Nothing);
         }
         if self.backup_state.is_renewer() {
             let has_changed = image.end() != progress.image_end;
@@ -399,7 +399,11 @@ impl BackupWriter {
             self.check_schemas_exist(&cluster).await?;
         }
         Box::pin(self.save_schemas()).await?;
-        Ok(if self.backup_state.is_renewer() { Written::Metadata } else { Written::Offsets })
+        Ok(if self.backup_state.is_renewer() {
+            BackupResult::Metadata
+        } else {
+            BackupResult::Offsets
+        })
     }
 
     /// Renews the lease, also where there is no topic yet: the cluster may be about to restore some.

@@ -126,7 +126,7 @@ impl Step {
 
     /// Whether readers may still need the step's objects.
     #[must_use]
-    pub const fn was_in_use(&self) -> bool {
+    pub const fn may_have_readers(&self) -> bool {
         matches!(self.kind, StepKind::OldList | StepKind::OldPage)
     }
 }
@@ -210,7 +210,7 @@ impl UploadState {
     /// dropped early, because their broker may still write.
     #[must_use]
     pub fn can_free_capacity(&self) -> bool {
-        let abandoned = self.cleanups.iter().filter(|cleanup| !cleanup.step.was_in_use());
+        let abandoned = self.cleanups.iter().filter(|cleanup| !cleanup.step.may_have_readers());
         abandoned.count() + CLEANUPS_PER_STEP <= CLEANUPS_MAX
     }
 

@@ -82,7 +82,7 @@ impl CloudStore {
 
     /// The path of an object that is about to be changed. `object_store` would create a missing directory,
     /// and report a delete in it as done.
-    async fn path_to_change(&self, name: &str) -> Result<Path, StoreError> {
+    async fn path_for_write(&self, name: &str) -> Result<Path, StoreError> {
         if let Backend::Directory(root, host) = &self.backend {
             let root = root.clone();
             let found = host.run_blocking(move || std::fs::metadata(root)).await;
@@ -93,7 +93,7 @@ impl CloudStore {
     }
 
     async fn put_whole(&self, name: &str, whole: PutPayload) -> Result<(), StoreError> {
-        let put = self.objects.put(&self.path_to_change(name).await?, whole.clone()).await;
+        let put = self.objects.put(&self.path_for_write(name).await?, whole.clone()).await;
         let Err(error) = put.map_err(self.error_mapper(name)) else { return Ok(()) };
         // A write-once bucket rejects the retry of a write whose response was lost.
         let checksum = || whole.iter().fold(0, |sum, part| crc32c::crc32c_append(sum, part));
@@ -164,7 +164,7 @@ impl ObjectStore for CloudStore {
             let whole = splitter.next(part_bytes).await?;
             return self.put_whole(name, whole).await;
         }
-        let path = self.path_to_change(name).await?;
+        let path = self.path_for_write(name).await?;
         let multipart = self.objects.put_multipart(&path).await.map_err(self.error_mapper(name))?;
         match Upload::new(multipart, &self.part_permits).run(&mut splitter, part_bytes).await {
             Ok(()) => Ok(()),
@@ -184,7 +184,7 @@ impl ObjectStore for CloudStore {
     }
 
     async fn create(&self, name: &str, bytes: Bytes) -> Result<bool, StoreError> {
-        let path = self.path_to_change(name).await?;
+        let path = self.path_for_write(name).await?;
         let mode = PutMode::Create.into();
         match self.objects.put_opts(&path, bytes.clone().into(), mode).await {
             Ok(_) => Ok(true),
@@ -244,7 +244,7 @@ impl ObjectStore for CloudStore {
     }
 
     async fn delete(&self, name: &str) -> Result<(), StoreError> {
-        match self.objects.delete(&self.path_to_change(name).await?).await {
+        match self.objects.delete(&self.path_for_write(name).await?).await {
             Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(self.error_mapper(name)(error)),
         }

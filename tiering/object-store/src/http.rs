@@ -26,7 +26,7 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
     HttpResponse, HttpResponseBody, HttpService,
 };
-use ottla_authentication::Machine;
+use ottla_authentication::HostEnv;
 use ottla_authentication::tls::TlsClient;
 use ottla_platform::stream::Stream;
 use ottla_protocol::model::MonoTime;
@@ -52,7 +52,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 pub(crate) struct HttpTransport(Arc<Shared>);
 
 struct Shared {
-    machine: Machine,
+    host_env: HostEnv,
     tls: Option<TlsClient>,
     uses_machine_role: bool,
     /// Idle connections by `host:port`, the most recently used last.
@@ -210,8 +210,8 @@ pub(crate) enum TransportError {
 impl HttpTransport {
     /// Without `tls`, only plain HTTP endpoints are reachable. `uses_machine_role` allows fetching the
     /// machine's credentials from the cloud's instance metadata address.
-    pub(crate) fn new(machine: Machine, tls: Option<TlsClient>, uses_machine_role: bool) -> Self {
-        Self(Arc::new(Shared { machine, tls, uses_machine_role, idle: Mutex::default() }))
+    pub(crate) fn new(host_env: HostEnv, tls: Option<TlsClient>, uses_machine_role: bool) -> Self {
+        Self(Arc::new(Shared { host_env, tls, uses_machine_role, idle: Mutex::default() }))
     }
 }
 
@@ -303,7 +303,7 @@ impl HttpService for HttpTransport {
             return Ok(HttpResponse::from_parts(parts, reader.into_streaming_body()));
         }
         let body = reader.read_to_end().await?;
-        let now = self.0.machine.clock.now().wall;
+        let now = self.0.host_env.clock.now().wall;
         match ErrorResponse::parse(&method, parts.status, &parts.headers, &body, now) {
             // With this error kind, `object_store` retries the request.
             Some(error) if error.is_busy() => Err(HttpError::new(HttpErrorKind::Request, error)),
@@ -316,7 +316,7 @@ impl HttpService for HttpTransport {
 impl HttpTransport {
     /// Takes an open, idle connection from the pool.
     async fn take_from_pool(&self, address: &str) -> Option<HttpConnection> {
-        let now = self.0.machine.clock.now().mono;
+        let now = self.0.host_env.clock.now().mono;
         loop {
             let mut conn = {
                 let mut idle = self.0.idle.lock();
@@ -331,7 +331,7 @@ impl HttpTransport {
     }
 
     fn return_to_pool(&self, address: String, conn: HttpConnection) {
-        let since = self.0.machine.clock.now().mono;
+        let since = self.0.host_env.clock.now().mono;
         let mut idle = self.0.idle.lock();
         let pool = idle.entry(address).or_default();
         if pool.len() < IDLE_MAX {
@@ -340,7 +340,7 @@ impl HttpTransport {
     }
 
     async fn dial(&self, endpoint: &Endpoint) -> Result<HttpConnection, HttpError> {
-        let connected = self.0.machine.host.dial(&endpoint.address).await;
+        let connected = self.0.host_env.host.dial(&endpoint.address).await;
         let mut stream =
             connected.map_err(|error| endpoint.connect_error(HttpErrorKind::Connect, error))?;
         if endpoint.is_https {
@@ -360,7 +360,7 @@ impl HttpTransport {
         limit: Duration,
         work: impl Future<Output = T> + Send,
     ) -> Result<T, HttpError> {
-        let clock = &self.0.machine.clock;
+        let clock = &self.0.host_env.clock;
         tokio::select! {
             biased;
             done = work => Ok(done),

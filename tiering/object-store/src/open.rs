@@ -13,7 +13,7 @@ use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::local::LocalFileSystem;
 use object_store::{BackoffConfig, ClientOptions, RetryConfig};
-use ottla_authentication::Machine;
+use ottla_authentication::HostEnv;
 use ottla_authentication::tls::{HostCheck, TlsClient};
 use ottla_config::Secret;
 use ottla_config::security::{ClientAuth, KeyStoreConfig, KeyStoreFormat, TlsConfig};
@@ -73,7 +73,7 @@ impl<'a> StoreOptions<'a> {
 /// A setting is invalid, or the directory does not exist.
 pub fn open(
     options: StoreOptions<'_>,
-    machine: &Machine,
+    host_env: &HostEnv,
 ) -> Result<Arc<dyn ObjectStore>, StoreError> {
     let address = Address::parse(options.address)?;
     if let Some(endpoint) = address.endpoint.as_deref().filter(|url| is_remote_plaintext(url)) {
@@ -82,7 +82,7 @@ pub fn open(
     let keys = options.encryption.map(KeyRing::read).transpose()?.unwrap_or_default();
     let builder = StoreBuilder {
         options,
-        transport: transport(&address, machine),
+        transport: transport(&address, host_env),
         address,
         keys: Arc::new(keys),
     };
@@ -90,7 +90,7 @@ pub fn open(
         Provider::S3 => builder.s3(),
         Provider::Google => builder.google(),
         Provider::Azure => builder.azure(),
-        Provider::Directory => builder.directory(machine),
+        Provider::Directory => builder.directory(host_env),
     };
     Ok(Arc::new(store?))
 }
@@ -108,7 +108,7 @@ fn env_var(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-fn transport(address: &Address, machine: &Machine) -> HttpTransport {
+fn transport(address: &Address, host_env: &HostEnv) -> HttpTransport {
     let file = CA_FILE_VARIABLES.iter().find_map(|name| env_var(name));
     let store = |path| KeyStoreConfig::File { path, format: KeyStoreFormat::Pem, password: None };
     let config = TlsConfig {
@@ -129,7 +129,7 @@ fn transport(address: &Address, machine: &Machine) -> HttpTransport {
         )
         .ok()
     });
-    HttpTransport::new(machine.clone(), tls, address.uses_machine_role)
+    HttpTransport::new(host_env.clone(), tls, address.uses_machine_role)
 }
 
 struct StoreBuilder<'a> {
@@ -253,7 +253,7 @@ impl StoreBuilder<'_> {
         Ok(self.into_store(store, backend))
     }
 
-    fn directory(self, machine: &Machine) -> Result<CloudStore, StoreError> {
+    fn directory(self, host_env: &HostEnv) -> Result<CloudStore, StoreError> {
         let location = &self.address.location;
         let path = PathBuf::from(&location.bucket);
         // Do not create the directory: under an empty mount point, all data would go to the wrong disk.
@@ -262,7 +262,7 @@ impl StoreBuilder<'_> {
         let store =
             LocalFileSystem::new_with_prefix(&root).map_err(|error| self.config_error(&error))?;
         let store = store.with_fsync(true).with_automatic_cleanup(true);
-        let backend = Backend::Directory(root, machine.host.clone());
+        let backend = Backend::Directory(root, host_env.host.clone());
         Ok(self.into_store(Arc::new(store), backend))
     }
 

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
-use ottla_authentication::Machine;
+use ottla_authentication::HostEnv;
 use ottla_config::Secret;
 use ottla_object_store::memory::MemoryStore;
 use ottla_object_store::{
@@ -59,8 +59,8 @@ impl UploadSource for LargeObject {
     }
 }
 
-fn machine() -> Machine {
-    Machine { clock: SystemClock::shared(), host: Host::System }
+fn host_env() -> HostEnv {
+    HostEnv { clock: SystemClock::shared(), host: Host::System }
 }
 
 async fn small_objects(store: &dyn ObjectStore) {
@@ -189,7 +189,7 @@ async fn crash_during_upload(address: &str, prefix: &str) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let store =
-                open(StoreOptions { prefix: &own, ..StoreOptions::new(&address) }, &machine())
+                open(StoreOptions { prefix: &own, ..StoreOptions::new(&address) }, &host_env())
                     .unwrap();
             let (notify, stalled) = oneshot::channel();
             let mut stuck = StalledSource(LargeObject::new(LARGE_BYTES), Some(notify));
@@ -211,14 +211,14 @@ async fn error_responses(address: &str) {
         ("aws_secret_access_key", Secret::new("nothing")),
     ];
     let options = StoreOptions { credentials: &credentials, ..StoreOptions::new(address) };
-    let found = open(options, &machine()).unwrap().list("", None).await.map(|found| found.len());
+    let found = open(options, &host_env()).unwrap().list("", None).await.map(|found| found.len());
     assert_eq!(
         found.as_ref().map_err(|error| error.kind),
         Err(StoreErrorKind::Credentials),
         "{found:?}"
     );
     let elsewhere = address.replacen("//", "//no-such-", 1);
-    let store = open(StoreOptions::new(&elsewhere), &machine()).unwrap();
+    let store = open(StoreOptions::new(&elsewhere), &host_env()).unwrap();
     let error = store.list("", None).await.unwrap_err();
     assert_eq!(error.kind, StoreErrorKind::NoSuchBucket, "{error}");
     let error = store.put_small("a", Bytes::from_static(b"a")).await.unwrap_err();
@@ -230,7 +230,7 @@ async fn every_store_meets_the_contract() {
     every_case(Arc::new(MemoryStore::new(SystemClock::shared(), 1))).await;
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().to_str().unwrap();
-    every_case(open(StoreOptions::new(&format!("file://{path}")), &machine()).unwrap()).await;
+    every_case(open(StoreOptions::new(&format!("file://{path}")), &host_env()).unwrap()).await;
     for address in std::env::var(STORES_VARIABLE)
         .unwrap_or_default()
         .split(',')
@@ -238,7 +238,7 @@ async fn every_store_meets_the_contract() {
     {
         let prefix = format!("run-{}/", std::process::id());
         let options = StoreOptions { prefix: &prefix, ..StoreOptions::new(address) };
-        let store = open(options, &machine()).unwrap();
+        let store = open(options, &host_env()).unwrap();
         every_case(Arc::clone(&store)).await;
         crash_during_upload(address, &prefix).await;
         store.abort_and_delete("c/died").await.unwrap();
@@ -251,7 +251,7 @@ async fn every_store_meets_the_contract() {
 async fn a_missing_directory_is_not_created() {
     let dir = tempfile::tempdir().unwrap();
     let address = format!("file://{}/mount", dir.path().display());
-    let error = open(StoreOptions::new(&address), &machine()).unwrap_err();
+    let error = open(StoreOptions::new(&address), &host_env()).unwrap_err();
     assert_eq!(error.kind, StoreErrorKind::NoSuchBucket, "{error}");
     assert!(!dir.path().join("mount").exists());
 }

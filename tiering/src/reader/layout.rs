@@ -123,8 +123,8 @@ impl SegmentLayout {
         let aborted = aborted.unwrap_or_default();
         Ok(Self {
             encoding,
-            offsets: thin_offsets(&offsets, segment.bytes),
-            times: thin_times(&times),
+            offsets: downsample_offset_index(&offsets, segment.bytes),
+            times: downsample_time_index(&times),
             block_starts: Mutex::default(),
             aborted: aborted.chunks_exact(AbortedTxn::WIDTH).map(AbortedTxn::decode).collect(),
             open_from,
@@ -194,7 +194,7 @@ impl SegmentLayout {
     }
 }
 
-fn thin_offsets(offsets: &[u8], size: u64) -> Vec<u8> {
+fn downsample_offset_index(offsets: &[u8], size: u64) -> Vec<u8> {
     let mut kept = Vec::new();
     let mut last: Option<OffsetEntry> = None;
     for raw in offsets.chunks_exact(OffsetEntry::WIDTH) {
@@ -211,7 +211,7 @@ fn thin_offsets(offsets: &[u8], size: u64) -> Vec<u8> {
     kept
 }
 
-fn thin_times(times: &[u8]) -> Vec<u8> {
+fn downsample_time_index(times: &[u8]) -> Vec<u8> {
     // A sparser time index is still correct: each entry bounds the timestamps of all earlier records.
     let every = (times.len() / TimeEntry::WIDTH).div_ceil(4_096).max(1);
     let all = times.chunks_exact(TimeEntry::WIDTH);

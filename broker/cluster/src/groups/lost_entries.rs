@@ -12,7 +12,7 @@ use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, Offset, PartitionId, Uuid};
 use ottla_replication::peer::ControlError;
-use ottla_replication::raft::journal::Point;
+use ottla_replication::raft::journal::EntryPosition;
 use ottla_replication::raft::{Group, GroupId};
 
 use super::METADATA_GROUP;
@@ -30,7 +30,7 @@ type Response = Vec<Option<(u64, u64, i64)>>;
 /// A replica that cannot vote. The target is valid only for this instance.
 struct Waiting {
     group: Arc<Group>,
-    target: Option<Point>,
+    target: Option<EntryPosition>,
 }
 
 fn find(cluster: &Cluster, id: GroupId) -> Option<Arc<Group>> {
@@ -100,7 +100,8 @@ async fn query_targets(cluster: &Cluster, waiting: &mut BTreeMap<GroupId, Waitin
         let reply = cluster.peers.call_unless_down(leader, LAST_ENTRY, body, QUERY_TIMEOUT).await;
         let response = reply.ok().and_then(|body| serde_json::from_slice::<Response>(&body).ok());
         for (one, last) in askers.into_iter().zip(response.unwrap_or_default()) {
-            one.target = last.map(|(term, index, end)| Point { index, term, end: Offset(end) });
+            one.target =
+                last.map(|(term, index, end)| EntryPosition { index, term, end: Offset(end) });
         }
     }
 }

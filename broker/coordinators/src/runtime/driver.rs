@@ -103,7 +103,7 @@ impl<S: Shard> Driver<S> {
     pub(super) fn serves(&self, partition: &Arc<Partition>) -> bool {
         Arc::ptr_eq(&self.context.partition, partition)
             && self.alive.load(Ordering::Acquire)
-            && !self.is_deposed()
+            && !self.has_lost_leadership()
             && !self.tracker.has_failed()
     }
 
@@ -113,7 +113,7 @@ impl<S: Shard> Driver<S> {
     }
 
     /// Whether this broker no longer leads the partition, or leads it in a newer epoch.
-    pub(super) fn is_deposed(&self) -> bool {
+    pub(super) fn has_lost_leadership(&self) -> bool {
         self.context.partition.is_replicated()
             && !self.context.partition.leads_in_epoch(self.context.epoch)
     }
@@ -394,7 +394,7 @@ impl<S: Shard> Driver<S> {
     fn propose(&self, batches: Vec<LeaderBatch>, now: Now) -> Result<WritePosition, AppendFailure> {
         let partition = &self.context.partition;
         let deposed = || PartitionError::NotLeader(partition.name().clone());
-        if self.is_deposed() {
+        if self.has_lost_leadership() {
             return Err(deposed().into());
         }
         let mut last = None;
@@ -412,7 +412,7 @@ impl<S: Shard> Driver<S> {
 
     /// A shard must not reply if its log is offline, has another leader or has lost one of its batches.
     fn unload_if_stale(&self, state: &mut State<S>) {
-        if self.is_offline() || self.is_deposed() || self.tracker.has_failed() {
+        if self.is_offline() || self.has_lost_leadership() || self.tracker.has_failed() {
             self.unload(state, CoordinatorError::NotCoordinator);
         }
     }

@@ -23,7 +23,7 @@ use ottla_protocol::model::{NodeId, PartitionId, Timestamp};
 use ottla_protocol::records::{BatchBuilder, Codec, NewRecord};
 
 use super::group_config::{DeadLetterTarget, ShareGroupConfig};
-use super::handle::PendingLetter;
+use super::handle::PendingDeadLetter;
 use super::{ShareHandle, SharePartitionManager};
 use originals::Originals;
 use retry::{Attempt, Rejection};
@@ -88,7 +88,7 @@ impl SharePartitionManager {
     async fn write_batch(
         &self,
         handle: &ShareHandle,
-        pending: &[PendingLetter],
+        pending: &[PendingDeadLetter],
         target: &DeadLetterTarget,
         config: &ShareGroupConfig,
     ) -> Result<usize, WriteError> {
@@ -209,7 +209,7 @@ fn destination_index(topic: &TopicImage, partition: i32) -> i32 {
 /// Builds one batch of dead letters.
 fn build_batch(
     handle: &ShareHandle,
-    pending: &[PendingLetter],
+    pending: &[PendingDeadLetter],
     originals: &Originals,
     attempt: Attempt,
     config: &ShareGroupConfig,

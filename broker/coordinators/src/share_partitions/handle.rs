@@ -75,7 +75,7 @@ impl State {
 
 /// A record that waits for its dead letter.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct PendingLetter {
+pub(super) struct PendingDeadLetter {
     pub(super) offset: i64,
     pub(super) deliveries: i16,
 }
@@ -416,20 +416,20 @@ impl ShareHandle {
     }
 
     /// The next records for the dead letter topic. On `None` the calling task must stop.
-    pub(super) fn next_dead_letters(&self, limit: usize) -> Option<Vec<PendingLetter>> {
+    pub(super) fn next_dead_letters(&self, limit: usize) -> Option<Vec<PendingDeadLetter>> {
         let mut state = self.state.lock();
         let archiving =
             if self.check_usable(&state).is_ok() { state.records.archiving() } else { Vec::new() };
         let letters = archiving.into_iter().flat_map(|Acquired { first, last, deliveries }| {
-            (first..=last).map(move |offset| PendingLetter { offset, deliveries })
+            (first..=last).map(move |offset| PendingDeadLetter { offset, deliveries })
         });
-        let letters: Vec<PendingLetter> = letters.take(limit).collect();
+        let letters: Vec<PendingDeadLetter> = letters.take(limit).collect();
         state.is_dead_lettering = !letters.is_empty();
         state.is_dead_lettering.then_some(letters)
     }
 
     /// Archives records whose dead letters were written or dropped.
-    pub(super) fn complete_dead_letters(&self, letters: &[PendingLetter], with_letters: bool) {
+    pub(super) fn complete_dead_letters(&self, letters: &[PendingDeadLetter], with_letters: bool) {
         let mut state = self.state.lock();
         for letter in letters {
             state.records.finish_archiving(letter.offset, letter.offset);

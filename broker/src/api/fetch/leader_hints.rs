@@ -26,7 +26,7 @@ pub(super) fn current_leaders(
         return Vec::new();
     }
     let found = results.iter().filter_map(|result| {
-        let (topic, partition) = result.misdirected()?;
+        let (topic, partition) = result.needing_leader_hint()?;
         let view = ctx.services.leaders.current(topic, partition)?;
         Some((result.key.clone(), view))
     });

@@ -287,7 +287,7 @@ impl PartitionFetch {
     }
 
     /// The topic id and partition, if the client must look for the current leader.
-    pub(crate) fn misdirected(&self) -> Option<(Uuid, i32)> {
+    pub(crate) fn needing_leader_hint(&self) -> Option<(Uuid, i32)> {
         let code = *self.outcome.as_ref().err()?;
         let elsewhere =
             matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch);

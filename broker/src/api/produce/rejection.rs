@@ -9,7 +9,7 @@ use kafka_protocol::messages::produce_response::{
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::Offset;
 use ottla_protocol::records::ValidationError;
-use ottla_registry_server::BatchRefusal;
+use ottla_registry_server::BatchRejection;
 use ottla_replication::partition::{Partition, PartitionError};
 
 use crate::api::wire;
@@ -56,10 +56,10 @@ impl Rejection {
         if before_the_log { rejection } else { rejection.with_log_start(log_start) }
     }
 
-    pub(super) fn from_schema_refusal(refusal: BatchRefusal, log_start: Offset) -> Self {
+    pub(super) fn from_schema_rejection(refusal: BatchRejection, log_start: Offset) -> Self {
         match refusal {
-            BatchRefusal::Batch(error) => Self::from_batch_error(&error, log_start),
-            BatchRefusal::Records(records) => {
+            BatchRejection::Batch(error) => Self::from_batch_error(&error, log_start),
+            BatchRejection::Records(records) => {
                 let message = records.first().map(|(_, message)| message.clone());
                 Self {
                     code: ErrorCode::InvalidRecord,
@@ -69,7 +69,7 @@ impl Rejection {
                 }
             }
             // Every client retries this code, and knows that nothing was written.
-            BatchRefusal::Registry(error) => Self::new(
+            BatchRejection::Registry(error) => Self::new(
                 ErrorCode::NotEnoughReplicas,
                 format!("the topic validates schemas, but {error}"),
             ),

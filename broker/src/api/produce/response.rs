@@ -183,7 +183,7 @@ fn partition_response(
     let result = match write.stage {
         Stage::Appended(partition, appended) => {
             if acks == Acks::All && partition.high_watermark() < appended.committed_at {
-                Err(offline_or(&partition, ErrorCode::RequestTimedOut).into())
+                Err(storage_error_if_offline(&partition, ErrorCode::RequestTimedOut).into())
             } else {
                 Ok(appended.info)
             }
@@ -223,11 +223,11 @@ fn submission_result(
         Outcome::Rejected(error) => Err(Rejection::from_log_error(&error, log_start(partition))),
         Outcome::Appended(_) | Outcome::Pending => Err(ErrorCode::RequestTimedOut.into()),
         Outcome::NotLeader | Outcome::Unknown(_) => {
-            Err(offline_or(partition, ErrorCode::NotLeaderOrFollower).into())
+            Err(storage_error_if_offline(partition, ErrorCode::NotLeaderOrFollower).into())
         }
     }
 }
 
-fn offline_or(partition: &Partition, code: ErrorCode) -> ErrorCode {
+fn storage_error_if_offline(partition: &Partition, code: ErrorCode) -> ErrorCode {
     if partition.is_offline() { ErrorCode::KafkaStorageError } else { code }
 }

@@ -2,7 +2,7 @@
 //!
 //! The rules are in `ottla_registry_server`. This module appends nothing.
 
-use ottla_registry_server::{BatchRefusal, Validator};
+use ottla_registry_server::{BatchRejection, Validator};
 
 use super::cost::ValidationCost;
 use super::rejection::{Rejection, log_start};
@@ -42,8 +42,8 @@ pub(super) async fn check_all(
     // Rejections are recorded after all waiting: they hold back a producer's later batches only briefly.
     ctx.now = ctx.services.clock.now();
     for (wire_topic, entry, write, refusal, start) in refused {
-        let is_retriable = matches!(refusal, BatchRefusal::Registry(_));
-        let rejection = Rejection::from_schema_refusal(refusal, start);
+        let is_retriable = matches!(refusal, BatchRejection::Registry(_));
+        let rejection = Rejection::from_schema_rejection(refusal, start);
         if is_retriable {
             // The error code alone would point the operator at the topic's replicas.
             rejection_log::log(ctx, entry, write.index, &rejection);

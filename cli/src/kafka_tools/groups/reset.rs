@@ -185,7 +185,7 @@ async fn list_offsets(
     time: i64,
 ) -> ToolResult<Offsets> {
     let queries = partitions.iter().map(|partition| (partition.clone(), time)).collect();
-    let results = offsets::list_explained(client, &queries, Isolation::ReadUncommitted).await?;
+    let results = offsets::list_detailed(client, &queries, Isolation::ReadUncommitted).await?;
     let mut offsets = Offsets::new();
     for (partition, result) in results {
         let found = result.map_err(|error| Failure::partition(&partition, error))?;

@@ -14,7 +14,7 @@ pub(super) fn find(context: &Context<'_>, report: &Report) -> Vec<Risk> {
     for row in &report.brokers {
         let Some(broker) = context.broker(row.id) else { continue };
         if row.state != BrokerState::Leaving || row.replicas > 0 || row.voter {
-            let checks = [absence, disk_fault, filling_disk, long_maintenance, missing_rack];
+            let checks = [broker_down, disk_fault, filling_disk, long_maintenance, missing_rack];
             let found = checks.iter().filter_map(|check| check(context, broker));
             risks.extend(found.map(|risk| Risk { broker: Some(broker.id), ..risk }));
         }
@@ -30,7 +30,7 @@ fn stalled_moves(report: &Report) -> Option<Risk> {
     let fix = match report.moves.iter().find(|one| one.stalled.is_some()) {
         Some(first) => Fix::new(
             "fix the cause that each move names, or cancel the moves of its topic",
-            format!("ottla partition cancel {}", text::last_argument(&first.topic)),
+            format!("ottla partition cancel {}", text::quote_last_argument(&first.topic)),
         ),
         None => Fix::new("list them as a user who may see their topics", "ottla partition moves"),
     };
@@ -40,7 +40,7 @@ fn stalled_moves(report: &Report) -> Option<Risk> {
 }
 
 fn blocked(context: &Context<'_>, blocker: &Blocker) -> Option<Risk> {
-    let start = || Fix::start(context, context.cluster.staying().map(|broker| broker.id));
+    let start = || Fix::start(context, context.cluster.remaining_brokers().map(|broker| broker.id));
     let elect = || {
         Fix::new(
             "see what an unclean election loses",
@@ -65,7 +65,7 @@ fn blocked(context: &Context<'_>, blocker: &Blocker) -> Option<Risk> {
     Some(Risk { broker: blocker.broker, partitions: blocker.partitions, ..risk })
 }
 
-fn about(broker: &Broker, kind: RiskKind, message: impl Into<String>) -> Problem {
+fn broker_warning(broker: &Broker, kind: RiskKind, message: impl Into<String>) -> Problem {
     Problem::warning(kind, &format!("broker {}", broker.id), message)
 }
 
@@ -77,12 +77,12 @@ fn observed_for(context: &Context<'_>, since: Millis) -> String {
     }
 }
 
-fn absence(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
+fn broker_down(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
     if broker.liveness == Liveness::Up {
         return None;
     }
     let time = observed_for(context, broker.changed_at);
-    let problem = |state| about(broker, RiskKind::BrokerAbsent, format!("{state}{time}"));
+    let problem = |state| broker_warning(broker, RiskKind::BrokerAbsent, format!("{state}{time}"));
     let Some(start) = Fix::start(context, [broker.id]) else {
         let fix = Fix::new("if this lasts, check its log and its network", "ottla doctor");
         return Some(problem("starting, stopping or cut off from the controller").with(fix));
@@ -110,7 +110,7 @@ fn disk_fault(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
     let time = observed_for(context, broker.disk_fault_since);
     let verb = if time.is_empty() { "is" } else { "has been" };
     let message = format!("a log directory {verb} {state}{time}");
-    let risk = about(broker, RiskKind::DiskFault, message).with(Fix::replace_disk());
+    let risk = broker_warning(broker, RiskKind::DiskFault, message).with(Fix::replace_disk());
     Some(Risk { severity: Severity::Error, ..risk })
 }
 
@@ -119,7 +119,8 @@ fn filling_disk(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
     let disk = broker.disk.filter(|disk| disk.used_bytes > disk.bytes_at(limit))?;
     let message =
         format!("its disk is {} % full and has reached the limit of {limit} %", disk.percent());
-    let others = context.cluster.staying().filter(|one| one.is_active_and_up() && !one.cordoned);
+    let others =
+        context.cluster.remaining_brokers().filter(|one| one.is_active_and_up() && !one.cordoned);
     let with_space: Vec<_> = others
         .filter(|one| one.disk.is_some_and(|disk| disk.used_bytes < disk.bytes_at(limit)))
         .collect();
@@ -145,7 +146,7 @@ fn filling_disk(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
     } else {
         Fix::add_broker(context).or("enlarge the disk, lower the retention of the largest topics")
     };
-    Some(about(broker, RiskKind::DiskFilling, message).with(fix))
+    Some(broker_warning(broker, RiskKind::DiskFilling, message).with(fix))
 }
 
 fn long_maintenance(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
@@ -155,14 +156,14 @@ fn long_maintenance(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
             "in maintenance for {}: balancing waits, and it is not replaced if it fails",
             text::duration(time)
         );
-        about(broker, RiskKind::LongMaintenance, message)
+        broker_warning(broker, RiskKind::LongMaintenance, message)
             .with(Fix::new("end the maintenance", format!("ottla broker resume {}", broker.id)))
     })
 }
 
 fn missing_rack(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
     (context.racks > 0 && broker.rack.is_none() && !broker.controller_only).then(|| {
-        about(broker, RiskKind::MissingRack, "it has no rack, but other brokers do")
+        broker_warning(broker, RiskKind::MissingRack, "it has no rack, but other brokers do")
             .with(Fix::set_rack())
     })
 }
@@ -232,7 +233,7 @@ fn stale_backup(context: &Context<'_>) -> Option<Risk> {
 }
 
 fn balancing_off(context: &Context<'_>) -> Option<Risk> {
-    (!context.settings.mode.repairs() && context.cluster.staying().count() > 1).then(|| {
+    (!context.settings.mode.repairs() && context.cluster.remaining_brokers().count() > 1).then(|| {
         let message =
             "balancing is off: lost replicas are not replaced, and nothing moves to new brokers";
         let problem = Problem::warning(RiskKind::BalancingOff, "cluster", message);

@@ -24,9 +24,10 @@ impl<'a> Context<'a> {
         now: Millis,
         visible: &'a dyn Fn(&str) -> bool,
     ) -> Self {
-        let racks: BTreeSet<_> = cluster.staying().filter_map(|one| one.rack.as_ref()).collect();
+        let racks: BTreeSet<_> =
+            cluster.remaining_brokers().filter_map(|one| one.rack.as_ref()).collect();
         let brokers = cluster.brokers.iter().map(|broker| (broker.id, broker)).collect();
-        let running = cluster.staying().filter(|broker| broker.is_up()).count();
+        let running = cluster.remaining_brokers().filter(|broker| broker.is_up()).count();
         let running_brokers_suffice = cluster.partitions().all(|(_, partition)| {
             partition.leader.is_some() && partition.target().count() <= running
         });

@@ -115,7 +115,7 @@ fn fix(
     partitions: &[&Partition],
 ) -> Option<Fix> {
     let first = partitions.iter().min_by_key(|partition| !partition.pinned)?;
-    let name = text::last_argument(&topic.name);
+    let name = text::quote_last_argument(&topic.name);
     let factor = first.original().count();
     // With one or two replicas, a move needs all of them.
     if matches!(kind, RiskKind::OneReplica | RiskKind::TwoReplicas)
@@ -147,7 +147,7 @@ fn fix(
             format!("ottla topic set {name} min.insync.replicas={}", majority(factor)),
         ),
         RiskKind::RackMajority if context.racks < 3 => Fix::add_rack(context),
-        _ if context.cluster.staying().count() < 3 => Fix::add_broker(context),
+        _ if context.cluster.remaining_brokers().count() < 3 => Fix::add_broker(context),
         RiskKind::RackMajority
             if !first.pinned
                 && context.critical_rack(&spread(context, first, factor)).is_none() =>
@@ -184,13 +184,13 @@ fn reassign(context: &Context<'_>, kind: RiskKind, first: &Partition, selector: 
     let to = spread(context, first, factor);
     if to.len() < factor {
         let reason = format!("{factor} replicas need {factor} available brokers");
-        return Fix::start(context, context.cluster.staying().map(|broker| broker.id))
+        return Fix::start(context, context.cluster.remaining_brokers().map(|broker| broker.id))
             .map_or_else(|| Fix::add_broker(context), |start| start.because(&reason));
     }
     if kind == RiskKind::RackMajority && context.critical_rack(&to).is_some() {
         return Fix::add_rack(context).or("use three replicas");
     }
-    let (to, selector) = (text::join(&to, ","), text::last_argument(selector));
+    let (to, selector) = (text::join(&to, ","), text::quote_last_argument(selector));
     Fix::new(
         "reassign these partitions; `ottla partition unpin` then lets the balancer move them",
         format!("ottla partition move --to {to} {selector}"),
@@ -201,7 +201,7 @@ fn reassign(context: &Context<'_>, kind: RiskKind, first: &Partition, selector: 
 fn spread(context: &Context<'_>, partition: &Partition, factor: usize) -> Vec<BrokerId> {
     let mut chosen: Vec<BrokerId> = Vec::new();
     for _ in 0..factor {
-        let usable = context.cluster.staying().filter(|one| {
+        let usable = context.cluster.remaining_brokers().filter(|one| {
             partition.replicas.contains(&one.id) || one.is_active_and_up() && !one.cordoned
         });
         let next = usable.filter(|one| !chosen.contains(&one.id)).min_by_key(|one| {

@@ -34,7 +34,7 @@ fn reason_to_cancel(draft: &Draft<'_>, group: &Group<'_>, busy: &BusyLinks) -> O
         return None;
     }
     let settings = draft.conditions.settings;
-    let full = targets::ceiling(settings, ReasonKind::BrokerLost).midpoint(100);
+    let full = targets::max_disk_percent(settings, ReasonKind::BrokerLost).midpoint(100);
     let mut yields_to_repairs = false;
     for &id in &moving.adding {
         let because = |kind| Some(Reason { kind, broker: Some(id) });

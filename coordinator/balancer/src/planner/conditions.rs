@@ -97,7 +97,7 @@ impl<'a> Conditions<'a> {
         let own = absent_ms.saturating_sub(self.cluster.elapsed(since, self.now));
         // After a long outage brokers return one by one. The first must not get the others replaced.
         // A broker that keeps restarting counts only once, or it would delay the replacement for ever.
-        let up = self.cluster.staying().filter(|one| one.is_up());
+        let up = self.cluster.remaining_brokers().filter(|one| one.is_up());
         let started = up.map(|one| one.restarting_since.unwrap_or(one.changed_at));
         let grace = self.settings.settle_ms().saturating_mul(4).min(absent_ms);
         Some(own.max(self.remaining(started.max().unwrap_or(0), grace)))
@@ -127,8 +127,10 @@ impl<'a> Conditions<'a> {
     }
 
     fn check_settled(&mut self) {
-        let changed =
-            self.cluster.staying().filter(|one| one.changed_at > self.cluster.observed_since);
+        let changed = self
+            .cluster
+            .remaining_brokers()
+            .filter(|one| one.changed_at > self.cluster.observed_since);
         let latest = changed.max_by_key(|broker| broker.changed_at);
         let left =
             self.remaining(latest.map_or(0, |one| one.changed_at), self.settings.settle_ms());
@@ -160,7 +162,7 @@ impl<'a> Conditions<'a> {
             return self.block(BlockerKind::Outage, None, None, message);
         }
         self.may_repair = outage(cluster, &is_away).is_none();
-        for broker in cluster.staying() {
+        for broker in cluster.remaining_brokers() {
             let (id, mut left) = (broker.id, self.time_until_lost(broker));
             if !is_away(broker) {
                 left = self.time_until_disk_lost(broker);
@@ -185,7 +187,7 @@ impl<'a> Conditions<'a> {
             Liveness::Down => ("down", "it is replaced unless it returns"),
             _ => ("running with a failed or hanging disk", "its replicas move unless it recovers"),
         };
-        let (outlook, left) = match replacement_obstacle(self.cluster, broker) {
+        let (outlook, left) = match replacement_blocker(self.cluster, broker) {
             Some(obstacle) => (format!(", and {obstacle}"), None),
             // A preview plans as if balancing were on.
             None if self.pace == Pace::Immediate => (String::new(), Some(left)),
@@ -196,7 +198,7 @@ impl<'a> Conditions<'a> {
     }
 
     fn check_racks(&mut self) {
-        let present = self.cluster.staying().filter(|broker| !self.is_lost(broker));
+        let present = self.cluster.remaining_brokers().filter(|broker| !self.is_lost(broker));
         let (with, without): (Vec<_>, Vec<_>) = present.partition(|broker| broker.rack.is_some());
         self.has_racks = without.is_empty();
         if let Some(first) = without.first().filter(|_| !with.is_empty()) {
@@ -207,14 +209,14 @@ impl<'a> Conditions<'a> {
 }
 
 /// Why some of the unavailable replicas of a broker cannot be replaced.
-fn replacement_obstacle(cluster: &Cluster, broker: &Broker) -> Option<&'static str> {
+fn replacement_blocker(cluster: &Cluster, broker: &Broker) -> Option<&'static str> {
     let loses_all = broker.liveness == Liveness::Down || broker.disk_hangs();
     let mut lost = cluster.partitions().map(|(_, partition)| partition).filter(|partition| {
         partition.target().any(|id| id == broker.id)
             && (loses_all || partition.failed_replicas.contains(&broker.id))
     });
     lost.find_map(|partition| {
-        let mut usable = cluster.staying().filter(|one| one.is_up() && !one.cordoned);
+        let mut usable = cluster.remaining_brokers().filter(|one| one.is_up() && !one.cordoned);
         if usable.all(|one| partition.target().any(|id| id == one.id)) {
             return Some("there is no spare broker to replace it");
         }
@@ -226,7 +228,7 @@ fn replacement_obstacle(cluster: &Cluster, broker: &Broker) -> Option<&'static s
 /// A failure so large that its brokers probably return, and that replacing them would overload the rest.
 fn outage(cluster: &Cluster, is_away: &dyn Fn(&Broker) -> bool) -> Option<String> {
     let mut racks: BTreeMap<&str, Vec<&Broker>> = BTreeMap::new();
-    for broker in cluster.staying() {
+    for broker in cluster.remaining_brokers() {
         if let Some(rack) = &broker.rack {
             racks.entry(rack).or_default().push(broker);
         }
@@ -239,8 +241,9 @@ fn outage(cluster: &Cluster, is_away: &dyn Fn(&Broker) -> bool) -> Option<String
             return Some(format!("rack {rack} is unavailable"));
         }
     }
-    let away: Vec<_> = cluster.staying().filter(|one| is_away(one)).map(|one| one.id).collect();
-    (away.len() > 1 && away.len() * 3 >= cluster.staying().count()).then(|| {
+    let away: Vec<_> =
+        cluster.remaining_brokers().filter(|one| is_away(one)).map(|one| one.id).collect();
+    (away.len() > 1 && away.len() * 3 >= cluster.remaining_brokers().count()).then(|| {
         format!("a third or more of the cluster is unavailable ({})", text::brokers(&away))
     })
 }

@@ -10,7 +10,7 @@ const KIND: ReasonKind = ReasonKind::DiskFull;
 /// The largest and the smallest replicas of a broker are each tried this often without success.
 const MAX_FAILURES: usize = 64;
 
-pub(super) fn relieve(draft: &mut Draft<'_>) {
+pub(super) fn offload_full_disks(draft: &mut Draft<'_>) {
     let recent = |group: &&Group<'_>| {
         group.partition.moved_at.is_some_and(|at| !draft.conditions.has_settled(at))
     };
@@ -28,7 +28,11 @@ pub(super) fn relieve(draft: &mut Draft<'_>) {
             .fold(node.outgoing_bytes, u64::saturating_add);
         let used = disk.used_bytes.saturating_sub(freed);
         if used > disk.bytes_at(settings.disk_percent) {
-            free(draft, from, used.saturating_sub(disk.bytes_at(targets::ceiling(settings, KIND))));
+            free(
+                draft,
+                from,
+                used.saturating_sub(disk.bytes_at(targets::max_disk_percent(settings, KIND))),
+            );
         }
     }
 }
@@ -63,14 +67,14 @@ fn free(draft: &mut Draft<'_>, from: usize, mut excess: u64) {
 
 /// Names the brokers that stay below the others' replica count for lack of room.
 pub(super) fn explain_uneven_counts(draft: &mut Draft<'_>) {
-    let percent = targets::ceiling(draft.conditions.settings, ReasonKind::ReplicaCount);
+    let percent = targets::max_disk_percent(draft.conditions.settings, ReasonKind::ReplicaCount);
     let (layout, ready) = (&draft.layout, draft.layout.ready());
     let count = |node: &usize| layout.count(Role::Replica, None, *node);
     let most = ready.iter().map(count).max().unwrap_or(0);
     for node in ready.iter().filter(|node| count(node) + 2 <= most) {
         let broker = layout.nodes[*node].broker;
         let average = layout.share(Role::Replica, *node).load / count(node).max(1) as u64;
-        if !layout.nodes[*node].has_spare_room(average, percent) {
+        if !layout.nodes[*node].has_space_after_growth(average, percent) {
             let message = format!(
                 "broker {} keeps fewer replicas: it is near its disk or partition limit",
                 broker.id

@@ -86,7 +86,7 @@ impl<'a> Draft<'a> {
     }
 
     /// The replicas with `to` in the place of `from`. If both are replicas, they trade places.
-    pub(super) fn exchanged(&self, at: usize, from: usize, to: usize) -> Vec<usize> {
+    pub(super) fn swapped_replicas(&self, at: usize, from: usize, to: usize) -> Vec<usize> {
         let exchange = |&node: &usize| match node {
             _ if node == from => to,
             _ if node == to => from,
@@ -97,7 +97,7 @@ impl<'a> Draft<'a> {
 
     /// Starts or queues the move of one replica.
     pub(super) fn replace(&mut self, at: usize, from: usize, to: usize, kind: ReasonKind) {
-        self.reassign(at, self.exchanged(at, from, to), self.reason(kind, from));
+        self.reassign(at, self.swapped_replicas(at, from, to), self.reason(kind, from));
     }
 
     /// Starts or queues a move.

@@ -62,13 +62,13 @@ impl Node<'_> {
 
     /// Whether another replica fits even if all replicas grow by a quarter. Otherwise balancing would fill a
     /// disk just after retention has run, and the disk rule would empty it again just before.
-    pub(super) fn has_spare_room(&self, bytes: u64, percent: u8) -> bool {
+    pub(super) fn has_space_after_growth(&self, bytes: u64, percent: u8) -> bool {
         let growth = self.shares[Role::Replica as usize].load.saturating_add(bytes) / 4;
-        self.has_room(bytes.saturating_add(growth), percent)
+        self.has_space(bytes.saturating_add(growth), percent)
     }
 
     /// Whether another replica fits. Outgoing replicas free nothing until they are gone.
-    pub(super) fn has_room(&self, bytes: u64, percent: u8) -> bool {
+    pub(super) fn has_space(&self, bytes: u64, percent: u8) -> bool {
         let added = self.incoming_bytes.saturating_add(bytes);
         self.broker.max_replicas.is_none_or(|max| self.hosted < max)
             && self
@@ -103,7 +103,7 @@ impl Group<'_> {
         }
     }
 
-    pub(super) fn holders(&self, role: Role) -> &[usize] {
+    pub(super) fn nodes_with_role(&self, role: Role) -> &[usize] {
         match role {
             Role::Replica => &self.replicas,
             Role::Leader => self.replicas.get(..1).unwrap_or_default(),
@@ -201,7 +201,7 @@ impl<'a> Layout<'a> {
             (self.groups.len(), Group { partition, topic, replicas, blocked, busy, movable });
         if movable {
             for role in [Role::Replica, Role::Leader] {
-                for node in group.holders(role) {
+                for node in group.nodes_with_role(role) {
                     self.nodes[*node].shares[role as usize].movable.push(at);
                 }
             }
@@ -215,7 +215,7 @@ impl<'a> Layout<'a> {
         let group = &self.groups[at];
         for role in [Role::Replica, Role::Leader] {
             let load = i64::try_from(group.load(role)).unwrap_or(i64::MAX) * i64::from(sign);
-            for &node in group.holders(role) {
+            for &node in group.nodes_with_role(role) {
                 let share = &mut self.nodes[node].shares[role as usize];
                 share.count = share.count.saturating_add_signed(sign.into());
                 share.load = share.load.saturating_add_signed(load);
@@ -267,7 +267,7 @@ impl<'a> Layout<'a> {
         }
         self.groups[topic.groups.clone()]
             .iter()
-            .filter(|one| one.holders(role).contains(&node))
+            .filter(|one| one.nodes_with_role(role).contains(&node))
             .count()
     }
 
@@ -283,8 +283,12 @@ impl<'a> Layout<'a> {
     pub(super) fn is_uneven(&self, role: Role, topic: usize, nodes: &[usize]) -> bool {
         let count = |node: &usize| self.count(role, Some(topic), *node);
         let groups = &self.groups[self.topics[topic].groups.clone()];
-        let most =
-            groups.iter().flat_map(|group| group.holders(role)).map(count).max().unwrap_or(0);
+        let most = groups
+            .iter()
+            .flat_map(|group| group.nodes_with_role(role))
+            .map(count)
+            .max()
+            .unwrap_or(0);
         most > 1 && nodes.iter().any(|node| count(node) + 2 <= most)
     }
 

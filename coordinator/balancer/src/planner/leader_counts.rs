@@ -15,7 +15,7 @@ const MAX_VISITS: usize = 2_000_000;
 
 /// One partition's change of leader, linked to the previous one on its path.
 #[derive(Clone, Copy)]
-struct Handover {
+struct LeaderMove {
     at: usize,
     from: usize,
     to: usize,
@@ -28,22 +28,22 @@ struct Search {
     examined: Vec<usize>,
     number: usize,
     visits: usize,
-    handovers: Vec<Handover>,
+    moves: Vec<LeaderMove>,
 }
 
 pub(super) fn balance(draft: &mut Draft<'_>) {
     let (ready, examined) = (draft.layout.ready(), vec![0; draft.layout.groups.len()]);
-    let mut search = Search { ready, examined, number: 0, visits: 0, handovers: Vec::new() };
+    let mut search = Search { ready, examined, number: 0, visits: 0, moves: Vec::new() };
     for topic in (0..draft.layout.topics.len()).map(Some).chain([None]) {
         if topic.is_some_and(|topic| !draft.layout.is_uneven(Role::Leader, topic, &search.ready)) {
             continue;
         }
         while let Some((source, last)) = search.find_path(&draft.layout, topic) {
             let (reason, mut next) = (draft.reason(ReasonKind::LeaderCount, source), Some(last));
-            while let Some(Handover { at, from, to, previous }) =
-                next.map(|one| search.handovers[one])
+            while let Some(LeaderMove { at, from, to, previous }) =
+                next.map(|one| search.moves[one])
             {
-                draft.start(at, draft.exchanged(at, from, to), reason);
+                draft.start(at, draft.swapped_replicas(at, from, to), reason);
                 next = previous;
             }
             if draft.is_full() || search.visits > MAX_VISITS {
@@ -54,10 +54,10 @@ pub(super) fn balance(draft: &mut Draft<'_>) {
 }
 
 impl Search {
-    /// A broker, and the last handover of a path from it to one with at least two leaders fewer.
+    /// A broker, and the last move of a path from it to one with at least two leaders fewer.
     fn find_path(&mut self, layout: &Layout<'_>, topic: Option<usize>) -> Option<(usize, usize)> {
         self.number += 1;
-        self.handovers.clear();
+        self.moves.clear();
         let count = |node: usize| layout.count(Role::Leader, topic, node);
         let least = self.ready.iter().map(|node| count(*node)).min()?;
         let mut sources: Vec<usize> =
@@ -100,12 +100,12 @@ impl Search {
                     if !layout.nodes[to].ready || std::mem::replace(&mut seen[to], true) {
                         continue;
                     }
-                    let handover = self.handovers.len();
-                    self.handovers.push(Handover { at, from, to, previous });
-                    if accept(to, handover) {
-                        return Some(handover);
+                    let last_move = self.moves.len();
+                    self.moves.push(LeaderMove { at, from, to, previous });
+                    if accept(to, last_move) {
+                        return Some(last_move);
                     }
-                    queue.push_back((to, Some(handover)));
+                    queue.push_back((to, Some(last_move)));
                 }
             }
         }
@@ -138,11 +138,11 @@ impl Search {
                 {
                     continue;
                 }
-                let found = self.walk_topic(layout, topic, (from, previous), |to, handover| {
+                let found = self.walk_topic(layout, topic, (from, previous), |to, last_move| {
                     if count(to) >= own || std::mem::replace(&mut reached[to], true) {
                         return false;
                     }
-                    queue.push_back((to, Some(handover)));
+                    queue.push_back((to, Some(last_move)));
                     is_goal(to)
                 });
                 if found.is_some() {

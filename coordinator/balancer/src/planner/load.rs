@@ -33,7 +33,8 @@ pub(super) fn balance(draft: &mut Draft<'_>, role: Role) {
     };
     // Rates are wrong after a restart, and a new controller does not know which partitions are resting.
     let conditions = &draft.conditions;
-    let changed = conditions.cluster.staying().map(|broker| broker.changed_at).max().unwrap_or(0);
+    let changed =
+        conditions.cluster.remaining_brokers().map(|broker| broker.changed_at).max().unwrap_or(0);
     if conditions.remaining(changed, conditions.settings.cool_down_ms()) > 0 {
         return;
     }
@@ -46,7 +47,7 @@ pub(super) fn balance(draft: &mut Draft<'_>, role: Role) {
             while let Some((heavy, light)) = search.find(draft, from, to) {
                 let reason = draft.reason(kind, from);
                 for at in [heavy].into_iter().chain(light) {
-                    draft.start(at, draft.exchanged(at, from, to), reason);
+                    draft.start(at, draft.swapped_replicas(at, from, to), reason);
                 }
             }
         }
@@ -78,7 +79,7 @@ impl Search {
             self.by_load[from].partition_point(|(load, _)| *load <= most.saturating_add(lightest));
         let offers = self.by_load[from][..fitting].iter().rev().take(MAX_EXAMINED);
         let offers = offers.take_while(|(load, _)| *load >= margin / NEGLIGIBLE_DIVISOR);
-        offers.filter(|(_, at)| self.may_pass(draft, *at, from, to)).take(MAX_OFFERS).find_map(
+        offers.filter(|(_, at)| self.may_move(draft, *at, from, to)).take(MAX_OFFERS).find_map(
             |&(weight, heavy)| {
                 let is_spare = layout.keeps_topic_even(role, heavy, from, to);
                 if is_spare && giver.count > receiver.count && weight <= most {
@@ -95,14 +96,14 @@ impl Search {
                     .filter(|at| layout.keeps_topic_even(role, **at, to, from));
                 let mut returns = same_topic.iter().take(MAX_EXAMINED).chain(others).copied();
                 let light = returns.find(|at| {
-                    wanted.contains(&load(*at)) && self.may_pass(draft, *at, to, from)
+                    wanted.contains(&load(*at)) && self.may_move(draft, *at, to, from)
                 })?;
                 Some((heavy, Some(light)))
             },
         )
     }
 
-    fn may_pass(&self, draft: &Draft<'_>, at: usize, from: usize, to: usize) -> bool {
+    fn may_move(&self, draft: &Draft<'_>, at: usize, from: usize, to: usize) -> bool {
         let (layout, group, settings) =
             (&draft.layout, &draft.layout.groups[at], draft.conditions.settings);
         let is_resting = |since| draft.conditions.remaining(since, settings.cool_down_ms()) > 0;
@@ -114,8 +115,10 @@ impl Search {
             Role::Replica => {
                 !group.replicas.contains(&to)
                     && layout.rack_change(&group.replicas, from, to) <= 0
-                    && layout.nodes[to]
-                        .has_spare_room(group.size(), targets::ceiling(settings, self.kind))
+                    && layout.nodes[to].has_space_after_growth(
+                        group.size(),
+                        targets::max_disk_percent(settings, self.kind),
+                    )
                     && draft.can_start(at, vec![to], self.kind)
             }
         };

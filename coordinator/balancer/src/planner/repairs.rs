@@ -15,7 +15,7 @@ pub(super) fn replace_lost(draft: &mut Draft<'_>) {
     });
 }
 
-pub(super) fn empty_leaving(draft: &mut Draft<'_>) {
+pub(super) fn drain_leaving_brokers(draft: &mut Draft<'_>) {
     replace_all(draft, ReasonKind::BrokerLeaving, |node, _| node.is_leaving());
 }
 
@@ -85,7 +85,7 @@ pub(super) fn replace_unregistered(draft: &mut Draft<'_>) {
             && group.partition.reassignment.is_none()
             && !draft.is_queue_full()
         {
-            match group.blocked.map_or_else(|| grown(draft, at, wanted), Err) {
+            match group.blocked.map_or_else(|| expanded_replicas(draft, at, wanted), Err) {
                 Ok(replicas) => draft.reassign(at, replicas, reason),
                 Err(blocked) => draft.block(blocked, reason),
             }
@@ -99,7 +99,7 @@ pub(super) fn add_missing(draft: &mut Draft<'_>) {
         return;
     }
     let reason = Reason { kind: ReasonKind::ReplicationFactor, broker: None };
-    let brokers = draft.conditions.cluster.staying().count();
+    let brokers = draft.conditions.cluster.remaining_brokers().count();
     for at in 0..draft.layout.groups.len() {
         let group = &draft.layout.groups[at];
         let wanted = draft.conditions.cluster.topics[group.topic].wanted_replicas.unwrap_or(0);
@@ -108,7 +108,7 @@ pub(super) fn add_missing(draft: &mut Draft<'_>) {
             && wanted <= brokers
             && !draft.is_queue_full()
         {
-            match grown(draft, at, wanted) {
+            match expanded_replicas(draft, at, wanted) {
                 Ok(replicas) => draft.reassign(at, replicas, reason),
                 Err(blocked) => draft.block(blocked, reason),
             }
@@ -116,7 +116,11 @@ pub(super) fn add_missing(draft: &mut Draft<'_>) {
     }
 }
 
-fn grown(draft: &Draft<'_>, at: usize, wanted: usize) -> Result<Vec<usize>, BlockerKind> {
+fn expanded_replicas(
+    draft: &Draft<'_>,
+    at: usize,
+    wanted: usize,
+) -> Result<Vec<usize>, BlockerKind> {
     let (layout, kind) = (&draft.layout, ReasonKind::ReplicationFactor);
     let mut members = layout.groups[at].replicas.clone();
     while members.len() < wanted {

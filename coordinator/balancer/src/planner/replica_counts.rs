@@ -11,9 +11,9 @@ const KIND: ReasonKind = ReasonKind::ReplicaCount;
 
 pub(super) fn balance(draft: &mut Draft<'_>) {
     let (ready, percent) =
-        (draft.layout.ready(), targets::ceiling(draft.conditions.settings, KIND));
+        (draft.layout.ready(), targets::max_disk_percent(draft.conditions.settings, KIND));
     let mut receivers = ready.clone();
-    receivers.retain(|node| draft.layout.nodes[*node].has_spare_room(0, percent));
+    receivers.retain(|node| draft.layout.nodes[*node].has_space_after_growth(0, percent));
     for topic in (0..draft.layout.topics.len()).map(Some).chain([None]) {
         if draft.is_queue_full() {
             return;
@@ -83,7 +83,7 @@ impl Search {
             }
             rack_is_closed = false;
             if !group.replicas.contains(&to)
-                && layout.nodes[to].has_spare_room(group.size(), self.percent)
+                && layout.nodes[to].has_space_after_growth(group.size(), self.percent)
                 && layout.keeps_topic_even(Role::Replica, at, from, to)
             {
                 return Some(at);

@@ -8,7 +8,7 @@ use crate::settings::Settings;
 
 /// The disk use, in percent, up to which a rule adds replicas. The gap below the limit keeps retention's
 /// rising and falling sizes from moving replicas back and forth.
-pub(super) fn ceiling(settings: &Settings, kind: ReasonKind) -> u8 {
+pub(super) fn max_disk_percent(settings: &Settings, kind: ReasonKind) -> u8 {
     let limit = settings.disk_percent.min(100);
     match kind {
         // A missing replica is a greater risk than a disk somewhat over the limit.
@@ -30,13 +30,13 @@ pub(super) fn choose(
     kind: ReasonKind,
     rack_cost: impl Fn(usize) -> Option<i8>,
 ) -> Result<usize, BlockerKind> {
-    let (group, percent) = (&layout.groups[at], ceiling(settings, kind));
+    let (group, percent) = (&layout.groups[at], max_disk_percent(settings, kind));
     let (mut best, mut blocker) = (None, BlockerKind::TooFewBrokers);
     for (position, node) in layout.nodes.iter().enumerate() {
         if !node.is_candidate() || members.contains(&position) {
             continue;
         }
-        if node.broker.disk.is_some() && !node.has_room(group.size(), percent) {
+        if node.broker.disk.is_some() && !node.has_space(group.size(), percent) {
             blocker = BlockerKind::NoRoom;
             continue;
         }
@@ -51,7 +51,7 @@ pub(super) fn choose(
         let waits = !node.ready || node.broker.disk.is_none();
         let order =
             (kind == ReasonKind::BrokerLost && node.broker.is_in_maintenance(), cost, waits);
-        let over_limit = !node.has_room(group.size(), settings.disk_percent);
+        let over_limit = !node.has_space(group.size(), settings.disk_percent);
         let count = |topic| layout.count(Role::Replica, topic, position);
         let rank = (order, over_limit, count(Some(group.topic)), count(None), position);
         if best.is_none_or(|best| rank < best) {

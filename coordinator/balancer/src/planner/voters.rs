@@ -85,7 +85,7 @@ impl<'a> Quorum<'a> {
         going.sort_by_key(|node| (self.is_current(*node), self.is_controller(*node)));
         let (change, reason) = match going.iter().find_map(|node| self.replace(*node)) {
             Some(found) => found,
-            None if going.is_empty() && self.managed => self.improve()?,
+            None if going.is_empty() && self.managed => self.next_improvement()?,
             None => return None,
         };
         let mut after = self.voters.clone();
@@ -105,7 +105,7 @@ impl<'a> Quorum<'a> {
         self.draft.conditions.cluster.controller == Some(self.layout.nodes[node].broker.id)
     }
 
-    fn wanted(&self) -> usize {
+    fn target_count(&self) -> usize {
         let all = [&self.staying[..], &self.candidates].concat();
         let sizes = self.layout.rack_sizes(&all);
         // With racks of 3, 1 and 1 brokers, three voters survive the loss of any rack and five do not.
@@ -140,7 +140,7 @@ impl<'a> Quorum<'a> {
     fn replace(&self, voter: usize) -> Option<(Change, Reason)> {
         let leaving = self.layout.nodes[voter].is_leaving();
         let is_odd = self.voters.len() % 2 == 1;
-        let is_short = !self.managed || self.staying.len() < self.wanted();
+        let is_short = !self.managed || self.staying.len() < self.target_count();
         let change = if is_short && is_odd && !self.candidates.is_empty() {
             self.ready()
                 .first()
@@ -157,9 +157,9 @@ impl<'a> Quorum<'a> {
         Some((change, self.draft.reason(kind, voter)))
     }
 
-    fn improve(&self) -> Option<(Change, Reason)> {
+    fn next_improvement(&self) -> Option<(Change, Reason)> {
         let (conditions, voters) = (&self.draft.conditions, &self.voters);
-        let (wanted, ready) = (self.wanted(), self.ready());
+        let (wanted, ready) = (self.target_count(), self.ready());
         if voters.len() < wanted {
             let enough = ready.len() >= if voters.len() % 2 == 1 { 2 } else { 1 };
             let change = if enough {

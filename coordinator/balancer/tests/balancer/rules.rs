@@ -309,7 +309,7 @@ fn a_partition_that_stays_without_a_leader_is_named_and_holds_up_no_other() {
     assert_eq!(targets(&plan), [(ReasonKind::ReplicaCount, vec![2])]);
     let command = "`ottla partition elect --unclean orders:0`";
     for is_visible in [false, true] {
-        name_leaderless(&mut plan.blockers, &cluster, &settings, &|_| is_visible);
+        add_leaderless_names(&mut plan.blockers, &cluster, &settings, &|_| is_visible);
         assert_eq!(plan.blockers[0].message.contains(command), is_visible, "{plan:?}");
     }
     let refusal = check_removal(&cluster, &settings, &[1], &|_| true).unwrap_err().to_string();

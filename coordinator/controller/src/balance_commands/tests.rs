@@ -48,7 +48,8 @@ fn plan(cluster: &Cluster, target: &[i32]) -> ApplyPlan {
 
 fn by_hand(cluster: &mut Cluster, target: Option<Vec<NodeId>>) -> Result<(), ControllerError> {
     let topics = vec![TopicReassignments { topic: "t".into(), partitions: vec![(FIRST, target)] }];
-    let command = AlterPartitionReassignments { topics, factor_change: FactorChange::Allowed };
+    let command =
+        AlterPartitionReassignments { topics, factor_change: ReplicationFactorChange::Allowed };
     cluster.run(command).remove(0).1.remove(0).1
 }
 

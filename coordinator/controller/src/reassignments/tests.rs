@@ -26,7 +26,7 @@ fn alter(
         topic: topic.to_owned(),
         partitions: vec![(PartitionId(partition), target.map(nodes))],
     }];
-    let factor_change = FactorChange::Allowed;
+    let factor_change = ReplicationFactorChange::Allowed;
     let mut reply = cluster.run(AlterPartitionReassignments { topics, factor_change });
     code_and_message(reply.pop().unwrap().1.pop().unwrap().1)
 }
@@ -70,7 +70,7 @@ fn rejections_match_kafka() {
         topic: "t".into(),
         partitions: vec![(PartitionId(0), Some(nodes(&[0, 1])))],
     }];
-    let factor_change = FactorChange::Forbidden;
+    let factor_change = ReplicationFactorChange::Forbidden;
     let mut reply = cluster.run(AlterPartitionReassignments { topics, factor_change });
     let (code, _) = code_and_message(reply.pop().unwrap().1.pop().unwrap().1);
     assert_eq!(code, ErrorCode::InvalidReplicationFactor);

@@ -277,7 +277,7 @@ impl ConsumerGroup {
             Some((owner, member)) if owner == id => member.check_epoch(request)?,
             Some((owner, member)) if request.is_join() => {
                 if member.current.epoch != STATIC_LEAVE_EPOCH && !member.is_classic() {
-                    return Err(unreleased(id, instance, owner));
+                    return Err(unreleased_instance(id, instance, owner));
                 }
                 let owner = Arc::clone(owner);
                 self.add_member(ctx, id, Some(&owner));
@@ -365,7 +365,7 @@ pub(super) fn fenced(id: &str, instance: &str, owner: &str) -> GroupRejection {
     GroupRejection::new(GroupError::FencedInstanceId, message)
 }
 
-fn unreleased(id: &str, instance: &str, owner: &str) -> GroupRejection {
+fn unreleased_instance(id: &str, instance: &str, owner: &str) -> GroupRejection {
     let message = format!(
         "Static member {id} with instance id {instance} cannot join the group because the instance \
          id is owned by {owner} member."

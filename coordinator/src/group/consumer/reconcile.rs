@@ -81,7 +81,7 @@ impl ConsumerGroup {
         let subscribed = self.subscribed_ids(id, image);
         match stays {
             true => revoke_unsubscribed(current, report, &subscribed),
-            false => Some(self.towards_target(id, report, &subscribed)),
+            false => Some(self.reconcile_with_target(id, report, &subscribed)),
         }
     }
 
@@ -91,7 +91,7 @@ impl ConsumerGroup {
     }
 
     /// The member stays in its epoch until it has revoked everything that is not in its target.
-    fn towards_target(
+    fn reconcile_with_target(
         &self,
         id: &Arc<str>,
         report: &MemberReport<'_>,

@@ -317,7 +317,7 @@ impl StreamsGroup {
                 Some((owner, _)) if owner == id => {}
                 Some((owner, member)) if request.is_join() => {
                     if member.current.epoch != STATIC_LEAVE_EPOCH {
-                        return Err(unreleased(id, instance, owner));
+                        return Err(unreleased_instance(id, instance, owner));
                     }
                     return Ok(Some(Arc::clone(owner)));
                 }
@@ -478,7 +478,7 @@ impl StreamsGroup {
     }
 }
 
-fn unreleased(id: &str, instance: &str, owner: &str) -> GroupRejection {
+fn unreleased_instance(id: &str, instance: &str, owner: &str) -> GroupRejection {
     let message = format!(
         "Static member {id} with instance id {instance} cannot join the group because the instance \
          id is owned by {owner} member."

@@ -106,7 +106,7 @@ impl StreamsGroup {
         request: &OffsetCommitRequest,
     ) -> Result<(), GroupError> {
         let without_members = request.generation < 0 && self.members.is_empty();
-        if without_members || !request.names_a_member() {
+        if without_members || !request.has_member_identity() {
             return Ok(());
         }
         let member = self.members.get(&request.member_id).ok_or(GroupError::UnknownMemberId)?;

@@ -83,11 +83,11 @@ impl StreamsGroup {
             StreamsMemberState::Unrevoked => still_owns(&current.revoking, owned),
             StreamsMemberState::Unreleased | StreamsMemberState::Unknown => false,
         };
-        (!stays).then(|| self.towards_target(id, known_epoch, owned))
+        (!stays).then(|| self.reconcile_with_target(id, known_epoch, owned))
     }
 
     /// The member stays in its epoch until it has revoked everything that is not in its target.
-    fn towards_target(
+    fn reconcile_with_target(
         &self,
         id: &Arc<str>,
         previous_epoch: i32,

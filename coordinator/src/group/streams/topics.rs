@@ -62,7 +62,7 @@ enum TopologyError {
     Invalid(GroupRejection),
 }
 
-fn badly_partitioned(detail: String) -> TopologyError {
+fn incorrectly_partitioned(detail: String) -> TopologyError {
     TopologyError::Status(Status::new(StatusCode::IncorrectlyPartitionedTopics, detail))
 }
 
@@ -132,7 +132,7 @@ fn missing_topics(
         let expected = decided.get(&topic.name).copied().unwrap_or(topic.partitions);
         match image.topic(&topic.name).map(|entry| entry.partitions.len()) {
             Some(found) if usize::try_from(expected) != Ok(found) => {
-                return Err(badly_partitioned(format!(
+                return Err(incorrectly_partitioned(format!(
                     "Existing topic {} has different number of partitions: expected {expected}, found \
                      {found}",
                     topic.name
@@ -258,7 +258,7 @@ impl PartitionCounts<'_> {
             Some(first) if leading.values().any(|count| count != first) => {
                 let listed: Vec<String> =
                     leading.iter().map(|(name, count)| format!("{name}={count}")).collect();
-                return Err(badly_partitioned(format!(
+                return Err(incorrectly_partitioned(format!(
                     "Following topics do not have the same number of partitions: [{{{}}}]",
                     listed.join(", ")
                 )));
@@ -271,7 +271,7 @@ impl PartitionCounts<'_> {
         };
         for (name, count) in all {
             if fixed.contains(&*name) && count != wanted {
-                return Err(badly_partitioned(format!(
+                return Err(incorrectly_partitioned(format!(
                     "Number of partitions [{count}] of repartition topic [{name}] doesn't match number \
                      of partitions [{wanted}] of the source topic."
                 )));

@@ -225,7 +225,7 @@ where
             self.spare.release(now);
             return Some((request, has_waited));
         };
-        self.client.links.shared.traffic.gathered(new_entries);
+        self.client.links.shared.traffic.record_gathered(new_entries);
         let sleep = || Box::pin(tokio::time::sleep(until.since(now)));
         let due = timer.filter(|timer| timer.0 == until).map_or_else(sleep, |timer| timer.1);
         self.held = Some(HeldRequest { request, until, due });

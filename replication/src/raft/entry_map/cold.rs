@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use ottla_protocol::model::Offset;
 
 use super::{EntryMap, EntryMapBuilder, point};
-use crate::raft::journal::{ANCHOR_GAP, GroupRecords, Point};
+use crate::raft::journal::{ANCHOR_GAP, EntryPosition, GroupRecords};
 
 /// Applied entries that stay in memory, at about four bytes each, for followers that lag a little.
 const KEPT: u64 = if cfg!(test) { 16 } else { 8_192 };
@@ -25,14 +25,17 @@ impl EntryMap {
 
     /// The last landmark for which `is_before` holds, or else the purge point.
     #[must_use]
-    pub fn last_landmark(&self, is_before: impl Fn(&Point) -> bool) -> Option<Point> {
+    pub fn last_landmark(
+        &self,
+        is_before: impl Fn(&EntryPosition) -> bool,
+    ) -> Option<EntryPosition> {
         let count = self.landmarks.partition_point(is_before);
         self.landmarks[..count].last().copied().or(self.purged)
     }
 
     /// The first landmark after entry `index`; `None` where no cold entry follows.
     #[must_use]
-    pub fn next_landmark(&self, index: u64) -> Option<Point> {
+    pub fn next_landmark(&self, index: u64) -> Option<EntryPosition> {
         self.landmarks
             .get(self.landmarks.partition_point(|landmark| landmark.index <= index))
             .copied()
@@ -57,7 +60,7 @@ impl EntryMap {
     }
 
     /// Makes `next` the last cold entry. The one before stays only where it is a landmark for another reason.
-    fn push_landmark(&mut self, next: Point) {
+    fn push_landmark(&mut self, next: EntryPosition) {
         if let [.., before, last] = self.landmarks[..]
             && before.term == last.term
             && !self.recordless.contains_key(&last.index)
@@ -70,12 +73,12 @@ impl EntryMap {
     /// The anchors that save the next startup a long scan, if this one needed it because the log was
     /// unreplicated before or was moved to this directory.
     #[must_use]
-    pub fn missing_anchors(&self, applied: u64) -> Vec<Point> {
+    pub fn missing_anchors(&self, applied: u64) -> Vec<EntryPosition> {
         let first = self.first_slot();
         if applied < first + ANCHOR_GAP {
             return Vec::new();
         }
-        let (mut anchors, mut before) = (Vec::new(), None::<Point>);
+        let (mut anchors, mut before) = (Vec::new(), None::<EntryPosition>);
         for (index, slot) in (first..=applied).zip(self.slots.iter()) {
             let current = point(index, &slot);
             if slot.bytes > 0 && before.is_none_or(|before| before.term != current.term) {
@@ -120,7 +123,7 @@ impl EntryMapBuilder<'_> {
             if !has_one_term || term < before || end < self.map.end() {
                 return;
             }
-            self.map.push_landmark(Point { index, term, end });
+            self.map.push_landmark(EntryPosition { index, term, end });
             if let Some(entry) = entry {
                 self.map.recordless.insert(index, entry.kind.clone());
                 self.next = self.remaining.next();

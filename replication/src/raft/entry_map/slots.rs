@@ -18,7 +18,7 @@ const PACK_LEN: usize = 128;
 
 /// [`PACK_LEN`] entries.
 #[derive(Clone, Debug)]
-struct Pack {
+struct PackedSlots {
     first: Slot,
     /// The other entries, each as a delta to its predecessor.
     rest: Box<[u8]>,
@@ -27,7 +27,7 @@ struct Pack {
 /// A sequence of entries. Positions count from its current start.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Slots {
-    packs: VecDeque<Pack>,
+    packs: VecDeque<PackedSlots>,
     /// The number of removed entries at the start of the first pack.
     skipped: usize,
     tail: VecDeque<Slot>,
@@ -52,7 +52,11 @@ impl Slots {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = Slot> + '_ {
-        self.packs.iter().flat_map(Pack::slots).skip(self.skipped).chain(self.tail.iter().copied())
+        self.packs
+            .iter()
+            .flat_map(PackedSlots::slots)
+            .skip(self.skipped)
+            .chain(self.tail.iter().copied())
     }
 
     pub(super) fn back(&self) -> Option<Slot> {
@@ -63,7 +67,7 @@ impl Slots {
         self.tail.push_back(slot);
         if self.tail.len() >= 2 * PACK_LEN {
             let slots: Vec<Slot> = self.tail.drain(..PACK_LEN).collect();
-            self.packs.push_back(Pack::encode(&slots));
+            self.packs.push_back(PackedSlots::encode(&slots));
         }
     }
 
@@ -99,7 +103,7 @@ impl Slots {
     }
 
     /// How many entries from the beginning on end at or below `offset`.
-    pub(super) fn ending_by(&self, offset: Offset) -> usize {
+    pub(super) fn count_below(&self, offset: Offset) -> usize {
         let in_tail = self.tail.partition_point(|slot| slot.end <= offset);
         if in_tail > 0 {
             return self.packed() + in_tail;
@@ -115,7 +119,7 @@ impl Slots {
 const GAP: u8 = 1;
 const TERM: u8 = 2;
 
-impl Pack {
+impl PackedSlots {
     fn encode(slots: &[Slot]) -> Self {
         let mut rest = Vec::with_capacity(slots.len() * 4);
         for pair in slots.windows(2) {
@@ -238,7 +242,7 @@ mod tests {
                     if let Some(slot) = model.get(position) {
                         for offset in [slot.base, slot.end, slot.end.plus(-1)] {
                             let expected = model.partition_point(|slot| slot.end <= offset);
-                            prop_assert_eq!(slots.ending_by(offset), expected);
+                            prop_assert_eq!(slots.count_below(offset), expected);
                         }
                     }
                 }
@@ -253,7 +257,8 @@ mod tests {
             let (base, end) = (Offset(index * 10), Offset(index * 10 + 10));
             slots.push_back(Slot { term: 7, bytes: 16_000, base, end });
         }
-        let bytes: usize = slots.packs.iter().map(|pack| size_of::<Pack>() + pack.rest.len()).sum();
+        let bytes: usize =
+            slots.packs.iter().map(|pack| size_of::<PackedSlots>() + pack.rest.len()).sum();
         assert!(bytes < 5_000_000, "{bytes}");
         assert_eq!(slots.get(123_456).map(|slot| slot.base), Some(Offset(1_234_560)));
     }

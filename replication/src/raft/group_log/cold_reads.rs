@@ -12,7 +12,7 @@ use ottla_storage::LogError;
 
 use super::{GroupLog, epoch_of};
 use crate::partition::group::GroupLogEvents as _;
-use crate::raft::journal::Point;
+use crate::raft::journal::EntryPosition;
 use crate::raft::{Batch, CommittedLeaderId, Entry, Payload};
 
 /// Headers that a search reads under the partition's lock before it lets other tasks run.
@@ -20,13 +20,16 @@ const STEP: u64 = if cfg!(test) { 5 } else { 128 };
 
 impl GroupLog {
     /// Where entry `index` ends, without a read: a lower bound where it is cold, `None` where it is purged.
-    pub(in crate::raft) fn end_at_least(&self, index: u64) -> Option<Offset> {
+    pub(in crate::raft) fn min_end_offset(&self, index: u64) -> Option<Offset> {
         let exact = self.with_map(|map| map.point(index));
         exact.or_else(|| self.nearest(|point| point.index <= index)).map(|point| point.end)
     }
 
     /// The entry with this index; the purge point counts.
-    pub(in crate::raft) async fn find_point(&self, index: u64) -> io::Result<Option<Point>> {
+    pub(in crate::raft) async fn find_point(
+        &self,
+        index: u64,
+    ) -> io::Result<Option<EntryPosition>> {
         match self.with_map(|map| (map.point(index), map.is_cold(index))) {
             (None, true) => self.search(|point| point.index <= index).await,
             (known, _) => Ok(known),
@@ -34,25 +37,28 @@ impl GroupLog {
     }
 
     /// The newest entry all of whose records lie below `offset`.
-    pub(in crate::raft) async fn find_ending_by(
+    pub(in crate::raft) async fn find_last_entry_below(
         &self,
         offset: Offset,
-    ) -> io::Result<Option<Point>> {
-        match self.with_map(|map| map.ending_by(offset)) {
+    ) -> io::Result<Option<EntryPosition>> {
+        match self.with_map(|map| map.last_entry_below(offset)) {
             None => self.search(|point| point.end <= offset).await,
             known => Ok(known),
         }
     }
 
     /// The last anchor, landmark or purge point for which `is_before` holds.
-    fn nearest(&self, is_before: impl Fn(&Point) -> bool) -> Option<Point> {
+    fn nearest(&self, is_before: impl Fn(&EntryPosition) -> bool) -> Option<EntryPosition> {
         let landmark = self.with_map(|map| map.last_landmark(&is_before)).filter(&is_before)?;
         let anchor = self.journal.last_anchor(self.id, is_before);
         Some(anchor.filter(|anchor| anchor.index > landmark.index).unwrap_or(landmark))
     }
 
     /// The last cold entry for which `is_before` holds.
-    async fn search(&self, is_before: impl Fn(&Point) -> bool) -> io::Result<Option<Point>> {
+    async fn search(
+        &self,
+        is_before: impl Fn(&EntryPosition) -> bool,
+    ) -> io::Result<Option<EntryPosition>> {
         let Some(mut at) = self.nearest(&is_before) else { return Ok(None) };
         loop {
             let step = self.read_cold(at, STEP, u64::MAX)?;
@@ -77,10 +83,10 @@ impl GroupLog {
     /// Empty where the next entry is not cold.
     pub(in crate::raft) fn read_cold(
         &self,
-        after: Point,
+        after: EntryPosition,
         count: u64,
         bytes_max: u64,
-    ) -> io::Result<Vec<(Point, Entry)>> {
+    ) -> io::Result<Vec<(EntryPosition, Entry)>> {
         let first = after.index + 1;
         let next = self.with_map(|map| {
             let landmark = map.next_landmark(after.index).filter(|_| map.is_cold(first))?;
@@ -104,7 +110,7 @@ impl GroupLog {
             let bytes = u32::try_from(header.size()).unwrap_or(u32::MAX);
             let payload = Payload::Batch(Batch::Stored { base, end, bytes });
             let entry = Entry { term: CommittedLeaderId::new(term), index, payload };
-            found.push((Point { index, term, end }, entry));
+            found.push((EntryPosition { index, term, end }, entry));
             base = end;
         }
         // Entries that were purged meanwhile may have been deleted or compacted.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::RecoverError;
 use crate::partition::Partition;
 use crate::raft::GroupId;
-use crate::raft::journal::{Journal, Point, Record, decode_frames};
+use crate::raft::journal::{EntryPosition, Journal, Record, decode_frames};
 
 pub(in crate::raft) fn remove_install_marker(id: GroupId, partition: &Partition) {
     if let Ok(Err(error)) = partition.inspect(|log, _| log.remove_snapshot_marker()) {
@@ -17,7 +17,7 @@ pub(in crate::raft) fn remove_install_marker(id: GroupId, partition: &Partition)
 pub(in crate::raft) async fn record_install(
     journal: &Arc<Journal>,
     mut records: Vec<Record>,
-    point: Point,
+    point: EntryPosition,
 ) -> io::Result<()> {
     records.extend(records.first().map(|first| Record::Synced(first.group(), point.end)));
     journal.commit(&records).await

@@ -25,7 +25,7 @@ impl GroupLog {
     /// `announce_lock` nor for the partition's lock. Returns the epoch that it gave up.
     pub(in crate::raft) fn give_up_leadership(&self) -> Option<LeaderEpoch> {
         let mut role = self.role.lock();
-        if role.announced.leader != Some(self.me) || role.has_given_up() {
+        if role.announced.leader != Some(self.me) || role.gave_up_leadership() {
             return None;
         }
         let epoch = role.announced.epoch;
@@ -39,7 +39,7 @@ impl GroupLog {
         let listeners = self.listeners.lock();
         let role = self.role.lock();
         // Under the lock, so that no new term begins in between.
-        if role.has_given_up() {
+        if role.gave_up_leadership() {
             self.partition.forget_leader();
         }
         drop(role);

@@ -15,7 +15,7 @@ use ottla_storage::{LogError, LogHealth, PartitionLog};
 use super::{GroupLogParts, RecoverError};
 use crate::planted_bugs::PlantedReplicationBug;
 use crate::raft::entry_map::{EntryMap, EntryMapBuilder};
-use crate::raft::journal::{GroupRecords, Point, Record};
+use crate::raft::journal::{EntryPosition, GroupRecords, Record};
 
 /// The recovery of one replica, with its journal state.
 pub(super) struct LogRecovery<'a> {
@@ -45,7 +45,7 @@ impl LogRecovery<'_> {
             self.discard_stale_log().await?;
         }
         self.truncate_damaged().await?;
-        self.empty_if_short().await?;
+        self.reset_if_behind_purge_point().await?;
         self.check_segments().await?;
         let scan = if self.records.verify { Scan::All } else { Scan::Recent };
         let mut rebuilt = self.rebuild(scan)?;
@@ -83,7 +83,7 @@ impl LogRecovery<'_> {
         Ok((map, self.records))
     }
 
-    fn write_anchors(&self, anchors: Vec<Point>) {
+    fn write_anchors(&self, anchors: Vec<EntryPosition>) {
         let GroupLogParts { id, journal, .. } = self.parts;
         let write = |point| journal.write_lazily(&[Record::Anchor(*id, point)]).map(drop);
         if let Err(error) = anchors.into_iter().try_for_each(write) {
@@ -130,7 +130,7 @@ impl LogRecovery<'_> {
     /// Empties a log that ends before the purge point, because only a snapshot can refill it. If the missing
     /// records are in tiered storage and nothing after them was ever durable here, as after an unclean
     /// election, the log restarts at the purge point instead.
-    async fn empty_if_short(&mut self) -> Result<(), RecoverError> {
+    async fn reset_if_behind_purge_point(&mut self) -> Result<(), RecoverError> {
         let GroupLogParts { id, partition, clock, .. } = self.parts;
         let purged = self.purged_offset();
         if partition.log_end() >= purged {
@@ -192,7 +192,8 @@ impl LogRecovery<'_> {
             )));
         };
         let members = self.records.membership_at(index);
-        self.commit_records(&[Record::Purge(*id, Point { index, term, end }, members)]).await
+        self.commit_records(&[Record::Purge(*id, EntryPosition { index, term, end }, members)])
+            .await
     }
 
     /// Truncates the log from `at`, where it contradicts the journal, or from an earlier corrupt batch that

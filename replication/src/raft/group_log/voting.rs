@@ -5,14 +5,14 @@ use std::io;
 use ottla_protocol::model::Offset;
 
 use super::GroupLog;
-use crate::raft::journal::{Point, Record};
+use crate::raft::journal::{EntryPosition, Record};
 
 impl GroupLog {
     /// Whether this replica has all entries that it ever acknowledged.
     pub(in crate::raft) fn may_vote(&self) -> bool {
         let last = self.map.lock().last();
         let later = |term| last.is_some_and(|last| last.term > term);
-        let has_reached = |left: Point| {
+        let has_reached = |left: EntryPosition| {
             last.is_some_and(|last| {
                 last.term == left.term && last.index >= left.index && last.end >= left.end
             })
@@ -22,8 +22,8 @@ impl GroupLog {
     }
 
     /// Records that nothing of the lost term is missing, if the log is durable up to that leader's entry.
-    pub(in crate::raft) fn clear_loss(&self, leader_last: Point) -> io::Result<()> {
-        let Point { term, index, end } = leader_last;
+    pub(in crate::raft) fn clear_loss(&self, leader_last: EntryPosition) -> io::Result<()> {
+        let EntryPosition { term, index, end } = leader_last;
         let last = self.map.lock().last();
         // Raft is not told of a snapshot's flush, and with `page-cache` the log is not flushed.
         let flushed = self.partition.try_inspect(|log, _| log.flushed()).unwrap_or(Offset::ZERO);

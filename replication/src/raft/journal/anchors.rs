@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use ottla_protocol::model::Offset;
 
-use super::record::Point;
+use super::record::EntryPosition;
 
 /// Term and end offset by index.
 type Anchors = BTreeMap<u64, (u64, Offset)>;
@@ -22,7 +22,7 @@ const RECENT_GAP: u64 = if cfg!(test) { 4 } else { 64 };
 const RECENT: usize = 4;
 const COUNT_MAX: usize = 1_024;
 
-pub(super) fn insert(anchors: &mut Anchors, point: Point) {
+pub(super) fn insert(anchors: &mut Anchors, point: EntryPosition) {
     anchors.insert(point.index, (point.term, point.end));
     for (from_end, gap) in [(1, RECENT_GAP), (RECENT, ANCHOR_GAP)] {
         if let Some(index) = anchors.keys().nth_back(from_end).copied() {
@@ -60,7 +60,7 @@ mod tests {
         let mut anchors = Anchors::new();
         let last = 20_000 * ANCHOR_GAP;
         for index in (0..=last).step_by(ANCHOR_GAP as usize) {
-            insert(&mut anchors, Point { index, term: 1, end: Offset(index as i64) });
+            insert(&mut anchors, EntryPosition { index, term: 1, end: Offset(index as i64) });
             assert!(anchors.len() <= COUNT_MAX);
         }
         let kept: Vec<u64> = anchors.into_keys().collect();

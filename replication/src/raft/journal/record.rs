@@ -23,17 +23,17 @@ pub enum Record {
     /// Removes the recordless entries and anchors from this index on.
     Truncate(GroupId, u64),
     /// Purges the entries up to this point, and stores the membership at that point.
-    Purge(GroupId, Point, StoredMembership),
+    Purge(GroupId, EntryPosition, StoredMembership),
     /// A fully durable snapshot that ends with this entry replaced the log. All state about the old log's
     /// entries is void.
-    Installed(GroupId, Point, StoredMembership),
+    Installed(GroupId, EntryPosition, StoredMembership),
     /// The log was emptied because it lost records that peers no longer have as entries. A snapshot must
     /// restore it.
     Emptied(GroupId),
     /// The group deleted the records below this offset (DeleteRecords).
     LogStart(GroupId, Offset),
     /// A committed entry with its end offset: the applied point, and a starting point for scans.
-    Anchor(GroupId, Point),
+    Anchor(GroupId, EntryPosition),
     /// The log was durable up to this offset when this was written. Missing records below it are damage.
     Synced(GroupId, Offset),
     /// This replica lost acknowledged entries of terms up to this one. It grants no vote until it has an
@@ -46,7 +46,7 @@ pub enum Record {
     Forget(GroupId),
     /// The replica was removed from this directory, and its last entry was no later than this point. The
     /// index is that of the last entry without a batch. If the replica returns, it starts empty.
-    Removed(GroupId, Point),
+    Removed(GroupId, EntryPosition),
     /// The id that the replica uses instead of its directory's id.
     Identity(GroupId, Identity),
     /// The replica moves to another directory, together with its votes.
@@ -79,13 +79,13 @@ pub enum MoveStage {
 
 /// An entry, and the offset after its records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Point {
+pub struct EntryPosition {
     pub index: u64,
     pub term: u64,
     pub end: Offset,
 }
 
-impl Point {
+impl EntryPosition {
     #[must_use]
     pub fn log_id(&self) -> LogId {
         LogId { leader_id: CommittedLeaderId::new(self.term), index: self.index }
@@ -236,7 +236,10 @@ impl Record {
                 out.push(u8::from(vote.committed));
             }
             Self::Recordless(_, index, entry) => {
-                put_point(out, &Point { index: *index, term: entry.term, end: entry.offset });
+                put_point(
+                    out,
+                    &EntryPosition { index: *index, term: entry.term, end: entry.offset },
+                );
                 put_kind(out, &entry.kind);
             }
             Self::Truncate(_, first) => out.extend_from_slice(&first.to_le_bytes()),
@@ -279,7 +282,7 @@ impl Record {
                 Self::Vote(group, vote)
             }
             RECORDLESS => {
-                let Point { index, term, end } = reader.point()?;
+                let EntryPosition { index, term, end } = reader.point()?;
                 Self::Recordless(
                     group,
                     index,
@@ -324,7 +327,7 @@ fn put_replica(out: &mut Vec<u8>, replica: ReplicaId) {
     out.extend_from_slice(replica.directory.as_bytes());
 }
 
-fn put_point(out: &mut Vec<u8>, point: &Point) {
+fn put_point(out: &mut Vec<u8>, point: &EntryPosition) {
     out.extend_from_slice(&point.index.to_le_bytes());
     out.extend_from_slice(&point.term.to_le_bytes());
     out.extend_from_slice(&point.end.get().to_le_bytes());
@@ -412,8 +415,8 @@ impl Reader<'_> {
         (0..self.count()?).map(|_| self.replica()).collect()
     }
 
-    fn point(&mut self) -> Option<Point> {
-        Some(Point { index: self.u64()?, term: self.u64()?, end: self.offset()? })
+    fn point(&mut self) -> Option<EntryPosition> {
+        Some(EntryPosition { index: self.u64()?, term: self.u64()?, end: self.offset()? })
     }
 
     fn kind(&mut self) -> Option<RecordlessKind> {

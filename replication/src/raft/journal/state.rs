@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ottla_protocol::model::Offset;
 
 use super::anchors;
-use super::record::{Identity, MoveStage, Point, Record, Recordless, RecordlessKind};
+use super::record::{EntryPosition, Identity, MoveStage, Record, Recordless, RecordlessKind};
 use crate::partition::remote::RemoteState;
 use crate::raft::{GroupId, StoredMembership, Vote};
 
@@ -18,7 +18,7 @@ use crate::raft::{GroupId, StoredMembership, Vote};
 pub struct GroupRecords {
     pub vote: Option<Vote>,
     /// The last purged entry, with the membership at that point.
-    pub purged: Option<(Point, StoredMembership)>,
+    pub purged: Option<(EntryPosition, StoredMembership)>,
     pub recordless: BTreeMap<u64, Recordless>,
     /// Some committed entries by index: their terms and where their records end.
     pub anchors: BTreeMap<u64, (u64, Offset)>,
@@ -31,7 +31,7 @@ pub struct GroupRecords {
     /// The whole log must be verified before it is used.
     pub verify: bool,
     /// The replica was once removed from this directory, and had acknowledged entries up to this point.
-    pub removed_at: Option<Point>,
+    pub removed_at: Option<EntryPosition>,
     /// The replica has not returned since, so any log here does not belong to the group.
     pub is_removed: bool,
     /// The replica's identity, if it differs from its directory's id.
@@ -45,10 +45,13 @@ pub struct GroupRecords {
 impl GroupRecords {
     /// The newest entry that is known to be committed.
     #[must_use]
-    pub fn applied(&self) -> Option<Point> {
+    pub fn applied(&self) -> Option<EntryPosition> {
         let anchor = self.anchors.last_key_value();
-        let anchor =
-            anchor.map(|(index, (term, end))| Point { index: *index, term: *term, end: *end });
+        let anchor = anchor.map(|(index, (term, end))| EntryPosition {
+            index: *index,
+            term: *term,
+            end: *end,
+        });
         anchor.or_else(|| self.purged.as_ref().map(|(point, _)| *point))
     }
 
@@ -57,7 +60,7 @@ impl GroupRecords {
     pub fn membership_at(&self, index: u64) -> StoredMembership {
         let changed = self.recordless.range(..=index).rev().find_map(|(&index, entry)| {
             let RecordlessKind::Membership(members) = &entry.kind else { return None };
-            let point = Point { index, term: entry.term, end: entry.offset };
+            let point = EntryPosition { index, term: entry.term, end: entry.offset };
             Some(StoredMembership::new(Some(point.log_id()), members.clone()))
         });
         changed.or_else(|| self.purged.clone().map(|(_, members)| members)).unwrap_or_default()
@@ -73,7 +76,7 @@ impl GroupRecords {
     /// The last entry that this replica may have acknowledged, given that its batches end at `end` and the
     /// last one has `term`. Only indexes in the journal are known, not those of later batches.
     #[must_use]
-    pub fn last_acked(&self, term: u64, end: Offset) -> Point {
+    pub fn last_acked(&self, term: u64, end: Offset) -> EntryPosition {
         let recordless = self.recordless.last_key_value();
         let recordless = recordless.map(|(index, entry)| (*index, entry.term));
         let purged = self.purged.as_ref().map(|(point, _)| (point.index, point.term));
@@ -83,7 +86,7 @@ impl GroupRecords {
         let known = || known.into_iter().flatten();
         let index = known().map(|(index, _)| index).max().unwrap_or(0);
         let term = known().map(|(_, term)| term).fold(term, u64::max);
-        Point { index, term, end: end.max(self.removed_at.map_or(end, |left| left.end)) }
+        EntryPosition { index, term, end: end.max(self.removed_at.map_or(end, |left| left.end)) }
     }
 
     fn apply(&mut self, record: &Record) {
@@ -163,7 +166,7 @@ impl GroupRecords {
         self.anchors.clear();
     }
 
-    fn purge(&mut self, point: Point, members: &StoredMembership) {
+    fn purge(&mut self, point: EntryPosition, members: &StoredMembership) {
         self.recordless = self.recordless.split_off(&(point.index + 1));
         self.anchors = self.anchors.split_off(&(point.index + 1));
         self.purged = Some((point, members.clone()));
@@ -187,7 +190,7 @@ impl GroupRecords {
         records.extend(recordless.map(|(i, entry)| Record::Recordless(group, *i, entry.clone())));
         let anchors = self.anchors.iter();
         records.extend(anchors.map(|(index, (term, end))| {
-            Record::Anchor(group, Point { index: *index, term: *term, end: *end })
+            Record::Anchor(group, EntryPosition { index: *index, term: *term, end: *end })
         }));
         if self.synced > Offset::ZERO {
             records.push(Record::Synced(group, self.synced));

@@ -52,7 +52,7 @@ fn record(step: u64) -> Record {
     let id = group((step % GROUPS as u64) as i32);
     let replica = ReplicaId { node: NodeId(1), directory: Uuid::from_u128(9) };
     let members = Membership::new_with_defaults(vec![[replica].into()], []);
-    let point = Point { index: step, term: step / 10, end: Offset(step as i64 * 3) };
+    let point = EntryPosition { index: step, term: step / 10, end: Offset(step as i64 * 3) };
     let stored = StoredMembership::new(Some(point.log_id()), members.clone());
     match step % 11 {
         0 | 1 => Record::Vote(id, Vote::new(step, replica)),
@@ -108,7 +108,7 @@ fn write(fs: &SimFileSystem, steps: u64) -> (usize, usize) {
         }
         let known = positions
             .iter()
-            .filter(|position| matches!(journal.durable_now(**position), Some(Ok(()))));
+            .filter(|position| matches!(journal.check_durable(**position), Some(Ok(()))));
         durable = known.count();
     }
     (durable, written)
@@ -188,7 +188,7 @@ fn a_failed_sync_ends_the_journal() {
     let position = journal.write(&[record(0)]).unwrap();
     fs.power_off_at(fs.calls());
     flusher.flush_pending();
-    assert!(matches!(journal.durable_now(position), Some(Err(_))));
+    assert!(matches!(journal.check_durable(position), Some(Err(_))));
     assert!(journal.write(&[record(1)]).is_err(), "nothing is written after it");
     assert!(journal.dir_handle.health.is_offline(), "the log directory goes offline");
 }
@@ -203,7 +203,7 @@ fn a_journal_whose_directory_failed_writes_nothing_into_its_successor() {
     let (new, flusher) = open(&fs).unwrap();
     let position = new.write(&(1..9).map(record).collect::<Vec<_>>()).unwrap();
     flusher.flush_pending();
-    assert!(matches!(new.durable_now(position), Some(Ok(()))));
+    assert!(matches!(new.check_durable(position), Some(Ok(()))));
     old.complete(late, Ok(()));
     assert!(old.write(&[record(0)]).is_err());
     drop((old, new));
@@ -233,7 +233,7 @@ fn cached_data_of_a_failed_sync_is_not_trusted() {
     let position = journal.write(&[record(1)]).unwrap();
     fs.fail_next(OpMatcher::op(Op::SyncData), DiskError::Io);
     flusher.flush_pending();
-    assert!(matches!(journal.durable_now(position), Some(Err(_))));
+    assert!(matches!(journal.check_durable(position), Some(Err(_))));
     drop(journal);
     fs.kill_process();
     let believed = open(&fs).unwrap().0.groups();
@@ -253,7 +253,7 @@ fn a_full_disk_postpones_the_rewrite() {
     for step in 0..STEPS {
         let position = journal.write(&[record(step)]).unwrap();
         flusher.flush_pending();
-        assert!(matches!(journal.durable_now(position), Some(Ok(()))), "step {step}");
+        assert!(matches!(journal.check_durable(position), Some(Ok(()))), "step {step}");
         assert!(!fs.exists(&fresh).unwrap(), "the temporary file remains on a full disk");
     }
     assert!(len() > 2 * REWRITE_BYTES);
@@ -281,7 +281,7 @@ fn multi_record_writes_are_atomic() {
             let records: Vec<_> = (step..step + 3).map(record).collect();
             let Ok(position) = journal.write(&records) else { break };
             flusher.flush_pending();
-            if let Some(Ok(())) = journal.durable_now(position) {
+            if let Some(Ok(())) = journal.check_durable(position) {
                 durable = step as usize + 3;
             }
         }
@@ -330,13 +330,13 @@ fn a_sync_that_runs_out_of_space_is_retried() {
     journal.when_durable(position, |told| assert_eq!(told, Ok(())));
     for _ in 0..3 {
         flusher.flush_pending();
-        assert!(journal.durable_now(position).is_none(), "neither durable nor lost");
+        assert!(journal.check_durable(position).is_none(), "neither durable nor lost");
         journal.retry_flush();
     }
     journal.write_lazily(&[record(2)]).unwrap();
     fs.clear_faults();
     flusher.flush_pending();
-    assert!(matches!(journal.durable_now(position), Some(Ok(()))));
+    assert!(matches!(journal.check_durable(position), Some(Ok(()))));
     assert_eq!(journal.dir_handle.health.reason(), None);
     fs.crash();
     let (journal, _) = open(&fs).unwrap();

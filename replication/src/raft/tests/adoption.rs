@@ -13,7 +13,7 @@ use super::cluster::{GROUP, batch, replica, simulate};
 use super::crashes::{disk_of, now, open_partition, with_flushes};
 use crate::partition::{AckLevel, Outcome, ReplicationMode, SubmittedBatch};
 use crate::raft::group_log::{GroupLog, GroupLogParts};
-use crate::raft::journal::{Point, Record};
+use crate::raft::journal::{EntryPosition, Record};
 use crate::raft::{
     Group, GroupId, GroupParts, GroupSettings, Membership, OnDamage, StoredMembership, Vote,
 };
@@ -106,7 +106,8 @@ impl Unreplicated {
 fn check(log: &GroupLog, at: &str) {
     assert!(log.may_vote(), "{at}: the replica may not vote");
     let last = log.with_map(|map| map.last()).unwrap();
-    let expected = Point { index: RECORDS as u64, term: EPOCH.get() as u64, end: Offset(RECORDS) };
+    let expected =
+        EntryPosition { index: RECORDS as u64, term: EPOCH.get() as u64, end: Offset(RECORDS) };
     assert_eq!(last, expected, "{at}");
     assert_eq!(
         log.partition.high_watermark(),
@@ -155,7 +156,7 @@ fn a_partly_journaled_adoption_is_repeated() {
         {
             let (_, journal, flusher) =
                 open_partition(&fs, Durability::Fsync, ReplicationMode::Single).unwrap();
-            let start = Point { index: 0, term: 0, end: Offset::ZERO };
+            let start = EntryPosition { index: 0, term: 0, end: Offset::ZERO };
             let voters = Membership::new_with_defaults(vec![[replica(1)].into()], []);
             let members = StoredMembership::new(Some(start.log_id()), voters);
             // As left by an older version, which wrote the records one by one.

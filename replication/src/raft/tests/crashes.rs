@@ -19,7 +19,7 @@ use super::cluster::{GROUP, batch, dir_handle, replica, simulate};
 use crate::partition::{Partition, PartitionParts, ReplicationMode};
 use crate::planted_bugs::PlantedReplicationBug;
 use crate::raft::group_log::{GroupLog, GroupLogParts};
-use crate::raft::journal::{Journal, Point, Record};
+use crate::raft::journal::{EntryPosition, Journal, Record};
 use crate::raft::{Batch, CommittedLeaderId, Entry, GroupId, OnDamage, Payload, TypeConfig, Vote};
 
 pub(super) const STEPS: u64 = 14;
@@ -96,21 +96,21 @@ pub(super) fn open_partition(
 }
 
 /// The expected entry at each index. Each new term starts with a blank entry, as under real leaders.
-fn points() -> Vec<Point> {
+fn points() -> Vec<EntryPosition> {
     let mut end = Offset::ZERO;
     (0..STEPS)
         .map(|index| {
             if !index.is_multiple_of(3) {
                 end = end.next();
             }
-            Point { index, term: index / 3 + 1, end }
+            EntryPosition { index, term: index / 3 + 1, end }
         })
         .collect()
 }
 
 pub(super) fn entry(index: u64) -> Entry {
     let points = points();
-    let Point { term, end, .. } = points[index as usize];
+    let EntryPosition { term, end, .. } = points[index as usize];
     let payload = if index.is_multiple_of(3) {
         Payload::Blank
     } else {
@@ -214,7 +214,7 @@ fn crash_everywhere() -> Result<(), String> {
                 fs.crash();
                 let at = format!("call {call}, seed {seed}, {durable} durable");
                 let (log, _) = open(&fs).await.map_err(|error| format!("{at}: {error}"))?;
-                let found: Vec<Point> = log
+                let found: Vec<EntryPosition> = log
                     .with_map(|map| (0..map.next_index()).filter_map(|i| map.point(i)).collect());
                 if !points().starts_with(&found) {
                     return Err(format!("{at}: {found:?}"));

@@ -53,7 +53,7 @@ impl<'a> Call<'a> {
     }
 
     /// Whether the `deleted` and `deletedOnly` parameters include a version.
-    pub(super) fn shows(&self, version: &Version) -> bool {
+    pub(super) fn includes_version(&self, version: &Version) -> bool {
         if self.request.flag("deletedOnly") {
             version.deleted
         } else {
@@ -65,7 +65,7 @@ impl<'a> Call<'a> {
         let exists = self
             .state
             .versions(self.subject)
-            .any(|version| !version.deleted || self.shows(version));
+            .any(|version| !version.deleted || self.includes_version(version));
         if exists { Ok(()) } else { Err(ApiError::no_subject(self.subject)) }
     }
 

@@ -30,7 +30,7 @@ pub(super) fn subject(call: &Call<'_>) -> ApiResult<Reply> {
             return Err(call.error(ErrorCode::SubjectSoftDeleted, &problem));
         }
         (true, false) => {
-            permanently(call, &versions, &mut batch)?;
+            hard_delete(call, &versions, &mut batch)?;
             delete_settings(call, &mut batch);
             "permanent"
         }
@@ -63,7 +63,7 @@ pub(super) fn version(call: &Call<'_>, selector: Selector) -> ApiResult<Reply> {
             return Err(call.error(ErrorCode::VersionSoftDeleted, &problem));
         }
         (true, true) => {
-            permanently(call, &[version], &mut batch)?;
+            hard_delete(call, &[version], &mut batch)?;
             if call.state.versions(call.subject).nth(1).is_none() {
                 delete_settings(call, &mut batch);
             }
@@ -90,7 +90,7 @@ pub(super) fn context(call: &Call<'_>) -> ApiResult<Reply> {
 }
 
 /// Adds the tombstones of soft-deleted versions.
-pub(super) fn permanently(
+pub(super) fn hard_delete(
     call: &Call<'_>,
     versions: &[&Version],
     batch: &mut Batch<'_>,

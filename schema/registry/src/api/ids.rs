@@ -92,5 +92,7 @@ fn readable<'a>(
 
 fn visible<'a>(call: &Call<'a>, id: i32) -> ApiResult<impl Iterator<Item = &'a Version>> {
     let versions = call.state.versions_with_id(find(call, id)?.version.context(), id);
-    Ok(versions.filter(|version| call.shows(version) && call.access.may_describe(&version.subject)))
+    Ok(versions.filter(|version| {
+        call.includes_version(version) && call.access.may_describe(&version.subject)
+    }))
 }

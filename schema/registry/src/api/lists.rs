@@ -18,7 +18,7 @@ pub(super) fn subjects(call: &Call<'_>) -> ApiResult<Reply> {
 pub(super) fn schemas(call: &Call<'_>) -> ApiResult<Reply> {
     let latest_only = call.request.flag("latestOnly");
     let versions = matching(call, "").flat_map(|name| {
-        let mut shown = call.state.versions(name).filter(|version| call.shows(version));
+        let mut shown = call.state.versions(name).filter(|version| call.includes_version(version));
         let latest = shown.next_back();
         shown.take_while(|_| !latest_only).chain(latest)
     });

@@ -35,7 +35,7 @@ fn look_up_in(call: &Call<'_>, body: &Submission) -> ApiResult<Reply> {
     let missing = || ApiError::no_schema(call.subject);
     body.text().ok_or_else(missing)?;
     let config = call.state.effective_config(call.subject);
-    let shown = |version: &Version| call.shows(version);
+    let shown = |version: &Version| call.includes_version(version);
     let mut found = None;
     if !submission::normalizes(call, &config) {
         found = submission::find_verbatim(call, body, &shown)?;

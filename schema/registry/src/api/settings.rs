@@ -31,11 +31,15 @@ fn check_read<T>(call: &Call<'_>, own: Option<&T>, missing: ErrorCode) -> ApiRes
     if !subject::is_context(call.subject) {
         call.require(Operation::Describe)?;
     }
-    if call.request.flag("defaultToGlobal") { Ok(()) } else { require_own(call, own, missing) }
+    if call.request.flag("defaultToGlobal") {
+        Ok(())
+    } else {
+        require_own_setting(call, own, missing)
+    }
 }
 
 /// The default context always has settings.
-fn require_own<T>(call: &Call<'_>, own: Option<&T>, missing: ErrorCode) -> ApiResult<()> {
+fn require_own_setting<T>(call: &Call<'_>, own: Option<&T>, missing: ErrorCode) -> ApiResult<()> {
     if own.is_none() && !call.subject.is_empty() {
         return Err(call.error(missing, "has no such setting of its own"));
     }
@@ -113,7 +117,7 @@ fn parse_choice<T: DeserializeOwned>(value: &Value) -> serde_json::Result<T> {
 
 pub(super) fn delete_config(call: &Call<'_>) -> ApiResult<Reply> {
     call.require(Operation::AlterConfigs)?;
-    require_own(call, call.state.configs().get(call.subject), ErrorCode::SubjectNotFound)?;
+    require_own_setting(call, call.state.configs().get(call.subject), ErrorCode::SubjectNotFound)?;
     call.require_writable()?;
     let mut batch = call.batch();
     batch.delete(&Key::Config(call.subject.to_owned()));
@@ -144,7 +148,7 @@ pub(super) fn put_mode(call: &Call<'_>) -> ApiResult<Reply> {
                 .try_for_each(|subject| call.access.require(Operation::Delete, subject))?;
             let versions: Vec<_> =
                 state.subjects_in(scope).flat_map(|subject| state.versions(subject)).collect();
-            delete::permanently(call, &versions, &mut batch)?;
+            delete::hard_delete(call, &versions, &mut batch)?;
             detail += &format!(", {} versions deleted permanently", versions.len());
         }
     }
@@ -155,7 +159,7 @@ pub(super) fn put_mode(call: &Call<'_>) -> ApiResult<Reply> {
 pub(super) fn delete_mode(call: &Call<'_>) -> ApiResult<Reply> {
     call.require(Operation::AlterConfigs)?;
     let own = call.state.modes().get(call.subject);
-    require_own(call, own, ErrorCode::SubjectNotFound)?;
+    require_own_setting(call, own, ErrorCode::SubjectNotFound)?;
     let mut batch = call.batch();
     batch.delete(&Key::Mode(call.subject.to_owned()));
     Ok(Reply::json(&json!({"mode": own.copied().unwrap_or_default()})).after(batch, ""))

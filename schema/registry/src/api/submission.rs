@@ -187,7 +187,7 @@ fn has_annotations(version: &Version, wanted: &Content) -> bool {
         && (*metadata == wanted.metadata
             || metadata
                 .as_ref()
-                .is_some_and(|stored| stored.is_numbered(wanted.metadata.as_deref())))
+                .is_some_and(|stored| stored.equals_with_version(wanted.metadata.as_deref())))
 }
 
 /// Finds the submitted text without parsing it, so that a schema that is invalid today is found too.

@@ -14,16 +14,15 @@ pub(super) fn list(call: &Call<'_>) -> ApiResult<Reply> {
     call.list(
         call.state
             .versions(call.subject)
-            .filter(|version| call.shows(version))
+            .filter(|version| call.includes_version(version))
             .map(|version| version.number),
     )
 }
 
 pub(super) fn find<'a>(call: &Call<'a>, selector: Selector) -> ApiResult<&'a Version> {
-    let found = call
-        .state
-        .search_path(call.subject)
-        .find_map(|subject| call.select(&subject, selector).filter(|version| call.shows(version)));
+    let found = call.state.search_path(call.subject).find_map(|subject| {
+        call.select(&subject, selector).filter(|version| call.includes_version(version))
+    });
     if let Some(version) = call.access.first_readable(call.state, found) {
         return Ok(version);
     }
@@ -39,7 +38,7 @@ pub(super) fn find_by_metadata<'a>(call: &Call<'a>) -> ApiResult<&'a Version> {
     call.require_subject()?;
     let found = call.state.versions(call.subject).rfind(|version| {
         let mut wanted = call.request.parameters("key").zip(call.request.parameters("value"));
-        call.shows(version)
+        call.includes_version(version)
             && wanted.all(|(key, value)| version.content.property(key) == Some(value))
     });
     found.ok_or_else(|| ApiError::no_schema(call.subject))
@@ -47,7 +46,8 @@ pub(super) fn find_by_metadata<'a>(call: &Call<'a>) -> ApiResult<&'a Version> {
 
 pub(super) fn referenced_by(call: &Call<'_>, selector: Selector) -> ApiResult<Reply> {
     let referrers = call.state.referrers(find(call, selector)?);
-    let visible = referrers
-        .filter(|version| call.shows(version) && call.access.may_describe(&version.subject));
+    let visible = referrers.filter(|version| {
+        call.includes_version(version) && call.access.may_describe(&version.subject)
+    });
     call.list(visible.map(|version| version.id).collect::<BTreeSet<_>>())
 }

@@ -19,12 +19,12 @@ const EXEMPT_BYTES: usize = 16 << 10;
 pub(super) struct BodyBudget(Arc<Semaphore>);
 
 /// A body that returns its bytes to the budget when it is dropped.
-struct Charged<T> {
+struct BudgetedBody<T> {
     body: T,
     permit: Option<OwnedSemaphorePermit>,
 }
 
-impl<T: AsRef<[u8]>> AsRef<[u8]> for Charged<T> {
+impl<T: AsRef<[u8]>> AsRef<[u8]> for BudgetedBody<T> {
     fn as_ref(&self) -> &[u8] {
         self.body.as_ref()
     }
@@ -42,7 +42,7 @@ impl BodyBudget {
         if incoming.size_hint().lower() > limits::BODY_BYTES as u64 {
             return Err(RestResponse::body_too_large());
         }
-        let mut charged = Charged { body: Vec::<u8>::new(), permit: None };
+        let mut charged = BudgetedBody { body: Vec::<u8>::new(), permit: None };
         while let Some(frame) = incoming.frame().await {
             let frame = frame.map_err(|error| RestResponse::error(ErrorCode::BadRequest, error))?;
             let Some(data) = frame.data_ref() else { continue };
@@ -57,14 +57,14 @@ impl BodyBudget {
 
     /// Charges a response until the client has read it, or replaces it with an error.
     pub(super) fn hold(&self, response: RestResponse) -> RestResponse {
-        let mut charged = Charged { body: response.body, permit: None };
+        let mut charged = BudgetedBody { body: response.body, permit: None };
         match self.charge(&mut charged) {
             Ok(()) => RestResponse { body: Bytes::from_owner(charged), ..response },
             Err(refusal) => refusal,
         }
     }
 
-    fn charge(&self, charged: &mut Charged<impl AsRef<[u8]>>) -> Result<(), RestResponse> {
+    fn charge(&self, charged: &mut BudgetedBody<impl AsRef<[u8]>>) -> Result<(), RestResponse> {
         // A list of all schemas may exceed the budget, and must leave room for other clients.
         let due = charged.body.as_ref().len().saturating_sub(EXEMPT_BYTES).min(TOTAL_BYTES / 2);
         let held = charged.permit.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);

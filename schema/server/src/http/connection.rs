@@ -104,7 +104,7 @@ impl Connection {
         let Server { registry, budget, .. } = &*self.server;
         let response = match self.receive(request, certificate).await {
             Ok((caller, request)) => budget.hold(registry.execute(&caller, request).await),
-            Err(refusal) => registry.counted(UNROUTED, refusal),
+            Err(refusal) => registry.count_response(UNROUTED, refusal),
         };
         to_http(response)
     }

@@ -126,7 +126,7 @@ impl BatchCheck<'_> {
     }
 
     /// Whether the batch is valid without a second pass over its records.
-    pub(super) fn passes_by_ids(&self, state: &State, used: &UsedIds) -> bool {
+    pub(super) fn is_valid_by_schema_ids(&self, state: &State, used: &UsedIds) -> bool {
         used.is_complete
             && !self.needs_parsing()
             && used.ids.iter().all(|id| self.find(state, *id).is_some())

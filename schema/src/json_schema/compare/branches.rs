@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::problem::Problem;
 use super::shape::View;
-use super::{Compared, Comparison};
+use super::{CompareResult, Comparison};
 use crate::json_schema::graph::Combinator::{self, All, Any, One};
 
 /// A matching between the branches of a reader and a writer.
@@ -19,7 +19,7 @@ struct Matching<'a> {
 
 impl<'a> Comparison<'a> {
     /// At least one of the two is combined.
-    pub(super) fn combined(&mut self, reader: View<'a>, writer: View<'a>) -> Compared {
+    pub(super) fn combined(&mut self, reader: View<'a>, writer: View<'a>) -> CompareResult {
         let mut matching = self.matching(reader, writer)?;
         let (read, written) = (reader.combinator(), writer.combinator());
         // Around a single branch, the combinator makes no difference.
@@ -37,7 +37,7 @@ impl<'a> Comparison<'a> {
         {
             return Ok(());
         }
-        if self.became_branch(reader, &matching.readers, writer)? {
+        if self.writer_is_reader_branch(reader, &matching.readers, writer)? {
             return Ok(());
         }
         match (needed, read.and(written)) {
@@ -48,8 +48,8 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    fn matching(&mut self, reader: View<'a>, writer: View<'a>) -> Compared<Matching<'a>> {
-        let mut branches = |view: View<'a>| -> Compared<Vec<_>> {
+    fn matching(&mut self, reader: View<'a>, writer: View<'a>) -> CompareResult<Matching<'a>> {
+        let mut branches = |view: View<'a>| -> CompareResult<Vec<_>> {
             view.branches().into_iter().map(|branch| self.resolve(branch)).collect()
         };
         let (readers, writers) = (branches(reader)?, branches(writer)?);
@@ -58,12 +58,12 @@ impl<'a> Comparison<'a> {
     }
 
     /// Whether the whole writer is one of the reader's alternatives, as when an enum is made nullable.
-    fn became_branch(
+    fn writer_is_reader_branch(
         &mut self,
         reader: View<'a>,
         branches: &[View<'a>],
         writer: View<'a>,
-    ) -> Compared<bool> {
+    ) -> CompareResult<bool> {
         if matches!(reader.combinator(), Some(Any | One)) {
             for branch in branches {
                 if branch.combinator().is_some() && self.reads(*branch, writer)? {
@@ -75,7 +75,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Finds a maximum matching, and returns its size.
-    fn match_branches(&mut self, matching: &mut Matching<'a>) -> Compared<usize> {
+    fn match_branches(&mut self, matching: &mut Matching<'a>) -> CompareResult<usize> {
         let mut size = 0;
         for writer in 0..matching.writers.len() {
             if size < matching.readers.len() && self.augment(matching, writer)? {
@@ -86,7 +86,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Searches breadth-first for an augmenting path from a writer's branch.
-    fn augment(&mut self, matching: &mut Matching<'a>, start: usize) -> Compared<bool> {
+    fn augment(&mut self, matching: &mut Matching<'a>, start: usize) -> CompareResult<bool> {
         let mut reached_from = BTreeMap::new();
         let mut queue = VecDeque::from([start]);
         while let Some(writer) = queue.pop_front() {
@@ -115,7 +115,7 @@ impl<'a> Comparison<'a> {
         matching: &Matching<'a>,
         reader: View<'a>,
         writer: View<'a>,
-    ) -> Compared {
+    ) -> CompareResult {
         let (problem, changed) = matching.explain(reader, writer);
         let first = self.reported.len();
         if let Some((reader, writer)) = changed.filter(|_| self.is_reporting()) {

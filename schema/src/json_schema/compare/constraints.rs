@@ -1,13 +1,13 @@
 //! Compares the keywords that hold no subschema: bounds, `multipleOf`, `pattern`, `uniqueItems` and `enum`.
 
 use super::problem::Problem;
-use super::{Compared, Comparison};
+use super::{CompareResult, Comparison};
 use crate::json_schema::graph::{Bound, Keyword, Node, Number, Type, Values};
 use crate::json_schema::text::excerpt;
 
 impl Comparison<'_> {
     /// The writer must have each of the reader's constraints on this type, and at least as strictly.
-    pub(super) fn constraints(&mut self, ty: Type, reader: &Node, writer: &Node) -> Compared {
+    pub(super) fn constraints(&mut self, ty: Type, reader: &Node, writer: &Node) -> CompareResult {
         for read in reader.keywords.iter().filter(|keyword| keyword.applies_to() == Some(ty)) {
             let Some([keyword, added, tightened]) = names(read) else { continue };
             let written = writer.keywords.iter().find(|other| names(other) == names(read));
@@ -26,7 +26,7 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    pub(super) fn values(&mut self, read: &Values, written: &Values) -> Compared {
+    pub(super) fn values(&mut self, read: &Values, written: &Values) -> CompareResult {
         let mut missing = Vec::new();
         for (canonical, text) in written {
             self.charge_bytes(canonical.len())?;

@@ -5,13 +5,13 @@
 
 use super::problem::{Member, Presence, Problem};
 use super::shape::{Shape, View};
-use super::{Compared, Comparison, Segment};
+use super::{CompareResult, Comparison, Segment};
 use crate::json_schema::graph::{Additional, NodeId};
 use crate::json_schema::pattern::Verdict;
 use crate::options::Policy;
 
 impl<'a> Comparison<'a> {
-    pub(super) fn objects(&mut self, reader: View<'a>, writer: View<'a>) -> Compared {
+    pub(super) fn objects(&mut self, reader: View<'a>, writer: View<'a>) -> CompareResult {
         let (read, written) = (reader.node().properties(), writer.node().properties());
         for (name, id) in &written.named {
             self.charge_bytes(name.len())?;
@@ -33,7 +33,13 @@ impl<'a> Comparison<'a> {
     }
 
     /// Compares one of the reader's properties.
-    fn property(&mut self, name: &str, id: NodeId, reader: View<'a>, writer: View<'a>) -> Compared {
+    fn property(
+        &mut self,
+        name: &str,
+        id: NodeId,
+        reader: View<'a>,
+        writer: View<'a>,
+    ) -> CompareResult {
         let property = reader.to(id);
         let presence = if !reader.node().required().contains(name) {
             Presence::Optional
@@ -55,7 +61,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// An object's rule for a property that it does not list.
-    fn rule_for(&mut self, object: View<'a>, name: &str) -> Compared<Additional> {
+    fn rule_for(&mut self, object: View<'a>, name: &str) -> CompareResult<Additional> {
         let properties = object.node().properties();
         for (pattern, id) in &properties.patterns {
             // A step of a comparison is more work than a step of a validation.
@@ -67,7 +73,7 @@ impl<'a> Comparison<'a> {
         Ok(properties.additional)
     }
 
-    pub(super) fn arrays(&mut self, reader: View<'a>, writer: View<'a>) -> Compared {
+    pub(super) fn arrays(&mut self, reader: View<'a>, writer: View<'a>) -> CompareResult {
         let (read, written) = (reader.node().items(), writer.node().items());
         if let Some(every) = read.every {
             let every = self.resolve(reader.to(every))?;
@@ -114,7 +120,7 @@ impl<'a> Comparison<'a> {
         added: View<'a>,
         writer: View<'a>,
         rule: Additional,
-    ) -> Compared {
+    ) -> CompareResult {
         let is_any = matches!(self.resolve(added)?.shape(), Shape::Any);
         if matches!(rule, Additional::Unspecified | Additional::Allowed) {
             if presence == Presence::Required || (!is_any && self.is_strict_about(member)) {
@@ -141,7 +147,7 @@ impl<'a> Comparison<'a> {
         reader: View<'a>,
         rule: Additional,
         removed: View<'a>,
-    ) -> Compared {
+    ) -> CompareResult {
         let is_false = matches!(self.resolve(removed)?.shape(), Shape::False);
         let problem = match rule {
             Additional::Forbidden if !is_false => Problem::RemovedFromClosed(member),
@@ -156,7 +162,7 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    fn additional(&mut self, member: Member, reader: View<'a>, writer: View<'a>) -> Compared {
+    fn additional(&mut self, member: Member, reader: View<'a>, writer: View<'a>) -> CompareResult {
         let rule = |view: View<'_>| match member {
             Member::Property => view.node().properties().additional,
             Member::Item => view.node().items().additional,
@@ -178,7 +184,7 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    fn dependencies(&mut self, reader: View<'a>, writer: View<'a>) -> Compared {
+    fn dependencies(&mut self, reader: View<'a>, writer: View<'a>) -> CompareResult {
         for (name, read) in reader.node().dependencies().into_iter().flatten() {
             for text in read.required.iter().chain([name]) {
                 self.charge_bytes(text.len())?;

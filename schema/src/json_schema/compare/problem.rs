@@ -47,7 +47,7 @@ pub(super) enum Problem<'a> {
 }
 
 /// The message, the fix for a new reader and the fix for a new writer.
-type Texts = [String; 3];
+type MessageAndFixes = [String; 3];
 
 impl Problem<'_> {
     pub(super) fn at(self, path: &str) -> Incompatibility {
@@ -101,7 +101,7 @@ impl Problem<'_> {
         }
     }
 
-    fn texts(self) -> Texts {
+    fn texts(self) -> MessageAndFixes {
         match self {
             Self::TypeChanged(read, written)
             | Self::CombinatorChanged(read, written)
@@ -176,7 +176,7 @@ impl Member {
 
 const SET_LENIENT: &str = "set the subject's compatibilityPolicy to LENIENT";
 
-fn type_changed(read: &str, written: &str) -> Texts {
+fn type_changed(read: &str, written: &str) -> MessageAndFixes {
     [
         format!("the reader expects {read}, and the writer allows {written}"),
         format!("keep {written}, alone or as a branch of anyOf"),
@@ -184,15 +184,15 @@ fn type_changed(read: &str, written: &str) -> Texts {
     ]
 }
 
-fn restricted(what: &str) -> Texts {
+fn restricted(what: &str) -> MessageAndFixes {
     [format!("only the reader has {what}"), format!("remove {what}"), format!("keep {what}")]
 }
 
-fn not_allowed(what: &str) -> Texts {
+fn not_allowed(what: &str) -> MessageAndFixes {
     [format!("only the writer allows {what}"), format!("keep {what}"), format!("remove {what}")]
 }
 
-fn added_to_open(member: Member, presence: Presence) -> Texts {
+fn added_to_open(member: Member, presence: Presence) -> MessageAndFixes {
     let (name, additional) = (member.name(), member.additional());
     let message = format!(
         "only the reader lists the {name}, and the writer allows any value there, because it does \
@@ -214,7 +214,7 @@ fn added_to_open(member: Member, presence: Presence) -> Texts {
     }
 }
 
-fn removed_from_closed(member: Member) -> Texts {
+fn removed_from_closed(member: Member) -> MessageAndFixes {
     let (name, additional) = (member.name(), member.additional());
     let or_lenient = if member == Property { format!(", or {SET_LENIENT}") } else { String::new() };
     [
@@ -225,7 +225,7 @@ fn removed_from_closed(member: Member) -> Texts {
 }
 
 /// The fix for the schema that lists the member comes first.
-fn not_covered(member: Member, listing: &str, other: &str) -> Texts {
+fn not_covered(member: Member, listing: &str, other: &str) -> MessageAndFixes {
     let name = member.name();
     let rule = match member {
         Property => "patternProperties or additionalProperties",

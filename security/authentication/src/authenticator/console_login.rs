@@ -47,7 +47,7 @@ impl Authenticator {
                 return Ok(Arc::new(AuthSession::sasl(identity, rules)));
             }
         }
-        let clock = &self.machine.clock;
+        let clock = &self.host_env.clock;
         clock.sleep_until(clock.now().mono.plus(failure_delay)).await;
         let reason =
             if name.is_empty() { "the token was rejected" } else { "wrong name or password" };
@@ -63,7 +63,7 @@ impl Authenticator {
         let (mut exchange, mut message) = LoginExchange::begin(login, nonce()?);
         for _ in 0..STEPS_MAX {
             negotiation.prepare(&message).await;
-            let reply = negotiation.step(&message, self.machine.clock.now()).ok()?;
+            let reply = negotiation.step(&message, self.host_env.clock.now()).ok()?;
             if reply.identity.is_some() {
                 return reply.identity;
             }

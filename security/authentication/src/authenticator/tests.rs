@@ -82,8 +82,8 @@ fn connect_with(security: ListenerSecurity, credentials: Arc<dyn Credentials>) -
     let clock = Arc::new(ManualClock::default());
     let shared: Clock = clock.clone();
     let admitted = tokio::spawn(async move {
-        let machine = Machine { clock: Arc::clone(&shared), host: Host::System };
-        let authenticator = Authenticator::new("OUT", &security, credentials, machine).unwrap();
+        let host_env = HostEnv { clock: Arc::clone(&shared), host: Host::System };
+        let authenticator = Authenticator::new("OUT", &security, credentials, host_env).unwrap();
         let versions = |_frame: Bytes| Ok(Bytes::from_static(b"\0\0\0\x01v"));
         let stream = Stream::Custom(Box::new(server));
         authenticator.authenticate(&security, Duration::ZERO, stream, (&shared, &versions)).await

@@ -17,7 +17,7 @@ use ottla_security::sasl::oauth::{Keys, TokenRules};
 use parking_lot::Mutex;
 
 use super::SaslSetupError;
-use crate::Machine;
+use crate::HostEnv;
 use crate::file_stamps::FileStamps;
 
 mod endpoint;
@@ -46,7 +46,7 @@ impl JwksSource {
     pub(super) fn new(
         config: &OAuthBearerConfig,
         module: Option<&LoginModule>,
-        machine: &Machine,
+        host_env: &HostEnv,
     ) -> Result<Self, SaslSetupError> {
         let Some(url) = config.jwks_url.as_deref() else { return Ok(Self::Unconfigured) };
         config_warnings(config).for_each(|note| tracing::warn!("{note}"));
@@ -61,7 +61,7 @@ impl JwksSource {
         let file = url.strip_prefix("file://").or_else(|| url.strip_prefix("file:"));
         let file = file.or_else(|| (!url.contains("://")).then_some(url));
         let Some(path) = file.map(PathBuf::from) else {
-            let keys = JwksEndpoint::new(url, config, tls_config(module), rules, machine);
+            let keys = JwksEndpoint::new(url, config, tls_config(module), rules, host_env);
             return keys.map(Self::Server).map_err(SaslSetupError::Jwks);
         };
         let stamps = FileStamps::new([path.clone()]);

@@ -236,7 +236,7 @@ impl Authorize for DescribeClusterRequest {
 
 /// The allowed operations among `all`; none if the client may not describe the cluster.
 pub(super) fn cluster_operations(permissions: &crate::Permissions, all: i32) -> i32 {
-    if !permissions.has_optional_cluster(Operation::Describe) {
+    if !permissions.may_cluster_optional(Operation::Describe) {
         return 0;
     }
     permissions.authorized_operations(all, ResourceKind::Cluster, CLUSTER_NAME)

@@ -271,7 +271,7 @@ impl Authorize for DescribeGroupsRequest {
 
 impl Authorize for ListGroupsRequest {
     fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<ListGroupsResponse> {
-        if context.permissions.has_optional_cluster(Operation::Describe) {
+        if context.permissions.may_cluster_optional(Operation::Describe) {
             return Authorization::Allowed;
         }
         let permissions = Arc::clone(context.permissions);

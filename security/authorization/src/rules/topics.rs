@@ -169,7 +169,7 @@ impl Authorize for DeleteTopicsRequest {
 
 fn may_delete(name: &str, context: &AuthzContext<'_>) -> bool {
     let permissions = context.permissions;
-    if !permissions.has_optional_cluster(Operation::Delete)
+    if !permissions.may_cluster_optional(Operation::Delete)
         && !permissions.may_topic(Operation::Describe, name)
     {
         let missing = (Operation::Describe, ResourceKind::Topic, name);
@@ -206,7 +206,7 @@ impl Authorize for OffsetForLeaderEpochRequest {
         &mut self,
         context: &AuthzContext<'_>,
     ) -> Authorization<OffsetForLeaderEpochResponse> {
-        if context.permissions.has_optional_cluster(Operation::ClusterAction) {
+        if context.permissions.may_cluster_optional(Operation::ClusterAction) {
             return Authorization::Allowed;
         }
         let denied = take_denied(&mut self.topics, |topic| {

@@ -46,7 +46,7 @@ impl Authorize for InitProducerIdRequest {
             // Write permission on any topic is enough for an idempotent producer (KIP-679).
             None => {
                 // The last check only audits the denial.
-                let is_allowed = permissions.has_optional_cluster(Operation::IdempotentWrite)
+                let is_allowed = permissions.may_cluster_optional(Operation::IdempotentWrite)
                     || permissions.may_any(Operation::Write, ResourceKind::Topic)
                     || permissions.may_cluster(Operation::IdempotentWrite);
                 (is_allowed, CLUSTER_DENIED)
@@ -132,8 +132,8 @@ impl Authorize for WriteTxnMarkersRequest {
     fn authorize(&mut self, context: &AuthzContext<'_>) -> Authorization<WriteTxnMarkersResponse> {
         let permissions = context.permissions;
         // The last check only audits the denial. Alter is audited for every request, ClusterAction only once.
-        if permissions.has_optional_cluster(Operation::Alter)
-            || permissions.has_optional_cluster(Operation::ClusterAction)
+        if permissions.may_cluster_optional(Operation::Alter)
+            || permissions.may_cluster_optional(Operation::ClusterAction)
             || permissions.may_cluster(Operation::Alter)
         {
             return Authorization::Allowed;

@@ -32,7 +32,7 @@ pub(super) fn render(root: &Path) -> Result<String> {
 }
 
 /// How many of the cases that pass on a three-node Kafka pass on three Ottla brokers.
-pub(super) fn on_three(root: &Path) -> Result<String> {
+pub(super) fn three_broker_summary(root: &Path) -> Result<String> {
     let results = json(&root.join(RESULTS).join(ON_THREE))?;
     table(&results["suites"], &json(&root.join(REASONS))?)
 }

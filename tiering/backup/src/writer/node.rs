@@ -12,7 +12,7 @@ use ottla_object_store::{ObjectStore as _, StoreError};
 use ottla_protocol::model::{LeaderEpoch, Now, Offset, PartitionId};
 
 use super::{BackupWriter, OFFSETS_INTERVAL, WriterProgress, compress_if_needed};
-use crate::coverage::{Coverage, Reading};
+use crate::coverage::{Coverage, ReadStamp};
 use crate::discovery::ClusterObjects;
 use crate::listing::list_all;
 use crate::node_backup::{NodeBackup, OffsetKey, PartitionPosition, SavedOffset};
@@ -116,9 +116,9 @@ fn collect_offsets(
     let shards = groups.stored_offsets();
     let covered: BTreeMap<_, _> = shards.iter().map(|(index, epoch, _)| (*index, *epoch)).collect();
     let read =
-        covered.iter().map(|(index, epoch)| (*index, Reading { epoch: epoch.0, at: now.wall.0 }));
+        covered.iter().map(|(index, epoch)| (*index, ReadStamp { epoch: epoch.0, at: now.wall.0 }));
     let partition_count = u32::try_from(partition_count).unwrap_or(0);
-    backup.cover(Coverage { partition_count, partitions: read.collect() });
+    backup.update_coverage(Coverage { partition_count, partitions: read.collect() });
     for entry in shards.into_iter().flat_map(|(_, _, offsets)| offsets) {
         let key = OffsetKey {
             group: entry.group.to_string(),

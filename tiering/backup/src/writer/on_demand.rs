@@ -9,7 +9,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use super::BackupWriter;
-use crate::status::{BackupStatus, STILL_LOADING, Written};
+use crate::status::{BackupResult, BackupStatus, STILL_LOADING};
 
 /// Together these stay below the clients' default request timeout.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(8);
@@ -20,14 +20,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     pub(super) arrived: Notify,
-    numbers: watch::Sender<Numbers>,
+    numbers: watch::Sender<RequestCounters>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Numbers {
+struct RequestCounters {
     requested: u64,
     answered: u64,
-    written: Written,
+    written: BackupResult,
 }
 
 impl Requests {
@@ -37,11 +37,12 @@ impl Requests {
         (numbers.requested > numbers.answered).then_some(numbers.requested)
     }
 
-    pub(super) fn answer(&self, request: u64, written: Written) {
-        self.numbers.send_modify(|last| *last = Numbers { answered: request, written, ..*last });
+    pub(super) fn complete(&self, request: u64, written: BackupResult) {
+        self.numbers
+            .send_modify(|last| *last = RequestCounters { answered: request, written, ..*last });
     }
 
-    async fn request(&self) -> Written {
+    async fn request(&self) -> BackupResult {
         let (mut numbers, mut own) = (self.numbers.subscribe(), 0);
         self.numbers.send_modify(|numbers| {
             numbers.requested += 1;
@@ -49,7 +50,7 @@ impl Requests {
         });
         self.arrived.notify_one();
         let answered = numbers.wait_for(|numbers| numbers.answered >= own).await;
-        answered.map_or(Written::Failed, |numbers| numbers.written)
+        answered.map_or(BackupResult::Failed, |numbers| numbers.written)
     }
 }
 
@@ -57,7 +58,7 @@ impl BackupWriter {
     /// Writes this broker's part of the backup, once its metadata has reached `metadata_end`.
     pub async fn write_now(&self, metadata_end: Offset) -> BackupStatus {
         let failed = |cause: &str, hint: &str| BackupStatus {
-            written: Some(Written::Failed),
+            written: Some(BackupResult::Failed),
             failure: Some((cause.to_owned(), hint.to_owned())),
             ..self.status()
         };
@@ -92,11 +93,11 @@ mod tests {
         assert!(early.as_mut().poll(&mut context).is_pending());
         let round = requests.pending().unwrap();
         assert!(late.as_mut().poll(&mut context).is_pending());
-        requests.answer(round, Written::Offsets);
-        assert_eq!(early.poll(&mut context), Poll::Ready(Written::Offsets));
+        requests.complete(round, BackupResult::Offsets);
+        assert_eq!(early.poll(&mut context), Poll::Ready(BackupResult::Offsets));
         assert!(late.as_mut().poll(&mut context).is_pending());
-        requests.answer(requests.pending().unwrap(), Written::Failed);
-        assert_eq!(late.poll(&mut context), Poll::Ready(Written::Failed));
+        requests.complete(requests.pending().unwrap(), BackupResult::Failed);
+        assert_eq!(late.poll(&mut context), Poll::Ready(BackupResult::Failed));
         assert_eq!(requests.pending(), None);
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
-use ottla_authentication::Machine;
+use ottla_authentication::HostEnv;
 use ottla_config::Secret;
 use ottla_platform::clock::{Clock, ManualClock, SystemClock};
 use ottla_platform::host::Host;
@@ -54,8 +54,8 @@ impl MockServer {
             retry_timeout,
             ..StoreOptions::new(&address)
         };
-        let machine = Machine { clock, host: Host::System };
-        Self { store: open(access, &machine).unwrap(), connections }
+        let host_env = HostEnv { clock, host: Host::System };
+        Self { store: open(access, &host_env).unwrap(), connections }
     }
 }
 
@@ -220,14 +220,14 @@ async fn error_responses_have_hints() {
 
 #[tokio::test]
 async fn the_machine_role_is_not_used_by_default() {
-    let machine = Machine { clock: SystemClock::shared(), host: Host::System };
+    let host_env = HostEnv { clock: SystemClock::shared(), host: Host::System };
     let credentials = [("google_service_account", Secret::new("/nowhere"))];
     let access = StoreOptions { credentials: &credentials, ..StoreOptions::new("gs://logs") };
-    assert_eq!(open(access, &machine).unwrap_err().kind, StoreErrorKind::InvalidConfig);
+    assert_eq!(open(access, &host_env).unwrap_err().kind, StoreErrorKind::InvalidConfig);
     // Without credentials, no request is sent to the store or to any other host.
     let credentials = [("azure_storage_account_name", Secret::new("me"))];
     let access = StoreOptions { credentials: &credentials, ..StoreOptions::new("az://logs") };
-    let error = open(access, &machine).unwrap().size("a").await.unwrap_err();
+    let error = open(access, &host_env).unwrap().size("a").await.unwrap_err();
     assert_eq!(error.kind, StoreErrorKind::Credentials, "{error}");
     assert!(error.hint.contains("role=machine"), "{error}");
 }

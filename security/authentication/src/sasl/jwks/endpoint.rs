@@ -15,7 +15,7 @@ use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
 
 use super::http_get::HttpUrl;
-use crate::Machine;
+use crate::HostEnv;
 use crate::tls::{HostCheck, TlsClient, TlsError};
 
 /// The timeout of one fetch.
@@ -48,7 +48,7 @@ impl JwksEndpoint {
         config: &OAuthBearerConfig,
         trust: TlsConfig,
         base_rules: TokenRules,
-        machine: &Machine,
+        host_env: &HostEnv,
     ) -> Result<Self, String> {
         let address = HttpUrl::parse(url)?;
         if address.is_https {
@@ -60,7 +60,7 @@ impl JwksEndpoint {
             address,
             trust,
             base_rules,
-            machine: machine.clone(),
+            host_env: host_env.clone(),
             intervals: FetchIntervals {
                 refresh: config.jwks_refresh,
                 retry_min: config.jwks_retry,
@@ -70,7 +70,7 @@ impl JwksEndpoint {
             refresh: Arc::clone(&refresh),
         };
         let task = tokio::spawn(fetcher.run()).abort_handle();
-        Ok(Self { rules, refresh, clock: Arc::clone(&machine.clock), task })
+        Ok(Self { rules, refresh, clock: Arc::clone(&host_env.clock), task })
     }
 
     pub(super) fn current(&self) -> Option<Arc<TokenRules>> {
@@ -101,7 +101,7 @@ struct KeyFetcher {
     address: HttpUrl,
     trust: TlsConfig,
     base_rules: TokenRules,
-    machine: Machine,
+    host_env: HostEnv,
     intervals: FetchIntervals,
     publish: watch::Sender<Option<Arc<TokenRules>>>,
     refresh: Arc<Notify>,
@@ -109,7 +109,7 @@ struct KeyFetcher {
 
 impl KeyFetcher {
     async fn run(self) {
-        let clock = Arc::clone(&self.machine.clock);
+        let clock = Arc::clone(&self.host_env.clock);
         let (mut misses, mut is_requested) = (0, false);
         loop {
             let deadline = clock.now().mono.plus(FETCH_TIMEOUT);
@@ -151,7 +151,7 @@ impl KeyFetcher {
         // Recreated for each fetch, because the trusted CAs may change.
         let tls = self.address.is_https.then(|| tls_client(&self.trust)).transpose();
         let body = match tls {
-            Ok(tls) => self.address.get(&self.machine.host, tls.as_ref()).await,
+            Ok(tls) => self.address.get(&self.host_env.host, tls.as_ref()).await,
             Err(error) => Err(error),
         };
         body.and_then(|text| Keys::parse(&text))

@@ -15,8 +15,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 fn start_fetching(provider: &MockProvider, clock: Clock) -> JwksEndpoint {
     let config = provider.config();
     let url = config.jwks_url.clone().unwrap();
-    let machine = Machine { clock, host: Host::System };
-    JwksEndpoint::new(&url, &config, tls_config(None), TokenRules::default(), &machine).unwrap()
+    let host_env = HostEnv { clock, host: Host::System };
+    JwksEndpoint::new(&url, &config, tls_config(None), TokenRules::default(), &host_env).unwrap()
 }
 
 fn has_key(keys: &JwksEndpoint, message: &[u8]) -> bool {
