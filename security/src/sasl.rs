@@ -51,6 +51,24 @@ impl Mechanism {
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|mechanism| mechanism.name() == name)
     }
+
+    /// The account that a client's first message names. `None` for OAUTHBEARER or a malformed message.
+    #[must_use]
+    pub fn login_name(self, first_message: &[u8]) -> Option<LoginName> {
+        let text = std::str::from_utf8(first_message).ok()?;
+        match self {
+            Self::Plain => plain::login_name(text),
+            Self::Scram(hash) => scram::login_name(hash, text),
+            Self::OAuthBearer => None,
+        }
+    }
+}
+
+/// The account as which a client tries to log in. It is unverified, so use it only to explain a failure.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LoginName {
+    User(String),
+    DelegationToken(ScramHash, String),
 }
 
 /// The credential lookups that a SASL exchange needs.

@@ -223,14 +223,15 @@ fn run(
                 None => stop.stopped().await,
             }
         };
-        let end = connection.run(shutdown).await;
+        let mut end = connection.run(shutdown).await;
+        if let Some(reason) = info.client.session().failure_at_close() {
+            end = CloseReason::Rejected(format!("failed re-authentication: {reason}"));
+            if let Some(audit_log) = services.access.audit_log() {
+                audit_log.record_login(info.peer.ip(), &info.listener, Err(reason));
+            }
+        }
         if matches!(end, CloseReason::Rejected(_)) {
             services.metrics.rejected_connections.inc();
-        }
-        if let (Some(reason), Some(audit_log)) =
-            (info.client.session().failure(), services.access.audit_log())
-        {
-            audit_log.record_login(info.peer.ip(), &info.listener, Err(reason.to_owned()));
         }
         log_close(&info, end);
         drop(admission);

@@ -2,8 +2,8 @@
 //!
 //! It does not serve requests. ApiVersions, which clients may send before authentication, is passed to the
 //! broker.
-//! Invariants: a rejected client gets the reason if its protocol can carry one. No message reveals which user
-//! failed to authenticate.
+//! Invariants: a rejected client gets the reason if its protocol can carry one. No response reveals whether a
+//! user exists; only the error that the broker logs does.
 
 use std::future::Future;
 use std::io;
@@ -27,6 +27,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::sasl::accounts::Credentials;
+use crate::sasl::failed_login::printable;
 use crate::sasl::negotiation::{Negotiation, SaslIdentity};
 use crate::sasl::{SaslServer, SaslSetupError};
 use crate::session::AuthSession;
@@ -178,13 +179,13 @@ impl Authenticator {
             clock,
         };
         let result = with_deadline(clock, deadline, connection.run()).await;
+        let SaslConnection { buffer: buffered, negotiation, .. } = connection;
         // A client may disconnect or stall after its token is rejected. The rejection is the cause to log.
-        let rejection = connection.negotiation.pending_error().map(AuthError::Sasl);
+        let rejection = negotiation.token_rejection().map(AuthError::Sasl);
         let result = match result {
             Ok(result) => result,
             Err(timeout) => return Err(rejection.unwrap_or(timeout)),
         };
-        let buffered = std::mem::take(&mut connection.buffer);
         match result {
             Ok(identity) => {
                 let session = Arc::new(AuthSession::sasl(identity, rules));
@@ -199,7 +200,10 @@ impl Authenticator {
                 };
                 let _sent =
                     with_deadline(clock, clock.now().mono.plus(HANDSHAKE_TIMEOUT), respond).await;
-                Err(rejection.unwrap_or(refused))
+                Err(match refused {
+                    AuthError::Sasl(error) => AuthError::Sasl(negotiation.log_reason(&error)),
+                    other => rejection.unwrap_or(other),
+                })
             }
         }
     }
@@ -360,7 +364,7 @@ impl SaslConnection<'_> {
             .with_mechanisms(self.negotiation.rules().mechanism_names());
         let reply = encode(&response, version, head.correlation_id)?;
         if !is_enabled {
-            let reason = format!("Unsupported SASL mechanism {}", &*request.mechanism);
+            let reason = format!("Unsupported SASL mechanism {}", printable(&request.mechanism));
             return Err(SaslFailure { response: reply, error: AuthError::Sasl(reason) });
         }
         Ok((reply, if version == 0 { Expecting::RawToken } else { Expecting::Authenticate }))

@@ -14,6 +14,7 @@ use ottla_security::sasl::Mechanism;
 use ring::rand::{SecureRandom as _, SystemRandom};
 
 pub mod accounts;
+pub(crate) mod failed_login;
 mod jwks;
 pub(crate) mod negotiation;
 

@@ -15,6 +15,7 @@ use ottla_security::Principal;
 use parking_lot::Mutex;
 
 use crate::sasl::SaslServer;
+use crate::sasl::failed_login::printable;
 use crate::sasl::negotiation::{Negotiation, SaslIdentity};
 
 /// One connection's identity.
@@ -99,6 +100,15 @@ impl AuthSession {
         self.sasl.as_ref()?.failure.get().map(String::as_str)
     }
 
+    /// The failed re-authentication to log once the connection has closed. Unlike [`Self::failure`], this
+    /// includes a rejected OAuth token whose error challenge the client never acknowledged.
+    #[must_use]
+    pub fn failure_at_close(&self) -> Option<String> {
+        let sasl = self.sasl.as_ref()?;
+        let rejection = sasl.state.lock().reauth.as_ref().and_then(Negotiation::token_rejection);
+        sasl.failure.get().cloned().or(rejection)
+    }
+
     /// Handles SaslHandshake on an authenticated connection.
     #[must_use]
     pub fn handshake(&self, mechanism: &str) -> SaslHandshakeResponse {
@@ -113,14 +123,15 @@ impl AuthSession {
         }
         // A client that restarts an unfinished exchange has already learned something, and could keep
         // guessing.
-        if state.reauth.is_some() {
-            sasl.fail("SaslHandshake received during an unfinished SASL exchange");
+        if let Some(reauth) = &state.reauth {
+            let error = "SaslHandshake received during an unfinished SASL exchange";
+            sasl.fail(reauth.log_reason(error));
             return response.with_error_code(ErrorCode::IllegalSaslState.code());
         }
         let mut reauth = Negotiation::new(Arc::clone(&sasl.rules), Some(state.identity.clone()));
         let response = response.with_mechanisms(sasl.rules.mechanism_names());
         if !reauth.begin(mechanism) {
-            sasl.fail(format!("Unsupported SASL mechanism {mechanism}"));
+            sasl.fail(format!("Unsupported SASL mechanism {}", printable(mechanism)));
             return response.with_error_code(ErrorCode::UnsupportedSaslMechanism.code());
         }
         state.reauth = Some(reauth);
@@ -167,7 +178,7 @@ impl AuthSession {
                     .with_session_lifetime_ms(reply.lifetime_ms))
             }
             Err(reason) => {
-                sasl.fail(reason.as_str());
+                sasl.fail(reauth.log_reason(&reason));
                 Err(response
                     .with_error_code(ErrorCode::SaslAuthenticationFailed.code())
                     .with_error_message(text(reason)))
@@ -177,8 +188,8 @@ impl AuthSession {
 }
 
 impl SaslSession {
-    fn fail(&self, reason: impl Into<String>) {
+    fn fail(&self, reason: String) {
         // Only the first failure matters, because it closes the connection.
-        let _first = self.failure.set(reason.into());
+        let _first = self.failure.set(reason);
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Verifies the mechanism's single message and returns Kafka's errors. It does not store passwords.
 
-use super::{CredentialStore, Identity, SaslError, Step};
+use super::{CredentialStore, Identity, LoginName, SaslError, Step};
 
 pub(super) fn verify(message: &[u8], accounts: &dyn CredentialStore) -> Result<Step, SaslError> {
     let text = std::str::from_utf8(message)
@@ -26,6 +26,12 @@ pub(super) fn verify(message: &[u8], accounts: &dyn CredentialStore) -> Result<S
         return Err(SaslError::AuthorizationId);
     }
     Ok(Step::Done(Vec::new(), Identity::without_expiry(user)))
+}
+
+pub(super) fn login_name(message: &str) -> Option<LoginName> {
+    let (_authorization, rest) = message.split_once('\0')?;
+    let (user, _password) = rest.split_once('\0')?;
+    Some(LoginName::User(user.to_owned()))
 }
 
 #[cfg(test)]

@@ -12,7 +12,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use ring::{digest, hmac, pbkdf2};
 
-use super::{CredentialStore, Identity, SaslError, Step, TokenCredential, constant_time_eq};
+use super::{
+    CredentialStore, Identity, LoginName, SaslError, Step, TokenCredential, constant_time_eq,
+};
 
 /// Kafka's bounds. More iterations slow down password guessing, but also every connecting client.
 pub const ITERATIONS_MIN: i32 = 4096;
@@ -215,9 +217,7 @@ impl Server {
         if user.is_empty() || client_nonce.is_empty() {
             return Err(MALFORMED);
         }
-        let is_token = fields.any(|field| {
-            field.strip_prefix("tokenauth=").is_some_and(|is| is.eq_ignore_ascii_case("true"))
-        });
+        let is_token = fields.any(is_token_extension);
         if !authorization.is_empty() {
             let authorization =
                 authorization.strip_prefix("a=").and_then(unescape).ok_or(MALFORMED)?;
@@ -297,6 +297,18 @@ impl TokenCredential {
         let Self { owner, expires_ms, credential } = self;
         (Identity { user: owner, expires_ms: Some(expires_ms), is_delegated: true }, credential)
     }
+}
+
+pub(super) fn login_name(hash: ScramHash, client_first: &str) -> Option<LoginName> {
+    // The name follows the two fields of the GS2 header.
+    let mut fields = client_first.split(',');
+    let name = unescape(fields.nth(2)?.strip_prefix("n=")?)?;
+    let is_token = fields.any(is_token_extension);
+    Some(if is_token { LoginName::DelegationToken(hash, name) } else { LoginName::User(name) })
+}
+
+fn is_token_extension(field: &str) -> bool {
+    field.strip_prefix("tokenauth=").is_some_and(|is| is.eq_ignore_ascii_case("true"))
 }
 
 /// Decodes a SCRAM name, in which `=2C` is a comma and `=3D` an equals sign.

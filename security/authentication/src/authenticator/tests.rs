@@ -149,6 +149,7 @@ async fn a_client_authenticates_and_reauthenticates() {
     let other = session.authenticate(&Bytes::from_static(b"\0bob\0anders"), now()).unwrap_err();
     assert!(other.error_message.unwrap().contains("Cannot change principals"));
     assert!(session.failure().is_some(), "the connection must close, to prevent password guessing");
+    assert!(session.failure_at_close().unwrap().ends_with("(user 'bob')"));
     fixture.clock.advance(Duration::from_secs(1));
     assert!(session.is_expired(now().mono));
 }
@@ -173,7 +174,7 @@ async fn a_wrong_password_gets_an_error_and_closes_the_connection() {
         assert_eq!(&*error_message, "Authentication failed: Invalid username or password");
         assert_eq!(fixture.client.read(&mut [0; 1]).await.unwrap(), 0, "the connection closes");
         let reason = fixture.failure().await;
-        assert!(!reason.contains("ann") && !reason.contains("geheim"), "{reason}");
+        assert!(!reason.contains("falsch") && !reason.contains("geheim"), "{reason}");
     }
 }
 
@@ -325,4 +326,72 @@ async fn our_own_client_suggests_what_to_check_in_a_rejected_token() {
     let error = client.log_in(&mut stream).await.unwrap_err();
     let problem = diagnosis::SecurityProblem::from_io_error(&error).unwrap();
     assert!(problem.hint.contains("expiry, audience and issuer"), "{problem:?}");
+}
+
+#[tokio::test]
+async fn a_token_rejected_at_reauthentication_is_explained_whatever_the_client_does_next() {
+    let provider = MockProvider::start(&["key"]).await;
+    for next in ["disconnect", "handshake", "\x01", "not an acknowledgement"] {
+        let mut fixture = connect_with_oauth(&provider);
+        assert_eq!(fixture.handshake(1, "OAUTHBEARER").await, 0);
+        let valid = provider.first_message_with(r#""sub":"ann","aud":"kafka""#);
+        fixture.send(2, &SaslAuthenticateRequest::default().with_auth_bytes(valid.into())).await;
+        let now = TimeSource::now(&*fixture.clock);
+        let session = fixture.server.await.unwrap().unwrap().session;
+        assert_eq!(session.handshake("OAUTHBEARER").error_code, 0);
+        assert_eq!(session.failure_at_close(), None);
+        let invalid = Bytes::from(provider.first_message_with(r#""sub":"ann","aud":"wiki""#));
+        session.authenticate(&invalid, now).unwrap();
+        assert_eq!(session.failure(), None, "the connection stays open for the acknowledgement");
+        match next {
+            "disconnect" => {}
+            "handshake" => assert_ne!(session.handshake("OAUTHBEARER").error_code, 0),
+            message => assert!(session.authenticate(&Bytes::from(message), now).is_err()),
+        }
+        assert!(session.failure_at_close().unwrap().contains("another audience"), "{next:?}");
+    }
+}
+
+/// The users `admin` and `a,b` and the delegation token `t1`. No password matches their credentials.
+struct StoredCredentials;
+
+impl Credentials for StoredCredentials {
+    fn scram(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
+        let credential = ScramCredential::from_salted_password(hash, b"x", vec![1; 24], 4096);
+        matches!(user, "admin" | "a,b").then_some(credential)
+    }
+
+    fn delegated(&self, hash: ScramHash, token_id: &str) -> Option<TokenCredential> {
+        let credential = self.scram(hash, "admin").filter(|_| token_id == "t1")?;
+        Some(TokenCredential { owner: "admin".to_owned(), expires_ms: i64::MAX, credential })
+    }
+}
+
+#[tokio::test]
+async fn only_the_logged_reason_describes_the_account() {
+    use ottla_security::sasl::Mechanism;
+    use ottla_security::sasl::client::Login;
+    let scram = Mechanism::Scram(ScramHash::Sha256);
+    for (mechanism, user, is_delegated, expected) in [
+        (Mechanism::Plain, "ann", false, "(user 'ann')"),
+        (Mechanism::Plain, "eve", false, "(unknown user)"),
+        (scram, "a,b", false, "(user 'a,b')"),
+        (scram, "bob", false, "(user 'bob')"),
+        (scram, "ann", false, "(user 'ann': no password for this mechanism)"),
+        (scram, "admin", false, "(user 'admin': a stored SCRAM credential overrides"),
+        (scram, "t1", true, "(delegation token 't1')"),
+        (scram, "t2", true, "(unknown delegation token)"),
+    ] {
+        let mut security = security(None);
+        let line = r#"x.ScramLoginModule required user_admin="new" user_bob="other";"#;
+        security.sasl.as_mut().unwrap().mechanisms[1].jaas = Some(Secret::new(line));
+        let Fixture { client, server, .. } = connect_with(security, Arc::new(StoredCredentials));
+        let (user, secret) = (user.to_owned(), "new".to_owned());
+        let login = Some(Login { mechanism, user, secret, is_delegated });
+        let mut stream = Stream::Custom(Box::new(client));
+        let client = crate::ClientSecurity { tls: None, login };
+        let sent = client.log_in(&mut stream).await.unwrap_err().to_string();
+        let logged = server.await.unwrap().unwrap_err().to_string();
+        assert!(logged.contains(expected) && !sent.contains(expected), "{logged}\n{sent}");
+    }
 }

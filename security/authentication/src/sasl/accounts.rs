@@ -74,6 +74,14 @@ impl JaasUsers {
         }
         Ok(Self::Scram(users))
     }
+
+    pub(super) fn contains(&self, user: &str) -> bool {
+        match self {
+            Self::Passwords(users) => users.contains_key(user),
+            Self::Scram(users) => users.contains_key(user),
+            Self::None => false,
+        }
+    }
 }
 
 /// The accounts that are currently valid for one mechanism.

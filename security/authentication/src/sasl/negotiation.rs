@@ -11,10 +11,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_protocol::model::{MonoTime, Now};
 use ottla_security::Principal;
-use ottla_security::sasl::{Exchange, Mechanism, Step};
+use ottla_security::sasl::{Exchange, LoginName, Mechanism, Step};
 
 use super::accounts::CurrentAccounts;
-use super::{SaslServer, random_bytes};
+use super::{SaslServer, failed_login, random_bytes};
 
 /// The result of authentication: the principal, the mechanism and the expiry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,11 +42,14 @@ pub(crate) struct Negotiation {
     exchange: Option<(Mechanism, Exchange)>,
     /// During re-authentication, the identity being renewed.
     previous: Option<SaslIdentity>,
+    /// The account that the client's first message named.
+    login: Option<(Mechanism, LoginName)>,
+    token_rejection: Option<String>,
 }
 
 impl Negotiation {
     pub(crate) fn new(rules: Arc<SaslServer>, previous: Option<SaslIdentity>) -> Self {
-        Self { rules, exchange: None, previous }
+        Self { rules, exchange: None, previous, login: None, token_rejection: None }
     }
 
     pub(crate) fn rules(&self) -> &SaslServer {
@@ -68,10 +71,16 @@ impl Negotiation {
         }
     }
 
-    /// See [`Exchange::pending_error`].
-    pub(crate) fn pending_error(&self) -> Option<String> {
-        let (_, exchange) = self.exchange.as_ref()?;
-        exchange.pending_error().map(ToString::to_string)
+    /// Why the client's OAuth token was rejected, if it was.
+    pub(crate) fn token_rejection(&self) -> Option<String> {
+        self.token_rejection.clone()
+    }
+
+    /// The reason to log for an exchange that ended with `error`. It must not be sent to the client.
+    pub(crate) fn log_reason(&self, error: &str) -> String {
+        let cause = self.token_rejection.as_deref().unwrap_or(error);
+        let Some((mechanism, name)) = &self.login else { return cause.to_owned() };
+        format!("{cause} ({})", failed_login::describe(&self.rules, *mechanism, name))
     }
 
     /// Processes the client's next message.
@@ -82,6 +91,9 @@ impl Negotiation {
         let Some((mechanism, mut exchange)) = self.exchange.take() else {
             return Err("SaslAuthenticate came before SaslHandshake".to_owned());
         };
+        if self.login.is_none() {
+            self.login = mechanism.login_name(message).map(|name| (mechanism, name));
+        }
         if let Some(previous) =
             self.previous.as_ref().filter(|previous| previous.mechanism != mechanism)
         {
@@ -99,6 +111,7 @@ impl Negotiation {
         let step = exchange.step(message, &accounts, now.wall.get());
         match step.map_err(|error| error.to_string())? {
             Step::Continue(bytes) => {
+                self.token_rejection = exchange.pending_error().map(ToString::to_string);
                 self.exchange = Some((mechanism, exchange));
                 Ok(SaslReply { bytes: bytes.into(), identity: None, lifetime_ms: 0 })
             }

@@ -307,6 +307,7 @@ async fn failed_authentication_closes_the_connection() {
     let text = std::fs::read_to_string(&path).unwrap();
     let refused = text.lines().filter(|line| line.contains(r#""event":"login","allowed":false"#));
     assert_eq!(refused.count(), 1, "{text}");
+    assert!(text.contains("(user 'admin')"), "{text}");
 }
 
 /// Starts a node that requires SASL from clients and has no inter-broker authentication configured.
