@@ -1,4 +1,4 @@
-//! Names the permission that a denied command lacks, as an `acl grant` command.
+//! Names the permission that a denied command lacks, as `acl grant` and `acl check` commands.
 //!
 //! Kafka's error code gives only the resource's type, so the operation follows from the command. It is the
 //! strongest one that the command needs: Read, Write, Delete and Alter imply Describe, and AlterConfigs
@@ -9,9 +9,19 @@ use ottla_protocol::error_code::ErrorCode;
 use crate::escape;
 
 /// The fix for a missing permission. `resource` is spelled as in `acl grant`.
+///
+/// The error does not say whether a deny ACL is the cause, so the fix covers both cases.
 pub(crate) fn grant_hint(operation: &str, resource: &str) -> String {
     let resource = escape::bash_quote(resource);
-    format!("an administrator can allow it with `ottla acl grant USER {operation} {resource}`")
+    let checked = match operation {
+        // `acl check` takes a single operation.
+        "--produce" => format!("write topic:{resource}"),
+        _ => format!("{operation} {resource}"),
+    };
+    format!(
+        "an administrator can allow it with `ottla acl grant USER {operation} {resource}`, unless \
+         `ottla acl check USER {checked}` shows a deny ACL, which must be revoked first"
+    )
 }
 
 /// The fix for a failure of `command`; `None` unless `code` is a denial.
@@ -106,7 +116,7 @@ mod tests {
             ("group app-1", ErrorCode::TopicAuthorizationFailed, "topic:NAME`"),
         ] {
             let fix = hint("consume", code.name(), resource_name(subject, code)).unwrap();
-            assert!(fix.ends_with(expected), "{fix}");
+            assert_eq!(fix.matches(expected).count(), 2, "{fix}");
         }
         assert_eq!(hint("consume", "TIMED_OUT", None), None);
     }

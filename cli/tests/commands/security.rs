@@ -141,6 +141,22 @@ fn a_denial_names_the_permission_that_ends_it() {
 }
 
 #[test]
+fn a_denial_names_the_check_that_finds_a_deny_acl() {
+    let cluster = start_with_sasl();
+    let admin = |args: &str| run(&cluster, ["admin", "geheim", "PLAIN"], args);
+    for args in ["user set ann < anders\n", "topic create t", "acl grant ann all t* --deny"] {
+        assert!(admin(args).status.success(), "{args}");
+    }
+    for (args, permission) in
+        [("produce t < one\n", "write topic:t"), ("topic create t2", "create topic:t2")]
+    {
+        let denied = run(&cluster, ["ann", "anders", "SCRAM-SHA-512"], args);
+        assert_fails_with(&denied, &format!("`ottla acl check USER {permission}` shows a deny"));
+        assert_fails_with(&admin(&format!("acl check ann {permission}")), "deny User:ann all");
+    }
+}
+
+#[test]
 fn acl_check_knows_the_settings_that_describe_configs_withholds() {
     let cluster = TestCluster::builder()
         .config("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
