@@ -258,10 +258,10 @@ impl RuleArgs {
                      as `read TOPIC`",
             ));
         }
-        Ok(all
-            .into_iter()
-            .map(|(kind, name, operation)| self.acl(kind, &name, operation))
-            .collect())
+        let acls = all.into_iter().map(|(kind, name, operation)| self.acl(kind, &name, operation));
+        // Arguments can overlap: `--produce` and `--consume` both include describe.
+        let mut seen = BTreeSet::new();
+        Ok(acls.filter(|acl| seen.insert(acl.clone())).collect())
     }
 
     fn acl(&self, resource: ResourceKind, name: &str, operation: Operation) -> Acl {
@@ -312,12 +312,11 @@ async fn grant(context: &Context, args: &RuleArgs) -> Result<Report, Failure> {
 
 /// Says what happened to the report's ACLs, because the table alone looks like that of `acl list`.
 fn with_summary(report: Report, verb: &str, user: &str) -> Report {
-    // `--produce` and `--consume` both name the describe ACL.
-    let distinct: BTreeSet<String> = report.items.iter().map(Value::to_string).collect();
-    if distinct.is_empty() {
+    let count = report.items.len();
+    if count == 0 {
         return report;
     }
-    report.note(format!("{verb} {} for {user}", units::count(distinct.len(), "ACL")))
+    report.note(format!("{verb} {} for {user}", units::count(count, "ACL")))
 }
 
 /// One note for each of these deleted users that still has ACLs. Empty if the ACLs cannot be listed.

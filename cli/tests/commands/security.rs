@@ -210,6 +210,19 @@ fn the_acls_of_a_deleted_user_are_mentioned_and_revoked() {
 }
 
 #[test]
+fn overlapping_arguments_name_each_acl_once() {
+    let cluster = start_with_sasl();
+    for command in ["grant --dry-run", "grant", "revoke --dry-run", "revoke"] {
+        let args = format!("acl {command} ann read a --produce a --consume a --group g --group g");
+        let output = run(&cluster, ["admin", "geheim", "PLAIN"], &args);
+        let text = output_text(&output);
+        assert!(output.status.success(), "{args}: {text}");
+        let rows = ["topic:a", "group:g"].map(|resource| text.matches(resource).count());
+        assert_eq!(rows, [4, 1], "{args}: {text}");
+    }
+}
+
+#[test]
 fn quotas_have_units_only_in_tables() {
     check_steps(&[
         ("quota set --user ann produce=1MiB requests=50 mutations=2.5", 0, "set 3 quotas"),
