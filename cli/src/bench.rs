@@ -303,7 +303,8 @@ async fn create_topic(client: &Arc<Client>, name: &str, common: &BenchArgs) -> R
     for result in &response.topics {
         let code = ErrorCode::from_code(result.error_code);
         if !code.is_none() {
-            return Err(Failure::rejected(name, code, result.error_message.as_deref()));
+            let failure = Failure::rejected(name, code, result.error_message.as_deref());
+            return Err(failure.explain_throttle(response.throttle_time_ms));
         }
     }
     Ok(())

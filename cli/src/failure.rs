@@ -5,6 +5,8 @@
 
 pub(crate) mod denial;
 
+use std::time::Duration;
+
 use ottla_client::configs::Resource;
 use ottla_client::error::ClientError;
 use ottla_client::leaders::PartitionError;
@@ -15,6 +17,7 @@ use serde::Serialize;
 
 use crate::exit::Exit;
 use crate::glob::Glob;
+use crate::units;
 
 /// One error. In JSON output it is an entry of `errors`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -150,6 +153,17 @@ impl Failure {
         Self { message, ..self }.fix(denial::grant_hint("--produce", topic.unwrap_or("TOPIC")))
     }
 
+    /// Says how long to wait after exceeding the controller mutation quota. Other failures are unchanged.
+    #[must_use]
+    pub(crate) fn explain_throttle(self, throttle_time_ms: i32) -> Self {
+        let seconds = u64::try_from(throttle_time_ms).unwrap_or(0).div_ceil(1000);
+        if seconds == 0 || self.code != ErrorCode::ThrottlingQuotaExceeded.name() {
+            return self;
+        }
+        let wait = units::duration(Duration::from_secs(seconds));
+        self.fix(format!("retry in about {wait}; `ottla quota list` shows the mutations quota"))
+    }
+
     /// Formats the failure for stderr.
     pub(crate) fn text(&self) -> String {
         let mut text = String::from("error: ");
@@ -242,6 +256,14 @@ impl From<ProduceError> for Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_quota_failure_gets_the_throttle_time_rounded_up() {
+        let fix = |code, millis| Failure::rejected("t", code, None).explain_throttle(millis).fix;
+        assert!(fix(ErrorCode::ThrottlingQuotaExceeded, 61_001).unwrap().contains(" 1m2s;"));
+        assert_eq!(fix(ErrorCode::ThrottlingQuotaExceeded, 0), None);
+        assert_eq!(fix(ErrorCode::TopicAlreadyExists, 1000), None);
+    }
 
     #[test]
     fn text_names_target_code_and_fix() {

@@ -58,6 +58,8 @@ pub struct AdminResult {
     pub name: String,
     pub code: ErrorCode,
     pub message: Option<String>,
+    /// The throttle time of the whole response.
+    pub throttle_time_ms: i32,
 }
 
 pub async fn create_topics(
@@ -124,6 +126,7 @@ pub async fn delete_topics(
         name: topic.name.map(|name| name.0.to_string()).unwrap_or_default(),
         code: ErrorCode::from_code(topic.error_code),
         message: topic.error_message.map(|message| message.to_string()),
+        throttle_time_ms: response.throttle_time_ms,
     });
     Ok(results.collect())
 }
@@ -156,6 +159,7 @@ pub async fn create_partitions(
         name: topic.name.0.to_string(),
         code: ErrorCode::from_code(topic.error_code),
         message: topic.error_message.map(|message| message.to_string()),
+        throttle_time_ms: response.throttle_time_ms,
     });
     Ok(results.collect())
 }

@@ -218,11 +218,13 @@ pub async fn alter(
             name: resource.name(),
             code: ErrorCode::UnknownServerError,
             message: None,
+            throttle_time_ms: response.throttle_time_ms,
         },
         |altered| AdminResult {
             name: resource.name(),
             code: ErrorCode::from_code(altered.error_code),
             message: altered.error_message.map(|message| message.to_string()),
+            throttle_time_ms: response.throttle_time_ms,
         },
     );
     Ok(result)

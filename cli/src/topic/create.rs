@@ -77,10 +77,16 @@ pub(super) async fn run(context: &Context, args: &CreateArgs) -> Result<Report, 
                 items.push(Item { state: "exists", ..item(result, effect) });
                 notes.extend(mismatch_warnings(&client, topic).await);
             }
-            _ => failures.push(create_failure(topic, code, result.error_message.as_deref())),
+            _ => {
+                let failure = create_failure(topic, code, result.error_message.as_deref());
+                failures.push(failure.explain_throttle(response.throttle_time_ms));
+            }
         }
     }
-    if effect == ApplyMode::Apply && !items.is_empty() {
+    // Another request would silently wait for the whole throttle time.
+    let over_quota = ErrorCode::ThrottlingQuotaExceeded.code();
+    let is_throttled = response.topics.iter().any(|result| result.error_code == over_quota);
+    if effect == ApplyMode::Apply && !items.is_empty() && !is_throttled {
         let names: Vec<&str> = items.iter().map(|item: &Item| item.name.as_str()).collect();
         client.await_topics(&names).await?;
     }

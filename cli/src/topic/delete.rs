@@ -89,7 +89,8 @@ pub(super) async fn run(context: &Context, args: &DeleteArgs) -> Result<Report, 
         } else {
             items.retain(|item| item.name != result.name);
             let message = result.message.as_deref();
-            failures.push(Failure::rejected(result.name, result.code, message));
+            let failure = Failure::rejected(result.name, result.code, message);
+            failures.push(failure.explain_throttle(result.throttle_time_ms));
         }
     }
     Ok(report(&items).with_errors(failures))

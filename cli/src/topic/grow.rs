@@ -51,7 +51,8 @@ pub(super) async fn run(context: &Context, args: &GrowArgs) -> Result<Report, Fa
             if !result.code.is_none() {
                 items.retain(|item| item.name != result.name);
                 let message = result.message.as_deref();
-                failures.push(Failure::rejected(result.name, result.code, message));
+                let failure = Failure::rejected(result.name, result.code, message);
+                failures.push(failure.explain_throttle(result.throttle_time_ms));
             }
         }
     }

@@ -223,6 +223,17 @@ fn overlapping_arguments_name_each_acl_once() {
 }
 
 #[test]
+fn a_throttled_command_says_how_long_to_wait() {
+    check_steps(&[
+        ("quota set --user admin mutations=0.01", 0, "set 1 quota"),
+        // The first topic overdraws the quota.
+        ("topic create a:10 b", 1, "retry in about"),
+        ("topic grow a 11", 1, "retry in about"),
+        ("topic delete a --yes", 1, "retry in about"),
+    ]);
+}
+
+#[test]
 fn quotas_have_units_only_in_tables() {
     check_steps(&[
         ("quota set --user ann produce=1MiB requests=50 mutations=2.5", 0, "set 3 quotas"),
