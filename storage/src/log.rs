@@ -358,6 +358,12 @@ impl PartitionLog {
         self.segments.iter().map(|segment| (segment.base(), segment.size()))
     }
 
+    /// The base offset of the active segment.
+    #[must_use]
+    pub fn active_base(&self) -> Offset {
+        self.active().base()
+    }
+
     /// Frees this log's tail cache. Reads use the files until the next append.
     pub fn clear_tail_cache(&self) {
         self.tail.clear();

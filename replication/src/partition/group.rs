@@ -379,7 +379,7 @@ impl Partition {
     pub(crate) fn purge_closed_segments(&self) {
         let Some(group) = self.running_group() else { return };
         let wanted = self.inspect(|log, marks| {
-            let closed = log.segments().last().map_or(Offset::ZERO, |(active, _)| active);
+            let closed = log.active_base();
             (log.settings().cleanup.compacts() && closed <= marks.high_watermark.min(log.flushed()))
                 .then_some(closed)
         });

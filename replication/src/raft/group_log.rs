@@ -7,6 +7,7 @@
 //! log, so that merging both recovers every index after a crash at any byte. Raft is notified of flushes in
 //! entry order.
 
+mod anchoring;
 mod cold_reads;
 mod damage;
 mod error;
@@ -61,9 +62,6 @@ pub type Clock = Arc<dyn Fn() -> Now + Send + Sync>;
 
 /// How often the log's durable offset is recorded in the journal.
 const SYNCED_RECORD_INTERVAL: Duration = Duration::from_secs(1);
-/// An anchor is written after this many bytes of records, or after `ANCHOR_ENTRIES` entries.
-const ANCHOR_BYTES: u64 = 1 << 20;
-const ANCHOR_ENTRIES: u64 = if cfg!(test) { 8 } else { 256 };
 
 /// A write that Raft waits for. It completes once both the log offset and the journal position are durable.
 struct PendingIo {
@@ -103,8 +101,8 @@ pub(super) struct Applied {
     pub(super) membership: StoredMembership,
     /// Bytes applied since the last anchor.
     bytes: u64,
-    /// The index of the last anchor.
-    anchored: u64,
+    /// The index and the end offset of the last anchor.
+    anchored: (u64, Offset),
 }
 
 /// The log of one replica of a group.
@@ -189,7 +187,7 @@ impl GroupLog {
         let leads_here = leader == Some(me);
         let announced = Leadership { epoch: epoch_of(term), leader, leads_here };
         let flushed = partition.inspect(|log, _| log.flushed()).unwrap_or(Offset::ZERO);
-        let anchored = applied.map_or(0, |point| point.index);
+        let anchored = applied.map_or((0, Offset::ZERO), |point| (point.index, point.end));
         let recorded = (MonoTime::default(), records.synced);
         let log = Arc::new(Self {
             id,
@@ -665,30 +663,6 @@ impl GroupLog {
         }
     }
 
-    /// Periodically anchors the applied point, so that startup need not scan from the purge point.
-    pub(super) fn record_progress(&self, bytes: u64) {
-        let mut applied = self.applied.lock();
-        applied.bytes += bytes;
-        let index = applied.last.map_or(0, |last| last.index);
-        if applied.bytes >= ANCHOR_BYTES || index >= applied.anchored + ANCHOR_ENTRIES {
-            drop(applied);
-            self.write_anchor();
-            self.map.lock().evict(index);
-        }
-    }
-
-    /// Writes the applied point to the journal. It becomes durable with the journal's next flush.
-    pub(super) fn write_anchor(&self) {
-        let mut applied = self.applied.lock();
-        let Some(point) = applied.last else { return };
-        (applied.bytes, applied.anchored) = (0, point.index);
-        // The election driver takes this lock, and the write may block.
-        drop(applied);
-        if let Err(error) = self.journal.write_lazily(&[Record::Anchor(self.id, point)]) {
-            tracing::warn!(group = %self.id, %error, "cannot write an anchor to the journal");
-        }
-    }
-
     /// The newest membership at or before `index`.
     pub(super) fn membership_at(&self, index: u64) -> StoredMembership {
         let before = self.journal.group(self.id).and_then(|records| records.purged);
@@ -715,6 +689,7 @@ impl GroupLogEvents for GroupLog {
     fn on_tick(&self) {
         // The last flushes before a log became idle may have come too soon to be recorded.
         self.record_synced();
+        self.anchor_active_segment();
     }
 
     fn awaits_flush(&self) -> bool {
