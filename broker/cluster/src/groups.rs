@@ -17,7 +17,7 @@ use futures_util::future::BoxFuture;
 use ottla_broker_metadata::service::METADATA_TOPIC_ID;
 use ottla_config::BrokerConfig;
 use ottla_coordinator::metadata::PartitionImage;
-use ottla_protocol::model::{NodeId, PartitionId, Uuid};
+use ottla_protocol::model::{NodeId, Offset, PartitionId, Uuid};
 use ottla_replication::partition::Partition;
 use ottla_replication::peer::{GroupNetwork, GroupRegistry, GroupStarter, Peers};
 use ottla_replication::raft::{
@@ -64,8 +64,8 @@ struct Slot {
     group: Mutex<Option<Arc<Group>>>,
     /// Set once the group is removed.
     removed: AtomicBool,
-    /// The last start found damage, and no leader that could repair it.
-    needs_leader: AtomicBool,
+    /// Why the last start failed, if it did.
+    start_error: Mutex<Option<Box<GroupError>>>,
     lifecycle: tokio::sync::Mutex<()>,
 }
 
@@ -75,7 +75,7 @@ impl Slot {
             spec: Mutex::new(spec),
             group: Mutex::default(),
             removed: AtomicBool::new(false),
-            needs_leader: AtomicBool::new(false),
+            start_error: Mutex::default(),
             lifecycle: tokio::sync::Mutex::default(),
         })
     }
@@ -84,6 +84,10 @@ impl Slot {
     fn has_new_formation(&self, spec: &GroupSpec) -> bool {
         let number = |item: &GroupSpec| item.formed.map_or(0, |formed| formed.number);
         number(spec) > number(&self.spec.lock())
+    }
+
+    fn failed_with(&self, kind: fn(&GroupError) -> bool) -> bool {
+        self.start_error.lock().as_deref().is_some_and(kind)
     }
 
     /// Updates the order of preferred leaders.
@@ -167,6 +171,17 @@ impl LocalGroups {
         stopped
     }
 
+    /// If the group failed to start on a damaged log, the offset up to which that log was written.
+    pub(crate) fn damaged_log_end(&self, id: &GroupId) -> Option<Offset> {
+        let slot = self.slots.lock().get(id).cloned();
+        let slot = slot.filter(|slot| slot.failed_with(GroupError::is_damaged_log))?;
+        let partition = Arc::clone(&slot.spec.lock().partition);
+        // The open log may end at the damage.
+        let journal = self.replicas()?.journal_of(partition.name())?.ok()?;
+        let synced = journal.group(*id).map_or(Offset::ZERO, |known| known.synced);
+        Some(synced.max(partition.log_end()))
+    }
+
     /// Groups that this node leads.
     pub fn led(&self) -> Vec<Arc<Group>> {
         let mut all = self.all();
@@ -233,13 +248,11 @@ impl LocalGroups {
     /// Starts the group. The caller holds the slot's lifecycle lock.
     async fn start_locked(&self, id: GroupId, slot: &Slot) {
         let spec = slot.spec.lock().clone();
-        let started = self.start(spec).await;
-        let needs_leader = started.as_ref().is_err_and(GroupError::needs_leader);
-        slot.needs_leader.store(needs_leader, Ordering::Relaxed);
-        match started {
+        match self.start(spec).await {
             Ok(group) => {
                 group.set_preference(slot.spec.lock().preference.clone());
                 *slot.group.lock() = Some(Arc::clone(&group));
+                *slot.start_error.lock() = None;
                 if !group.may_vote() {
                     self.started_without_vote.notify_one();
                 }
@@ -250,6 +263,7 @@ impl LocalGroups {
             Err(error) => {
                 tracing::error!(group = %id, %error, "cannot start the replica's Raft group");
                 self.registry.insert_stopped(id, &error.to_string());
+                *slot.start_error.lock() = Some(Box::new(error));
             }
         }
     }
@@ -342,7 +356,7 @@ impl GroupStarter for LocalGroups {
     fn should_restart(&self, id: &GroupId) -> bool {
         let slot = self.slots.lock().get(id).cloned();
         let needs_leader =
-            slot.as_ref().is_some_and(|slot| slot.needs_leader.load(Ordering::Relaxed));
+            slot.as_ref().is_some_and(|slot| slot.failed_with(GroupError::needs_leader));
         if needs_leader && !self.has_remote_leader(id) {
             // Another attempt would only read the damaged log again.
             return false;

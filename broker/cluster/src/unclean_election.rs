@@ -8,7 +8,7 @@
 //!
 //! Invariants: no leader is chosen while enough replicas for a normal election are available, or while an
 //! unresponsive replica still has a session with the controller. Among the responding replicas, the one with
-//! the latest entry wins.
+//! the latest entry wins, unless a damaged one has later records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use ottla_coordinator::metadata::{MetadataImage, PartitionImage};
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::model::{LeaderEpoch, NodeId, PartitionId, Uuid};
+use ottla_protocol::model::{LeaderEpoch, NodeId, Offset, PartitionId, Uuid};
 use ottla_replication::peer::ControlError;
 use ottla_replication::raft::GroupId;
 use serde::{Deserialize, Serialize};
@@ -55,6 +55,9 @@ struct NodeReport {
     epoch: i32,
     /// `None` if no replica runs on the node.
     replica: Option<ReplicaReport>,
+    /// The log end of a replica that is offline because it is damaged. Earlier releases do not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    damaged_log_end: Option<i64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -117,6 +120,7 @@ fn local_report(cluster: &Cluster, image: &MetadataImage, partition: PartitionRe
         partition,
         formations,
         epoch: epochs.into_iter().flatten().max().map_or(0, LeaderEpoch::get),
+        damaged_log_end: cluster.groups.damaged_log_end(&id).map(Offset::get),
         replica: status.map(|status| ReplicaReport {
             last: status.last,
             log_end: status.log_end.get(),
@@ -328,6 +332,7 @@ fn choose(
             best.voters.len()
         ));
     }
+    check_damaged_logs(&current, *leader, best.log_end)?;
     let all = reports.values().flatten().filter(|report| report.partition == key);
     let epoch = all.map(|report| report.epoch).max().unwrap_or(0);
     let committed = replicas.iter().map(|(_, replica)| replica.committed).max().unwrap_or(0);
@@ -339,6 +344,23 @@ fn choose(
         is_complete,
         message: loss_message(*leader, best, committed, &lost),
     })
+}
+
+/// Rejects a leader that lacks records of a damaged replica, because the election would discard that replica.
+fn check_damaged_logs(
+    reports: &[(NodeId, &NodeReport)],
+    leader: NodeId,
+    log_end: i64,
+) -> Result<(), String> {
+    let damaged = reports.iter().filter_map(|(node, report)| Some((report.damaged_log_end?, node)));
+    match damaged.max() {
+        Some((end, node)) if end > log_end => Err(format!(
+            "the best running replica, on broker {leader}, ends at offset {log_end}, but a damaged \
+             one on broker {node} has records up to {end}. Repair it as that broker's log says; \
+             or, to give up its records, move its folder away while the broker is stopped"
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// The rejection for a partition without a running replica.
@@ -485,6 +507,7 @@ mod tests {
                 formations: 0,
                 epoch: 10 + node,
                 replica: replica.clone(),
+                damaged_log_end: None,
             };
             (NodeId(*node), vec![report])
         };

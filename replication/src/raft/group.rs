@@ -161,6 +161,14 @@ impl GroupError {
     pub const fn needs_leader(&self) -> bool {
         matches!(self, Self::Recover(_, RecoverError::Gap { .. } | RecoverError::Damaged { .. }))
     }
+
+    /// Whether the start failed because of damaged or missing files, and left the other records on disk.
+    #[must_use]
+    pub const fn is_damaged_log(&self) -> bool {
+        use RecoverError::{Inconsistent, SegmentsMissing};
+        self.needs_leader()
+            || matches!(self, Self::Recover(_, SegmentsMissing { .. } | Inconsistent(_)))
+    }
 }
 
 fn format_nodes(replicas: &BTreeSet<ReplicaId>) -> String {

@@ -35,6 +35,23 @@ fn replicas_that_all_have_a_gap_keep_their_later_records() {
 }
 
 #[test]
+fn an_unclean_election_does_not_discard_damaged_replicas_for_an_empty_one() {
+    let mut cluster = Cluster::with_segments("delete");
+    cluster.restart_with_gaps(&[0, 1]);
+    cluster.await_output("partition elect s --unclean --dry-run", "broker 2 would lead");
+    cluster.stop(2);
+    fs::remove_dir_all(cluster.folder(2)).unwrap();
+    cluster.start(&[2]);
+    cluster.await_output("partition elect s --unclean --yes", "but a damaged one on broker");
+
+    cluster.stop(0);
+    File::create(cluster.folder(0).join("accept-data-loss")).unwrap();
+    cluster.start(&[0]);
+    cluster.await_output("partition elect s --unclean --yes", "elected a new leader");
+    assert_eq!(cluster.keys(), "abc");
+}
+
+#[test]
 fn a_replica_with_a_gap_repairs_itself_as_soon_as_there_is_a_leader() {
     let mut cluster = Cluster::with_segments("delete");
     cluster.restart_with_gaps(&[0, 1]);
