@@ -13,6 +13,7 @@ mod fetch;
 mod payload;
 mod produce;
 mod rate_limit;
+mod settings;
 mod stats;
 mod transactions;
 
@@ -38,6 +39,7 @@ use crate::values::parsers;
 use crate::{rows, units};
 
 use rate_limit::Window;
+use settings::BenchSettings;
 use stats::{RoundResult, Stats};
 
 #[derive(Subcommand, Debug)]
@@ -109,16 +111,19 @@ enum Workload<'a> {
     Transactions(&'a transactions::TransactionsArgs),
 }
 
-/// The cluster and topic that a round runs against.
+/// The cluster, topic and client settings of a round.
 #[derive(Clone, Debug)]
 struct BenchTarget {
     client: Arc<Client>,
     topic: TopicView,
+    settings: BenchSettings,
 }
 
 #[derive(Serialize, Debug)]
 struct Item {
     load: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    acks: Option<&'static str>,
     /// The bootstrap address, or `ratio` for the second cluster's medians over the first's.
     cluster: String,
     round: Option<u32>,
@@ -144,6 +149,8 @@ impl BenchCommand {
             Self::Transactions(args) => (Workload::Transactions(args), &args.common),
         };
         common.validate()?;
+        let settings = BenchSettings::resolve(context.settings.clone(), load)?;
+        let acks = (!matches!(load, Workload::Consume(_))).then(|| settings.acks_name());
         let options = context.settings.client_options()?;
         let mut clusters = vec![(options.bootstrap.join(","), options.clone())];
         if let Some(other) = &common.compare {
@@ -155,16 +162,22 @@ impl BenchCommand {
         let interrupt = Interrupt::install()?;
         for round in 1..=common.rounds {
             for (index, (name, options)) in clusters.iter().enumerate() {
-                let figures = run_round(options, common, load, &interrupt).await?;
+                let figures = run_round(options, common, load, &settings, &interrupt).await?;
                 let (load, cluster) = (load.name(), name.clone());
                 rounds[index].push(figures.clone());
-                items.push(rows::from_item(&Item { load, cluster, round: Some(round), figures }));
+                items.push(rows::from_item(&Item {
+                    load,
+                    acks,
+                    cluster,
+                    round: Some(round),
+                    figures,
+                }));
             }
         }
         if let [first, second] = &rounds[..] {
             let figures = RoundResult::ratio(second, first);
             let (load, cluster) = (load.name(), "ratio".to_owned());
-            items.push(rows::from_item(&Item { load, cluster, round: None, figures }));
+            items.push(rows::from_item(&Item { load, acks, cluster, round: None, figures }));
         }
         let counted = units::duration(common.duration);
         let from = match load {
@@ -172,8 +185,9 @@ impl BenchCommand {
             load if load.is_rate_limited() => "each request's scheduled time",
             _ => "when each request was sent",
         };
+        let acks = acks.map(|acks| format!(", with acks={acks}")).unwrap_or_default();
         let note = format!(
-            "{counted} after {} of warm-up; latencies count from {from}",
+            "{counted} after {} of warm-up{acks}; latencies count from {from}",
             units::duration(common.warm_up)
         );
         Ok(Report::table(self.name(), COLUMNS, items).note(note))
@@ -221,6 +235,7 @@ async fn run_round(
     options: &ClientOptions,
     common: &BenchArgs,
     load: Workload<'_>,
+    settings: &BenchSettings,
     interrupt: &Interrupt,
 ) -> Result<RoundResult, Failure> {
     let client = interrupt.until_signal(Client::connect(options.clone())).await??;
@@ -237,7 +252,7 @@ async fn run_round(
         interrupt.with_grace(creating).await.inspect_err(warn_of_topic)??;
     }
     let measured =
-        interrupt.until_signal(measure(&client, &name, is_temporary, common, load)).await;
+        interrupt.until_signal(measure(&client, &name, is_temporary, common, load, settings)).await;
     if is_temporary {
         let deleting = admin::delete_topics(&client, std::slice::from_ref(&name));
         let response = interrupt.with_grace(deleting).await.inspect_err(warn_of_topic)?;
@@ -265,6 +280,7 @@ async fn measure(
     is_temporary: bool,
     common: &BenchArgs,
     load: Workload<'_>,
+    settings: &BenchSettings,
 ) -> Result<Stats, Failure> {
     if is_temporary {
         await_leaders(client, name, common.partitions).await?;
@@ -274,7 +290,7 @@ async fn measure(
     if !topic.error.is_none() {
         return Err(Failure::rejected(name, topic.error, None));
     }
-    let target = BenchTarget { client: Arc::clone(client), topic };
+    let target = BenchTarget { client: Arc::clone(client), topic, settings: settings.clone() };
     match load {
         Workload::Produce(args) => produce::run(&target, args, Window::start(common)).await,
         Workload::Consume(args) => {

@@ -194,26 +194,14 @@ fn plan(context: &Context, args: &ConsumeArgs) -> Result<ConsumePlan, Failure> {
         // As in other clients, `auto.offset.reset` also sets the start position.
         span.from = span.from.or(Some(Position::Start));
     }
-    let isolation = match (args.isolation, settings.get("isolation.level")) {
-        (Some(isolation), _) => isolation,
-        (None, None | Some("read_uncommitted")) => Isolation::ReadUncommitted,
-        (None, Some("read_committed")) => Isolation::ReadCommitted,
-        (None, Some(other)) => {
-            return Err(Failure::usage(format!("isolation.level={other} is not known")));
-        }
-    };
-    Ok(ConsumePlan {
-        span,
-        exit_at_end: args.exit_at_end || args.last.is_some(),
-        fetch: FetchSettings {
-            isolation,
-            max_bytes: settings.bytes("fetch.max.bytes", 16 << 20)?,
-            partition_max_bytes: settings.bytes("max.partition.fetch.bytes", 4 << 20)?,
-            min_bytes: settings.bytes("fetch.min.bytes", 1)?,
-            max_wait: settings.millis("fetch.max.wait.ms", 500)?,
-            on_out_of_range,
-        },
-    })
+    let isolation = args.isolation.map(|isolation| match isolation {
+        Isolation::ReadUncommitted => "read_uncommitted",
+        Isolation::ReadCommitted => "read_committed",
+    });
+    let defaults =
+        FetchSettings { partition_max_bytes: 4 << 20, on_out_of_range, ..FetchSettings::default() };
+    let fetch = settings.clone().with_flag("isolation.level", isolation).fetch(defaults)?;
+    Ok(ConsumePlan { span, exit_at_end: args.exit_at_end || args.last.is_some(), fetch })
 }
 
 fn reset_policy(settings: &Settings) -> Result<OutOfRange, Failure> {

@@ -22,19 +22,19 @@ use futures_util::future::join_all;
 use ottla_authentication::ClientSecurity;
 use ottla_client::Client;
 use ottla_client::connection::Connection;
-use ottla_client::fetcher::{Event, FetchRange, FetchSettings, Fetcher, OutOfRange};
+use ottla_client::fetcher::{Event, FetchRange, FetchSettings, Fetcher};
 use ottla_client::metadata::ClusterView;
-use ottla_client::offsets::Isolation;
 use ottla_client::producer::{Producer, ProducerSettings, Target};
 use ottla_client::quorum;
 use ottla_client::records::Step as RecordStep;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::context::Context;
+use crate::context::{Context, warn};
 use crate::failure::Failure;
 use crate::output::{CellKind, Column, Report};
-use crate::settings::security;
+use crate::settings::records::FETCH_LIMITS;
+use crate::settings::{Settings, security};
 use crate::{rows, units};
 
 pub(crate) const COLUMNS: &[Column] = &[
@@ -147,7 +147,7 @@ pub(crate) async fn run(context: &Context, args: &DoctorArgs) -> Result<Report, 
                 steps.extend(object_store::check_access(&client).await);
                 steps.extend(object_store::check_backup(&client, &view).await);
                 if let Some(topic) = &args.write {
-                    steps.push(check_round_trip(&client, topic).await);
+                    steps.push(Box::pin(check_round_trip(&client, topic, &context.settings)).await);
                 }
             }
             Err(error) => {
@@ -231,9 +231,31 @@ fn reachable_step(step: Step, view: &ClusterView, connection: &Connection) -> St
     Step { detail: format!("reachable, {apis} APIs, cluster {cluster}"), ..step }
 }
 
-async fn check_round_trip(client: &Arc<Client>, topic: &str) -> Step {
+/// Whether `--write` applies a producer or consumer setting. It must not fence an application's producer,
+/// join its group, or wait for its transaction.
+fn applies_to_write(key: &str, value: &str) -> bool {
+    match key {
+        // The record's offset is in the response.
+        "acks" => value != "0",
+        "isolation.level" => value != "read_committed",
+        "compression.type"
+        | "enable.idempotence"
+        | "batch.size"
+        | "buffer.memory"
+        | "max.request.size"
+        | "delivery.timeout.ms"
+        | "metadata.max.age.ms" => true,
+        _ => FETCH_LIMITS.contains(&key),
+    }
+}
+
+async fn check_round_trip(client: &Arc<Client>, topic: &str, given: &Settings) -> Step {
+    let mut given = given.clone();
+    for warning in given.remove_unsupported("doctor", applies_to_write) {
+        warn(&warning);
+    }
     let timer = StepTimer::start("write", topic);
-    match write_and_read(client, topic).await {
+    match write_and_read(client, topic, &given).await {
         Ok(location) => {
             timer.finish(Outcome::Ok, format!("a record was produced to {location} and consumed"))
         }
@@ -249,14 +271,20 @@ async fn check_round_trip(client: &Arc<Client>, topic: &str) -> Step {
     }
 }
 
-async fn write_and_read(client: &Arc<Client>, topic: &str) -> Result<String, Failure> {
+async fn write_and_read(
+    client: &Arc<Client>,
+    topic: &str,
+    given: &Settings,
+) -> Result<String, Failure> {
+    let defaults = ProducerSettings { idempotent: false, ..ProducerSettings::default() };
+    let settings = given.producer(&defaults)?;
+    let fetch = given.fetch(FetchSettings::default())?;
     let found = client.topic_for_produce(topic).await;
     let found = found.map_err(|error| Failure::from(error).explain_denied_write(Some(topic)))?;
     let found = found.ok_or_else(|| {
         Failure::item(topic, "UNKNOWN_TOPIC_OR_PARTITION", "there is no such topic")
             .fix(format!("ottla topic create {topic}"))
     })?;
-    let settings = ProducerSettings { idempotent: false, ..ProducerSettings::default() };
     let partitions = i32::try_from(found.partitions.len()).unwrap_or(i32::MAX);
     let mut producer = Producer::open(Arc::clone(client), settings).await?;
     producer.add_topic(topic, partitions);
@@ -275,17 +303,11 @@ async fn write_and_read(client: &Arc<Client>, topic: &str) -> Result<String, Fai
     };
     let span = FetchRange { from: sent.first_offset, until: Some(sent.first_offset + 1) };
     let spans = BTreeMap::from([((topic.to_owned(), partition), span)]);
-    let settings = FetchSettings {
-        isolation: Isolation::ReadUncommitted,
-        max_bytes: 1 << 20,
-        partition_max_bytes: 1 << 20,
-        min_bytes: 1,
-        max_wait: Duration::from_millis(500),
-        on_out_of_range: OutOfRange::Fail,
-    };
-    let mut fetcher = Fetcher::start(Arc::clone(client), settings, spans);
+    let mut fetcher = Fetcher::start(Arc::clone(client), fetch, spans);
     let mut same = false;
-    while let Some(event) = fetcher.next().await {
+    // With acks=1, the record may never be committed.
+    let limit = client.options().api_timeout.saturating_add(fetch.max_wait);
+    while let Ok(Some(event)) = tokio::time::timeout(limit, fetcher.next()).await {
         if let Event::Records(chunk) = event? {
             let visited = chunk.visit(|record| {
                 same |= record.value == Some(value.as_bytes());

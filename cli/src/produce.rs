@@ -17,11 +17,9 @@ use ottla_client::Client;
 use ottla_client::metadata::TopicView;
 use ottla_client::offsets::Partition;
 use ottla_client::outage::Outage;
-use ottla_client::producer::{
-    Acks, Producer, ProducerSettings, SentStats, Target, TransactionSettings,
-};
+use ottla_client::producer::{Producer, ProducerSettings, SentStats, Target};
 use ottla_protocol::model::Timestamp;
-use ottla_protocol::records::{Codec, Compression, NewRecord};
+use ottla_protocol::records::NewRecord;
 use serde::Serialize;
 
 use crate::context::{Context, warn};
@@ -367,53 +365,12 @@ async fn existing_topic(client: &Arc<Client>, name: &str) -> Result<TopicView, F
 }
 
 fn producer_settings(settings: &Settings, args: &ProduceArgs) -> Result<ProducerSettings, Failure> {
-    let acks = match args.acks.as_deref().or_else(|| settings.get("acks")).unwrap_or("all") {
-        "0" => Acks::None,
-        "1" => Acks::Leader,
-        "all" | "-1" => Acks::All,
-        other => return Err(Failure::usage(format!("acks={other}: write 0, 1 or all"))),
-    };
-    let codec = args.compression.as_deref().or_else(|| settings.get("compression.type"));
-    let compression = parse_compression(codec.unwrap_or("none"))?;
-    let idempotent = settings.boolean("enable.idempotence")?;
-    if idempotent == Some(true) && acks != Acks::All {
-        return Err(Failure::usage("enable.idempotence=true needs acks=all"));
-    }
-    let id = args.transactional_id.as_deref().or_else(|| settings.get("transactional.id"));
-    if id.is_some() && (acks != Acks::All || idempotent == Some(false)) {
-        return Err(Failure::usage("a transaction needs acks=all and enable.idempotence=true"));
-    }
-    let timeout = settings.millis("transaction.timeout.ms", 60_000)?;
-    let transaction = id.map(|id| TransactionSettings { id: id.to_owned(), timeout });
-    let bytes = |name: &str, default: usize| {
-        let default = i32::try_from(default).unwrap_or(i32::MAX);
-        settings.bytes(name, default).map(|bytes| usize::try_from(bytes).unwrap_or(0))
-    };
-    let defaults = ProducerSettings::default();
-    Ok(ProducerSettings {
-        acks,
-        compression,
-        batch_bytes: bytes("batch.size", defaults.batch_bytes)?,
-        buffer_bytes: bytes("buffer.memory", defaults.buffer_bytes)?,
-        request_bytes: bytes("max.request.size", defaults.request_bytes)?,
-        idempotent: idempotent.unwrap_or(acks == Acks::All),
-        metadata_age: settings.millis("metadata.max.age.ms", 300_000)?,
-        transaction,
-    })
-}
-
-/// Parses `CODEC[:LEVEL]`.
-pub(crate) fn parse_compression(text: &str) -> Result<Compression, Failure> {
-    let (name, level) = text.split_once(':').unwrap_or((text, ""));
-    let invalid = || {
-        Failure::usage(format!("compression {text}: write none, gzip, snappy, lz4 or zstd[:LEVEL]"))
-    };
-    let codec = Codec::from_name(name).ok_or_else(invalid)?;
-    let level = match level {
-        "" => None,
-        level => Some(level.parse().map_err(|_| invalid())?),
-    };
-    Ok(Compression::new(codec, level))
+    settings
+        .clone()
+        .with_flag("acks", args.acks.as_deref())
+        .with_flag("compression.type", args.compression.as_deref())
+        .with_flag("transactional.id", args.transactional_id.as_deref())
+        .producer(&ProducerSettings::default())
 }
 
 /// The key and value of a line.
@@ -653,16 +610,5 @@ mod tests {
         for line in ["k\tv", "Offset:12", "Partition:a\tv", ""] {
             assert!(check_first_line(line.as_bytes()).is_ok(), "{line}");
         }
-    }
-
-    #[test]
-    fn codecs_have_levels() {
-        assert_eq!(
-            parse_compression("zstd:9").expect("known"),
-            Compression::new(Codec::Zstd, Some(9))
-        );
-        assert_eq!(parse_compression("none").expect("known"), Compression::NONE);
-        assert!(parse_compression("rar").is_err());
-        assert!(parse_compression("zstd:high").is_err());
     }
 }

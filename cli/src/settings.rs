@@ -5,6 +5,7 @@
 //! Invariant: an unknown key is never silently dropped.
 
 mod dialects;
+pub(crate) mod records;
 pub(crate) mod security;
 
 use std::collections::BTreeMap;
@@ -60,7 +61,7 @@ const KEYS: &[Key] = &[
         &[],
         "trust store with CA certificates; by default the system's",
     ),
-    key("ssl.truststore.password", &[], "password of the key store"),
+    key("ssl.truststore.password", &[], "password of the trust store"),
     key("ssl.truststore.type", &[], "JKS, PKCS12 or PEM"),
     key("ssl.ca.location", &[], "CA certificates as a PEM file"),
     key("ssl.truststore.certificates", &["ssl.ca.pem"], "CA certificates as inline PEM"),
@@ -75,7 +76,7 @@ const KEYS: &[Key] = &[
         &["ssl.certificate.pem"],
         "the client's certificate chain as inline PEM",
     ),
-    key("ssl.keystore.key", &["ssl.key.pem"], "itself"),
+    key("ssl.keystore.key", &["ssl.key.pem"], "the client's private key as inline PEM"),
     key("ssl.endpoint.identification.algorithm", &[], "empty: disable host name verification"),
     key("ssl.enabled.protocols", &[], "TLS versions to offer: TLSv1.2, TLSv1.3"),
     key("ssl.cipher.suites", &[], "cipher suites to offer, by Java's names"),
@@ -85,7 +86,7 @@ const KEYS: &[Key] = &[
     key(
         "metadata.max.age.ms",
         &["topic.metadata.refresh.interval.ms"],
-        "how often to check for new partitions",
+        "how often producers and group members check for new partitions",
     ),
     key("socket.connection.setup.timeout.ms", &[], "timeout of one connection attempt"),
     key("acks", &["request.required.acks"], "produce: 0, 1 or all"),

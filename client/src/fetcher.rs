@@ -45,6 +45,19 @@ pub struct FetchSettings {
     pub on_out_of_range: OutOfRange,
 }
 
+impl Default for FetchSettings {
+    fn default() -> Self {
+        Self {
+            isolation: Isolation::ReadUncommitted,
+            max_bytes: 16 << 20,
+            partition_max_bytes: 1 << 20,
+            min_bytes: 1,
+            max_wait: Duration::from_millis(500),
+            on_out_of_range: OutOfRange::Fail,
+        }
+    }
+}
+
 /// What to do when the log no longer has an offset (`auto.offset.reset`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OutOfRange {

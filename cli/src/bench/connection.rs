@@ -7,7 +7,7 @@
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::sync::mpsc::sync_channel;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kafka_protocol::messages::ResponseHeader;
@@ -45,6 +45,13 @@ impl BlockingConnection {
         stream.set_write_timeout(Some(timeout)).map_err(lost)?;
         let client_id = client.options().client_id.clone();
         Ok(Self { stream, address, client_id, version })
+    }
+
+    /// Sets how long to wait for a response.
+    pub(super) fn set_read_timeout(&self, timeout: Duration) -> Result<(), Failure> {
+        self.stream
+            .set_read_timeout(Some(timeout))
+            .map_err(|error| connection_lost(&self.address, &error))
     }
 
     pub(super) fn encode<R: Request>(&self, request: &R) -> Result<Frame, Failure> {

@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use clap::Args;
 use kafka_protocol::messages::{FetchRequest, ProduceRequest, ProduceResponse};
-use ottla_client::offsets::LATEST;
+use ottla_client::offsets::{Isolation, LATEST};
 use ottla_protocol::model::Timestamp;
-use ottla_protocol::records::{BatchBuilder, BatchIter, Codec, Compression, NewRecord};
+use ottla_protocol::records::{BatchBuilder, BatchIter, Compression, NewRecord};
 use tokio::task::JoinSet;
 
 use super::connection::{BlockingConnection, Frame};
@@ -30,7 +30,6 @@ use crate::failure::Failure;
 pub(super) const TIMESTAMP_BYTES: usize = 8;
 /// Limit on in-flight requests, high enough for any stall that is worth measuring.
 const MAX_IN_FLIGHT: usize = 10_000;
-const FETCH_MAX_WAIT_MS: i32 = 100;
 /// A generous limit: the benchmark wrote the batches itself, so they are no larger than the requested size.
 const MAX_DECOMPRESSED_BYTES: usize = 1 << 30;
 
@@ -41,6 +40,9 @@ pub(crate) struct E2eArgs {
     /// Records per second
     #[arg(long, default_value_t = 500.0)]
     rate: f64,
+    /// Required acknowledgements; overrides -X acks, whose default is all
+    #[arg(long, value_parser = ["all", "1"])]
+    pub(super) acks: Option<String>,
 }
 
 /// State shared by the writer and the reader of one broker.
@@ -58,14 +60,14 @@ pub(super) async fn run(
     if args.rate.is_nan() || args.rate <= 0.0 {
         return Err(Failure::usage("--rate must be above 0"));
     }
-    let ends = target.offsets(LATEST).await?;
+    let ends = target.offsets(LATEST, Isolation::ReadUncommitted).await?;
     let mut pairs = Vec::new();
     for (leader, partitions) in target.partitions_by_leader()? {
         let positions: BTreeMap<i32, i64> =
             partitions.iter().filter_map(|p| Some((*p, *ends.get(p)?))).collect();
         let share = partitions.len() as f64 / target.topic.partitions.len() as f64;
         let write = BlockingConnection::open::<ProduceRequest>(&target.client, leader).await?;
-        let read = BlockingConnection::open::<FetchRequest>(&target.client, leader).await?;
+        let read = target.fetch_connection(leader).await?;
         pairs.push((write, read, positions, RateLimit::new(Some(args.rate), share, 1)));
     }
     let window = Window::start(common);
@@ -76,10 +78,12 @@ pub(super) async fn run(
             connection: write_conn,
             topic: target.name().to_owned(),
             partitions: positions.keys().copied().collect(),
-            value: PayloadGenerator(1).bytes(common.size),
+            value: PayloadGenerator(1).value(common.size, target.settings.compression),
+            acks: target.settings.acks(),
+            compression: target.settings.producer.compression,
             progress: Arc::clone(&progress),
         };
-        let reader = Reader::new(target.name(), positions);
+        let reader = Reader::new(target, positions);
         workers.spawn_blocking(move || writer.run(rate_limit, window));
         workers.spawn_blocking(move || run_reader(&read_conn, reader, window, &progress));
     }
@@ -91,6 +95,8 @@ struct Writer {
     topic: String,
     partitions: Vec<i32>,
     value: Vec<u8>,
+    acks: i16,
+    compression: Compression,
     progress: Arc<Progress>,
 }
 
@@ -103,11 +109,11 @@ impl Writer {
             let stamp = u64::try_from(stamp).unwrap_or(u64::MAX).to_be_bytes();
             value[..TIMESTAMP_BYTES].copy_from_slice(&stamp);
             let index = usize::try_from(number % self.partitions.len() as u64).unwrap_or(0);
-            let batch = build_batch(&value)?;
+            let batch = build_batch(&value, self.compression)?;
             self.connection.encode(&produce_request(
                 &self.topic,
                 self.partitions[index],
-                -1,
+                self.acks,
                 &batch,
             ))
         };
@@ -129,8 +135,8 @@ impl Writer {
     }
 }
 
-fn build_batch(value: &[u8]) -> Result<Bytes, Failure> {
-    let mut builder = BatchBuilder::new(Compression::new(Codec::None, None));
+fn build_batch(value: &[u8], compression: Compression) -> Result<Bytes, Failure> {
+    let mut builder = BatchBuilder::new(compression);
     let record =
         NewRecord { value: Some(value), ..NewRecord::at(Timestamp(Context::clock().now_ms)) };
     let built = builder.push(record).and_then(|()| builder.build());
@@ -151,7 +157,7 @@ fn run_reader(
             stats.lost = missing;
             return Ok(stats);
         }
-        connection.send(&connection.encode(&reader.request(FETCH_MAX_WAIT_MS))?)?;
+        connection.send(&connection.encode(&reader.request())?)?;
         let response = connection.receive::<FetchRequest>()?;
         let now = Instant::now();
         let requests = stats.requests + u64::from(window.contains(now));

@@ -9,6 +9,7 @@ use std::time::Instant;
 use clap::Args;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{FetchRequest, FetchResponse, TopicName};
+use ottla_client::fetcher::FetchSettings;
 use ottla_client::offsets::{self, EARLIEST, Isolation, LATEST};
 use ottla_client::text;
 use ottla_protocol::error_code::ErrorCode;
@@ -20,11 +21,6 @@ use super::rate_limit::Window;
 use super::stats::Stats;
 use super::{BenchArgs, BenchTarget};
 use crate::failure::Failure;
-
-/// Kafka's defaults of `fetch.max.bytes`, `max.partition.fetch.bytes` and `fetch.max.wait.ms`.
-const FETCH_BYTES: i32 = 50 << 20;
-const PARTITION_BYTES: i32 = 1 << 20;
-const WAIT_MS: i32 = 500;
 
 #[derive(Args, Debug)]
 pub(crate) struct ConsumeArgs {
@@ -42,6 +38,7 @@ pub(crate) struct ConsumeArgs {
 #[derive(Clone, Debug)]
 pub(super) struct Reader {
     topic: String,
+    settings: FetchSettings,
     /// The next offset to fetch, by partition.
     pub(super) positions: BTreeMap<i32, i64>,
 }
@@ -54,7 +51,9 @@ pub(super) async fn run(
     if args.clients == 0 {
         return Err(Failure::usage("--clients must be above 0"));
     }
-    let (starts, ends) = (target.offsets(EARLIEST).await?, target.offsets(LATEST).await?);
+    let isolation = target.settings.fetch.isolation;
+    let starts = target.offsets(EARLIEST, isolation).await?;
+    let ends = target.offsets(LATEST, isolation).await?;
     if starts == ends {
         return Err(Failure::item(target.name(), "EMPTY", "the topic has no records to read")
             .fix("fill it with `ottla bench produce --topic`, or leave --topic out"));
@@ -65,31 +64,29 @@ pub(super) async fn run(
             partitions.iter().filter_map(|p| Some((*p, *all.get(p)?))).collect()
         };
         for _ in 0..args.clients {
-            let connection =
-                BlockingConnection::open::<FetchRequest>(&target.client, leader).await?;
+            let connection = target.fetch_connection(leader).await?;
             connections.push((connection, for_leader(&starts), for_leader(&ends)));
         }
     }
     let window = Window::start(common);
     let mut workers = JoinSet::new();
     for (connection, starts, ends) in connections {
-        let topic = target.name().to_owned();
-        workers.spawn_blocking(move || run_reader(&connection, topic, &starts, &ends, window));
+        let reader = Reader::new(target, starts);
+        workers.spawn_blocking(move || run_reader(&connection, reader, &ends, window));
     }
     super::join_workers(workers).await
 }
 
 fn run_reader(
     connection: &BlockingConnection,
-    topic: String,
-    starts: &BTreeMap<i32, i64>,
+    mut reader: Reader,
     ends: &BTreeMap<i32, i64>,
     window: Window,
 ) -> Result<Stats, Failure> {
-    let (mut stats, mut reader) = (Stats::default(), Reader { topic, positions: starts.clone() });
+    let (mut stats, starts) = (Stats::default(), reader.positions.clone());
     while !window.is_over() {
         let started = Instant::now();
-        connection.send(&connection.encode(&reader.request(WAIT_MS))?)?;
+        connection.send(&connection.encode(&reader.request())?)?;
         let response = connection.receive::<FetchRequest>()?;
         let mut sample = Stats::default();
         sample.requests = 1;
@@ -107,31 +104,32 @@ fn run_reader(
             .positions
             .retain(|partition, position| ends.get(partition).is_some_and(|end| *position < *end));
         if reader.positions.is_empty() {
-            reader.positions.clone_from(starts);
+            reader.positions.clone_from(&starts);
         }
     }
     Ok(stats)
 }
 
 impl Reader {
-    pub(super) fn new(topic: &str, positions: BTreeMap<i32, i64>) -> Self {
-        Self { topic: topic.to_owned(), positions }
+    pub(super) fn new(target: &BenchTarget, positions: BTreeMap<i32, i64>) -> Self {
+        Self { topic: target.name().to_owned(), settings: target.settings.fetch, positions }
     }
 
-    pub(super) fn request(&self, wait_ms: i32) -> FetchRequest {
+    pub(super) fn request(&self) -> FetchRequest {
         let partitions = self.positions.iter().map(|(partition, offset)| {
             FetchPartition::default()
                 .with_partition(*partition)
                 .with_fetch_offset(*offset)
-                .with_partition_max_bytes(PARTITION_BYTES)
+                .with_partition_max_bytes(self.settings.partition_max_bytes)
         });
         let topic = FetchTopic::default()
             .with_topic(TopicName(text(&self.topic)))
             .with_partitions(partitions.collect());
         FetchRequest::default()
-            .with_max_wait_ms(wait_ms)
-            .with_min_bytes(1)
-            .with_max_bytes(FETCH_BYTES)
+            .with_max_wait_ms(i32::try_from(self.settings.max_wait.as_millis()).unwrap_or(i32::MAX))
+            .with_min_bytes(self.settings.min_bytes)
+            .with_max_bytes(self.settings.max_bytes)
+            .with_isolation_level(self.settings.isolation.code())
             .with_topics(vec![topic])
     }
 
@@ -162,13 +160,27 @@ impl Reader {
 }
 
 impl BenchTarget {
+    /// Opens a connection whose timeout allows for `fetch.max.wait.ms`.
+    pub(super) async fn fetch_connection(
+        &self,
+        leader: i32,
+    ) -> Result<BlockingConnection, Failure> {
+        let connection = BlockingConnection::open::<FetchRequest>(&self.client, leader).await?;
+        let timeout = self.client.options().request_timeout;
+        connection.set_read_timeout(timeout.saturating_add(self.settings.fetch.max_wait))?;
+        Ok(connection)
+    }
+
     /// The offset of each partition at `time`, which is one of the special timestamps of ListOffsets.
-    pub(super) async fn offsets(&self, time: i64) -> Result<BTreeMap<i32, i64>, Failure> {
+    pub(super) async fn offsets(
+        &self,
+        time: i64,
+        isolation: Isolation,
+    ) -> Result<BTreeMap<i32, i64>, Failure> {
         let query = |index: i32| ((self.name().to_owned(), index), time);
         let queries =
             self.topic.partitions.iter().map(|partition| query(partition.index)).collect();
-        let results =
-            offsets::list_detailed(&self.client, &queries, Isolation::ReadUncommitted).await?;
+        let results = offsets::list_detailed(&self.client, &queries, isolation).await?;
         results
             .into_iter()
             .map(|((topic, index), result)| match result {

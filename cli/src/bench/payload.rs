@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use ottla_protocol::records::Compression;
+
 const LEVELS: [&str; 4] = ["INFO", "INFO", "WARN", "DEBUG"];
 const WORDS: [&str; 32] = [
     "request", "answered", "refused", "order", "basket", "parcel", "address", "changed", "unknown",
@@ -27,8 +29,13 @@ impl PayloadGenerator {
         words[(self.next_u64() % words.len() as u64) as usize]
     }
 
+    /// A record's value: compressible if a codec was given.
+    pub(super) fn value(&mut self, size: usize, compression: Option<Compression>) -> Vec<u8> {
+        if compression.is_some() { self.json_line(size) } else { self.bytes(size) }
+    }
+
     /// Incompressible bytes.
-    pub(super) fn bytes(&mut self, count: usize) -> Vec<u8> {
+    fn bytes(&mut self, count: usize) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(count + 8);
         while bytes.len() < count {
             bytes.extend_from_slice(&self.next_u64().to_le_bytes());
@@ -38,7 +45,7 @@ impl PayloadGenerator {
     }
 
     /// A JSON log line, which lz4 compresses to about half. A line shorter than 100 bytes is truncated.
-    pub(super) fn json_line(&mut self, count: usize) -> Vec<u8> {
+    fn json_line(&mut self, count: usize) -> Vec<u8> {
         let (level, trace, user) =
             (self.choose(&LEVELS), self.next_u64(), self.next_u64() % 1_000_000);
         let mut line =

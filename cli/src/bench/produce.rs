@@ -26,16 +26,14 @@ use crate::failure::Failure;
 
 /// How long a broker may wait for its replicas.
 const TIMEOUT_MS: i32 = 30_000;
-/// The batch size for filling the temporary topic.
-const FILL_BATCH_BYTES: usize = 256 << 10;
 
 #[derive(Args, Debug)]
 pub(crate) struct ProduceArgs {
     #[command(flatten)]
     pub(super) common: BenchArgs,
-    /// Batch size in bytes; 0 sends one record per batch
-    #[arg(long, default_value_t = 16_384)]
-    batch: usize,
+    /// Batch size in bytes, by default batch.size or 16384; 0 sends one record per batch
+    #[arg(long)]
+    batch: Option<usize>,
     /// Connections per broker
     #[arg(long, default_value_t = 1)]
     clients: usize,
@@ -45,12 +43,12 @@ pub(crate) struct ProduceArgs {
     /// Records per second over all connections; unlimited by default
     #[arg(long)]
     rate: Option<f64>,
-    /// Required acknowledgements: all or 1
-    #[arg(long, default_value = "all", value_parser = ["all", "1"])]
-    acks: String,
+    /// Required acknowledgements; overrides -X acks, whose default is all
+    #[arg(long, value_parser = ["all", "1"])]
+    pub(super) acks: Option<String>,
     /// Compress batches with gzip, snappy, lz4 or zstd, and send JSON log lines instead of random bytes
     #[arg(long, short = 'z', value_name = "CODEC[:LEVEL]")]
-    compression: Option<String>,
+    pub(super) compression: Option<String>,
 }
 
 impl ProduceArgs {
@@ -82,10 +80,10 @@ pub(super) async fn run(
     if args.clients == 0 || args.in_flight == 0 {
         return Err(Failure::usage("--clients and --in-flight must be above 0"));
     }
-    let compression =
-        args.compression.as_deref().map(crate::produce::parse_compression).transpose()?;
-    let batch = Batch::new(args.common.size, args.batch, compression)?;
-    let acks = if args.acks == "all" { -1 } else { 1 };
+    let settings = &target.settings;
+    let batch_bytes = args.batch.unwrap_or(settings.producer.batch_bytes);
+    let batch = Batch::new(args.common.size, batch_bytes, settings.compression)?;
+    let acks = settings.acks();
     let mut senders = Vec::new();
     for (leader, partitions) in target.partitions_by_leader()? {
         for _ in 0..args.clients {
@@ -115,13 +113,14 @@ pub(super) async fn run(
     super::join_workers(workers).await
 }
 
-/// Writes `records` records in large batches, unmeasured.
+/// Writes `records` records, unmeasured.
 pub(super) async fn fill_topic(
     target: &BenchTarget,
     size: usize,
     records: u64,
 ) -> Result<(), Failure> {
-    let batch = Batch::new(size, FILL_BATCH_BYTES, None)?;
+    let batch =
+        Batch::new(size, target.settings.producer.batch_bytes, target.settings.compression)?;
     let batches = records.div_ceil(batch.records as u64);
     let (leaders, partitions) =
         (target.partitions_by_leader()?, target.topic.partitions.len() as u64);
@@ -188,11 +187,7 @@ impl Batch {
         let mut generator = PayloadGenerator(0x9e37_79b9_7f4a_7c15);
         let timestamp = Timestamp(Context::clock().now_ms);
         loop {
-            let value = if compression.is_some() {
-                generator.json_line(size)
-            } else {
-                generator.bytes(size)
-            };
+            let value = generator.value(size, compression);
             let record = NewRecord { value: Some(&value), ..NewRecord::at(timestamp) };
             let pushed = builder.push(record);
             pushed.map_err(|error| Failure::usage(format!("--size {size}: {error}")))?;
@@ -261,6 +256,8 @@ impl BenchTarget {
 
 #[cfg(test)]
 mod tests {
+    use ottla_protocol::records::Codec;
+
     use super::*;
 
     #[test]
@@ -273,8 +270,7 @@ mod tests {
 
     #[test]
     fn a_compressed_batch_has_as_many_records_in_fewer_bytes() {
-        let batch =
-            Batch::new(1000, 16_384, crate::produce::parse_compression("lz4").ok()).unwrap();
+        let batch = Batch::new(1000, 16_384, Some(Compression::new(Codec::Lz4, None))).unwrap();
         assert_eq!(batch.records, 16);
         assert!((4_000..11_000).contains(&batch.bytes.len()), "{} bytes", batch.bytes.len());
     }

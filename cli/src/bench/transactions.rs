@@ -5,7 +5,7 @@
 //! includes flushing pending records.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use clap::Args;
 use ottla_client::producer::{Producer, ProducerSettings, Target, TransactionSettings};
@@ -20,8 +20,6 @@ use super::stats::Stats;
 use super::{BenchArgs, BenchTarget};
 use crate::context::Context;
 use crate::failure::Failure;
-
-const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Args, Debug)]
 pub(crate) struct TransactionsArgs {
@@ -42,7 +40,8 @@ struct Writer {
     options: ClientOptions,
     topic: String,
     partitions: i32,
-    size: usize,
+    settings: ProducerSettings,
+    value: Vec<u8>,
     records: u32,
     spread: u32,
     number: u32,
@@ -63,11 +62,16 @@ pub(super) async fn run(
     }
     let mut workers = JoinSet::new();
     for number in 0..args.clients {
+        let id = format!("{}-{number}", target.name());
+        let timeout = target.settings.transaction_timeout;
+        let transaction = Some(TransactionSettings { id, timeout });
+        let mut generator = PayloadGenerator(1 + u64::from(number));
         let writer = Writer {
             options: target.client.options().clone(),
             topic: target.name().to_owned(),
             partitions,
-            size: common.size,
+            settings: ProducerSettings { transaction, ..target.settings.producer },
+            value: generator.value(common.size, target.settings.compression),
             records: args.records,
             spread: args.spread,
             number,
@@ -87,12 +91,9 @@ pub(super) async fn run(
 impl Writer {
     async fn run(self, common: &BenchArgs) -> Result<Stats, Failure> {
         let client = Client::connect(self.options.clone()).await?;
-        let id = format!("{}-{}", self.topic, self.number);
-        let transaction = Some(TransactionSettings { id, timeout: TRANSACTION_TIMEOUT });
-        let settings = ProducerSettings { transaction, ..ProducerSettings::default() };
-        let mut producer = Producer::open(Arc::clone(&client), settings).await?;
+        let mut producer = Producer::open(Arc::clone(&client), self.settings).await?;
         producer.add_topic(&self.topic, self.partitions);
-        let value = PayloadGenerator(1 + u64::from(self.number)).bytes(self.size);
+        let value = self.value;
         let mut stats = Stats::default();
         let mut first = i32::try_from(self.number).unwrap_or(0);
         let window = Window::start(common);

@@ -6,7 +6,7 @@
 use std::io;
 use std::sync::Arc;
 
-use ottla_client::producer::{Acks, Producer, ProducerSettings, Target, TransactionSettings};
+use ottla_client::producer::{Producer, ProducerSettings, Target};
 use ottla_protocol::model::Timestamp;
 use ottla_protocol::records::NewRecord;
 
@@ -14,7 +14,7 @@ use super::error::{ToolError, ToolResult};
 use super::options::{Options, Properties, Spec, connect};
 use super::output::err;
 use crate::produce::input::{self, Input, LineEnding};
-use crate::produce::{ABORTED, NOTHING_SENT, parse_compression, unfinished_note};
+use crate::produce::{ABORTED, NOTHING_SENT, unfinished_note};
 use crate::settings::Settings;
 use crate::signals::Interrupt;
 
@@ -93,35 +93,7 @@ async fn close(producer: Producer, sent: ToolResult, is_transactional: bool) -> 
 }
 
 async fn open(settings: &Settings, topic: &str) -> ToolResult<Producer> {
-    let acks = match settings.get("acks").unwrap_or("all") {
-        "0" => Acks::None,
-        "1" => Acks::Leader,
-        "all" | "-1" => Acks::All,
-        other => return Err(ToolError::usage(format!("acks={other}: write 0, 1 or all"))),
-    };
-    let idempotent = settings.boolean("enable.idempotence")?.unwrap_or(acks == Acks::All);
-    let timeout = settings.millis("transaction.timeout.ms", 60_000)?;
-    let transaction = settings
-        .get("transactional.id")
-        .map(|id| TransactionSettings { id: id.to_owned(), timeout });
-    if (idempotent && acks != Acks::All) || (transaction.is_some() && !idempotent) {
-        return Err(ToolError::usage("idempotence needs acks=all, and a transaction needs both"));
-    }
-    let bytes = |key: &str, default: usize| {
-        let bytes = settings.bytes(key, i32::try_from(default).unwrap_or(i32::MAX));
-        bytes.map(|bytes| usize::try_from(bytes).unwrap_or(0))
-    };
-    let defaults = ProducerSettings::default();
-    let producer_settings = ProducerSettings {
-        acks,
-        idempotent,
-        transaction,
-        compression: parse_compression(settings.get("compression.type").unwrap_or("none"))?,
-        batch_bytes: bytes("batch.size", defaults.batch_bytes)?,
-        buffer_bytes: bytes("buffer.memory", defaults.buffer_bytes)?,
-        request_bytes: bytes("max.request.size", defaults.request_bytes)?,
-        metadata_age: settings.millis("metadata.max.age.ms", 300_000)?,
-    };
+    let producer_settings = settings.producer(&ProducerSettings::default())?;
     let client = connect(settings).await?;
     let found = client.topic_for_produce(topic).await?;
     let found = found.ok_or_else(|| ToolError::failed(format!("Topic {topic} does not exist")))?;

@@ -4,6 +4,7 @@
 
 #![allow(clippy::unwrap_used, reason = "tests panic on unexpected results")]
 
+mod client_settings;
 mod default_handlers;
 mod diagnosis;
 mod mock;

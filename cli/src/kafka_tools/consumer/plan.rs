@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ottla_client::fetcher::{FetchSettings, OutOfRange};
 use ottla_client::member::MemberSettings;
-use ottla_client::offsets::{EARLIEST, Isolation, LATEST};
+use ottla_client::offsets::{EARLIEST, LATEST};
 
 use crate::kafka_tools::error::{ToolError, ToolResult};
 use crate::kafka_tools::options::{Options, number};
@@ -49,13 +49,6 @@ pub(super) fn plan(options: &Options, settings: &Settings) -> ToolResult<Plan> {
         ));
     }
     let (start, on_out_of_range) = start(options, settings)?;
-    let isolation = match settings.get("isolation.level") {
-        None | Some("read_uncommitted") => Isolation::ReadUncommitted,
-        Some("read_committed") => Isolation::ReadCommitted,
-        Some(other) => {
-            return Err(ToolError::usage(format!("there is no isolation level {other}")));
-        }
-    };
     let (session_timeout, rebalance_timeout) = (
         settings.millis("session.timeout.ms", 45_000)?,
         settings.millis("max.poll.interval.ms", 60_000)?,
@@ -72,14 +65,7 @@ pub(super) fn plan(options: &Options, settings: &Settings) -> ToolResult<Plan> {
             .number::<i32>("timeout-ms")?
             .and_then(|ms| u64::try_from(ms).ok())
             .map(Duration::from_millis),
-        fetch: FetchSettings {
-            isolation,
-            on_out_of_range,
-            max_bytes: settings.bytes("fetch.max.bytes", 16 << 20)?,
-            partition_max_bytes: settings.bytes("max.partition.fetch.bytes", 1 << 20)?,
-            min_bytes: settings.bytes("fetch.min.bytes", 1)?,
-            max_wait: settings.millis("fetch.max.wait.ms", 500)?,
-        },
+        fetch: settings.fetch(FetchSettings { on_out_of_range, ..FetchSettings::default() })?,
         heartbeat: settings.millis("heartbeat.interval.ms", 3_000)?,
         commit_interval: commits.then_some(commit_interval),
         member: group.map(|group| MemberSettings {
