@@ -18,6 +18,8 @@ pub(super) const COLUMNS: &[Column] = &[
     Column::text("FINDING", "finding"),
 ];
 
+const REPAIR: &str = "a broker repairs it: indexes on first use, other files at startup";
+
 pub(super) fn run(args: &PathArgs) -> Result<Report, Failure> {
     let mut progress = Progress::new("verified", None);
     let (mut items, mut rows, mut failures) = (Vec::new(), Vec::new(), Vec::new());
@@ -84,6 +86,7 @@ pub(super) const fn severity_name(severity: Severity) -> &'static str {
 
 fn summary(path: &str, report: &VerifyReport) -> String {
     let is_old = |finding: &Finding| matches!(finding.kind, FindingKind::OldFormat { .. });
+    let bit_rot = format!("auxiliary data is damaged, but the records are intact; {REPAIR}");
     let verdict = match report.max_severity() {
         // Repairable findings do not matter if a broker cannot open the log.
         Some(Severity::Notice | Severity::Repairable) if report.findings.iter().any(is_old) => {
@@ -92,11 +95,8 @@ fn summary(path: &str, report: &VerifyReport) -> String {
         }
         None => "good",
         Some(Severity::Notice) => "good, with notices",
-        Some(Severity::Repairable) => "a broker repairs it when it starts",
-        Some(Severity::BitRot) => {
-            "auxiliary data is damaged, but the records are intact; a broker repairs it when it \
-             starts"
-        }
+        Some(Severity::Repairable) => REPAIR,
+        Some(Severity::BitRot) => &bit_rot,
         Some(Severity::DataLoss) => "damaged",
     };
     format!(
@@ -119,7 +119,7 @@ mod tests {
         let missing = || finding(FindingKind::Missing);
         let summarize =
             |findings| summary("a-0", &VerifyReport { findings, ..VerifyReport::default() });
-        assert!(summarize(vec![missing()]).contains("a broker repairs it"));
+        assert!(summarize(vec![missing()]).contains("repairs it: indexes on first use"));
         let old = summarize(vec![finding(FindingKind::OldFormat { magic: 1 }), missing()]);
         assert!(old.contains("ottla log export") && !old.contains("repairs"), "{old}");
     }
