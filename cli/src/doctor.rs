@@ -209,13 +209,20 @@ async fn check_advertised(
     let params = (client.options(), security);
     let probes = view.brokers.iter().map(|broker| connectivity::probe(broker.address(), params));
     let probes = join_all(probes).await;
+    let is_advertised = view.brokers.iter().any(|broker| broker.address() == bootstrap);
     let mut brokers = Vec::new();
     for (broker, (mut found, connection)) in view.brokers.iter().zip(probes) {
         let Some(last) = found.pop() else { continue };
         let target = format!("{} {}", broker.id, broker.address());
         let step = Step { step: "advertised", target, ..last };
         if let Some(connection) = &connection {
-            steps.push(reachable_step(step, &view, connection));
+            let mut step = reachable_step(step, &view, connection);
+            // This is normal behind a load balancer or a port forwarder, so it is not a warning.
+            if !is_advertised {
+                let address = broker.address();
+                step.detail += &format!("; clients bootstrap at {bootstrap}, then use {address}");
+            }
+            steps.push(step);
             brokers.push(broker.clone());
         } else {
             steps.push(step.fix(connectivity::advertised_fix(broker, bootstrap)));

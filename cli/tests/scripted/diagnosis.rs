@@ -201,3 +201,16 @@ fn a_connection_that_closes_at_once_may_be_over_a_limit() {
         assert!(err.contains("max.connections.per.ip"), "{command}: {err}");
     }
 }
+
+#[test]
+fn doctor_shows_that_clients_leave_a_forwarded_address() {
+    let mock = MockCluster::start(2, super::no_script);
+    // The second listener still answers, but is not advertised.
+    mock.with_state(|state| state.brokers.truncate(1));
+    let (advertised, forwarded) = (mock.address(1), mock.address(2));
+    let (_, out, _) = run(&mock, &format!("doctor -b {forwarded} --format tsv"));
+    let row = out.lines().find(|row| row.starts_with("advertised")).unwrap();
+    let expected = format!("clients bootstrap at {forwarded}, then use {advertised}");
+    assert!(row.contains("\tok\t") && row.ends_with(&expected), "{out}");
+    assert!(!run(&mock, "doctor --format tsv").1.contains("clients bootstrap"));
+}
