@@ -17,7 +17,7 @@ use crate::output::{Column, Report};
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum TopicCommand {
-    /// List topics
+    /// List topics; SIZE counts one replica of each partition
     #[command(visible_alias = "ls")]
     List(list::ListArgs),
     /// Show a topic's partitions, offsets, sizes and settings

@@ -43,7 +43,7 @@ enum Sort {
     Name,
     /// Most partitions first
     Partitions,
-    /// Largest first
+    /// Largest first, counting one replica of each partition
     Size,
 }
 
