@@ -2,8 +2,9 @@
 //!
 //! Lag is summed by group, topic, partition or member, and compared with `--max`.
 //! Invariant: the time lag is the age of the first record that the group has not committed.
+//! Only the time lag needs Read on the topic; without that permission it is unknown.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,12 +14,13 @@ use ottla_client::fetcher::{Event, FetchRange, FetchSettings, Fetcher, OutOfRang
 use ottla_client::groups;
 use ottla_client::offsets::{Isolation, Partition};
 use ottla_client::records::Step;
+use ottla_protocol::error_code::ErrorCode;
 use serde::Serialize;
 
 use super::{GroupOffsets, fetch_offsets};
 use crate::context::Context;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::failure::{Failure, denial};
 use crate::output::{CellKind, Column, Report};
 use crate::{coordinators, rows, units};
 
@@ -69,7 +71,7 @@ struct Item {
     lag: Option<i64>,
     /// The highest lag of one partition.
     max_lag: Option<i64>,
-    /// Age of the oldest record that is not committed.
+    /// Age of the oldest record that is not committed. Also `None` if the user may not read it.
     behind_ms: Option<i64>,
 }
 
@@ -102,12 +104,13 @@ pub(super) async fn run(context: &Context, args: &LagArgs) -> Result<Report, Fai
         args.groups.clone()
     };
     let (mut items, mut failures, mut uncommitted) = (Vec::new(), Vec::new(), Vec::new());
+    let mut unreadable = BTreeSet::new();
     for name in &names {
         match fetch_offsets(&client, name).await {
             Ok(offsets) if offsets.committed.is_empty() => uncommitted.push(name),
             Ok(offsets) => {
-                let ages = fetch_time_lags(&client, &offsets).await?;
-                items.extend(aggregate(&offsets, &ages, args.by));
+                let ages = fetch_readable_time_lags(&client, &offsets, &mut unreadable).await?;
+                items.extend(aggregate(&offsets, &ages, &unreadable, args.by));
                 unknown.extend(offsets.lag_failures());
             }
             Err(failure) => failures.push(failure),
@@ -126,7 +129,20 @@ pub(super) async fn run(context: &Context, args: &LagArgs) -> Result<Report, Fai
     if args.by != GroupBy::Partition && items.iter().any(|item| item.lag.is_none()) {
         report.notes.push("--by partition shows the lag of the other partitions".to_owned());
     }
+    if matches!(limit, Some(LagLimit::Time(_))) {
+        failures.extend(unreadable.iter().map(String::as_str).map(read_denial));
+    } else if !unreadable.is_empty() {
+        let topics: Vec<String> = unreadable.into_iter().collect();
+        let topics = topics.join(", ");
+        report.notes.push(format!("BEHIND is unknown without the Read permission on {topics}"));
+    }
     Ok(report.with_errors(failures))
+}
+
+fn read_denial(topic: &str) -> Failure {
+    let message = "--max with a duration needs the Read permission; a record count does not";
+    Failure::item(topic, ErrorCode::TopicAuthorizationFailed.name(), message)
+        .fix(denial::grant_hint("read", &format!("topic:{topic}")))
 }
 
 fn parse_limit(text: &str) -> Result<LagLimit, Failure> {
@@ -148,17 +164,38 @@ fn exceeds(item: &Item, limit: LagLimit) -> bool {
     }
 }
 
-/// The age of the first uncommitted record of each partition that is behind.
+/// Like `fetch_time_lags`, but adds each denied topic to `unreadable` and continues without it.
+async fn fetch_readable_time_lags(
+    client: &Arc<Client>,
+    offsets: &GroupOffsets,
+    unreadable: &mut BTreeSet<String>,
+) -> Result<BTreeMap<Partition, i64>, Failure> {
+    loop {
+        let failure = match fetch_time_lags(client, offsets, unreadable).await {
+            Err(failure) if failure.code == ErrorCode::TopicAuthorizationFailed.name() => failure,
+            result => return result,
+        };
+        let topic = failure.resource_name.as_deref();
+        let is_new = topic.is_some_and(|topic| unreadable.insert(topic.to_owned()));
+        if !is_new {
+            return Err(failure);
+        }
+    }
+}
+
+/// The age of the first uncommitted record of each partition that is behind, except in `unreadable` topics.
 async fn fetch_time_lags(
     client: &Arc<Client>,
     offsets: &GroupOffsets,
+    unreadable: &BTreeSet<String>,
 ) -> Result<BTreeMap<Partition, i64>, Failure> {
     let behind = |partition: &Partition| offsets.lag(partition).is_some_and(|lag| lag > 0);
     let spans = offsets.partitions().into_iter().filter(behind).filter_map(|partition| {
         let from = offsets.committed.get(&partition)?.offset;
         Some((partition, FetchRange { from, until: Some(from.saturating_add(1)) }))
     });
-    let spans: BTreeMap<Partition, FetchRange> = spans.collect();
+    let spans: BTreeMap<Partition, FetchRange> =
+        spans.filter(|((topic, _), _)| !unreadable.contains(topic)).collect();
     let settings = FetchSettings {
         isolation: Isolation::ReadUncommitted,
         max_bytes: 1 << 20,
@@ -187,9 +224,15 @@ async fn fetch_time_lags(
     Ok(ages)
 }
 
-fn aggregate(offsets: &GroupOffsets, ages: &BTreeMap<Partition, i64>, by: GroupBy) -> Vec<Item> {
+fn aggregate(
+    offsets: &GroupOffsets,
+    ages: &BTreeMap<Partition, i64>,
+    unreadable: &BTreeSet<String>,
+    by: GroupBy,
+) -> Vec<Item> {
     let group = &offsets.view.id;
     let mut items: Vec<Item> = Vec::new();
+    let mut denied_rows = BTreeSet::new();
     for partition in offsets.partitions() {
         let lag = offsets.lag(&partition);
         if lag.is_none() && offsets.lag_error(&partition).is_none() {
@@ -212,17 +255,25 @@ fn aggregate(offsets: &GroupOffsets, ages: &BTreeMap<Partition, i64>, by: GroupB
             max_lag: lag,
             behind_ms,
         };
-        let same = items.iter_mut().find(|row| {
+        let same = items.iter().position(|row| {
             row.topic == item.topic && row.partition == item.partition && row.member == item.member
         });
+        if behind_ms.is_none() && unreadable.contains(&partition.0) {
+            denied_rows.insert(same.unwrap_or(items.len()));
+        }
         match same {
-            Some(row) => {
+            Some(index) => {
+                let row = &mut items[index];
                 row.lag = row.lag.zip(item.lag).map(|(sum, lag)| sum + lag);
                 row.max_lag = row.lag.and_then(|_| row.max_lag.max(item.max_lag));
                 row.behind_ms = row.lag.and_then(|_| row.behind_ms.max(item.behind_ms));
             }
             None => items.push(item),
         }
+    }
+    // The age of a row's other partitions could understate its time lag.
+    for index in denied_rows {
+        items[index].behind_ms = None;
     }
     items
 }
@@ -256,20 +307,20 @@ mod tests {
     #[test]
     fn sums_and_maxima() {
         let ages = BTreeMap::from([(("t".to_owned(), 0), 700), (("t".to_owned(), 1), 900)]);
-        let group = aggregate(&offsets(), &ages, GroupBy::Group);
+        let group = aggregate(&offsets(), &ages, &BTreeSet::new(), GroupBy::Group);
         assert_eq!(
             (group[0].lag, group[0].max_lag, group[0].behind_ms),
             (Some(12), Some(10), Some(900))
         );
-        let partitions = aggregate(&offsets(), &ages, GroupBy::Partition);
+        let partitions = aggregate(&offsets(), &ages, &BTreeSet::new(), GroupBy::Partition);
         assert_eq!(partitions.len(), 2, "what was never committed has no lag");
         assert_eq!(partitions[0].member.as_deref(), Some("m"));
-        assert_eq!(aggregate(&offsets(), &ages, GroupBy::Member).len(), 2);
+        assert_eq!(aggregate(&offsets(), &ages, &BTreeSet::new(), GroupBy::Member).len(), 2);
     }
 
     #[test]
     fn limits_are_records_or_durations() {
-        let item = &aggregate(&offsets(), &BTreeMap::new(), GroupBy::Group)[0];
+        let item = &aggregate(&offsets(), &BTreeMap::new(), &BTreeSet::new(), GroupBy::Group)[0];
         assert!(exceeds(item, parse_limit("11").expect("records")));
         assert!(!exceeds(item, parse_limit("12").expect("records")));
         assert!(!exceeds(item, parse_limit("1s").expect("a span")));

@@ -141,6 +141,39 @@ fn a_denial_names_the_permission_that_ends_it() {
 }
 
 #[test]
+fn only_the_time_lag_needs_the_read_permission() {
+    let cluster = start_with_sasl();
+    for args in [
+        "user set ann < anders\n",
+        "topic create a-1 b c",
+        "produce a-1 < one\n",
+        "produce b < one\n",
+        "produce c < one\n",
+        "group seek app --topic a-1 --topic b --topic c --to start --yes",
+        "acl grant ann describe *",
+        "acl grant ann describe group:*",
+        "acl grant ann read b",
+    ] {
+        let output = run(&cluster, ["admin", "geheim", "PLAIN"], args);
+        assert!(output.status.success(), "{args}: {}", output_text(&output));
+    }
+    let ann = |args: &str| run(&cluster, ["ann", "anders", "SCRAM-SHA-512"], args);
+    for (args, code, expected) in [
+        ("app", 0, "Read permission on a-1, c"),
+        ("app --max 3", 0, "BEHIND is unknown"),
+        ("app --max 2", 3, "BEHIND is unknown"),
+        ("app --max 1h", 1, "`ottla acl grant USER read topic:a-1`"),
+    ] {
+        let output = ann(&format!("group lag {args} --format tsv"));
+        let text = output_text(&output);
+        assert!(output.status.code() == Some(code) && text.contains(expected), "{args}: {text}");
+        assert!(text.starts_with("app\t3\t1\t-\n"), "{args}: {text}");
+    }
+    let by_topic = output_text(&ann("group lag app --by topic --format json"));
+    assert_eq!(by_topic.matches("\"behind_ms\": null").count(), 2, "{by_topic}");
+}
+
+#[test]
 fn a_denial_names_the_check_that_finds_a_deny_acl() {
     let cluster = start_with_sasl();
     let admin = |args: &str| run(&cluster, ["admin", "geheim", "PLAIN"], args);

@@ -144,6 +144,19 @@ def other_logins(page: Page) -> None:
 
 
 @scenario("security")
+def monitoring_account(page: Page) -> None:
+    node = sasl_broker(page, page.properties("Authorization (ACLs)"))
+    f.create_orders(node)
+    f.create_group(node)
+    node.run("echo secret | ottla user set monitor; echo 1 | ottla produce orders --transactional-id import")
+    page.paste("A monitoring account")
+    login = "-X sasl.username=monitor -X sasl.password=secret"
+    for command in ("topic describe orders", "group describe app", "config list --group app", "txn describe import", "cluster health", "quota list"):
+        node.run(f"ottla {command} {login}")
+    node.run(f"ottla consume orders --exit-at-end {login}", 1)
+
+
+@scenario("security")
 def running_cluster(page: Page) -> None:
     nodes, node = f.configure_nodes(page), page.node
     Path("/etc/ottla/cluster.secret").unlink()
