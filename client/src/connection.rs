@@ -355,10 +355,18 @@ impl Connection {
         ClientError::NotKafka { address, cause, hint: None }
     }
 
-    /// The likely fix when a plaintext connection closes before any request was served.
+    /// The likely fix when a connection without SASL closes before any request was served.
     fn security_hint(&self, api: i16) -> Option<String> {
-        if self.has_served || self.handshake.is_some() {
+        if self.has_served {
             return None;
+        }
+        if let Some(handshake) = &self.handshake {
+            // A SASL listener answers ApiVersions before the login.
+            let may_need_sasl = handshake.is_tls_only() && api != ApiVersionsRequest::KEY;
+            let hint = "the listener may require SASL authentication: set \
+                        security.protocol=SASL_SSL, sasl.mechanism, sasl.username and \
+                        sasl.password";
+            return may_need_sasl.then(|| hint.to_owned());
         }
         let hint = if api == ApiVersionsRequest::KEY {
             "the listener may require TLS: set security.protocol=SSL, or SASL_SSL if it also \

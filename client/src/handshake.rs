@@ -38,6 +38,11 @@ pub trait Handshake: Send + Sync + fmt::Debug {
     fn explain(&self, _error: &io::Error) -> Option<Diagnosis> {
         None
     }
+
+    /// Whether the handshake is TLS without a SASL login.
+    fn is_tls_only(&self) -> bool {
+        false
+    }
 }
 
 /// An open connection to a broker.

@@ -42,6 +42,10 @@ impl Handshake for SecureConnector {
         }
         Some(Diagnosis { cause, hint })
     }
+
+    fn is_tls_only(&self) -> bool {
+        self.0.login.is_none()
+    }
 }
 
 /// The connector that commands use for `security.protocol`; `None` for PLAINTEXT.

@@ -51,6 +51,31 @@ fn start_with_sasl() -> TestCluster {
 }
 
 #[test]
+fn a_tls_client_of_a_sasl_listener_gets_a_hint() {
+    let dir = tempfile::tempdir().unwrap();
+    let ottla = |args: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+        command.args(args.split(' ')).env_clear().current_dir(dir.path()).output().unwrap()
+    };
+    assert!(ottla("cert dev").status.success());
+    let cluster = TestCluster::builder()
+        .config("listeners", "PLAINTEXT://127.0.0.1:0,SASL_SSL://127.0.0.1:0")
+        .config("ssl.keystore.type", "PEM")
+        .config("ssl.keystore.location", dir.path().join("certs/broker.pem").to_str().unwrap())
+        .config("sasl.enabled.mechanisms", "PLAIN")
+        .config(
+            "listener.name.sasl_ssl.plain.sasl.jaas.config",
+            "x.PlainLoginModule required user_admin=\"geheim\";",
+        )
+        .start_blocking()
+        .unwrap();
+    let address = cluster.listener_of(1, "SASL_SSL").unwrap();
+    let tls = "-X security.protocol=SSL -X ssl.ca.location=certs/ca.pem";
+    let output = ottla(&format!("topic list -b {address} {tls}"));
+    assert_fails_with(&output, "set security.protocol=SASL_SSL");
+}
+
+#[test]
 fn an_administrator_creates_a_user_and_grants_permissions() {
     let cluster = start_with_sasl();
     let admin = |args: &str| run(&cluster, ["admin", "geheim", "PLAIN"], args);
@@ -61,7 +86,7 @@ fn an_administrator_creates_a_user_and_grants_permissions() {
         printed
     };
     ok(admin("topic create orders"));
-    assert!(!ann("topic list").status.success(), "the user does not exist");
+    assert_fails_with(&ann("topic list"), "except those in the broker's sasl.jaas.config");
     assert!(ok(admin("user set ann < anders\n")).contains("set the password of ann"));
     assert!(ok(admin("user list")).contains("SCRAM-SHA-512"));
     for args in ["consume orders -e", "topic describe orders x*", "topic delete orders --if-exists"]

@@ -189,7 +189,8 @@ impl SecurityProblem {
             }
             Mechanism::Plain => "check sasl.username and sasl.password",
             Mechanism::Scram(_) => {
-                "check sasl.username and sasl.password; `ottla user list` shows the SCRAM users"
+                "check sasl.username and sasl.password; `ottla user list` shows the SCRAM users, \
+                 except those in the broker's sasl.jaas.config"
             }
         };
         Self::new(reason, hint)
