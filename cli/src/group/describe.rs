@@ -38,7 +38,7 @@ const MEMBER_COLUMNS: &[Column] = &[
     Column::text("CLIENT", "client_id"),
     Column::text("HOST", "host"),
     Column::text("INSTANCE", "instance"),
-    Column::number("PARTITIONS", "partitions"),
+    Column::number("PARTITION-COUNT", "partitions"),
 ];
 
 const BLOCKER_COLUMNS: &[Column] = &[

@@ -79,6 +79,8 @@ fn a_stopped_consumer_leaves_its_group() {
             Consumer(ottla(cluster.bootstrap(), "consume t -o start --group g").spawn().unwrap());
         let mut lines = BufReader::new(consumer.0.stdout.take().unwrap()).lines();
         assert_eq!(lines.next().unwrap().unwrap(), "first");
+        let described = ottla(cluster.bootstrap(), "group describe g").output().unwrap();
+        assert!(String::from_utf8_lossy(&described.stdout).contains("PARTITION-COUNT"));
         kill_process(Pid::from_child(&consumer.0), signal).unwrap();
         assert_eq!(consumer.0.wait().unwrap().code(), Some(130), "{signal:?}");
         // The deletion would be rejected if the group still had a member.
