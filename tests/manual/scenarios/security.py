@@ -157,6 +157,26 @@ def monitoring_account(page: Page) -> None:
 
 
 @scenario("security")
+def new_cluster(page: Page) -> None:
+    heading, node = "Secure a new three-node", page.node
+    nodes = [node, page.machine("node2"), page.machine("node3")]
+    page.paste(heading)
+    for number, one in enumerate(nodes, 1):
+        one.run(f"test -d certs || (mkdir certs && cp {node.home}/certs/broker.pem {node.home}/certs/ca.pem certs)")
+        one.configure(f.for_node(page.properties(heading), number))
+        assert "warning" not in one.run("ottla config check server.properties 2>&1")
+        one.start(page.span("serve", heading))
+    for one in nodes:
+        one.wait_until_ready()
+    node.configure(page.properties(SASL, 1), "bootstrap.servers=node1:9092", file="admin.properties")
+    node.run("export OTTLA_COMMAND_CONFIG=$PWD/admin.properties")
+    f.wait_for_brokers(node, 3)
+    eventually(lambda: "node3:9092" in page.inline("doctor", heading))
+    f.create_orders(node, "--replicas 3")
+    assert f.orders(node) == f.ORDERS
+
+
+@scenario("security")
 def running_cluster(page: Page) -> None:
     nodes, node = f.configure_nodes(page), page.node
     Path("/etc/ottla/cluster.secret").unlink()
