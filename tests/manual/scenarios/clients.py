@@ -41,6 +41,18 @@ def erasure(page: Page) -> None:
 
 
 @scenario("records")
+def aborted_records(page: Page) -> None:
+    node = f.single(page)
+    f.create_orders(node)
+    node.spawn("bash -c '(echo 150; tail -f /dev/null) | ottla produce orders --partition 0 --transactional-id import'")
+    eventually(lambda: 150 in f.orders(node, "--isolation read-uncommitted"))
+    node.run("ottla txn abort import --yes; echo 151 | ottla produce orders --partition 0 --transactional-id import")
+    eventually(lambda: 151 in f.orders(node, "--isolation read-committed"))
+    assert json.loads(page.paste("Find aborted records"))["offset"] == 50
+    assert "aborted-transaction" in page.inline("log dump", "Find aborted records")
+
+
+@scenario("records")
 def consuming(page: Page) -> None:
     node = f.single(page, "log.retention.ms=-1", f"log.message.timestamp.after.max.ms={2**63 - 1}")
     f.create_orders(node)
