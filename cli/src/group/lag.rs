@@ -192,10 +192,31 @@ async fn fetch_time_lags(
     let behind = |partition: &Partition| offsets.lag(partition).is_some_and(|lag| lag > 0);
     let spans = offsets.partitions().into_iter().filter(behind).filter_map(|partition| {
         let from = offsets.committed.get(&partition)?.offset;
-        Some((partition, FetchRange { from, until: Some(from.saturating_add(1)) }))
+        Some((partition, batch_at(from)))
     });
-    let spans: BTreeMap<Partition, FetchRange> =
+    let mut spans: BTreeMap<Partition, FetchRange> =
         spans.filter(|((topic, _), _)| !unreadable.contains(topic)).collect();
+    let mut ages = BTreeMap::new();
+    while !spans.is_empty() {
+        spans = fetch_batch_ages(client, spans, &mut ages).await?;
+        spans.retain(|partition, span| {
+            offsets.ends.get(partition).is_some_and(|end| span.from < *end)
+        });
+    }
+    Ok(ages)
+}
+
+const fn batch_at(from: i64) -> FetchRange {
+    FetchRange { from, until: Some(from.saturating_add(1)) }
+}
+
+/// Adds the age of each span's first record to `ages`. Returns the next span of each partition whose batch
+/// has no record, such as a transaction marker.
+async fn fetch_batch_ages(
+    client: &Arc<Client>,
+    spans: BTreeMap<Partition, FetchRange>,
+    ages: &mut BTreeMap<Partition, i64>,
+) -> Result<BTreeMap<Partition, FetchRange>, Failure> {
     let settings = FetchSettings {
         isolation: Isolation::ReadUncommitted,
         max_bytes: 1 << 20,
@@ -205,7 +226,7 @@ async fn fetch_time_lags(
         on_out_of_range: OutOfRange::ToStart,
     };
     let now = jiff::Timestamp::now().as_millisecond();
-    let mut ages = BTreeMap::new();
+    let mut remaining = BTreeMap::new();
     let mut fetcher = Fetcher::start(Arc::clone(client), settings, spans);
     while let Some(event) = fetcher.next().await {
         let Event::Records(mut chunk) = event? else { continue };
@@ -219,9 +240,13 @@ async fn fetch_time_lags(
             Step::Stop
         });
         // A corrupt batch gives no age. Consumers will report the corruption.
-        visited.ok();
+        let has_no_record = visited == Ok(Step::Next);
+        let next = chunk.next_position().offset;
+        if has_no_record && next > chunk.from {
+            remaining.insert(partition, batch_at(next));
+        }
     }
-    Ok(ages)
+    Ok(remaining)
 }
 
 fn aggregate(

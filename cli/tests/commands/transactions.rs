@@ -206,3 +206,17 @@ fn a_consumer_that_stops_at_an_open_transaction_says_so() {
     }
     assert!(!run(&cluster, &format!("{COMMITTED} -n 1")).2.contains("open transaction"));
 }
+
+#[test]
+fn the_time_lag_skips_transaction_markers() {
+    let cluster = start();
+    assert_eq!(run_with_input(&cluster, "produce u --transactional-id a", "1\n").0, 0);
+    await_markers(&cluster);
+    assert_eq!(run(&cluster, "group seek g --topic u:0 --to 1 --yes").0, 0);
+    let line = "group lag g --max 1h --format tsv";
+    let (code, out, err) = run(&cluster, line);
+    assert_eq!((code, out.as_str()), (0, "g\t1\t1\t-\n"), "{err}");
+    let old_record = r#"{"value":"2","timestamp":1000}"#;
+    assert_eq!(run_with_input(&cluster, "produce u --input json", old_record).0, 0);
+    assert_eq!(run(&cluster, line).0, 3);
+}
