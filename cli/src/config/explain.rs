@@ -2,7 +2,8 @@
 //! whether it can change at run time. Without a broker it shows the catalog's entry. Read-only.
 
 use clap::Args;
-use ottla_client::configs::{self, ConfigEntry, Resource};
+use ottla_client::Client;
+use ottla_client::configs::{self, ConfigEntry, Resource, Synonym};
 use ottla_config::catalog;
 use ottla_config::key::{ConfigKey, Scope};
 use serde_json::Value;
@@ -84,11 +85,44 @@ pub(super) async fn run(context: &Context, args: &ExplainArgs) -> Result<Report,
         && catalog::lookup(Scope::Broker, &entry.name).is_some_and(ConfigKey::needs_restart);
     let entry = &ConfigEntry { read_only: entry.read_only || needs_restart, ..entry.clone() };
     let mut report = Report::table("config explain", COLUMNS, vec![rows::from_item(entry)]);
-    report.text = Some(render_page(entry, &resource.title()));
+    let inherited = match resource {
+        Resource::Topic(_) => Box::pin(with_broker_source(&client, entry)).await,
+        _ => None,
+    };
+    report.text = Some(render_page(inherited.as_ref().unwrap_or(entry), &resource.title()));
     if let Some(item) = report.items.first_mut().and_then(Value::as_object_mut) {
         item.insert("resource".to_owned(), Value::String(resource.title()));
     }
     Ok(report)
+}
+
+/// A topic's entry with its real source, if that is a broker key in another unit, such as
+/// `log.retention.hours`. DescribeConfigs reports such a value as the default, as in Kafka.
+/// Also `None` if the broker's configs cannot be read, which needs another permission than the topic's.
+async fn with_broker_source(client: &Client, entry: &ConfigEntry) -> Option<ConfigEntry> {
+    let names = catalog::synonyms(catalog::broker_default_of_topic_key(&entry.name)?);
+    if entry.source != "DEFAULT_CONFIG" || names.len() == 1 {
+        return None;
+    }
+    let view = client.metadata(Some(&[])).await.ok()?;
+    let broker = Resource::Broker(Some(view.brokers.first()?.id));
+    let settings = configs::describe(client, &broker).await.ok()?;
+    let setting = names.into_iter().find_map(|name| {
+        settings.iter().find(|setting| setting.name == name && setting.value.is_some())
+    })?;
+    // Another broker, with another file, may have described the topic.
+    if setting.source == "DEFAULT_CONFIG" || millis(setting) != millis(entry) {
+        return None;
+    }
+    let source = setting.source;
+    let synonym = Synonym { name: setting.name.clone(), value: setting.value.clone(), source };
+    Some(ConfigEntry { source, synonyms: vec![synonym], ..entry.clone() })
+}
+
+/// The value of a duration key in milliseconds, or -1 for no limit.
+fn millis(entry: &ConfigEntry) -> Option<i64> {
+    let number: i64 = entry.value.as_deref()?.parse().ok()?;
+    Some(number.saturating_mul(catalog::synonym_unit_ms(&entry.name)).max(-1))
 }
 
 /// Explains a key from the catalog, once for each type of resource that has it.
@@ -237,7 +271,6 @@ fn wrap(text: &str, width: usize) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ottla_client::configs::Synonym;
 
     #[test]
     fn the_page_shows_the_synonym_chain() {

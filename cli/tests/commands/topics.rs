@@ -98,3 +98,18 @@ fn a_topic_key_is_explained_without_a_topic() {
     // A script must not take the default for the cluster's value.
     assert_eq!(run(&cluster, &format!("{line} --format json")).0, 1);
 }
+
+#[test]
+fn explain_names_a_broker_setting_in_another_unit() {
+    let builder = TestCluster::builder().topic("t", 1).config("log.retention.hours", "48");
+    let cluster = builder.config("log.roll.hours", "2").start_blocking().unwrap();
+    for (key, expected) in [
+        ("retention.ms", "for topic t, from the broker's configuration file"),
+        ("retention.ms", "* log.retention.hours = 48"),
+        ("segment.ms", "* log.roll.hours = 2"),
+        ("segment.jitter.ms", "for topic t, from the default"),
+    ] {
+        let (code, text) = run(&cluster, &format!("config explain {key} --topic t"));
+        assert!(code == 0 && text.contains(expected), "{text}");
+    }
+}
