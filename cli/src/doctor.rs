@@ -108,6 +108,11 @@ impl StepTimer {
 }
 
 impl Step {
+    /// Whether clients fail if this step does.
+    fn is_needed_by_clients(&self) -> bool {
+        !self.is_stale && self.step != object_store::BACKUP_STEP
+    }
+
     fn fix(mut self, fix: impl Into<String>) -> Self {
         self.fix = Some(fix.into());
         self
@@ -336,12 +341,17 @@ async fn write_and_read(
 
 fn report(steps: &[Step]) -> Report {
     let failed: Vec<&Step> = steps.iter().filter(|s| s.result == Outcome::Failed).collect();
-    let verdict = match failed.iter().find(|step| !step.is_stale) {
+    let blocking = failed.iter().find(|step| step.is_needed_by_clients());
+    let verdict = match blocking.or_else(|| failed.iter().find(|step| !step.is_stale)) {
         None if !failed.is_empty() => stale_addresses::verdict(&failed),
         None if steps.iter().any(|step| step.result == Outcome::Warning) => {
             "clients can work with this cluster, with the warnings above".to_owned()
         }
         None => "clients can work with this cluster".to_owned(),
+        Some(first) if blocking.is_none() => format!(
+            "clients can work with this cluster, but the {} check failed ({}): {}",
+            first.step, first.target, first.detail
+        ),
         Some(first) => {
             format!("clients fail at {} ({}): {}", first.step, first.target, first.detail)
         }
@@ -374,6 +384,17 @@ mod tests {
         let behind = skew(-300_000);
         assert_eq!(behind.result, Outcome::Warning);
         assert_eq!(behind.detail, "this machine's clock is 5m behind the cluster's");
+    }
+
+    #[test]
+    fn a_failed_backup_is_not_a_client_failure() {
+        let backup =
+            StepTimer::start(object_store::BACKUP_STEP, "broker 1").finish(Outcome::Failed, "old");
+        let alone = report(std::slice::from_ref(&backup));
+        assert!(alone.condition_failed);
+        assert!(alone.notes[0].starts_with("clients can work with this cluster, but the metadata"));
+        let write = StepTimer::start("write", "t").finish(Outcome::Failed, "denied");
+        assert_eq!(report(&[backup, write]).notes[0], "clients fail at write (t): denied");
     }
 
     #[test]

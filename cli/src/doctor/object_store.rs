@@ -13,18 +13,18 @@ use ottla_client::metadata::ClusterView;
 use super::{Outcome, Step, StepTimer};
 use crate::store_status;
 
+pub(super) const BACKUP_STEP: &str = "metadata backup";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A step for each broker whose backup or lease has a problem, or one step with the backup's age.
 pub(super) async fn check_backup(client: &Client, view: &ClusterView) -> Vec<Step> {
-    const STEP: &str = "metadata backup";
-    let timer = StepTimer::start(STEP, "");
+    let timer = StepTimer::start(BACKUP_STEP, "");
     let statuses = store_status::fetch_all(client, view).await;
     let problems = statuses.iter().filter_map(|(broker, status)| {
         let problem = status.problem()?;
         let outcome = if problem.is_error { Outcome::Failed } else { Outcome::Warning };
         Some(
-            StepTimer::start(STEP, format!("broker {broker}"))
+            StepTimer::start(BACKUP_STEP, format!("broker {broker}"))
                 .finish(outcome, problem.cause)
                 .fix(problem.hint),
         )
