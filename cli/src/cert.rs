@@ -33,7 +33,8 @@ const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 pub(crate) enum CertCommand {
     /// Create a CA, certificates and config files for a local broker and a client
     ///
-    /// Running it again renews expiring certificates and keeps everything else.
+    /// Running it again renews expiring certificates, and reissues the broker's if `--host` adds a name
+    /// or an IP address. It keeps everything else.
     Dev(DevArgs),
 }
 
@@ -42,7 +43,7 @@ pub(crate) struct DevArgs {
     /// Output directory
     #[arg(long, value_name = "DIR", default_value = "certs")]
     dir: PathBuf,
-    /// An additional host name or address for the broker's certificate; may be repeated
+    /// An additional host name or IP address for the broker's certificate; may be repeated
     #[arg(long = "host", value_name = "HOST", value_parser = parse_host)]
     hosts: Vec<String>,
     /// The user name in the client's certificate, which ACLs refer to
