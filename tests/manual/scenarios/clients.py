@@ -11,6 +11,14 @@ EXAMPLE_TIME_MS = 1_797_843_600_000
 
 
 @scenario("topics")
+def inventory(page: Page) -> None:
+    node = f.single(page, "log.retention.hours=48")
+    node.run("ottla topic create jobs; ottla topic create orders --partitions 3 --config retention.ms=1h --config retention.bytes=1GiB")
+    page.paste("Export a topic inventory")
+    assert node.run("cat topics.csv").split()[1:] == ["jobs,1,1,172800000,-1", "orders,3,1,3600000,1073741824"]
+
+
+@scenario("topics")
 def compaction(page: Page) -> None:
     page.node.serve("ottla dev")
     page.node.run("ottla topic create prices --config cleanup.policy=compact")
@@ -117,6 +125,9 @@ def share_group(page: Page) -> None:
     worker.runs_until(lambda: worker.stdout.split() == ["1", "2", "3"])
     eventually(lambda: node.column("group describe workers", "lag"), [0])
     worker.stop()
+    eventually(lambda: node.column("group list", "state"), ["Empty"])
+    page.inline("group seek workers")
+    assert node.run(f"{consume} --max-messages 3").split() == ["1", "2", "3"]
     page.paste("Dead letter queue")
     node.run("echo poison | ottla produce jobs")
     node.spawn(f"{consume} --reject").runs_until(lambda: '"value":"poison"' in page.inline("consume dlq.jobs"))
