@@ -71,7 +71,7 @@ impl Leaders {
                 let local_epoch = cluster.groups.get(&group).and_then(|group| group.last_epoch());
                 let brokers = self.image();
                 leaderless(last, local_epoch, image, |node| {
-                    cluster.is_alive(node) && is_unfenced(&brokers, node)
+                    cluster.is_alive(node) && is_online(&brokers, image, node)
                 })
             }
         }
@@ -183,19 +183,29 @@ fn leaderless(
     PartitionView { leader: None, epoch, isr }
 }
 
-/// The claimed ISR without replicas that are fenced or no longer assigned, which the leader may not have
+/// The claimed ISR without replicas that are offline or no longer assigned, which the leader may not have
 /// noticed yet. The leader always counts: its claim shows that it is alive.
 fn effective_isr<'a>(
     claim: &'a Claim,
     state: &'a PartitionImage,
     brokers: &'a MetadataImage,
 ) -> impl Iterator<Item = NodeId> + 'a {
-    let counts = |node| state.replicas.contains(&node) && is_unfenced(brokers, node);
+    let counts = |node| state.replicas.contains(&node) && is_online(brokers, state, node);
     claim.isr.iter().copied().filter(move |node| *node == claim.leader || counts(*node))
 }
 
-fn is_unfenced(brokers: &MetadataImage, node: NodeId) -> bool {
-    brokers.broker(node).is_some_and(|broker| !broker.fenced)
+/// Whether a replica's broker is unfenced and its log directory is online. The leader of an idle partition
+/// cannot see a follower's directory fail, so this comes from the metadata.
+fn is_online(brokers: &MetadataImage, state: &PartitionImage, node: NodeId) -> bool {
+    brokers.broker(node).is_some_and(|broker| {
+        !broker.fenced && state.directory_of(node).is_none_or(|id| broker.has_online_directory(id))
+    })
+}
+
+/// Whether the metadata lists a partition's replica as offline. Always false for the metadata group.
+pub(crate) fn is_replica_offline(image: &MetadataImage, id: GroupId, node: NodeId) -> bool {
+    let state = image.topic_by_id(id.topic).and_then(|topic| topic.partition(id.partition));
+    state.is_some_and(|state| !is_online(image, state, node))
 }
 
 #[cfg(test)]

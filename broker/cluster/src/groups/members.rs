@@ -26,6 +26,7 @@ use crate::Cluster;
 use crate::command::ControllerCommand;
 use crate::controller_client::ControllerClient;
 use crate::groups::METADATA_GROUP;
+use crate::leaders::is_replica_offline;
 use crate::voters;
 
 /// The interval between checks while a change is in progress, and otherwise.
@@ -191,6 +192,7 @@ fn transfer_for_maintenance(
         let isr = cluster.leadership(&id).map(|claim| claim.isr).unwrap_or_default();
         let may_lead = |node: NodeId| {
             isr.contains(&node)
+                && !is_replica_offline(image, id, node)
                 && image.is_active(node)
                 && !image.is_in_maintenance(node)
                 && !image.has_full_disk(node)
@@ -228,10 +230,11 @@ fn transfer_from_full_disks(cluster: &Cluster, image: &MetadataImage, in_flight:
     };
     for group in cluster.groups.led() {
         let id = group.id();
+        let may_lead = |node| has_space(node) && !is_replica_offline(image, id, node);
         if in_flight.groups.len() < CONCURRENCY
             && !in_flight.groups.contains(&id)
             && replicas.is_on_full_disk(group.partition().name())
-            && let Some(target) = group.transfer_target(has_space)
+            && let Some(target) = group.transfer_target(may_lead)
         {
             in_flight.begin(id, async move {
                 if let Err(error) = group.transfer_leadership(target).await {

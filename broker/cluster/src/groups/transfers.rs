@@ -21,7 +21,7 @@ use ottla_replication::peer::ControlError;
 use ottla_replication::raft::{Group, GroupId};
 use serde::{Deserialize, Serialize};
 
-use crate::leaders::Leaders;
+use crate::leaders::{Leaders, is_replica_offline};
 use crate::request_handler::control_error;
 use crate::{Cluster, TRANSFER};
 
@@ -161,8 +161,12 @@ async fn transfer_away(cluster: &Cluster, metadata: &MetadataService, group: &Ar
         let image = metadata.image();
         // A controller-only node is not registered as a broker, and does not announce its shutdown.
         let stays = |node| image.broker(node).is_none_or(|broker| broker.is_active());
-        let eligible =
-            |node| cluster.peers.is_connected(node) && stays(node) && !failed.contains(&node);
+        let eligible = |node| {
+            cluster.peers.is_connected(node)
+                && stays(node)
+                && !is_replica_offline(&image, group.id(), node)
+                && !failed.contains(&node)
+        };
         let in_service =
             group.transfer_target(|node| eligible(node) && !image.is_in_maintenance(node));
         let Some(heir) = in_service.or_else(|| group.transfer_target(eligible)) else { return };

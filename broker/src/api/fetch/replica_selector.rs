@@ -55,7 +55,8 @@ impl RackSelector {
         if self.is_in_rack(&image, services.node_id) || from < partition.watermarks().log_start {
             return None;
         }
-        let isr = services.cluster()?.leadership(&group.id())?.isr;
+        let id = group.id();
+        let isr = services.leaders.current(id.topic, id.partition.0)?.isr;
         let followers = group.followers();
         let in_rack = followers.iter().filter(|progress| {
             isr.contains(&progress.replica.node) && self.is_in_rack(&image, progress.replica.node)

@@ -50,11 +50,17 @@ impl MinIsrWait {
         let Some(cluster) = ctx.services.cluster() else { return };
         let at = info.last_offset.next();
         let mut changes = cluster.peers.leaderships().subscribe();
-        while self.in_sync(&ctx.services) >= self.required {
+        loop {
+            // The ISR also shrinks when the metadata marks a replica as offline.
+            let seen = ctx.services.metadata.image().end();
+            if self.in_sync(&ctx.services) < self.required {
+                return;
+            }
             tokio::select! {
                 biased;
                 () = self.group.wait_replicated(at, self.required) => return,
                 changed = changes.changed() => if changed.is_err() { return },
+                () = ctx.services.metadata.await_change_after(seen) => {}
             }
         }
     }
