@@ -251,17 +251,23 @@ impl HttpServer {
     }
 
     fn readiness(&self, query: Option<&str>) -> Response<Full<Bytes>> {
-        let checks = match self.startup.services() {
-            Ok(services) => services.readiness(),
+        let services = match self.startup.services() {
+            Ok(services) => services,
             Err(awaited) => return not_ready(&awaited),
         };
+        let checks = services.readiness();
         let ready = checks.iter().all(|(_, passed)| *passed);
         let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         if query.is_some_and(|query| query.split('&').any(|part| part == "verbose")) {
             let lines = checks
                 .iter()
                 .map(|(name, passed)| format!("[{}] {name}\n", if *passed { '+' } else { '-' }));
-            return text(status, lines.collect());
+            // Only a warning, because the broker still serves its other directories.
+            let offline = services.replicas.offline_directories();
+            let warnings = offline
+                .iter()
+                .map(|path| format!("[!] log directory {} is offline\n", path.display()));
+            return text(status, lines.chain(warnings).collect());
         }
         text(status, if ready { "ready\n".into() } else { "not ready\n".into() })
     }

@@ -11,6 +11,7 @@ mod blocks_rebalance;
 mod damaged_logs;
 mod delete_groups;
 mod describe_log_dirs;
+mod directory_failure;
 mod directory_stall;
 mod failed_tls_reloads;
 mod flexible;
@@ -43,6 +44,7 @@ pub use self::delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse, Deleted
 pub use self::describe_log_dirs::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
 };
+pub use self::directory_failure::DirectoryFailure;
 pub use self::directory_stall::DirectoryStall;
 pub use self::failed_tls_reloads::FailedTlsReloads;
 pub use self::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};

@@ -5,7 +5,8 @@
 //! KAFKA_STORAGE_ERROR. A moving replica is listed in both directories, in the target as a future replica
 //! with its lag (KIP-113). Sizes are those on the local disk. Ottla tagged fields report a leader's data in
 //! tiered storage ([`TieredPartitionStatus`]) and a directory that hangs or is very slow
-//! ([`DirectoryStall`]). On request, others report [`FailedTlsReloads`] and each [`DamagedLog`].
+//! ([`DirectoryStall`]). On request, others report [`FailedTlsReloads`], each [`DamagedLog`] and each
+//! [`DirectoryFailure`].
 //! Differences from Apache Kafka: only a whole broker can be cordoned; a tagged field marks a disk that is
 //! filling up.
 
@@ -17,7 +18,7 @@ use kafka_protocol::messages::describe_log_dirs_response::{
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::{
     DamagedLog, DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
-    DirectoryStall, FailedTlsReloads, ReservedSpace, TieredPartitionStatus,
+    DirectoryFailure, DirectoryStall, FailedTlsReloads, ReservedSpace, TieredPartitionStatus,
 };
 use ottla_protocol::model::{TopicName, TopicPartition};
 use ottla_replication::partition::Partition;
@@ -48,6 +49,7 @@ impl ApiHandler for DescribeLogDirs {
         request: DescribeLogDirsRequest,
     ) -> Reply<DescribeLogDirsResponse> {
         let wants_reserved = request.unknown_tagged_fields.contains_key(&ReservedSpace::TAG);
+        let wants_failure = request.unknown_tagged_fields.contains_key(&DirectoryFailure::TAG);
         let requested: Option<BTreeSet<(String, i32)>> = request.topics.map(|topics| {
             topics
                 .iter()
@@ -64,6 +66,9 @@ impl ApiHandler for DescribeLogDirs {
                 if let Some(space) = directory.space.filter(|_| wants_reserved) {
                     ReservedSpace(i64::try_from(space.reserved).unwrap_or_default())
                         .write(&mut described.unknown_tagged_fields);
+                }
+                if let Some(cause) = directory.offline.as_ref().filter(|_| wants_failure) {
+                    DirectoryFailure(cause.clone()).write(&mut described.unknown_tagged_fields);
                 }
                 described
             })

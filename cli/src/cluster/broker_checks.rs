@@ -12,7 +12,7 @@ use kafka_protocol::messages::DescribeLogDirsRequest;
 use ottla_balancer::Liveness;
 use ottla_client::Client;
 use ottla_client::metadata::{BrokerView, ClusterView};
-use ottla_protocol::messages::{DamagedLog, FailedTlsReloads};
+use ottla_protocol::messages::{DamagedLog, DirectoryFailure, FailedTlsReloads};
 
 use super::{Finding, resilience, stalled_disks, tls_reloads};
 use crate::partition::damage;
@@ -77,6 +77,7 @@ async fn log_dir_findings(client: &Client, id: i32) -> Vec<Finding> {
             .with_topics(Some(Vec::new()))
             .with_unknown_tagged_field(FailedTlsReloads::TAG, Bytes::new())
             .with_unknown_tagged_field(DamagedLog::TAG, Bytes::new())
+            .with_unknown_tagged_field(DirectoryFailure::TAG, Bytes::new())
     };
     let Ok(response) = client.send_to(id, request).await else { return Vec::new() };
     let mut found = resilience::check_free_space(&response, id);

@@ -2,7 +2,7 @@
 
 use kafka_protocol::messages::DescribeLogDirsResponse;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::messages::DirectoryStall;
+use ottla_protocol::messages::{DirectoryFailure, DirectoryStall};
 
 use super::Finding;
 
@@ -16,7 +16,11 @@ pub(super) fn findings(response: &DescribeLogDirsResponse, broker: i32) -> Vec<F
             Some(DirectoryStall::Slow) => ("warning", "is very slow"),
             None => continue,
         };
-        let finding = format!("log directory {} {state}; check its disk", &*directory.log_dir);
+        let detail = match DirectoryFailure::read(&directory.unknown_tagged_fields) {
+            Some(DirectoryFailure(cause)) => format!(": {cause}; fix that and restart the broker"),
+            None => "; check its disk".to_owned(),
+        };
+        let finding = format!("log directory {} {state}{detail}", &*directory.log_dir);
         found.push(Finding { severity, subject: format!("broker {broker}"), finding });
     }
     found

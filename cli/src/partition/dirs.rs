@@ -64,7 +64,7 @@ pub(super) async fn run(context: &Context, args: &DirsArgs) -> Result<Report, Fa
             let path = directory.log_dir.to_string();
             let code = ErrorCode::from_code(directory.error_code);
             if !code.is_none() {
-                failures.push(Failure::rejected(format!("{path} on broker {broker}"), code, None));
+                failures.push(directory_failure(&path, broker, code));
             }
             for topic in &directory.topics {
                 items.extend(topic.partitions.iter().map(|replica| Item {
@@ -81,4 +81,16 @@ pub(super) async fn run(context: &Context, args: &DirsArgs) -> Result<Report, Fa
     items.retain(|item| selected.contains_key(&(item.topic.clone(), item.partition)));
     items.sort();
     Ok(Report::table("partition dirs", COLUMNS, rows::from_items(&items)).with_errors(failures))
+}
+
+/// An offline directory lists no replicas, so its error says where to find them.
+fn directory_failure(path: &str, broker: i32, code: ErrorCode) -> Failure {
+    let target = format!("{path} on broker {broker}");
+    if code != ErrorCode::KafkaStorageError {
+        return Failure::rejected(target, code, None);
+    }
+    Failure::rejected(target, code, Some("the log directory is offline")).fix(format!(
+        "`ottla partition list --unhealthy --broker {broker}` lists the affected partitions, and \
+         `ottla cluster health` shows the cause"
+    ))
 }

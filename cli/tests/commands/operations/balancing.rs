@@ -175,8 +175,11 @@ fn a_failed_directory_of_an_idle_follower_is_unhealthy_and_no_other_replica_may_
     await_success(&cluster, "broker may-stop 2");
     sim.remove_dir_all("/d2/3".as_ref()).unwrap();
     let health =
-        run_until(&cluster, "cluster health", |output| output.out.contains("/d2/3 has failed"));
+        run_until(&cluster, "cluster health", |output| output.out.contains("/d2/3 has failed: "));
     assert_eq!(health.code, 3);
+    run_until(&cluster, "partition dirs --broker 3", |output| {
+        output.code == 1 && output.err.contains("partition list --unhealthy --broker 3")
+    });
     run_until(&cluster, "broker may-stop 2", |output| {
         output.code == 3 && output.out.contains("of t would have no majority")
     });

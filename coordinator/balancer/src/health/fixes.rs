@@ -76,7 +76,7 @@ impl Fix {
     }
 
     pub(super) fn replace_disk() -> Self {
-        Self::new("stop the broker, repair or replace the disk, and start it", SERVE)
+        Self::new("stop the broker, fix the directory or replace its disk, and start it", SERVE)
     }
 
     pub(super) fn set_rack() -> Self {

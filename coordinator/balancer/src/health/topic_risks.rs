@@ -125,7 +125,7 @@ fn fix(
     }
     Some(match kind {
         RiskKind::Offline => {
-            let advice = match start_failure(context, partitions) {
+            let advice = match replica_failure(context, partitions) {
                 Some(failure) => format!("{failure}; if the replicas are lost"),
                 None => "start or restart the replicas' brokers; if they are lost".to_owned(),
             };
@@ -136,7 +136,7 @@ fn fix(
         }
         RiskKind::UnderReplicated => {
             let command = format!("ottla partition list --watch --unhealthy {name}");
-            if let Some(failure) = start_failure(context, partitions) {
+            if let Some(failure) = replica_failure(context, partitions) {
                 return Some(Fix::new(format!("{failure}; then watch the partitions"), command));
             }
             Fix::start(context, partitions.iter().flat_map(|partition| partition.original()))
@@ -164,19 +164,25 @@ fn fix(
     })
 }
 
-/// The advice for replicas that failed to start, which neither waiting nor a restart repairs.
-fn start_failure(context: &Context<'_>, partitions: &[&Partition]) -> Option<String> {
+/// The advice for replicas that are in a failed log directory or failed to start. Neither waiting nor a
+/// restart alone repairs them.
+fn replica_failure(context: &Context<'_>, partitions: &[&Partition]) -> Option<String> {
     let list = |mut ids: Vec<BrokerId>| {
         ids.sort_unstable();
         ids.dedup();
         (!ids.is_empty()).then(|| text::brokers(&ids))
     };
-    let failed = list(partitions.iter().flat_map(|one| &one.failed_to_start).copied().collect())?;
+    let offline = list(partitions.iter().flat_map(|one| &one.failed_replicas).copied().collect());
+    let failed = list(partitions.iter().flat_map(|one| &one.failed_to_start).copied().collect());
+    let offline = offline.map(|on| format!("fix the offline log directory and restart {on}"));
+    let failed = failed.map(|on| {
+        format!("a replica failed to start on {on}: fix the cause shown in the broker's log")
+    });
+    let advice =
+        offline.into_iter().chain(failed).reduce(|one, other| format!("{one}; {other}"))?;
     let down = partitions.iter().flat_map(|one| one.original()).filter(|id| context.is_down(*id));
     let start = list(down.collect()).map_or_else(String::new, |down| format!(", and start {down}"));
-    Some(format!(
-        "a replica failed to start on {failed}: fix the cause shown in the broker's log{start}"
-    ))
+    Some(format!("{advice}{start}"))
 }
 
 fn reassign(context: &Context<'_>, kind: RiskKind, first: &Partition, selector: &str) -> Fix {

@@ -80,6 +80,19 @@ fn a_replica_that_failed_to_start_is_named() {
 }
 
 #[test]
+fn a_replica_in_a_failed_directory_needs_a_restart() {
+    for (kind, leader) in [(RiskKind::UnderReplicated, Some(0)), (RiskKind::Offline, None)] {
+        let mut cluster = healthy();
+        let partition = first(&mut cluster);
+        partition.leader = leader;
+        partition.isr = Some(vec![0, 1]);
+        partition.failed_replicas = vec![2];
+        let risk = health(&cluster).risks.into_iter().find(|risk| risk.kind == kind).unwrap();
+        assert!(risk.advice.contains("log directory and restart broker 2;"), "{risk:?}");
+    }
+}
+
+#[test]
 fn topics_are_summed_up_hidden_and_quoted() {
     let mut cluster = cluster("---", &[&[0]]);
     cluster.topics = vec![cluster.topics[0].clone(); 30];

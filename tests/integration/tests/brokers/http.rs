@@ -4,12 +4,14 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_harness::blocking::TestCluster;
 use ottla_integration::group::{self, Member};
 use ottla_integration::http::{get, metric_value};
 use ottla_integration::wait_until;
+use ottla_storage::fs::{FileSystem, SimFileSystem, SimOptions};
 
 fn start() -> TestCluster {
     let builder = TestCluster::builder().topic("t", 1);
@@ -30,6 +32,19 @@ fn health_endpoints_report_a_ready_broker() {
         assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{path}: {response}");
         assert!(response.contains(body), "{path}: {response}");
     }
+}
+
+#[test]
+fn a_broker_with_an_offline_directory_is_ready_and_names_it() {
+    let sim = SimFileSystem::new(7, SimOptions::default());
+    let builder = TestCluster::builder().file_system(Arc::new(sim.clone()), &["/d1", "/d2"]);
+    let cluster = builder.config("ottla.http.listener", "127.0.0.1:0").start_blocking().unwrap();
+    sim.remove_dir_all("/d2".as_ref()).unwrap();
+    let verbose = || get(cluster.http_address().unwrap(), "/readyz?verbose");
+    wait_until("the warning", || {
+        verbose().contains("[!] log directory /d2 is offline\n").then_some(())
+    });
+    assert!(verbose().starts_with("HTTP/1.1 200 "));
 }
 
 #[test]
