@@ -132,6 +132,9 @@ pub struct Risk {
     pub subject: String,
     pub broker: Option<BrokerId>,
     pub topic: Option<String>,
+    /// The topics that this entry sums up, without the hidden ones.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub other_topics: Vec<String>,
     /// How many partitions it affects; 0 if it is not about partitions.
     pub partitions: u64,
     pub message: String,

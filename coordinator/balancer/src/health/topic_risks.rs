@@ -15,6 +15,8 @@ struct Summary {
     listed: Vec<Risk>,
     other_topics: u64,
     other_partitions: u64,
+    /// The visible ones among the other topics.
+    other_names: Vec<String>,
 }
 
 pub(super) fn find(context: &Context<'_>) -> Vec<Risk> {
@@ -28,25 +30,32 @@ pub(super) fn find(context: &Context<'_>) -> Vec<Risk> {
         }
         for (kind, partitions) in affected {
             let summary = summaries.entry(kind).or_default();
-            if summary.listed.len() < MAX_LISTED_TOPICS && (context.visible)(&topic.name) {
+            let is_visible = (context.visible)(&topic.name);
+            if summary.listed.len() < MAX_LISTED_TOPICS && is_visible {
                 let Some(fix) = fix(context, kind, topic, &partitions) else { continue };
                 let subject = format!("topic {}", topic.name);
                 let risk = describe(context, kind, &subject, partitions.len() as u64, fix);
                 summary.listed.push(Risk { topic: Some(topic.name.clone()), ..risk });
             } else {
+                summary.other_names.extend(is_visible.then(|| topic.name.clone()));
                 summary.other_topics += 1;
                 summary.other_partitions += partitions.len() as u64;
             }
         }
     }
     let mut risks = Vec::new();
-    for (kind, Summary { listed, other_topics, other_partitions }) in summaries {
+    for (kind, Summary { listed, other_topics, other_partitions, other_names }) in summaries {
         let subject =
             text::count(other_topics, if listed.is_empty() { "topic" } else { "other topic" });
         risks.extend(listed);
         if other_topics > 0 {
-            let fix = Fix::new("list their partitions", "ottla partition list");
-            risks.push(describe(context, kind, &subject, other_partitions, fix));
+            let fix = if other_names.is_empty() {
+                Fix::new("list their partitions", "ottla partition list")
+            } else {
+                Fix::new("the field other_topics names them", "ottla cluster health --format json")
+            };
+            let risk = describe(context, kind, &subject, other_partitions, fix);
+            risks.push(Risk { other_topics: other_names, ..risk });
         }
     }
     risks

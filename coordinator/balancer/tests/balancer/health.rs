@@ -107,6 +107,7 @@ fn topics_are_summed_up_hidden_and_quoted() {
         Some(r"ottla partition move --to 0,1,2 -- '-it'\''s'")
     );
     assert_eq!((&*report.risks[10].subject, report.risks[10].partitions), ("20 other topics", 20));
+    assert_eq!(report.risks[10].other_topics, ["orders"; 19]);
 }
 
 #[test]
