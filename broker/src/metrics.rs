@@ -7,6 +7,7 @@
 
 mod backup;
 mod balancing;
+mod cleaner;
 mod coordinators;
 mod exposition;
 mod lag;
@@ -60,6 +61,7 @@ impl Scraper {
         encode_broker(&mut out, services);
         requests::encode(&mut out, services);
         partitions::encode(&mut out, services);
+        cleaner::encode(&mut out, services);
         tiered_storage::encode(&mut out, services);
         schema_registry::encode(&mut out, services);
         backup::encode(&mut out, services);

@@ -38,6 +38,7 @@ use ottla_storage::{
 };
 use parking_lot::RwLock;
 
+pub use self::compaction::CleanerScan;
 use self::directories::{Directories, Directory};
 pub use self::failures::FailedDirectory;
 use self::moves::Moves;
@@ -161,6 +162,7 @@ pub struct Replicas {
     partitions: RwLock<BTreeMap<TopicPartition, HostedPartition>>,
     moves: Moves,
     recovery_flushes: RecoveryFlushes,
+    cleaner_scan: RwLock<CleanerScan>,
 }
 
 /// An open log and its remote state, before the partition is constructed.
@@ -203,6 +205,7 @@ impl Replicas {
             partitions: RwLock::default(),
             moves: Moves::default(),
             recovery_flushes: RecoveryFlushes::default(),
+            cleaner_scan: RwLock::default(),
         })
     }
 

@@ -5,10 +5,11 @@
 //! held while planning and while swapping in a segment group, never while files are read or written.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_protocol::model::{Now, Offset, TopicPartition};
+use ottla_protocol::model::{MonoTime, Now, Offset, TopicPartition};
 use ottla_storage::checkpoint::CheckpointKind;
 use ottla_storage::cleaner::range::{CleanableRange, CompactionSettings};
 use ottla_storage::cleaner::{CleanError, CleanReport, CleanRun, CleanThrottle, OffsetMapOptions};
@@ -53,6 +54,14 @@ struct DirtyLog {
     hosted: HostedPartition,
     settings: CompactionSettings,
     range: CleanableRange,
+}
+
+/// The result of the cleaner's search for a log to compact.
+#[derive(Clone, Copy, PartialEq, Debug, Default)]
+pub struct CleanerScan {
+    pub at: MonoTime,
+    /// The highest dirty ratio among the logs that can be cleaned, due or not.
+    pub dirty_ratio_max: f64,
 }
 
 impl Replicas {
@@ -101,6 +110,7 @@ impl Replicas {
         now: Now,
     ) -> Option<DirtyLog> {
         let hosted: Vec<HostedPartition> = self.partitions.read().values().cloned().collect();
+        let mut dirty_ratio_max = 0.0_f64;
         let due = hosted.into_iter().filter_map(|hosted| {
             let name = hosted.partition.name();
             let settings = settings(name).filter(|_| !hosted.directory.activity().hangs())?;
@@ -136,9 +146,12 @@ impl Replicas {
             if range.checkpoint_invalid && cleaned.is_some() {
                 self.forget_cleaned(&hosted);
             }
+            dirty_ratio_max = dirty_ratio_max.max(range.dirty_ratio());
             range.is_due(&settings).then_some(DirtyLog { hosted, settings, range })
         });
-        due.max_by(|a, b| a.range.dirty_ratio().total_cmp(&b.range.dirty_ratio()))
+        let dirtiest = due.max_by(|a, b| a.range.dirty_ratio().total_cmp(&b.range.dirty_ratio()));
+        *self.cleaner_scan.write() = CleanerScan { at: now.mono, dirty_ratio_max };
+        dirtiest
     }
 
     fn clean(
@@ -196,6 +209,21 @@ impl Replicas {
     fn checkpoint_cleaned(&self, hosted: &HostedPartition) {
         let directory = &hosted.directory;
         self.write_checkpoint(directory, CheckpointKind::Cleaner, &directory.all_cleaned());
+    }
+
+    /// The latest scan. Before the first one, its time is the broker's start.
+    #[must_use]
+    pub fn cleaner_scan(&self) -> CleanerScan {
+        *self.cleaner_scan.read()
+    }
+
+    /// How many logs of each directory the cleaner skips because their compaction failed.
+    pub fn uncleanable_counts(&self) -> impl Iterator<Item = (&Path, usize)> {
+        // As of the latest scan, so that a log counts until the cleaner considers it again.
+        let at = self.cleaner_scan().at;
+        let directories = self.directories.all().iter();
+        directories
+            .map(move |directory| (directory.log_dir().path(), directory.uncleanable_count(at)))
     }
 
     /// How far a partition was compacted.

@@ -196,6 +196,11 @@ impl Directory {
         until.is_some_and(|until| until.is_none_or(|until| now < until))
     }
 
+    pub(super) fn uncleanable_count(&self, now: MonoTime) -> usize {
+        let marks = self.uncleanable.lock();
+        marks.values().filter(|until| until.is_none_or(|until| now < until)).count()
+    }
+
     pub(super) fn mark_uncleanable(&self, partition: &TopicPartition, until: Option<MonoTime>) {
         self.uncleanable.lock().insert(partition.clone(), until);
     }

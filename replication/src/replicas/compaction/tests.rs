@@ -17,7 +17,7 @@ use ottla_storage::fs::sim::{DiskError, Op, OpMatcher, SimFileSystem, SimOptions
 use ottla_storage::{AppendOrigin, CleanupPolicy, LeaderAppend, LeaderBatch, LogSettings};
 
 use crate::partition::Partition;
-use crate::replicas::{History, NewPartition, NodeIdentity, Replicas};
+use crate::replicas::{CleanerScan, History, NewPartition, NodeIdentity, Replicas};
 
 fn now(millis: i64) -> Now {
     let mono = MonoTime::from_start(Duration::from_millis(millis as u64));
@@ -111,6 +111,28 @@ fn resetting_a_log_resets_its_cleaner_checkpoint() {
     assert_eq!(second.cleaned_up_to(partition.name()), None);
     assert!(second.compact_one(settings, MEMORY, now(5_000), &mut Unlimited));
     assert!(partition.inspect(|log, _| log.size_bytes()).unwrap() < before / 5);
+}
+
+#[test]
+fn the_cleaner_reports_dirty_and_uncleanable_logs() {
+    let sim = SimFileSystem::new(3, SimOptions::default());
+    let replicas = replicas(&sim);
+    let partition = replicas.open_partition(compacted(), now(0)).unwrap();
+    (0..10).for_each(|_| append(&partition, "a"));
+    let rolled = partition.maintain(|log, _| log.roll(now(1_500)).and_then(|()| log.flush_now()));
+    rolled.unwrap().unwrap();
+    sim.fail_next(OpMatcher::op(Op::Write).on(".cleaned"), DiskError::NoSpace);
+    for (step, millis, dirty_ratio_max, uncleanable) in [
+        ("fails", 2_000, 1.0, 1),
+        ("skips the log", 3_000, 0.0, 1),
+        ("retries", 70_000, 1.0, 0),
+        ("finds no work", 71_000, 0.0, 0),
+    ] {
+        replicas.compact_one(settings, MEMORY, now(millis), &mut Unlimited);
+        let scan = CleanerScan { at: now(millis).mono, dirty_ratio_max };
+        let count: usize = replicas.uncleanable_counts().map(|(_, count)| count).sum();
+        assert_eq!((replicas.cleaner_scan(), count), (scan, uncleanable), "the cleaner {step}");
+    }
 }
 
 #[test]

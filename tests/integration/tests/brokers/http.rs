@@ -80,6 +80,9 @@ fn a_scrape_reports_rates_sizes_offsets_and_lag() {
     let committed = "{consumergroup=\"g\",topic=\"t\",partition=\"0\"}";
     assert_eq!(value(&format!("kafka_consumergroup_current_offset{committed}")), 1.0);
     assert_eq!(value(&format!("kafka_consumergroup_lag{committed}")), 2.0);
+    assert_eq!(value("kafka_log_logcleanermanager_max_dirty_percent"), 0.0);
+    assert!(value("kafka_log_logcleanermanager_time_since_last_run_ms") >= 0.0);
+    assert!(text.contains("logcleanermanager_uncleanable_partitions_count{directory="), "{text}");
     assert!(value("kafka_server_socket_server_metrics_connection_count{listener=\"all\"}") >= 1.0);
 }
 
