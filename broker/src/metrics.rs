@@ -118,15 +118,7 @@ fn encode_broker(out: &mut Exposition, services: &Services) {
     let name = "kafka_server_socket_server_metrics_connection_count";
     let labels = Labels::new(&[("listener", &"all")]);
     out.family(name, MetricType::Gauge, "Open client connections").series(&labels, connections);
-    let help = "When a listener's certificate expires, in seconds since 1970";
-    let mut expiries = out.family("ottla_certificate_end_seconds", MetricType::Gauge, help);
-    for (listener, seconds) in services.access.certificate_expiries() {
-        expiries.series(&Labels::new(&[("listener", &listener)]), seconds);
-    }
-    if let Some(audit_log) = services.access.audit_log() {
-        let help = "Lines of the audit log that were never written";
-        out.counter("ottla_audit_lines_lost", help, audit_log.lost());
-    }
+    encode_security(out, services);
     out.gauge(
         "kafka_log_logmanager_offlinelogdirectorycount",
         "Log directories that failed",
@@ -144,6 +136,23 @@ fn encode_broker(out: &mut Exposition, services: &Services) {
         "Partitions in incremental fetch sessions",
         partitions,
     );
+}
+
+fn encode_security(out: &mut Exposition, services: &Services) {
+    let name = "kafka_server_socket_server_metrics_failed_authentication";
+    let mut failures = out.family(name, MetricType::Counter, "Rejected logins and TLS handshakes");
+    for (listener, authenticator) in services.access.authenticators() {
+        failures.series(&Labels::new(&[("listener", &listener)]), authenticator.failures());
+    }
+    let help = "When a listener's certificate expires, in seconds since 1970";
+    let mut expiries = out.family("ottla_certificate_end_seconds", MetricType::Gauge, help);
+    for (listener, seconds) in services.access.certificate_expiries() {
+        expiries.series(&Labels::new(&[("listener", &listener)]), seconds);
+    }
+    if let Some(audit_log) = services.access.audit_log() {
+        let help = "Lines of the audit log that were never written";
+        out.counter("ottla_audit_lines_lost", help, audit_log.lost());
+    }
 }
 
 fn encode_disks(out: &mut Exposition, services: &Services) {

@@ -226,6 +226,9 @@ fn run(
         let mut end = connection.run(shutdown).await;
         if let Some(reason) = info.client.session().failure_at_close() {
             end = CloseReason::Rejected(format!("failed re-authentication: {reason}"));
+            if let Some(authenticator) = services.access.authenticator(&info.listener) {
+                authenticator.count_failure();
+            }
             if let Some(audit_log) = services.access.audit_log() {
                 audit_log.record_login(info.peer.ip(), &info.listener, Err(reason));
             }

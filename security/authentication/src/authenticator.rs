@@ -8,6 +8,7 @@
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
@@ -66,6 +67,19 @@ pub enum AuthError {
     Io(#[from] io::Error),
 }
 
+impl AuthError {
+    /// Whether one side rejected the other. A TCP health check only disconnects or stays silent.
+    fn is_rejection(&self) -> bool {
+        match self {
+            Self::Sasl(_) => true,
+            Self::Tls(error) => {
+                matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::Other)
+            }
+            Self::Timeout | Self::Io(_) => false,
+        }
+    }
+}
+
 /// An authenticated connection.
 #[derive(Debug)]
 pub struct Authenticated {
@@ -83,6 +97,7 @@ pub struct Authenticator {
     credentials: Arc<dyn Credentials>,
     host_env: HostEnv,
     anonymous: Arc<AuthSession>,
+    failures: AtomicU64,
 }
 
 impl std::fmt::Debug for Authenticator {
@@ -114,7 +129,8 @@ impl Authenticator {
         let sasl = sasl.map_err(|error| AuthSetupError::Sasl { listener: name(), error })?;
         let anonymous = Arc::new(AuthSession::anonymous());
         let sasl = Mutex::new(sasl);
-        Ok(Self { listener: name(), tls, sasl, credentials, host_env, anonymous })
+        let failures = AtomicU64::new(0);
+        Ok(Self { listener: name(), tls, sasl, credentials, host_env, anonymous, failures })
     }
 
     /// The listener's name.
@@ -135,11 +151,36 @@ impl Authenticator {
         self.tls.as_ref().is_some_and(TlsServer::has_failed_reload)
     }
 
+    /// How many logins and TLS handshakes were rejected.
+    #[must_use]
+    pub fn failures(&self) -> u64 {
+        self.failures.load(Ordering::Relaxed)
+    }
+
+    /// Counts a failed authentication. Callers report only re-authentications, which the session handles.
+    pub fn count_failure(&self) {
+        self.failures.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Authenticates a connection with the current settings.
     ///
     /// # Errors
     /// Authentication failed or timed out.
     pub async fn authenticate(
+        &self,
+        security: &ListenerSecurity,
+        failure_delay: Duration,
+        stream: Stream,
+        context: (&Clock, ApiVersionsFn<'_>),
+    ) -> Result<Authenticated, AuthError> {
+        let result = self.handshake(security, failure_delay, stream, context).await;
+        if result.as_ref().is_err_and(AuthError::is_rejection) {
+            self.count_failure();
+        }
+        result
+    }
+
+    async fn handshake(
         &self,
         security: &ListenerSecurity,
         failure_delay: Duration,

@@ -47,6 +47,7 @@ impl Authenticator {
                 return Ok(Arc::new(AuthSession::sasl(identity, rules)));
             }
         }
+        self.count_failure();
         let clock = &self.host_env.clock;
         clock.sleep_until(clock.now().mono.plus(failure_delay)).await;
         let reason =

@@ -310,6 +310,39 @@ async fn failed_authentication_closes_the_connection() {
     assert!(text.contains("(user 'admin')"), "{text}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn failed_logins_are_counted_apart_from_other_refusals() {
+    let broker = start(&[
+        "listeners=SASL_PLAINTEXT://127.0.0.1:0",
+        "security.inter.broker.protocol=SASL_PLAINTEXT",
+        "sasl.enabled.mechanisms=PLAIN",
+        ADMIN,
+        "connections.max.reauth.ms=600000",
+        "ottla.http.listener=127.0.0.1:0",
+    ])
+    .await;
+    let http = broker.http_address().unwrap().to_string();
+    let value = |series: &str| metric_value(&get(&http, "/metrics"), series);
+    let failures_after = |refusals: f64| {
+        wait_until("the refusal to be counted", || {
+            value("ottla_connections_refused_total").filter(|count| *count >= refusals)
+        });
+        let name = "kafka_server_socket_server_metrics_failed_authentication_total";
+        value(&format!("{name}{{listener=\"SASL_PLAINTEXT\"}}"))
+    };
+    drop(TcpStream::connect(broker.listeners()[0].1).await.unwrap());
+    assert_eq!(failures_after(1.0), Some(0.0), "a TCP health check");
+    assert!(connect(&broker, &as_user(Mechanism::Plain, "ann", "wrong")).await.is_err());
+    assert_eq!(failures_after(2.0), Some(1.0), "a wrong password");
+    let mut ann = connect(&broker, &as_user(Mechanism::Plain, "ann", "anders")).await.unwrap();
+    let hello = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str("PLAIN"));
+    assert_eq!(call(&mut ann, 1, &hello).await.error_code, 0);
+    let login = SaslAuthenticateRequest::default().with_auth_bytes("\0ann\0wrong".into());
+    assert_ne!(call(&mut ann, 2, &login).await.error_code, 0);
+    assert_eq!(failures_after(3.0), Some(2.0), "a failed re-authentication");
+    broker.shutdown().await;
+}
+
 /// Starts a node that requires SASL from clients and has no inter-broker authentication configured.
 async fn start_secured(node: u16, dir: &Path, controller: &str, more: &[&str]) -> Broker {
     let address = match node {
