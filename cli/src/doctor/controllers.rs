@@ -51,7 +51,11 @@ async fn probe(node: i32, address: &str) -> Option<Step> {
             Some(timer.finish(Outcome::Warning, detail))
         }
         Err(ClientError::Closed { .. }) => {
-            Some(timer.finish(Outcome::Ok, "rejects unauthenticated connections"))
+            // A TLS listener closes this connection before it asks for credentials. A listener with an
+            // optional secret closes it too, although it accepts brokers without the secret.
+            let detail = "refused a plaintext client (its log may warn of this probe); broker \
+                 authentication was not tested";
+            Some(timer.finish(Outcome::Ok, detail))
         }
         Err(_) => None,
     }

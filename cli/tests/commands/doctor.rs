@@ -170,3 +170,25 @@ fn an_open_controller_listener_in_a_secured_cluster_is_a_warning() {
     );
     assert!(printed.contains("ottla cluster secret FILE"), "{printed}");
 }
+
+#[test]
+fn the_probe_of_a_tls_controller_listener_does_not_claim_authentication() {
+    let dir = tempfile::tempdir().unwrap();
+    make_certificates(dir.path());
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    let cluster = TestCluster::builder()
+        .brokers(2)
+        .config("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL")
+        .config("listener.name.controller.ssl.keystore.type", "PEM")
+        .config("listener.name.controller.ssl.keystore.location", &path("good.pem"))
+        .config("listener.name.controller.ssl.truststore.type", "PEM")
+        .config("listener.name.controller.ssl.truststore.location", &path("ca.pem"))
+        .config("listener.name.controller.ssl.client.auth", "required")
+        .config("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+        .config("super.users", "User:ANONYMOUS;User:CN=good")
+        .start_blocking()
+        .unwrap();
+    let (exit, printed) = run(cluster.bootstrap(), "doctor", &[]);
+    assert_eq!(exit, Some(0), "{printed}");
+    assert_eq!(printed.matches("broker authentication was not tested").count(), 2, "{printed}");
+}
