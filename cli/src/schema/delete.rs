@@ -73,5 +73,6 @@ pub(super) async fn run(context: &Context, args: &DeleteArgs) -> Result<Report, 
     {
         return Ok(report("soft-deleted").with_errors(vec![failure]));
     }
-    Ok(report(state))
+    let done = report(state);
+    Ok(if args.permanent { done.note(format!("permanently deleted: {effect}")) } else { done })
 }

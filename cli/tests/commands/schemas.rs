@@ -121,7 +121,7 @@ fn a_subject_is_registered_changed_and_deleted() {
     dev.prints("ottla schema delete a/orders", 2, "CONSENT_NEEDED");
     assert_eq!(dev.schema("delete a/orders --version latest -y"), "a/orders\t2\tsoft-deleted\n");
     assert_eq!(dev.schema("list"), "a/orders\t1\t1\tAVRO\tactive\n");
-    dev.schema("delete a/orders --permanent -y");
+    dev.prints("ottla schema delete a/orders --permanent -y", 0, "permanently deleted");
     assert_eq!(dev.schema("list --all"), "");
 }
 
