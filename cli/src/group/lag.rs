@@ -103,15 +103,22 @@ pub(super) async fn run(context: &Context, args: &LagArgs) -> Result<Report, Fai
     } else {
         args.groups.clone()
     };
-    let (mut items, mut failures, mut uncommitted) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut items, mut failures, mut notes) = (Vec::new(), Vec::new(), Vec::new());
+    let mut has_uncommitted_group = false;
     let mut unreadable = BTreeSet::new();
     for name in &names {
         match fetch_offsets(&client, name).await {
-            Ok(offsets) if offsets.committed.is_empty() => uncommitted.push(name),
+            Ok(offsets) if offsets.committed.is_empty() => {
+                has_uncommitted_group = true;
+                notes.extend(uncommitted_note(name, &offsets));
+            }
             Ok(offsets) => {
                 let ages = fetch_readable_time_lags(&client, &offsets, &mut unreadable).await?;
                 items.extend(aggregate(&offsets, &ages, &unreadable, args.by));
                 unknown.extend(offsets.lag_failures());
+                if matches!(args.by, GroupBy::Topic | GroupBy::Partition) {
+                    notes.extend(uncommitted_note(name, &offsets));
+                }
             }
             Err(failure) => failures.push(failure),
         }
@@ -119,10 +126,9 @@ pub(super) async fn run(context: &Context, args: &LagArgs) -> Result<Report, Fai
     let mut report = Report::table("group lag", columns(args), rows::from_items(&items));
     // A group without commits may have consumed nothing, so its lag does not count as within the limit.
     report.condition_failed = limit.is_some_and(|limit| {
-        !uncommitted.is_empty() || items.iter().any(|item| exceeds(item, limit))
+        has_uncommitted_group || items.iter().any(|item| exceeds(item, limit))
     });
-    let note = |name| format!("{name}: nothing is committed yet, so its lag is not known");
-    report.notes.extend(uncommitted.into_iter().map(note));
+    report.notes.extend(notes);
     // An unknown lag is not within a limit either.
     let exit = if limit.is_some() { Exit::ConditionNotMet } else { Exit::ItemFailed };
     failures.extend(unknown.into_iter().map(|cause| Failure { exit, ..cause }));
@@ -137,6 +143,23 @@ pub(super) async fn run(context: &Context, args: &LagArgs) -> Result<Report, Fai
         report.notes.push(format!("BEHIND is unknown without the Read permission on {topics}"));
     }
     Ok(report.with_errors(failures))
+}
+
+/// Explains why a group, or a topic that is assigned to its members, has no row.
+fn uncommitted_note(group: &str, offsets: &GroupOffsets) -> Option<String> {
+    let assigned = offsets.view.members.iter().flat_map(|member| &member.partitions);
+    let mut topics: BTreeSet<&str> = assigned.map(|(topic, _)| topic.as_str()).collect();
+    for (topic, _) in offsets.committed.keys() {
+        topics.remove(topic.as_str());
+    }
+    if topics.is_empty() {
+        let note = format!("{group}: nothing is committed yet, so its lag is not known");
+        return offsets.committed.is_empty().then_some(note);
+    }
+    let topics = topics.into_iter().collect::<Vec<_>>().join(", ");
+    Some(format!(
+        "{group}: consumes {topics}, where nothing is committed yet, so that lag is not known"
+    ))
 }
 
 fn read_denial(topic: &str) -> Failure {
@@ -341,6 +364,19 @@ mod tests {
         assert_eq!(partitions.len(), 2, "what was never committed has no lag");
         assert_eq!(partitions[0].member.as_deref(), Some("m"));
         assert_eq!(aggregate(&offsets(), &ages, &BTreeSet::new(), GroupBy::Member).len(), 2);
+    }
+
+    #[test]
+    fn assigned_topics_without_commits_are_named() {
+        let mut group = offsets();
+        let note = |group: &GroupOffsets| uncommitted_note("g", group).unwrap_or_default();
+        assert_eq!(note(&group), "");
+        group.view.members[0].partitions.push(("u".to_owned(), 0));
+        assert!(note(&group).starts_with("g: consumes u, where"));
+        group.committed.clear();
+        assert!(note(&group).starts_with("g: consumes t, u, where"));
+        group.view.members.clear();
+        assert!(note(&group).starts_with("g: nothing is committed yet"));
     }
 
     #[test]
