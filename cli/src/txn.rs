@@ -51,7 +51,8 @@ impl TxnCommand {
 
     pub(crate) const fn columns(&self) -> &'static [Column] {
         match self {
-            Self::List(_) | Self::Describe(_) => list::COLUMNS,
+            Self::List(_) => list::COLUMNS,
+            Self::Describe(_) => describe::COLUMNS,
             Self::Producers(_) => producers::COLUMNS,
             Self::Hanging(_) => hanging::COLUMNS,
             Self::Abort(_) => abort::COLUMNS,

@@ -3,12 +3,23 @@
 use clap::Args;
 use serde::Serialize;
 
-use super::find_transaction;
-use super::list::{self, COLUMNS};
+use super::{find_transaction, list};
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::output::{Column, Report};
+use crate::output::{CellKind, Column, Report};
 use crate::rows;
+
+/// The columns of `txn list`, with the epoch and the timeout always shown: they explain a fenced producer.
+pub(super) const COLUMNS: &[Column] = &[
+    Column::text("TRANSACTIONAL-ID", "transactional_id"),
+    Column::text("STATE", "state"),
+    Column::new("OPEN-FOR", "open_for_ms", CellKind::Millis),
+    Column::number("PARTITIONS", "partition_count"),
+    Column::number("PRODUCER", "producer"),
+    Column::number("EPOCH", "epoch"),
+    Column::new("TIMEOUT", "timeout_ms", CellKind::Millis),
+    Column::number("COORDINATOR", "coordinator").wide(),
+];
 
 const PARTITION_COLUMNS: &[Column] =
     &[Column::text("TOPIC", "topic"), Column::number("PARTITION", "partition")];

@@ -136,6 +136,9 @@ fn an_open_transaction_is_seen_and_aborted() {
         code == 0 && out.contains("Partitions of pipeline\nTOPIC  PARTITION\nt              1\n"),
         "{out}"
     );
+    assert!(out.contains("PRODUCER  EPOCH  TIMEOUT\n"), "{out}");
+    let columns = |command: &str| run(&cluster, &format!("txn {command} pipeline --columns")).1;
+    assert_eq!(columns("describe"), columns("list"));
     // The transaction is old enough, but its coordinator still tracks it.
     let (code, out, err) = run(&cluster, "txn hanging --older-than 0s");
     assert_eq!(code, 0, "{out}{err}");
