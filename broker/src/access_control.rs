@@ -200,6 +200,16 @@ impl AccessControl {
         failed.map(|(name, _)| name.clone()).collect()
     }
 
+    /// Loads the certificates that each listener's next connection would get. It may wait for a disk.
+    pub(crate) fn refresh_certificates(&self, config: &BrokerConfig) {
+        for (name, authenticator) in &self.authenticators {
+            // The controller and HTTP listeners keep the settings that they started with.
+            let is_dynamic = config.listeners.broker_listeners().any(|one| one.name == *name);
+            authenticator
+                .refresh_certificates(config.security.listener(name).filter(|_| is_dynamic));
+        }
+    }
+
     /// When each listener's certificate expires, in seconds since 1970.
     pub(crate) fn certificate_expiries(&self) -> impl Iterator<Item = (&str, i64)> {
         let expiry = |authenticator: &Arc<Authenticator>| authenticator.certificate_expiry();

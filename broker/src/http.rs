@@ -33,7 +33,7 @@ use tokio::sync::{Mutex, oneshot};
 use tokio::task::JoinSet;
 
 use crate::access_control::AccessControl;
-use crate::metrics::{Format, GroupLag, Scraper, quality};
+use crate::metrics::{CertificateRefresh, Format, GroupLag, Scraper, quality};
 use crate::platform::clock::Clock;
 use crate::platform::stop::StopSignal;
 use crate::platform::write_timeout::WriteTimeout;
@@ -60,6 +60,7 @@ struct HttpServer {
     startup: Arc<StartupProgress>,
     /// One scrape at a time, because the output is large with many partitions.
     scraper: Arc<Mutex<Scraper>>,
+    certificates: CertificateRefresh,
     tls: Option<HttpTls>,
     /// The number of connections that have requested anything other than health checks.
     active: AtomicUsize,
@@ -90,8 +91,8 @@ pub(crate) async fn serve(
     mut stop: StopSignal,
 ) {
     let scraper = Arc::new(Mutex::new(Scraper::new(clock.now().mono)));
-    let (active, idle) = Default::default();
-    let server = Arc::new(HttpServer { startup, scraper, tls, active, idle });
+    let (certificates, active, idle) = Default::default();
+    let server = Arc::new(HttpServer { startup, scraper, certificates, tls, active, idle });
     let (mut tasks, mut id) = (JoinSet::new(), 0);
     let mut paused = stop.clone();
     loop {
@@ -283,6 +284,7 @@ impl HttpServer {
         let (mut scraper, services) =
             (Arc::clone(&self.scraper).lock_owned().await, Arc::clone(services));
         services.balancer.refresh_report().await;
+        self.certificates.run(&services).await;
         let lag = GroupLag::collect(&services).await;
         let task = tokio::task::spawn_blocking(move || {
             let text = scraper.scrape(&services, &lag.map_err(io::Error::other)?, format);

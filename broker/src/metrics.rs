@@ -7,6 +7,7 @@
 
 mod backup;
 mod balancing;
+mod certificates;
 mod cleaner;
 mod coordinators;
 mod exposition;
@@ -26,6 +27,7 @@ use ottla_storage::activity::DiskCondition;
 use ottla_storage::fs::DiskSpace;
 use tokio::runtime::RuntimeMetrics;
 
+pub(crate) use self::certificates::CertificateRefresh;
 use self::exposition::{Exposition, Labels, MetricType};
 pub(crate) use self::exposition::{Format, quality};
 pub(crate) use self::lag::GroupLag;

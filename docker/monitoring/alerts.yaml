@@ -106,6 +106,11 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations: {summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its files open"}
+      - alert: OttlaCertificateExpiring
+        expr: ottla_certificate_end_seconds - time() < 14 * 86400
+        for: 15m
+        labels: {severity: ticket}
+        annotations: {summary: "The certificate of listener {{ $labels.listener }} on {{ $labels.instance }} has expired or will within 14 days: replace the file at ssl.keystore.location"}
       - alert: OttlaClusterAtRisk
         expr: max by (kind) (ottla_cluster_risks{severity="warning", kind=~"one_replica|two_replicas|min_insync_replicas|rack_majority|few_voters|voter_rack_majority|missing_rack|disk_filling"}) > 0
         for: 1h

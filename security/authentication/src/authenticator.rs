@@ -145,6 +145,13 @@ impl Authenticator {
         self.tls.as_ref().map(TlsServer::not_after)
     }
 
+    /// Reloads changed certificates, and may wait for a disk. `security` replaces the settings, if given.
+    pub fn refresh_certificates(&self, security: Option<&ListenerSecurity>) {
+        if let Some(tls) = &self.tls {
+            tls.refresh(security.and_then(|security| security.tls.as_ref()));
+        }
+    }
+
     /// Whether the listener keeps its previous certificates, because it cannot load the current ones.
     #[must_use]
     pub fn has_failed_tls_reload(&self) -> bool {

@@ -7,6 +7,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use ottla_config::security::{ClientAuth, KeyStoreConfig, KeyStoreFormat, TlsConfig};
@@ -70,7 +71,11 @@ pub enum TlsError {
 
 /// The server side of TLS for one listener.
 #[derive(Debug)]
-pub struct TlsServer(Mutex<ServerState>);
+pub struct TlsServer {
+    state: Mutex<ServerState>,
+    /// A copy of the acceptor's expiry, which can be read while a reload waits for a disk.
+    not_after: AtomicI64,
+}
 
 #[derive(Debug)]
 struct ServerState {
@@ -135,37 +140,49 @@ impl TlsServer {
         }
         let stamps = stamps(config);
         let acceptor = Acceptor::new(config)?;
-        Ok(Self(Mutex::new(ServerState {
+        let not_after = AtomicI64::new(acceptor.not_after);
+        let state = Mutex::new(ServerState {
             config: config.clone(),
             stamps,
             checked_at: now,
             acceptor,
             reload_error: None,
-        })))
+        });
+        Ok(Self { state, not_after })
     }
 
     /// When the listener's certificate expires, in seconds since the Unix epoch.
     #[must_use]
     pub fn not_after(&self) -> i64 {
-        self.0.lock().acceptor.not_after
+        self.not_after.load(Ordering::Relaxed)
+    }
+
+    /// Reloads changed files without a handshake. `config` replaces the settings, if it is given.
+    pub fn refresh(&self, config: Option<&TlsConfig>) {
+        let mut state = self.state.lock();
+        let config = config.unwrap_or(&state.config).clone();
+        self.reload_if_changed(&mut state, &config);
     }
 
     /// Whether the latest reload failed. Checks the files first, because an idle listener does not.
     #[must_use]
     pub fn has_failed_reload(&self) -> bool {
-        let mut state = self.0.lock();
-        let config = state.config.clone();
-        state.reload_if_changed(&config);
-        state.reload_error.is_some()
+        self.refresh(None);
+        self.state.lock().reload_error.is_some()
+    }
+
+    fn reload_if_changed(&self, state: &mut ServerState, config: &TlsConfig) {
+        state.reload_if_changed(config);
+        self.not_after.store(state.acceptor.not_after, Ordering::Relaxed);
     }
 
     /// Returns the acceptor, after rebuilding it if the settings or files have changed.
     fn current(&self, config: &TlsConfig, now: MonoTime) -> Acceptor {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         let is_due =
             state.config != *config || now.since(state.checked_at) >= RELOAD_CHECK_INTERVAL;
         if is_due {
-            state.reload_if_changed(config);
+            self.reload_if_changed(&mut state, config);
             state.checked_at = now;
         }
         state.acceptor.clone()

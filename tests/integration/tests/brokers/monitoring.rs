@@ -1,6 +1,6 @@
 //! Checks that brokers export every series that the dashboards and alert rules in `docker/monitoring` use.
 //!
-//! It does not run Prometheus.
+//! It also checks that a certificate's expiry is current. It does not run Prometheus.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -8,9 +8,11 @@ use std::path::Path;
 use ottla_differential::batch::Batch;
 use ottla_harness::{TestCluster, TopicBuilder};
 use ottla_integration::group::{self, Member};
-use ottla_integration::http::get;
+use ottla_integration::http::{get, metric_value};
 use ottla_integration::wait_until;
 use serde_json::json;
+
+use crate::security::key_store_path;
 
 /// The name prefixes of the series that a broker exports.
 const PREFIXES: [&str; 3] = ["kafka_", "ottla_", "process_"];
@@ -42,6 +44,33 @@ fn produce_invalid_batch(cluster: &TestCluster) {
     for node in cluster.running() {
         let _response = ottla_integration::assert_served(cluster.address_of(node), 0, 8, &body);
     }
+}
+
+async fn start_with_tls(key_store: &Path) -> TestCluster {
+    TestCluster::builder()
+        .config("listeners", "PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0")
+        .config("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,SSL:SSL")
+        .config("listener.name.ssl.ssl.keystore.type", "PEM")
+        .config("listener.name.ssl.ssl.keystore.location", key_store.to_str().unwrap())
+        .config("ottla.http.listener", "127.0.0.1:0")
+        .start()
+        .await
+        .unwrap()
+}
+
+#[tokio::test]
+async fn a_replaced_certificate_is_reported_without_a_tls_connection() {
+    let dir = tempfile::TempDir::new().unwrap();
+    let path = dir.path().join("broker.pem");
+    std::fs::copy(key_store_path("plain.pem"), &path).unwrap();
+    let cluster = start_with_tls(&path).await;
+    let expiry = || {
+        let scrape = get(cluster.http_address_of(1).unwrap(), "/metrics");
+        metric_value(&scrape, "ottla_certificate_end_seconds{listener=\"SSL\"}").unwrap()
+    };
+    let before = expiry();
+    std::fs::copy(key_store_path("neighbour.pem"), &path).unwrap();
+    wait_until("the later expiry", || (expiry() > before).then_some(()));
 }
 
 #[tokio::test]
@@ -82,8 +111,10 @@ async fn every_series_in_dashboards_and_alerts_is_exported() {
         .flat_map(|file| names(&std::fs::read_to_string(folder.join(file)).unwrap()))
         .collect();
     assert!(wanted.len() > 30, "{wanted:?}");
+    let with_tls = start_with_tls(&key_store_path("plain.pem")).await;
     let missing = |wanted: &BTreeSet<String>| -> Vec<String> {
-        wanted.difference(&exported_series(&cluster)).cloned().collect()
+        let exported = &exported_series(&cluster) | &exported_series(&with_tls);
+        wanted.difference(&exported).cloned().collect()
     };
     wait_until("every series", || missing(&wanted).is_empty().then_some(()));
 }
