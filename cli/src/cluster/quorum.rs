@@ -2,9 +2,11 @@
 //!
 //! Changes have safety checks, and one that could lose the majority requires confirmation.
 
+use std::collections::BTreeSet;
+
 use clap::{Args, Subcommand};
 use kafka_protocol::messages::describe_quorum_response::ReplicaState;
-use ottla_balancer::{BrokerState, Mode};
+use ottla_balancer::{BrokerState, Mode, Report as ClusterReport};
 use ottla_client::Client;
 use ottla_client::error::ClientError;
 use ottla_client::quorum::{self, Quorum, ReplicaStatus};
@@ -182,7 +184,31 @@ async fn add(client: &Client, quorum: &Quorum, args: &AddArgs) -> Result<Report,
     }
     let note = "the node is now a voter; also add it to controller.quorum.bootstrap.servers on every \
          node";
-    Ok(change_report("cluster quorum add", "voter", state).note(note))
+    let mut report = change_report("cluster quorum add", "voter", state).note(note);
+    if let Ok(Some(balancing)) = balancer::report(client).await {
+        let voters = partition.current_voters.iter().map(|one| one.replica_id.0);
+        report.notes.extend(balancer_note(&balancing, &voters.chain([args.node]).collect()));
+    }
+    Ok(report)
+}
+
+/// Warns that the balancer will not keep an even number of voters. It leaves dedicated controllers alone.
+fn balancer_note(cluster: &ClusterReport, voters: &BTreeSet<i32>) -> Option<String> {
+    let is_combined = voters.iter().all(|id| cluster.brokers.iter().any(|one| one.id == *id));
+    let count = voters.len();
+    if cluster.mode == Mode::Off || !is_combined || count < 4 || count % 2 == 1 {
+        return None;
+    }
+    // With five brokers, their racks and states decide between three voters and five.
+    let change = if count == 4 && cluster.brokers.len() > 4 {
+        "add a fifth or demote one"
+    } else {
+        "demote one, possibly this node"
+    };
+    Some(format!(
+        "there are now {count} voters; the balancer keeps an odd number, and will soon {change}. \
+         To choose the voters yourself, set ottla.balance=off"
+    ))
 }
 
 /// Parses `NAME://HOST:PORT`.
@@ -249,7 +275,25 @@ async fn remove(
 
 #[cfg(test)]
 mod tests {
+    use ottla_balancer::BrokerReport;
+
     use super::*;
+
+    #[test]
+    fn a_demotion_is_announced_only_where_the_balancer_chooses_the_voters() {
+        let note = |mode: Mode, brokers: i32, voters: &[i32]| {
+            let brokers = (1..=brokers).map(|id| BrokerReport { id, ..BrokerReport::default() });
+            let cluster =
+                ClusterReport { mode, brokers: brokers.collect(), ..ClusterReport::default() };
+            balancer_note(&cluster, &voters.iter().copied().collect())
+        };
+        assert!(note(Mode::On, 4, &[1, 2, 3, 4]).unwrap().contains("soon demote one"));
+        assert!(note(Mode::Repair, 7, &[1, 2, 3, 4, 5, 6]).unwrap().contains("soon demote one"));
+        assert!(note(Mode::On, 5, &[1, 2, 3, 4]).unwrap().contains("add a fifth"));
+        assert_eq!(note(Mode::On, 5, &[1, 2, 3, 4, 5]), None);
+        assert_eq!(note(Mode::Off, 4, &[1, 2, 3, 4]), None);
+        assert_eq!(note(Mode::On, 4, &[1, 2, 3, 104]), None);
+    }
 
     #[test]
     fn a_listener_is_parsed() {
