@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
 use kafka_protocol::messages::describe_quorum_response::ReplicaState;
-use ottla_balancer::{BrokerState, Mode, Report as ClusterReport};
+use ottla_balancer::{BrokerState, Mode};
 use ottla_client::Client;
 use ottla_client::error::ClientError;
 use ottla_client::quorum::{self, Quorum, ReplicaStatus};
@@ -175,9 +175,11 @@ async fn add(client: &Client, quorum: &Quorum, args: &AddArgs) -> Result<Report,
         return Err(failure);
     };
     let listener = args.listener.as_deref().map(parse_listener).transpose()?;
-    let cluster = client.metadata(Some(&[])).await?.cluster_id;
+    let view = client.metadata(Some(&[])).await?;
+    // Unlike the balancer's report, Metadata lists no dedicated controllers.
+    let brokers: BTreeSet<i32> = view.brokers.iter().map(|broker| broker.id).collect();
     let (code, error_message) =
-        replicas::add_voter(client, voter(state), cluster, listener).await?;
+        replicas::add_voter(client, voter(state), view.cluster_id, listener).await?;
     let target = format!("node {}", args.node);
     if !code.is_none() {
         return Err(Failure::rejected(target, code, error_message.as_deref()));
@@ -187,20 +189,21 @@ async fn add(client: &Client, quorum: &Quorum, args: &AddArgs) -> Result<Report,
     let mut report = change_report("cluster quorum add", "voter", state).note(note);
     if let Ok(Some(balancing)) = balancer::report(client).await {
         let voters = partition.current_voters.iter().map(|one| one.replica_id.0);
-        report.notes.extend(balancer_note(&balancing, &voters.chain([args.node]).collect()));
+        let voters: BTreeSet<i32> = voters.chain([args.node]).collect();
+        report.notes.extend(balancer_note(balancing.mode, &brokers, &voters));
     }
     Ok(report)
 }
 
 /// Warns that the balancer will not keep an even number of voters. It leaves dedicated controllers alone.
-fn balancer_note(cluster: &ClusterReport, voters: &BTreeSet<i32>) -> Option<String> {
-    let is_combined = voters.iter().all(|id| cluster.brokers.iter().any(|one| one.id == *id));
+fn balancer_note(mode: Mode, brokers: &BTreeSet<i32>, voters: &BTreeSet<i32>) -> Option<String> {
+    let is_combined = voters.is_subset(brokers);
     let count = voters.len();
-    if cluster.mode == Mode::Off || !is_combined || count < 4 || count % 2 == 1 {
+    if mode == Mode::Off || !is_combined || count < 4 || count % 2 == 1 {
         return None;
     }
     // With five brokers, their racks and states decide between three voters and five.
-    let change = if count == 4 && cluster.brokers.len() > 4 {
+    let change = if count == 4 && brokers.len() > 4 {
         "add a fifth or demote one"
     } else {
         "demote one, possibly this node"
@@ -275,17 +278,12 @@ async fn remove(
 
 #[cfg(test)]
 mod tests {
-    use ottla_balancer::BrokerReport;
-
     use super::*;
 
     #[test]
     fn a_demotion_is_announced_only_where_the_balancer_chooses_the_voters() {
         let note = |mode: Mode, brokers: i32, voters: &[i32]| {
-            let brokers = (1..=brokers).map(|id| BrokerReport { id, ..BrokerReport::default() });
-            let cluster =
-                ClusterReport { mode, brokers: brokers.collect(), ..ClusterReport::default() };
-            balancer_note(&cluster, &voters.iter().copied().collect())
+            balancer_note(mode, &(1..=brokers).collect(), &voters.iter().copied().collect())
         };
         assert!(note(Mode::On, 4, &[1, 2, 3, 4]).unwrap().contains("soon demote one"));
         assert!(note(Mode::Repair, 7, &[1, 2, 3, 4, 5, 6]).unwrap().contains("soon demote one"));
