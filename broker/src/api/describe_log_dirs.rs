@@ -183,6 +183,7 @@ fn describe_partition(ctx: &RequestContext, partition: &Partition) -> DescribeLo
 }
 
 /// `None` if the partition does not use tiered storage, or another broker leads it.
+/// After tiered storage is disabled, the status remains until the last remote segment is deleted.
 fn tiered_status(ctx: &RequestContext, partition: &Partition) -> Option<TieredPartitionStatus> {
     let topic =
         ctx.services.topics.by_id(partition.topic_id()).filter(|_| partition.is_responsive())?;
@@ -193,11 +194,15 @@ fn tiered_status(ctx: &RequestContext, partition: &Partition) -> Option<TieredPa
     }
     let number = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
     let status = tier_status(partition).ok()?;
+    if topic.config.tier.is_none() && status.segments == 0 {
+        return None;
+    }
+    let is_uploading = topic.config.tier.as_ref().is_some_and(|tier| !tier.is_read_only);
     Some(TieredPartitionStatus {
         local_start: marks.local_start.get(),
         uploaded: uploaded.unwrap_or(marks.log_start).get(),
         segments: number(status.segments),
         bytes: number(status.bytes),
-        lag_bytes: number(status.copy_lag_bytes),
+        lag_bytes: if is_uploading { number(status.copy_lag_bytes) } else { 0 },
     })
 }

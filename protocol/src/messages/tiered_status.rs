@@ -15,7 +15,7 @@ pub struct TieredPartitionStatus {
     /// The number of remote segments. `bytes` is their total size.
     pub segments: i64,
     pub bytes: i64,
-    /// The size of the closed segments that have not been uploaded yet.
+    /// The size of the closed segments that have not been uploaded yet. 0 if uploads are disabled.
     pub lag_bytes: i64,
 }
 

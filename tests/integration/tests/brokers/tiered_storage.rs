@@ -119,6 +119,15 @@ fn local_segments(address: &str) -> usize {
     usize::try_from(sizes.sum::<i64>() / 3_500 + 1).unwrap()
 }
 
+/// The upload lag that `topic describe` shows, or `None` if the partition has no tiered storage status.
+fn reported_lag(address: &str) -> Option<i64> {
+    let request = json!({"Topics": [{"Topic": "t", "Partitions": [0]}]});
+    let response = assert_served(address, DESCRIBE_LOG_DIRS, 4, &request);
+    let hex = response["Results"][0]["Topics"][0]["Partitions"][0]["_tags"]["10000"].as_str()?;
+    // The fifth 64-bit number of `TieredPartitionStatus`.
+    Some(i64::from_str_radix(&hex[64..80], 16).unwrap())
+}
+
 fn set_configs(address: &str, changes: &[(&str, &str)]) -> Value {
     let changes: Vec<Value> = changes
         .iter()
@@ -365,6 +374,19 @@ fn disabling_tiered_storage_moves_the_start_to_the_local_log() {
     });
     assert_eq!(read(address, local, Isolation::Uncommitted).next, 300);
     wait_until("an empty store", || objects(store.path()).is_empty().then_some(()));
+    wait_until("no tiered storage status", || reported_lag(address).is_none().then_some(()));
+}
+
+#[test]
+fn a_topic_with_uploads_disabled_reports_no_lag() {
+    let disk = TempDir::new().unwrap();
+    let cluster = with_topic(tiered(&disk.path().join("unmounted")), 1).start_blocking().unwrap();
+    let address = cluster.bootstrap();
+    fill(address, 30);
+    wait_until("upload lag", || reported_lag(address).filter(|lag| *lag > 0));
+    let changes = [("remote.log.copy.disable", "true"), ("local.retention.bytes", "-2")];
+    assert_eq!(set_configs(address, &changes)["ErrorCode"], NONE);
+    wait_until("no upload lag", || reported_lag(address).filter(|lag| *lag == 0));
 }
 
 #[test]
