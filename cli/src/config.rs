@@ -320,7 +320,7 @@ fn check_unset_keys(
 /// The fix for read-only keys. Their error has no code of its own, but Kafka and Ottla word it alike.
 fn read_only_hint(failure: &Failure) -> Option<String> {
     let (_, refused) = failure.message.split_once("Cannot update these configs dynamically")?;
-    let hint = "set them in the broker's configuration file, and restart the broker";
+    let hint = "set them in the broker's startup configuration, and restart the broker";
     let replacements: Vec<String> = refused
         .split(['[', ']', '(', ')', ',', ' '])
         .filter_map(|key| dynamic_synonym(key).map(|name| format!("{name} instead of {key}")))

@@ -217,7 +217,7 @@ fn source_text(source: &str) -> &str {
         "DYNAMIC_GROUP_CONFIG" => "this group",
         "DYNAMIC_BROKER_CONFIG" => "this broker, set at run time",
         "DYNAMIC_DEFAULT_BROKER_CONFIG" => "all brokers, set at run time",
-        "STATIC_BROKER_CONFIG" => "the broker's configuration file",
+        "STATIC_BROKER_CONFIG" => "the broker's startup configuration",
         "DEFAULT_CONFIG" => "the default",
         other => other,
     }

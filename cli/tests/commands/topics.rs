@@ -104,7 +104,7 @@ fn explain_names_a_broker_setting_in_another_unit() {
     let builder = TestCluster::builder().topic("t", 1).config("log.retention.hours", "48");
     let cluster = builder.config("log.roll.hours", "2").start_blocking().unwrap();
     for (key, expected) in [
-        ("retention.ms", "for topic t, from the broker's configuration file"),
+        ("retention.ms", "for topic t, from the broker's startup configuration"),
         ("retention.ms", "* log.retention.hours = 48"),
         ("segment.ms", "* log.roll.hours = 2"),
         ("segment.jitter.ms", "for topic t, from the default"),
