@@ -550,11 +550,22 @@ fn check_first_line(line: &[u8]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Expands `\t`, `\n`, `\0` and `\\` in a separator.
+/// Expands `\t`, `\n`, `\0` and `\\` in a separator. Any other backslash is kept.
 fn unescape(text: &str) -> Vec<u8> {
-    let text = text.replace("\\\\", "\u{0}\u{0}");
-    let text = text.replace("\\t", "\t").replace("\\n", "\n").replace("\\0", "\0");
-    text.replace("\u{0}\u{0}", "\\").into_bytes()
+    let mut expanded = Vec::with_capacity(text.len());
+    let mut rest = text.as_bytes();
+    loop {
+        let (byte, tail) = match rest {
+            [] => return expanded,
+            [b'\\', b't', tail @ ..] => (b'\t', tail),
+            [b'\\', b'n', tail @ ..] => (b'\n', tail),
+            [b'\\', b'0', tail @ ..] => (0, tail),
+            [b'\\', b'\\', tail @ ..] => (b'\\', tail),
+            [byte, tail @ ..] => (*byte, tail),
+        };
+        expanded.push(byte);
+        rest = tail;
+    }
 }
 
 #[cfg(test)]
@@ -572,6 +583,19 @@ mod tests {
             null: null.map(|text| text.as_bytes().to_vec()),
             null_key: null.map(|text| text.as_bytes().to_vec()),
             headers: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn each_escape_in_a_separator_is_expanded_once() {
+        for (text, expected) in [
+            (r"\0\0", "\0\0"),
+            (r"\0\\", "\0\\"),
+            (r"\\t", r"\t"),
+            (r"\t→\n", "\t→\n"),
+            (r"\x\", r"\x\"),
+        ] {
+            assert_eq!(unescape(text), expected.as_bytes(), "{text}");
         }
     }
 
