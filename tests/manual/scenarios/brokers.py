@@ -26,6 +26,13 @@ def configuration(page: Page) -> None:
     f.expect_config(node, "broker 1", "auto.create.topics.enable", "false")
 
 
+@scenario("running")
+def ipv6(page: Page) -> None:
+    page.node.configure(page.properties("Start a broker"), page.properties("IPv6"))
+    page.node.serve()
+    assert "::1" in page.inline("cluster info", "IPv6")
+
+
 @scenario("logging")
 def request_logger(page: Page) -> None:
     node = page.node

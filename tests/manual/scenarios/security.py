@@ -105,6 +105,20 @@ def password_rotation(page: Page) -> None:
     assert node.column("quota list", "user") == ["ann2", "ann2"]
 
 
+@scenario("security")
+def scram_migration(page: Page) -> None:
+    node = sasl_broker(page, "sasl.enabled.mechanisms=SCRAM-SHA-256,SCRAM-SHA-512")
+    old, new = (f"ottla topic list {AS_ANN} -X sasl.mechanism=SCRAM-SHA-{bits}" for bits in (256, 512))
+    node.run("echo ann-secret | ottla user set ann --mechanism scram-sha-256")
+    node.run(new, *REFUSED)
+    page.inline("user set", "Migrate from SCRAM")
+    node.run(old)
+    page.paste("Migrate from SCRAM")
+    node.run(old, *REFUSED)
+    node.restart("sasl.enabled.mechanisms=SCRAM-SHA-512")
+    node.run(new)
+
+
 def base64url(data: bytes) -> str:
     return base64.urlsafe_b64encode(data).decode().rstrip("=")
 
