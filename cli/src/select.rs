@@ -1,7 +1,7 @@
 //! Resolves topic names, globs and `topic:partitions` lists from the command line. Read-only.
 //!
 //! It also builds the failures for unknown topics and groups, with a suggested name.
-//! Invariant: each name that is not found gives one failure.
+//! Invariant: each exact name that is not found gives one failure. A glob that matches nothing gives none.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,6 @@
-//! Serves the HTTP port: the `/may-stop` probe, and the report behind the metrics.
+//! Supplies the verdict for the `/may-stop` probe, and the cached report for the metrics.
 //!
-//! Invariant: these callers are not authenticated, so the work is limited however often they ask.
+//! Invariant: HTTP callers are not authenticated, so the work is limited however often they ask.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! `ottla topic describe`: shows each topic's summary, partitions and non-default configs. Read-only.
+//! `ottla topic describe`: shows each topic's summary, partitions, tiered storage status and non-default
+//! configs. Read-only.
 
 use std::collections::BTreeMap;
 

@@ -61,7 +61,7 @@ impl Settings {
         self.interval_ms.saturating_mul(3)
     }
 
-    /// How long a partition rests before it moves for bytes or traffic. An older
+    /// How long after a move a partition is not moved again for bytes or traffic. An older
     /// [`moved_at`](crate::Partition::moved_at) can be forgotten.
     #[must_use]
     pub const fn cool_down_ms(&self) -> Millis {

@@ -1,8 +1,8 @@
 //! Limits the number of unidentified connections on an inter-broker listener, and picks one to evict.
 //!
 //! It does not touch sockets.
-//! Invariants: a new connection is always accepted, however many others are silent. The oldest connection of
-//! the address with the most connections is evicted, so a single address can only evict its own.
+//! Invariants: a new connection is always accepted, however many others are silent. At the limit, the
+//! address with the most pending connections loses its oldest, wherever the new connection comes from.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

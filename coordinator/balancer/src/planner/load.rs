@@ -1,7 +1,8 @@
 //! Evens out stored bytes and leaders' write rates, without making any count less even.
 //!
 //! A broker gives a heavy partition to a lighter broker, and usually takes a light one in return. Both
-//! measures fluctuate, so the receiver must end a margin below where the giver began, and partitions rest.
+//! measures fluctuate, so the receiver must end a margin below where the giver began, and a partition that
+//! has moved is not moved for load again until its cool-down ends.
 
 use super::draft::Draft;
 use super::layout::Role;
@@ -31,7 +32,7 @@ pub(super) fn balance(draft: &mut Draft<'_>, role: Role) {
         Role::Replica => (ReasonKind::ReplicaBytes, MIN_BYTES_MARGIN),
         Role::Leader => (ReasonKind::LeaderTraffic, MIN_RATE_MARGIN),
     };
-    // Rates are wrong after a restart, and a new controller does not know which partitions are resting.
+    // Rates are wrong after a restart, and a new controller does not know which partitions moved recently.
     let conditions = &draft.conditions;
     let changed =
         conditions.cluster.remaining_brokers().map(|broker| broker.changed_at).max().unwrap_or(0);
@@ -106,7 +107,7 @@ impl Search {
     fn may_move(&self, draft: &Draft<'_>, at: usize, from: usize, to: usize) -> bool {
         let (layout, group, settings) =
             (&draft.layout, &draft.layout.groups[at], draft.conditions.settings);
-        let is_resting = |since| draft.conditions.remaining(since, settings.cool_down_ms()) > 0;
+        let in_cool_down = |since| draft.conditions.remaining(since, settings.cool_down_ms()) > 0;
         if !group.movable || draft.is_full() {
             return false;
         }
@@ -122,6 +123,6 @@ impl Search {
                     && draft.can_start(at, vec![to], self.kind)
             }
         };
-        possible && !group.partition.moved_at.is_some_and(is_resting)
+        possible && !group.partition.moved_at.is_some_and(in_cool_down)
     }
 }
