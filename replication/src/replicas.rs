@@ -443,13 +443,7 @@ impl Replicas {
             Ok((mut log, report)) => {
                 // A Raft replica decides this when its group starts.
                 if new.replication != ReplicationMode::Raft {
-                    if let Some(missing) = log.missing_segments() {
-                        tracing::error!(partition = %new.name,
-                            from = %missing.start, to = %missing.end,
-                            "segment files are missing; continuing without their records, because \
-                             there is no other replica");
-                    }
-                    log.accept_missing_segments()?;
+                    accept_losses(&mut log, &new.name, now)?;
                 }
                 if let Some(damage) = &report.damage {
                     tracing::error!(partition = %new.name, %damage, "log is damaged");
@@ -644,6 +638,21 @@ impl Replicas {
         let failed = self.directories.failed().iter().map(|(path, _)| path.clone());
         offline.chain(failed).collect()
     }
+}
+
+/// Lets an unreplicated log continue without its missing segments, and after damage if an operator consents.
+fn accept_losses(log: &mut PartitionLog, name: &TopicPartition, now: Now) -> Result<(), LogError> {
+    if let Some(missing) = log.missing_segments() {
+        tracing::error!(partition = %name,
+            from = %missing.start, to = %missing.end,
+            "segment files are missing; continuing without their records, because \
+             there is no other replica");
+    }
+    if log.truncate_accepted_damage(now)? {
+        tracing::error!(partition = %name, log_end = %log.log_end(),
+            "truncated the log at the damage, as requested");
+    }
+    log.accept_missing_segments()
 }
 
 /// Restarts a log that lost its tail at the uploaded offset. The missing records are in tiered storage, and

@@ -1,11 +1,11 @@
-//! Tells what a truncation at damage would remove. The caller decides whether to truncate.
+//! Tells what a truncation at damage would remove, and truncates where an operator has accepted that.
 
 use std::path::PathBuf;
 
-use ottla_protocol::model::Offset;
+use ottla_protocol::model::{Now, Offset};
 
 use super::{LogHealth, PartitionLog};
-use crate::error::DamageFault;
+use crate::error::{DamageFault, LogError};
 
 /// The data that follows damage on disk, and may still be readable.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -20,6 +20,24 @@ pub enum AfterDamage {
 }
 
 impl PartitionLog {
+    /// Truncates at damage in the last segment, if an operator has accepted the loss. Returns whether it did.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::truncate_to`].
+    pub fn truncate_accepted_damage(&mut self, now: Now) -> Result<bool, LogError> {
+        let LogHealth::Damaged(damage) = &self.health else { return Ok(false) };
+        let is_last = matches!(
+            self.after_damage(damage.from),
+            AfterDamage::Nothing | AfterDamage::RestOfSegment(_)
+        );
+        if !is_last || !self.may_accept_loss() || matches!(damage.fault, DamageFault::OldFormat(_))
+        {
+            return Ok(false);
+        }
+        self.truncate_to(damage.from, now).map(|_| true)
+    }
+
     /// What a truncation at `offset` would remove, including data that opening left out of a damaged log.
     #[must_use]
     pub fn after_damage(&self, offset: Offset) -> AfterDamage {

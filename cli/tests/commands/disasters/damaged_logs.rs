@@ -27,3 +27,21 @@ fn a_damaged_single_replica_is_reported_until_its_files_are_restored() {
     cluster.await_success("cluster health");
     cluster.await_output("partition list s --format tsv", "\tok\n");
 }
+
+#[test]
+fn a_single_replica_with_a_short_last_segment_takes_writes_once_the_loss_is_accepted() {
+    let mut cluster = Cluster::new();
+    cluster.await_success("topic create s --assignment 2");
+    for key in ["a", "b"] {
+        cluster.produce_segment(key);
+    }
+    cluster.stop(2);
+    File::options().write(true).open(cluster.segment(2, 0)).unwrap().set_len(900_000).unwrap();
+    cluster.start(&[2]);
+    cluster.await_output("partition list s", "damaged");
+    cluster.stop(2);
+    File::create(cluster.folder(2).join("accept-data-loss")).unwrap();
+    cluster.start(&[2]);
+    cluster.produce_segment("c");
+    assert_eq!(cluster.keys(), "ac");
+}
