@@ -318,6 +318,16 @@ impl Replicas {
         Ok(partition)
     }
 
+    /// The topic id in a partition's directory. `None` if there is no such directory, or it is unreadable.
+    #[must_use]
+    pub fn stored_topic_id(&self, name: &TopicPartition) -> Option<Uuid> {
+        let directory = self.directories.find_by_partition(name)?;
+        ottla_storage::partition_metadata::read(
+            &*self.fs,
+            &directory.log_dir().partition_path(name),
+        )
+    }
+
     /// Opens the existing log, or creates one.
     fn open_or_create_log(
         &self,

@@ -1,8 +1,21 @@
 //! Formats and parses `partition.metadata`, which stores the topic id in a partition directory (KIP-516).
 //!
-//! The caller does the I/O and handles mismatched ids.
+//! The caller writes the file and handles mismatched ids.
+
+use std::path::Path;
 
 use ottla_protocol::model::{Uuid, kafka_uuid_text, parse_kafka_uuid};
+
+use crate::file_name::PARTITION_METADATA;
+use crate::fs::{FileSystem, OpenMode};
+
+/// The topic id of the partition directory `dir`. `None` if the file is missing, unreadable or damaged.
+#[must_use]
+pub fn read(fs: &dyn FileSystem, dir: &Path) -> Option<Uuid> {
+    let file = fs.open(&dir.join(PARTITION_METADATA), OpenMode::Read).ok()?;
+    let len = usize::try_from(file.len().ok()?.min(4096)).ok()?;
+    parse(std::str::from_utf8(&file.read_bytes_at(0, len).ok()?).ok()?)
+}
 
 /// The file's text for `topic_id`, identical to Kafka's. It has no trailing newline.
 #[must_use]

@@ -323,6 +323,11 @@ impl Startup {
         if !voter && !replicas.is_fresh() {
             metadata.defer_loading();
         }
+        // Read before the group hears from its leader, and learns of later commits.
+        metadata.read_image_before_restart();
+        peers.groups().insert(METADATA_GROUP, group.clone());
+        // Last, so that the driver already knows the group if it is notified of an early failure.
+        notify_driver_of_changes(&group, peers.groups());
         metadata.join(Arc::clone(&group));
         let follower = MetadataFollower {
             node: me.0,
@@ -396,9 +401,6 @@ async fn metadata_group(
         // There is no other voter to wait for.
         group.elect().await;
     }
-    peers.groups().insert(METADATA_GROUP, group.clone());
-    // Last, so that the driver already knows the group if it is notified of an early failure.
-    notify_driver_of_changes(&group, peers.groups());
     Ok((group, voter))
 }
 

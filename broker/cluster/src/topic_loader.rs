@@ -4,6 +4,8 @@
 //! which topics exist. A log that cannot be opened is reported and returns KAFKA_STORAGE_ERROR; the other
 //! logs are served.
 
+mod missed_removals;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -74,7 +76,7 @@ struct LoadedTopic {
 impl TopicLoader {
     /// Applies a metadata change.
     async fn apply(self: Arc<Self>, change: ImageChange<'_>) {
-        let ImageChange { image, delta, unseen, now } = change;
+        let ImageChange { image, delta, unseen, before_restart, now } = change;
         for removed in &delta.deleted_topics {
             self.remove(removed.id, now).await;
         }
@@ -84,6 +86,9 @@ impl TopicLoader {
             throttle::apply(cluster, image);
             let rate = self.config.get().broker.balance.bytes_per_second;
             throttle::apply_to_moves(cluster, image, rate);
+        }
+        if let Some(before) = before_restart {
+            self.apply_missed_removals(before, image, now).await;
         }
         let changed = changed_topics(image, delta);
         if changed.is_empty() {

@@ -87,6 +87,8 @@ pub struct ImageChange<'a> {
     pub delta: &'a MetadataDelta,
     /// Whether partitions that this process has not loaded yet are new or should exist on disk.
     pub unseen: History,
+    /// With the first image, the last one that this node applied before it stopped.
+    pub before_restart: Option<&'a Arc<MetadataImage>>,
     pub now: Now,
 }
 
@@ -125,6 +127,8 @@ pub struct MetadataService {
     applied: watch::Sender<Offset>,
     /// How much must be committed before the first image is loaded; `None` until that is known.
     first_image: watch::Sender<Option<Offset>>,
+    /// [`ImageChange::before_restart`], until the first image is loaded.
+    before_restart: Mutex<Option<Arc<MetadataImage>>>,
     /// The number and total duration of this node's commits.
     commits: Mutex<(u64, Duration)>,
     /// The Raft group that replicates the log; empty on a standalone node.
@@ -170,6 +174,7 @@ impl MetadataService {
             log,
             applied: watch::channel(image.end()).0,
             first_image: watch::channel(Some(Offset::ZERO)).0,
+            before_restart: Mutex::default(),
             commits: Mutex::default(),
             group: OnceLock::new(),
             image: RwLock::new(Arc::new(image)),
@@ -226,6 +231,14 @@ impl MetadataService {
     pub fn join(&self, group: Arc<Group>) {
         // Called only once; a second call would be ignored.
         let _first = self.group.set(group);
+    }
+
+    /// Keeps the image at the local commit point as [`ImageChange::before_restart`].
+    pub fn read_image_before_restart(&self) {
+        let empty = MetadataImage::starting_at(self.log.start_offset());
+        // Loading the first image reports an unreadable log.
+        let read = self.log.read_committed(&empty).ok();
+        *self.before_restart.lock() = read.map(|applied| Arc::new(applied.image));
     }
 
     /// Loads no image before [`Self::load_at`]. For a node that has partitions and may lack much of the
@@ -475,7 +488,9 @@ impl MetadataService {
             self.persist_commit().await;
         }
         let now = self.parts.clock.now();
-        let change = ImageChange { image: &image, delta: &delta, unseen, now };
+        let before_restart = self.before_restart.lock().take();
+        let before_restart = before_restart.as_ref();
+        let change = ImageChange { image: &image, delta: &delta, unseen, before_restart, now };
         self.prepare(change).await;
         let end = image.end();
         *self.image.write() = Arc::clone(&image);
@@ -515,7 +530,10 @@ impl MetadataService {
         let partitions = waiting.map(|id| (id, BTreeSet::new())).collect();
         let delta = MetadataDelta { partitions, ..MetadataDelta::default() };
         let (image, now) = (self.image(), self.parts.clock.now());
-        self.prepare(ImageChange { image: &image, delta: &delta, unseen: History::New, now }).await;
+        let unseen = History::New;
+        let change =
+            ImageChange { image: &image, delta: &delta, unseen, before_restart: None, now };
+        self.prepare(change).await;
     }
 
     /// On the controller, auto-creates missing topics that a client named. Returns those that failed.

@@ -15,6 +15,7 @@ use tokio::net::TcpSocket;
 
 mod damaged_logs;
 mod last_copy;
+mod missed_removals;
 mod missing_segments;
 mod unclean_elections;
 
