@@ -9,6 +9,7 @@ mod lag;
 mod list;
 mod remove_members;
 mod seek;
+mod time_lag;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

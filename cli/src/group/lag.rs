@@ -1,28 +1,26 @@
 //! `ottla group lag`: shows consumer lag in records and in time. Read-only.
 //!
 //! Lag is summed by group, topic, partition or member, and compared with `--max`.
-//! Invariant: the time lag is the age of the first record that the group has not committed.
-//! Only the time lag needs Read on the topic; without that permission it is unknown.
+//! Invariant: an unknown lag is never within a limit.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use ottla_client::Client;
-use ottla_client::fetcher::{Event, FetchRange, FetchSettings, Fetcher, OutOfRange};
 use ottla_client::groups;
-use ottla_client::offsets::{Isolation, Partition};
-use ottla_client::records::Step;
 use ottla_protocol::error_code::ErrorCode;
 use serde::Serialize;
 
+use super::time_lag::{self, TimeLag, TimeLags};
 use super::{GroupOffsets, fetch_offsets};
 use crate::context::Context;
 use crate::exit::Exit;
 use crate::failure::{Failure, denial};
 use crate::output::{CellKind, Column, Report};
 use crate::{coordinators, rows, units};
+
+/// How many topics a message about a missing permission names.
+const MAX_NAMED_TOPICS: usize = 5;
 
 const DETAIL_COLUMNS: &[Column] = &[
     Column::text("GROUP", "group"),
@@ -71,7 +69,7 @@ struct Item {
     lag: Option<i64>,
     /// The highest lag of one partition.
     max_lag: Option<i64>,
-    /// Age of the oldest record that is not committed. Also `None` if the user may not read it.
+    /// Age of the oldest record that is not committed. Also `None` if it is unknown, or no record is left.
     behind_ms: Option<i64>,
 }
 
@@ -105,7 +103,7 @@ pub(super) async fn run(context: &Context, args: &LagArgs) -> Result<Report, Fai
     };
     let (mut items, mut failures, mut notes) = (Vec::new(), Vec::new(), Vec::new());
     let mut has_uncommitted_group = false;
-    let mut unreadable = BTreeSet::new();
+    let (mut unreadable, mut unknown_ages) = (BTreeSet::new(), Vec::new());
     for name in &names {
         match fetch_offsets(&client, name).await {
             Ok(offsets) if offsets.committed.is_empty() => {
@@ -113,8 +111,9 @@ pub(super) async fn run(context: &Context, args: &LagArgs) -> Result<Report, Fai
                 notes.extend(uncommitted_note(name, &offsets));
             }
             Ok(offsets) => {
-                let ages = fetch_readable_time_lags(&client, &offsets, &mut unreadable).await?;
-                items.extend(aggregate(&offsets, &ages, &unreadable, args.by));
+                let ages = time_lag::fetch(&client, &offsets, &mut unreadable).await?;
+                items.extend(aggregate(&offsets, &ages, args.by));
+                unknown_ages.extend(unknown_age_failure(name, &ages));
                 unknown.extend(offsets.lag_failures());
                 if matches!(args.by, GroupBy::Topic | GroupBy::Partition) {
                     notes.extend(uncommitted_note(name, &offsets));
@@ -136,11 +135,14 @@ pub(super) async fn run(context: &Context, args: &LagArgs) -> Result<Report, Fai
         report.notes.push("--by partition shows the lag of the other partitions".to_owned());
     }
     if matches!(limit, Some(LagLimit::Time(_))) {
-        failures.extend(unreadable.iter().map(String::as_str).map(read_denial));
-    } else if !unreadable.is_empty() {
-        let topics: Vec<String> = unreadable.into_iter().collect();
-        let topics = topics.join(", ");
-        report.notes.push(format!("BEHIND is unknown without the Read permission on {topics}"));
+        failures.extend(unknown_ages);
+        failures.extend(read_denial(&unreadable));
+    } else {
+        report.notes.extend(unknown_ages.iter().map(Failure::warning));
+        if !unreadable.is_empty() {
+            let topics = summarize_topics(&unreadable);
+            report.notes.push(format!("BEHIND is unknown without the Read permission on {topics}"));
+        }
     }
     Ok(report.with_errors(failures))
 }
@@ -162,10 +164,39 @@ fn uncommitted_note(group: &str, offsets: &GroupOffsets) -> Option<String> {
     ))
 }
 
-fn read_denial(topic: &str) -> Failure {
-    let message = "--max with a duration needs the Read permission; a record count does not";
-    Failure::item(topic, ErrorCode::TopicAuthorizationFailed.name(), message)
-        .fix(denial::grant_hint("read", &format!("topic:{topic}")))
+/// One failure for all topics that the user may not read.
+fn read_denial(unreadable: &BTreeSet<String>) -> Option<Failure> {
+    let fix = denial::grant_hint("read", &format!("topic:{}", unreadable.first()?));
+    let message = format!(
+        "--max with a duration needs the Read permission on {}; a record count does not",
+        summarize_topics(unreadable)
+    );
+    let code = ErrorCode::TopicAuthorizationFailed.name();
+    Some(Failure::new(code, message, Exit::ItemFailed).fix(fix))
+}
+
+fn summarize_topics(topics: &BTreeSet<String>) -> String {
+    let named: Vec<&str> = topics.iter().take(MAX_NAMED_TOPICS).map(String::as_str).collect();
+    match topics.len() - named.len() {
+        0 => named.join(", "),
+        more => format!("{} and {more} more", named.join(", ")),
+    }
+}
+
+/// One failure for all readable partitions of a group whose time lag is unknown. It explains the first.
+fn unknown_age_failure(group: &str, ages: &TimeLags) -> Option<Failure> {
+    let mut unknown = ages.iter().filter_map(|(partition, age)| match age {
+        TimeLag::Unknown(reason) => Some((partition, reason)),
+        TimeLag::Millis(_) | TimeLag::NoRecord | TimeLag::Denied => None,
+    });
+    let ((topic, index), reason) = unknown.next()?;
+    let others = match unknown.count() {
+        0 => String::new(),
+        count => format!("; it is also unknown on {}", units::count(count, "other partition")),
+    };
+    let message = format!("the time lag of group {group} is unknown: {reason}{others}");
+    let failure = Failure::new("TIME_LAG_UNKNOWN", message, Exit::ConditionNotMet);
+    Some(failure.with_target(format!("{topic}-{index}")))
 }
 
 fn parse_limit(text: &str) -> Result<LagLimit, Failure> {
@@ -177,6 +208,7 @@ fn parse_limit(text: &str) -> Result<LagLimit, Failure> {
     })
 }
 
+/// Whether a known lag is above the limit. An unknown lag is reported as a failure instead.
 fn exceeds(item: &Item, limit: LagLimit) -> bool {
     match limit {
         LagLimit::Records(records) => item.lag.is_some_and(|lag| lag > records),
@@ -187,100 +219,10 @@ fn exceeds(item: &Item, limit: LagLimit) -> bool {
     }
 }
 
-/// Like `fetch_time_lags`, but adds each denied topic to `unreadable` and continues without it.
-async fn fetch_readable_time_lags(
-    client: &Arc<Client>,
-    offsets: &GroupOffsets,
-    unreadable: &mut BTreeSet<String>,
-) -> Result<BTreeMap<Partition, i64>, Failure> {
-    loop {
-        let failure = match fetch_time_lags(client, offsets, unreadable).await {
-            Err(failure) if failure.code == ErrorCode::TopicAuthorizationFailed.name() => failure,
-            result => return result,
-        };
-        let topic = failure.resource_name.as_deref();
-        let is_new = topic.is_some_and(|topic| unreadable.insert(topic.to_owned()));
-        if !is_new {
-            return Err(failure);
-        }
-    }
-}
-
-/// The age of the first uncommitted record of each partition that is behind, except in `unreadable` topics.
-async fn fetch_time_lags(
-    client: &Arc<Client>,
-    offsets: &GroupOffsets,
-    unreadable: &BTreeSet<String>,
-) -> Result<BTreeMap<Partition, i64>, Failure> {
-    let behind = |partition: &Partition| offsets.lag(partition).is_some_and(|lag| lag > 0);
-    let spans = offsets.partitions().into_iter().filter(behind).filter_map(|partition| {
-        let from = offsets.committed.get(&partition)?.offset;
-        Some((partition, batch_at(from)))
-    });
-    let mut spans: BTreeMap<Partition, FetchRange> =
-        spans.filter(|((topic, _), _)| !unreadable.contains(topic)).collect();
-    let mut ages = BTreeMap::new();
-    while !spans.is_empty() {
-        spans = fetch_batch_ages(client, spans, &mut ages).await?;
-        spans.retain(|partition, span| {
-            offsets.ends.get(partition).is_some_and(|end| span.from < *end)
-        });
-    }
-    Ok(ages)
-}
-
-const fn batch_at(from: i64) -> FetchRange {
-    FetchRange { from, until: Some(from.saturating_add(1)) }
-}
-
-/// Adds the age of each span's first record to `ages`. Returns the next span of each partition whose batch
-/// has no record, such as a transaction marker.
-async fn fetch_batch_ages(
-    client: &Arc<Client>,
-    spans: BTreeMap<Partition, FetchRange>,
-    ages: &mut BTreeMap<Partition, i64>,
-) -> Result<BTreeMap<Partition, FetchRange>, Failure> {
-    let settings = FetchSettings {
-        isolation: Isolation::ReadUncommitted,
-        max_bytes: 1 << 20,
-        partition_max_bytes: 1,
-        min_bytes: 1,
-        max_wait: Duration::from_millis(100),
-        on_out_of_range: OutOfRange::ToStart,
-    };
-    let now = jiff::Timestamp::now().as_millisecond();
-    let mut remaining = BTreeMap::new();
-    let mut fetcher = Fetcher::start(Arc::clone(client), settings, spans);
-    while let Some(event) = fetcher.next().await {
-        let Event::Records(mut chunk) = event? else { continue };
-        // The next record may be later than the committed offset where the log was compacted.
-        chunk.until = None;
-        let partition = (chunk.topic.to_string(), chunk.partition);
-        let visited = chunk.visit(|record| {
-            if record.timestamp >= 0 {
-                ages.insert(partition.clone(), (now - record.timestamp).max(0));
-            }
-            Step::Stop
-        });
-        // A corrupt batch gives no age. Consumers will report the corruption.
-        let has_no_record = visited == Ok(Step::Next);
-        let next = chunk.next_position().offset;
-        if has_no_record && next > chunk.from {
-            remaining.insert(partition, batch_at(next));
-        }
-    }
-    Ok(remaining)
-}
-
-fn aggregate(
-    offsets: &GroupOffsets,
-    ages: &BTreeMap<Partition, i64>,
-    unreadable: &BTreeSet<String>,
-    by: GroupBy,
-) -> Vec<Item> {
+fn aggregate(offsets: &GroupOffsets, ages: &TimeLags, by: GroupBy) -> Vec<Item> {
     let group = &offsets.view.id;
     let mut items: Vec<Item> = Vec::new();
-    let mut denied_rows = BTreeSet::new();
+    let mut unknown_rows = BTreeSet::new();
     for partition in offsets.partitions() {
         let lag = offsets.lag(&partition);
         if lag.is_none() && offsets.lag_error(&partition).is_none() {
@@ -288,7 +230,11 @@ fn aggregate(
         }
         let members = &offsets.view.members;
         let owner = members.iter().find(|member| member.partitions.contains(&partition));
-        let behind_ms = ages.get(&partition).copied().or_else(|| (lag == Some(0)).then_some(0));
+        let (behind_ms, is_unknown) = match ages.get(&partition) {
+            Some(TimeLag::Millis(age)) => (Some(*age), false),
+            Some(TimeLag::NoRecord) => (None, false),
+            Some(TimeLag::Denied | TimeLag::Unknown(_)) | None => (None, true),
+        };
         let item = Item {
             group: group.clone(),
             topic: matches!(by, GroupBy::Topic | GroupBy::Partition).then(|| partition.0.clone()),
@@ -306,21 +252,21 @@ fn aggregate(
         let same = items.iter().position(|row| {
             row.topic == item.topic && row.partition == item.partition && row.member == item.member
         });
-        if behind_ms.is_none() && unreadable.contains(&partition.0) {
-            denied_rows.insert(same.unwrap_or(items.len()));
+        if is_unknown {
+            unknown_rows.insert(same.unwrap_or(items.len()));
         }
         match same {
             Some(index) => {
                 let row = &mut items[index];
                 row.lag = row.lag.zip(item.lag).map(|(sum, lag)| sum + lag);
                 row.max_lag = row.lag.and_then(|_| row.max_lag.max(item.max_lag));
-                row.behind_ms = row.lag.and_then(|_| row.behind_ms.max(item.behind_ms));
+                row.behind_ms = row.behind_ms.max(item.behind_ms);
             }
             None => items.push(item),
         }
     }
     // The age of a row's other partitions could understate its time lag.
-    for index in denied_rows {
+    for index in unknown_rows {
         items[index].behind_ms = None;
     }
     items
@@ -328,6 +274,8 @@ fn aggregate(
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
     use ottla_client::groups::{Committed, GroupMemberView, GroupView};
 
@@ -352,18 +300,41 @@ mod tests {
         }
     }
 
+    fn ages_with(second: TimeLag) -> TimeLags {
+        BTreeMap::from([(("t".to_owned(), 0), TimeLag::Millis(700)), (("t".to_owned(), 1), second)])
+    }
+
+    #[test]
+    fn an_unknown_age_is_not_hidden_by_other_partitions() {
+        for (age, behind_ms, exit) in [
+            (TimeLag::NoRecord, Some(700), None),
+            (TimeLag::Unknown("corrupt".to_owned()), None, Some(Exit::ConditionNotMet)),
+        ] {
+            let ages = ages_with(age);
+            assert_eq!(aggregate(&offsets(), &ages, GroupBy::Group)[0].behind_ms, behind_ms);
+            assert_eq!(unknown_age_failure("g", &ages).map(|failure| failure.exit), exit);
+        }
+    }
+
+    #[test]
+    fn denied_topics_share_one_failure() {
+        let topics: BTreeSet<String> = (0..100).map(|index| format!("t{index:02}")).collect();
+        let message = read_denial(&topics).expect("denied").message;
+        assert!(message.contains("on t00, t01, t02, t03, t04 and 95 more;"), "{message}");
+    }
+
     #[test]
     fn sums_and_maxima() {
-        let ages = BTreeMap::from([(("t".to_owned(), 0), 700), (("t".to_owned(), 1), 900)]);
-        let group = aggregate(&offsets(), &ages, &BTreeSet::new(), GroupBy::Group);
+        let ages = ages_with(TimeLag::Millis(900));
+        let group = aggregate(&offsets(), &ages, GroupBy::Group);
         assert_eq!(
             (group[0].lag, group[0].max_lag, group[0].behind_ms),
             (Some(12), Some(10), Some(900))
         );
-        let partitions = aggregate(&offsets(), &ages, &BTreeSet::new(), GroupBy::Partition);
+        let partitions = aggregate(&offsets(), &ages, GroupBy::Partition);
         assert_eq!(partitions.len(), 2, "what was never committed has no lag");
         assert_eq!(partitions[0].member.as_deref(), Some("m"));
-        assert_eq!(aggregate(&offsets(), &ages, &BTreeSet::new(), GroupBy::Member).len(), 2);
+        assert_eq!(aggregate(&offsets(), &ages, GroupBy::Member).len(), 2);
     }
 
     #[test]
@@ -381,7 +352,7 @@ mod tests {
 
     #[test]
     fn limits_are_records_or_durations() {
-        let item = &aggregate(&offsets(), &BTreeMap::new(), &BTreeSet::new(), GroupBy::Group)[0];
+        let item = &aggregate(&offsets(), &ages_with(TimeLag::NoRecord), GroupBy::Group)[0];
         assert!(exceeds(item, parse_limit("11").expect("records")));
         assert!(!exceeds(item, parse_limit("12").expect("records")));
         assert!(!exceeds(item, parse_limit("1s").expect("a span")));

@@ -223,3 +223,17 @@ fn the_time_lag_skips_transaction_markers() {
     assert_eq!(run_with_input(&cluster, "produce u --input json", old_record).0, 0);
     assert_eq!(run(&cluster, line).0, 3);
 }
+
+#[test]
+fn the_time_lag_skips_deleted_records() {
+    let cluster = start();
+    let old_records = "{\"value\":\"v\",\"timestamp\":1000}\n".repeat(3);
+    assert_eq!(run(&cluster, "topic set u retention.ms=-1").0, 0);
+    assert_eq!(run_with_input(&cluster, "produce u --input json", &old_records).0, 0);
+    assert_eq!(run(&cluster, "group seek g --topic u:0 --to 0 --yes").0, 0);
+    for (start, exit, has_age) in [(2, 3, true), (3, 0, false)] {
+        assert_eq!(run(&cluster, &format!("topic trim u --before {start} --yes")).0, 0);
+        let (code, out, err) = run(&cluster, "group lag g --max 1h --format tsv");
+        assert_eq!((code, out != "g\t3\t3\t-\n"), (exit, has_age), "{out}{err}");
+    }
+}
