@@ -47,6 +47,9 @@ pub(crate) enum BenchCommand {
     /// Measure produce throughput and acknowledgement latency, at full speed or a fixed rate
     Produce(produce::ProduceArgs),
     /// Measure fetch throughput and latency by reading a topic repeatedly
+    ///
+    /// Records are counted from the batch headers, so transaction markers and aborted records count too,
+    /// even with `-X isolation.level=read_committed`.
     Consume(fetch::ConsumeArgs),
     /// Measure end-to-end latency at a fixed rate, from a record's scheduled time to its arrival
     #[command(visible_alias = "latency")]

@@ -8,7 +8,7 @@ mod dialects;
 pub(crate) mod records;
 pub(crate) mod security;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
@@ -157,6 +157,8 @@ pub(crate) struct Settings {
     providers: BTreeMap<String, String>,
     /// The values that contained placeholders, as they were written; messages show these.
     unresolved: BTreeMap<&'static str, String>,
+    /// The given keys that only tune a client library, and have no effect here.
+    pub(crate) tuning_keys: BTreeSet<String>,
     /// The value of `--timeout`.
     pub(crate) timeout: Option<Duration>,
     /// Warnings, such as for unknown keys in the file.
@@ -236,6 +238,8 @@ impl Settings {
         let ignored = dialects::ignored(name, value.trim());
         if let Some(Ignored::WithWarning(reason)) = ignored {
             self.warnings.push(format!("{name} has no effect: {reason}"));
+        } else if ignored == Some(Ignored::AsTuning) {
+            self.tuning_keys.insert(name.to_owned());
         }
         ignored.is_some()
     }

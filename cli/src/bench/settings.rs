@@ -59,6 +59,9 @@ impl BenchSettings {
         for warning in warnings {
             warn(&warning);
         }
+        for key in &given.tuning_keys {
+            warn(&format!("{key} has no effect on `ottla {command}`"));
+        }
         let producer = given.producer(&producer)?;
         Ok(Self {
             compression: given.get("compression.type").and(Some(producer.compression)),

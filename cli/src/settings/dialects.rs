@@ -67,7 +67,10 @@ const TUNING_KEYS: &[&str] = &[
 /// How to treat a documented setting that has no effect here.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Ignored {
+    /// The value asks for what Ottla does anyway.
     Silently,
+    /// One of the [`TUNING_KEYS`]. Only `ottla bench` warns, because its results would depend on it.
+    AsTuning,
     /// With a warning that gives this reason.
     WithWarning(&'static str),
 }
@@ -104,7 +107,7 @@ pub(super) fn ignored(name: &str, value: &str) -> Option<Ignored> {
         _ => {
             let matches =
                 |known: &&str| name == *known || (known.ends_with('.') && name.starts_with(*known));
-            TUNING_KEYS.iter().any(matches).then_some(Ignored::Silently)
+            TUNING_KEYS.iter().any(matches).then_some(Ignored::AsTuning)
         }
     }
 }

@@ -79,3 +79,14 @@ fn a_setting_that_cannot_apply_is_a_warning() {
         assert_eq!(lines.next().unwrap().unwrap(), expected);
     }
 }
+
+#[test]
+fn a_benchmark_warns_of_tuning_settings() {
+    let mock = MockCluster::start(1, no_script);
+    for key in ["linger.ms", "retries", "max.in.flight.requests.per.connection"] {
+        let mut command = start(&mock, &format!("bench e2e {BENCH} -X {key}=1"));
+        let mut lines = BufReader::new(command.0.stderr.take().unwrap()).lines();
+        let expected = format!("warning: {key} has no effect on `ottla bench e2e`");
+        assert_eq!(lines.next().unwrap().unwrap(), expected);
+    }
+}
