@@ -188,6 +188,8 @@ pub enum FindingKind {
     Checkpoint(CheckpointError),
     #[error("part of a deleted segment; removed after file.delete.delay.ms or at the next start")]
     AwaitingRemoval,
+    #[error("a deleted replica that awaits removal; not checked unless you name this folder")]
+    DeletedReplica,
     #[error("from a cleaning, swap or replacement that is in progress or was interrupted")]
     LeftOver,
     #[error("not a file that a broker writes")]
@@ -219,6 +221,7 @@ impl FindingKind {
             // Kafka's compaction may leave a gap when it removes all records at the end of a segment.
             Self::SegmentGap { .. }
             | Self::AwaitingRemoval
+            | Self::DeletedReplica
             | Self::LeftOver
             | Self::UnknownFile
             | Self::CutOff

@@ -17,7 +17,7 @@ use ottla_storage::file_name::{
     parse_aside_file_name, parse_start_marker_name,
 };
 use ottla_storage::fs::{DirEntry, EntryKind, FileSystem, OpenMode};
-use ottla_storage::log_dir::{PartitionDirName, is_directory_file};
+use ottla_storage::log_dir::{DirStage, PartitionDirName, is_directory_file};
 
 /// The read limit for files that are loaded into memory at once.
 const MAX_SMALL_FILE_BYTES: usize = 64 << 20;
@@ -119,6 +119,12 @@ pub fn partition_dirs(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<PathBuf>, O
         .collect();
     found.sort();
     Ok(found.into_iter().map(|(_, path)| path).collect())
+}
+
+/// Whether a partition directory has the suffix `-delete`.
+pub(super) fn is_deleted_replica(dir: &Path) -> bool {
+    let name = dir.file_name().and_then(|name| PartitionDirName::parse(name.to_str()?));
+    name.is_some_and(|name| name.stage == DirStage::Deleting)
 }
 
 /// Lists the known files at the top level of a data directory.

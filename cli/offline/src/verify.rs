@@ -17,7 +17,7 @@ use ottla_protocol::model::{Offset, ProducerId, Timestamp};
 
 use super::decode::{Control, for_each_record, to_owned_record};
 use super::dump::decode_metadata_file;
-use super::paths::read_small_file;
+use super::paths::{is_deleted_replica, read_small_file};
 use super::{
     Finding, FindingKind, OfflineError, PartitionFiles, PathKind, Progress, ScanItem, SegmentBatch,
     SegmentScanner, Severity, classify, data_dir_files, io_error_to_finding, parent_dir,
@@ -84,6 +84,11 @@ pub fn verify(
                 verifier.report_io_error(result)?;
             }
             for dir in partition_dirs(fs, path)? {
+                // The broker may have removed some of its files already.
+                if is_deleted_replica(&dir) {
+                    verifier.add_finding(&dir, FindingKind::DeletedReplica);
+                    continue;
+                }
                 let result = verifier.check_partition(&dir);
                 verifier.report_io_error(result)?;
             }

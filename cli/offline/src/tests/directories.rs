@@ -341,3 +341,14 @@ fn a_deleted_segment_is_not_called_interrupted() {
     assert!(matches!(report.findings[..], [Finding { kind: FindingKind::AwaitingRemoval, .. }]));
     assert_eq!(report.max_severity(), Some(Severity::Notice));
 }
+
+#[test]
+fn a_deleted_replica_is_verified_only_if_it_is_named() {
+    let fs = ottla_log();
+    fs.remove_file(&logs(&fs)[1]).unwrap();
+    let deleted = format!("{DIR}.{}-delete", "a".repeat(32));
+    fs.rename(Path::new(DIR), Path::new(&deleted)).unwrap();
+    let (severity, findings) = verify_summary(&fs, "/data");
+    assert_eq!(severity, Some(Severity::Notice), "{findings}");
+    assert_eq!(verify_summary(&fs, &deleted).0, Some(Severity::DataLoss));
+}
