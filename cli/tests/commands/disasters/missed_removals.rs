@@ -13,7 +13,7 @@ fn a_returning_broker_removes_only_the_replicas_that_it_lost() {
     cluster.stop(2);
     fs::create_dir(cluster.path("2/a/unknown-0")).unwrap();
     cluster.await_success("topic delete deleted again single --yes");
-    cluster.await_success("topic create again --assignment 0:1:2");
+    cluster.await_success("topic create again --assignment 0,1,2");
     cluster.await_success("partition move moved --to 0,1 --wait");
     cluster.start(&[2]);
     cluster.await_success("cluster health");
