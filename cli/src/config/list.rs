@@ -6,7 +6,7 @@ use ottla_config::catalog;
 use ottla_config::key::{ConfigKey, Scope, UpdateMode};
 use ottla_config::value::Kind;
 
-use super::Target;
+use super::{REDACTED, Target};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::glob::Glob;
@@ -54,7 +54,7 @@ pub(super) async fn run(context: &Context, args: &ListArgs) -> Result<Report, Fa
         .await
         .map_err(|error| Failure::describing_configs(&resource, error))?;
     entries.retain(|entry| !args.non_default || entry.source != "DEFAULT_CONFIG");
-    Ok(Report::table("config list", COLUMNS, rows::from_items(&without_docs(entries))))
+    Ok(entries_report("config list", entries))
 }
 
 /// The entry for a key, built from its declaration in the catalog.
@@ -84,8 +84,19 @@ pub(super) async fn run_get(context: &Context, args: &GetArgs) -> Result<Report,
         .await
         .map_err(|error| Failure::describing_configs(&resource, error))?;
     let (found, failures) = filter_by_keys(&resource, entries, &args.keys);
-    let report = Report::table("config get", COLUMNS, rows::from_items(&without_docs(found)));
-    Ok(report.with_errors(failures))
+    Ok(entries_report("config get", found).with_errors(failures))
+}
+
+/// Brokers send no value for a secret, so the table marks those that are set. JSON keeps the null.
+fn entries_report(command: &'static str, entries: Vec<ConfigEntry>) -> Report {
+    let mut entries = without_docs(entries);
+    let items = rows::from_items(&entries);
+    for entry in &mut entries {
+        if entry.sensitive && entry.source != "DEFAULT_CONFIG" {
+            entry.value = Some(REDACTED.to_owned());
+        }
+    }
+    Report { items, ..Report::table(command, COLUMNS, rows::from_items(&entries)) }
 }
 
 /// The failure for a known key that DescribeConfigs lists only while it is set. Scripts recognize an unset
@@ -139,4 +150,20 @@ fn without_docs(mut entries: Vec<ConfigEntry>) -> Vec<ConfigEntry> {
         entry.documentation = None;
     }
     entries
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_set_secret_is_marked_in_the_table_but_not_in_json() {
+        let key = catalog::lookup(Scope::Broker, "ssl.key.password").unwrap();
+        let entry = |source| ConfigEntry { source, ..catalog_entry(key) };
+        let entries = vec![entry("STATIC_BROKER_CONFIG"), entry("DEFAULT_CONFIG")];
+        let report = entries_report("config list", entries);
+        assert_eq!(report.views[0].rows[0]["value"], "(secret)");
+        assert!(report.views[0].rows[1]["value"].is_null());
+        assert!(report.items[0]["value"].is_null());
+    }
 }
