@@ -46,40 +46,49 @@ pub(super) fn check(brokers: &[(i32, Vec<ConfigEntry>)]) -> Vec<Step> {
 }
 
 fn compare(key: &str, brokers: &[(i32, Vec<ConfigEntry>)]) -> Option<Step> {
-    let mut by_value: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut by_setting: BTreeMap<(&str, &str), Vec<String>> = BTreeMap::new();
+    let mut values = BTreeSet::new();
+    let mut sources = BTreeSet::new();
     for (id, entries) in brokers {
-        if let Some(value) = effective_value(key, entries) {
-            by_value.entry(value).or_default().push(id.to_string());
+        if let Some((value, source)) = effective_value(key, entries) {
+            let text = source.value.as_deref().filter(|text| !text.is_empty());
+            let setting = (source.name.as_str(), text.unwrap_or("not set"));
+            by_setting.entry(setting).or_default().push(id.to_string());
+            values.insert(value);
+            sources.insert(source.name.as_str());
         }
     }
-    if by_value.len() < 2 {
+    if values.len() < 2 {
         return None;
     }
-    let groups = by_value.iter().map(|(value, ids)| {
+    let key = sources.first().copied().filter(|_| sources.len() == 1).unwrap_or(key);
+    let groups = by_setting.iter().map(|((source, value), ids)| {
+        let prefix = if *source == key { String::new() } else { format!("{source}=") };
         let noun = if ids.len() == 1 { "broker" } else { "brokers" };
-        format!("{value} on {noun} {}", ids.join(", "))
+        format!("{prefix}{value} on {noun} {}", ids.join(", "))
     });
     let detail = format!("{key} differs: {}", groups.collect::<Vec<_>>().join("; "));
     Some(StepTimer::start("settings", "brokers").finish(Outcome::Warning, detail).fix(FIX))
 }
 
-/// The value in the key's own unit, with a list sorted. `None` if the broker hides or lacks the key.
-fn effective_value(key: &str, entries: &[ConfigEntry]) -> Option<String> {
-    entries.iter().find(|entry| entry.name == key && !entry.sensitive)?;
+/// The value in the key's own unit, with a list sorted, and the entry that it comes from.
+/// `None` if the broker hides or lacks the key.
+fn effective_value<'a>(key: &str, entries: &'a [ConfigEntry]) -> Option<(String, &'a ConfigEntry)> {
+    let own = entries.iter().find(|entry| entry.name == key && !entry.sensitive)?;
     for name in catalog::synonyms(key) {
-        let entry = entries.iter().find(|entry| entry.name == name);
-        let value = entry.and_then(|entry| entry.value.as_deref());
+        let Some(entry) = entries.iter().find(|entry| entry.name == name) else { continue };
+        let value = entry.value.as_deref();
         let Some(value) = value.filter(|value| !value.is_empty()) else { continue };
         let unit_ms = if name == key { 1 } else { catalog::synonym_unit_ms(name) };
         if let Ok(number @ 0..) = value.parse::<i64>() {
-            return Some(number.saturating_mul(unit_ms).to_string());
+            return Some((number.saturating_mul(unit_ms).to_string(), entry));
         }
         let separator = if key == "super.users" { ";" } else { "," };
         let mut items: Vec<&str> = value.split(separator).map(str::trim).collect();
         items.sort_unstable();
-        return Some(items.join(separator));
+        return Some((items.join(separator), entry));
     }
-    Some("not set".to_owned())
+    Some(("not set".to_owned(), own))
 }
 
 #[cfg(test)]
@@ -111,7 +120,11 @@ mod tests {
         ];
         assert!(check(&brokers).is_empty());
         brokers.push((4, retention(None, "2")));
-        let expected = "log.retention.ms differs: 3600000 on brokers 1, 2; 7200000 on broker 4";
+        let expected = "log.retention.ms differs: log.retention.hours=1 on broker 2; \
+                        log.retention.hours=2 on broker 4; 3600000 on broker 1";
+        assert_eq!(check(&brokers)[0].detail, expected);
+        brokers[0].1 = retention(None, "1");
+        let expected = "log.retention.hours differs: 1 on brokers 1, 2; 2 on broker 4";
         assert_eq!(check(&brokers)[0].detail, expected);
     }
 
