@@ -166,6 +166,9 @@ impl BenchCommand {
         for round in 1..=common.rounds {
             for (index, (name, options)) in clusters.iter().enumerate() {
                 let figures = run_round(options, common, load, &settings, &interrupt).await?;
+                if let Some(warning) = load.rate().and_then(|rate| figures.rate_warning(rate)) {
+                    warn(&format!("round {round} on {name} {warning}"));
+                }
                 let (load, cluster) = (load.name(), name.clone());
                 rounds[index].push(figures.clone());
                 items.push(rows::from_item(&Item {
@@ -185,7 +188,7 @@ impl BenchCommand {
         let counted = units::duration(common.duration);
         let from = match load {
             Workload::Transactions(_) => "the commit call; a request is one transaction",
-            load if load.is_rate_limited() => "each request's scheduled time",
+            load if load.rate().is_some() => "each request's scheduled time",
             _ => "when each request was sent",
         };
         let acks = acks.map(|acks| format!(", with acks={acks}")).unwrap_or_default();
@@ -224,11 +227,12 @@ impl Workload<'_> {
         }
     }
 
-    fn is_rate_limited(&self) -> bool {
+    /// The requested records per second.
+    const fn rate(&self) -> Option<f64> {
         match self {
-            Self::Produce(args) => args.is_rate_limited(),
-            Self::Consume(_) | Self::Transactions(_) => false,
-            Self::E2e(_) => true,
+            Self::Produce(args) => args.rate,
+            Self::Consume(_) | Self::Transactions(_) => None,
+            Self::E2e(args) => Some(args.rate),
         }
     }
 }

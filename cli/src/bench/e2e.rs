@@ -39,7 +39,7 @@ pub(crate) struct E2eArgs {
     pub(super) common: BenchArgs,
     /// Records per second
     #[arg(long, default_value_t = 500.0)]
-    rate: f64,
+    pub(super) rate: f64,
     /// Required acknowledgements; overrides -X acks, whose default is all
     #[arg(long, value_parser = ["all", "1"])]
     pub(super) acks: Option<String>,

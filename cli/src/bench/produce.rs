@@ -42,19 +42,13 @@ pub(crate) struct ProduceArgs {
     in_flight: usize,
     /// Records per second over all connections; unlimited by default
     #[arg(long)]
-    rate: Option<f64>,
+    pub(super) rate: Option<f64>,
     /// Required acknowledgements; overrides -X acks, whose default is all
     #[arg(long, value_parser = ["all", "1"])]
     pub(super) acks: Option<String>,
     /// Compress batches with gzip, snappy, lz4 or zstd, and send JSON log lines instead of random bytes
     #[arg(long, short = 'z', value_name = "CODEC[:LEVEL]")]
     pub(super) compression: Option<String>,
-}
-
-impl ProduceArgs {
-    pub(super) const fn is_rate_limited(&self) -> bool {
-        self.rate.is_some()
-    }
 }
 
 /// One connection, which sends the frames of its partitions round-robin.

@@ -6,6 +6,11 @@ use std::time::Duration;
 
 use serde::{Serialize, Serializer};
 
+/// The share of the requested rate that counts as reaching it.
+const RATE_SHARE_MIN: f64 = 0.99;
+/// A latency that indicates a backlog. Requests stay unsent only if they are several seconds late.
+const BACKLOG_LATENCY_MS: f64 = 1000.0;
+
 /// The measurements of one sender or reader.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Stats {
@@ -81,6 +86,19 @@ impl Stats {
 }
 
 impl RoundResult {
+    /// A warning if the round fell behind the requested `rate`. A shortfall without a late response is not a
+    /// backlog: it comes from sending whole batches.
+    pub(super) fn rate_warning(&self, rate: f64) -> Option<String> {
+        let is_short = self.records < rate * self.seconds * RATE_SHARE_MIN;
+        (is_short && self.max_ms >= BACKLOG_LATENCY_MS).then(|| {
+            format!(
+                "reached only {} of {rate} records/s, so its latencies include the time that \
+                 requests waited to be sent; lower --rate",
+                self.records_per_s
+            )
+        })
+    }
+
     /// The medians of `numerator` divided by those of `denominator`; 0 where the divisor is 0.
     pub(super) fn ratio(numerator: &[Self], denominator: &[Self]) -> Self {
         let ratio = |field: fn(&Self) -> f64| {
@@ -153,6 +171,18 @@ mod tests {
             (1000.0, 1000.0, 2.0)
         );
         assert_eq!(Stats::default().summarize(Duration::from_secs(1)), None);
+    }
+
+    #[test]
+    fn a_missed_rate_gets_a_warning() {
+        let warning = |records: f64, max_ms: f64| {
+            let (seconds, records_per_s) = (10.0, records / 10.0);
+            RoundResult { records, seconds, records_per_s, max_ms, ..RoundResult::default() }
+                .rate_warning(100.0)
+        };
+        assert!(warning(810.0, 7000.0).unwrap().contains("only 81 of 100 records/s"));
+        assert_eq!(warning(1000.0, 2000.0), None, "caught up after a stall");
+        assert_eq!(warning(810.0, 3.0), None, "a few large batches, all on time");
     }
 
     #[test]
