@@ -167,6 +167,9 @@ fn notes(restored: &RestoreReport) -> Vec<String> {
     let mut notes = Vec::new();
     if let Some(at) = restored.taken {
         notes.push(format!("topics, users and ACLs as of {}", units::time(at)));
+        notes.push(
+            "not in the backup: per-broker configs, and secrets in cluster-wide configs".to_owned(),
+        );
     }
     let count = |count, noun| units::count(count, noun);
     notes.push(format!(

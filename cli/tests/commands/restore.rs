@@ -183,6 +183,7 @@ fn a_lost_cluster_is_restored_and_its_groups_resume() {
     assert_eq!(ok(&bootstrap, "topic list --format tsv"), "", "nothing is there yet");
     let restored = stderr_of(&bootstrap, "cluster restore --yes");
     assert!(restored.contains("2 groups, 1 user"), "{restored}");
+    assert!(restored.contains("not in the backup: per-broker configs"), "{restored}");
 
     await_leader(&bootstrap);
     let recovered = values(&cluster);
