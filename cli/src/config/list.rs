@@ -10,7 +10,7 @@ use super::{REDACTED, Target};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::glob::Glob;
-use crate::output::{Column, Report};
+use crate::output::{Column, Format, Report};
 use crate::{rows, suggest};
 
 pub(super) const COLUMNS: &[Column] = &[
@@ -54,7 +54,7 @@ pub(super) async fn run(context: &Context, args: &ListArgs) -> Result<Report, Fa
         .await
         .map_err(|error| Failure::describing_configs(&resource, error))?;
     entries.retain(|entry| !args.non_default || entry.source != "DEFAULT_CONFIG");
-    Ok(entries_report("config list", entries))
+    Ok(entries_report("config list", entries, context.format))
 }
 
 /// The entry for a key, built from its declaration in the catalog.
@@ -84,15 +84,16 @@ pub(super) async fn run_get(context: &Context, args: &GetArgs) -> Result<Report,
         .await
         .map_err(|error| Failure::describing_configs(&resource, error))?;
     let (found, failures) = filter_by_keys(&resource, entries, &args.keys);
-    Ok(entries_report("config get", found).with_errors(failures))
+    Ok(entries_report("config get", found, context.format).with_errors(failures))
 }
 
-/// Brokers send no value for a secret, so the table marks those that are set. JSON keeps the null.
-fn entries_report(command: &'static str, entries: Vec<ConfigEntry>) -> Report {
+/// Brokers send no value for a secret, so the table marks those that are set. Scripts get no value,
+/// because they could take the mark for one.
+fn entries_report(command: &'static str, entries: Vec<ConfigEntry>, format: Format) -> Report {
     let mut entries = without_docs(entries);
     let items = rows::from_items(&entries);
     for entry in &mut entries {
-        if entry.sensitive && entry.source != "DEFAULT_CONFIG" {
+        if entry.sensitive && entry.source != "DEFAULT_CONFIG" && format != Format::Tsv {
             entry.value = Some(REDACTED.to_owned());
         }
     }
@@ -161,7 +162,9 @@ mod tests {
         let key = catalog::lookup(Scope::Broker, "ssl.key.password").unwrap();
         let entry = |source| ConfigEntry { source, ..catalog_entry(key) };
         let entries = vec![entry("STATIC_BROKER_CONFIG"), entry("DEFAULT_CONFIG")];
-        let report = entries_report("config list", entries);
+        let tsv = entries_report("config list", entries.clone(), Format::Tsv);
+        assert!(tsv.views[0].rows[0]["value"].is_null());
+        let report = entries_report("config list", entries, Format::Table);
         assert_eq!(report.views[0].rows[0]["value"], "(secret)");
         assert!(report.views[0].rows[1]["value"].is_null());
         assert!(report.items[0]["value"].is_null());
