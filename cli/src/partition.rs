@@ -390,6 +390,20 @@ pub(crate) async fn execute_plan(
     Ok(failures)
 }
 
+/// Pins partitions by reassigning them to their current replicas. A failure is only a warning, because the
+/// replicas are already on the requested brokers.
+async fn pin_in_place(client: &Client, steps: Vec<Reassignment>) {
+    let wanted: Vec<_> = steps.into_iter().map(|step| (step.partition, Some(step.to))).collect();
+    match replicas::reassign(client, &wanted).await {
+        Ok(results) => {
+            for failure in collect_failures(results) {
+                warn(&format!("cannot pin {}: {}", failure.target, failure.message));
+            }
+        }
+        Err(error) => warn(&format!("cannot pin the partitions that need no move: {error}")),
+    }
+}
+
 async fn move_to(context: &Context, args: &MoveArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
     let (found, mut failures) =
@@ -399,22 +413,24 @@ async fn move_to(context: &Context, args: &MoveArgs) -> Result<Report, Failure> 
     if found.iter().any(|(_, info)| info.replicas == args.to) {
         ongoing = replicas::list_reassignments(&client).await.unwrap_or_default();
     }
-    let steps: Vec<Reassignment> = found
+    let (steps, in_place): (Vec<Reassignment>, Vec<Reassignment>) = found
         .into_iter()
-        .filter(|(partition, info)| {
-            info.replicas != args.to || ongoing.iter().any(|one| one.partition == *partition)
-        })
         .map(|(partition, info)| Reassignment {
             partition,
             from: info.replicas,
             to: args.to.clone(),
         })
-        .collect();
+        .partition(|step| {
+            step.from != step.to || ongoing.iter().any(|one| one.partition == step.partition)
+        });
+    if !in_place.is_empty() && !args.dry_run.dry_run {
+        pin_in_place(&client, in_place).await;
+    }
     if steps.is_empty() {
         let mut report =
             Report::table("partition move", PLAN_COLUMNS, Vec::new()).with_errors(failures);
         report.dry_run = args.dry_run.dry_run;
-        let note = format!("{} already has these replicas; nothing to do", args.topic);
+        let note = format!("{} already has these replicas; nothing to move", args.topic);
         return Ok(if report.errors.is_empty() { report.note(note) } else { report });
     }
     let view = client.metadata(None).await?;

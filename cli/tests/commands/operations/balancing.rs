@@ -73,6 +73,17 @@ fn a_plan_has_reasons_and_can_skip_pinned_partitions() {
 }
 
 #[test]
+fn a_move_also_pins_the_partitions_that_are_already_in_place() {
+    let cluster = three_brokers().config("ottla.balance", "off").start_blocking().unwrap();
+    await_success(&cluster, "topic create t --assignment 1:1:2");
+    await_success(&cluster, "partition unpin t");
+    for (args, pinned) in [("t --dry-run", 0), ("t:0", 1), ("t --wait", 3)] {
+        await_success(&cluster, &format!("partition move {args} --to 1"));
+        assert_eq!(items(&cluster, "partition unpin t")[0]["unpinned"], pinned, "{args}");
+    }
+}
+
+#[test]
 fn a_waiting_removal_survives_the_loss_of_the_controller_that_it_connected_to() {
     let builder = three_brokers().brokers(5).config("ottla.balance.interval.ms", "200");
     let mut cluster = builder.start_blocking().unwrap();
