@@ -31,6 +31,9 @@ pub struct GroupMemberView {
     pub instance_id: Option<String>,
     pub client_id: String,
     pub host: String,
+    /// The member's group protocol, which can differ from the group's type during a migration. `None` if the
+    /// broker does not report it.
+    pub protocol: Option<&'static str>,
     pub partitions: Vec<Partition>,
     /// Only for a streams group.
     pub tasks: Vec<TaskView>,

@@ -158,6 +158,7 @@ async fn describe_at(
         instance_id: member.group_instance_id.map(|id| id.to_string()),
         client_id: member.client_id.to_string(),
         host: member.client_host.to_string(),
+        protocol: Some("classic"),
         partitions: assigned_partitions(member.member_assignment),
         tasks: Vec::new(),
     });
@@ -192,6 +193,7 @@ async fn describe_consumer(
         instance_id: member.instance_id.map(|id| id.to_string()),
         client_id: member.client_id.to_string(),
         host: member.client_host.to_string(),
+        protocol: member_protocol(member.member_type),
         partitions: member
             .assignment
             .topic_partitions
@@ -212,6 +214,15 @@ async fn describe_consumer(
         members: sorted_members(members.collect()),
         blockers,
     }))
+}
+
+/// The protocol for a `member_type` of `ConsumerGroupDescribe`, which is -1 before version 1.
+const fn member_protocol(member_type: i8) -> Option<&'static str> {
+    match member_type {
+        0 => Some("classic"),
+        1 => Some("consumer"),
+        _ => None,
+    }
 }
 
 /// Decodes the partitions of a classic consumer's assignment. Returns none for another protocol type.
@@ -447,4 +458,17 @@ async fn delete_offsets_at(
         }
     }
     Ok(codes)
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::messages::consumer_group_describe_response::Member;
+
+    use super::member_protocol;
+
+    #[test]
+    fn a_member_has_a_protocol_only_if_the_broker_reports_its_type() {
+        let types = [Member::default().member_type, 0, 1];
+        assert_eq!(types.map(member_protocol), [None, Some("classic"), Some("consumer")]);
+    }
 }

@@ -67,6 +67,7 @@ pub(crate) async fn describe_at(
             instance_id: None,
             client_id: member.client_id.to_string(),
             host: member.client_host.to_string(),
+            protocol: Some("share"),
             partitions: partitions.collect(),
             tasks: Vec::new(),
         }

@@ -96,6 +96,7 @@ fn member_view(
         instance_id: member.instance_id.as_ref().map(|id| id.to_string()),
         client_id: member.client_id.to_string(),
         host: member.client_host.to_string(),
+        protocol: Some("streams"),
         partitions: assignment.active_tasks.iter().flat_map(input_partitions).collect(),
         tasks,
     }

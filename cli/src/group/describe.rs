@@ -39,6 +39,7 @@ const MEMBER_COLUMNS: &[Column] = &[
     Column::text("HOST", "host"),
     Column::text("INSTANCE", "instance"),
     Column::number("PARTITION-COUNT", "partitions"),
+    Column::text("PROTOCOL", "protocol"),
 ];
 
 const BLOCKER_COLUMNS: &[Column] = &[
@@ -155,6 +156,7 @@ struct MemberItem {
     client_id: String,
     host: String,
     partitions: usize,
+    protocol: Option<&'static str>,
 }
 
 pub(super) async fn run(context: &Context, args: &DescribeArgs) -> Result<Report, Failure> {
@@ -284,6 +286,7 @@ fn item(offsets: &GroupOffsets) -> Item {
                 client_id: member.client_id.clone(),
                 host: member.host.clone(),
                 partitions: member.partitions.len(),
+                protocol: member.protocol,
             })
             .collect(),
         blocking_members: blocking_members(view),

@@ -141,6 +141,8 @@ fn the_member_that_blocks_a_rebalance_is_shown_and_removed_by_its_id() {
     };
     let (killed, mut lines) = consume("killed");
     assert_eq!(lines.next().unwrap().unwrap(), "first");
+    assert!(run("group describe g").contains("PROTOCOL"));
+    assert!(run("group describe g --format json").contains(r#""protocol": "classic""#));
     drop(killed);
     let (mut waiting, mut lines) = consume("waiting");
     while !run("group describe g").contains("waiting-") {
