@@ -45,6 +45,8 @@ def one_machine(page: Page) -> None:
     f.wait_for_brokers(page.node, 3)
     eventually(lambda: f.voters(page.node), [1, 2, 3])
     f.create_orders(page.node)
+    page.node.run("ottla topic create exposed --assignment 1,3:1,2")
+    eventually(lambda: page.paste("Rolling restart").split(), ["exposed:1"])
     page.inline("kill ")
     eventually(lambda: f.broker(page.node, 2)["liveness"] != "up")
     assert f.orders(page.node) == f.ORDERS
