@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::Result;
 
 use super::tools::{
-    CHROMIUM, CLIPPY, CURL, CXX, IP, JDK, KCAT, MAVEN, MICROMAMBA, NPM, OPENSSL, PYTHON, ROOT,
+    CHROMIUM, CLIPPY, CURL, CXX, IP, JDK, JQ, KCAT, MAVEN, MICROMAMBA, NPM, OPENSSL, PYTHON, ROOT,
     RUSTFMT, Tool, VALGRIND,
 };
 use crate::metadata::Metadata;
@@ -295,7 +295,7 @@ pub(super) const STEPS: &[Step] = &[
         name: "manual",
         about: "the manual's sh blocks, files and inline commands; takes page names",
         suite: Suite::Slow,
-        tools: &[PYTHON, JDK, MAVEN, IP, CURL, OPENSSL, ROOT],
+        tools: &[PYTHON, JDK, MAVEN, IP, CURL, JQ, OPENSSL, ROOT],
         action: Action::Script("tests/manual/run", Broker::Release),
     },
     Step {
