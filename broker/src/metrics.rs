@@ -127,6 +127,7 @@ fn encode_broker(out: &mut Exposition, services: &Services) {
         services.replicas.offline_directories().len(),
     );
     encode_disks(out, services);
+    encode_flushes(out, services);
     let (sessions, partitions) = services.fetch_sessions.counts();
     out.gauge(
         "kafka_server_fetchsessioncache_numincrementalfetchsessions",
@@ -191,6 +192,20 @@ fn encode_disks(out: &mut Exposition, services: &Services) {
         {
             family.series(&Labels::new(&[("directory", &path.display())]), value(space));
         }
+    }
+}
+
+fn encode_flushes(out: &mut Exposition, services: &Services) {
+    let directories: Vec<_> = services.replicas.flush_totals().collect();
+    let help = "Flushes of a log directory's disk";
+    let mut counts = out.family("ottla_log_directory_flushes", MetricType::Counter, help);
+    for (path, totals) in &directories {
+        counts.series(&Labels::new(&[("directory", &path.display())]), totals.count);
+    }
+    let help = "Time spent flushing a log directory's disk";
+    let mut times = out.family("ottla_log_directory_flush_seconds", MetricType::Counter, help);
+    for (path, totals) in &directories {
+        times.series(&Labels::new(&[("directory", &path.display())]), totals.time.as_secs_f64());
     }
 }
 

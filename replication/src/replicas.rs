@@ -20,7 +20,7 @@ mod stalls;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ use ottla_protocol::model::{
     LeaderEpoch, NodeId, Now, Offset, TopicPartition, Uuid, kafka_uuid_text,
 };
 use ottla_storage::activity::DiskCondition;
-use ottla_storage::flush::FlushOptions;
+use ottla_storage::flush::{FlushOptions, FlushTotals};
 use ottla_storage::fs::{DiskId, FileSystem};
 use ottla_storage::log_dir::{DirStage, LogDirError, PartitionDirName};
 use ottla_storage::{
@@ -597,6 +597,12 @@ impl Replicas {
         }
         let journal = directory.journal(&self.fs).ok()?;
         Some(reidentify::identity_of(&journal, id, directory.id()))
+    }
+
+    /// The flushes of each log directory's disk.
+    pub fn flush_totals(&self) -> impl Iterator<Item = (&Path, FlushTotals)> {
+        let directories = self.directories.all().iter();
+        directories.map(|dir| (dir.log_dir().path(), dir.dir_handle().flusher.totals()))
     }
 
     /// The data for a DescribeLogDirs response.

@@ -37,6 +37,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
 use ottla_protocol::model::Offset;
 
@@ -101,6 +102,13 @@ impl FlushJob {
     pub fn is_empty(&self) -> bool {
         self.files.is_empty() && self.dirs.is_empty()
     }
+}
+
+/// The number and total duration of a disk's flush batches, without the empty and the failed ones.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct FlushTotals {
+    pub count: u64,
+    pub time: Duration,
 }
 
 /// A queue entry that is dropped once all earlier jobs are complete. The drop closes its channel.
@@ -285,6 +293,13 @@ impl FlushCoordinator {
             }
             _ => false,
         }
+    }
+
+    /// The flushes so far. Only a flush thread with a clock measures them.
+    #[must_use]
+    pub fn totals(&self) -> FlushTotals {
+        let Mode::Thread(shared) = &self.mode else { return FlushTotals::default() };
+        shared.totals()
     }
 
     /// How many logs wait for a batch now.

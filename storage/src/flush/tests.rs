@@ -274,8 +274,24 @@ fn idle_disk_clock() -> Arc<dyn Fn() -> MonoTime + Send + Sync> {
     let readings = AtomicU64::new(0);
     Arc::new(move || {
         let reading = readings.fetch_add(1, Ordering::SeqCst);
-        MonoTime::from_start(std::time::Duration::from_nanos(reading * reading))
+        MonoTime::from_start(Duration::from_nanos(reading * reading))
     })
+}
+
+#[test]
+fn the_totals_count_only_batches_that_sync() {
+    let (_, fs, root) = simulated(11);
+    let options = FlushOptions { clock: Some(idle_disk_clock()), ..FlushOptions::default() };
+    let thread = FlushThread::spawn(Arc::clone(&fs), root.clone(), options).unwrap();
+    let (flush, (log, _done)) = (thread.coordinator(), Log::new(&*fs, &root.join("log")));
+    for _ in 0..2 {
+        log.append();
+        flush.flush_all([target(&log)]);
+    }
+    flush.flush_together(Vec::new());
+    drop(thread);
+    // The clock read 0 and 1 around the first batch, and 4 and 9 around the second.
+    assert_eq!(flush.totals(), FlushTotals { count: 2, time: Duration::from_nanos(6) });
 }
 
 /// On an idle disk the requesting thread flushes without a thread switch.

@@ -19,7 +19,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use super::batch::{self, SyncReport};
 use super::queue::FlushQueue;
 use super::strategy::{SyncMethod, SyncPolicy, SyncStrategy};
-use super::{FlushCoordinator, FlushTarget};
+use super::{FlushCoordinator, FlushTarget, FlushTotals};
 use crate::fs::FileSystem;
 
 /// Deferred flushes run inline only if the last sync was faster than this.
@@ -82,6 +82,7 @@ struct State {
     drain_waiters: usize,
     /// When the last batch was done, and how long it took.
     last_sync: Option<(MonoTime, Duration)>,
+    totals: FlushTotals,
     inline: InlineFlushes,
 }
 
@@ -168,6 +169,10 @@ impl Shared {
         }
     }
 
+    pub(super) fn totals(&self) -> FlushTotals {
+        self.state.lock().totals
+    }
+
     pub(super) fn waiting(&self) -> usize {
         self.waiting.load(Ordering::Acquire)
     }
@@ -210,7 +215,11 @@ impl Shared {
         let mut state = self.state.lock();
         state.queue.finish();
         state.inline.is_running = false;
-        state.last_sync = last.or(state.last_sync);
+        if let Some((_, took)) = last {
+            state.last_sync = last;
+            state.totals.count += 1;
+            state.totals.time += took;
+        }
         // The flush thread handles the logs that were queued meanwhile.
         let wake = state.queue.waiting() > 0 || state.stopping || state.drain_waiters > 0;
         state.asleep &= !wake;
