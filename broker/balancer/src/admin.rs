@@ -269,7 +269,9 @@ impl Balancer {
         let was_drained = self.parts.metadata.image().is_in_maintenance(broker);
         self.set_state(&[broker.0], AdminState::Active).await?;
         if was_drained && self.parts.config.get().broker.node.leader_rebalance.is_some() {
-            self.elect_preferred(|_, state| state.preferred_leader() == Some(broker));
+            self.elect_preferred("broker resumed", |_, state| {
+                state.preferred_leader() == Some(broker)
+            });
         }
         Ok(Response::Done)
     }
@@ -318,12 +320,16 @@ impl Balancer {
         plan.steps = self.reassign(&image, &plan.steps).await?;
         let changed: BTreeSet<GroupId> =
             plan.steps.iter().filter_map(|step| group_of(&image, step)).collect();
-        self.elect_preferred(|id, _| changed.contains(&id));
+        self.elect_preferred("rebalance request", |id, _| changed.contains(&id));
         Ok(visible_plan(plan, &visible))
     }
 
     /// Starts transfers to the preferred leaders of these partitions, also with balancing off.
-    fn elect_preferred(&self, is_chosen: impl Fn(GroupId, &PartitionImage) -> bool) {
+    fn elect_preferred(
+        &self,
+        reason: &'static str,
+        is_chosen: impl Fn(GroupId, &PartitionImage) -> bool,
+    ) {
         let Some(cluster) = self.parts.cluster.clone() else { return };
         let (image, mut transfers) = (self.parts.metadata.image(), Vec::new());
         for topic in image.topics() {
@@ -334,6 +340,6 @@ impl Balancer {
                 }
             }
         }
-        tokio::spawn(async move { request_transfers(&cluster, transfers).await });
+        tokio::spawn(async move { request_transfers(&cluster, transfers, reason).await });
     }
 }

@@ -132,12 +132,8 @@ impl Balancer {
             is_useful.then_some(LeaderTransfer { topic, partition, to })
         };
         let transfers = steps.iter().filter_map(transfer).take(BATCH_MAX).collect();
-        let results = request_transfers(cluster, transfers).await;
-        let partitions = results.iter().filter(|(_, code)| *code == ErrorCode::None.code()).count();
-        if partitions > 0 {
-            tracing::info!(partitions, "transferred leadership");
-        }
-        partitions > 0
+        let results = request_transfers(cluster, transfers, "automatic balancing").await;
+        results.iter().any(|(_, code)| *code == ErrorCode::None.code())
     }
 
     /// Carries out a step if it changes the metadata voters. Returns whether they changed.

@@ -68,7 +68,9 @@ impl Comparison {
 
     fn compute(leaders: &Leaders, image: &MetadataImage, last: &Views) -> Self {
         let mut comparison = Self::default();
-        for topic in image.topics() {
+        let mut topics: Vec<_> = image.topics().collect();
+        topics.sort_by_key(|topic| is_listed_last(&topic.name));
+        for topic in topics {
             for (index, state) in topic.iter() {
                 let now = leaders.view(topic.id, index, state);
                 comparison.add(last, (&topic.name, topic.id), index, now);
@@ -76,6 +78,11 @@ impl Comparison {
         }
         comparison
     }
+}
+
+/// Internal topics, including `_schemas`, would otherwise take all the names of a line.
+fn is_listed_last(topic: &str) -> bool {
+    topic.starts_with('_')
 }
 
 fn events(before: &PartitionView, now: &PartitionView) -> Vec<Event> {
@@ -174,6 +181,13 @@ mod tests {
 
     fn kinds(comparison: &Comparison) -> Vec<Event> {
         comparison.events.keys().copied().collect()
+    }
+
+    #[test]
+    fn user_topics_are_named_first() {
+        let mut topics = ["__consumer_offsets", "_schemas", "orders", "payments"];
+        topics.sort_by_key(|topic| is_listed_last(topic));
+        assert_eq!(topics, ["orders", "payments", "__consumer_offsets", "_schemas"]);
     }
 
     #[test]

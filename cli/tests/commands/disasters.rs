@@ -300,6 +300,21 @@ fn a_cluster_starts_after_all_addresses_changed() {
 }
 
 #[test]
+fn a_requested_election_is_logged_with_its_reason() {
+    let cluster = Cluster::new();
+    cluster.poll("the reason in a broker's log", || {
+        // One of these preferred replicas may be the leader already.
+        for replicas in ["2,0,1", "1,2,0"] {
+            cluster.await_success(&format!("partition move t:0 --to {replicas} --wait"));
+            cluster.await_success("partition elect t");
+        }
+        let logs = ALL.map(|id| fs::read_to_string(cluster.path(format!("{id}.log"))).unwrap());
+        let text = logs.concat();
+        (text.contains("ElectLeaders request"), text)
+    });
+}
+
+#[test]
 fn a_broker_with_a_full_disk_gives_up_leadership_restarts_and_deletes() {
     let mut cluster = Cluster::new();
     cluster.await_success("topic create alone --assignment 2");

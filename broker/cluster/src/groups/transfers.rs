@@ -96,10 +96,12 @@ async fn transfer_one(cluster: &Cluster, transfer: LeaderTransfer) -> ErrorCode 
     }
 }
 
-/// Requests each transfer from the partition's leader. Returns one result per transfer.
+/// Requests each transfer from the partition's leader. Returns one result per transfer, and logs one line
+/// with the `reason` if any leader moved.
 pub async fn request_transfers(
     cluster: &Cluster,
     transfers: Vec<LeaderTransfer>,
+    reason: &str,
 ) -> Vec<TransferResult> {
     let mut by_leader: BTreeMap<NodeId, Vec<LeaderTransfer>> = BTreeMap::new();
     let mut results = Vec::new();
@@ -121,6 +123,10 @@ pub async fn request_transfers(
         })
     });
     results.extend(join_all(calls).await.into_iter().flatten());
+    let partitions = results.iter().filter(|(_, code)| *code == ErrorCode::None.code()).count();
+    if partitions > 0 {
+        tracing::info!(partitions, reason, "transferred leadership");
+    }
     results
 }
 

@@ -39,9 +39,8 @@ pub(super) async fn elect(
     for (name, target) in &transfers {
         names.insert((target.topic, target.partition), name.clone());
     }
-    let moved =
-        request_transfers(&cluster, transfers.into_iter().map(|(_, target)| target).collect())
-            .await;
+    let transfers = transfers.into_iter().map(|(_, target)| target).collect();
+    let moved = request_transfers(&cluster, transfers, "ElectLeaders request").await;
     for (target, code) in moved {
         let Some(name) = names.remove(&(target.topic, target.partition)) else { continue };
         let code = ErrorCode::from_code(code);
