@@ -7,7 +7,10 @@ use crate::key::{ConfigKey, broker};
 use crate::value::Kind::{Boolean, Class, Int, List, Long, Password, String, Unknown};
 
 pub(super) const KEYS: &[ConfigKey] = &[
-    broker("allow.everyone.if.no.acl.found", Unknown).used("Whether all users have full access to a resource that has no ACL."),
+    broker("allow.everyone.if.no.acl.found", Unknown).used(
+        "Whether all users have full access to a resource that has no ACL. A boolean, `false` by \
+         default.",
+    ),
     broker("alter.config.policy.class.name", Class).low().ignored(reason::JAVA_SECURITY),
     broker("authorizer.class.name", String).default("").non_null().low().used("Set to the built-in `org.apache.kafka.metadata.authorizer.StandardAuthorizer` to \
          enable authorization with ACLs; empty disables authorization."),

@@ -130,10 +130,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
     topic("retention.bytes", Long)
         .default("-1")
         .used("Retention size per partition; -1 means no limit."),
-    topic("retention.ms", Long)
-        .default("604800000")
-        .at_least(-1)
-        .used("Retention time: how long records are kept; -1 means no limit."),
+    topic("retention.ms", Long).default("604800000").at_least(-1).used(
+        "Retention time: how long records are kept; -1 means no limit. Only whole segments are \
+         deleted, so records can stay up to about `segment.ms` longer.",
+    ),
     topic("segment.bytes", Int)
         .default("1073741824")
         .at_least(1_048_576)
