@@ -41,7 +41,10 @@ pub enum ClientError {
     NotKafka { address: String, cause: String, hint: Option<String> },
     #[error("cannot decode the {api} response from {address}: {cause}")]
     Malformed { address: String, api: String, cause: String },
-    #[error("broker {0} is not in the cluster's metadata")]
+    #[error(
+        "broker {0} is not in the cluster's metadata: it is down, does not exist, or is a \
+         dedicated controller"
+    )]
     NoSuchBroker(i32),
     #[error(
         "no majority of the {voters} metadata quorum voters is available: no response from {}",

@@ -92,7 +92,7 @@ impl SecurityProblem {
             CertificateError::UnknownIssuer => Self::new(
                 "its certificate is not signed by a trusted CA",
                 "set ssl.truststore.location (ssl.ca.location with librdkafka) to the file with \
-                 the CA certificate",
+                 the CA certificate; or the broker's keystore lacks an intermediate certificate",
             ),
             CertificateError::Expired => Self::new(
                 "its certificate has expired",
