@@ -26,16 +26,27 @@ impl PartitionLog {
     ///
     /// As [`Self::truncate_to`].
     pub fn truncate_accepted_damage(&mut self, now: Now) -> Result<bool, LogError> {
-        let LogHealth::Damaged(damage) = &self.health else { return Ok(false) };
-        let is_last = matches!(
-            self.after_damage(damage.from),
-            AfterDamage::Nothing | AfterDamage::RestOfSegment(_)
-        );
-        if !is_last || !self.may_accept_loss() || matches!(damage.fault, DamageFault::OldFormat(_))
-        {
+        if !self.may_accept_loss() {
             return Ok(false);
         }
-        self.truncate_to(damage.from, now).map(|_| true)
+        let from = match &self.health {
+            LogHealth::Damaged(damage) if !matches!(damage.fault, DamageFault::OldFormat(_)) => {
+                Some(damage.from)
+            }
+            // Opening trusts synced data. If no segment is missing, the consent must be for corruption.
+            LogHealth::Healthy if self.missing_segments().is_none() => {
+                let last = self.segments.iter().rfind(|segment| segment.size() > 0);
+                last.map_or(Ok(None), |segment| self.first_damage(segment.base()))?
+            }
+            _ => None,
+        };
+        let Some(from) = from else { return Ok(false) };
+        match self.after_damage(from) {
+            AfterDamage::Nothing | AfterDamage::RestOfSegment(_) => {
+                self.truncate_to(from, now).map(|_| true)
+            }
+            AfterDamage::LaterSegments(_) | AfterDamage::SegmentsFrom(_) => Ok(false),
+        }
     }
 
     /// What a truncation at `offset` would remove, including data that opening left out of a damaged log.

@@ -29,7 +29,7 @@ fn a_damaged_single_replica_is_reported_until_its_files_are_restored() {
 }
 
 #[test]
-fn a_single_replica_with_a_short_last_segment_takes_writes_once_the_loss_is_accepted() {
+fn a_single_replica_with_a_damaged_last_segment_takes_writes_once_the_loss_is_accepted() {
     let mut cluster = Cluster::new();
     cluster.await_success("topic create s --assignment 2");
     for key in ["a", "b"] {
@@ -44,4 +44,14 @@ fn a_single_replica_with_a_short_last_segment_takes_writes_once_the_loss_is_acce
     cluster.start(&[2]);
     cluster.produce_segment("c");
     assert_eq!(cluster.keys(), "ac");
+
+    // A start after a clean stop does not find this by itself.
+    cluster.stop(2);
+    let mut bytes = fs::read(cluster.segment(2, 0)).unwrap();
+    bytes[900_000] ^= 1;
+    fs::write(cluster.segment(2, 0), bytes).unwrap();
+    File::create(cluster.folder(2).join("accept-data-loss")).unwrap();
+    cluster.start(&[2]);
+    cluster.produce_segment("d");
+    assert_eq!(cluster.keys(), "ad");
 }
