@@ -286,16 +286,21 @@ pub(crate) fn broker_usage(
 }
 
 /// Moves `broker` to the end of each replica list that it heads, so that another replica is the preferred
-/// leader.
+/// leader: an in-sync one, if there is any.
 pub(crate) fn demote(view: &ClusterView, broker: i32) -> Vec<Reassignment> {
-    let first = |replicas: &Vec<i32>| replicas.first() == Some(&broker) && replicas.len() > 1;
-    let led = partitions(&view.topics).filter(|(_, replicas)| first(replicas));
-    led.map(|(partition, from)| {
-        let mut to = from.clone();
-        to.rotate_left(1);
-        Reassignment { partition, from, to }
-    })
-    .collect()
+    let mut steps = Vec::new();
+    for topic in &view.topics {
+        for partition in &topic.partitions {
+            let from = partition.replicas.clone();
+            if from.first() != Some(&broker) || from.len() == 1 {
+                continue;
+            }
+            let mut to = from.clone();
+            to.sort_by_key(|id| (*id == broker, !partition.in_sync.contains(id)));
+            steps.push(Reassignment { partition: (topic.name.clone(), partition.index), from, to });
+        }
+    }
+    steps
 }
 
 #[cfg(test)]

@@ -198,18 +198,20 @@ fn a_failed_directory_of_an_idle_follower_is_unhealthy_and_no_other_replica_may_
 
 #[test]
 fn an_idle_follower_in_a_failed_directory_leaves_the_isr_and_is_not_made_leader() {
-    let sim = SimFileSystem::new(7, SimOptions::default());
-    let builder = three_brokers().file_system(Arc::new(sim.clone()), &["/d1", "/d2"]);
-    let cluster = builder.config("replica.lag.time.max.ms", "600000").start_blocking().unwrap();
-    await_success(&cluster, "topic create t --assignment 1,3,2:1,3,2");
-    await_success(&cluster, "broker may-stop 2");
-    sim.remove_dir_all("/d2/3".as_ref()).unwrap();
-    let list = "partition list --unhealthy --broker 3 --format tsv";
-    run_until(&cluster, list, |output| output.out.contains("\t1,3,2\t1,2\tbehind"));
-    await_success(&cluster, "broker drain 1");
-    run_until(&cluster, list, |output| {
-        output.out.lines().any(|row| row.split('\t').nth(2) == Some("2"))
-    });
+    for drain in ["broker drain 1", "broker drain 1 --maintenance"] {
+        let sim = SimFileSystem::new(7, SimOptions::default());
+        let builder = three_brokers().file_system(Arc::new(sim.clone()), &["/d1", "/d2"]);
+        let cluster = builder.config("replica.lag.time.max.ms", "600000").start_blocking().unwrap();
+        await_success(&cluster, "topic create t --assignment 1,3,2:1,3,2");
+        await_success(&cluster, "broker may-stop 2");
+        sim.remove_dir_all("/d2/3".as_ref()).unwrap();
+        let list = "partition list --unhealthy --broker 3 --format tsv";
+        run_until(&cluster, list, |output| output.out.contains("\t1,3,2\t1,2\tbehind"));
+        await_success(&cluster, drain);
+        run_until(&cluster, list, |output| {
+            output.out.lines().any(|row| row.split('\t').nth(2) == Some("2"))
+        });
+    }
 }
 
 #[test]
