@@ -34,6 +34,8 @@ pub(super) fn log(ctx: &RequestContext, topic: &TopicEntry, partition: i32, reje
     let (client, address) = (ctx.client_id.as_deref().unwrap_or_default(), ctx.connection.peer);
     tracing::warn!(
         topic = &*topic.name, partition, client, %address, error, reason, suppressed,
+        // The released name of `suppressed`, which log parsers may read.
+        untold = suppressed,
         "rejected produced records"
     );
 }
