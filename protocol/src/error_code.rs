@@ -1,7 +1,7 @@
 //! The error codes of Kafka's protocol, as of Kafka 4.3.
 //!
 //! Each code has its protocol name and a default message, and says whether a client may retry and whether it
-//! must refresh its metadata first. Domain errors are mapped to codes in `broker/platform/src/error.rs`.
+//! must refresh its metadata first. Domain errors are mapped to codes in `platform/src/error.rs`.
 //! Invariant: the table is indexed by code, which is checked at compile time.
 
 mod table;

@@ -11,7 +11,7 @@ use super::*;
 const LONG: usize = 5 * WRITE_MAX + 12_345;
 
 fn connections(protocol: &str) -> (UnbufferedServerConnection, UnbufferedClientConnection) {
-    let files = concat!(env!("CARGO_MANIFEST_DIR"), "/../src/stores/files/plain.pem");
+    let files = concat!(env!("CARGO_MANIFEST_DIR"), "/../../security/src/stores/files/plain.pem");
     let store =
         KeyStoreConfig::File { path: files.into(), format: KeyStoreFormat::Pem, password: None };
     let config = TlsConfig {

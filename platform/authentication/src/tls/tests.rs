@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use super::*;
 
 fn file(name: &str) -> PathBuf {
-    let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/../src/stores/files");
+    let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/../../security/src/stores/files");
     Path::new(stores).join(name)
 }
 
