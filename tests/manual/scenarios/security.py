@@ -11,7 +11,9 @@ from pages import settings
 from scenario import Page, scenario
 from syntax import is_complete
 
-SASL = "security#Authentication (SASL)"
+SASL = "authentication#Authentication (SASL)"
+USERS = "authentication#Create a user"
+ACLS = "authorization#Authorization (ACLs)"
 AS_ANN = "-X sasl.username=ann -X sasl.password=ann-secret"
 #: The exit codes of a refused login or request.
 REFUSED = (1, 3, 4)
@@ -27,7 +29,7 @@ def sasl_broker(page: Page, *more: str) -> Machine:
     return node
 
 
-@scenario("security")
+@scenario("tls")
 def tls(page: Page) -> None:
     page.inline("cert dev$")
     page.inline("cert dev --client")
@@ -47,7 +49,7 @@ def tls(page: Page) -> None:
 def change_acls(page: Page, verb: str) -> list[int]:
     """Runs each `ottla acl VERB` of the table, and returns by how much it changed the number of ACLs."""
     changes = []
-    for command in page.section("Authorization", "inline"):
+    for command in page.section(ACLS, "inline"):
         if command.text.startswith(f"ottla acl {verb}") and is_complete(command.text):
             before = len(page.node.items("acl list"))
             page.node.run(page.use(command))
@@ -55,16 +57,14 @@ def change_acls(page: Page, verb: str) -> list[int]:
     return changes
 
 
-@scenario("security")
-def users_acls_and_quotas(page: Page) -> None:
+@scenario("authorization")
+def acls_and_audit_log(page: Page) -> None:
     node = sasl_broker(page)
-    node.run(f"ottla topic list {AS_ANN}", *REFUSED)
-    page.paste("Create a user")
-    assert node.column("user list", "user") == ["ann"]
-    node.restart(page.properties("Authorization"), "ottla.audit.log=file:/var/log/ottla/audit.jsonl")
+    page.paste(USERS)
+    node.restart(page.properties(ACLS), "ottla.audit.log=file:/var/log/ottla/audit.jsonl")
     f.create_orders(node)
     node.run(f"ottla consume orders --exit-at-end {AS_ANN}", *REFUSED)
-    page.paste("Authorization")
+    page.paste(ACLS)
     node.run(f"echo 150 | ottla produce orders {AS_ANN}")
     assert f.orders(node, f"--group app --offset start {AS_ANN}") == [*f.ORDERS, 150]
     assert all(change > 0 for change in change_acls(page, "grant"))
@@ -76,6 +76,13 @@ def users_acls_and_quotas(page: Page) -> None:
     for denied in ("ann write orders", "ann read group:app"):
         node.run(f"ottla acl check {denied}", 3)
 
+    node.run("ottla topic delete orders --yes")
+    eventually(lambda: '"User:admin"' in page.paste("Find who deleted"))
+
+
+@scenario("quotas")
+def limits(page: Page) -> None:
+    node = sasl_broker(page)
     block = page.block("Quotas")
     block.through("resolve")
     assert sorted(node.column("quota list", "limit")) == [1 << 20, 5 << 20, 10 << 20, 50 << 20]
@@ -83,18 +90,24 @@ def users_acls_and_quotas(page: Page) -> None:
     assert "ann" not in node.column("quota list", "user")
     page.paste("Limit connections")
     f.expect_config(node, "broker 1", "max.connections.per.ip", 100)
-    node.run("ottla topic delete orders --yes")
-    eventually(lambda: '"User:admin"' in page.paste("Find who deleted"))
+
+
+@scenario("authentication")
+def users(page: Page) -> None:
+    node = sasl_broker(page)
+    node.run(f"ottla topic list {AS_ANN}", *REFUSED)
+    page.paste(USERS)
+    assert node.column("user list", "user") == ["ann"]
     page.inline("user delete ann")
     node.run(f"ottla topic list {AS_ANN}", *REFUSED)
 
 
-@scenario("security")
+@scenario("authentication")
 def password_rotation(page: Page) -> None:
-    node = sasl_broker(page, page.properties("Authorization"))
+    node = sasl_broker(page, page.properties(ACLS))
     f.create_orders(node)
-    page.paste("Create a user")
-    page.paste("Authorization")
+    page.paste(USERS)
+    page.paste(ACLS)
     page.paste("Rotate a password")
     as_ann2 = "-X sasl.username=ann2 -X sasl.password=new-secret"
     assert f.orders(node, f"--group app --offset start {AS_ANN}") == f.ORDERS
@@ -105,7 +118,7 @@ def password_rotation(page: Page) -> None:
     assert node.column("quota list", "user") == ["ann2", "ann2"]
 
 
-@scenario("security")
+@scenario("authentication")
 def scram_migration(page: Page) -> None:
     node = sasl_broker(page, "sasl.enabled.mechanisms=SCRAM-SHA-256,SCRAM-SHA-512")
     old, new = (f"ottla topic list {AS_ANN} -X sasl.mechanism=SCRAM-SHA-{bits}" for bits in (256, 512))
@@ -138,7 +151,7 @@ def identity_provider(page: Page) -> str:
     return f"{signed}.{base64url((provider.home / 'signature').read_bytes())}"
 
 
-@scenario("security")
+@scenario("authentication")
 def other_logins(page: Page) -> None:
     node = sasl_broker(page, page.properties("SASL/PLAIN"), page.properties("Delegation tokens"))
     page.inline("doctor", "SASL/PLAIN")
@@ -151,15 +164,19 @@ def other_logins(page: Page) -> None:
     node.restart(page.properties("OAuth"))
     page.inline("doctor", "OAuth")
 
+
+@scenario("security")
+def config_providers(page: Page) -> None:
+    node = sasl_broker(page)
     node.run("export KEYSTORE_PASSWORD=store-secret; mkdir /run/secrets; printf token-secret > /run/secrets/token-key")
     node.run("openssl pkcs12 -export -in certs/broker.pem -out broker.p12 -passout env:KEYSTORE_PASSWORD")
     node.restart(page.properties("Secrets outside"), "ssl.keystore.type=PKCS12", "ssl.keystore.location=broker.p12")
     node.run("ottla topic list")
 
 
-@scenario("security")
+@scenario("authorization")
 def monitoring_account(page: Page) -> None:
-    node = sasl_broker(page, page.properties("Authorization (ACLs)"))
+    node = sasl_broker(page, page.properties(ACLS))
     f.create_orders(node)
     f.create_group(node)
     node.run("echo secret | ottla user set monitor; echo 1 | ottla produce orders --transactional-id import")
