@@ -103,7 +103,7 @@ impl<'a> Checker<'a> {
         for Transaction { copied, outcome } in &self.transactions {
             let present = copied.wrote.iter().filter(|(_, value)| seen.contains(value)).count();
             let whole = present == copied.wrote.len();
-            if (present > 0 && !whole) || (*outcome == Kind::Ok && !whole) {
+            if !whole && (present > 0 || *outcome == Kind::Ok) {
                 let message = format!(
                     "{} copied {}:{}..{} ({outcome:?}): {present} of {} values are there",
                     copied.session,
