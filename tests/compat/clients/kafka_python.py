@@ -6,7 +6,6 @@ from kafka.structs import OffsetAndMetadata
 from check import payloads, run, same, unique, until
 
 BOOTSTRAP = sys.argv[1]
-# Of 3.0.13 a shorter poll that ends while the group is joined leaves the member without partitions for good.
 POLL_MS = 500
 
 
@@ -26,8 +25,12 @@ def fill(topic, values):
 
 
 def member(group, topic):
-    return KafkaConsumer(topic, bootstrap_servers=BOOTSTRAP, group_id=group, auto_offset_reset="earliest", enable_auto_commit=False,
-                         session_timeout_ms=6000, heartbeat_interval_ms=300, metadata_max_age_ms=1000)
+    consumer = KafkaConsumer(topic, bootstrap_servers=BOOTSTRAP, group_id=group, auto_offset_reset="earliest", enable_auto_commit=False,
+                             session_timeout_ms=6000, heartbeat_interval_ms=300, metadata_max_age_ms=1000)
+    # Without metadata, 3.0.13 assigns itself nothing and joins again. If a poll times out during that second join, it never
+    # applies the assignment, on Kafka too.
+    until(lambda: topic in consumer.topics(), lambda: "the topic is unknown")
+    return consumer
 
 
 def read(consumer, count):
