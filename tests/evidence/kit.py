@@ -10,13 +10,10 @@ ROOT = HERE.parent.parent
 RESULTS = HERE / "results"
 
 
-def find(given):
-    """The kit's folder: as given, from OTTLA_KIT, or `shared/kit` beside a folder above this repository."""
-    places = [given, os.environ.get("OTTLA_KIT"), *(above / "shared" / "kit" for above in ROOT.parents)]
-    for place in filter(None, places):
-        if (Path(place) / "perf").exists():
-            return Path(place).resolve()
-    sys.exit("the kit is not there: --kit or OTTLA_KIT names its folder (the one with `kafka`, `suite` and `perf`)")
+def find():
+    """The kit's folder. Its Kafka is the release that the published results name, unless KAFKA_VERSION is set."""
+    os.environ.setdefault("KAFKA_VERSION", "4.3.1")
+    return ROOT / "tests" / "kit"
 
 
 def free_port():

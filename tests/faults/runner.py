@@ -46,6 +46,7 @@ def arguments(suite: Suite[R]) -> argparse.Namespace:
     parser.add_argument("--java", action="store_true", help="run Java's clients beside librdkafka's")
     parser.add_argument("--slack", type=float, default=1, help="multiplies every bound, for a loaded machine")
     parser.add_argument("--old", type=Path, metavar="BINARY", help=f"the release that {suite.upgrade} starts from")
+    parser.add_argument("--no-upgrade", action="store_true", help="leave out what needs --old")
     parser.add_argument("--keep", action="store_true", help="keep the logs and data of cases that pass, too")
     parser.add_argument("--cache", type=Path, default=HERE.parent.parent / "target" / "compat")
     parser.add_argument("--unshared", action="store_true", help=argparse.SUPPRESS)
@@ -54,9 +55,11 @@ def arguments(suite: Suite[R]) -> argparse.Namespace:
     for pattern in options.cases:
         if not fnmatch.filter(suite.cases, pattern):
             parser.error(f"no case matches {pattern}; --help lists them")
-    if suite.upgrade in options.cases and not options.old:
-        parser.error(f"{suite.upgrade} needs --old BINARY")
     options.cases = [name for pattern in options.cases for name in fnmatch.filter(suite.cases, pattern)]
+    if options.no_upgrade:
+        options.cases = [name for name in options.cases if name != suite.upgrade] or parser.error("--no-upgrade leaves no case")
+    if suite.upgrade in options.cases and not options.old:
+        parser.error(f"{suite.upgrade} needs --old BINARY; --no-upgrade leaves it out")
     return options
 
 
@@ -102,11 +105,6 @@ def main(suite: Suite[R]) -> None:
     Path("/run/netns").mkdir(exist_ok=True)
     shell("mount", "-t", "tmpfs", "tmpfs", "/run/netns")
     shell("ip", "link", "set", "lo", "up")
-    failed = []
-    for name in options.cases:
-        if name == suite.upgrade and not options.old:
-            print(f"skipped {name}: it needs --old BINARY")
-        elif not passes(suite, name, options, clients):
-            failed.append(name)
+    failed = [name for name in options.cases if not passes(suite, name, options, clients)]
     if failed:
         sys.exit(f"FAILED: {' '.join(failed)}")

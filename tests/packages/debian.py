@@ -44,8 +44,7 @@ inside("dpkg", "--install", "/ottla.deb")
 said = (root / "systemctl.log").read_text()
 assert "--no-block restart ottla.service" in said, said
 unit = "/usr/lib/systemd/system/ottla.service"
-if shutil.which("systemd-analyze"):
-    inside("systemd-analyze", "verify", unit)
+inside("systemd-analyze", "verify", unit)
 inside("ottla", "config", "check", "/etc/ottla/server.properties")
 
 lines = (root / unit[1:]).read_text().splitlines()

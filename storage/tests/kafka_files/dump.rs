@@ -1,8 +1,8 @@
 //! Tests that Kafka's DumpLogSegments reads Ottla's files without errors.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_protocol::model::{LeaderEpoch, Now, Offset, ProducerEpoch, ProducerId, Timestamp};
@@ -19,20 +19,8 @@ use ottla_storage::{
 
 use super::{context, now};
 
-/// The path of the kit's `kafka` script, if it exists. Fetches Kafka's jars first.
-pub(crate) fn kit() -> Option<PathBuf> {
-    // Fetch only once. The kit takes no lock, so on a new machine one test could run a jar that another is
-    // still writing.
-    static KIT: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
-        let named = std::env::var_os("OTTLA_KAFKA_KIT").map(PathBuf::from);
-        let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/kit/kafka");
-        let kit = named.into_iter().chain([beside]).find(|path| path.exists())?;
-        let fetched = Command::new("python3").arg(&kit).arg("fetch").output().unwrap();
-        assert!(fetched.status.success(), "{fetched:?}");
-        Some(kit)
-    });
-    KIT.clone()
-}
+/// The script that downloads Apache Kafka and runs it and its tools.
+pub(crate) const KAFKA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/kit/kafka");
 
 fn append(log: &mut PartitionLog, batch: bytes::Bytes, origin: AppendOrigin) {
     let header = *Batch::parse(&batch).unwrap().header();
@@ -98,7 +86,7 @@ fn write_log_with(
 
 /// Dumps every file of the log with Kafka's tool and asserts that it reports no problem. `gap` accepts the
 /// expected offset gaps.
-fn dump_and_check(kit: &Path, dir: &Path, gap: impl Fn(i64, i64) -> bool) -> String {
+fn dump_and_check(dir: &Path, gap: impl Fn(i64, i64) -> bool) -> String {
     let mut files: Vec<String> = std::fs::read_dir(dir)
         .unwrap()
         .map(|entry| entry.unwrap().path().to_str().unwrap().to_owned())
@@ -111,7 +99,7 @@ fn dump_and_check(kit: &Path, dir: &Path, gap: impl Fn(i64, i64) -> bool) -> Str
     files.sort();
     let dump = |more: &[&str]| {
         let output = Command::new("python3")
-            .arg(kit)
+            .arg(KAFKA)
             .args(["tool", "kafka-dump-log", "--files", &files.join(",")])
             .args(more)
             .output()
@@ -145,10 +133,6 @@ fn dump_and_check(kit: &Path, dir: &Path, gap: impl Fn(i64, i64) -> bool) -> Str
 
 #[test]
 fn kafkas_dump_tool_reads_our_files() {
-    let Some(kit) = kit() else {
-        eprintln!("no Kafka kit here (OTTLA_KAFKA_KIT): Kafka's dump tool was not run");
-        return;
-    };
     let tmp = tempfile::tempdir().unwrap();
     let dir = tmp.path().join("topic-0");
     let mut log = write_log(&dir);
@@ -159,7 +143,7 @@ fn kafkas_dump_tool_reads_our_files() {
     let aborted = log.aborted_transactions(Offset(0), end).unwrap();
     assert!(!aborted.is_empty());
     drop(log);
-    let text = dump_and_check(&kit, &dir, |before, after| {
+    let text = dump_and_check(&dir, |before, after| {
         // The tool also reports this for every Kafka segment after the first.
         before == -1 && segments.contains(&Offset(after))
     });
@@ -196,10 +180,6 @@ fn clean(log: &mut PartitionLog, from: Offset, now: Now) -> Offset {
 /// transaction markers, in every codec.
 #[test]
 fn kafkas_dump_tool_reads_our_compacted_files() {
-    let Some(kit) = kit() else {
-        eprintln!("no Kafka kit here (OTTLA_KAFKA_KIT): Kafka's dump tool was not run");
-        return;
-    };
     let tmp = tempfile::tempdir().unwrap();
     let dir = tmp.path().join("topic-0");
     let mut log = write_log_with(&dir, CleanupPolicy::Compact, |round, record| {
@@ -212,7 +192,7 @@ fn kafkas_dump_tool_reads_our_compacted_files() {
     assert!(log.size_bytes() < bytes, "{} of {bytes}", log.size_bytes());
     // Some segments keep only an empty last batch.
     log.close_clean(now()).unwrap();
-    dump_and_check(&kit, &dir, |_, _| true);
+    dump_and_check(&dir, |_, _| true);
     log.update_settings(LogSettings { segment_bytes: 20_000, ..log.settings().clone() });
     let later = Now { wall: Timestamp(now().wall.get() + 120_000), ..now() };
     log.roll(later).unwrap();
@@ -235,8 +215,7 @@ fn kafkas_dump_tool_reads_our_compacted_files() {
     drop(log);
     // Compaction leaves gaps, and the tool reports them in Kafka's files too. It uses the same message for
     // duplicate or decreasing offsets, so check the order.
-    let text =
-        dump_and_check(&kit, &dir, |before, after| before < after && bounds.contains(&after));
+    let text = dump_and_check(&dir, |before, after| before < after && bounds.contains(&after));
     assert!(text.contains("deleteHorizonMs: OptionalLong["), "{text}");
     assert!(text.contains("count: 0 "), "{text}");
 }

@@ -6,18 +6,17 @@ use std::process::Command;
 use ottla_protocol::model::Offset;
 use ottla_storage::{OpenContext, Shutdown};
 
-use super::dump::kit;
+use super::dump::KAFKA;
 use super::{batches, context, copy, dumped_batches, open};
 
 /// A Kafka that is killed when the test ends, however it ends.
 struct Kafka {
-    kit: PathBuf,
     dir: PathBuf,
     bootstrap: String,
 }
 
 impl Kafka {
-    fn start(kit: &Path, dir: &Path) -> Self {
+    fn start(dir: &Path) -> Self {
         let settings = [
             "num.partitions=1",
             "log.segment.bytes=1048576",
@@ -26,7 +25,7 @@ impl Kafka {
             "transaction.state.log.num.partitions=1",
         ];
         let dir = dir.to_path_buf();
-        let mut kafka = Self { kit: kit.to_path_buf(), dir, bootstrap: String::new() };
+        let mut kafka = Self { dir, bootstrap: String::new() };
         let folder = kafka.dir.to_str().unwrap().to_owned();
         let mut args = vec!["start", "--dir", &folder, "--heap", "384m"];
         args.extend(settings.iter().flat_map(|setting| ["--set", *setting]));
@@ -37,7 +36,7 @@ impl Kafka {
     }
 
     fn run(&self, args: &[&str]) -> String {
-        let output = Command::new("python3").arg(&self.kit).args(args).output().unwrap();
+        let output = Command::new("python3").arg(KAFKA).args(args).output().unwrap();
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         let errors = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(output.status.success(), "{args:?}: {text}\n{errors}");
@@ -64,7 +63,7 @@ impl Kafka {
 impl Drop for Kafka {
     fn drop(&mut self) {
         let dir = self.dir.as_os_str();
-        let _ = Command::new("python3").arg(&self.kit).arg("stop").arg(dir).output();
+        let _ = Command::new("python3").arg(KAFKA).arg("stop").arg(dir).output();
     }
 }
 
@@ -90,12 +89,8 @@ fn kafkas_batches(kafka: &Kafka, dir: &Path) -> Vec<(i64, i64, i64)> {
 
 #[test]
 fn what_a_killed_kafka_left_opens() {
-    let Some(kit) = kit() else {
-        eprintln!("no Kafka kit here (OTTLA_KAFKA_KIT): no Kafka was killed");
-        return;
-    };
     let root = tempfile::tempdir().unwrap();
-    let kafka = Kafka::start(&kit, root.path());
+    let kafka = Kafka::start(root.path());
     kafka.produce("plain", &["acks=all"], &[]);
     kafka.produce("packed", &["compression.type=zstd", "enable.idempotence=false"], &[]);
     kafka.produce("decided", &["transactional.id=x"], &["--transaction-duration-ms", "20"]);

@@ -1,7 +1,7 @@
 //! Tests file compatibility: Ottla opens files written by Apache Kafka, and Kafka's tools read Ottla's files.
 //!
-//! The samples are in `tests/records`. Kafka and its dump tool come from the Kafka kit (`OTTLA_KAFKA_KIT`).
-//! Without the kit, those tests print a notice and check nothing.
+//! The samples are in `tests/records`. Kafka and its dump tool come from `tests/kit/kafka` in the repository
+//! root, which needs Python, a JDK and Maven.
 
 #![allow(clippy::unwrap_used, clippy::print_stderr, reason = "tests panic on unexpected results")]
 

@@ -4,8 +4,8 @@
   <groupId>ottla</groupId><artifactId>compat</artifactId><version>1</version><packaging>pom</packaging>
   <profiles>
     <profile><id>kafka</id><dependencies>
-      <dependency><groupId>org.apache.kafka</groupId><artifactId>kafka_2.13</artifactId><version>4.4.0</version></dependency>
-      <dependency><groupId>org.apache.kafka</groupId><artifactId>kafka-tools</artifactId><version>4.4.0</version></dependency>
+      <dependency><groupId>org.apache.kafka</groupId><artifactId>kafka_2.13</artifactId><version>${kafka.version}</version></dependency>
+      <dependency><groupId>org.apache.kafka</groupId><artifactId>kafka-tools</artifactId><version>${kafka.version}</version></dependency>
       <dependency><groupId>org.apache.logging.log4j</groupId><artifactId>log4j-slf4j-impl</artifactId><version>2.25.5</version></dependency>
     </dependencies></profile>
     <!-- Aiven's plugin for the second tier, and a Kafka that it runs in: 4.4 has moved classes that it uses. -->

@@ -10,7 +10,7 @@ fn hex(text: &str) -> Vec<u8> {
     (0..text.len()).step_by(2).map(digit).collect()
 }
 
-// Key and value of records that Kafka 4.3.1 wrote (oracle, `__consumer_offsets-7`).
+// Key and value of records that Kafka 4.3.1 wrote (`__consumer_offsets-7`).
 const GROUP_KEY_HEX: &str = "0002000e73616d706c652d636c6173736963";
 const NEW_GROUP_HEX: &str = "0003000000000000ffffffff000001a1fbe349bf00000000";
 const EMPTY_GROUP_HEX: &str = "00030008636f6e73756d657200000002ffffffff000001a1fbe35b7b00000000";

@@ -64,9 +64,7 @@ const IP_3: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 3);
 
 #[test]
 fn localhost_and_wildcard_listeners_accept_ipv6_clients() {
-    if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_err() {
-        return;
-    }
+    TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).expect("this test needs IPv6 on loopback");
     for listeners in ["PLAINTEXT://localhost:0", "PLAINTEXT://:0"] {
         let cluster =
             TestCluster::builder().config("listeners", listeners).start_blocking().unwrap();

@@ -13,8 +13,7 @@ fn hex(text: &str) -> Vec<u8> {
 const GROUP_NAME: &str = "sample-consumer";
 const MEMBER_ID: &str = "YnbqPURKS_Gf9I6B0AlTYg";
 
-/// Keys and values that Kafka 4.4.0 wrote for one consumer that came and went (oracle,
-/// `__consumer_offsets-7`).
+/// Keys and values that Kafka 4.4.0 wrote for one consumer that came and went (`__consumer_offsets-7`).
 const KAFKA_RECORDS: [(&str, Option<&str>); 10] = [
     (
         "0005000f73616d706c652d636f6e73756d65720016596e62715055524b535f47663949364230416c545967",

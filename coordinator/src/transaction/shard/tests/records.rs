@@ -13,7 +13,7 @@ fn hex(text: &str) -> Vec<u8> {
     (0..text.len()).step_by(2).map(digit).collect()
 }
 
-// Records that Kafka 4.4 wrote (oracle, `__transaction_state-7`).
+// Records that Kafka 4.4 wrote (`__transaction_state-7`).
 const KEY_HEX: &str = "0000000a73616d706c652d74786e";
 const EMPTY_HEX: &str = concat!(
     "0001000000000000000500000000ea600000000001a2959ec3efffffffffffffffff",
