@@ -74,12 +74,12 @@ impl Steps {
 /// The scheduling priority of a background command.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Priority {
+    Normal,
     Low,
     Lowest,
 }
 
-/// A command that runs in the background at a lower priority. Its output is shown if it fails, and otherwise
-/// only its test counts.
+/// A command that runs in the background. Its output is shown if it fails, and otherwise only its results.
 #[derive(Debug)]
 pub(crate) struct BackgroundCommand {
     child: Child,
@@ -99,6 +99,7 @@ impl BackgroundCommand {
         let file = File::create(&output)?;
         let mut low = Command::new("nice");
         let niceness = match priority {
+            Priority::Normal => "-n0",
             Priority::Low => "-n14",
             Priority::Lowest => "-n19",
         };
@@ -125,11 +126,16 @@ impl BackgroundCommand {
         let status = self.child.wait()?;
         let text = std::fs::read_to_string(&self.output).unwrap_or_default();
         if status.success() {
-            text.lines().filter(|line| line.starts_with("test result:")).for_each(print_line);
+            let is_result =
+                |line: &&str| line.starts_with("test result:") || line.starts_with("ok ");
+            text.lines().filter(is_result).for_each(print_line);
             return Ok(());
         }
         let lines: Vec<&str> = text.lines().collect();
-        let last = lines[lines.len().saturating_sub(60)..].join("\n");
+        let mut last = lines[lines.len().saturating_sub(60)..].to_vec();
+        // CI keeps only the end of its log.
+        last.extend(lines.iter().filter(|line| line.trim_start().starts_with("FAIL")));
+        let last = last.join("\n");
         let all = self.output.display();
         bail!("{} ended with {status}; its output is in {all}\n{last}", self.command_line)
     }

@@ -7,12 +7,13 @@
 mod catalog;
 mod tools;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, bail};
 
-use self::catalog::{Action, Broker, STEPS, Step, Suite};
+use self::catalog::{Action, BACKGROUND, Broker, STEPS, Step, Suite};
 use crate::steps::{self, BackgroundCommand, Priority, Steps, cargo, print_line};
 
 /// The steps of `cargo xtask verify`.
@@ -37,11 +38,7 @@ pub(crate) fn run(root: &Path, words: &[&str], extra: &[String]) -> Result<()> {
     }
     let selected = select(words)?;
     tools::check(selected.iter().flat_map(|step| step.tools))?;
-    // Tests wait a lot, so work that is not timing-sensitive runs in the background at a lower priority.
     let logs = target_dir(root)?.join("steps");
-    let (background, foreground): (Vec<&Step>, Vec<&Step>) = selected
-        .iter()
-        .partition(|step| selected.len() > 1 && matches!(step.action, Action::Simulation { .. }));
     let mut release = (selected.len() > 1 && selected.iter().any(|step| step.needs_release()))
         .then(|| {
             BackgroundCommand::start(
@@ -51,29 +48,28 @@ pub(crate) fn run(root: &Path, words: &[&str], extra: &[String]) -> Result<()> {
             )
         })
         .transpose()?;
-    let mut running = Vec::new();
-    for step in background {
-        let command = command(root, &step.action, extra)?;
-        running.push((
-            step.name,
-            BackgroundCommand::start(&command, Priority::Lowest, logs.join(step.name))?,
-        ));
-    }
     let mut outcome = Steps::default();
-    for step in foreground {
-        if let Some(build) = release.take_if(|_| step.needs_release()) {
-            outcome.run("release build", || build.join());
+    for suite in selected.chunk_by(|a, b| a.suite == b.suite) {
+        let mut running = BTreeMap::new();
+        for step in suite.iter().filter(|_| suite.len() > 1) {
+            if let Some((_, priority)) = BACKGROUND.iter().find(|(name, _)| *name == step.name) {
+                let start =
+                    |command| BackgroundCommand::start(&command, *priority, logs.join(step.name));
+                running.insert(step.name, command(root, &step.action, extra).and_then(start));
+            }
         }
-        match &step.action {
-            Action::Check(check) => outcome.check(step.name, || check(root)),
-            action => outcome.run(step.name, || {
-                let log = logs.join(step.name);
-                steps::run_recorded(command(root, action, extra)?, &log)
-            }),
+        for step in suite {
+            if let Some(build) = release.take_if(|_| step.needs_release()) {
+                outcome.run("release build", || build.join());
+            }
+            match (running.remove(step.name), &step.action) {
+                (Some(process), _) => outcome.run(step.name, || process?.join()),
+                (None, Action::Check(check)) => outcome.check(step.name, || check(root)),
+                (None, action) => outcome.run(step.name, || {
+                    steps::run_recorded(command(root, action, extra)?, &logs.join(step.name))
+                }),
+            }
         }
-    }
-    for (name, process) in running {
-        outcome.run(name, || process.join());
     }
     print_line(&format!("--- {}", outcome.summary()));
     outcome.finish()
@@ -84,6 +80,7 @@ fn select(words: &[&str]) -> Result<Vec<&'static Step>> {
     let selects = |word: &str, step: &Step| match word {
         "--all" => true,
         "--slow" => step.suite == Suite::Slow,
+        "--by-hand" => step.suite == Suite::ByHand,
         name => step.name == name,
     };
     if let Some(word) = words.iter().find(|word| !STEPS.iter().any(|step| selects(word, step))) {
@@ -102,8 +99,8 @@ fn list() -> String {
         steps.map(|step| format!("\n  {:18}{}", step.name, step.about)).collect()
     };
     format!(
-        "cargo xtask test [--all | --slow | STEP…] [-- ARGUMENTS FOR THE STEP]\n\nBy default:{}\n\n\
-         Added by --all, or alone with --slow:{}\n\nAdded by --all, and not run in CI:{}",
+        "cargo xtask test [--all | --slow | --by-hand | STEP…] [-- ARGUMENTS FOR THE STEP]\n\n\
+         By default:{}\n\nWith --slow:{}\n\nWith --by-hand, which CI does not run:{}",
         describe(Suite::Quick),
         describe(Suite::Slow),
         describe(Suite::ByHand)
@@ -173,14 +170,26 @@ mod tests {
     }
 
     #[test]
-    fn the_two_commands_of_ci_run_every_step_once() {
-        let mut in_ci = names(&["--all"]);
-        in_ci.retain(|name| !["cli-on-kafka", "serializers", "plugin", "packages"].contains(name));
-        assert_eq!([names(&[]), names(&["--slow"])].concat(), in_ci);
+    fn the_three_suites_run_every_step_once() {
+        assert_eq!(
+            [names(&[]), names(&["--slow"]), names(&["--by-hand"])].concat(),
+            names(&["--all"])
+        );
+        for (name, _) in BACKGROUND {
+            assert_eq!(names(&[name]), [*name]);
+        }
         for step in STEPS {
             assert_eq!(names(&[step.name]), [step.name]);
         }
         assert_eq!(names(&STATIC_CHECKS), STATIC_CHECKS);
+    }
+
+    #[test]
+    fn the_readme_names_every_step_that_ci_leaves_out() {
+        let (_, by_hand) = include_str!("../../README.md").split_once("## By hand").unwrap();
+        for name in names(&["--by-hand"]) {
+            assert!(by_hand.contains(&format!("`{name}`")), "{name}");
+        }
     }
 
     #[test]

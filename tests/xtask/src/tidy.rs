@@ -1,5 +1,5 @@
 //! `cargo xtask tidy`: checks every Rust file against the project's rules for sizes, headers, names, banned
-//! calls and leftovers.
+//! calls and leftovers, and every file for paths that leave the repository.
 //!
 //! It changes no file. Invariant: a problem names its file, its line, what is wrong and what to do instead.
 
@@ -16,6 +16,7 @@ mod banned_calls;
 mod config_fields;
 mod leftovers;
 mod names;
+mod outside_paths;
 mod references;
 mod sizes;
 
@@ -47,6 +48,7 @@ pub(crate) fn check(root: &Path, test_filters: &[&str]) -> Result<Vec<String>> {
     let mut problems = check_sources(&sources);
     problems.extend(references::check_test_filters(&sources, test_filters));
     problems.extend(references::check_log_aliases(root, &sources)?);
+    problems.extend(outside_paths::check(root)?);
     Ok(problems.iter().map(ToString::to_string).collect())
 }
 

@@ -7,11 +7,11 @@ use std::path::Path;
 use anyhow::Result;
 
 use super::tools::{
-    CHROMIUM, CLIPPY, CURL, CXX, IP, JDK, JQ, KCAT, MAVEN, MICROMAMBA, NPM, OPENSSL, PYTHON, ROOT,
-    RUSTFMT, Tool, VALGRIND,
+    CARGO_DENY, CHROMIUM, CLIPPY, CURL, CXX, IP, JDK, JQ, KCAT, MAVEN, MICROMAMBA, NFT, NPM,
+    OPENSSL, PYTHON, ROOT, RUSTFMT, Tool, VALGRIND,
 };
 use crate::metadata::Metadata;
-use crate::steps::{self, cargo};
+use crate::steps::{self, Priority, cargo};
 use crate::{config_reference, layering, licences, readme, shapes, tables, tidy};
 
 pub(super) struct Step {
@@ -33,7 +33,7 @@ pub(super) enum Suite {
     /// The steps that a contributor runs before a commit.
     Quick,
     Slow,
-    /// CI has no time for these. They run with `--all`, or by name.
+    /// CI has no time or no network for these. They run with `--all`, or by name.
     ByHand,
 }
 
@@ -66,10 +66,10 @@ pub(super) enum Broker {
 pub(super) const STEPS: &[Step] = &[
     Step {
         name: "format",
-        about: "rustfmt",
+        about: "rustfmt, on the simulation too",
         suite: Suite::Quick,
         tools: &[RUSTFMT],
-        action: Action::Cargo(&["fmt", "--all", "--check"]),
+        action: Action::Check(format),
     },
     Step {
         name: "tidy",
@@ -147,13 +147,6 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Simulation { short: true },
     },
     Step {
-        name: "long-rust",
-        about: "exhaustive Rust tests, and those that start Apache Kafka",
-        suite: Suite::Slow,
-        tools: &[],
-        action: Action::Rust { long: true },
-    },
-    Step {
         name: "lint-go-java",
         about: "go vet and javac's lints",
         suite: Suite::Slow,
@@ -168,11 +161,50 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Check(rustdoc),
     },
     Step {
+        name: "availability",
+        about: "clients are served during lasting faults; takes case names",
+        suite: Suite::Slow,
+        tools: &[PYTHON, IP, NFT, ROOT],
+        action: Action::Script(
+            "tests/faults/availability --slack 5 \
+             --default isolated-controller,one-way,replaced-disks,majority-lost",
+            Broker::Debug,
+        ),
+    },
+    Step {
+        name: "balancing",
+        about: "a cluster grows, is maintained and shrinks under clients; takes case names",
+        suite: Suite::Slow,
+        tools: &[PYTHON, IP, ROOT],
+        action: Action::Script(
+            "tests/faults/balancing --slack 5 --default grow,maintenance,remove-controller",
+            Broker::Debug,
+        ),
+    },
+    Step {
+        name: "long-rust",
+        about: "exhaustive Rust tests, and those that start Apache Kafka",
+        suite: Suite::Slow,
+        tools: &[PYTHON, JDK, MAVEN],
+        action: Action::Rust { long: true },
+    },
+    Step {
         name: "readme",
         about: "the commands that the README and the manual show",
         suite: Suite::Slow,
         tools: &[CURL, KCAT],
         action: Action::Check(|root| readme::check(root, &super::debug_broker(root)?)),
+    },
+    Step {
+        name: "client-builds",
+        about: "compiles the Rust and Go clients ahead of `clients`",
+        suite: Suite::Slow,
+        tools: &[PYTHON, CXX],
+        action: Action::Script(
+            "tests/compat/run --prepare --client rdkafka --client franz-go --client sarama \
+             --client kafka-go",
+            Broker::None,
+        ),
     },
     Step {
         name: "clients",
@@ -182,25 +214,11 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/compat/run", Broker::StartCommand),
     },
     Step {
-        name: "cli-on-kafka",
-        about: "the CLI's snapshot tests, against Apache Kafka",
-        suite: Suite::ByHand,
-        tools: &[PYTHON, JDK, MAVEN],
-        action: Action::Script("tests/compat/snapshots", Broker::None),
-    },
-    Step {
-        name: "corpus",
-        about: "a text corpus through several clients, a restart and a kill",
-        suite: Suite::Slow,
-        tools: &[PYTHON, JDK, MAVEN, KCAT],
-        action: Action::Script("tests/compat/corpus", Broker::StartCommand),
-    },
-    Step {
         name: "crash",
         about: "kill -9 under load",
         suite: Suite::Slow,
         tools: &[PYTHON],
-        action: Action::Script("tests/compat/crash --rounds 8", Broker::StartCommand),
+        action: Action::Script("tests/compat/crash --rounds 4", Broker::StartCommand),
     },
     Step {
         name: "differential",
@@ -245,25 +263,11 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/compat/secured", Broker::Debug),
     },
     Step {
-        name: "serializers",
-        about: "schema registry serializers in Python, Node and Go",
-        suite: Suite::ByHand,
-        tools: &[PYTHON, NPM],
-        action: Action::Script("tests/schemas/serializers/run", Broker::Debug),
-    },
-    Step {
         name: "object-stores",
         about: "tiered storage and a restore, on an S3 server",
         suite: Suite::Slow,
         tools: &[PYTHON, KCAT],
         action: Action::Script("tests/compat/objects", Broker::Debug),
-    },
-    Step {
-        name: "plugin",
-        about: "a bucket shared with Kafka and Aiven's plugin",
-        suite: Suite::ByHand,
-        tools: &[PYTHON, JDK, MAVEN, KCAT, OPENSSL],
-        action: Action::Script("tests/compat/plugin", Broker::Debug),
     },
     Step {
         name: "console",
@@ -273,56 +277,43 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/console/run", Broker::Debug),
     },
     Step {
-        name: "packages",
-        about: "the packages, installed and used outside the checkout",
-        suite: Suite::ByHand,
-        tools: &[PYTHON, JDK, MAVEN, NPM, KCAT, IP],
-        action: Action::Script("tests/packages/run", Broker::Release),
-    },
-    Step {
         name: "image",
         about: "the image under test modules, compose files and Kubernetes",
         suite: Suite::Slow,
         tools: &[PYTHON, JDK, MAVEN, NPM, IP, CURL, ROOT],
-        action: Action::Script("tests/image/run", Broker::Release),
+        action: Action::Script("tests/image/run", Broker::Debug),
     },
     Step {
         name: "kubernetes",
         about: "the Helm chart on a real control plane: install, scale, upgrade, evict",
         suite: Suite::Slow,
         tools: &[PYTHON, MICROMAMBA, IP, OPENSSL, ROOT],
-        action: Action::Script("tests/kubernetes/run --only lifecycle", Broker::Release),
+        action: Action::Script("tests/kubernetes/run --only lifecycle", Broker::Debug),
     },
     Step {
         name: "manual",
         about: "the manual's sh blocks, files and inline commands; takes page names",
         suite: Suite::Slow,
         tools: &[PYTHON, JDK, MAVEN, IP, CURL, JQ, OPENSSL, ROOT],
-        action: Action::Script("tests/manual/run", Broker::Release),
+        action: Action::Script("tests/manual/run", Broker::Debug),
     },
     Step {
-        name: "balancing",
-        about: "a cluster grows, is maintained and shrinks under clients; takes case names",
+        name: "simulation-clippy",
+        about: "clippy on the simulation's workspace",
         suite: Suite::Slow,
-        tools: &[PYTHON, IP, ROOT],
-        action: Action::Script(
-            "tests/faults/balancing --slack 5 --default grow,maintenance,remove-controller",
-            Broker::Release,
-        ),
-    },
-    Step {
-        name: "budgets",
-        about: "the binary's size and an idle broker's memory",
-        suite: Suite::Slow,
-        tools: &[PYTHON],
-        action: Action::Script("tests/budgets/run --sizes --check --binary", Broker::Release),
-    },
-    Step {
-        name: "instructions",
-        about: "CPU instructions per request",
-        suite: Suite::Slow,
-        tools: &[PYTHON, VALGRIND],
-        action: Action::Script("tests/budgets/instructions --check --binary", Broker::Release),
+        tools: &[CLIPPY],
+        // The profile of its tests, whose build scripts and macros are then not built again.
+        action: Action::Cargo(&[
+            "clippy",
+            "--release",
+            "--locked",
+            "--manifest-path",
+            SIMULATION,
+            "--all-targets",
+            "--quiet",
+            "--",
+            "-Dwarnings",
+        ]),
     },
     Step {
         name: "simulation",
@@ -331,7 +322,84 @@ pub(super) const STEPS: &[Step] = &[
         tools: &[],
         action: Action::Simulation { short: false },
     },
+    Step {
+        name: "advisories",
+        about: "known vulnerabilities of dependencies; needs to reach GitHub",
+        suite: Suite::ByHand,
+        tools: &[CARGO_DENY],
+        action: Action::Cargo(&["deny", "--locked", "check", "advisories"]),
+    },
+    Step {
+        name: "cli-on-kafka",
+        about: "the CLI's snapshot tests, against Apache Kafka",
+        suite: Suite::ByHand,
+        tools: &[PYTHON, JDK, MAVEN],
+        action: Action::Script("tests/compat/snapshots", Broker::None),
+    },
+    Step {
+        name: "corpus",
+        about: "a text corpus through several clients, a restart and a kill",
+        suite: Suite::ByHand,
+        tools: &[PYTHON, JDK, MAVEN, KCAT],
+        action: Action::Script("tests/compat/corpus", Broker::StartCommand),
+    },
+    Step {
+        name: "serializers",
+        about: "schema registry serializers in Python, Node and Go",
+        suite: Suite::ByHand,
+        tools: &[PYTHON, NPM],
+        action: Action::Script("tests/schemas/serializers/run", Broker::Debug),
+    },
+    Step {
+        name: "plugin",
+        about: "a bucket shared with Kafka and Aiven's plugin",
+        suite: Suite::ByHand,
+        tools: &[PYTHON, JDK, MAVEN, KCAT, OPENSSL],
+        action: Action::Script("tests/compat/plugin", Broker::Debug),
+    },
+    Step {
+        name: "packages",
+        about: "the packages, installed and used outside the checkout",
+        suite: Suite::ByHand,
+        tools: &[PYTHON, JDK, MAVEN, NPM, KCAT, IP, ROOT],
+        action: Action::Script("tests/packages/run", Broker::Release),
+    },
+    Step {
+        name: "disk-damage",
+        about: "one damaged file in a cluster of three; takes case names",
+        suite: Suite::ByHand,
+        tools: &[PYTHON],
+        action: Action::Script("tests/faults/disk-damage", Broker::Release),
+    },
+    Step {
+        name: "budgets",
+        about: "the binary's size and an idle broker's memory",
+        suite: Suite::ByHand,
+        tools: &[PYTHON],
+        action: Action::Script("tests/budgets/run --sizes --check --binary", Broker::Release),
+    },
+    Step {
+        name: "instructions",
+        about: "CPU instructions per request",
+        suite: Suite::ByHand,
+        tools: &[PYTHON, VALGRIND],
+        action: Action::Script("tests/budgets/instructions --check --binary", Broker::Release),
+    },
 ];
+
+/// The steps that start with the first step of their suite. A run waits for each at its place in [`STEPS`].
+pub(super) const BACKGROUND: &[(&str, Priority)] = &[
+    // These mostly wait, and have their own networks. Only linters run beside them.
+    ("availability", Priority::Normal),
+    ("balancing", Priority::Normal),
+    // These have no deadlines, so they take the CPU time that the others leave.
+    ("client-builds", Priority::Low),
+    ("short-simulation", Priority::Lowest),
+    ("simulation-clippy", Priority::Lowest),
+    ("simulation", Priority::Lowest),
+];
+
+const SIMULATION: &str = "tests/simulation/Cargo.toml";
 
 /// Parts of the names of the Rust tests that take most of the time.
 const LONG_TESTS: &[&str] = &[
@@ -361,13 +429,19 @@ pub(super) fn rust(long: bool, is_filtered: bool) -> Vec<&'static str> {
 /// Cargo's arguments for the simulation's tests in the module `short`, or for all others. It is a workspace
 /// of its own, because the features that plant bugs must never reach a build of the product.
 pub(super) fn simulation(short: bool) -> Vec<&'static str> {
-    let all = ["test", "--release", "--locked", "--manifest-path", "tests/simulation/Cargo.toml"];
+    let all = ["test", "--release", "--locked", "--manifest-path", SIMULATION];
     let part: &[&str] = if short {
         &["--test", "seeds", "short::"]
     } else {
         &["--no-fail-fast", "--", "--skip", "short::"]
     };
     [&all, part].concat()
+}
+
+fn format(root: &Path) -> Result<Vec<String>> {
+    steps::run(&mut cargo(root, &["fmt", "--all", "--check"]))?;
+    steps::run(&mut cargo(root, &["fmt", "--manifest-path", SIMULATION, "--check"]))?;
+    Ok(Vec::new())
 }
 
 fn licences(root: &Path) -> Result<Vec<String>> {

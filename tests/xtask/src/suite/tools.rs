@@ -47,6 +47,12 @@ pub(super) const MICROMAMBA: Tool = Tool {
     probe: "command -v micromamba",
     install: "see https://mamba.readthedocs.io, or name the other steps",
 };
+pub(super) const CARGO_DENY: Tool = Tool {
+    name: "cargo-deny",
+    probe: "cargo deny --version",
+    install: "cargo install --locked cargo-deny",
+};
+pub(super) const NFT: Tool = debian!("nft", "nftables");
 pub(super) const NPM: Tool = debian!("npm", "nodejs npm");
 pub(super) const JDK: Tool = debian!("javac", "default-jdk-headless");
 pub(super) const MAVEN: Tool = debian!("mvn", "maven");
