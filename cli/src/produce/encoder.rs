@@ -76,7 +76,6 @@ struct TopicSchema {
     message: Vec<u32>,
     /// The names and indexes of the other Protobuf messages, unless the user chose one.
     alternatives: Vec<(String, Vec<u32>)>,
-    warned: std::sync::Once,
     avro_json: bool,
 }
 
@@ -98,22 +97,19 @@ impl Encoder {
             invalid(format!("the {part} does not match {}: {cause}", found.label))
                 .fix(format!("`ottla schema show` prints the schema; {RAW_HINT}"))
         })?;
-        if let Some((other, indexes)) = found.alternative_for(text) {
+        if text.is_empty() {
+            // `consume` prints nothing for null, and quotes around every string.
+            let option = if part == "key" { "--null-key" } else { "--null" };
+            return Err(invalid(format!("an empty {part} may be null or an empty string"))
+                .fix(format!("add {option} '' for null, or write \"\" for the string")));
+        }
+        if let Some(other) = found.alternative_for(text) {
             let first = found.schema.record_name(&found.message).unwrap_or_default();
             let doubt = format!("the {part} may be the message {first} or {other}");
             let fix = format!(
                 "choose one with --{part}-message NAME, or copy records with --format json"
             );
-            if indexes.len() == 1 {
-                return Err(invalid(doubt).fix(fix));
-            }
-            // A nested message is seldom a record of its own.
-            found.warned.call_once(|| {
-                crate::context::warn(
-                    format!("line {line} of stdin: {doubt}, and is sent as the first; {fix}")
-                        .as_str(),
-                )
-            });
+            return Err(invalid(doubt).fix(fix));
         }
         Ok(Some(encoded))
     }
@@ -179,7 +175,6 @@ impl Encoder {
         alternatives.sort_by_key(|(_, indexes)| indexes.len());
         Ok(Some(TopicSchema {
             label,
-            warned: std::sync::Once::new(),
             id: version.id,
             schema,
             message,
@@ -191,13 +186,14 @@ impl Encoder {
 
 impl TopicSchema {
     /// Another message that `consume` prints as exactly this JSON. The default could be the wrong one.
-    fn alternative_for(&self, text: &[u8]) -> Option<&(String, Vec<u32>)> {
+    fn alternative_for(&self, text: &[u8]) -> Option<&str> {
         if self.alternatives.is_empty() {
             return None;
         }
         let json = Json::parse(str::from_utf8(text).ok()?).ok()?;
         let mut all = self.alternatives.iter();
         all.find(|(_, indexes)| self.schema.is_decoded_form(indexes, &json))
+            .map(|(name, _)| name.as_str())
     }
 
     fn encode(&self, text: &[u8]) -> Result<Vec<u8>, String> {

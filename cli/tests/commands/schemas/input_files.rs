@@ -115,3 +115,36 @@ fn a_guessed_schema_type_is_reported() {
     dev.write("key.json", r#"{"type":"string"}"#);
     dev.prints("ottla schema register t-key key.json", 0, "is read as a JSON Schema");
 }
+
+#[test]
+fn a_printed_tombstone_does_not_become_a_string() {
+    check(
+        &Dev::start(&[]),
+        &[
+            (r#""string""#, "schema register t-value in --type avro", "registered"),
+            (r#""string""#, "schema register t-key in --type avro", "exit 0"),
+            ("N\n\"\"\n", "produce t --null N", "2 records"),
+            ("", "consume t -e >out && ottla produce t <out", "null or an empty string…exit 1"),
+            ("", "produce t --null '' <out", "2 records"),
+            ("", "consume t -e -f '[%v]'", r#"[][""][][""]exit 0"#),
+            (":a\n", "produce t -k :", "an empty key…--null-key ''…exit 1"),
+            (":a\n", "produce t -k : --null-key ''", "1 record"),
+        ],
+    );
+}
+
+#[test]
+fn a_printed_nested_message_does_not_become_its_parent() {
+    let proto = "syntax = 'proto3'; message User { string name = 1; string key = 2; \
+                 map<string, string> labels = 3; message Tag { string name = 1; } }";
+    check(
+        &Dev::start(&[]),
+        &[
+            (proto, "schema register t-value in --type protobuf", "registered"),
+            (r#"{"name":"a"}"#, "produce t --value-message User.Tag", "1 record"),
+            ("", "consume t -e >out && ottla produce t <out", "User or User.Tag…exit 1"),
+            // A map's entry is not a message of its own.
+            (r#"{"key":"a"}"#, "produce t", "1 record"),
+        ],
+    );
+}
