@@ -7,7 +7,7 @@
 use std::fmt;
 use std::future::Future;
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -138,6 +138,13 @@ async fn connect(
     std::thread::Builder::new().name("name lookup".to_owned()).spawn(task)?;
     let found = receiver.await.map_err(io::Error::other)??;
     ottla_dial::connect_any(found).await
+}
+
+/// This machine's loopback address: 127.0.0.1, or `::1` if it has only that one.
+#[must_use]
+pub fn loopback() -> IpAddr {
+    let both: [IpAddr; 2] = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
+    both.into_iter().find(|ip| UdpSocket::bind((*ip, 0)).is_ok()).unwrap_or(both[0])
 }
 
 #[cfg(test)]

@@ -50,7 +50,7 @@ impl ControlServer {
             .fill(&mut random)
             .map_err(|_| io::Error::other("cannot generate a random key"))?;
         let key = random.iter().map(|byte| format!("{byte:02x}")).collect();
-        Ok(Self { socket: TcpListener::bind("127.0.0.1:0").await?, key })
+        Ok(Self { socket: TcpListener::bind((ottla_broker::host::loopback(), 0)).await?, key })
     }
 
     /// The URL to give to a test, including the key.

@@ -19,6 +19,7 @@ use tokio::net::TcpSocket;
 use super::StartError;
 use crate::cluster::addresses::is_wildcard_host;
 use crate::endpoints::{Advertised, Endpoints, gateway};
+use crate::host::loopback;
 use crate::platform::host::{Host, read_hostname};
 use crate::platform::sockets::{self, BoundListener, ListenAddresses, SocketOptions};
 
@@ -196,6 +197,12 @@ impl<'a> BindTarget<'a> {
             primary: SocketAddr::from((primary, self.port)),
             ipv6: Some(SocketAddr::from((twin, self.port))),
         };
+        // 127.0.0.1 is the HTTP port's default, which must not stop a machine without IPv4.
+        let is_loopback =
+            self.host == "localhost" || (self.listener, self.host) == (HTTP, "127.0.0.1");
+        if is_loopback && let ip @ IpAddr::V6(_) = loopback() {
+            return Ok(ListenAddresses { primary: SocketAddr::new(ip, self.port), ipv6: None });
+        }
         match self.host {
             "0.0.0.0" => return Ok(both(Ipv4Addr::UNSPECIFIED, Ipv6Addr::UNSPECIFIED)),
             "localhost" => return Ok(both(Ipv4Addr::LOCALHOST, Ipv6Addr::LOCALHOST)),

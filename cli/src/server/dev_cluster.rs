@@ -6,7 +6,7 @@
 //! that kill brokers start their own processes.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ pub(super) fn broker_configs(
     check_conflicts(base, args, brokers).map_err(|failure| vec![failure])?;
     let ports = reserve_ports(brokers)
         .map_err(|error| vec![Failure::new("NOT_STARTED", error.to_string(), Exit::ItemFailed)])?;
-    let voter = |(id, port): (u16, &ReservedPort)| format!("{id}@127.0.0.1:{}", port.number);
+    let voter = |(id, port): (u16, &ReservedPort)| format!("{id}@{}", port.address);
     let voters: Vec<String> = (1..).zip(&ports).map(voter).collect();
     let replicas = brokers.min(DEFAULT_REPLICAS).to_string();
     let configure = |(id, port): (u16, &ReservedPort)| {
@@ -60,8 +60,7 @@ pub(super) fn broker_configs(
             ServerConfig { port_reservation: port.reservation.clone(), ..base.clone() };
         let values = &mut configured.loaded.values;
         let client = if args.port == 0 { 0 } else { args.port + (id - 1) };
-        let listeners =
-            format!("PLAINTEXT://localhost:{client},CONTROLLER://127.0.0.1:{}", port.number);
+        let listeners = format!("PLAINTEXT://localhost:{client},CONTROLLER://{}", port.address);
         values.insert("node.id".to_owned(), id.to_string());
         values.insert("listeners".to_owned(), listeners);
         values.insert("controller.listener.names".to_owned(), "CONTROLLER".to_owned());
@@ -124,7 +123,7 @@ fn check_conflicts(base: &ServerConfig, args: &DevArgs, brokers: u16) -> Result<
 
 /// A port reserved for a controller listener.
 struct ReservedPort {
-    number: u16,
+    address: SocketAddr,
     /// A bound socket that keeps other processes off the port. It does not listen, so Linux lets the broker
     /// bind the port too. Other systems do not allow that, and have `None`.
     reservation: Option<Arc<OwnedFd>>,
@@ -132,18 +131,20 @@ struct ReservedPort {
 
 /// Reserves free ports, because the controllers must know each other's ports before they start.
 fn reserve_ports(count: u16) -> io::Result<Vec<ReservedPort>> {
+    let ip = ottla_broker::host::loopback();
+    let family = if ip.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let reserve = || {
-        let reservation = socket(AddressFamily::INET, SocketType::STREAM, None)?;
+        let reservation = socket(family, SocketType::STREAM, None)?;
         sockopt::set_socket_reuseaddr(&reservation, true)?;
-        bind(&reservation, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0))?;
+        bind(&reservation, &SocketAddr::new(ip, 0))?;
         let address: SocketAddr = getsockname(&reservation)?.try_into()?;
-        io::Result::Ok((address.port(), Arc::new(reservation)))
+        io::Result::Ok((address, Arc::new(reservation)))
     };
     // Bind all sockets at the same time, so that the ports are distinct.
     let all = (0..count).map(|_| reserve()).collect::<io::Result<Vec<_>>>()?;
-    let port = |(number, reservation)| {
+    let port = |(address, reservation)| {
         let reservation = cfg!(target_os = "linux").then_some(reservation);
-        ReservedPort { number, reservation }
+        ReservedPort { address, reservation }
     };
     Ok(all.into_iter().map(port).collect())
 }
@@ -157,8 +158,8 @@ mod tests {
     fn only_its_broker_can_bind_a_reserved_port() {
         let port = reserve_ports(1).expect("a port").remove(0);
         assert!(port.reservation.is_some());
-        let broker = std::net::TcpListener::bind(("127.0.0.1", port.number)).expect("its own");
-        assert!(std::net::TcpListener::bind(("127.0.0.1", port.number)).is_err());
+        let broker = std::net::TcpListener::bind(port.address).expect("its own");
+        assert!(std::net::TcpListener::bind(port.address).is_err());
         drop(broker);
     }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_broker::clock::{Clock, Sleep, SystemClock, TimeSource};
-use ottla_broker::host::Host;
+use ottla_broker::host::{Host, loopback};
 use ottla_broker::{BrokerOptions, StartError, Storage};
 use ottla_config::loader::{self, Sources};
 use ottla_protocol::model::{MonoTime, Now, Timestamp};
@@ -22,11 +22,9 @@ use crate::cluster::TestCluster;
 use crate::error::HarnessError;
 
 /// Settings that differ from production, each because tests would wait or idle otherwise.
-const DEFAULTS: [(&str, &str); 9] = [
-    ("listeners", "PLAINTEXT://127.0.0.1:0"),
+const DEFAULTS: [(&str, &str); 7] = [
     // No HTTP listener unless the test configures one.
     ("ottla.http.listener", ""),
-    ("ottla.schema.registry.listener", "127.0.0.1:0"),
     // A test may run another registry against the cluster.
     ("ottla.schema.registry.takeover", "first-write"),
     // Kafka waits three seconds for more members. Test wrappers in every language turn that off.
@@ -267,6 +265,9 @@ impl Builder {
         };
         let mut settings: Vec<String> =
             DEFAULTS.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        let any_port = SocketAddr::new(loopback(), 0);
+        settings.push(format!("listeners=PLAINTEXT://{any_port}"));
+        settings.push(format!("ottla.schema.registry.listener={any_port}"));
         if matches!(storage, Storage::Disk) {
             // How full the host's disk is must not decide a test.
             settings.push("ottla.balance.disk.percent=100".to_owned());
@@ -280,7 +281,7 @@ impl Builder {
                 .collect();
             settings.extend([
                 format!("node.id={node}"),
-                format!("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://{own}"),
+                format!("listeners=PLAINTEXT://{any_port},CONTROLLER://{own}"),
                 "controller.listener.names=CONTROLLER".to_owned(),
                 "ottla.cluster.allow.unauthenticated=true".to_owned(),
                 format!("controller.quorum.voters={}", voters.join(",")),
@@ -334,7 +335,7 @@ impl TimeSource for SkewedClock {
 /// Finds currently free addresses for listeners that other brokers must know in advance.
 fn free_addresses(count: u16) -> std::io::Result<Vec<SocketAddr>> {
     let bound = (0..count)
-        .map(|_| TcpListener::bind("127.0.0.1:0"))
+        .map(|_| TcpListener::bind((loopback(), 0)))
         .collect::<std::io::Result<Vec<TcpListener>>>()?;
     bound.iter().map(TcpListener::local_addr).collect()
 }

@@ -118,11 +118,14 @@ serve() {
 
 # Succeeds if the broker answers that it must keep running. One that does not answer is not waited for.
 is_needed() {
-    local status
-    {
-        printf 'GET /may-stop HTTP/1.0\r\n\r\n' >&3
-        read -r -t 15 _ status _ <&3
-    } 3<>/dev/tcp/127.0.0.1/9644 && [[ $status == 503 ]]
+    local host status=
+    for host in 127.0.0.1 ::1; do
+        {
+            printf 'GET /may-stop HTTP/1.0\r\n\r\n' >&3
+            read -r -t 15 _ status _ <&3 || true
+        } 3<>"/dev/tcp/$host/9644" && break
+    done
+    [[ $status == 503 ]]
 }
 
 # The wait is bounded because the last brokers of an uninstalled release never get a yes.
