@@ -171,7 +171,7 @@ async fn apis(context: &Context, args: &ApisArgs) -> Result<Report, Failure> {
     let mut any = false;
     for broker in wanted {
         any = true;
-        match client.open(&broker.address()).await {
+        match client.open_broker(broker).await {
             Ok(connection) => {
                 collect_api_versions(broker.id, &connection, &mut items, &mut features)
             }

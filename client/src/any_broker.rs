@@ -67,6 +67,7 @@ fn connect_failures(address: &str, error: ClientError) -> Vec<ConnectFailure> {
             cause: other.to_string(),
             hint: other.hint().map(str::to_owned),
             is_login_rejected: false,
+            broker: None,
         }],
     }
 }

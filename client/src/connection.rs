@@ -95,8 +95,13 @@ impl Connection {
                     let (cause, hint) = explain(Some(handshake), &error);
                     if error.kind() == std::io::ErrorKind::PermissionDenied {
                         let address = address.to_owned();
-                        let attempt =
-                            ConnectFailure { address, cause, hint, is_login_rejected: true };
+                        let attempt = ConnectFailure {
+                            address,
+                            cause,
+                            hint,
+                            is_login_rejected: true,
+                            broker: None,
+                        };
                         return ClientError::Unreachable(vec![attempt]);
                     }
                     let cause = format!("handshake failed: {cause}");
@@ -443,6 +448,7 @@ fn unreachable(address: &str, cause: String, hint: Option<String>) -> ClientErro
         cause,
         hint,
         is_login_rejected: false,
+        broker: None,
     }])
 }
 

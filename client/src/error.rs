@@ -18,6 +18,8 @@ pub struct ConnectFailure {
     pub hint: Option<String>,
     /// The broker was reached and rejected the SASL credentials.
     pub is_login_rejected: bool,
+    /// Set if this broker was needed, and no other one was tried.
+    pub broker: Option<i32>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -61,6 +63,9 @@ fn attempts_text(attempts: &[ConnectFailure]) -> String {
     {
         return format!("{address}: {cause}");
     }
+    if let [ConnectFailure { broker: Some(id), address, cause, .. }] = attempts {
+        return format!("broker {id} cannot be reached: {address} {cause}");
+    }
     let each: Vec<String> =
         attempts.iter().map(|attempt| format!("{} {}", attempt.address, attempt.cause)).collect();
     format!("no broker can be reached: {}", each.join("; "))
@@ -73,6 +78,15 @@ fn nodes(ids: &[i32]) -> String {
 impl ClientError {
     pub fn rejected(what: impl Into<String>, code: ErrorCode) -> Self {
         Self::Rejected { what: what.into(), code, message: None }
+    }
+
+    /// Attributes a failure to connect to one broker.
+    #[must_use]
+    pub fn at_broker(mut self, id: i32) -> Self {
+        if let Self::Unreachable(attempts) = &mut self {
+            attempts.iter_mut().for_each(|attempt| attempt.broker = Some(id));
+        }
+        self
     }
 
     /// Whether the same request may succeed when it is sent again, perhaps to another broker.

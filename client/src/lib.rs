@@ -389,7 +389,8 @@ impl Client {
                 return Ok(shared);
             }
         }
-        let shared = Arc::new(Mutex::new(Box::pin(self.open_or_probe(&address)).await?));
+        let opened = Box::pin(self.open_or_probe(&address)).await;
+        let shared = Arc::new(Mutex::new(opened.map_err(|error| error.at_broker(id))?));
         self.pool.lock().await.insert((kind, id), Arc::clone(&shared));
         Ok(shared)
     }
@@ -491,6 +492,14 @@ impl Client {
     /// The address of broker `id`.
     pub fn address(&self, id: i32) -> Result<String, ClientError> {
         self.directory.address(id).ok_or(ClientError::NoSuchBroker(id))
+    }
+
+    /// Opens a connection to this broker, outside the pool.
+    pub async fn open_broker(
+        &self,
+        broker: &metadata::BrokerView,
+    ) -> Result<Connection, ClientError> {
+        self.open(&broker.address()).await.map_err(|error| error.at_broker(broker.id))
     }
 
     pub async fn open(&self, address: &str) -> Result<Connection, ClientError> {

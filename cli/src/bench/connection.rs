@@ -36,7 +36,7 @@ impl BlockingConnection {
     /// Opens a dedicated connection to broker `id`, for requests of type `R`.
     pub(super) async fn open<R: Request>(client: &Client, id: i32) -> Result<Self, Failure> {
         let address = client.address(id)?;
-        let connection = client.open(&address).await?;
+        let connection = client.open(&address).await.map_err(|error| error.at_broker(id))?;
         let version = connection.version_of::<R>()?;
         let lost = |error: io::Error| connection_lost(&address, &error);
         let stream = connection.into_std().map_err(lost)?;

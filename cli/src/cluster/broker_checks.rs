@@ -91,8 +91,16 @@ fn unreachable(id: i32, cause: &str) -> Finding {
 
 async fn check(client: &Client, broker: &BrokerView) -> (i32, Vec<Finding>) {
     let id = broker.id;
-    if let Err(error) = client.open(&broker.address()).await {
-        return (id, vec![unreachable(id, &error.to_string())]);
+    if let Err(error) = client.open_broker(broker).await {
+        let cause = match &error {
+            ottla_client::error::ClientError::Unreachable(attempts) => attempts
+                .iter()
+                .map(|one| format!("{} {}", one.address, one.cause))
+                .collect::<Vec<_>>()
+                .join("; "),
+            other => other.to_string(),
+        };
+        return (id, vec![unreachable(id, &cause)]);
     }
     let mut found = log_dir_findings(client, id).await;
     let alone = ClusterView { brokers: vec![broker.clone()], ..ClusterView::default() };

@@ -37,7 +37,7 @@ pub(super) async fn api_versions(options: &Options) -> ToolResult {
             "{}:{} (id: {} rack: {rack} isFenced: false)",
             broker.host, broker.port, broker.id
         );
-        match client.open(&broker.address()).await {
+        match client.open_broker(&broker).await {
             Ok(connection) => {
                 out(format!("{node} -> (\n{}\n)", api_lines(connection.api_versions())))
             }

@@ -230,7 +230,12 @@ async fn describe(options: &Options) -> ToolResult {
     let client = options.client().await?;
     let topics = require_topics(&client, options).await?;
     // Listing reassignments needs a permission on the cluster and a controller; describing topics does not.
-    let moves = replicas::list_reassignments(&client).await.unwrap_or_default();
+    let moves = replicas::list_reassignments(&client).await.unwrap_or_else(|error| {
+        err(format!("warning: reassignments are unknown, and not shown: {error}"));
+        Vec::new()
+    });
+    let (topics, unknown): (Vec<_>, Vec<_>) =
+        topics.into_iter().partition(|topic| topic.error.is_none());
     for topic in &topics {
         let configs = configs::describe(&client, &Resource::Topic(topic.name.clone())).await?;
         let moving = |index: i32| {
@@ -268,7 +273,12 @@ async fn describe(options: &Options) -> ToolResult {
             }
         }
     }
-    Ok(())
+    if unknown.is_empty() {
+        return Ok(());
+    }
+    // Without an error, the empty output of a filter would mean that these topics are healthy.
+    let causes = unknown.iter().map(|topic| format!("{} ({})", topic.name, topic.error.name()));
+    Err(ToolError::failed(format!("Cannot describe the partitions of {}", joined(causes, ", "))))
 }
 
 fn replication_factor(partition: &PartitionView, moving: Option<&OngoingReassignment>) -> usize {

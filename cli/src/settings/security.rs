@@ -3,7 +3,7 @@
 //! The protocols are implemented in `ottla_authentication`.
 //! Invariant: no message contains a password.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_authentication::tls::{HostCheck, TlsClient};
@@ -17,6 +17,7 @@ use ottla_security::sasl::Mechanism;
 use ottla_security::sasl::client::Login;
 use tokio::net::TcpStream;
 
+use crate::context::warn;
 use crate::failure::Failure;
 use crate::file::{SECRET_BYTES_MAX, read_input};
 use crate::settings::Settings;
@@ -108,22 +109,38 @@ fn trust_store(settings: &Settings) -> Result<Option<KeyStoreConfig>, Failure> {
             settings.get("ssl.ca.location").map(PathBuf::from),
         ) {
             (Some(store), _) => Some(store),
-            (None, Some(path)) if path.is_dir() => {
-                let entries = std::fs::read_dir(&path)
-                    .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))?;
-                let texts =
-                    entries.filter_map(|entry| std::fs::read_to_string(entry.ok()?.path()).ok());
-                let is_certificate = |text: &String| {
-                    text.contains("BEGIN CERTIFICATE") && !text.contains("PRIVATE KEY")
-                };
-                Some(inline(&texts.filter(is_certificate).collect::<Vec<_>>().join("\n")))
-            }
+            (None, Some(path)) if path.is_dir() => Some(inline(&read_ca_directory(&path)?)),
             (None, Some(path)) => {
                 Some(KeyStoreConfig::File { path, format: KeyStoreFormat::Pem, password: None })
             }
             (None, None) => settings.get("ssl.truststore.certificates").map(inline),
         },
     )
+}
+
+/// The PEM certificates of a directory. An unreadable file is only a warning: another may have the CA.
+fn read_ca_directory(directory: &Path) -> Result<String, Failure> {
+    let failed =
+        |error: std::io::Error| Failure::usage(format!("{}: {error}", directory.display()));
+    let mut certificates = Vec::new();
+    for entry in std::fs::read_dir(directory).map_err(failed)? {
+        let path = entry.map_err(failed)?.path();
+        if path.metadata().is_ok_and(|found| !found.is_file()) {
+            continue;
+        }
+        match std::fs::read(&path).as_deref().map(String::from_utf8_lossy) {
+            Ok(text) if text.contains("BEGIN CERTIFICATE") && !text.contains("PRIVATE KEY") => {
+                certificates.push(text.into_owned());
+            }
+            Ok(_) => {}
+            Err(error) => warn(&format!("ssl.ca.location: {} is skipped: {error}", path.display())),
+        }
+    }
+    if certificates.is_empty() {
+        let cause = "has no readable PEM file with certificates and without a private key";
+        return Err(Failure::usage(format!("ssl.ca.location: {} {cause}", directory.display())));
+    }
+    Ok(certificates.join("\n"))
 }
 
 fn java_store(settings: &Settings, name: &str) -> Option<KeyStoreConfig> {

@@ -76,3 +76,17 @@ fn cert_dev_creates_a_working_mutual_tls_setup() {
     let anonymous = ottla(&args).args(["--timeout", "5s"]).output().unwrap();
     assert_eq!(anonymous.status.code(), Some(4), "{}", output_text(&anonymous));
 }
+
+#[test]
+fn an_unreadable_file_in_a_ca_directory_is_named() {
+    let dir = tempfile::TempDir::new().unwrap();
+    std::os::unix::fs::symlink("missing", dir.path().join("ca.pem")).unwrap();
+    std::fs::create_dir(dir.path().join("java")).unwrap();
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = silent.local_addr().unwrap().to_string();
+    let trusted = format!("ssl.ca.location={}", dir.path().display());
+    let args = ["cluster", "info", "-b", &address, "-X", "security.protocol=SSL", "-X", &trusted];
+    let text = output_text(&ottla(&args).output().unwrap());
+    assert!(text.contains("ca.pem is skipped: No such file"), "{text}");
+    assert!(text.contains("no readable PEM file") && !text.contains("java is skipped"), "{text}");
+}

@@ -214,3 +214,35 @@ fn doctor_shows_that_clients_leave_a_forwarded_address() {
     assert!(row.contains("\tok\t") && row.ends_with(&expected), "{out}");
     assert!(!run(&mock, "doctor --format tsv").1.contains("clients bootstrap"));
 }
+
+#[test]
+fn one_stopped_broker_is_not_reported_as_an_unreachable_cluster() {
+    let mut mock = MockCluster::start(2, |_, received| {
+        received
+            .is::<ListGroupsRequest>()
+            .then(|| received.respond::<ListGroupsRequest>(&ListGroupsResponse::default()))
+    });
+    mock.stop(2);
+    let (code, _, err) = run(&mock, "group list --timeout 3s");
+    assert!(code == 4 && err.contains("broker 2 cannot be reached"), "{code} {err}");
+    assert!(!err.contains("address in -b"), "{err}");
+}
+
+#[test]
+fn kafka_topics_says_what_it_cannot_describe() {
+    let mock = MockCluster::start(1, |state, received| {
+        if received.is::<ListPartitionReassignmentsRequest>() {
+            let denied = ListPartitionReassignmentsResponse::default().with_error_code(31);
+            return Some(received.respond::<ListPartitionReassignmentsRequest>(&denied));
+        }
+        received.is::<MetadataRequest>().then(|| {
+            let mut response = metadata(state);
+            (response.topics[0].error_code, response.topics[0].partitions) = (5, Vec::new());
+            received.respond::<MetadataRequest>(&response)
+        })
+    });
+    let tool = format!("kafka-topics --bootstrap-server {}", mock.address(1));
+    let (code, out, err) = run(&mock, &format!("{tool} --describe --unavailable-partitions"));
+    assert!(code == 1 && out.contains("t (LEADER_NOT_AVAILABLE)"), "{code} {out} {err}");
+    assert!(err.contains("reassignments are unknown"), "{err}");
+}
