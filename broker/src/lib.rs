@@ -31,6 +31,7 @@ mod startup;
 mod tiered_storage;
 mod wiring;
 
+pub use api::api_versions::is_librdkafka;
 pub use api::describe_log_dirs::SPACE_LEVEL_TAG;
 pub use loggers::LogFilter;
 pub use ottla_backup::{list_all as list_objects, messages as backup, status as backup_status};

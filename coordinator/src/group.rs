@@ -20,6 +20,7 @@ mod kind;
 mod members;
 mod model;
 mod offsets;
+mod oversized;
 mod queries;
 mod rebalance;
 mod rebalance_counters;
@@ -40,7 +41,7 @@ pub use classic::GroupState;
 pub use consumer::{
     Assignor, ClassicMetadata, ConsumerChange, ConsumerGroupState, ConsumerKey, CurrentAssignment,
     GroupEpoch, MemberMetadata, MemberState, MigrationPolicy, OwnedPartitions, Partitions,
-    ResolvedRegex, TargetEpoch, TopicIdPartition, by_topic,
+    ResolvedRegex, TargetEpoch, TopicIdPartition, by_topic, matching_topics,
 };
 pub use effects::{Action, Effects};
 pub use offsets::CommittedOffset;

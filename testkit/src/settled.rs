@@ -3,6 +3,7 @@
 //! Defines the conditions and grace periods for every kind of group. It never joins a group.
 //! Invariant: when it returns without a warning, the group reads every record that is produced afterwards.
 
+mod classic;
 mod lag;
 mod topics;
 
@@ -18,7 +19,7 @@ use ottla_client::share_groups::{self, SHARE};
 use ottla_faults::Faults;
 use ottla_protocol::error_code::ErrorCode;
 
-use self::topics::CLASSIC;
+use self::classic::{CLASSIC, HiddenSubscriptions};
 use crate::controls::{ControlError, POLL_INTERVAL, connect, rejected};
 
 /// How long a member that has its partitions gets to fetch them. A test may pause its consumer on purpose, so
@@ -118,7 +119,8 @@ async fn check(
     {
         return Ok(Progress::Unsettled(format!("{} with {members} members", view.state)));
     }
-    let partitions = topics::consumed_partitions(client, &view).await?;
+    let hidden = HiddenSubscriptions::infer(faults, &view);
+    let partitions = topics::consumed_partitions(client, &view, &hidden).await?;
     let unassigned = describe_unassigned(&view, &partitions).filter(|_| members > 0);
     if let Some(max_lag) = expected.lag {
         if members == 0 && partitions.is_empty() {
@@ -136,16 +138,24 @@ async fn check(
         let reason = "no member has a partition. Check that the subscribed topics exist".to_owned();
         return Ok(Progress::NotReading { view, reason, grace: ASSIGNMENT_GRACE });
     }
-    let requested = topics::requested_partitions(client, faults, &view).await?;
+    let requested = topics::partitions_of(client, &hidden.likely).await?;
     if let Some(reason) = unassigned.or_else(|| describe_unassigned(&view, &requested)) {
         // A classic group may take minutes, or leave partitions unassigned on purpose.
         let grace = if view.kind == CLASSIC { FETCH_GRACE } else { ASSIGNMENT_GRACE };
         return Ok(Progress::NotReading { view, reason, grace });
     }
-    Ok(match find_unfetched(client, faults, &view).await? {
-        Some(what) => {
-            let reason = format!("{what}. Is the consumer paused, or not being polled?");
-            Progress::NotReading { view, reason, grace: FETCH_GRACE }
+    if let Some(what) = find_unfetched(client, faults, &view).await? {
+        let reason = format!("{what}. Is the consumer paused, or not being polled?");
+        return Ok(Progress::NotReading { view, reason, grace: FETCH_GRACE });
+    }
+    Ok(match topics::find_unlisted(client, &hidden, &partitions).await? {
+        Some(topic) => {
+            let reason = format!(
+                "a member seems to subscribe by pattern, and has not seen the new topic {topic}. \
+                 Create topics before the consumer subscribes"
+            );
+            // The pattern may not match, and the next metadata refresh is usually minutes away.
+            Progress::NotReading { view, reason, grace: Duration::ZERO }
         }
         None => Progress::Settled(view),
     })

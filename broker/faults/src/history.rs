@@ -43,6 +43,12 @@ pub struct Seen {
     pub error: Option<ErrorCode>,
     /// Group heartbeats only: whether the response carried an assignment.
     pub assigns: bool,
+    /// ApiVersions only: the name of the client's library.
+    pub software: Option<String>,
+    /// Whether the request is for all topics.
+    pub lists_all: bool,
+    /// The topics in the response to a Metadata request for all topics.
+    pub listed: Option<Vec<String>>,
 }
 
 /// The records of one partition in a Produce request, as received.
@@ -58,6 +64,7 @@ pub struct Batch {
 pub(crate) struct RequestDetails {
     pub(crate) names: Names,
     pub(crate) acks: Option<i16>,
+    pub(crate) software: Option<String>,
     pub(crate) session_ms: Option<i32>,
     pub(crate) topology: Option<Arc<StreamsTopology>>,
     pub(crate) batches: Vec<Batch>,
@@ -74,7 +81,8 @@ pub(crate) struct RequestHistory {
 }
 
 fn record_bytes(seen: &Seen) -> usize {
-    seen.batches.iter().map(|batch| batch.records.len()).sum()
+    let listed = seen.listed.iter().flatten().map(|name| size_of::<String>() + name.len());
+    seen.batches.iter().map(|batch| batch.records.len()).chain(listed).sum()
 }
 
 impl RequestHistory {
@@ -92,11 +100,21 @@ impl RequestHistory {
         }
     }
 
-    pub(crate) fn record_response(&mut self, number: u64, error: Option<ErrorCode>, assigns: bool) {
+    pub(crate) fn record_response(
+        &mut self,
+        number: u64,
+        error: Option<ErrorCode>,
+        assigns: bool,
+        topics: Option<Vec<String>>,
+    ) {
         // Requests are sorted by number, and most responses belong to the newest ones.
         let found = self.requests.iter_mut().rev().find(|seen| seen.number <= number);
         if let Some(seen) = found.filter(|seen| seen.number == number) {
             (seen.answered, seen.error, seen.assigns) = (true, error, assigns);
+            if seen.lists_all {
+                seen.listed = topics;
+                self.bytes += record_bytes(seen);
+            }
         }
     }
 

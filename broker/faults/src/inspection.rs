@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use kafka_protocol::messages::JoinGroupRequest;
+use kafka_protocol::messages::{ApiVersionsRequest, JoinGroupRequest};
 use kafka_protocol::protocol::Decodable as _;
 use ottla_protocol::messages::StreamsGroupHeartbeatRequest;
 use ottla_security::acl::{ResourceKind, WILDCARD};
@@ -16,12 +16,18 @@ use crate::raw_request::RawRequest;
 use crate::{fetch, produce};
 
 const JOIN_GROUP: i16 = 11;
+const API_VERSIONS: i16 = 18;
 const STREAMS_GROUP_HEARTBEAT: i16 = 88;
 
 pub(crate) fn inspect(raw: &RawRequest<'_>) -> RequestDetails {
     match raw.key {
         produce::KEY => produce::inspect(raw),
         fetch::KEY => fetch::inspect(raw),
+        API_VERSIONS => {
+            let request = ApiVersionsRequest::decode(&mut raw.body.clone(), raw.version).ok();
+            let software = request.map(|request| request.client_software_name.to_string());
+            RequestDetails { software, ..RequestDetails::default() }
+        }
         JOIN_GROUP => {
             let request = JoinGroupRequest::decode(&mut raw.body.clone(), raw.version).ok();
             let session_ms = request.map(|request| request.session_timeout_ms);

@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use crate::fault::{End, Fault, InvalidFault, RequestFilter};
 use crate::history::{RequestHistory, Seen};
 use crate::inspection::inspect;
+use crate::metadata;
 use crate::raw_request::RawRequest;
 use crate::readers::{Readers, has_assignment};
 use crate::responses::first_error;
@@ -208,7 +209,7 @@ impl Faults {
     /// Records a request and decides whether it hits a fault. The broker reports the response later.
     #[must_use]
     pub fn intercept(&self, raw: &RawRequest<'_>) -> Intercepted {
-        let details = inspect(raw);
+        let (details, lists_all) = (inspect(raw), metadata::requests_all_topics(raw));
         let mut state = self.state.lock();
         let number = state.history.next_number();
         let seen = Seen {
@@ -227,6 +228,9 @@ impl Faults {
             answered: false,
             error: None,
             assigns: false,
+            software: details.software,
+            lists_all,
+            listed: None,
         };
         let action = state.action_for(&seen);
         state.history.push(seen);
@@ -238,8 +242,9 @@ impl Faults {
     /// Records the response to a request: a whole frame, or `None` if it has no response.
     pub fn record_response(&self, number: u64, (key, version): (i16, i16), frame: Option<Bytes>) {
         let assigns = frame.clone().is_some_and(|frame| has_assignment(key, version, frame));
+        let topics = frame.clone().and_then(|frame| metadata::topics_in(key, version, frame));
         let error = frame.and_then(|frame| first_error(key, version, frame));
-        self.state.lock().history.record_response(number, error, assigns);
+        self.state.lock().history.record_response(number, error, assigns, topics);
         self.changed.send_replace(());
     }
 
@@ -385,6 +390,9 @@ mod tests {
             answered: false,
             error: None,
             assigns: false,
+            software: None,
+            lists_all: false,
+            listed: None,
         }
     }
 

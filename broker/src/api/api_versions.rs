@@ -59,7 +59,8 @@ impl ApiHandler for ApiVersions {
 }
 
 /// Whether a software name is that of librdkafka or one of its bindings.
-fn is_librdkafka(name: &str) -> bool {
+#[must_use]
+pub fn is_librdkafka(name: &str) -> bool {
     name.contains("rdkafka") || name.starts_with("confluent-kafka-")
 }
 

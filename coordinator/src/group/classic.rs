@@ -20,6 +20,7 @@ use ottla_protocol::model::{Now, Timestamp};
 
 use super::consumer_protocol::subscribed_topics;
 use super::effects::Effects;
+use super::oversized::OversizedGroups;
 use super::rebalance_counters::RebalanceCounters;
 use super::record::{GroupValue, MemberValue};
 use super::reply::GroupError;
@@ -44,6 +45,18 @@ pub(crate) struct StepContext<'a> {
     pub(crate) timers: &'a mut Timers,
     pub(crate) effects: &'a mut Effects,
     pub(crate) rebalances: &'a RebalanceCounters,
+    pub(crate) oversized: &'a OversizedGroups,
+}
+
+impl StepContext<'_> {
+    /// Whether the log accepts a record of this size. Logs a refusal.
+    pub(crate) fn admits_record(&self, group: &str, bytes: usize) -> bool {
+        let limit = self.settings.record_bytes_max;
+        if bytes > limit {
+            self.oversized.report(group, bytes, limit, self.now.mono);
+        }
+        bytes <= limit
+    }
 }
 
 #[derive(Clone, PartialEq, Debug)]

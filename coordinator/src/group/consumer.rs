@@ -38,6 +38,7 @@ pub use super::model::state::ConsumerGroupState;
 pub use super::settings::migration_policy::MigrationPolicy;
 pub(crate) use heartbeat::STATIC_LEAVE_EPOCH;
 pub use record::{ConsumerChange, ConsumerKey, GroupEpoch, ResolvedRegex, TargetEpoch};
+pub use regex::matching_topics;
 
 pub(crate) use classic_members::with_topic_names;
 pub(crate) use interval::has_elapsed;

@@ -205,9 +205,7 @@ impl ClassicGroup {
         self.renew_session(ctx, &new_id);
         self.update_member(ctx, &new_id, request, token);
         // A record that the log rejects would unload the shard, with all its other groups.
-        let fits = || {
-            ctx.settings.admits_record(&self.id, group_record(&self.id, &self.to_value()).size())
-        };
+        let fits = || ctx.admits_record(&self.id, group_record(&self.id, &self.to_value()).size());
         match self.state {
             GroupState::Stable if self.select_protocol() == self.protocol_name && fits() => {
                 let mut reply = self.join_reply(Arc::clone(&new_id), Vec::new());

@@ -166,20 +166,6 @@ impl GroupSettings {
         self.share.timings.assignment_interval = dynamic.share_assignment_interval;
         self.streams.defaults.assignment_interval = dynamic.streams_assignment_interval;
     }
-
-    /// Whether the log accepts a record of this size. Logs a refusal, because no error code names its cause.
-    pub(crate) fn admits_record(&self, group: &str, bytes: usize) -> bool {
-        let fits = bytes <= self.record_bytes_max;
-        if !fits {
-            tracing::warn!(
-                group,
-                bytes = bytes.saturating_add(BATCH_OVERHEAD),
-                limit = self.record_bytes_max.saturating_add(BATCH_OVERHEAD),
-                "a group's metadata is too large: raise max.message.bytes of __consumer_offsets"
-            );
-        }
-        fits
-    }
 }
 
 impl Default for GroupSettings {

@@ -17,6 +17,7 @@ use super::events;
 use super::expiry::{GroupRetention, expire_offsets};
 use super::kind::{Group, GroupKind, Groups, Subscribed};
 use super::offsets::{CommittedOffset, Offsets};
+use super::oversized::OversizedGroups;
 use super::queries::describe_missing;
 use super::rebalance_counters::RebalanceCounters;
 use super::record::{GroupValue, OffsetValue, RecordError, group_record};
@@ -49,6 +50,7 @@ pub struct GroupShard {
     /// `None` while records are replayed.
     next_cleanup: Option<MonoTime>,
     rebalances: Arc<RebalanceCounters>,
+    oversized: OversizedGroups,
 }
 
 impl Shard for GroupShard {
@@ -107,9 +109,17 @@ impl Shard for GroupShard {
     fn finish_load(&mut self, now: Now) -> Effects {
         let mut effects = Effects::default();
         self.next_cleanup = Some(now.mono.plus(self.settings.retention_check_interval));
-        let Self { settings, image, groups, timers, rebalances, .. } = self;
+        let Self { settings, image, groups, timers, rebalances, oversized, .. } = self;
         let effects_of = &mut effects;
-        let mut ctx = StepContext { now, settings, image, timers, effects: effects_of, rebalances };
+        let mut ctx = StepContext {
+            now,
+            settings,
+            image,
+            timers,
+            effects: effects_of,
+            rebalances,
+            oversized,
+        };
         groups.iter_mut().for_each(|(_, group)| group.resume(&mut ctx));
         effects
     }
@@ -224,6 +234,7 @@ impl GroupShard {
             timers: Timers::default(),
             next_cleanup: None,
             rebalances: Arc::default(),
+            oversized: OversizedGroups::default(),
         }
     }
 
@@ -516,8 +527,8 @@ impl GroupShard {
 
     fn on_topics_deleted(&mut self, now: Now, topics: &[DeletedTopic], effects: &mut Effects) {
         let ids: Vec<Uuid> = topics.iter().map(|topic| topic.id).collect();
-        let Self { settings, image, timers, groups, rebalances, .. } = self;
-        let mut ctx = StepContext { now, settings, image, timers, effects, rebalances };
+        let Self { settings, image, timers, groups, rebalances, oversized, .. } = self;
+        let mut ctx = StepContext { now, settings, image, timers, effects, rebalances, oversized };
         for group in groups.iter_mut().filter_map(|(_, group)| ShareGroup::downcast_mut(group)) {
             group.topics_deleted(&mut ctx, &ids);
         }
@@ -631,8 +642,8 @@ impl GroupShard {
         group_id: &str,
         effects: &'a mut Effects,
     ) -> Option<(&'a mut Group, StepContext<'a>)> {
-        let Self { settings, image, timers, groups, rebalances, .. } = self;
-        let ctx = StepContext { now, settings, image, timers, effects, rebalances };
+        let Self { settings, image, timers, groups, rebalances, oversized, .. } = self;
+        let ctx = StepContext { now, settings, image, timers, effects, rebalances, oversized };
         Some((groups.any_mut(group_id)?, ctx))
     }
 }

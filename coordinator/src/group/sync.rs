@@ -79,7 +79,7 @@ impl ClassicGroup {
         for (id, member) in &mut self.members {
             member.assignment = by_member.get(id).map_or_else(Bytes::new, |a| Bytes::clone(a));
         }
-        if !ctx.settings.admits_record(&self.id, group_record(&self.id, &self.to_value()).size()) {
+        if !ctx.admits_record(&self.id, group_record(&self.id, &self.to_value()).size()) {
             // As in Kafka, every rebalance fails here until the group shrinks or the limit is raised.
             self.cancel_assignment(ctx, GroupError::RecordTooLarge);
             self.prepare_rebalance(ctx);

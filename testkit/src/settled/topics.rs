@@ -1,6 +1,7 @@
 //! Finds the partitions that a group should read, including those that are not assigned yet.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes};
 use kafka_protocol::messages::{
@@ -11,22 +12,23 @@ use ottla_client::groups::{self, GroupView, PendingOffsets};
 use ottla_client::offsets::Partition;
 use ottla_client::share_groups::{self, SHARE};
 use ottla_client::{Client, text};
-use ottla_faults::{Faults, RequestFilter};
+use ottla_coordinator::group::matching_topics;
 use ottla_protocol::error_code::ErrorCode;
 
 use super::assignments;
-
-pub(super) const CLASSIC: &str = "classic";
+use super::classic::{CLASSIC, HiddenSubscriptions};
 
 /// The partitions of the subscribed and assigned topics, or of those that an empty group has offsets for.
 pub(super) async fn consumed_partitions(
     client: &Client,
     view: &GroupView,
+    hidden: &HiddenSubscriptions,
 ) -> Result<Vec<Partition>, ClientError> {
     let mut topics: BTreeSet<String> =
         assignments(view).map(|(_, (topic, _))| topic.clone()).collect();
     if !view.members.is_empty() {
         topics.extend(subscriptions(client, view).await?);
+        topics.extend(hidden.certain.iter().cloned());
     } else if view.kind == SHARE {
         let offsets = share_groups::describe_offsets(client, &view.id).await?;
         topics.extend(offsets.into_keys().map(|(topic, _)| topic));
@@ -37,36 +39,21 @@ pub(super) async fn consumed_partitions(
     partitions_of(client, &topics).await
 }
 
-/// The partitions of the topics that a classic member probably subscribes to.
-///
-/// librdkafka leaves missing topics out of JoinGroup. Their only trace is a failed Metadata request that also
-/// names the member's other topics. Another client may have the same id, so this justifies only a warning.
-pub(super) async fn requested_partitions(
+/// A topic that is newer than a classic member's list of topics, and that the group does not consume.
+pub(super) async fn find_unlisted(
     client: &Client,
-    faults: &Faults,
-    view: &GroupView,
-) -> Result<Vec<Partition>, ClientError> {
-    if view.kind != CLASSIC {
-        return Ok(Vec::new());
-    }
-    let mut topics = BTreeSet::new();
-    let filter = RequestFilter { api: Some("Metadata".to_owned()), ..RequestFilter::default() };
-    for request in faults.seen(&filter).unwrap_or_default() {
-        if request.error != Some(ErrorCode::UnknownTopicOrPartition) {
-            continue;
-        }
-        let named: BTreeSet<String> =
-            request.names.topics.into_iter().map(|topic| topic.name).collect();
-        let mut own =
-            assignments(view).filter(|(id, _)| request.client.as_deref() == Some(*id)).peekable();
-        if own.peek().is_some() && own.all(|(_, (topic, _))| named.contains(topic)) {
-            topics.extend(named);
-        }
-    }
-    partitions_of(client, &topics).await
+    hidden: &HiddenSubscriptions,
+    consumed: &[Partition],
+) -> Result<Option<String>, ClientError> {
+    let Some(listed) = &hidden.listed else { return Ok(None) };
+    let is_known =
+        |name: &String| listed.contains(name) || consumed.iter().any(|(topic, _)| topic == name);
+    // `_schemas` and the coordinators' topics appear on their first use.
+    let mut names = client.metadata(None).await?.topics.into_iter().map(|topic| topic.name);
+    Ok(names.find(|name| !name.starts_with('_') && !is_known(name)))
 }
 
-async fn partitions_of(
+pub(super) async fn partitions_of(
     client: &Client,
     topics: &BTreeSet<String>,
 ) -> Result<Vec<Partition>, ClientError> {
@@ -78,9 +65,10 @@ async fn partitions_of(
     Ok(partitions.collect())
 }
 
-/// The topics that members subscribe to by name. A streams group is not stable while it lacks one.
+/// The topics that members subscribe to. A streams group is not stable while it lacks one.
 async fn subscriptions(client: &Client, view: &GroupView) -> Result<Vec<String>, ClientError> {
     let (ids, node) = (|| vec![text(&view.id).into()], view.coordinator);
+    let mut patterns = BTreeSet::new();
     let described = match view.kind.as_str() {
         CLASSIC => {
             let request = |_| DescribeGroupsRequest::default().with_groups(ids());
@@ -94,6 +82,11 @@ async fn subscriptions(client: &Client, view: &GroupView) -> Result<Vec<String>,
         "consumer" => {
             let request = |_| ConsumerGroupDescribeRequest::default().with_group_ids(ids());
             client.send_to(node, request).await?.groups.pop().map(|group| {
+                let regexes = group
+                    .members
+                    .iter()
+                    .filter_map(|member| member.subscribed_topic_regex.as_deref());
+                patterns.extend(regexes.filter(|regex| !regex.is_empty()).map(str::to_owned));
                 let topics = group.members.iter().flat_map(|member| &member.subscribed_topic_names);
                 (group.error_code, topics.map(|name| name.to_string()).collect())
             })
@@ -108,7 +101,13 @@ async fn subscriptions(client: &Client, view: &GroupView) -> Result<Vec<String>,
         _ => None,
     };
     match described.unwrap_or_default() {
-        (0, topics) => Ok(topics),
+        (0, topics) if patterns.is_empty() => Ok(topics),
+        (0, named) => {
+            let all = client.metadata(None).await?.topics;
+            let all: Vec<Arc<str>> = all.into_iter().map(|topic| topic.name.into()).collect();
+            let matched = patterns.iter().flat_map(|pattern| matching_topics(pattern, all.iter()));
+            Ok(matched.map(|name| name.to_string()).chain(named).collect())
+        }
         (code, _) => {
             Err(ClientError::rejected(format!("group {}", view.id), ErrorCode::from_code(code)))
         }

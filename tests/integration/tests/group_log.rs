@@ -118,11 +118,11 @@ fn first_heartbeat(member: &mut Member, key: i16, id: &str, topics: &[String]) -
 }
 
 #[test]
-fn an_oversized_group_is_logged_and_forms_once_the_limit_is_raised() {
+fn an_oversized_group_is_logged_once_and_forms_once_the_limit_is_raised() {
     let (_cluster, [mut member, _]) = start();
     let topics: Vec<String> = (0..100).map(|index| format!("{index:050}")).collect();
     let mut id = String::new();
-    for (limit, code) in [("4000", -1), ("40000", 0)] {
+    for (limit, code) in [("4000", -1), ("4000", -1), ("40000", 0)] {
         set_config(&mut member, (2, "__consumer_offsets"), "max.message.bytes", limit);
         let joined = member.0.call(JOIN_GROUP, 2, &join(&id));
         id = joined["MemberId"].as_str().unwrap().to_owned();
@@ -135,7 +135,8 @@ fn an_oversized_group_is_logged_and_forms_once_the_limit_is_raised() {
     let log = log_capture::text();
     for group in ["g", "g68", "g76"] {
         let parts = [&format!("group={group:?}"), "bytes=5", "limit=4000", "max.message.bytes"];
-        assert!(log.lines().any(|line| parts.iter().all(|part| line.contains(part))), "{log}");
+        let lines = log.lines().filter(|line| parts.iter().all(|part| line.contains(part)));
+        assert_eq!(lines.count(), 1, "{log}");
     }
 }
 

@@ -247,7 +247,7 @@ impl ConsumerGroup {
         metadata: MemberMetadata,
     ) -> bool {
         let record = ConsumerChange::Member(Arc::clone(id), Some(metadata)).record(&self.id);
-        ctx.settings.admits_record(&self.id, record.size())
+        ctx.admits_record(&self.id, record.size())
     }
 
     /// Finds the member that sent the request, or adds it.

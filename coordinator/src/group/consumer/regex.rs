@@ -66,10 +66,7 @@ impl ConsumerGroup {
             .filter(|name| ctx.image.topic(name).is_some())
             .cloned()
             .collect();
-        // Users do not expect `.*` to match internal topics.
-        let with_internal = text.contains("__");
         let new = added_topics(before.map(|(scan, _)| &*scan.names), names);
-        let new = new.filter(|name| with_internal || !is_internal(name));
         let found = matching_topics(&text, new).into_iter();
         topics.extend(
             found.filter(|name| visibility.is_none_or(|visibility| visibility.is_visible(name))),
@@ -116,11 +113,13 @@ fn added_topics<'a>(
 }
 
 /// The topics that a regular expression matches as a whole.
-fn matching_topics<'a>(
+pub fn matching_topics<'a>(
     regex: &str,
     topics: impl Iterator<Item = &'a TopicName>,
 ) -> BTreeSet<Arc<str>> {
-    let mut topics = topics.peekable();
+    // Users do not expect `.*` to match internal topics.
+    let with_internal = regex.contains("__");
+    let mut topics = topics.filter(|name| with_internal || !is_internal(name)).peekable();
     if topics.peek().is_none() {
         return BTreeSet::new();
     }

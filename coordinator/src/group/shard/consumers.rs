@@ -74,7 +74,7 @@ impl GroupShard {
     ) -> Result<(), GroupRejection> {
         let id = &request.group_id;
         let other_kind = || not_found(format!("Group {id} is not a consumer group."));
-        let Self { settings, image, timers, groups, rebalances, .. } = self;
+        let Self { settings, image, timers, groups, rebalances, oversized, .. } = self;
         let classic = match groups.any_mut(id) {
             Some(Group::Classic(classic)) => classic,
             Some(_) => return Err(other_kind()),
@@ -95,7 +95,8 @@ impl GroupShard {
             ConsumerGroup::new(Arc::clone(id))
         } else {
             // A successful upgrade ends all of the classic group's waits.
-            let mut ctx = StepContext { now, settings, image, timers, effects, rebalances };
+            let mut ctx =
+                StepContext { now, settings, image, timers, effects, rebalances, oversized };
             let records = ctx.effects.records.len();
             let group = ConsumerGroup::from_classic(classic, &mut ctx).ok_or_else(other_kind)?;
             ctx.effects.records.insert(records, group_tombstone(id));
@@ -162,8 +163,8 @@ impl GroupShard {
         without: &[Arc<str>],
         effects: &mut Effects,
     ) -> bool {
-        let Self { settings, image, timers, groups, rebalances, .. } = self;
-        let mut ctx = StepContext { now, settings, image, timers, effects, rebalances };
+        let Self { settings, image, timers, groups, rebalances, oversized, .. } = self;
+        let mut ctx = StepContext { now, settings, image, timers, effects, rebalances, oversized };
         let Some(group) = groups.get_mut::<ConsumerGroup>(id) else { return false };
         if !group.can_downgrade_without(without, settings) {
             return false;

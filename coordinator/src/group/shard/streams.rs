@@ -74,8 +74,8 @@ impl GroupShard {
             effects.records.push(group_tombstone(id));
         }
         let mut group = StreamsGroup::new(Arc::clone(id));
-        let Self { settings, image, timers, rebalances, .. } = self;
-        let mut ctx = StepContext { now, settings, image, timers, effects, rebalances };
+        let Self { settings, image, timers, rebalances, oversized, .. } = self;
+        let mut ctx = StepContext { now, settings, image, timers, effects, rebalances, oversized };
         let reply = group.on_heartbeat(&mut ctx, request);
         match &reply {
             Ok(_) => self.groups.insert(id, group),

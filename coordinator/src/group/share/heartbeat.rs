@@ -81,7 +81,7 @@ impl ShareGroup {
         let before = self.members.get(id).map(|member| member.metadata.clone()).unwrap_or_default();
         let updated = request.merged_metadata(&before);
         let metadata = ShareChange::Member(Arc::clone(id), Some(updated.clone()));
-        if !ctx.settings.admits_record(&self.id, metadata.record(&self.id).size()) {
+        if !ctx.admits_record(&self.id, metadata.record(&self.id).size()) {
             let message = "The member's metadata exceeds max.message.bytes of __consumer_offsets.";
             return Err(GroupRejection::new(GroupError::RecordTooLarge, message));
         }

@@ -291,8 +291,7 @@ impl StreamsGroup {
         let member = StreamsChange::Member(Arc::clone(id), Some(metadata.clone()));
         let topology_record = topology.clone().map(|entry| StreamsChange::Topology(Some(entry)));
         let mut records = [Some(member), topology_record].into_iter().flatten();
-        if records.any(|entry| !ctx.settings.admits_record(&self.id, entry.record(&self.id).size()))
-        {
+        if records.any(|entry| !ctx.admits_record(&self.id, entry.record(&self.id).size())) {
             let message = "The member's metadata or topology exceeds max.message.bytes of \
                  __consumer_offsets.";
             return Err(GroupRejection::new(GroupError::RecordTooLarge, message));
@@ -367,7 +366,7 @@ impl StreamsGroup {
             return Ok((hash, None));
         }
         let configured = configure(topology, ctx.image)?;
-        if !ctx.settings.admits_record(&self.id, configured.record_bytes()) {
+        if !ctx.admits_record(&self.id, configured.record_bytes()) {
             let message = "The application has more tasks than a record of __consumer_offsets holds. \
                            Raise its max.message.bytes, or read topics with fewer partitions.";
             return Err(GroupRejection::new(GroupError::StreamsInvalidTopology, message));

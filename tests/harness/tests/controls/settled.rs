@@ -6,8 +6,8 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::{ApiVersionsRequest, ConsumerGroupHeartbeatRequest, FetchRequest};
 use ottla_client::fetcher::FetchPosition;
 use ottla_client::member::{Member, MemberSettings};
 use ottla_client::producer::{Producer, ProducerSettings, Target, TransactionSettings};
@@ -196,4 +196,75 @@ async fn an_empty_group_settles_if_it_has_committed_every_record() {
     cluster.produce("orders", 1, &[(b"k", b"v")]).await.unwrap();
     let error = cluster.settled_within(&done, Duration::ZERO).await.unwrap_err().to_string();
     assert!(error.contains("orders-1 is committed up to 0 of 1"), "{error}");
+}
+
+/// A settled classic member of `orders` that first asked for these topics. Then `retry` gets a record.
+async fn member_before_a_new_topic(
+    software: &str,
+    asked: Option<&[&str]>,
+) -> (TestCluster, Member) {
+    let cluster = start().await;
+    let one = client(&cluster, "a").await;
+    let hello = ApiVersionsRequest::default().with_client_software_name(text(software));
+    one.send_any(|_| hello.clone().with_client_software_version(text("1"))).await.unwrap();
+    one.metadata(asked).await.unwrap();
+    let settings = MemberSettings {
+        group: "shop".to_owned(),
+        topics: ["orders".to_owned()].into(),
+        instance: None,
+        session_timeout: Duration::from_secs(30),
+        rebalance_timeout: Duration::from_secs(30),
+    };
+    let mut member = Member::new(one, settings);
+    member.join().await.unwrap();
+    settles_with_the_last_fetch(&cluster).await;
+    create_retry_topic(&cluster).await;
+    (cluster, member)
+}
+
+async fn create_retry_topic(cluster: &TestCluster) {
+    client(cluster, "p").await.topic_for_produce("retry").await.unwrap();
+    cluster.produce("retry", 0, &[(b"k", b"v")]).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_topic_that_librdkafka_left_out_counts_until_it_may_have_unsubscribed() {
+    let (cluster, mut member) =
+        member_before_a_new_topic("librdkafka", Some(&["orders", "retry"])).await;
+    assert_unsettled(&cluster, Some(0), "not settled: retry-0").await;
+    cluster.rebalance("shop").await.unwrap();
+    member.join().await.unwrap();
+    assert_unsettled(&cluster, Some(0), "may miss records sent now: no member has retry-0").await;
+}
+
+#[tokio::test]
+async fn a_topic_that_a_classic_pattern_has_not_seen_causes_a_warning() {
+    for software in ["librdkafka", "apache-kafka-java"] {
+        let (cluster, _member) = member_before_a_new_topic(software, None).await;
+        assert_unsettled(&cluster, Some(0), "has not seen the new topic retry").await;
+    }
+    let (cluster, _member) = member_before_a_new_topic("sarama", None).await;
+    assert_eq!(unsettled_reason(&cluster, Some(0)).await, "");
+}
+
+#[tokio::test]
+async fn a_new_topic_counts_if_the_regex_of_a_consumer_group_matches_it() {
+    for (regex, reason) in
+        [("orders|re.*", "not settled: retry-0"), ("orders|re", "has not fetched orders-0")]
+    {
+        let cluster = start().await;
+        let (one, topic, mut state) =
+            (client(&cluster, "a").await, Cell::new(Uuid::nil()), (0, vec![]));
+        assert_unsettled(&cluster, None, "it does not exist").await;
+        let heartbeat = async |state| consumer_heartbeat(&one, state, &topic).await;
+        await_partitions(2, &mut state, heartbeat).await;
+        let request = ConsumerGroupHeartbeatRequest::default()
+            .with_group_id(text("shop").into())
+            .with_member_id(text("a"))
+            .with_member_epoch(state.0)
+            .with_subscribed_topic_regex(Some(text(regex)));
+        assert_eq!(one.send_to(1, |_| request.clone()).await.unwrap().error_code, 0);
+        create_retry_topic(&cluster).await;
+        assert_unsettled(&cluster, Some(0), reason).await;
+    }
 }
