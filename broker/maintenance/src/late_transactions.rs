@@ -40,7 +40,7 @@ pub fn all(
         topic.partitions().map(|(_, partition)| Arc::clone(partition)).collect::<Vec<_>>()
     });
     partitions.filter(|partition| partition.is_leader()).filter_map(move |partition| {
-        let oldest = partition.inspect(|log, _| {
+        let oldest = partition.try_inspect(|log, _| {
             let (id, entry) = log.producers().oldest_open()?;
             let is_late = now.millis_since(entry.last_timestamp) > limit;
             is_late.then_some((id, entry.epoch, entry.txn_first?, entry.last_timestamp))

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use ottla_protocol::model::PartitionId;
+use ottla_replication::partition::PartitionError;
 
 use super::exposition::{Exposition, Labels, MetricType};
 use super::is_active_controller;
@@ -13,7 +14,8 @@ use crate::services::Services;
 /// A replica on this broker.
 struct Replica {
     labels: Labels,
-    bytes: u64,
+    /// `None` while the log cannot be read.
+    bytes: Option<u64>,
     leader_stats: Option<LeaderStats>,
 }
 
@@ -21,7 +23,7 @@ struct Replica {
 struct LeaderStats {
     leader: i32,
     high_watermark: i64,
-    log_start: i64,
+    log_start: Option<i64>,
     replicas: usize,
     /// How many of the replicas a reassignment is adding.
     adding: usize,
@@ -50,9 +52,6 @@ fn count(value: usize) -> i64 {
 const LEADER_METRICS: &[(&str, &str, Value)] = &[
     ("kafka_topic_partition_current_offset", "High watermark of a partition", |stats| {
         stats.high_watermark
-    }),
-    ("kafka_topic_partition_oldest_offset", "Log start offset of a partition", |stats| {
-        stats.log_start
     }),
     ("kafka_topic_partition_leader", "Broker id of the partition's leader", |stats| {
         i64::from(stats.leader)
@@ -90,9 +89,7 @@ pub(super) fn encode(out: &mut Exposition, services: &Services) {
             family.series(labels, value(led));
         }
     }
-    let mut sizes =
-        out.family("kafka_log_log_size", MetricType::Gauge, "Bytes of a partition's segments");
-    local.iter().for_each(|replica| sizes.series(&replica.labels, replica.bytes));
+    encode_logs(out, &local);
     encode_counts(out, &topics, &local);
     if is_active_controller(services) {
         encode_topics(out, services);
@@ -102,21 +99,47 @@ pub(super) fn encode(out: &mut Exposition, services: &Services) {
     out.gauge("kafka_controller_kafkacontroller_offlinepartitionscount", help, offline);
 }
 
+/// Encodes the values that need the log. A replica that cannot be read has none, and is counted instead.
+fn encode_logs(out: &mut Exposition, local: &[Replica]) {
+    let help = "Log start offset of a partition";
+    let mut starts = out.family("kafka_topic_partition_oldest_offset", MetricType::Gauge, help);
+    for replica in local {
+        if let Some(start) = replica.leader_stats.as_ref().and_then(|stats| stats.log_start) {
+            starts.series(&replica.labels, start);
+        }
+    }
+    let mut sizes =
+        out.family("kafka_log_log_size", MetricType::Gauge, "Bytes of a partition's segments");
+    for replica in local {
+        if let Some(bytes) = replica.bytes {
+            sizes.series(&replica.labels, bytes);
+        }
+    }
+    out.gauge(
+        "ottla_replicas_unreadable",
+        "Open replicas whose size and start offset are unknown, for example because their disk hangs",
+        local.iter().filter(|replica| replica.bytes.is_none()).count(),
+    );
+}
+
 fn replicas(services: &Services, topic: &Arc<TopicEntry>) -> Vec<Replica> {
     let image = services.metadata.image();
     let assigned = image.topic_by_id(topic.id);
     let mut replicas = Vec::new();
     for (index, partition) in topic.partitions() {
-        let found = partition.try_inspect(|log, marks| (log.size_bytes(), marks));
-        let Ok((bytes, marks)) = found else { continue };
+        let found = partition.try_inspect(|log, marks| (log.size_bytes(), marks.log_start.get()));
+        if matches!(found, Err(PartitionError::Deleted(_))) {
+            continue;
+        }
+        let (bytes, log_start) = found.ok().unzip();
         let state = assigned.and_then(|topic| topic.partition(PartitionId(index)));
         let leads = partition.is_leader() && !partition.is_offline();
         let leader_stats = state.filter(|_| leads).map(|state| {
             let view = services.leaders.view(topic.id, PartitionId(index), state);
             LeaderStats {
                 leader: services.node_id.0,
-                high_watermark: marks.high_watermark.get(),
-                log_start: marks.log_start.get(),
+                high_watermark: partition.high_watermark().get(),
+                log_start,
                 replicas: state.replicas.len(),
                 adding: state.adding.len(),
                 min_in_sync: topic.config.min_in_sync(state.replication_factor()),
@@ -180,11 +203,14 @@ fn offline_count(services: &Services, topics: &[Arc<TopicEntry>]) -> usize {
         offline.count()
     };
     let unserved = |topic: &Arc<TopicEntry>| {
-        topic.partitions().filter(|(_, partition)| partition.is_offline()).count()
+        topic
+            .partitions()
+            .filter(|(_, partition)| partition.is_offline() || partition.is_suspended())
+            .count()
     };
     match services.cluster() {
         Some(_) => image.topics().map(leaderless).sum(),
-        // A standalone broker leads all partitions, except those in a failed directory.
+        // A standalone broker leads all partitions, except those in a failed or hanging directory.
         None => topics
             .iter()
             .map(|topic| unserved(topic) + topic.partition_count() - topic.partitions().count())
@@ -201,7 +227,7 @@ mod tests {
         let moving = |in_sync| LeaderStats {
             leader: 1,
             high_watermark: 0,
-            log_start: 0,
+            log_start: None,
             replicas: 4,
             adding: 1,
             min_in_sync: 2,
