@@ -238,7 +238,7 @@ impl ReaderInner {
             }
             read.bytes += found.bytes;
             read.next_offset = found.next_offset;
-            read.slices.push(LogSlice::Memory(batches));
+            read.slices.push(batches);
         }
         self.read_ahead.advance(reader_key, read.next_offset, read.bytes, self.downloader.now());
         Ok(read)
@@ -260,7 +260,7 @@ impl ReaderInner {
         from: Offset,
         wanted: (u32, MinOneBatch),
         block_bytes: u64,
-    ) -> Result<Option<(Bytes, BatchRange)>, RemoteReadError> {
+    ) -> Result<Option<(LogSlice, BatchRange)>, RemoteReadError> {
         let layout = self.layout(segment).await?;
         let (id, mut position) = (layout.segment.id, layout.position_of(from));
         let mut may_retry = true;

@@ -12,8 +12,8 @@ use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt as _;
 use ottla_object_store::StoreError;
 use ottla_protocol::model::{Offset, Uuid};
-use ottla_storage::MinOneBatch;
 use ottla_storage::segment::scan::BatchScan;
+use ottla_storage::{LogSlice, MinOneBatch};
 use ottla_tiering_model::checksums::HeaderChecksums;
 use ottla_tiering_model::chunks::decompress_chunk;
 use ottla_tiering_model::manifest::IndexSpans;
@@ -307,18 +307,26 @@ pub(super) struct BatchRange {
     pub(super) is_end: bool,
 }
 
-/// Reads the batches that [`find_batches`] finds. They are copied, because `sendfile` would not verify them.
+/// How much of a block is in memory while it is verified.
+const VERIFY_BYTES: usize = 128 << 10;
+
+/// Verifies the batches that [`find_batches`] finds. As in a local read, they stay in their file, so a
+/// response takes no memory while it waits for its client.
 pub(super) fn read_batches(
     block: &Block,
     segment: &Segment,
     position: u64,
     from: Offset,
     wanted: (u32, MinOneBatch),
-) -> io::Result<Option<(Bytes, BatchRange)>> {
+) -> io::Result<Option<(LogSlice, BatchRange)>> {
     let Some(found) = find_batches(block, segment, position, from, wanted)? else {
         return Ok(None);
     };
-    Ok(Some((block.file.read_bytes_at(found.position, found.bytes as usize)?, found)))
+    let BatchRange { position, bytes: len, .. } = found;
+    for done in (0..len as usize).step_by(VERIFY_BYTES) {
+        block.file.read_bytes_at(position + done as u64, VERIFY_BYTES.min(len as usize - done))?;
+    }
+    Ok(Some((LogSlice::File { file: Arc::clone(&block.file), position, len }, found)))
 }
 
 /// Finds about `bytes_max` of whole batches, starting with the one that contains `from`. Scans from

@@ -49,13 +49,20 @@ impl File for VerifiedFile {
         let from = usize::try_from(position).unwrap_or(usize::MAX).min(*size);
         let to = from.saturating_add(len).min(*size);
         let (start, end) = (from - from % PAGE_BYTES, to.next_multiple_of(PAGE_BYTES).min(*size));
-        let mut bytes = vec![0; end - start];
-        self.file.read_exact_at(&mut bytes, start as u64)?;
+        let bytes = self.file.read_bytes_at(start as u64, end - start)?;
+        if bytes.len() < end - start {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
         let mut both = bytes.chunks(PAGE_BYTES).zip(&pages[start / PAGE_BYTES..]);
         if both.any(|(page, expected)| crc32c::crc32c(page) != *expected) {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "a cached block is damaged"));
         }
-        Ok(Bytes::from(bytes).slice(from - start..to - start))
+        Ok(bytes.slice(from - start..to - start))
+    }
+
+    /// `sendfile` verifies nothing, so a range is read once before it is sent.
+    fn os_file(&self) -> Option<Arc<std::fs::File>> {
+        self.file.os_file()
     }
 
     fn len(&self) -> io::Result<u64> {

@@ -66,3 +66,14 @@ async fn a_damaged_block_in_the_cache_is_downloaded_again() {
         assert!(fixture.read_all(&remote, 30_000).await.0 == fixture.log, "{position}");
     }
 }
+
+#[tokio::test]
+async fn verified_batches_are_not_kept_in_memory() {
+    let mut fixture = Fixture::new(&[]);
+    fixture.fill(1, 100, 400).await;
+    let remote = fixture.remote_log().await;
+    let read =
+        fixture.drive(fixture.inner.read(&remote, &plan(Offset::ZERO, 1 << 20))).await.unwrap();
+    assert!(!read.is_empty() && fixture.log.starts_with(&read.to_bytes().unwrap()));
+    assert!(read.slices.iter().all(|slice| matches!(slice, LogSlice::File { .. })));
+}
