@@ -86,6 +86,11 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations: {summary: "The metadata backup of {{ $labels.instance }} is {{ $value | humanizeDuration }} old: `ottla cluster health` says why"}
+      - alert: OttlaCompactedBackupBehind
+        expr: ottla_remote_compacted_backup_behind_partitions > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "The backup of {{ $value }} compacted partitions on {{ $labels.instance }} is late or failing: `ottla cluster health` says why"}
       - alert: OttlaObjectStoreLeaseLost
         expr: ottla_remote_lease_held == 0
         for: 10m

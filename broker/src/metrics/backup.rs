@@ -1,6 +1,6 @@
-//! Metrics of the metadata backup and the store lease. Reading them does not access the object store.
+//! Metrics of the backups and the store lease. Reading them does not access the object store.
 
-use super::exposition::Exposition;
+use super::exposition::{Exposition, Labels, MetricType};
 use crate::services::Services;
 
 pub(super) fn encode(out: &mut Exposition, services: &Services) {
@@ -20,5 +20,19 @@ pub(super) fn encode(out: &mut Exposition, services: &Services) {
         "ottla_remote_cluster_replaced",
         "1 if another cluster was restored from this one and has taken over its objects",
         u64::from(status.replaced_by.is_some()),
+    );
+    let topics = backup.compacted_lag();
+    let mut lags = out.family(
+        "ottla_remote_compacted_backup_lag_seconds",
+        MetricType::Gauge,
+        "Seconds since a compacted topic's backup was up to date, or since this broker began to lead",
+    );
+    for (topic, found) in &topics {
+        lags.series(&Labels::new(&[("topic", topic)]), found.lag.as_secs());
+    }
+    out.gauge(
+        "ottla_remote_compacted_backup_behind_partitions",
+        "Compacted partitions whose backup keeps failing or exceeds ottla.remote.copy.max.lag.ms",
+        topics.values().map(|found| found.partitions_behind).sum::<usize>(),
     );
 }

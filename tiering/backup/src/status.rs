@@ -194,6 +194,15 @@ impl BackupStatus {
     }
 }
 
+/// How current the backup of a compacted topic is.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CompactedLag {
+    /// The time since the store was known to be up to date, or else since this broker began to lead.
+    pub lag: std::time::Duration,
+    /// The partitions whose upload is late or keeps failing.
+    pub partitions_behind: usize,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 use super::{BackupWriter, REFRESH_INTERVAL};
 use crate::compacted::PartitionBackup;
 use crate::compacted::upload::{LogState, Uploader};
-use crate::status::{RecordsStatus, TopicNames};
+use crate::status::{CompactedLag, RecordsStatus, TopicNames};
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
@@ -91,9 +91,11 @@ impl Job {
         self.failure.as_ref().filter(|_| self.failures > FAILURES_UNREPORTED)
     }
 
-    fn is_late(&self, now: MonoTime) -> bool {
+    /// Whether the upload is late or keeps failing.
+    fn is_behind(&self, now: MonoTime) -> bool {
         let lag = now.since(self.current_at).saturating_sub(SCAN_INTERVAL);
         matches!(self.work, Work::Upload(Some(bound)) if lag > bound)
+            || self.reported_failure().is_some()
     }
 }
 
@@ -261,6 +263,19 @@ impl BackupWriter {
         self.backup_state.compacted.wake.notify_one();
     }
 
+    /// The lag of each compacted topic's backup, over the partitions that this broker leads.
+    #[must_use]
+    pub fn compacted_lag(&self) -> BTreeMap<Arc<str>, CompactedLag> {
+        let (now, mut topics) = (self.clock.now().mono, BTreeMap::<_, CompactedLag>::new());
+        let jobs = self.backup_state.compacted.jobs.lock();
+        for job in jobs.values().filter(|job| matches!(job.work, Work::Upload(_))) {
+            let topic = topics.entry(Arc::clone(&job.partition.name().topic)).or_default();
+            topic.lag = topic.lag.max(now.since(job.current_at));
+            topic.partitions_behind += usize::from(job.is_behind(now));
+        }
+        topics
+    }
+
     pub(super) fn records_status(&self) -> RecordsStatus {
         let (now, is_on) = (self.clock.now().mono, self.backs_up_compacted());
         let is_chosen = self.config.get().broker.remote.backs_up_compacted.is_some();
@@ -271,7 +286,7 @@ impl BackupWriter {
         let restoring = self.restoring();
         let jobs = self.backup_state.compacted.jobs.lock();
         let uploads = || jobs.values().filter(|job| matches!(job.work, Work::Upload(_)));
-        let behind = uploads().filter(|job| job.is_late(now) || job.reported_failure().is_some());
+        let behind = uploads().filter(|job| job.is_behind(now));
         let failure = jobs.values().filter(|job| job.work != Work::Delete).find_map(|job| {
             let StoreError { cause, hint, .. } = job.reported_failure()?;
             Some((format!("{}: {cause}", job.partition.name()), hint.clone()))

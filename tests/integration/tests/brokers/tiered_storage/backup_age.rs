@@ -40,3 +40,23 @@ fn a_restart_keeps_the_age_of_a_failing_backup() {
     let cluster = on_day(3).start_blocking().unwrap();
     assert_eq!(age_in_days(&cluster), 0.0, "the earlier failure is forgotten");
 }
+
+#[test]
+fn the_lag_of_a_compacted_topic_grows_until_the_store_has_it() {
+    let store = TempDir::new().unwrap();
+    let backups = store.path().join("ottla");
+    std::fs::write(&backups, "").unwrap();
+    let builder = tiered(store.path()).topic_with("c", |topic| {
+        topic.config("cleanup.policy", "compact").config("ottla.remote.copy.max.lag.ms", "1000")
+    });
+    let cluster = builder.config("ottla.http.listener", "127.0.0.1:0").start_blocking().unwrap();
+    cluster.produce("c", 0, &[(b"k", b"v")]).unwrap();
+    let scrape = || {
+        let text = get(cluster.http_address().unwrap(), "/metrics");
+        let value = |name| metric_value(&text, &format!("ottla_remote_compacted_backup_{name}"));
+        value("lag_seconds{topic=\"c\"}").zip(value("behind_partitions"))
+    };
+    wait_until("lag", || scrape().filter(|(lag, behind)| *lag >= 3.0 && *behind > 0.0));
+    std::fs::remove_file(&backups).unwrap();
+    wait_until("a backup", || scrape().filter(|(lag, behind)| *lag < 3.0 && *behind < 1.0));
+}
