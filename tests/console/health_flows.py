@@ -69,4 +69,28 @@ def advertised_addresses(stage: Stage) -> None:
     until("three addresses", lambda: cluster.ask("session")[1]["bootstrap"] == cluster.bootstrap)
 
 
-HEALTH_FLOWS = [cluster_health, total_outage, advertised_addresses]
+def manual_wording(stage: Stage) -> None:
+    """Headings, counts and buttons use the manual's words."""
+    broker = stage.broker(brokers=3)
+    stage.run(broker, "produce", "t", "-H", "trace=7", stdin="match\n" * 150)
+    stage.run(broker, "group", "seek", "billing", "--topic", "t", "--to", "end", "--yes")
+    page = stage.page(f"{broker.link}#/topics/t?find=match")
+    expect(page.get_by_role("button", name="Continue").first).to_be_visible()
+    for name in ("Partition", "Offset"):
+        expect(page.get_by_role("columnheader", name=name, exact=True)).to_be_visible()
+    page.locator(".records [data-row]").first.click()
+    expect(page.get_by_role("heading", name="Headers").locator("+ dl")).to_contain_text("trace")
+    page.goto(f"{broker.link}#/groups/billing")
+    expect(page.get_by_role("heading", name="Status", exact=True)).to_be_visible()
+
+    _, brokers = broker.ask("brokers")
+    for behind, voter in enumerate(brokers["quorum"]["voters"]):
+        voter["behind"] = behind
+    page.route("**/api/live", lambda route: route.abort())  # The page then polls.
+    page.route("**/api/brokers", lambda route: route.fulfill(json=brokers))
+    page.goto(f"{broker.link}#/brokers")
+    quorum = page.get_by_role("heading", name="Controller quorum").locator("+ p")
+    expect(quorum).to_contain_text(re.compile("1 entry behind.*2 entries behind"))
+
+
+HEALTH_FLOWS = [cluster_health, total_outage, advertised_addresses, manual_wording]
