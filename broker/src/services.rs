@@ -11,6 +11,7 @@ use std::sync::Arc;
 use ottla_backup::{BackupWriter, Restorer};
 use ottla_broker_balancer::Balancer;
 use ottla_faults::Faults;
+use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, Uuid};
 use ottla_registry_server::Registry;
 use ottla_replication::replicas::Replicas;
@@ -41,6 +42,7 @@ use crate::platform::background::BackgroundThread;
 use crate::platform::clock::Clock;
 use crate::platform::host::Host;
 use crate::platform::live_config::{Configuration, LiveConfig};
+use crate::platform::log_limiter::LogLimiter;
 use crate::platform::metrics::Metrics;
 use crate::platform::random::RandomSource;
 use crate::platform::stop::StopSignal;
@@ -95,6 +97,8 @@ pub(crate) struct Services {
     pub(crate) batch_order: BatchOrder,
     pub(crate) creations: AutoCreations,
     pub(crate) rejected_batches: RejectedBatches,
+    /// Limits [`Self::log_failure`], by cause.
+    pub(crate) failures: LogLimiter<&'static str>,
     /// Runs the console searches that other brokers forward.
     pub(crate) search_thread: BackgroundThread,
     /// Set if an object store is configured.
@@ -108,6 +112,18 @@ pub(crate) struct Services {
 }
 
 impl Services {
+    /// Logs why a valid request gets an error, if the rate limit allows. `subject` is an API or a partition.
+    pub(crate) fn log_failure(
+        &self,
+        subject: &dyn std::fmt::Display,
+        code: ErrorCode,
+        cause: &'static str,
+    ) {
+        if let Some(suppressed) = self.failures.record(cause, self.clock.now().mono) {
+            tracing::warn!(%subject, error = code.name(), cause, suppressed, "a request failed");
+        }
+    }
+
     /// The current configuration.
     #[must_use]
     pub(crate) fn configuration(&self) -> Arc<Configuration> {

@@ -58,7 +58,12 @@ impl TieredStorage {
     /// The error code for a failed read. Logs a cause that this code hides.
     fn client_error(&self, partition: &Partition, error: &RemoteReadError) -> ErrorCode {
         let (code, name) = (error.code(), partition.name());
-        if code == ErrorCode::UnknownServerError
+        if matches!(
+            code,
+            ErrorCode::UnknownServerError
+                | ErrorCode::KafkaStorageError
+                | ErrorCode::RequestTimedOut
+        ) && !matches!(error, RemoteReadError::Stopped)
             && let Some(suppressed) =
                 self.read_errors.record(Arc::clone(&name.topic), self.clock.now().mono)
         {

@@ -72,6 +72,7 @@ use crate::platform::background::{BackgroundThread, ThreadPriority};
 use crate::platform::clock::{Clock, SystemClock};
 use crate::platform::host::Host;
 use crate::platform::live_config::{Configuration, LiveConfig};
+use crate::platform::log_limiter::LogLimiter;
 use crate::platform::memory::MemoryBudgets;
 use crate::platform::metrics::Metrics;
 use crate::platform::random::RandomSource;
@@ -691,6 +692,7 @@ fn services(
         batch_order: BatchOrder::default(),
         creations: AutoCreations::default(),
         rejected_batches: RejectedBatches::default(),
+        failures: LogLimiter::default(),
         restorer: layers.restorer(),
         balancer: layers.balancer(backup.clone()),
         backup,

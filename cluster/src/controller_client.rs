@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_broker_metadata::service::{MetadataService, RETRY_BACKOFF};
 use ottla_platform::clock::Clock;
+use ottla_platform::log_limiter::LogLimiter;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, Offset, Uuid};
@@ -32,6 +33,7 @@ pub struct ControllerClient {
     cluster: Option<Arc<Cluster>>,
     clock: Clock,
     stopping: StopSignal,
+    failures: LogLimiter<&'static str>,
 }
 
 impl ControllerClient {
@@ -49,6 +51,7 @@ impl ControllerClient {
             cluster: cluster.cloned(),
             clock: Arc::clone(clock),
             stopping: stopping.clone(),
+            failures: LogLimiter::default(),
         }
     }
 
@@ -72,6 +75,21 @@ impl ControllerClient {
             self.metadata.applied(Offset(offset)).await;
         }
         Ok(answer)
+    }
+
+    /// Like [`Self::submit`], and logs a failure: the client's error code does not name the controller.
+    async fn submit_for_client(
+        &self,
+        command: &ControllerCommand,
+        purpose: &'static str,
+    ) -> Result<CommandResponse, ErrorCode> {
+        self.submit(command, COMMAND_TIMEOUT).await.inspect_err(|code| {
+            if !self.stopping.is_triggered()
+                && let Some(suppressed) = self.failures.record(purpose, self.clock.now().mono)
+            {
+                tracing::warn!(error = code.name(), suppressed, "no controller could {purpose}");
+            }
+        })
     }
 
     /// Like [`Self::submit`], but does not wait for the local metadata: a broker with much to apply must keep
@@ -141,7 +159,10 @@ impl ControllerClient {
     /// # Errors
     /// The controller's error code.
     pub(crate) async fn producer_ids(&self) -> Result<(i64, i64), ErrorCode> {
-        match self.submit(&ControllerCommand::ProducerIds, COMMAND_TIMEOUT).await? {
+        match self
+            .submit_for_client(&ControllerCommand::ProducerIds, "allocate producer ids")
+            .await?
+        {
             CommandResponse::ProducerIds { first, count } => Ok((first, count)),
             other => Err(unexpected(&other)),
         }
@@ -155,7 +176,10 @@ impl ControllerClient {
         &self,
         topics: Vec<TopicSpec>,
     ) -> Result<Vec<(String, String)>, ErrorCode> {
-        match self.submit(&ControllerCommand::CreateTopics { topics }, COMMAND_TIMEOUT).await? {
+        match self
+            .submit_for_client(&ControllerCommand::CreateTopics { topics }, "create topics")
+            .await?
+        {
             CommandResponse::CreatedTopics { failed } => Ok(failed),
             other => Err(unexpected(&other)),
         }
@@ -191,7 +215,7 @@ impl ControllerClient {
     /// Auto-creates missing topics that a client named. Returns those that failed.
     pub async fn create_missing(&self, names: Vec<String>) -> Vec<(String, ErrorCode)> {
         let command = ControllerCommand::CreateMissing { names: names.clone() };
-        let code = match self.submit(&command, COMMAND_TIMEOUT).await {
+        let code = match self.submit_for_client(&command, "create topics").await {
             Ok(CommandResponse::Created { failed }) => {
                 let failed = failed.into_iter();
                 return failed.map(|(name, code)| (name, ErrorCode::from_code(code))).collect();

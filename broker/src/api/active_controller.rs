@@ -66,6 +66,10 @@ impl ActiveController {
         C::Reply: Send + 'static,
     {
         let result = self.services()?.metadata.submit_until(command, self.deadline).await;
+        if let Err(code @ ErrorCode::RequestTimedOut) = &result {
+            let cause = "a majority of the controllers did not store the change in time";
+            self.services.log_failure(&"metadata", *code, cause);
+        }
         if let (Err(ErrorCode::NotController), Some(retry)) = (&result, &self.retry) {
             retry.0.store(true, Ordering::Relaxed);
         }

@@ -98,22 +98,30 @@ impl DeleteRecords {
         if pending.is_empty() {
             return Reply::message(response);
         }
-        let (clock, host) = (Arc::clone(&ctx.services.clock), ctx.services.host.clone());
+        let services = Arc::clone(&ctx.services);
         let timeout = u64::try_from(request.timeout_ms).unwrap_or(0);
         let deadline = ctx.now.mono.plus(Duration::from_millis(timeout));
         Reply::staged(async move {
             let mut response = response;
             let requested = pending.into_iter().map(|(position, partition, group, to)| {
-                let (timer, host) = (clock.sleep_until(deadline), &host);
+                let (timer, services) = (services.clock.sleep_until(deadline), &services);
                 async move {
                     let Some(group) = group else {
-                        return (position, delete_unreplicated(host, partition, to).await);
+                        return (
+                            position,
+                            delete_unreplicated(&services.host, partition, to).await,
+                        );
                     };
-                    tokio::select! {
+                    let deleted = tokio::select! {
                         biased;
-                        deleted = delete_replicated(&partition, &group, to) => (position, deleted),
-                        () = timer => (position, Err(ErrorCode::RequestTimedOut)),
+                        deleted = delete_replicated(&partition, &group, to) => deleted,
+                        () = timer => Err(ErrorCode::RequestTimedOut),
+                    };
+                    if let Err(code @ ErrorCode::RequestTimedOut) = deleted {
+                        let cause = "the replicas did not delete the records in time";
+                        services.log_failure(partition.name(), code, cause);
                     }
+                    (position, deleted)
                 }
             });
             for ((topic, partition), deleted) in join_all(requested).await {

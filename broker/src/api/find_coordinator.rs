@@ -15,8 +15,8 @@ use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::model::PartitionId;
 use ottla_protocol::model::parse_kafka_uuid;
+use ottla_protocol::model::{LeaderEpoch, PartitionId};
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
@@ -157,14 +157,27 @@ fn coordinator(
     let topic = image.topic(kind.topic()).ok_or(unavailable)?;
     let index = PartitionId(kind.partition_of(services, key));
     let view = services.leaders.route(topic.id, index, topic.partition(index).ok_or(unavailable)?);
-    let leader = view.leader.ok_or(unavailable)?;
+    let failed = |cause| {
+        services.log_failure(&format_args!("{}-{}", kind.topic(), index.0), unavailable, cause);
+        unavailable
+    };
+    let Some(leader) = view.leader else {
+        // The first election of a new topic is no failure.
+        let had_leader = view.epoch != LeaderEpoch::NONE;
+        return Err(if had_leader {
+            failed("the coordinator's partition has no leader")
+        } else {
+            unavailable
+        });
+    };
     if matches!(kind, CoordinatorType::Group) && view.is_leader_guessed() {
         // The consumer must not keep asking this broker. The guess may be wrong. And once librdkafka learns
         // that this broker is fenced, it drops its requests in flight here and does not repeat them.
         ctx.connection.client.redirect();
     }
     let brokers = endpoints.brokers_for(&ctx.connection, &image);
-    brokers.into_iter().find(|broker| broker.id == leader).ok_or(unavailable)
+    let found = brokers.into_iter().find(|broker| broker.id == leader);
+    found.ok_or_else(|| failed("the coordinator is fenced, or lacks the client's listener"))
 }
 
 /// The error message for the client's log; `None` on success.

@@ -86,6 +86,9 @@ fn should_give_up(ctx: &RequestContext, api: &ApiEntry, body: &Bytes) -> bool {
 
 /// The API's error response when no controller responded in time (Kafka's `ForwardingManager.onTimeout`).
 async fn timeout_response(ctx: &RequestContext, api: &ApiEntry, body: Bytes) -> Outcome {
+    if !ctx.services.is_draining() {
+        ctx.services.log_failure(&api.name, ErrorCode::RequestTimedOut, "no controller responded");
+    }
     let controller_error = Some(ErrorCode::RequestTimedOut);
     let ctx = RequestContext { controller_error, ..ctx.clone() };
     api.dispatch(&ctx, body).outcome().await

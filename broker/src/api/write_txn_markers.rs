@@ -81,13 +81,16 @@ impl ApiHandler for WriteTxnMarkers {
             }
         }
         wait.done();
-        let clock = Arc::clone(&ctx.services.clock);
+        let services = Arc::clone(&ctx.services);
         let deadline = ctx.now.mono.plus(COMMIT_TIMEOUT);
         Reply::staged(async move {
             tokio::select! {
                 biased;
                 () = Waiting(wait) => {}
-                () = clock.sleep_until(deadline) => {}
+                () = services.clock.sleep_until(deadline) => {
+                    let cause = "the replicas did not store a transaction marker in time";
+                    services.log_failure(&Self::NAME, ErrorCode::RequestTimedOut, cause);
+                }
             }
             respond(writes).await
         })

@@ -83,10 +83,7 @@ impl GroupService {
                 shard.with_image(Arc::clone(&shared_image.read()))
             }),
             action_sink: Arc::new(|issued| match issued.action {}),
-            commit_timeout: CommitTimeout {
-                clock: Arc::clone(clock),
-                timeout: config.offsets.commit_timeout,
-            },
+            commit_timeout: CommitTimeout::new(Arc::clone(clock), config.offsets.commit_timeout),
             host: host.clone(),
             topics: Arc::clone(topics),
         });

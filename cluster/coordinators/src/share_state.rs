@@ -51,10 +51,7 @@ impl ShareStateService {
             partitions_default: partitions.and_then(NonZeroU32::new).unwrap_or(NonZeroU32::MIN),
             new_shard: Box::new(move || StateShard::new(updates_max)),
             action_sink: Arc::new(|issued| match issued.action {}),
-            commit_timeout: CommitTimeout {
-                clock: Arc::clone(clock),
-                timeout: config.write_timeout,
-            },
+            commit_timeout: CommitTimeout::new(Arc::clone(clock), config.write_timeout),
             host: host.clone(),
             topics: Arc::clone(topics),
         });

@@ -69,7 +69,7 @@ impl TransactionService {
                 // The receiver is dropped when the broker stops. The next coordinator reissues the action.
                 let _stopped = sender.send(action);
             }),
-            commit_timeout: CommitTimeout { clock: Arc::clone(clock), timeout: COMMIT_TIMEOUT },
+            commit_timeout: CommitTimeout::new(Arc::clone(clock), COMMIT_TIMEOUT),
             host: host.clone(),
             topics: Arc::clone(topics),
         });

@@ -1,7 +1,7 @@
 //! Tests that each cluster misconfiguration is reported with its cause and its fix.
 //!
 //! Covers duplicate node ids, a wrong cluster id, clock skew, an unreachable peer, and two processes on one
-//! directory, and the mistakes of clients that only the log can explain. Messages that are only logged are
+//! directory, and the errors of clients that only the log can explain. Messages that are only logged are
 //! read from this process's captured log.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic on an unexpected error")]
@@ -15,9 +15,10 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ottla_differential::batch::Batch;
-use ottla_harness::{Builder, TestCluster};
+use ottla_harness::{Builder, Health, TestCluster};
+use ottla_integration::group::Member;
 use ottla_integration::log_capture::{self, wait_for_line};
-use ottla_integration::{Client, http, registry};
+use ottla_integration::{Client, http, registry, wait_until};
 use ottla_platform::clock::ManualClock;
 use serde_json::json;
 use tracing_subscriber::filter::LevelFilter;
@@ -309,4 +310,49 @@ async fn a_schema_with_rules_that_validation_skips() {
         assert!(head.is_ascii() && !body.contains("unchecked"), "{response}");
         wait_for_line(&["validation does not check", subject, "format"]).await;
     }
+}
+
+fn produce_error(address: &str, topic: &str, timeout_ms: i32) -> serde_json::Value {
+    let partition = json!({"Index": 0, "Records": Batch::new(1).hex()});
+    let body = json!({"TransactionalId": null, "Acks": -1, "TimeoutMs": timeout_ms,
+        "TopicData": [{"Name": topic, "PartitionData": [partition]}]});
+    Client::open(address).call(0, 9, &body)["Responses"][0]["PartitionResponses"][0]["ErrorCode"]
+        .take()
+}
+
+#[tokio::test]
+async fn a_commit_that_times_out_is_logged() {
+    capture_logs();
+    let builder = TestCluster::builder().config("offsets.commit.timeout.ms", "1");
+    let cluster = builder.topic("t", 1).disk().start().await.unwrap();
+    let mut member = Member::open(cluster.bootstrap());
+    member.find_coordinator();
+    cluster.disk(1, Health::Slow);
+    let outsider = json!({"GenerationId": -1, "MemberId": ""});
+    wait_until("COORDINATOR_NOT_AVAILABLE", || (member.commit(&outsider, 1) == 15).then_some(()));
+    wait_for_line(&["commit timed out", "partition=__consumer_offsets-", "timeout=1ms"]).await;
+}
+
+#[tokio::test]
+async fn requests_that_fail_for_lack_of_replicas_are_logged() {
+    capture_logs();
+    let builder = TestCluster::builder()
+        .brokers(3)
+        .topic_with("strict", |topic| topic.replicas(3).config("min.insync.replicas", "3"));
+    let mut cluster = builder.start().await.unwrap();
+    cluster.lead("strict", 0, 1).await.unwrap();
+    let address = cluster.address_of(1).to_owned();
+
+    cluster.kill(3);
+    wait_until("NOT_ENOUGH_REPLICAS", || {
+        (produce_error(&address, "strict", 1) == 19).then_some(())
+    });
+    wait_for_line(&["strict", "NOT_ENOUGH_REPLICAS", "min.insync.replicas=3"]).await;
+
+    cluster.kill(2);
+    let create = json!({"timeoutMs": 100, "validateOnly": false, "Topics": [{
+        "Name": "late", "NumPartitions": 1, "ReplicationFactor": 1, "Assignments": [], "Configs": [],
+    }]});
+    assert_eq!(Client::open(&address).call(19, 5, &create)["Topics"][0]["ErrorCode"], 7);
+    wait_for_line(&["a request failed", "REQUEST_TIMED_OUT", "controller"]).await;
 }

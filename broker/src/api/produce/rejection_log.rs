@@ -1,7 +1,6 @@
-//! Logs and counts batches that are rejected as invalid, because many clients hide the error message.
+//! Logs why batches are rejected, because many clients hide the error message, and counts the invalid ones.
 //!
-//! The log line is rate limited. [`report`] skips errors that clients retry automatically. Other modules
-//! decide to reject.
+//! The log line is rate limited. Other modules decide to reject.
 
 use std::sync::Arc;
 
@@ -22,19 +21,39 @@ pub(super) fn report(
         return;
     }
     ctx.services.metrics.count_rejected_batch(rejection.code);
-    log(ctx, topic, partition, rejection);
+    log(ctx, topic, partition, rejection.code, rejection.message.as_deref().unwrap_or_default());
 }
 
-/// Logs a rejection if the rate limit allows.
-pub(super) fn log(ctx: &RequestContext, topic: &TopicEntry, partition: i32, rejection: &Rejection) {
-    let Some(suppressed) = ctx
-        .services
-        .rejected_batches
-        .record((Arc::clone(&topic.name), rejection.code), ctx.now.mono)
+/// Logs the rejection of a valid batch that the cluster could not store.
+pub(super) fn report_failure(
+    ctx: &RequestContext,
+    topic: Option<&TopicEntry>,
+    partition: i32,
+    rejection: &Rejection,
+) {
+    let cause = match rejection.code {
+        ErrorCode::RequestTimedOut => "the disk or the followers did not store them in time",
+        ErrorCode::KafkaStorageError => "the partition's log is offline",
+        ErrorCode::NotEnoughReplicas | ErrorCode::NotEnoughReplicasAfterAppend => {
+            "the ISR is smaller than min.insync.replicas"
+        }
+        _ => return,
+    };
+    let reason = rejection.message.as_deref().unwrap_or(cause);
+    // An older producer gets this whenever it is faster than the markers of its previous transaction.
+    let is_routine = reason.ends_with(ErrorCode::ConcurrentTransactions.name());
+    if let Some(topic) = topic.filter(|_| !is_routine) {
+        log(ctx, topic, partition, rejection.code, reason);
+    }
+}
+
+fn log(ctx: &RequestContext, topic: &TopicEntry, partition: i32, code: ErrorCode, reason: &str) {
+    let Some(suppressed) =
+        ctx.services.rejected_batches.record((Arc::clone(&topic.name), code), ctx.now.mono)
     else {
         return;
     };
-    let (error, reason) = (rejection.code.name(), rejection.message.as_deref().unwrap_or_default());
+    let error = code.name();
     let (client, address) = (ctx.client_id.as_deref().unwrap_or_default(), ctx.connection.peer);
     tracing::warn!(
         topic = &*topic.name, partition, client, %address, error, reason, suppressed,

@@ -19,9 +19,11 @@ use ottla_storage::AppendInfo;
 use super::leaders::LeaderHints;
 use super::min_isr::MinIsrWait;
 use super::rejection::{Rejection, log_start};
+use super::rejection_log::report_failure;
 use super::state::{Acks, PartitionWrite, ProduceState, Stage, TopicWrite};
 use crate::api::handler::{HandlerOutput, Reply, RequestContext};
 use crate::cluster::leader_change::await_new_leaders;
+use crate::metadata::topics::TopicEntry;
 use crate::net::client_state::batch_order::OrderKey;
 use crate::services::Services;
 
@@ -42,7 +44,7 @@ pub(super) fn reply(
 ) -> Reply<ProduceResponse> {
     let ProduceState { acks, timeout, topics, .. } = request;
     if acks == Acks::None {
-        return reply_without_acks(&topics);
+        return reply_without_acks(ctx, &topics);
     }
     if commits.is_done() && !topics.iter().any(has_to_wait) {
         return Reply::message(respond(ctx, topics, acks));
@@ -98,16 +100,14 @@ async fn wait_for_flushes(ctx: &RequestContext, topics: &[TopicWrite], commits: 
 }
 
 /// With acks=0, closing the connection is the only way to report an error.
-fn reply_without_acks(topics: &[TopicWrite]) -> Reply<ProduceResponse> {
-    let failed =
-        topics.iter().flat_map(|topic| &topic.partitions).find_map(|write| match &write.stage {
-            Stage::Rejected(rejection) => Some(format!(
-                "acks=0 produce to partition {}: {}",
-                write.index,
-                rejection.code.name()
-            )),
-            _ => None,
-        });
+fn reply_without_acks(ctx: &RequestContext, topics: &[TopicWrite]) -> Reply<ProduceResponse> {
+    let failed = topics.iter().find_map(|topic| {
+        topic.partitions.iter().find_map(|write| {
+            let Stage::Rejected(rejection) = &write.stage else { return None };
+            report_failure(ctx, topic.entry.as_deref(), write.index, rejection);
+            Some(format!("acks=0 produce to partition {}: {}", write.index, rejection.code.name()))
+        })
+    });
     Reply::Done(failed.map_or(HandlerOutput::NoResponse, HandlerOutput::Disconnect))
 }
 
@@ -147,7 +147,7 @@ fn respond(ctx: &RequestContext, topics: Vec<TopicWrite>, acks: Acks) -> Produce
     let topics = topics.into_iter().map(|TopicWrite { wire_topic, entry, partitions }| {
         let partitions = partitions.into_iter().map(|write| {
             let (index, sequence) = (write.index, write.sequence);
-            let mut response = partition_response(&ctx.services, write, acks);
+            let mut response = partition_response(ctx, entry.as_deref(), write, acks);
             if let Some(sequence) = sequence.filter(|_| response.error_code != 0) {
                 let key = OrderKey::new(ctx.connection.id, &wire_topic, index);
                 response = ctx.services.batch_order.adjust_response(
@@ -179,7 +179,8 @@ fn respond(ctx: &RequestContext, topics: Vec<TopicWrite>, acks: Acks) -> Produce
 
 /// The response for one partition.
 fn partition_response(
-    services: &Services,
+    ctx: &RequestContext,
+    topic: Option<&TopicEntry>,
     write: PartitionWrite,
     acks: Acks,
 ) -> PartitionProduceResponse {
@@ -190,7 +191,7 @@ fn partition_response(
         .with_log_start_offset(-1);
     let result = match write.stage {
         Stage::Submitted(partition, submission, min_isr) => {
-            submission_result(services, &partition, &submission, min_isr.as_ref(), acks)
+            submission_result(&ctx.services, &partition, &submission, min_isr.as_ref(), acks)
         }
         Stage::Rejected(rejection) => Err(rejection),
         // Unreachable: every partition is appended or rejected before the response is built.
@@ -201,7 +202,10 @@ fn partition_response(
             .with_base_offset(info.first_offset.0)
             .with_log_append_time_ms(info.log_append_time.0)
             .with_log_start_offset(info.log_start.max(Offset::ZERO).0),
-        Err(rejection) => rejection.fill(response),
+        Err(rejection) => {
+            report_failure(ctx, topic, write.index, &rejection);
+            rejection.fill(response)
+        }
     }
 }
 

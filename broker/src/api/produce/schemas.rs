@@ -2,11 +2,10 @@
 //!
 //! The rules are in `ottla_registry_server`. This module appends nothing.
 
-use ottla_registry_server::{BatchRejection, Validator};
+use ottla_registry_server::Validator;
 
 use super::cost::ValidationCost;
 use super::rejection::{Rejection, log_start};
-use super::rejection_log;
 use super::state::{PartitionWrite, ProduceState, Stage, TopicWrite};
 use crate::api::handler::RequestContext;
 
@@ -42,12 +41,7 @@ pub(super) async fn check_all(
     // Rejections are recorded after all waiting: they hold back a producer's later batches only briefly.
     ctx.now = ctx.services.clock.now();
     for (wire_topic, entry, write, refusal, start) in refused {
-        let is_retriable = matches!(refusal, BatchRejection::Registry(_));
         let rejection = Rejection::from_schema_rejection(refusal, start);
-        if is_retriable {
-            // The error code alone would point the operator at the topic's replicas.
-            rejection_log::log(ctx, entry, write.index, &rejection);
-        }
         let position = (write.index, write.sequence);
         *write = PartitionWrite::rejected(ctx, (wire_topic, Some(entry)), position, rejection);
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use ottla_coordinator::shard::CoordinatorError;
 use ottla_platform::clock::Clock;
+use ottla_platform::log_limiter::LogLimiter;
 use ottla_protocol::model::{LeaderEpoch, Offset};
 use ottla_replication::partition::{Isolation, Partition};
 use ottla_replication::raft::Group;
@@ -64,8 +65,15 @@ fn still_leads(partition: &Partition, epoch: Option<LeaderEpoch>) -> bool {
 /// How long a reply waits for its commit: `offsets.commit.timeout.ms` and the like.
 #[derive(Clone, Debug)]
 pub(crate) struct CommitTimeout {
-    pub(crate) clock: Clock,
-    pub(crate) timeout: Duration,
+    pub(super) clock: Clock,
+    timeout: Duration,
+    expirations: Arc<LogLimiter<()>>,
+}
+
+impl CommitTimeout {
+    pub(crate) fn new(clock: Clock, timeout: Duration) -> Self {
+        Self { clock, timeout, expirations: Arc::default() }
+    }
 }
 
 pub(super) type ReplyResult<R> = Result<HeldReply<R>, CoordinatorError>;
@@ -126,13 +134,20 @@ impl<R> PendingReply<R> {
                 None => Ok(()),
             }
         };
-        let CommitTimeout { clock, timeout } = self.commit_timeout;
+        let CommitTimeout { clock, timeout, expirations } = self.commit_timeout;
         let expired = clock.sleep_until(clock.now().mono.plus(timeout));
         tokio::select! {
             biased;
             result = confirmed => result.map(|()| reply),
             // As in Kafka: the records may still be committed, and the client retries.
-            () = expired => Err(CoordinatorError::NotAvailable),
+            () = expired => {
+                if let Some(suppressed) = expirations.record((), clock.now().mono) {
+                    tracing::warn!(partition = %self.partition.name(), ?timeout, suppressed,
+                        "a coordinator's commit timed out, so its client gets \
+                         COORDINATOR_NOT_AVAILABLE; check this partition's disks and followers");
+                }
+                Err(CoordinatorError::NotAvailable)
+            }
         }
     }
 }

@@ -69,7 +69,7 @@ impl Fixture {
 
     /// A commit timeout that uses the fixture's clock.
     pub(in crate::runtime) fn commit_timeout(&self) -> CommitTimeout {
-        CommitTimeout { clock: Arc::<ManualClock>::clone(&self.clock), timeout: TIMEOUT }
+        CommitTimeout::new(Arc::<ManualClock>::clone(&self.clock), TIMEOUT)
     }
 
     pub(in crate::runtime) fn advance(&self, span: Duration) {
