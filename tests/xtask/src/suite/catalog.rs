@@ -270,6 +270,13 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/compat/objects", Broker::Debug),
     },
     Step {
+        name: "ipv6",
+        about: "listeners and outgoing connections without IPv4",
+        suite: Suite::Slow,
+        tools: &[PYTHON, IP, NFT, OPENSSL, ROOT],
+        action: Action::Script("tests/compat/ipv6", Broker::Debug),
+    },
+    Step {
         name: "console",
         about: "the web console in a browser",
         suite: Suite::Slow,
