@@ -199,9 +199,9 @@ impl From<ClientError> for Failure {
             return failure.fix(fix);
         }
         match error {
-            ClientError::Unreachable(attempts) if attempts.iter().any(|one| one.broker.is_some()) => failure.fix(
-                "start that broker, or correct its advertised.listeners; `ottla doctor` tests every broker",
-            ),
+            ClientError::Unreachable(tried) if tried.iter().any(|one| one.broker.is_some()) => {
+                failure.fix("start that broker, or check its address with `ottla doctor`")
+            }
             ClientError::Unreachable(_) => failure.fix(
                 "check that a broker is running at the address in -b; `ottla doctor` tests each \
                  connection step",

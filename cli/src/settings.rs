@@ -215,6 +215,7 @@ impl Settings {
             settings.values.insert("request.timeout.ms", (millis, Origin::Flag));
         }
         settings.resolve_placeholders()?;
+        settings.warnings.extend(security::ca_warnings(&settings));
         let suites = settings.get("ssl.cipher.suites").unwrap_or_default();
         if !suites.is_empty() && (!suites.starts_with("TLS_") || suites.contains(':')) {
             settings.values.remove("ssl.cipher.suites");

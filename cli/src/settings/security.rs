@@ -17,7 +17,6 @@ use ottla_security::sasl::Mechanism;
 use ottla_security::sasl::client::Login;
 use tokio::net::TcpStream;
 
-use crate::context::warn;
 use crate::failure::Failure;
 use crate::file::{SECRET_BYTES_MAX, read_input};
 use crate::settings::Settings;
@@ -109,7 +108,9 @@ fn trust_store(settings: &Settings) -> Result<Option<KeyStoreConfig>, Failure> {
             settings.get("ssl.ca.location").map(PathBuf::from),
         ) {
             (Some(store), _) => Some(store),
-            (None, Some(path)) if path.is_dir() => Some(inline(&read_ca_directory(&path)?)),
+            (None, Some(path)) if path.is_dir() => {
+                Some(inline(&read_ca_directory(&path, &mut Vec::new())?))
+            }
             (None, Some(path)) => {
                 Some(KeyStoreConfig::File { path, format: KeyStoreFormat::Pem, password: None })
             }
@@ -118,8 +119,18 @@ fn trust_store(settings: &Settings) -> Result<Option<KeyStoreConfig>, Failure> {
     )
 }
 
+/// A warning for each unreadable file, if `ssl.ca.location` is a directory.
+pub(super) fn ca_warnings(settings: &Settings) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if let Some(path) = settings.get("ssl.ca.location") {
+        // An error is reported if TLS is used.
+        read_ca_directory(Path::new(path), &mut warnings).ok();
+    }
+    warnings
+}
+
 /// The PEM certificates of a directory. An unreadable file is only a warning: another may have the CA.
-fn read_ca_directory(directory: &Path) -> Result<String, Failure> {
+fn read_ca_directory(directory: &Path, warnings: &mut Vec<String>) -> Result<String, Failure> {
     let failed =
         |error: std::io::Error| Failure::usage(format!("{}: {error}", directory.display()));
     let mut certificates = Vec::new();
@@ -133,7 +144,9 @@ fn read_ca_directory(directory: &Path) -> Result<String, Failure> {
                 certificates.push(text.into_owned());
             }
             Ok(_) => {}
-            Err(error) => warn(&format!("ssl.ca.location: {} is skipped: {error}", path.display())),
+            Err(error) => {
+                warnings.push(format!("ssl.ca.location: {} is skipped: {error}", path.display()))
+            }
         }
     }
     if certificates.is_empty() {
