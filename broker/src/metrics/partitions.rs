@@ -203,14 +203,11 @@ fn offline_count(services: &Services, topics: &[Arc<TopicEntry>]) -> usize {
         offline.count()
     };
     let unserved = |topic: &Arc<TopicEntry>| {
-        topic
-            .partitions()
-            .filter(|(_, partition)| partition.is_offline() || partition.is_suspended())
-            .count()
+        topic.partitions().filter(|(_, partition)| partition.is_offline()).count()
     };
     match services.cluster() {
         Some(_) => image.topics().map(leaderless).sum(),
-        // A standalone broker leads all partitions, except those in a failed or hanging directory.
+        // A standalone broker leads all partitions, except those in a failed directory.
         None => topics
             .iter()
             .map(|topic| unserved(topic) + topic.partition_count() - topic.partitions().count())

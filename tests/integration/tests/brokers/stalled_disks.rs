@@ -224,10 +224,6 @@ fn a_client_that_is_blocked_in_a_read_is_disconnected() {
     let value = |series: &str| http::metric_value(&metrics, series);
     assert_eq!(value("kafka_server_replicamanager_leadercount"), Some(PARTITIONS.into()));
     assert!(value("ottla_replicas_unreadable") >= Some(1.0), "{metrics}");
-    assert!(
-        value("kafka_controller_kafkacontroller_offlinepartitionscount") >= Some(1.0),
-        "{metrics}"
-    );
     let size = |index| value(&format!("kafka_log_log_size{{topic=\"t\",partition=\"{index}\"}}"));
     assert!(size(good).is_some() && size(bad).is_none(), "{metrics}");
     assert_eq!(error_of(node.send(good)), 0);
