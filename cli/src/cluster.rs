@@ -7,6 +7,7 @@
 mod backup;
 mod broker_checks;
 mod elections;
+mod finalize_upgrade;
 mod finding_order;
 mod health_report;
 mod quorum;
@@ -39,7 +40,7 @@ use self::quorum::QuorumArgs;
 use self::recover::RecoverArgs;
 use self::restore::RestoreArgs;
 use self::secret::SecretArgs;
-use crate::context::Context;
+use crate::context::{ConfirmArgs, Context};
 use crate::failure::{Failure, denial};
 use crate::output::{Column, Report};
 use crate::partition::copying::AddingReplicas;
@@ -62,6 +63,8 @@ pub(crate) enum ClusterCommand {
     Restore(RestoreArgs),
     /// Verify and repair all replicas now; exit code 3 when damage remains
     Scrub(scrub::ScrubArgs),
+    /// After all nodes are upgraded: allow the new formats, which rules out a rollback
+    FinalizeUpgrade(ConfirmArgs),
     /// Generate the shared secret with which brokers authenticate each other
     Secret(SecretArgs),
 }
@@ -107,6 +110,7 @@ impl ClusterCommand {
             Self::Recover(_) => recover::NAME,
             Self::Backup => backup::NAME,
             Self::Scrub(_) => scrub::NAME,
+            Self::FinalizeUpgrade(_) => finalize_upgrade::NAME,
             Self::Restore(_) => "cluster restore",
             Self::Secret(_) => "cluster secret",
         }
@@ -120,6 +124,7 @@ impl ClusterCommand {
             Self::Recover(_) => recover::COLUMNS,
             Self::Backup => backup::COLUMNS,
             Self::Scrub(_) => scrub::COLUMNS,
+            Self::FinalizeUpgrade(_) => finalize_upgrade::COLUMNS,
             Self::Restore(_) => restore::COLUMNS,
             Self::Secret(_) => secret::COLUMNS,
         }
@@ -134,6 +139,7 @@ impl ClusterCommand {
             Self::Backup => backup::run(context).await,
             Self::Restore(args) => restore::run(context, args).await,
             Self::Scrub(args) => scrub::run(context, args).await,
+            Self::FinalizeUpgrade(args) => finalize_upgrade::run(context, *args).await,
             Self::Secret(args) => secret::run(args),
         }
     }

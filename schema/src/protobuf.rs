@@ -100,6 +100,10 @@ impl ProtobufSchema {
         self.text_for(Purpose::DescriptorLookup)
     }
 
+    pub(crate) fn has_edition(&self) -> bool {
+        self.tables.is_edition
+    }
+
     pub(crate) fn is_descriptor(&self) -> bool {
         self.is_descriptor
     }

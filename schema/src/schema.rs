@@ -105,6 +105,11 @@ impl Schema {
         }
     }
 
+    /// Whether this is a Protobuf schema with an edition in place of a syntax.
+    pub fn has_edition(&self) -> bool {
+        matches!(&self.parsed, Parsed::Protobuf(schema) if schema.has_edition())
+    }
+
     /// Whether the schema was parsed from a Protobuf descriptor.
     pub fn is_descriptor(&self) -> bool {
         matches!(&self.parsed, Parsed::Protobuf(schema) if schema.is_descriptor())

@@ -11,7 +11,7 @@ use ottla_balancer::{Action, BrokerId, BrokerState, Plan, Step, add_leaderless_n
 use ottla_broker_cluster::groups::{preferred_transfer, request_transfers};
 use ottla_broker_cluster::unclean_election::{self, PartitionRef};
 use ottla_coordinator::metadata::{
-    AdminState, ControllerError, PartitionImage, SetAdminState, UnpinPartitions,
+    AdminState, ControllerError, PartitionImage, Release, SetAdminState, UnpinPartitions,
 };
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, PartitionId};
@@ -85,6 +85,8 @@ fn report(snapshot: &Snapshot, visible: &VisibleTopics) -> Response {
     add_leaderless_names(&mut blockers, cluster, settings, &visible);
     let mut report = ottla_balancer::report(cluster, settings, &blockers, *now, &visible);
     report.removed_brokers = snapshot.image.removed_brokers().iter().map(|id| id.0).collect();
+    let finalized = snapshot.image.finalized_release();
+    report.rollback_release = (finalized < Release::CURRENT).then(|| finalized.to_string());
     for broker in &mut report.brokers {
         broker.joining = snapshot.joining.contains(&broker.id);
     }
@@ -242,6 +244,7 @@ impl Balancer {
             Request::Scrub { broker } | Request::AcceptLoss { broker, .. } => {
                 Ok(self.command_node(broker, &request).await)
             }
+            Request::FinalizeUpgrade { dry_run } => Ok(self.finalize_upgrade(dry_run).await??),
             Request::Unknown => Err(Failure::Unsupported),
         }
     }

@@ -19,6 +19,7 @@ mod routing;
 mod snapshot;
 mod status;
 mod steps;
+mod upgrade;
 mod voters;
 
 use std::fmt;

@@ -13,7 +13,7 @@ use ottla_balancer::{
     DamagedRange, Disk, DiskFault, Millis, Quorum, ScrubStatus, SetAsideLog, Voter, VoterProblem,
 };
 use ottla_broker_cluster::{Cluster, NODE_STATUS};
-use ottla_coordinator::metadata::PartitionImage;
+use ottla_coordinator::metadata::{PartitionImage, Release};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::NodeId;
 use ottla_replication::partition::Partition;
@@ -38,6 +38,8 @@ const CAUGHT_UP_WITHIN: Duration = Duration::from_millis(2_500);
 #[serde(default)]
 pub(crate) struct NodeStatus {
     pub(crate) version: Option<String>,
+    /// [`Release::level`].
+    pub(crate) release: i16,
     /// Whether `process.roles` lets it be a metadata voter.
     pub(crate) may_vote: bool,
     /// Whether `process.roles` makes it a broker.
@@ -125,6 +127,7 @@ impl NodeStatus {
         let alive = parts.cluster.as_deref().map(live_peers).unwrap_or_default();
         Self {
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
+            release: Release::CURRENT.level(),
             may_vote: parts.config.get().broker.node.quorum.is_controller,
             is_broker: parts.config.get().broker.node.quorum.is_broker,
             is_starting: parts.cluster.as_ref().is_some_and(|cluster| !cluster.has_joined()),
@@ -272,7 +275,7 @@ fn keeps_up(group: &Group, follower: &FollowerProgress) -> bool {
     })
 }
 
-fn live_peers(cluster: &Cluster) -> Vec<NodeId> {
+pub(crate) fn live_peers(cluster: &Cluster) -> Vec<NodeId> {
     cluster.addresses.nodes().into_iter().filter(|node| cluster.is_alive(*node)).collect()
 }
 

@@ -97,6 +97,7 @@ pub(super) fn build(
         .extract_if(.., |one| one.severity == "info")
         .map(|one| format!("risk: {}: {}", one.subject, one.finding))
         .chain(cluster.and_then(last_scrub))
+        .chain(cluster.and_then(unfinalized_upgrade))
         .chain(remarks.into_iter().map(|one| format!("note: {}", one.finding)))
         .chain(summary)
         .collect();
@@ -113,6 +114,15 @@ pub(super) fn build(
     let table = verdict.into_iter().chain(rows::from_items(&found)).collect();
     let report = Report::table("cluster health", FINDING_COLUMNS, table);
     Report { items: vec![item], text: Some(text), notes, condition_failed, ..report }
+}
+
+/// Not a risk, because scripts wait for the strict check between the nodes of an upgrade.
+fn unfinalized_upgrade(cluster: &ClusterReport) -> Option<String> {
+    Some(format!(
+        "note: the upgrade can still be rolled back to {}; to keep it, upgrade all nodes and run \
+         `ottla cluster finalize-upgrade`",
+        cluster.rollback_release.as_ref()?
+    ))
 }
 
 /// The age of the oldest complete pass, once any broker has one.

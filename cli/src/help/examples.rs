@@ -73,6 +73,7 @@ const EXAMPLES: &[&str] = &[
     "ottla cluster recover -c server.properties --dry-run",
     "ottla cluster backup",
     "ottla cluster scrub",
+    "ottla cluster finalize-upgrade --dry-run",
     "ottla cluster restore --dry-run",
     "ottla cluster secret cluster.secret",
     "ottla partition list orders",

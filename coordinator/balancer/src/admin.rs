@@ -67,6 +67,10 @@ pub enum Request {
         /// If false, it only takes the batches of a replica that has given up a part of the range.
         may_lose: bool,
     },
+    /// Finalizes the controller's release, if every node runs it.
+    FinalizeUpgrade {
+        dry_run: bool,
+    },
     /// A request of a later release.
     #[serde(other)]
     Unknown,
@@ -128,6 +132,11 @@ pub enum Response {
         /// Whether `None` means that the partition needs no election. Earlier releases do not check that.
         #[serde(default)]
         is_complete: bool,
+    },
+    /// The finalized release before and after the request.
+    Finalized {
+        from: String,
+        to: String,
     },
     /// A Kafka error code, and a message with the cause and the fix.
     Refused {

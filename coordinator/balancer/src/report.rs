@@ -16,6 +16,9 @@ pub struct Report {
     /// The responding broker knows no active controller.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_controller: bool,
+    /// The release that the nodes can return to, while an upgrade is not finalized.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rollback_release: Option<String>,
     pub brokers: Vec<BrokerReport>,
     /// The brokers that were removed and have not joined again.
     pub removed_brokers: Vec<BrokerId>,

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::error::ApplyError;
 use super::image::MetadataImage;
 use super::record::{MetadataRecord, RecordError, ResourceType};
+use super::release::RELEASE_FEATURE;
 use super::schema_losses;
 
 /// The newest backup version that this code reads and writes. Each record after the header has its own
@@ -151,6 +152,8 @@ fn for_backup(mut record: MetadataRecord) -> Option<MetadataRecord> {
         MetadataRecord::Config { resource: ResourceType::Broker, name, key, .. } => {
             (name.is_empty() && !is_sensitive(key)).then_some(record)
         }
+        // The restoring cluster has its own, and an earlier release could not read the backup with it.
+        MetadataRecord::Feature { name, .. } if name == RELEASE_FEATURE => None,
         // A restore takes the partitions' restore points from the object store.
         MetadataRecord::Broker(_)
         | MetadataRecord::BrokerState { .. }

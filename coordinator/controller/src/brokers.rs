@@ -17,7 +17,7 @@ use super::features::{self, SUPPORTED_FEATURES, TIERING_FEATURE};
 use super::identity_records::{self, BACKUP_DEFAULT, INCARNATION};
 use super::image::{BrokerImage, ConfigResource, MetadataImage};
 use super::record::{BrokerRecord, Endpoint, MetadataRecord, PartitionChange, ResourceType};
-use super::schema_validation;
+use super::{schema_validation, upgrade};
 
 /// KIP-1066; `*` keeps new replicas off a broker.
 pub(super) const CORDONED: &str = "cordoned.log.dirs";
@@ -46,6 +46,7 @@ impl Command for FormCluster {
             name: feature.name.to_owned(),
             level: feature.max_level,
         }));
+        records.push(upgrade::finalizing_record());
         // With eligible leader replicas the value must be the same on all brokers (KIP-966), so this node's
         // static value becomes the cluster default.
         let key = "min.insync.replicas";
@@ -88,6 +89,9 @@ impl Command for RegisterBroker {
         let before = image.broker(self.id);
         if before.is_some_and(|b| !b.fenced && b.registration.incarnation != self.incarnation) {
             return Decision::reply_only(Err(ControllerError::DuplicateBrokerRegistration));
+        }
+        if let Err(error) = upgrade::check_registration(image, &self.features) {
+            return Decision::reply_only(Err(error));
         }
         if let Err(error) = features::check_broker_support(image, &self.features) {
             return Decision::reply_only(Err(error));

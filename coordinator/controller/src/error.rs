@@ -10,6 +10,7 @@ use ottla_protocol::model::{NodeId, PartitionId, TopicName, Uuid};
 
 use super::capacity::BrokerFull;
 use super::placement::PlacementError;
+use super::release::Release;
 use super::topic_name::InvalidTopicName;
 
 /// A rejection by the controller.
@@ -167,6 +168,10 @@ pub enum ControllerError {
          support: start it with the release that the others run."
     )]
     FeatureNotSupported { feature: &'static str, level: i16 },
+    #[error(
+        "This cluster has finalized release {finalized}: start this node with that release or a later one."
+    )]
+    ReleaseTooOld { finalized: Release },
 }
 
 impl ControllerError {
@@ -234,7 +239,9 @@ impl ControllerError {
             }
             Self::StaleBrokerEpoch { .. } => ErrorCode::StaleBrokerEpoch,
             Self::DuplicateBrokerRegistration => ErrorCode::DuplicateBrokerRegistration,
-            Self::FeatureNotSupported { .. } => ErrorCode::UnsupportedVersion,
+            Self::FeatureNotSupported { .. } | Self::ReleaseTooOld { .. } => {
+                ErrorCode::UnsupportedVersion
+            }
         }
     }
 

@@ -13,6 +13,7 @@ use super::decide::{Command, DecideContext, Decision, Validation};
 use super::error::ControllerError;
 use super::image::MetadataImage;
 use super::record::MetadataRecord;
+use super::release::{RELEASE_FEATURE, Release};
 use super::voters::KRAFT_VERSION;
 
 /// A feature of this release.
@@ -75,6 +76,7 @@ const TIERING_IN_USE: i16 = 1;
 #[must_use]
 pub fn ottla_features() -> BTreeMap<String, (i16, i16)> {
     [
+        (RELEASE_FEATURE.to_owned(), (0, Release::CURRENT.level())),
         (TIERING_FEATURE.to_owned(), (0, TIERING_IN_USE)),
         (SCHEMA_VALIDATION_FEATURE.to_owned(), (0, 1)),
     ]

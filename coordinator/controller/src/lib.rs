@@ -43,6 +43,7 @@ mod random;
 mod reassignments;
 mod record;
 mod recovery;
+mod release;
 mod remote_deletion;
 mod restore;
 mod restore_point;
@@ -59,6 +60,7 @@ mod text;
 mod topic_deletion;
 pub mod topic_name;
 mod topics;
+mod upgrade;
 mod validate;
 mod voters;
 
@@ -111,6 +113,7 @@ pub use record::{
     RECORD_BYTES_MAX, RECORD_VERSION, RecordError, ResourceType,
 };
 pub use recovery::{PartitionRecovery, RecoverCluster, recovery_epoch};
+pub use release::{Release, StoredFormat};
 pub use remote_deletion::CompleteRemoteDeletion;
 pub use restore::{LostPartition, LostTopic, RestoreCluster, RestoreSummary};
 pub use restore_point::{EncodedUploadState, RestorePoint, RestoredEpoch};
@@ -121,6 +124,7 @@ pub use settings::ControllerSettings;
 pub use store_identity::SetStoreMarker;
 pub use topic_deletion::{DeleteTopics, DeleteTopicsReply, DeletedTopic, TopicToDelete};
 pub use topics::{CreateTopics, CreateTopicsReply, CreatedTopic};
+pub use upgrade::FinalizeUpgrade;
 pub use validate::InvalidImage;
 pub use voters::{KRAFT_VERSION, Quorum, VoterError, VoterKey};
 

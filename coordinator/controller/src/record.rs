@@ -17,12 +17,13 @@ use ottla_security::quota::{QuotaEntity, QuotaValue};
 use ottla_security::sasl::scram::{ScramCredential, ScramHash};
 use serde::{Deserialize, Serialize};
 
+use super::release::{RELEASE_FEATURE, Release};
 use super::restore_point::RestorePoint;
 use super::text;
 
 /// The newest version that this code reads and writes. Each record is written with the oldest version that
 /// supports it, so older releases can read a log in which no new feature was used.
-pub const RECORD_VERSION: u32 = 4;
+pub const RECORD_VERSION: u32 = Release::CURRENT.record_version();
 
 /// The longest record value that is read or written, in bytes. A config value of a megabyte is far
 /// above anything Kafka's clients send; a registration with thousands of endpoints as well.
@@ -370,7 +371,7 @@ impl MetadataRecord {
     }
 
     /// The oldest version that supports this record type (see docs/formats.md).
-    const fn version(&self) -> u32 {
+    fn version(&self) -> u32 {
         match self {
             Self::Acl(_)
             | Self::AclRemoved(_)
@@ -381,6 +382,9 @@ impl MetadataRecord {
             Self::RemoteDeletionPending { .. }
             | Self::RemoteDeletionCompleted { .. }
             | Self::PartitionRestored { .. } => 4,
+            Self::Feature { name, level } if name == RELEASE_FEATURE => {
+                Release::from_level(*level).record_version()
+            }
             _ => 1,
         }
     }

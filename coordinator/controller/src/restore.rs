@@ -20,6 +20,7 @@ use super::features;
 use super::image::{ConfigMap, ConfigResource, MetadataImage};
 use super::producer_ids;
 use super::record::{MetadataRecord, ResourceType};
+use super::release::StoredFormat;
 use super::restore_point::RestorePoint;
 use super::schema_losses;
 use super::schema_validation;
@@ -83,8 +84,14 @@ impl Command for RestoreCluster {
         if let Some(error) = self.topics.iter().find_map(|topic| topic_conflict(image, topic)) {
             return Decision::reply_only(Err(error));
         }
-        // The registry may still be off: the topics keep their settings, and take records once it is on.
-        let check = |topic: &LostTopic| schema_validation::check_support(image, &topic.configs);
+        let check = |topic: &LostTopic| {
+            let mut points = topic.partitions.iter().flat_map(|one| &one.restore_point);
+            if points.any(|point| point.compacted_version().is_some()) {
+                image.require_format(StoredFormat::CompactedRestorePoint)?;
+            }
+            // The registry may still be off: topics keep their settings, and take records once it is on.
+            schema_validation::check_support(image, &topic.configs)
+        };
         if let Err(error) = self.topics.iter().try_for_each(check) {
             return Decision::reply_only(Err(error));
         }
@@ -384,6 +391,18 @@ mod tests {
         ];
         let (now, validation) = (Timestamp(1), Validation::AndApply);
         RestoreCluster { topics, lost: lost(), schema_losses: 1, now, validation }
+    }
+
+    #[test]
+    fn only_a_compacted_topic_needs_a_finalized_upgrade() {
+        let mut compacted = restore();
+        compacted.topics[1].partitions[0].restore_point = Some(RestorePoint::compacted(1));
+        let mut upgraded = Cluster::with_settings(3, &ENABLED).unfinalized();
+        assert!(
+            upgraded.run(compacted.clone()).unwrap_err().to_string().contains("finalize-upgrade")
+        );
+        upgraded.run(restore()).unwrap();
+        Cluster::with_settings(3, &ENABLED).run(compacted).unwrap();
     }
 
     #[test]

@@ -47,6 +47,14 @@ impl Cluster {
         Self::with_settings(brokers, &[])
     }
 
+    /// The cluster as if 0.1.0 had formed it.
+    pub(super) fn unfinalized(mut self) -> Self {
+        self.log.retain(|record| *record != super::upgrade::finalizing_record());
+        self.image = MetadataImage::default();
+        self.image.apply_all(&self.log).unwrap();
+        self
+    }
+
     pub(super) fn add_broker(&mut self, id: i32, rack: Option<&str>) {
         let epoch = self
             .run(RegisterBroker {

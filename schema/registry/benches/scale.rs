@@ -46,6 +46,7 @@ fn time(state: &State, method: &str, path: &str) -> Result<(Duration, Duration)>
         now_ms: 0,
         cluster_id: "",
         batch_bytes_max: 1 << 20,
+        edition_refusal: None,
         unclean_elections: 0,
         earlier_losses: 0,
         authorizer: &|_| true,

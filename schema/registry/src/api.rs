@@ -38,6 +38,8 @@ pub struct Environment<'a> {
     /// How many restores and other losses came before this `_schemas` topic. No context assigns the ids
     /// that they skip, because it may have existed before them.
     pub earlier_losses: u32,
+    /// Why no Protobuf schema with an edition may be stored yet.
+    pub edition_refusal: Option<&'a str>,
     /// Whether the caller has a permission. It also filters lists, so `false` is not an event to log.
     pub authorizer: &'a dyn Fn(Permission<'_>) -> bool,
 }
@@ -91,6 +93,7 @@ pub fn handle(state: &State, request: &Request, environment: &Environment<'_>) -
         access: Access(environment.authorizer),
         unclean_elections: environment.unclean_elections,
         earlier_losses: environment.earlier_losses,
+        edition_refusal: environment.edition_refusal,
     };
     let result = dispatch(&call, environment)
         .and_then(|reply| check_size(reply, environment.batch_bytes_max));

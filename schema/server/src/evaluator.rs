@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_coordinator::metadata::StoredFormat;
 use ottla_registry::{
     Environment, Operation, Outcome, Permission, Request, Resource, State, TOPIC,
 };
@@ -83,12 +84,15 @@ fn evaluate(parts: &RegistryParts, state: &State, caller: &Caller, request: &Req
     // Without a topic there is no limit yet; the leader evaluates the request again.
     let topic = parts.topics.by_name(TOPIC);
     let limit = topic.map_or(usize::MAX, |topic| topic.config.max_message_bytes.to_usize());
+    let edition_refusal =
+        image.require_format(StoredFormat::ProtobufEdition).err().map(|error| error.to_string());
     let environment = Environment {
         now_ms: parts.clock.now().wall.0,
         cluster_id: image.cluster_id(),
         batch_bytes_max: limit.saturating_sub(BATCH_OVERHEAD),
         unclean_elections: image.unclean_schema_elections(),
         earlier_losses: image.earlier_schema_losses(),
+        edition_refusal: edition_refusal.as_deref(),
         authorizer: &authorizer,
     };
     ottla_registry::handle(state, request, &environment)

@@ -47,6 +47,7 @@ impl MockRegistry {
             now_ms: 0,
             cluster_id: "",
             batch_bytes_max: 1 << 20,
+            edition_refusal: None,
             unclean_elections: 0,
             earlier_losses: 0,
             authorizer: &authorizer,

@@ -22,6 +22,7 @@ pub(super) struct Call<'a> {
     pub(super) access: Access<'a>,
     pub(super) unclean_elections: u32,
     pub(super) earlier_losses: u32,
+    pub(super) edition_refusal: Option<&'a str>,
 }
 
 impl<'a> Call<'a> {

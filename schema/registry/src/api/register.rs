@@ -59,6 +59,9 @@ pub(super) fn register(call: &Call<'_>, now_ms: i64) -> ApiResult<Reply> {
         return Ok(reply(view));
     }
     call.require_writable()?;
+    if let Some(refusal) = call.edition_refusal.filter(|_| new.schema.has_edition()) {
+        return Err(ErrorCode::NotPermitted.error(refusal.to_owned()));
+    }
     let refuse = |problem| Err(call.error(ErrorCode::NotPermitted, problem));
     let version = match (mode, id) {
         (Mode::Import, Some(id)) => imported_version(call, new.content, id, number),

@@ -68,6 +68,7 @@ impl Server {
             now_ms: 1_000,
             cluster_id: "test",
             batch_bytes_max: 1 << 20,
+            edition_refusal: None,
             unclean_elections: self.unclean_elections,
             earlier_losses: self.earlier_losses,
             authorizer,

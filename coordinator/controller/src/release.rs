@@ -1,0 +1,75 @@
+//! Ottla's releases, and the stored formats that each one adds.
+//!
+//! A cluster writes a format once it has finalized the format's release: see `upgrade`.
+
+use std::fmt;
+
+/// The feature whose level is the finalized release. Clients neither see nor change it.
+pub(super) const RELEASE_FEATURE: &str = "ottla.release";
+
+/// A release that stores something which the one before it cannot read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Release {
+    V0_1,
+    V0_2,
+}
+
+impl Release {
+    /// This program's release.
+    pub const CURRENT: Self = Self::V0_2;
+
+    /// Its number in the metadata and between nodes. 0.1.0 has none, which reads as 0.
+    #[must_use]
+    pub const fn level(self) -> i16 {
+        self as i16
+    }
+
+    /// The newest known release with at most this level.
+    #[must_use]
+    pub const fn from_level(level: i16) -> Self {
+        if level < Self::V0_2.level() { Self::V0_1 } else { Self::V0_2 }
+    }
+
+    /// The version of the record that finalizes it. Every release raises this, so that an earlier one cannot
+    /// load the metadata even where no controller is there to refuse it.
+    pub(super) const fn record_version(self) -> u32 {
+        match self {
+            Self::V0_1 => 4,
+            Self::V0_2 => 5,
+        }
+    }
+}
+
+impl fmt::Display for Release {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::V0_1 => "0.1.0",
+            Self::V0_2 => "0.2.0",
+        })
+    }
+}
+
+/// Stored data that an earlier release would refuse or misread.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StoredFormat {
+    /// 0.1.0 would take it for the restore point of a tiered partition.
+    CompactedRestorePoint,
+    /// 0.1.0 cannot parse such a schema.
+    ProtobufEdition,
+}
+
+impl StoredFormat {
+    pub(super) const fn since(self) -> Release {
+        match self {
+            Self::CompactedRestorePoint | Self::ProtobufEdition => Release::V0_2,
+        }
+    }
+
+    /// The operation that writes it, as the subject of a sentence.
+    pub(super) const fn operation(self) -> &'static str {
+        match self {
+            Self::CompactedRestorePoint => "Restoring a compacted topic",
+            Self::ProtobufEdition => "Registering a Protobuf schema with an edition",
+        }
+    }
+}
