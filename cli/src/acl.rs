@@ -70,6 +70,9 @@ pub(crate) struct RuleArgs {
     /// The permissions to use this transactional id: write and describe
     #[arg(long, value_name = "ID")]
     transactional_id: Vec<String>,
+    /// The permissions to monitor the cluster: describe everything, but read no records
+    #[arg(long)]
+    monitor: bool,
     /// Only for clients that connect from this address
     #[arg(long, default_value = WILDCARD)]
     host: String,
@@ -87,6 +90,7 @@ pub(crate) struct RevokeArgs {
     /// Remove every ACL that names this user, deny ACLs included
     #[arg(long, conflicts_with_all = [
         "operation", "resource", "produce", "consume", "group", "transactional_id", "host", "deny",
+        "monitor",
     ])]
     all: bool,
 }
@@ -236,7 +240,7 @@ fn row(acl: &Acl) -> Value {
 impl RuleArgs {
     /// The ACLs that these arguments describe.
     fn acls(&self) -> Result<Vec<Acl>, Failure> {
-        use Operation::{Create, Describe, Read, Write};
+        use Operation::{Create, Describe, DescribeConfigs, Read, Write};
         let mut all: Vec<(ResourceKind, String, Operation)> = Vec::new();
         for (kind, names, operations) in [
             (ResourceKind::Topic, &self.produce, &[Write, Describe, Create][..]),
@@ -247,6 +251,15 @@ impl RuleArgs {
             for name in names {
                 all.extend(operations.iter().map(|operation| (kind, name.clone(), *operation)));
             }
+        }
+        if self.monitor {
+            for resource in ["*", "group:*", "cluster"] {
+                let (kind, name) = parse_resource(resource)?;
+                all.extend(
+                    [Describe, DescribeConfigs].map(|operation| (kind, name.clone(), operation)),
+                );
+            }
+            all.push((ResourceKind::TransactionalId, WILDCARD.to_owned(), Describe));
         }
         if let (Some(operation), Some(at)) = (&self.operation, &self.resource) {
             let (kind, name) = parse_resource(at)?;

@@ -152,7 +152,7 @@ pub(crate) enum ServerCommand {
 pub(crate) enum Command {
     #[command(flatten)]
     Server(ServerCommand),
-    /// Topics: list, describe, create, delete, set, unset, grow, trim, offsets
+    /// Topics: list, describe, create, delete, set, unset, grow, trim, compact, offsets
     #[command(subcommand, alias = "topics")]
     Topic(TopicCommand),
     /// Write the lines of stdin to a topic: `seq 3 | ottla produce orders`
@@ -180,7 +180,7 @@ pub(crate) enum Command {
     /// Partitions: list, dirs, move, rebalance, elect, moves, cancel, unpin, accept-loss
     #[command(subcommand, alias = "partitions")]
     Partition(PartitionCommand),
-    /// Brokers: list, may-stop, drain, resume, remove, apis
+    /// Brokers: list, may-stop, maintain, drain, resume, remove, apis
     #[command(subcommand, alias = "brokers")]
     Broker(BrokerCommand),
     /// Logs on disk, without a broker: dump, stat, verify, find, export

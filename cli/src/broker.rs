@@ -25,6 +25,13 @@ pub(crate) enum BrokerCommand {
     List,
     /// Check that a broker can stop without an outage; exit code 3 if it cannot
     MayStop(may_stop::MayStopArgs),
+    /// Start a broker's maintenance, and wait until it has handed over its leaderships and may stop
+    Maintain {
+        /// The broker's node.id
+        id: i32,
+        #[command(flatten)]
+        dry_run: DryRun,
+    },
     /// Move leadership away from a broker; unless balancing is off, this starts its maintenance
     Drain(DrainArgs),
     /// End a broker's maintenance, or cancel its removal
@@ -120,6 +127,7 @@ impl BrokerCommand {
         match self {
             Self::List => "broker list",
             Self::MayStop(_) => "broker may-stop",
+            Self::Maintain { .. } => "broker maintain",
             Self::Resume { .. } => "broker resume",
             Self::Apis(_) => "broker apis",
             Self::Drain(_) => "broker drain",
@@ -130,10 +138,10 @@ impl BrokerCommand {
     pub(crate) const fn columns(&self) -> &'static [Column] {
         match self {
             Self::List => list::COLUMNS,
-            Self::MayStop(_) => may_stop::COLUMNS,
+            Self::MayStop(args) => args.columns(),
             Self::Resume { .. } => states::STATE_COLUMNS,
             Self::Apis(_) => COLUMNS,
-            Self::Drain(_) | Self::Remove(_) => MOVE_COLUMNS,
+            Self::Maintain { .. } | Self::Drain(_) | Self::Remove(_) => MOVE_COLUMNS,
         }
     }
 
@@ -143,6 +151,9 @@ impl BrokerCommand {
             Self::MayStop(args) => may_stop::run(context, args).await,
             Self::Resume { id } => states::resume(context, *id).await,
             Self::Apis(args) => apis(context, args).await,
+            Self::Maintain { id, dry_run } => {
+                Box::pin(states::maintain(context, *id, *dry_run)).await
+            }
             Self::Drain(args) => Box::pin(states::drain(context, args)).await,
             Self::Remove(args) => Box::pin(states::remove(context, args)).await,
         }

@@ -1,5 +1,6 @@
 //! `ottla topic`: arguments and dispatch. Each subcommand is implemented in its own submodule.
 
+mod compact;
 mod create;
 mod delete;
 mod describe;
@@ -36,6 +37,8 @@ pub(crate) enum TopicCommand {
     Grow(grow::GrowArgs),
     /// Delete the records before an offset or a time
     Trim(trim::TrimArgs),
+    /// Compact a topic now on every replica, and wait until that is done
+    Compact(compact::CompactArgs),
     /// Show the offsets of partitions, now or at a time
     Offsets(offsets::OffsetsArgs),
 }
@@ -51,6 +54,7 @@ impl TopicCommand {
             Self::Unset(_) => "topic unset",
             Self::Grow(_) => "topic grow",
             Self::Trim(_) => "topic trim",
+            Self::Compact(_) => "topic compact",
             Self::Offsets(_) => "topic offsets",
         }
     }
@@ -64,6 +68,7 @@ impl TopicCommand {
             Self::Set(_) | Self::Unset(_) => crate::config::CHANGE_COLUMNS,
             Self::Grow(_) => grow::COLUMNS,
             Self::Trim(_) => trim::COLUMNS,
+            Self::Compact(_) => compact::COLUMNS,
             Self::Offsets(_) => offsets::COLUMNS,
         }
     }
@@ -78,6 +83,7 @@ impl TopicCommand {
             Self::Unset(args) => set::run_unset(context, args).await,
             Self::Grow(args) => grow::run(context, args).await,
             Self::Trim(args) => trim::run(context, args).await,
+            Self::Compact(args) => compact::run(context, args).await,
             Self::Offsets(args) => offsets::run(context, args).await,
         }
     }

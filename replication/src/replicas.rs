@@ -41,7 +41,7 @@ use ottla_storage::{
 };
 use parking_lot::RwLock;
 
-pub use self::compaction::CleanerScan;
+pub use self::compaction::{CleanerScan, CompactionProgress, CompactionRequests};
 use self::directories::{Directories, Directory};
 pub use self::failures::FailedDirectory;
 use self::moves::Moves;
@@ -166,6 +166,7 @@ pub struct Replicas {
     moves: Moves,
     recovery_flushes: RecoveryFlushes,
     cleaner_scan: RwLock<CleanerScan>,
+    compaction_requests: CompactionRequests,
     scrub: Scrub,
 }
 
@@ -210,6 +211,7 @@ impl Replicas {
             moves: Moves::default(),
             recovery_flushes: RecoveryFlushes::default(),
             cleaner_scan: RwLock::default(),
+            compaction_requests: CompactionRequests::default(),
             scrub: Scrub::default(),
         })
     }

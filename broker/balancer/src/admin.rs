@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ottla_balancer::admin::{Rebalance, Request, Response};
+use ottla_balancer::admin::{Compaction, Rebalance, Request, Response};
 use ottla_balancer::{Action, BrokerId, BrokerState, Plan, Step, add_leaderless_names};
 use ottla_broker_cluster::groups::{preferred_transfer, request_transfers};
 use ottla_broker_cluster::unclean_election::{self, PartitionRef};
@@ -238,10 +238,17 @@ impl Balancer {
             Request::PreviewUncleanElection { partitions } => {
                 self.preview_unclean_election(&partitions, &visible).await
             }
-            Request::AcceptLoss { topic, .. } if !visible.contains(&topic) => {
+            Request::AcceptLoss { topic, .. }
+            | Request::Compact(Compaction { topic, .. })
+            | Request::CompactionProgress(Compaction { topic, .. })
+                if !visible.contains(&topic) =>
+            {
                 Err(ControllerError::NoSuchTopic(topic).into())
             }
-            Request::Scrub { broker } | Request::AcceptLoss { broker, .. } => {
+            Request::Scrub { broker }
+            | Request::AcceptLoss { broker, .. }
+            | Request::Compact(Compaction { broker, .. })
+            | Request::CompactionProgress(Compaction { broker, .. }) => {
                 Ok(self.command_node(broker, &request).await)
             }
             Request::FinalizeUpgrade { dry_run } => Ok(self.finalize_upgrade(dry_run).await??),

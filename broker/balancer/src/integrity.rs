@@ -1,4 +1,4 @@
-//! Reports this node's damaged ranges and scrubber, and passes operators' commands about them to a node.
+//! Reports this node's damaged ranges and scrubber, and passes operators' commands to a node.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, Offset, TopicPartition};
 use ottla_replication::partition::{Partition, UnrepairedRange};
 
-use crate::{Balancer, BalancerParts, millis};
+use crate::{Balancer, BalancerParts, compaction, millis};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -84,6 +84,10 @@ impl Balancer {
                 {
                     partition.accept_loss(Offset(*from)..Offset(*to), *may_lose);
                 }
+            }
+            Request::Compact(wanted) => return compaction::start(&self.parts, wanted),
+            Request::CompactionProgress(wanted) => {
+                return compaction::progress(&self.parts, wanted);
             }
             _ => return Response::Unsupported,
         }

@@ -11,6 +11,7 @@
 //! moves.
 
 mod admin;
+mod compaction;
 mod history;
 mod integrity;
 mod probes;

@@ -9,14 +9,19 @@ use std::time::Duration;
 use ottla_broker_metadata::topics::Topics;
 use ottla_platform::memory::MemoryBudgets;
 use ottla_protocol::model::{MonoTime, Now, TopicPartition};
-use ottla_storage::cleaner::OffsetMapOptions;
 use ottla_storage::cleaner::range::CompactionSettings;
+use ottla_storage::cleaner::{CleanThrottle, OffsetMapOptions};
 
 use crate::Maintenance;
 
-/// Cleans log after log until none is due.
-pub(super) fn run(context: &Maintenance) {
-    clean(context, || context.clock.now(), |name| settings_of(&context.topics, name));
+/// Serves operators' requests. Once the backoff is over, it also cleans log after log until none is due.
+pub(super) fn run(context: &Maintenance, is_backoff_over: bool) {
+    let settings = |name: &TopicPartition| settings_of(&context.topics, name);
+    clean(context, |memory, budget| {
+        context.replicas.compact_requested(settings, memory, context.clock.now(), budget);
+        is_backoff_over
+            && context.replicas.compact_one(settings, memory, context.clock.now(), budget)
+    });
 }
 
 /// Cleans the selected logs as if the time were `then`, ignoring the minimum dirty ratio.
@@ -29,14 +34,11 @@ pub(super) fn run_for(
         let settings = is_selected(name).then(|| settings_of(&context.topics, name)).flatten()?;
         Some(CompactionSettings { dirty_ratio_min: 0.0, ..settings })
     };
-    clean(context, || then, settings);
+    clean(context, |memory, budget| context.replicas.compact_one(settings, memory, then, budget));
 }
 
-fn clean(
-    context: &Maintenance,
-    time: impl Fn() -> Now,
-    settings: impl Fn(&TopicPartition) -> Option<CompactionSettings>,
-) {
+/// Repeats `step` while it returns true.
+fn clean(context: &Maintenance, step: impl Fn(OffsetMapOptions, &mut dyn CleanThrottle) -> bool) {
     let config = context.config.get();
     let cleaner = &config.broker.log.cleaner;
     let memory = OffsetMapOptions {
@@ -46,7 +48,6 @@ fn clean(
     let clock = || context.clock.now().mono;
     let mut rate = Throttler::new(cleaner.io_bytes_per_second_max, clock());
     loop {
-        let now = time();
         let mut budget = |bytes: u64| {
             rate.spend(bytes, clock, |wait| {
                 if context.stopping.is_triggered() {
@@ -58,7 +59,7 @@ fn clean(
                 ControlFlow::Continue(config.broker.log.cleaner.io_bytes_per_second_max)
             })
         };
-        if !context.replicas.compact_one(&settings, memory, now, &mut budget) {
+        if !step(memory, &mut budget) {
             return;
         }
     }

@@ -28,6 +28,9 @@ const REMOVAL_INTERVAL: Duration = Duration::from_secs(15);
 /// How often `flush.ms` is checked (Kafka's `log.flush.scheduler.interval.ms` defaults to never).
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How soon a requested compaction that had to wait is attempted again.
+const REQUEST_RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
 /// How often the log directories are probed.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -123,12 +126,24 @@ async fn compact_periodically(context: Arc<Maintenance>) {
             .backoff
             .saturating_sub(context.clock.now().mono.since(last))
     };
-    while stopping.pause(&context.clock, left(last).min(REMOVAL_INTERVAL)).await.is_continue() {
-        if left(last).is_zero() {
-            let worker = Arc::clone(&context);
-            if context.host.run_blocking(move || compaction::run(&worker)).await.is_err() {
-                tracing::error!("the log cleaner panicked; it runs again after its backoff");
+    let requests = context.replicas.compaction_requests();
+    let is_requested = || requests.is_waiting(context.clock.now().mono);
+    loop {
+        tokio::select! {
+            biased;
+            flow = stopping.pause(&context.clock, left(last).min(REMOVAL_INTERVAL)) => {
+                if flow.is_break() { return }
             }
+            () = requests.added() => {}
+            () = tokio::time::sleep(REQUEST_RETRY_INTERVAL), if is_requested() => {}
+        }
+        let (worker, is_due) = (Arc::clone(&context), left(last).is_zero());
+        if (is_due || is_requested())
+            && context.host.run_blocking(move || compaction::run(&worker, is_due)).await.is_err()
+        {
+            tracing::error!("the log cleaner panicked; it runs again after its backoff");
+        }
+        if is_due {
             last = context.clock.now().mono;
         }
     }

@@ -1,4 +1,4 @@
-//! `ottla broker drain`, `resume` and `remove`: sets a broker's state and waits for its effect.
+//! `ottla broker maintain`, `drain`, `resume` and `remove`: sets a broker's state and waits for its effect.
 //!
 //! The state is in the metadata, so the work continues if the command ends. Clusters without broker states
 //! are served by `client_side`, and so is a plain drain with balancing off.
@@ -13,9 +13,9 @@ use ottla_client::metadata::PartitionView;
 use ottla_protocol::error_code::ErrorCode;
 use serde_json::json;
 
-use super::{DrainArgs, RemoveArgs, client_side, moves_report, no_such_broker};
+use super::{DrainArgs, RemoveArgs, client_side, may_stop, moves_report, no_such_broker};
 use crate::balancer::{self, Poller};
-use crate::context::{Confirmation, Context, Wait};
+use crate::context::{Confirmation, Context, DryRun, Wait};
 use crate::failure::Failure;
 use crate::output::{Column, Report};
 use crate::partition::plan::Reassignment;
@@ -59,8 +59,8 @@ async fn assignments(
 
 async fn drain_without_state(context: &Context, args: &DrainArgs) -> Result<Report, Failure> {
     if args.maintenance {
-        return Err(Failure::usage("--maintenance needs broker states, which this cluster lacks")
-            .fix("upgrade every broker, or leave the option out"));
+        return Err(Failure::usage("maintenance needs broker states, which this cluster lacks")
+            .fix("upgrade every broker, or use a plain `ottla broker drain`"));
     }
     client_side::drain(context, args).await
 }
@@ -123,6 +123,27 @@ pub(super) async fn drain(context: &Context, args: &DrainArgs) -> Result<Report,
         )),
         Err(failure) => report.with_errors(vec![failure]),
     })
+}
+
+/// A drain that is the same in every balancing mode, followed by the may-stop check.
+pub(super) async fn maintain(
+    context: &Context,
+    id: i32,
+    dry_run: DryRun,
+) -> Result<Report, Failure> {
+    let wait = context.wait(!dry_run.dry_run);
+    let drained = drain(context, &DrainArgs { id, maintenance: true, wait: true, dry_run }).await?;
+    let mut report = Report { command: "broker maintain", ..drained };
+    if !report.errors.is_empty() {
+        return Ok(report);
+    }
+    let verdict = may_stop::await_verdict(&*context.client().await?, id, wait).await?;
+    report.condition_failed = !verdict.may_stop;
+    // The drain's other note asks for the check that was just made.
+    report.notes.retain(|note| note.starts_with("warning:"));
+    Ok(report
+        .note(may_stop::lines(&verdict).join("\n  "))
+        .note(format!("`ottla broker resume {id}` ends the maintenance")))
 }
 
 pub(super) async fn resume(context: &Context, id: i32) -> Result<Report, Failure> {

@@ -3,6 +3,8 @@
 //! Complete outputs are compared in the `snapshots` tests, not here.
 
 mod balancing;
+mod compaction;
+mod upgrade;
 
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};

@@ -67,6 +67,10 @@ pub enum Request {
         /// If false, it only takes the batches of a replica that has given up a part of the range.
         may_lose: bool,
     },
+    /// Has a broker compact its replicas now.
+    Compact(Compaction),
+    /// Asks how far that has come. A broker forgets a compaction that nobody asks about.
+    CompactionProgress(Compaction),
     /// Finalizes the controller's release, if every node runs it.
     FinalizeUpgrade {
         dry_run: bool,
@@ -85,6 +89,7 @@ impl Request {
             Self::Report
                 | Self::MayStop { .. }
                 | Self::Preview(_)
+                | Self::CompactionProgress(_)
                 | Self::PreviewRemoval { .. }
                 | Self::PreviewUncleanElection { .. }
         )
@@ -105,6 +110,36 @@ pub struct Rebalance {
     pub resumed_brokers: Vec<BrokerId>,
     /// Keeps only this many steps, the most urgent ones.
     pub max_moves: Option<usize>,
+}
+
+/// A compaction of one topic's replicas on one broker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Compaction {
+    /// Chosen by the caller, so that a repeated request starts nothing new.
+    pub id: u64,
+    pub broker: BrokerId,
+    pub topic: String,
+    /// Each partition, with the offset below which all records are to be compacted.
+    pub ends: Vec<(i32, i64)>,
+}
+
+/// How far one replica's compaction has come.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "state", rename_all = "snake_case")]
+pub enum CompactionState {
+    Waiting {
+        awaited: String,
+    },
+    Done {
+        bytes_before: u64,
+        bytes_after: u64,
+    },
+    Failed {
+        cause: String,
+    },
+    /// The broker does not have the request, as after a restart.
+    #[serde(other)]
+    Unknown,
 }
 
 /// The response to a [`Request`].
@@ -132,6 +167,10 @@ pub enum Response {
         /// Whether `None` means that the partition needs no election. Earlier releases do not check that.
         #[serde(default)]
         is_complete: bool,
+    },
+    /// The state of each requested partition, in order.
+    Compaction {
+        states: Vec<CompactionState>,
     },
     /// The finalized release before and after the request.
     Finalized {

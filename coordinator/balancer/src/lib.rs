@@ -41,7 +41,7 @@ pub use cluster::{
 pub use health::report;
 pub use integrity::{AffectedTransaction, DamagedRange, RepairStatus, ScrubStatus};
 pub use leaderless::add_leaderless_names;
-pub use may_stop::{StopVerdict, may_stop};
+pub use may_stop::{AffectedPartitions, StopVerdict, may_stop};
 pub use plan::{Action, Blocker, BlockerKind, Plan, Step};
 pub use planner::plan;
 pub use preview::preview;

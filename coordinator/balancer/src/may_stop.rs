@@ -22,6 +22,21 @@ pub struct StopVerdict {
     pub reasons: Vec<String>,
     /// What is unavailable while it is stopped, however long one waits. These do not block.
     pub warnings: Vec<String>,
+    /// The partitions of visible topics behind the reasons and warnings; `None` from 0.1.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub affected: Option<Vec<AffectedPartitions>>,
+}
+
+/// The partitions of one topic on which stopping has the same effect.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AffectedPartitions {
+    pub topic: String,
+    pub partitions: Vec<i32>,
+    /// `offline`, `below_min_insync` or `unknown`.
+    pub effect: String,
+    /// Whether they are a reason not to stop, rather than a warning.
+    pub blocks: bool,
 }
 
 /// What stopping does to a group, the mildest first.
@@ -34,10 +49,24 @@ enum Effect {
     LosesMajority,
 }
 
+impl Effect {
+    fn blocks(self) -> bool {
+        self >= Self::UnknownIsr
+    }
+
+    const fn name(self) -> &'static str {
+        match self {
+            Self::NeverMinInsync | Self::LosesMinInsync => "below_min_insync",
+            Self::NeverMajority | Self::LosesMajority => "offline",
+            Self::UnknownIsr => "unknown",
+        }
+    }
+}
+
 #[derive(Default)]
 struct Affected<'a> {
     partitions: u64,
-    topics: BTreeSet<&'a str>,
+    topics: BTreeMap<&'a str, Vec<i32>>,
     awaited: BTreeSet<BrokerId>,
     /// The problems that waiting may not remove.
     faults: BTreeSet<(BrokerId, VoterProblem)>,
@@ -85,14 +114,21 @@ pub fn may_stop(
             .extend(problems.filter(|(_, one)| {
                 !matches!(one, VoterProblem::Behind | VoterProblem::BrokerDown)
             }));
-        affected.topics.insert(&topic.name);
+        affected.topics.entry(&topic.name).or_default().push(partition.index);
         affected
             .awaited
             .extend(partition.replicas.iter().filter(|id| **id != broker && !is_ready(**id)));
     }
+    let listed = verdict.affected.insert(Vec::new());
     for (effect, affected) in found.into_iter().rev() {
-        let list =
-            if effect < Effect::UnknownIsr { &mut verdict.warnings } else { &mut verdict.reasons };
+        let topics = affected.topics.iter().filter(|(name, _)| visible(name));
+        listed.extend(topics.map(|(name, partitions)| AffectedPartitions {
+            topic: (*name).to_owned(),
+            partitions: partitions.clone(),
+            effect: effect.name().to_owned(),
+            blocks: effect.blocks(),
+        }));
+        let list = if effect.blocks() { &mut verdict.reasons } else { &mut verdict.warnings };
         list.push(describe(effect, affected, visible));
     }
     verdict.may_stop = verdict.reasons.is_empty();
@@ -170,7 +206,7 @@ fn effect_on_group(
 
 fn describe(effect: Effect, affected: Affected<'_>, visible: &dyn Fn(&str) -> bool) -> String {
     let mut subject = text::count(affected.partitions, "partition");
-    let named = affected.topics.iter().copied().filter(|name| visible(name));
+    let named = affected.topics.keys().copied().filter(|name| visible(name));
     let named: Vec<&str> = named.take(MAX_NAMED_TOPICS).collect();
     if !named.is_empty() {
         let more = if named.len() < affected.topics.len() { " and other topics" } else { "" };

@@ -4,6 +4,8 @@
 //! checkpoint. It decides neither which records survive nor when compaction runs. The partition's lock is
 //! held while planning and while swapping in a segment group, never while files are read or written.
 
+mod requests;
+
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -15,6 +17,7 @@ use ottla_storage::cleaner::range::{CleanableRange, CompactionSettings};
 use ottla_storage::cleaner::{CleanError, CleanReport, CleanRun, CleanThrottle, OffsetMapOptions};
 use ottla_storage::{LogError, PartitionLog};
 
+pub use self::requests::{CompactionProgress, CompactionRequests};
 use super::{HostedPartition, Replicas};
 use crate::partition::PartitionError;
 
@@ -75,8 +78,21 @@ impl Replicas {
         budget: &mut dyn CleanThrottle,
     ) -> bool {
         let Some(due) = self.dirtiest(settings, now) else { return false };
+        self.clean_and_record(&due, memory, now, budget)
+            .is_ok_and(|report| report.cleaned_up_to > due.range.first_dirty)
+    }
+
+    /// Moves the checkpoint after a cleaning, or marks the log as uncleanable.
+    fn clean_and_record(
+        &self,
+        due: &DirtyLog,
+        memory: OffsetMapOptions,
+        now: Now,
+        budget: &mut dyn CleanThrottle,
+    ) -> Result<CleanReport, CompactionError> {
         let name = due.hosted.partition.name().clone();
-        match self.clean(&due, memory, now, budget) {
+        let result = self.clean(due, memory, now, budget);
+        match &result {
             Ok(report) => {
                 tracing::info!(partition = %name, up_to = %report.cleaned_up_to,
                     records_read = report.records_read, records_kept = report.records_kept,
@@ -86,22 +102,21 @@ impl Replicas {
                     due.hosted.directory.set_cleaned(&name, Some(report.cleaned_up_to));
                     self.checkpoint_cleaned(&due.hosted);
                 }
-                report.cleaned_up_to > due.range.first_dirty
             }
             Err(
                 CompactionError::Clean(CleanError::Stopped)
                 | CompactionError::Partition(PartitionError::Deleted(_)),
-            ) => false,
+            ) => {}
             Err(error) => {
                 tracing::error!(partition = %name, %error, "compaction failed");
-                if let CompactionError::Log(error) = &error {
+                if let CompactionError::Log(error) = error {
                     due.hosted.partition.report_log_error(error);
                 }
                 let until = error.is_transient().then(|| now.mono.plus(RETRY_AFTER));
                 due.hosted.directory.mark_uncleanable(&name, until);
-                false
             }
         }
+        result
     }
 
     fn dirtiest(
@@ -122,36 +137,44 @@ impl Replicas {
             if hosted.directory.is_uncleanable(name, now.mono) || self.moves.is_moving(name) {
                 return None;
             }
-            let cleaned = hosted.directory.cleaned_offset(name);
-            hosted.partition.purge_closed_segments();
-            // A group's entries are the log's batches: those that it may still send must stay.
-            let cleanable_end = hosted.partition.cleanable_end();
-            let (range, unflushed) = hosted
-                .partition
-                .inspect(|log, marks| {
-                    let range = log.cleanable_range(
-                        cleaned,
-                        marks.last_stable.min(cleanable_end),
-                        &settings,
-                        now.wall,
-                    );
-                    (range, log.closed_needs_flush())
-                })
-                .ok()?;
-            if unflushed {
-                // Only flushed segments are cleaned. The next check picks these up.
-                hosted.partition.request_flush();
-            }
-            let range = range.ok()?;
-            if range.checkpoint_invalid && cleaned.is_some() {
-                self.forget_cleaned(&hosted);
-            }
+            let range = self.prepare_range(&hosted, &settings, now).ok()?;
             dirty_ratio_max = dirty_ratio_max.max(range.dirty_ratio());
             range.is_due(&settings).then_some(DirtyLog { hosted, settings, range })
         });
         let dirtiest = due.max_by(|a, b| a.range.dirty_ratio().total_cmp(&b.range.dirty_ratio()));
         *self.cleaner_scan.write() = CleanerScan { at: now.mono, dirty_ratio_max };
         dirtiest
+    }
+
+    /// What can be cleaned now. Starts the flush and the purge that the other closed segments need.
+    fn prepare_range(
+        &self,
+        hosted: &HostedPartition,
+        settings: &CompactionSettings,
+        now: Now,
+    ) -> Result<CleanableRange, CompactionError> {
+        let cleaned = hosted.directory.cleaned_offset(hosted.partition.name());
+        hosted.partition.purge_closed_segments();
+        // A group's entries are the log's batches: those that it may still send must stay.
+        let cleanable_end = hosted.partition.cleanable_end();
+        let (range, unflushed) = hosted.partition.inspect(|log, marks| {
+            let range = log.cleanable_range(
+                cleaned,
+                marks.last_stable.min(cleanable_end),
+                settings,
+                now.wall,
+            );
+            (range, log.closed_needs_flush())
+        })?;
+        if unflushed {
+            // Only flushed segments are cleaned. The next check picks these up.
+            hosted.partition.request_flush();
+        }
+        let range = range?;
+        if range.checkpoint_invalid && cleaned.is_some() {
+            self.forget_cleaned(hosted);
+        }
+        Ok(range)
     }
 
     fn clean(

@@ -47,6 +47,26 @@ fn maintenance_lasts_until_resume_and_only_one_broker_may_stop() {
 }
 
 #[test]
+fn maintain_waits_until_the_broker_may_stop_and_the_affected_partitions_can_be_listed() {
+    let mut cluster = three_brokers().config("ottla.balance", "off").start_blocking().unwrap();
+    await_success(&cluster, "topic create t --assignment 1,2,3");
+    await_success(&cluster, "topic create single --assignment 1:2");
+    await_success(&cluster, "broker maintain 1 --dry-run");
+    assert_eq!(items(&cluster, "broker list")[0]["state"], "active");
+    assert!(await_success(&cluster, "broker maintain 1").err.contains("broker 1 may stop"));
+    assert_eq!(items(&cluster, "broker list")[0]["state"], "maintenance");
+    let list = "broker may-stop 2 --partitions --format tsv";
+    assert_eq!(await_success(&cluster, list).out, "single\t1\toffline\tfalse\n");
+    cluster.kill(1);
+    run_until(&cluster, list, |output| {
+        output.code == 3 && output.out.starts_with("t\t0\toffline\ttrue\n")
+    });
+    run_until(&cluster, "broker maintain 2 --dry-run", |output| {
+        output.code == 3 && output.err.contains("must not stop")
+    });
+}
+
+#[test]
 fn a_script_can_drain_one_broker_after_another_without_resume() {
     for (mode, last_state) in [("off", "active"), ("on", "maintenance")] {
         let cluster = three_brokers().config("ottla.balance", mode).start_blocking().unwrap();

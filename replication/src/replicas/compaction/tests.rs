@@ -173,3 +173,35 @@ fn a_page_cache_topic_is_flushed_when_it_rolls_and_compacted() {
     replicas.compact_one(settings, MEMORY, now(73_000), &mut Unlimited);
     assert!(replicas.cleaned_up_to(partition.name()) > cleaned);
 }
+
+#[test]
+fn a_request_waits_for_its_records_and_is_done_only_when_all_are_compacted() {
+    use super::CompactionProgress::{Done, Failed, Waiting};
+    let replicas = replicas(&SimFileSystem::new(4, SimOptions::default()));
+    let partition = replicas.open_partition(compacted(), now(0)).unwrap();
+    let (requests, name) = (replicas.compaction_requests(), partition.name());
+    let attempt = |id, lag_min| {
+        requests.add(id, name.clone(), Offset(42), now(2_000).mono);
+        let settings =
+            CompactionSettings { lag_min, dirty_ratio_min: 1.0, ..CompactionSettings::default() };
+        // Too small for the 21 keys.
+        let memory = OffsetMapOptions { bytes: 16 * ottla_storage::cleaner::SLOT_BYTES, ..MEMORY };
+        partition.maintain(|log, _| log.flush_now()).unwrap().unwrap();
+        replicas.compact_requested(|_| Some(settings), memory, now(2_000), &mut Unlimited);
+        requests.progress(id, name.clone(), now(2_000).mono).unwrap()
+    };
+    assert_eq!(attempt(1, Duration::ZERO), Waiting("the replica to catch up"));
+    (0..42).for_each(|n| append(&partition, &(n % 21).to_string()));
+    assert!(
+        matches!(attempt(1, Duration::from_mins(1)), Failed(text) if text.contains("min.compaction.lag.ms"))
+    );
+    let done = attempt(2, Duration::ZERO);
+    assert!(
+        matches!(done, Done { bytes_before, bytes_after } if bytes_after < bytes_before * 6 / 10),
+        "{done:?}"
+    );
+    assert_eq!(replicas.cleaned_up_to(name), Some(Offset(42)));
+    assert_eq!(attempt(2, Duration::ZERO), done, "a repeated request does nothing");
+    requests.add(3, name.clone(), Offset(99), now(2_000).mono);
+    assert!(requests.is_waiting(now(3_000).mono) && !requests.is_waiting(now(99_000).mono));
+}

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kafka_protocol::messages::DescribeClusterRequest;
-use ottla_balancer::admin::{Request, Response, TAG};
+use ottla_balancer::admin::{Compaction, Request, Response, TAG};
 use ottla_balancer::{BrokerReport, BrokerState};
 use ottla_client::{Client, ClientOptions};
 use ottla_harness::TestCluster;
@@ -176,8 +176,17 @@ async fn a_viewer_changes_nothing_and_sees_no_hidden_topic() {
     assert_eq!(created["Results"][1]["ErrorCode"], 0);
     let verdict = format!("{:?}", ask(at, Request::MayStop { broker }).await);
     assert!(verdict.starts_with("MayStop") && !verdict.contains("salaries"), "{verdict}");
-    let denied = ask(at, Request::Drain { broker }).await;
-    assert!(matches!(denied, Response::Refused { code: CLUSTER_AUTHORIZATION_FAILED, .. }));
+    let compaction = Compaction { id: 1, broker, topic: "salaries".into(), ends: vec![(0, 0)] };
+    let hidden = ask(at, Request::CompactionProgress(compaction.clone())).await;
+    assert!(matches!(hidden, Response::Refused { .. }));
+    for request in [
+        Request::Drain { broker },
+        Request::FinalizeUpgrade { dry_run: false },
+        Request::Compact(compaction),
+    ] {
+        let denied = ask(at, request).await;
+        assert!(matches!(denied, Response::Refused { code: CLUSTER_AUTHORIZATION_FAILED, .. }));
+    }
     let malformed = Box::pin(send(at, Bytes::from_static(b"{"))).await;
     assert!(matches!(malformed, Response::Refused { code: INVALID_REQUEST, .. }));
 }

@@ -1,0 +1,53 @@
+//! Tests of `cluster finalize-upgrade`. `tests/faults/rollback` rolls back to the real earlier release.
+
+use std::fs;
+use std::path::Path;
+
+use ottla_harness::blocking::TestCluster;
+
+use super::{await_success, ottla};
+
+fn copy(from: &Path, to: &Path) {
+    if from.is_dir() {
+        fs::create_dir_all(to).unwrap();
+        for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
+            copy(&entry.path(), &to.join(entry.file_name()));
+        }
+    } else {
+        fs::copy(from, to).unwrap();
+    }
+}
+
+#[test]
+fn an_upgraded_cluster_holds_back_new_formats_until_it_is_finalized() {
+    let dir = tempfile::tempdir().unwrap();
+    let (data, schema) = (dir.path().join("data"), dir.path().join("a.proto"));
+    copy(
+        &Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/integration/earlier/format-1"),
+        &data,
+    );
+    fs::write(&schema, "edition = \"2023\"; message A { int32 a = 1; }").unwrap();
+    let builder = TestCluster::builder()
+        .data_dir(&data)
+        .config("ottla.schema.registry.listener", "127.0.0.1:0");
+    let mut cluster = builder.start_blocking().unwrap();
+    let register = format!("schema register a {}", schema.display());
+    let reminds = |cluster: &TestCluster| {
+        await_success(cluster, "cluster health").err.contains("finalize-upgrade")
+    };
+
+    assert_eq!(
+        await_success(&cluster, "cluster finalize-upgrade --dry-run --format tsv").out,
+        "0.1.0\t0.2.0\n"
+    );
+    assert_eq!(ottla(&cluster, "cluster finalize-upgrade").code, 2, "it needs consent");
+    assert!(reminds(&cluster));
+    let refused = ottla(&cluster, &register).err;
+    assert!(refused.contains("would prevent a rollback to 0.1.0"), "{refused}");
+
+    await_success(&cluster, "cluster finalize-upgrade --yes");
+    cluster.restart().unwrap();
+    assert!(!reminds(&cluster));
+    await_success(&cluster, &register);
+    assert!(await_success(&cluster, "cluster finalize-upgrade").err.contains("nothing to do"));
+}
