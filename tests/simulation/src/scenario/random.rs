@@ -16,6 +16,7 @@ mod faults;
 mod hosts;
 mod ledger;
 mod machine;
+mod maintenance;
 mod moves;
 mod operator;
 mod setup;

@@ -13,7 +13,7 @@ use ottla_protocol::ErrorCode;
 use super::admin::{self, Election, PartitionView, TIMEOUT};
 use super::faults::{self, FaultKind};
 use super::world::{ADDED_BROKERS_MAX, World};
-use super::{clients, moves, topics, truth};
+use super::{clients, maintenance, moves, topics, truth};
 use crate::churn::voters;
 use crate::client::text;
 
@@ -42,11 +42,13 @@ pub(super) enum Action {
     Unpin,
     Throttle,
     StopIfAllowed,
+    Compact,
+    FinalizeUpgrade,
 }
 
 impl Action {
     /// Each action with its relative frequency.
-    pub(super) const ALL: [(Self, u64); 20] = [
+    pub(super) const ALL: [(Self, u64); 22] = [
         (Self::Move, 2),
         (Self::Redirect, 1),
         (Self::Cancel, 2),
@@ -67,6 +69,8 @@ impl Action {
         (Self::Unpin, 1),
         (Self::Throttle, 1),
         (Self::StopIfAllowed, 1),
+        (Self::Compact, 2),
+        (Self::FinalizeUpgrade, 1),
     ];
 }
 
@@ -123,6 +127,8 @@ async fn try_run(world: &Rc<World>, action: Action) -> io::Result<()> {
             throttle(world, world.pick(&["2000", "20000", UNTHROTTLED]).unwrap_or_default())
                 .await?;
         }
+        Action::Compact => maintenance::compact(world).await?,
+        Action::FinalizeUpgrade => maintenance::finalize_upgrade(world).await?,
         Action::StopIfAllowed => {
             let broker = world.pick_broker();
             if truth::ask_may_stop(world, broker).await.is_some() {

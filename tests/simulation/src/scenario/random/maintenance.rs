@@ -1,0 +1,38 @@
+//! The operator actions that compact a partition now and finalize an upgrade.
+//!
+//! The ledger and the comparison of replicas find a compaction that removed too much.
+
+use std::io::{self, ErrorKind};
+
+use ottla_balancer::admin::{Compaction, Request, Response};
+
+use super::setup::TopicKind;
+use super::world::World;
+use super::{actions, admin};
+
+/// Does not wait, so that later faults meet the running compactions.
+pub(super) async fn compact(world: &World) -> io::Result<()> {
+    let mut all = admin::refresh_view(world).await.ok_or(ErrorKind::HostUnreachable)?.partitions;
+    all.retain(|view| {
+        world.partition(view).is_some_and(|one| one.spec.kind == TopicKind::Compacted)
+    });
+    let Some(view) = world.pick_partition(&all) else { return Ok(()) };
+    let Some(partition) = world.partition(&view) else { return Ok(()) };
+    let (id, end) = (world.below(1 << 32), partition.last_offset.get() + 1);
+    for &broker in &view.replicas {
+        let (topic, ends) = (view.topic.clone(), vec![(view.index, end)]);
+        actions::send(world, &Request::Compact(Compaction { id, broker, topic, ends })).await?;
+    }
+    Ok(())
+}
+
+/// A simulated cluster starts finalized, and no fault may undo that.
+pub(super) async fn finalize_upgrade(world: &World) -> io::Result<()> {
+    let request = Request::FinalizeUpgrade { dry_run: world.one_in(2) };
+    if let Response::Finalized { from, to } = actions::send(world, &request).await?
+        && from != to
+    {
+        world.fail("finalized-release", format!("the cluster fell back from {to} to {from}"));
+    }
+    Ok(())
+}
