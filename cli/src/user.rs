@@ -68,6 +68,9 @@ fn iterations() -> clap::builder::RangedI64ValueParser<i32> {
 pub(crate) struct DeleteArgs {
     #[arg(required = true)]
     users: Vec<String>,
+    /// Delete only the password of this mechanism
+    #[arg(long, value_enum)]
+    mechanism: Option<MechanismName>,
     #[command(flatten)]
     danger: ConfirmArgs,
 }
@@ -78,6 +81,15 @@ enum MechanismName {
     Sha256,
     #[value(name = "scram-sha-512")]
     Sha512,
+}
+
+impl MechanismName {
+    const fn hash(self) -> ScramHash {
+        match self {
+            Self::Sha256 => ScramHash::Sha256,
+            Self::Sha512 => ScramHash::Sha512,
+        }
+    }
 }
 
 const COLUMNS: &[Column] = &[
@@ -136,10 +148,7 @@ async fn set(client: &Client, args: &SetArgs) -> Result<Report, Failure> {
         Some(password) => (password, false),
         None => (generate_password()?, true),
     };
-    let hash = match args.mechanism {
-        MechanismName::Sha256 => ScramHash::Sha256,
-        MechanismName::Sha512 => ScramHash::Sha512,
-    };
+    let hash = args.mechanism.hash();
     let salt: [u8; 24] = random_bytes()?;
     let count = NonZeroU32::new(args.iterations.unsigned_abs()).unwrap_or(NonZeroU32::MIN);
     let upsertion = ScramCredentialUpsertion::default()
@@ -190,19 +199,27 @@ async fn other_password_warning(client: &Client, user: &str, changed: ScramHash)
 }
 
 async fn delete(context: &Context, client: &Client, args: &DeleteArgs) -> Result<Report, Failure> {
-    let is_named = |row: &Value| args.users.iter().any(|user| row["user"] == user.as_str());
+    let only = args.mechanism.map(|mechanism| name(mechanism.hash()));
+    let absent = only.map_or_else(
+        || "there is no such user".to_owned(),
+        |only| format!("there is no such user with a {only} password"),
+    );
+    let is_named = |row: &Value| {
+        only.is_none_or(|only| row["mechanism"] == only)
+            && args.users.iter().any(|user| row["user"] == user.as_str())
+    };
     let to_delete: Vec<Value> =
         list_credentials(client).await?.into_iter().filter(is_named).collect();
     let missing =
         args.users.iter().filter(|user| to_delete.iter().all(|row| row["user"] != user.as_str()));
-    let missing: Vec<Failure> = missing
-        .map(|user| Failure::item(user, "RESOURCE_NOT_FOUND", "there is no such user"))
-        .collect();
+    let missing: Vec<Failure> =
+        missing.map(|user| Failure::item(user, "RESOURCE_NOT_FOUND", &absent)).collect();
     let plan = Report::table("user delete", COLUMNS, to_delete.clone()).with_errors(missing);
     if to_delete.is_empty() {
         return Ok(plan);
     }
-    let prompt = format!("Delete {}", args.users.join(", "));
+    let what = only.map(|only| format!("the {only} password of ")).unwrap_or_default();
+    let prompt = format!("Delete {what}{}", args.users.join(", "));
     if let Confirmation::Stop(report) = context.confirm(plan.clone(), args.danger, &prompt) {
         return Ok(*report);
     }
@@ -229,7 +246,7 @@ async fn delete(context: &Context, client: &Client, args: &DeleteArgs) -> Result
     let mut users: Vec<&str> = args.users.iter().map(String::as_str).collect();
     users.retain(|user| failed.iter().all(|failure| failure.target != *user));
     let mut report = Report::table("user delete", COLUMNS, deleted).with_errors(failed);
-    if users.is_empty() {
+    if users.is_empty() || only.is_some() {
         return Ok(report);
     }
     report.notes.extend(users.iter().map(|user| format!("deleted user {user}")));
