@@ -1,0 +1,141 @@
+"""The case of `rollback`: each release writes every kind of data, and the other one must serve it.
+
+Owns: the order of releases, and the checks of transactions, compaction and tiered storage. Never: injects a network or disk fault.
+"""
+import json
+import signal
+import subprocess
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+from cases import FAILOVER_BOUND, Run
+from cluster import NODES, TIMEOUT
+
+FINALIZE = "cluster finalize-upgrade --yes"
+KEYS = 20
+
+
+@dataclass
+class RollbackRun(Run):
+    #: How often `write` has run, which is the latest value of every key in `prices`.
+    generation: int = 0
+
+    def start(self) -> None:
+        cluster = self.cluster
+        (cluster.work / "store").mkdir()
+        cluster.overrides = {
+            "ottla.balance": "off",
+            "ottla.balance.disk.percent": 100,
+            "remote.log.storage.system.enable": "true",
+            "ottla.remote.store": (cluster.work / "store").as_uri(),
+            "remote.log.manager.task.interval.ms": 1000,
+            "log.retention.check.interval.ms": 1000,
+            "log.cleaner.backoff.ms": 1000,
+        }
+        super().start()
+        self.create("copies:1:3")
+        self.create("prices:1:3 -c cleanup.policy=compact -c max.compaction.lag.ms=1s")
+        self.create("archive:1:3 -c remote.storage.enable=true -c ottla.remote.copy.max.lag.ms=1s -c local.retention.ms=1s")
+        self.start_copier()
+
+    def start_copier(self) -> None:
+        """Copies a partition of the running load in transactions, and aborts some."""
+        script = Path(__file__).parent / "clients" / "copier.py"
+        command = [self.workload.commands["librdkafka"][0], str(script), self.cluster.bootstrap(), "orders", "copies", "0", "copier"]
+        copier = self.cluster.cleanup.enter_context(subprocess.Popen(command, stderr=sys.stdout))
+        self.cluster.cleanup.callback(copier.kill)
+
+    def switch(self, binary: Path, *nodes: int, how: signal.Signals = signal.SIGTERM) -> None:
+        for n in nodes:
+            self.let_clients_reconnect()
+            self.cluster.cli(f"broker may-stop {n} --wait")
+            with self.live(FAILOVER_BOUND):
+                self.cluster.stop(n, how=how)
+                self.cluster.binaries[n] = binary
+                self.restart(n)
+                self.cluster.wait_in_sync()
+            self.write()
+
+    def write(self) -> None:
+        """Updates every key, and adds records that only the object store then has."""
+        cluster = self.cluster
+        self.generation += 1
+        lines = "".join(f"{key}={self.generation}\n" for key in range(KEYS))
+        subprocess.run([cluster.ottla, "produce", "prices", "-k", "=", "-b", cluster.bootstrap()], input=lines, text=True, check=True, capture_output=True)
+        self.workload.fill("archive", 50, 1000)
+        cluster.wait("the records have left the disks", lambda: not any(cluster.log_bytes(n, "archive-0") for n in NODES))
+
+    def values(self, arguments: str) -> list[str]:
+        return self.cluster.cli(f"consume {arguments} --exit-at-end --isolation read-committed -f %v\\n").splitlines()
+
+    def check_data(self, stage: str) -> None:
+        cluster, orders = self.cluster, self.values("orders:0")
+        cluster.wait("the copier has caught up", lambda: len(self.values("copies")) >= len(orders))
+        self.expect(orders and self.values("copies")[:len(orders)] == orders, f"{stage}: the transactional copy differs")
+        self.expect(self.values("prices")[-KEYS:] == [str(self.generation)] * KEYS, f"{stage}: a key lacks its latest value")
+        self.expect(not self.workload.lost(), f"{stage}: records are lost")
+        cluster.wait("the cluster is healthy", lambda: cluster.attempt("cluster health").returncode == 0)
+        print(f"  {stage}: {len(orders)} records copied in transactions")
+
+    def use_new_release(self) -> None:
+        """Writes what only the new release writes without being finalized."""
+        cluster = self.cluster
+        cluster.cli("config set --broker default ottla.backup.compacted=true ottla.scrub.interval.ms=3600000")
+        cluster.cli("topic compact prices")
+        self.expect(len(self.values("prices")) == KEYS, "compaction has left old values")
+        cluster.cli("topic compact __consumer_offsets")
+        cluster.cli("cluster scrub")
+        cluster.cli("cluster backup")
+        self.expect(list(cluster.work.glob("store/ottla/*/compacted/0/index-*")), "no compacted topic is backed up")
+
+    def can_roll_back(self) -> bool:
+        return "rollback_release" in json.loads(self.cluster.cli("cluster health --format json", check=False))["items"][0]
+
+    def expect_refusal(self, *causes: str) -> None:
+        done = self.cluster.attempt(FINALIZE)
+        self.expect(done.returncode and any(cause in done.stderr for cause in causes), f"finalizing was not refused with {causes}: {done.stderr}")
+
+
+def rollback(run: RollbackRun) -> None:
+    cluster, old, new = run.cluster, run.old, run.cluster.ottla
+    assert old
+    cluster.binaries = dict.fromkeys(NODES, old)
+    run.start()
+    run.write()
+    run.switch(new, 1, 2)
+    run.expect_refusal("node 3 runs", "UNSUPPORTED")
+    run.switch(new, 3)
+    run.use_new_release()
+    cluster.cli("cluster finalize-upgrade --dry-run")
+    run.expect(run.can_roll_back(), "health does not mention the unfinalized upgrade")
+    run.check_data("upgraded")
+
+    # An operator may roll back because the new release crashes.
+    run.switch(old, 1, how=signal.SIGKILL)
+    run.expect_refusal("node 1 runs", "UNSUPPORTED")
+    run.switch(old, 2, 3)
+    # The dynamic keys that it does not know must not block other changes.
+    cluster.cli("config set --broker default log.retention.ms=86400000")
+    run.check_data("rolled back")
+
+    run.switch(new, *NODES)
+    run.use_new_release()
+    cluster.stop(3)
+    run.expect_refusal("node 3 does not respond")
+    run.restart(3)
+    cluster.wait_in_sync()
+    for _repeated in range(2):
+        cluster.cli(FINALIZE)
+    run.expect(not run.can_roll_back(), "health still asks to finalize")
+
+    cluster.stop(3)
+    cluster.binaries[3] = old
+    cluster.start(3)
+    refused = cluster.running.pop(3)
+    run.expect(cluster.eventually(lambda: not refused.up(), TIMEOUT), "the old release runs in a finalized cluster")
+    run.expect("has finalized release" in cluster.log(3), f"the old release does not say why it exits: {cluster.log(3)[-300:]}")
+    cluster.binaries[3] = new
+    run.restart(3)
+    cluster.wait_in_sync()
+    run.check_data("finalized")
