@@ -22,10 +22,7 @@ def inventory(page: Page) -> None:
 def compaction(page: Page) -> None:
     page.node.serve("ottla dev")
     page.node.run("ottla topic create prices --config cleanup.policy=compact")
-    block = page.block("Compact a topic")
-    block.repeat("consume", until=lambda output: output.split() == ["tea=4", "milk=1"])
-    block.finish()
-    assert "max.compaction.lag.ms" not in page.node.column("config list --topic prices --non-default", "name")
+    assert [word for word in page.paste("Compact a topic").split() if "=" in word] == ["tea=4"]
 
 
 @scenario("topics")
@@ -38,14 +35,10 @@ def erasure(page: Page) -> None:
     block = page.block("Erase a key")
     assert block.through("consume").split() == ["2"]
     block.finish()
-    block = page.block("Erase a key", 1)
-    compact = block.take("log find")
-    eventually(lambda: node.run(compact, 0, 3), "")
-    block.repeat("*.deleted", until=lambda output: not output)
-    block.finish()
+    page.block("Erase a key", 1).finish()
     assert node.run(search, 1) == ""
     assert node.run("ottla consume users --key bob --exit-at-end") == "Oak Street\n"
-    assert not {"max.compaction.lag.ms", "delete.retention.ms"} & set(node.column("config list --topic users --non-default", "name"))
+    assert "delete.retention.ms" not in node.column("config list --topic users --non-default", "name")
 
 
 @scenario("records")

@@ -19,7 +19,7 @@ def three_nodes_and_a_fourth(page: Page) -> None:
     assert page.paste("Check the cluster's health").splitlines()[-1] == "healthy"
 
     block = page.block("Maintenance")
-    block.through("may-stop")
+    block.through("maintain")
     eventually(lambda: f.broker(node, 2)["leaders"], 0)
     second.restart()
     assert f.broker(node, 2)["state"] != "active"
@@ -46,7 +46,7 @@ def one_machine(page: Page) -> None:
     eventually(lambda: f.voters(page.node), [1, 2, 3])
     f.create_orders(page.node)
     page.node.run("ottla topic create exposed --assignment 1,3:1,2")
-    eventually(lambda: page.paste("Rolling restart").split(), ["exposed:1"])
+    eventually(lambda: page.inline("may-stop 2 --partitions").split()[4:7], ["exposed", "1", "offline"])
     page.inline("kill ")
     eventually(lambda: f.broker(page.node, 2)["liveness"] != "up")
     assert f.orders(page.node) == f.ORDERS
@@ -122,10 +122,11 @@ def by_hand(page: Page) -> None:
 @scenario("upgrades")
 def features_of_new_clusters(page: Page) -> None:
     node = f.cluster(page, "ottla.balance=off")[0]
+    assert "0.2.0" in page.paste("Finalize")
     page.paste("Switch on automatic")
     eventually(lambda: node.column("cluster health", "mode"), ["on"])
     node.run("kafka-features --bootstrap-server localhost:9092 disable --feature share.version")
-    block = page.block("Clusters created by")
+    block = page.block("Clusters created before")
     block.repeat("describe", until=lambda output: bool(re.search(r"share\.version.*FinalizedVersionLevel: 2", output)))
     block.finish()
 
