@@ -206,7 +206,7 @@ mod tests {
             incarnation: Uuid::from_u128(7),
             rack: None,
             endpoints: Vec::new(),
-            features: limits.to_features().collect(),
+            features: limits.to_features().chain(crate::ottla_features()).collect(),
             directories: vec![Uuid::from_u128(1 << 99)],
         };
         cluster.run(registration).unwrap();

@@ -165,7 +165,7 @@ fn only_the_balancers_moves_respect_the_partition_limit() {
         incarnation: Uuid::from_u128(3),
         rack: None,
         endpoints: Vec::new(),
-        features: limits.to_features().collect(),
+        features: limits.to_features().chain(crate::ottla_features()).collect(),
         directories: vec![Uuid::from_u128(333)],
     };
     cluster.run(registration).unwrap();

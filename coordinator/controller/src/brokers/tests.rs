@@ -12,7 +12,7 @@ fn register(incarnation: u128) -> RegisterBroker {
         incarnation: Uuid::from_u128(incarnation),
         rack: None,
         endpoints: Vec::new(),
-        features: BTreeMap::new(),
+        features: crate::ottla_features(),
         directories: Vec::new(),
     }
 }

@@ -55,7 +55,7 @@ fn older_registration(cluster: &Cluster, id: i32) -> RegisterBroker {
 
 #[test]
 fn tiered_storage_requires_support_from_every_broker() {
-    let mut cluster = Cluster::with_settings(2, &ENABLED);
+    let mut cluster = Cluster::with_settings(2, &ENABLED).unfinalized();
     cluster.run(older_registration(&cluster, 1)).unwrap();
     let (code, text) = create(&mut cluster, &[("remote.storage.enable", "true")]);
     assert_eq!(code, ErrorCode::InvalidConfig);
@@ -79,7 +79,7 @@ fn tiered_storage_requires_support_from_every_broker() {
 #[test]
 fn schema_validation_requires_support_from_every_broker_and_a_registry() {
     let validated = [("ottla.value.schema.validation", "id")];
-    let mut cluster = Cluster::with_settings(2, &ENABLED);
+    let mut cluster = Cluster::with_settings(2, &ENABLED).unfinalized();
     assert!(create(&mut cluster, &validated).1.contains("ottla.schema.registry.listener"));
     cluster.run(older_registration(&cluster, 1)).unwrap();
     assert_eq!(create(&mut cluster, &[]).0, ErrorCode::None);
