@@ -1,7 +1,7 @@
 //! Finalizes an upgrade, and holds back new formats until then, so that it can be rolled back.
 //!
-//! The caller asks the running nodes for their releases. Registrations cannot tell: dedicated controllers have
-//! none, and a controller of 0.1.0 drops the features that it does not know.
+//! The caller asks the running nodes for their releases. Registrations cannot tell: dedicated controllers
+//! have none, and a controller of 0.1.0 drops the features that it does not know.
 //! Invariant: the finalized release never falls, and no broker of an earlier one registers.
 
 use std::collections::{BTreeMap, BTreeSet};
