@@ -1,10 +1,11 @@
 //! `cargo xtask layering`: checks the dependencies between crates against ARCHITECTURE.md, and that the pure
 //! crates stay pure.
 //!
-//! [`files`] checks the dependencies within a crate. No file is changed.
+//! [`folders`] checks those between top-level folders, and [`files`] those within a crate. No file is changed.
 //! Invariant: a crate that is not in the table may depend on no crate of this workspace.
 
 mod files;
+mod folders;
 
 use std::path::Path;
 
@@ -251,7 +252,8 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
 
 /// Returns all layering violations.
 pub(crate) fn check(root: &Path) -> Result<Vec<String>> {
-    let mut problems = check_crates(&Metadata::load(root)?);
+    let metadata = Metadata::load(root)?;
+    let mut problems = [check_crates(&metadata), folders::check(&metadata, root)].concat();
     problems.extend(files::check(&imports::all(&tidy::sources(root)?)));
     Ok(problems)
 }
@@ -357,6 +359,23 @@ mod tests {
         let edges: &[(&str, &[&str])] =
             &[(STORAGE, &[PROTOCOL, CONFIG]), ("harness", &[STORAGE, "tokio"])];
         assert_eq!(check_crates(&metadata(edges)), Vec::<String>::new());
+    }
+
+    #[test]
+    fn a_dependency_on_a_later_or_unknown_folder_is_found() {
+        let found = |from: &str, to: &str| {
+            let mut metadata = metadata(&[(CLUSTER, &[METADATA])]);
+            for package in &mut metadata.packages {
+                let dir = if package.name == CLUSTER { from } else { to };
+                package.manifest_path = format!("/r/{dir}/Cargo.toml");
+            }
+            folders::check(&metadata, Path::new("/r")).len()
+        };
+        assert_eq!(
+            (found("tiering", "cluster/metadata"), found("cluster", "cluster/metadata")),
+            (0, 0)
+        );
+        assert_eq!((found("tiering", "broker/metadata"), found("new", "cluster")), (1, 1));
     }
 
     #[test]
