@@ -24,6 +24,7 @@
 //! - `sync_disk` may succeed on a failed file system. Call it through [`crate::flush::DiskSync`], which
 //!   checks.
 
+pub mod bad_blocks;
 #[cfg(any(test, feature = "conformance"))]
 pub mod conformance;
 pub mod memory;
@@ -159,6 +160,11 @@ pub trait FileSystem: Send + Sync + fmt::Debug {
     fn boot_id(&self) -> Option<String> {
         None
     }
+    /// Whether appended bytes that a crash lost read as zeros in `dir`, and never as the disk's old contents.
+    fn zeroes_lost_writes(&self, _dir: &Path) -> bool {
+        false
+    }
+
     /// Takes an exclusive lock on the file at `path` (created if absent), held until the guard
     /// drops. `WouldBlock` when another process, or another guard of this one, holds it.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn LockGuard>>;
@@ -225,6 +231,11 @@ pub trait File: Send + Sync + fmt::Debug {
     /// The underlying OS file, if any, for `sendfile`. Holding it keeps a file descriptor open.
     fn os_file(&self) -> Option<Arc<std::fs::File>> {
         None
+    }
+
+    /// Whether a read through this handle has returned wrong bytes in place of [`bad_blocks`].
+    fn had_bad_blocks(&self) -> bool {
+        false
     }
 
     /// Fills `buf` from `position`, or fails with `UnexpectedEof`.

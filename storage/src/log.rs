@@ -53,6 +53,7 @@ mod recovery;
 mod repair;
 mod retention;
 mod seal_file;
+mod sealed_segments;
 pub mod snapshot_transfer;
 mod tail_cache;
 mod tiered;

@@ -17,6 +17,14 @@ pub fn read(fs: &dyn FileSystem, dir: &Path) -> Option<Uuid> {
     parse(std::str::from_utf8(&file.read_bytes_at(0, len).ok()?).ok()?)
 }
 
+/// Whether `found` is `expected` with a few wrong characters. The file has no checksum, but two random ids
+/// differ in about 60 bits, and in at most 12 with a chance below 10^-20.
+#[must_use]
+pub fn is_damaged_copy(found: Uuid, expected: Uuid) -> bool {
+    let is_random = expected.as_u128().count_ones() > 24;
+    is_random && (1..=12).contains(&(found.as_u128() ^ expected.as_u128()).count_ones())
+}
+
 /// The file's text for `topic_id`, identical to Kafka's. It has no trailing newline.
 #[must_use]
 pub fn to_text(topic_id: Uuid) -> String {

@@ -28,6 +28,7 @@ mod locate;
 pub mod old_format;
 mod reader;
 pub mod scan;
+pub(crate) mod torn_write;
 
 pub(crate) use damage::SharedDamage;
 use indexes::Indexes;

@@ -186,6 +186,10 @@ impl FileSystem for TestDisk {
         self.inner().flush_scheduler()
     }
 
+    fn zeroes_lost_writes(&self, dir: &Path) -> bool {
+        self.inner().zeroes_lost_writes(dir)
+    }
+
     fn boot_id(&self) -> Option<String> {
         self.inner().boot_id()
     }

@@ -38,14 +38,15 @@ impl Partition {
     ) -> Result<PartitionRead, PartitionError> {
         let state = self.state.lock();
         self.check_readable(&state)?;
-        // The log only seems to end here. OFFSET_OUT_OF_RANGE would reset the consumer's position.
+        let watermarks = state.watermarks();
+        let bound = watermarks.bound(plan.isolation);
+        // The log only seems to end here, and a transaction to be open. OFFSET_OUT_OF_RANGE would reset the
+        // consumer's position.
         if let (LogHealth::Damaged(damage), Verification::Check) = (state.log.health(), how)
-            && plan.from >= damage.from
+            && plan.from >= damage.from.min(bound)
         {
             return Err(ReadError::Log(damage.clone().into()).into());
         }
-        let watermarks = state.watermarks();
-        let bound = watermarks.bound(plan.isolation);
         let locate = || {
             let located = state.log.locate(plan.from, plan.bytes_max, bound, plan.min_one)?;
             let aborted = (plan.isolation == Isolation::ReadCommitted)

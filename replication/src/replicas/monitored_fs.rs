@@ -1,19 +1,20 @@
 //! A file system wrapper that counts the operations in flight on each log directory.
 //!
-//! Every operation goes through [`workers::file_operation`]. Results are passed on unchanged.
+//! Every operation goes through [`workers::file_operation`]. Results are passed on unchanged, except that
+//! reads pass over [`bad_blocks`].
 
 #![deny(clippy::missing_trait_methods, reason = "a default would hide the wrapped method")]
 
-use std::io::{self, IoSlice};
+use std::io::{self, IoSlice, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::executor::workers;
 use bytes::Bytes;
 use ottla_storage::activity::DiskActivity;
 use ottla_storage::fs::{
-    DirEntry, DiskId, DiskSpace, File, FileSystem, FlushScheduler, LockGuard, OpenMode,
+    DirEntry, DiskId, DiskSpace, File, FileSystem, FlushScheduler, LockGuard, OpenMode, bad_blocks,
 };
 
 /// Wraps `inner`, unless it has no disk.
@@ -21,16 +22,27 @@ pub(super) fn monitored(inner: Arc<dyn FileSystem>, roots: &[PathBuf]) -> Arc<dy
     if inner.is_volatile() {
         return inner;
     }
-    let mut roots: Vec<_> = roots.iter().map(|root| (root.clone(), Arc::default())).collect();
+    let root = |path: &PathBuf| {
+        Arc::new(Root { fs: Arc::clone(&inner), path: path.clone(), disk: Arc::default() })
+    };
+    let mut roots: Vec<_> = roots.iter().map(root).collect();
     // A directory may be mounted within another.
-    roots.sort_by(|a, b| b.0.cmp(&a.0));
+    roots.sort_by(|a, b| b.path.cmp(&a.path));
     Arc::new(Monitored { inner, roots, elsewhere: Arc::default() })
+}
+
+/// A log directory.
+#[derive(Debug)]
+struct Root {
+    fs: Arc<dyn FileSystem>,
+    path: PathBuf,
+    disk: Arc<DiskActivity>,
 }
 
 #[derive(Debug)]
 struct Monitored {
     inner: Arc<dyn FileSystem>,
-    roots: Vec<(PathBuf, Arc<DiskActivity>)>,
+    roots: Vec<Arc<Root>>,
     elsewhere: Arc<DiskActivity>,
 }
 
@@ -38,6 +50,9 @@ struct Monitored {
 struct MonitoredFile {
     inner: Arc<dyn File>,
     disk: Arc<DiskActivity>,
+    /// Set if the file's bad blocks can be repaired.
+    root: Option<Arc<Root>>,
+    had_bad_blocks: AtomicBool,
 }
 
 enum Kind {
@@ -58,9 +73,28 @@ fn run<T>(disk: &DiskActivity, kind: Kind, operation: impl FnOnce() -> T) -> T {
 }
 
 impl Monitored {
+    fn root(&self, path: &Path) -> Option<&Arc<Root>> {
+        self.roots.iter().find(|root| path.starts_with(&root.path))
+    }
+
     fn disk(&self, path: &Path) -> &Arc<DiskActivity> {
-        let found = self.roots.iter().find(|(root, _)| path.starts_with(root));
-        found.map_or(&self.elsewhere, |(_, disk)| disk)
+        self.root(path).map_or(&self.elsewhere, |root| &root.disk)
+    }
+}
+
+impl MonitoredFile {
+    #[cold]
+    fn read_again(&self, error: io::Error, position: u64, len: usize) -> io::Result<Bytes> {
+        let Some(root) = self.root.as_ref().filter(|_| bad_blocks::is_block_error(&error)) else {
+            return Err(error);
+        };
+        let read = || bad_blocks::read_around(&*root.fs, &root.path, &*self.inner, position, len);
+        let (bytes, has_bad_blocks) = run(&self.disk, Kind::Access, read)?;
+        if has_bad_blocks && !self.had_bad_blocks.swap(true, Ordering::Relaxed) {
+            tracing::error!(dir = %root.path.display(), %error,
+                "the disk cannot read a block; treating its contents as damaged");
+        }
+        Ok(bytes.into())
     }
 }
 
@@ -72,7 +106,8 @@ impl FileSystem for Monitored {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         let disk = Arc::clone(self.disk(path));
         let inner = run(&disk, Kind::Access, || self.inner.open(path, mode))?;
-        Ok(Arc::new(MonitoredFile { inner, disk }))
+        let root = self.root(path).filter(|_| bad_blocks::is_repairable(path)).cloned();
+        Ok(Arc::new(MonitoredFile { inner, disk, root, had_bad_blocks: AtomicBool::new(false) }))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -123,6 +158,10 @@ impl FileSystem for Monitored {
         self.inner.flush_scheduler()
     }
 
+    fn zeroes_lost_writes(&self, dir: &Path) -> bool {
+        run(self.disk(dir), Kind::Access, || self.inner.zeroes_lost_writes(dir))
+    }
+
     fn boot_id(&self) -> Option<String> {
         self.inner.boot_id()
     }
@@ -140,10 +179,12 @@ impl File for MonitoredFile {
 
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         run(&self.disk, Kind::Access, || self.inner.read_at(buf, position))
+            .or_else(|error| self.read_again(error, position, buf.len())?.as_ref().read(buf))
     }
 
     fn read_exact_at(&self, buf: &mut [u8], position: u64) -> io::Result<()> {
         run(&self.disk, Kind::Access, || self.inner.read_exact_at(buf, position))
+            .or_else(|error| self.read_again(error, position, buf.len())?.as_ref().read_exact(buf))
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -172,6 +213,11 @@ impl File for MonitoredFile {
 
     fn read_bytes_at(&self, position: u64, len: usize) -> io::Result<Bytes> {
         run(&self.disk, Kind::Access, || self.inner.read_bytes_at(position, len))
+            .or_else(|error| self.read_again(error, position, len))
+    }
+
+    fn had_bad_blocks(&self) -> bool {
+        self.had_bad_blocks.load(Ordering::Relaxed)
     }
 
     fn os_file(&self) -> Option<Arc<std::fs::File>> {

@@ -31,10 +31,6 @@ use super::{DirEntry, DiskId, DiskSpace, EntryKind, File, FileSystem, LockGuard,
 /// The most parts that the kernel takes in one vectored write (`UIO_MAXIOV`).
 const PARTS_MAX: usize = 1024;
 
-/// An upper bound on the page size.
-#[cfg(target_os = "linux")]
-const PAGE_BYTES_MAX: u64 = 64 << 10;
-
 /// The real file system. Cheap to create, but a process should share one instance.
 #[derive(Debug)]
 pub struct OsFileSystem {
@@ -82,6 +78,17 @@ impl FileSystem for OsFileSystem {
     fn boot_id(&self) -> Option<String> {
         let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
         Some(text.trim().to_owned())
+    }
+
+    #[cfg(target_os = "linux")]
+    fn zeroes_lost_writes(&self, dir: &Path) -> bool {
+        let is_local = rustix::fs::statfs(dir)
+            .is_ok_and(|found| syncfs_support::is_local(found.f_type as u32));
+        // With these, a file's length can reach the disk before its data.
+        let is_ordered = |mounts: String| {
+            ["data=writeback", "nobarrier", " ext2 "].iter().all(|text| !mounts.contains(text))
+        };
+        is_local && fs::read_to_string("/proc/self/mounts").is_ok_and(is_ordered)
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
@@ -245,7 +252,7 @@ impl File for OsFile {
     #[cfg(target_os = "linux")]
     fn drop_page_cache(&self, position: u64) -> io::Result<()> {
         // Round down, because partly covered pages are not evicted.
-        let from = position & !(PAGE_BYTES_MAX - 1);
+        let from = position & !(super::bad_blocks::PAGE_BYTES_MAX - 1);
         let evict = |file: &fs::File| {
             Ok(rustix::fs::fadvise(file, from, None, rustix::fs::Advice::DontNeed)?)
         };

@@ -263,6 +263,21 @@ impl SimFileSystem {
         Ok(())
     }
 
+    /// Makes reads of the block at `position` fail until all of it is overwritten, as with a bad sector.
+    ///
+    /// # Errors
+    /// `NotFound` if the file does not exist.
+    pub fn make_unreadable(&self, path: &Path, position: u64) -> io::Result<()> {
+        let mut state = self.state.lock();
+        let inode = state.disk.find(path)?;
+        state
+            .disk
+            .file_mut(inode)?
+            .unreadable
+            .insert((position - position % super::bad_blocks::BLOCK_BYTES) as usize);
+        Ok(())
+    }
+
     /// The most recent calls, as text.
     #[must_use]
     pub fn trace(&self) -> Vec<String> {
@@ -359,6 +374,10 @@ fn injected_error(fault: Option<Fault>) -> io::Result<()> {
 }
 
 impl FileSystem for SimFileSystem {
+    fn zeroes_lost_writes(&self, _dir: &Path) -> bool {
+        self.state.lock().options.lost_blocks == LostBlocks::Zeros
+    }
+
     fn boot_id(&self) -> Option<String> {
         Some(format!("boot {}", self.state.lock().boots))
     }
@@ -569,6 +588,7 @@ impl File for SimFile {
             let file = state.disk.file(self.inode)?;
             let from = usize::try_from(position).unwrap_or(usize::MAX).min(file.cached.len());
             let mut len = buf.len().min(file.cached.len() - from);
+            file.check_readable(from..from + len)?;
             let short_rate = state.faults.rates.short_read;
             if len > 1 && state.random.chance(short_rate) {
                 len = 1 + state.random.below(len as u64 - 1) as usize;
@@ -603,6 +623,7 @@ impl File for SimFile {
                 failed = Err(DiskError::NoSpace.to_io());
             }
             let file = state.disk.file_mut(self.inode)?;
+            file.replace_unreadable(position..position + len)?;
             file.write(&bytes[..len], position, block);
             if fault == Some(Fault::Misdirect) {
                 file.misdirect(position, &mut state.random, block);

@@ -4,9 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
+use std::path::Path;
 
 use ottla_protocol::model::{Offset, ProducerId};
-use ottla_protocol::records::HEADER;
+use ottla_protocol::records::{BatchHeader, HEADER};
 
 use super::append::parse_end_marker;
 use super::{LogHealth, PartitionLog};
@@ -216,7 +217,7 @@ impl PartitionLog {
     }
 
     /// Without its marker, a restart forgets damage until it is read again.
-    fn set_damage_marker(&mut self, base: Offset, is_damaged: bool) {
+    pub(super) fn set_damage_marker(&mut self, base: Offset, is_damaged: bool) {
         let (path, marked) =
             (self.path_of(&damage_marker_name(base)), &mut self.segment_check.damaged);
         let changed = match is_damaged {
@@ -240,7 +241,23 @@ impl PartitionLog {
             .get(&self.active_base())
             .map(|seal| seal.next_offset);
         let synced = self.opened_with.as_ref().map(|context| context.recovery_point);
-        Some((Damage::clone(damage), sealed.max(synced)?))
+        // Past the recovery point only the damaged batch knows its end. Two of its fields must agree on it.
+        let own = self
+            .header_at(&damage.file, damage.position)
+            .filter(|header| {
+                i64::from(header.records_count) == i64::from(header.last_offset_delta) + 1
+            })
+            .map(|header| damage.from.plus(header.records_count.into()));
+        Some((
+            Damage::clone(damage),
+            sealed.max(synced).filter(|end| *end > damage.from).or(own).or(synced)?,
+        ))
+    }
+
+    /// The unverified header at a position of a file.
+    pub(super) fn header_at(&self, path: &Path, position: u64) -> Option<BatchHeader> {
+        let file = self.dir.fs.open(path, OpenMode::Read).ok()?;
+        BatchHeader::parse(&file.read_bytes_at(position, HEADER).ok()?).ok()
     }
 
     pub(super) fn missing_file(&self, from: Offset, to: Offset) -> Damage {

@@ -120,12 +120,7 @@ impl PartitionLog {
 
     /// Whether a header at the range's start has exactly its size and offsets, and is no marker's.
     fn is_one_data_batch(&self, range: &DamagedRange) -> bool {
-        let head = self
-            .dir
-            .fs
-            .open(&range.damage.file, OpenMode::Read)
-            .and_then(|file| file.read_bytes_at(range.from.position, HEADER));
-        head.ok().and_then(|head| BatchHeader::parse(&head).ok()).is_some_and(|header| {
+        self.header_at(&range.damage.file, range.from.position).is_some_and(|header| {
             range.from.position + header.size() as u64 == range.expected.end.position
                 && (header.base_offset..header.next_offset()) == range.offsets()
                 && !header.attributes.is_control()

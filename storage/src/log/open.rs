@@ -77,6 +77,17 @@ impl PartitionLog {
             Shutdown::Unclean => PageCacheTrust::Untrusted,
         };
         let folder = PartitionDir { cache, fs, root: dir.into(), handles };
+        let trusts_seals = !settings.cleanup.compacts();
+        Self::open_dir(folder, settings, ctx, trusts_seals)
+    }
+
+    /// With `trusts_seals`, a short or missing closed segment does not end the log, unless opening needs it.
+    fn open_dir(
+        folder: PartitionDir,
+        settings: LogSettings,
+        ctx: &OpenContext,
+        trusts_seals: bool,
+    ) -> Result<(Self, RecoveryReport), LogError> {
         let mut report = RecoveryReport::default();
         let (mut seal_file, seals) =
             SealFile::load(&folder).map_err(LogError::io("read the seals of", &folder.root))?;
@@ -85,7 +96,10 @@ impl PartitionLog {
             seal_file.track_truncation(cut, ctx.recovery_point);
             cut.min(ctx.recovery_point)
         });
-        let listing = orphans::clean_up(&folder, &mut report)?;
+        let durable =
+            if ctx.shutdown == Shutdown::Clean { Offset(i64::MAX) } else { recovery_point };
+        let trusted = trusts_seals.then_some(seal_file.compacted.within..durable);
+        let listing = orphans::clean_up(&folder, &seals, trusted, &mut report)?;
         let adopted = adopt_kafka_log(&folder, &listing, &mut seal_file)?;
         let (segments, created) = load_segments(&folder, &listing, &seals, ctx)?;
         let mut log = Self {
@@ -114,8 +128,13 @@ impl PartitionLog {
         log.check_topic_id(ctx.topic_id)?;
         let epochs_lost = log.load_epochs(&seals, recovery_point)?;
         log.durability.raise_max_recovery_point(ctx.recovery_point);
-        let ctx = &OpenContext { recovery_point, ..ctx.clone() };
-        log.recover(ctx, &seals, epochs_lost, &mut report)?;
+        listing.incomplete.iter().for_each(|base| log.set_damage_marker(*base, true));
+        let lowered = OpenContext { recovery_point, ..ctx.clone() };
+        let recovered = log.recover(&lowered, &seals, epochs_lost, &mut report);
+        if !listing.incomplete.is_empty() && (recovered.is_err() || !log.is_writable()) {
+            return Self::open_dir(log.dir.clone(), log.settings.clone(), ctx, false);
+        }
+        recovered?;
         // An earlier process may have created or renamed files without syncing the directory.
         let renamed = !report.removed.is_empty() || !report.swapped.is_empty();
         if created || adopted || renamed || ctx.shutdown == Shutdown::Unclean {
@@ -156,13 +175,14 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Compares the stored topic id with the expected one, and writes it if it is missing.
+    /// Compares the stored topic id with the expected one, and writes it if it is missing or damaged.
     fn check_topic_id(&mut self, expected: Uuid) -> Result<(), LogError> {
         let path = self.path_of(PARTITION_METADATA);
         let bytes = self.dir.read_small(&path, 4096).map_err(LogError::io("read", &path))?;
         let found = bytes
             .and_then(|bytes| String::from_utf8(bytes).ok())
-            .and_then(|text| partition_metadata::parse(&text));
+            .and_then(|text| partition_metadata::parse(&text))
+            .filter(|found| !partition_metadata::is_damaged_copy(*found, expected));
         self.topic_id = match found {
             Some(found) if expected.is_nil() || found == expected => found,
             Some(found) => {

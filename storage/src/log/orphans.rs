@@ -6,12 +6,13 @@
 //! Invariant: the cleanup gives the same result if it is repeated after a crash.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use ottla_protocol::model::Offset;
 
-use super::PartitionLog;
 use super::missing_segments::SegmentCheck;
 use super::recovery::RecoveryReport;
+use super::{PartitionLog, sealed_segments};
 use crate::error::LogError;
 use crate::file_name::{
     ACCEPT_DATA_LOSS, FileKind, FileStage, SegmentFileName, parse_damage_marker_name,
@@ -19,6 +20,7 @@ use crate::file_name::{
 };
 use crate::fs::{EntryKind, OpenMode};
 use crate::handles::PartitionDir;
+use crate::seal::Seals;
 use crate::segment::scan::{BatchScan, ScanError};
 use crate::segment::{FileLengths, Segment};
 
@@ -28,11 +30,15 @@ pub(super) struct Listing {
     pub(super) segments: BTreeMap<Offset, FileLengths>,
     pub(super) snapshots: BTreeSet<Offset>,
     pub(super) segment_check: SegmentCheck,
+    /// The segments that are listed at their sealed size, although their files are shorter or missing.
+    pub(super) incomplete: Vec<Offset>,
 }
 
-/// Cleans up the directory and lists the remaining files.
+/// Cleans up the directory and lists the remaining files. For `trusted`, see [`sealed_segments::incomplete`].
 pub(super) fn clean_up(
     dir: &PartitionDir,
+    seals: &Seals,
+    trusted: Option<Range<Offset>>,
     report: &mut RecoveryReport,
 ) -> Result<Listing, LogError> {
     let (mut files, segment_check) = list(dir)?;
@@ -49,6 +55,15 @@ pub(super) fn clean_up(
     }
     remove(dir, &mut files, &to_remove, report)?;
     finish_swaps(dir, &mut files, report)?;
+    let logs = files.iter().filter(|(file, _)| file.kind == FileKind::Log);
+    let sizes = logs.map(|(file, len)| (file.base, *len)).collect();
+    let mut incomplete = Vec::new();
+    if let Some(trusted) = trusted.filter(|_| !segment_check.may_accept_loss) {
+        for seal in sealed_segments::incomplete(&sizes, &segment_check.damaged, seals, &trusted) {
+            files.insert(SegmentFileName::live(seal.base, FileKind::Log), seal.log_bytes);
+            incomplete.push(seal.base);
+        }
+    }
     let orphans: Vec<SegmentFileName> = files
         .keys()
         .filter(|file| !matches!(file.kind, FileKind::Log | FileKind::ProducerSnapshot))
@@ -56,7 +71,7 @@ pub(super) fn clean_up(
         .copied()
         .collect();
     remove(dir, &mut files, &orphans, report)?;
-    Ok(Listing { segment_check, ..listing(&files) })
+    Ok(Listing { segment_check, incomplete, ..listing(&files) })
 }
 
 impl PartitionLog {

@@ -8,6 +8,7 @@
 //!
 //! ```text
 //!   below the recovery point                        damage
+//!   past it, unreadable or written whole            damage
 //!   past it, a valid batch follows                  damage; or, if the context allows, truncate
 //!                                                   and save the removed bytes in a file
 //!   past it, a complete batch with a wrong offset   the same: a torn write cannot cause this
@@ -16,11 +17,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IoSlice;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_protocol::model::{LeaderEpoch, Offset};
+use ottla_protocol::records::HEADER;
 
 use super::open_context::{OpenContext, Shutdown, UnsyncedDamage};
 use super::{LogHealth, PartitionLog};
@@ -33,7 +35,7 @@ use crate::producer_state::ProducerState;
 use crate::producer_state::snapshot::{self, Expiry};
 use crate::seal::{Seal, Seals};
 use crate::segment::scan::{BatchScan, Frame, FrameFault, Gaps, ScanError, find_frame, verify_crc};
-use crate::segment::{Segment, old_format};
+use crate::segment::{Segment, old_format, torn_write};
 
 /// A tail that recovery truncated, because a crash left it partly written.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -44,6 +46,16 @@ pub struct TornTail {
     /// The new log end offset.
     pub end: Offset,
     pub fault: DamageFault,
+}
+
+impl TornTail {
+    /// Whether the file only ends within a batch, as it does if the process was killed during a write.
+    #[must_use]
+    pub const fn is_cut_short(&self) -> bool {
+        self.bytes > 0
+            && (self.bytes < HEADER as u64
+                || matches!(self.fault, DamageFault::Frame(FrameFault::Cut { .. })))
+    }
 }
 
 /// The findings and repairs of opening a log.
@@ -462,7 +474,11 @@ impl PartitionLog {
         let whole = self.is_valid_batch_at(index, position, file_len)?;
         let ambiguous = next_valid.is_some() || whole;
         let reported = ambiguous && ctx.unsynced_damage == UnsyncedDamage::Report;
-        if (was_synced || reported || old.is_some()) && !always_truncate {
+        let is_damage = was_synced
+            || reported
+            || old.is_some()
+            || self.is_corruption(index, position..file_len, expected)?;
+        if is_damage && !always_truncate {
             let damage = Damage { file: path, position, from: expected, to: next_valid, fault };
             self.mark_damaged(index, position, damage.clone());
             report.damage = Some(damage);
@@ -478,6 +494,25 @@ impl PartitionLog {
         }
         report.torn = Some(TornTail { file: path, position, bytes, end: expected, fault });
         self.truncate_at(index, position, expected)
+    }
+
+    /// Whether the invalid batch at the start of `rest` cannot be a torn write.
+    fn is_corruption(
+        &self,
+        index: usize,
+        rest: Range<u64>,
+        expected: Offset,
+    ) -> Result<bool, LogError> {
+        let segment = &self.segments[index];
+        let check = || {
+            let file = segment.file(&self.dir)?;
+            let next = find_frame(&*file, rest.start + 1..rest.end, segment.base(), expected)?;
+            let invalid = rest.start..next.map_or(rest.end, |frame| frame.position);
+            Ok(file.had_bad_blocks()
+                || self.dir.fs.zeroes_lost_writes(&self.dir.root)
+                    && torn_write::is_corruption(&*file, invalid, expected, next.is_some())?)
+        };
+        check().map_err(segment.io_error("read", &self.dir))
     }
 
     /// The magic byte of the message at `position`, if it is a valid message from before Kafka 0.11.

@@ -6,8 +6,6 @@
 //! Invariant: only the batches that were there are written. A copy that was compacted differently is refused,
 //! because mixing two compactions can bring back a deleted key or an aborted record.
 
-use std::io::IoSlice;
-
 use bytes::Bytes;
 use ottla_protocol::model::{LeaderEpoch, Now, Offset, Timestamp};
 use ottla_protocol::records::Batch;
@@ -16,7 +14,7 @@ use super::inspection::{DamagedRange, UNKNOWN_SIZE};
 use super::{OpenContext, PartitionLog};
 use crate::error::LogError;
 use crate::file_name::{FileKind, SegmentFileName};
-use crate::fs::OpenMode;
+use crate::fs::{OpenMode, bad_blocks};
 use crate::segment::scan::Gaps;
 use crate::segment::{BatchBoundary, FileLengths, Segment};
 
@@ -134,7 +132,8 @@ impl PartitionLog {
                 Timestamp::NONE,
             ));
         }
-        let written = file.write_all_at(&[IoSlice::new(&replacement.bytes)], range.from.position);
+        let (from, to) = (range.from.position, range.expected.end.position);
+        let written = bad_blocks::write_over(&*file, &replacement.bytes, from, to);
         written.map_err(LogError::io("repair", &path))?;
         if let Err(error) = file.sync_data() {
             self.fail_flush(&error);

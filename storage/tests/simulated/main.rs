@@ -7,4 +7,5 @@ mod fixture;
 mod histories;
 mod model;
 mod power_loss;
+mod recent_damage;
 mod swaps;

@@ -298,6 +298,10 @@ impl FileSystem for HostDisk {
         Some(Arc::new(self.clone()))
     }
 
+    fn zeroes_lost_writes(&self, dir: &Path) -> bool {
+        self.shared.sim.zeroes_lost_writes(dir)
+    }
+
     fn boot_id(&self) -> Option<String> {
         self.shared.sim.boot_id()
     }

@@ -74,6 +74,12 @@ pub(super) fn syncfs_support(file_system: u32, release: &str) -> SyncfsSupport {
     }
 }
 
+/// Whether it is a well-known local file system, or an overlay, which is on one.
+pub(super) fn is_local(file_system: u32) -> bool {
+    RELIABLE_FILE_SYSTEMS.contains(&file_system)
+        || ["overlayfs", "ZFS"].iter().any(|name| FILE_SYSTEM_NAMES.contains(&(file_system, name)))
+}
+
 fn kernel_version(release: &str) -> Option<(u32, u32)> {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit());
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))

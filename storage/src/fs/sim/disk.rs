@@ -8,11 +8,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 
 use super::SimOptions;
 use super::faults::DiskError;
 use super::random::SimRandom;
+use crate::fs::bad_blocks::BLOCK_BYTES;
 use crate::fs::memory::path_components;
 
 pub(super) type InodeId = u64;
@@ -32,6 +34,8 @@ pub(super) struct FileData {
     /// Maps a block to the wrong block that the next sync writes it to.
     misdirected: BTreeMap<usize, usize>,
     errors: WriteBackErrors,
+    /// The positions of the blocks that cannot be read.
+    pub(super) unreadable: BTreeSet<usize>,
 }
 
 /// Failed write-backs. Each is reported once to every handle that was open at the time.
@@ -67,6 +71,22 @@ pub(super) struct Disk {
 }
 
 impl FileData {
+    pub(super) fn check_readable(&self, range: Range<usize>) -> io::Result<()> {
+        let overlaps = |at: &usize| range.start.max(*at) < range.end.min(at + BLOCK_BYTES as usize);
+        if self.unreadable.iter().any(overlaps) { Err(DiskError::Io.to_io()) } else { Ok(()) }
+    }
+
+    /// A write replaces the blocks that it covers, and must read those that it changes in part.
+    pub(super) fn replace_unreadable(&mut self, range: Range<usize>) -> io::Result<()> {
+        for edge in
+            [range.start, range.end].into_iter().filter(|edge| edge % BLOCK_BYTES as usize != 0)
+        {
+            self.check_readable(edge - 1..edge)?;
+        }
+        self.unreadable.retain(|at| !range.contains(at));
+        Ok(())
+    }
+
     pub(super) fn write(&mut self, bytes: &[u8], position: usize, block_bytes: usize) {
         if bytes.is_empty() {
             return;
@@ -84,6 +104,7 @@ impl FileData {
             self.extend(len, block_bytes);
         } else if len < self.cached.len() {
             self.cached.truncate(len);
+            self.unreadable.retain(|at| *at < len);
             self.dirty = self.dirty.iter().copied().filter(|b| b * block_bytes < len).collect();
             self.len_dirty = true;
         }

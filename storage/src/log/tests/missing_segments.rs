@@ -160,7 +160,7 @@ fn with_consent_a_gap_in_a_log_without_compaction_is_no_damage() {
         drop(log);
         delete(&fixture, &log_name(bases[2]));
         let ctx = OpenContext { shutdown, ..fixture.context() };
-        assert!(fixture.open(&ctx).1.damage.is_some());
+        assert!(!fixture.open(&ctx).0.known_damage().is_empty());
         lookups::write(&fixture, ACCEPT_DATA_LOSS, &[]);
         let rest = [expected(0, bases[2].get()), expected(bases[3].get(), 100)].concat();
         for wanted in [Some(bases[2]..bases[3]), None] {
@@ -184,7 +184,8 @@ fn a_log_that_ran_with_a_gap_is_whole_again_once_the_file_is_restored() {
     let name = log_name(bases[2]);
     let bytes = lookups::contents_of(&fixture, &name);
     delete(&fixture, &name);
-    let ctx = OpenContext { recovery_point: Offset(100), ..fixture.context() };
+    // Recovery has to scan the missing segment, so the log ends there.
+    let ctx = OpenContext { recovery_point: bases[2].next(), ..fixture.context() };
     let (mut log, _) = fixture.open(&ctx);
     assert_eq!(log.after_damage(log.log_end()), AfterDamage::SegmentsFrom(bases[3]));
     log.flush_now().unwrap();

@@ -237,10 +237,12 @@ fn a_lost_sealed_segment_is_reported() {
     super::lookups::write(&fixture, name, &bytes[..bytes.len() / 2]);
     for shutdown in [Shutdown::Clean, Shutdown::Unclean] {
         let ctx = OpenContext { shutdown, recovery_point: Offset(50), ..fixture.context() };
-        let (log, report) = fixture.open(&ctx);
-        assert!(report.damage.unwrap().file.ends_with(name));
-        assert_eq!(read_all(&log, 0), expected(0, log.log_end().get()));
+        let (log, _) = fixture.open(&ctx);
+        assert!(log.known_damage()[0].file.ends_with(name));
+        assert_eq!(read_all(&log, 24), expected(24, 50));
     }
+    // Without the leader epochs, opening needs every segment.
+    fixture.fs.remove_file(&Fixture::path("leader-epoch-checkpoint")).unwrap();
     fixture.fs.remove_file(&Fixture::path(name)).unwrap();
     let ctx = OpenContext { recovery_point: Offset(50), ..fixture.context() };
     let (log, report) = fixture.open(&ctx);

@@ -233,3 +233,43 @@ fn bytes_after_a_closed_segment_are_removed_and_a_compacted_log_can_stop_at_a_mi
     log.stop_at_missing_segments().unwrap();
     assert_eq!((log.log_end(), log.is_writable()), (second, false));
 }
+
+#[test]
+fn a_log_that_opens_with_short_and_missing_segments_serves_the_others() {
+    let fixture = Fixture::small_segments();
+    let mut log = filled(&fixture, 90);
+    log.close_clean(now(3_000)).unwrap();
+    let bases: Vec<_> = log.segments().map(|(base, _)| base).collect();
+    fixture.change(&path(bases[1], FileKind::Log), Vec::clear);
+    for base in &bases[3..5] {
+        fixture.fs.remove_file(&path(*base, FileKind::Log)).unwrap();
+    }
+    let mut log = fixture.open_clean();
+    append(&mut log, batch(0, &[b"later"]));
+    let readable = |log: &PartitionLog| {
+        [0, 1, 2, 3, 4, 5].map(|index| read(log, bases[index], Offset(91), 1).is_ok())
+    };
+    assert_eq!(readable(&log), [true, false, true, false, false, true]);
+    for index in [1, 3, 4] {
+        let range = damaged_ranges(&mut log).remove(0);
+        assert_eq!(range.offsets(), bases[index]..bases[index + 1]);
+        let batches = log.batches_for_loss(&range, now(3_000)).unwrap();
+        log = log.replace_range(&range, &batches, now(3_000)).unwrap();
+    }
+    assert!(damaged_ranges(&mut log).is_empty());
+    assert_eq!((readable(&log), log.log_end()), ([true; 6], Offset(91)));
+}
+
+#[test]
+fn a_damaged_topic_id_is_rewritten() {
+    let (fixture, file) = (Fixture::small_segments(), Fixture::path("partition.metadata"));
+    let topic_id = Uuid::from_u128(0x3f9a_71c4_e25b_4d08_96b7_5ac3_10ef_d842);
+    let context = OpenContext { topic_id, ..fixture.context() };
+    drop(filled(&fixture, 3));
+    drop(fixture.open(&context));
+    for bit in 0..8 * fixture.bytes(&file).len() {
+        fixture.change(&file, |bytes| bytes[bit / 8] ^= 1 << (bit % 8));
+        assert_eq!(fixture.open(&context).0.log_end(), Offset(3));
+        assert_eq!(crate::partition_metadata::read(&*fixture.fs, Path::new(DIR)), Some(topic_id));
+    }
+}

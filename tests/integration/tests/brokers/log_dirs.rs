@@ -210,6 +210,21 @@ fn a_directory_that_cannot_be_read_goes_offline_alone() {
 }
 
 #[test]
+fn an_unreadable_block_fails_only_the_reads_of_its_records() {
+    let (sim, mut cluster) = broker(3);
+    let [_, topics] = topics_by_dir(&cluster);
+    let file = format!("/d2/{}-0/{:020}.log", topics[0], 0);
+    for _ in 0..3 {
+        cluster.produce(&topics[0], 0, &[(b"k", &[b'v'; 5_000])]).unwrap();
+    }
+    cluster.restart().unwrap();
+    sim.make_unreadable(Path::new(&file), 0).unwrap();
+    assert_eq!(read_errors(&cluster, &topics[0]).1, i64::from(ErrorCode::CorruptMessage.code()));
+    assert_eq!(read_errors(&cluster, &topics[1]), (0, 0));
+    assert_eq!(produce(&cluster, &topics[0]), Ok(4));
+}
+
+#[test]
 fn a_deleted_directory_is_detected_without_a_request() {
     let (sim, cluster) = broker(4);
     let [_, failing] = topics_by_dir(&cluster);
