@@ -10,6 +10,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::raft::AppendEntriesRequest;
 use ottla_protocol::model::{Now, Offset};
 use ottla_protocol::records::BatchHeader;
 use ottla_storage::IncomingLog;
@@ -20,7 +21,7 @@ use super::journal::{EntryPosition, Record};
 use super::replica_state::EntryId;
 use super::resignation::abstention;
 use super::role::{Role, RoleEvent, StopCause, epoch_of};
-use super::{Batch, Entry, Group, GroupId, Journal, Payload, Vote};
+use super::{Batch, Entry, Group, GroupId, Journal, Payload, TypeConfig, Vote};
 use crate::partition::Partition;
 
 /// Whether no log can hold both entries. Terms never fall along a log.
@@ -99,6 +100,37 @@ impl GroupLog {
             && self.with_map(|map| map.first_index() <= entry.index)
             && has(entry);
         if has_other_size || has_other_checksum { self.stop_as_diverged() } else { Ok(()) }
+    }
+
+    /// Rejects batches that do not continue this log's offsets, while it is intact and no majority has
+    /// accepted them. The leader is then the damaged replica, and appending would stop this one.
+    pub(super) fn check_offsets(
+        &self,
+        request: &AppendEntriesRequest<TypeConfig>,
+    ) -> io::Result<()> {
+        let sent = request.entries.iter().find_map(|entry| match &entry.payload {
+            Payload::Batch(Batch::Received(bytes)) => {
+                Some((entry.index, Offset(i64::from_be_bytes(*bytes.first_chunk()?))))
+            }
+            _ => None,
+        });
+        let (Some(previous), Some((index, base))) = (request.prev_log_id, sent) else {
+            return Ok(());
+        };
+        let own = self.with_map(|map| map.point(previous.index));
+        let Some(own) = own.filter(|own| own.term == previous.leader_id.term && own.end != base)
+        else {
+            return Ok(());
+        };
+        let is_committed = request.leader_commit.is_some_and(|commit| commit.index >= index);
+        let damage = self.partition.try_inspect(|log, _| log.first_damage(own.end.plus(-1)));
+        if is_committed || !matches!(damage, Ok(Ok(None))) {
+            return Ok(());
+        }
+        Err(io::Error::other(format!(
+            "the leader's entry {index} has offset {base}, but {} on an intact follower; check the leader's disk",
+            own.end
+        )))
     }
 
     /// `None` if it cannot be read, or another batch comes first because the records were deleted.

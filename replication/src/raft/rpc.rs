@@ -109,6 +109,7 @@ impl GroupRpc for Group {
                 }
             }
             log.check_resent_entries(&request.vote, &request.entries).map_err(fault)?;
+            log.check_offsets(&request).map_err(fault)?;
             let received_at = log.now().mono;
             let response = raft.append_entries(request).await.map_err(fault)?;
             if !matches!(response, AppendEntriesResponse::HigherVote(_)) {

@@ -39,7 +39,7 @@ impl GroupLog {
             let appended =
                 self.partition.append_received(remaining, self.now()).map_err(|error| {
                     if let PartitionError::Append(AppendError::OffsetMismatch { .. }) = &error {
-                        // The leader knows where this log ends, so a mismatch means local corruption.
+                        // `check_offsets` let it pass, so the fault is local.
                         self.on_inconsistency(next.header.base_offset);
                     }
                     io::Error::other(error)

@@ -131,3 +131,28 @@ fn a_second_leadership_of_one_replica_in_one_term_is_detected() {
         });
     }
 }
+
+#[test]
+fn a_leader_with_shifted_entries_does_not_stop_an_intact_follower() {
+    use crate::peer::GroupRpc as _;
+    use crate::raft::{Batch, Entry, Payload};
+    simulate(async {
+        let cluster = Cluster::formed(1).await;
+        let leader = cluster.leader().await;
+        cluster.produce(leader, "first").await;
+        cluster.converge().await;
+        let follower = cluster.group((leader + 1) % 3);
+        let last = follower.log.with_map(|map| map.log_id(map.next_index() - 1)).unwrap();
+        let payload = Payload::Batch(Batch::Received(cluster.committed_bytes(leader)));
+        let request = openraft::raft::AppendEntriesRequest {
+            vote: follower.log.journal.group(follower.id()).unwrap().vote.unwrap(),
+            prev_log_id: Some(last),
+            entries: vec![Entry { term: last.leader_id, index: last.index + 1, payload }],
+            leader_commit: Some(last),
+        };
+        assert!(follower.append_entries(request).await.is_err());
+        assert_eq!(follower.failure(), None);
+        cluster.produce(leader, "second").await;
+        cluster.converge().await;
+    });
+}
