@@ -1,6 +1,7 @@
 //! Repairs this node's damaged replicas, whether a reader, the scrubber or startup found the damage.
 //!
-//! It first copies the damaged ranges from any other replica. `choose` decides what follows if that fails.
+//! It first copies the damaged ranges from any other replica, or else from the object store. `choose` decides
+//! what follows if that fails.
 //!
 //! Invariant: an intact record is removed only after the leader has verified its own copy.
 
@@ -25,11 +26,14 @@ use ottla_replication::replicas::Replicas;
 use ottla_storage::{Damage, DamagedRange};
 use tokio::time::Instant;
 
+pub use self::ranges::StoredCopies;
 use self::ranges::{CopyOutcome, RangeRepair};
 use crate::Cluster;
 use crate::groups::METADATA_GROUP;
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The least time between two searches of the object store for one range.
+const STORE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What a replica does whose ranges could not be copied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -62,6 +66,8 @@ struct DamagedReplica {
     inspected: Option<Vec<Damage>>,
     ranges: Vec<(DamagedRange, UnrepairedRange)>,
     next_fallback: Instant,
+    /// What the object store had at each offset, and when to look again.
+    in_store: BTreeMap<Offset, (CopyOutcome, Instant)>,
 }
 
 /// The repair task of one node.
@@ -71,6 +77,7 @@ pub struct Repairer {
     pub metadata: Arc<MetadataService>,
     /// `None` on a standalone broker.
     pub cluster: Option<Arc<Cluster>>,
+    pub store: Option<Arc<dyn StoredCopies>>,
     pub host: Host,
     pub clock: Clock,
 }
@@ -117,6 +124,7 @@ impl Repairer {
                     inspected: None,
                     ranges: Vec::new(),
                     next_fallback: Instant::now(),
+                    in_store: BTreeMap::new(),
                 });
                 self.repair(id, &mut replica, failed.contains(&id)).await;
                 damaged.insert(id, replica);
@@ -142,8 +150,8 @@ impl Repairer {
     async fn repair(&self, id: GroupId, replica: &mut DamagedReplica, failed_to_start: bool) {
         let partition = &Arc::clone(&replica.partition);
         let peers = self.cluster.as_ref().map(|cluster| &cluster.peers);
-        let repair =
-            RangeRepair { host: &self.host, partition, peers, nodes: self.nodes_of(id, partition) };
+        let (nodes, store) = (self.nodes_of(id, partition), self.store.as_deref());
+        let repair = RangeRepair { host: &self.host, partition, peers, nodes, store };
         let (is_new, accepted) = (replica.inspected.is_none(), partition.take_accepted_loss());
         if replica.inspect(&repair).await.is_none() {
             return;
@@ -151,6 +159,9 @@ impl Repairer {
         let mut outcome = CopyOutcome::NoCopy;
         for (range, report) in &mut replica.ranges {
             let mut copied = repair.copy(range).await;
+            if copied != CopyOutcome::Progress {
+                copied = copied.max(search_store(&repair, range, &mut replica.in_store).await);
+            }
             if copied != CopyOutcome::Progress
                 && let Some((_, may_lose)) =
                     accepted.as_ref().filter(|(offsets, _)| *offsets == range.offsets())
@@ -270,6 +281,23 @@ impl Repairer {
         }
         is_done
     }
+}
+
+/// A search may download a whole backup or wait for a timeout, so its result is kept for much longer.
+async fn search_store(
+    repair: &RangeRepair<'_>,
+    range: &mut DamagedRange,
+    known: &mut BTreeMap<Offset, (CopyOutcome, Instant)>,
+) -> CopyOutcome {
+    let (from, began) = (range.offsets().start, Instant::now());
+    known.retain(|_, (outcome, until)| began < *until && *outcome != CopyOutcome::Progress);
+    if let Some((outcome, _)) = known.get(&from) {
+        return *outcome;
+    }
+    let outcome = repair.copy_from_store(range).await;
+    let factor = if outcome == CopyOutcome::Unknown { 2 } else { 1_000 };
+    known.insert(from, (outcome, Instant::now() + STORE_INTERVAL + began.elapsed() * factor));
+    outcome
 }
 
 impl DamagedReplica {

@@ -243,6 +243,7 @@ fn warn_of_ignored_cluster_id(layers: &Layers) {
 /// Started before the node joins, which may need a repaired metadata log.
 fn spawn_repairer(layers: &Layers, tasks: &mut JoinSet<()>) {
     let repairer = crate::cluster::repair::Repairer {
+        store: layers.stored_copies(),
         replicas: Arc::clone(&layers.replicas),
         metadata: Arc::clone(&layers.metadata),
         cluster: layers.cluster.clone(),

@@ -285,6 +285,15 @@ impl Layers {
         }))
     }
 
+    pub(super) fn stored_copies(&self) -> Option<Arc<dyn crate::cluster::repair::StoredCopies>> {
+        Some(Arc::new(backup::StoreReader {
+            store: Arc::clone(&self.bucket.as_ref()?.store),
+            reader: self.tiered_storage.handles.as_ref()?.reader.clone(),
+            host: self.base.host.clone(),
+            clock: Arc::clone(&self.base.clock),
+        }))
+    }
+
     /// The service that maintains the cluster's backup in the object store.
     pub(super) fn backup(&self) -> Option<Arc<backup::BackupWriter>> {
         let (bucket, served) = (self.bucket.as_ref()?, self.tiered_storage.handles.as_ref()?);

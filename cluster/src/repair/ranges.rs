@@ -1,10 +1,14 @@
-//! Finds a replica's damaged ranges, and copies them from other replicas.
+//! Finds a replica's damaged ranges, and copies them from other replicas or the object store.
 
+use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use ottla_platform::host::Host;
 use ottla_protocol::model::{NodeId, Offset};
+use ottla_protocol::records::BatchIter;
 use ottla_replication::partition::{Partition, PartitionError};
 use ottla_replication::peer::Peers;
 use ottla_storage::{CopyCheck, DamagedRange};
@@ -27,6 +31,23 @@ pub(super) enum CopyOutcome {
     Progress,
 }
 
+/// The copies of records in the object store.
+pub trait StoredCopies: Send + Sync + fmt::Debug {
+    /// The first batches that it has within `offsets`, if any. An error means that this is unknown.
+    fn read<'a>(
+        &'a self,
+        partition: &'a Partition,
+        offsets: Range<Offset>,
+    ) -> BoxFuture<'a, Result<Bytes, String>>;
+}
+
+/// A place that may have an intact copy.
+#[derive(Clone, Copy)]
+enum Source<'a> {
+    Replica(RemoteReplica<'a>),
+    Store(&'a dyn StoredCopies),
+}
+
 /// A local replica and the nodes that may have others.
 pub(super) struct RangeRepair<'a> {
     pub(super) host: &'a Host,
@@ -34,6 +55,7 @@ pub(super) struct RangeRepair<'a> {
     /// `None` on a standalone broker.
     pub(super) peers: Option<&'a Arc<Peers>>,
     pub(super) nodes: Vec<NodeId>,
+    pub(super) store: Option<&'a dyn StoredCopies>,
 }
 
 impl RangeRepair<'_> {
@@ -74,26 +96,67 @@ impl RangeRepair<'_> {
     pub(super) async fn copy(&self, range: &mut DamagedRange) -> CopyOutcome {
         let mut outcome = CopyOutcome::NoCopy;
         for other in self.others() {
-            if range.is_repaired() {
-                break;
-            }
-            let from = range.offsets().start;
-            outcome = outcome.max(self.copy_from(other, range).await);
-            let to = range.offsets().start;
-            if to > from {
-                tracing::warn!(partition = %self.partition.name(), %from, %to,
-                    source = other.node.0,
-                    "repaired damaged records from another replica; check this disk");
-                outcome = CopyOutcome::Progress;
-            }
+            outcome = outcome.max(self.copy_from(Source::Replica(other), range).await);
         }
         outcome
     }
 
-    async fn copy_from(&self, other: RemoteReplica<'_>, range: &mut DamagedRange) -> CopyOutcome {
+    /// Repairs as much of `range` as the object store has.
+    pub(super) async fn copy_from_store(&self, range: &mut DamagedRange) -> CopyOutcome {
+        match self.store {
+            Some(store) => self.copy_from(Source::Store(store), range).await,
+            None => CopyOutcome::NoCopy,
+        }
+    }
+
+    async fn copy_from(&self, source: Source<'_>, range: &mut DamagedRange) -> CopyOutcome {
+        let from = range.offsets().start;
+        let outcome = self.write_batches(source, range).await;
+        let (partition, to) = (self.partition.name(), range.offsets().start);
+        match source {
+            _ if to == from => return outcome,
+            Source::Replica(other) => {
+                tracing::warn!(%partition, %from, %to, source = other.node.0,
+                    "repaired damaged records from another replica; check this disk");
+            }
+            Source::Store(_) => {
+                tracing::warn!(%partition, %from, %to,
+                    "repaired damaged records from the object store; check this disk");
+            }
+        }
+        CopyOutcome::Progress
+    }
+
+    /// A source's batches in `range` from `from` on; `None` without a response.
+    async fn read(
+        &self,
+        source: Source<'_>,
+        range: &DamagedRange,
+        from: Offset,
+    ) -> Option<(Found, Bytes)> {
+        let end = range.offsets().end;
+        let read = match source {
+            Source::Replica(other) => return other.read(range, from).await,
+            Source::Store(store) => store.read(self.partition, from..end).await,
+        };
+        let partition = self.partition.name();
+        let log = |error: &String| {
+            tracing::warn!(%partition, %error, "cannot look for an intact copy in the object store");
+        };
+        let bytes = read.inspect_err(log).ok()?;
+        let found = match BatchIter::new(&bytes).map_while(Result::ok).last() {
+            Some(last) => {
+                Found::Batches { next: last.header().next_offset().get(), log_end: end.get() }
+            }
+            None => Found::Nothing,
+        };
+        Some((found, bytes))
+    }
+
+    async fn write_batches(&self, source: Source<'_>, range: &mut DamagedRange) -> CopyOutcome {
         let (mut from, mut buffer) = (range.offsets().start, Bytes::new());
         while !range.is_repaired() {
-            (from, buffer) = match other.read(range, from).await {
+            (from, buffer) = match self.read(source, range, from).await {
                 Some((Found::Batches { next, .. }, bytes)) => {
                     (Offset(next), [buffer, bytes].concat().into())
                 }
@@ -122,11 +185,16 @@ impl RangeRepair<'_> {
         CopyOutcome::Progress
     }
 
-    /// The batches that some replica has for the whole range, even if they are not the original ones.
+    /// The batches that some source has for the whole range, even if they are not the original ones.
     pub(super) async fn any_copy(&self, range: &DamagedRange) -> Option<Bytes> {
-        for other in self.others() {
+        let mut sources: Vec<_> = self.others().into_iter().map(Source::Replica).collect();
+        sources.extend(self.store.map(Source::Store));
+        for source in sources {
             let (mut from, mut buffer) = (range.offsets().start, Vec::new());
-            while let Some((Found::Batches { next, .. }, bytes)) = other.read(range, from).await {
+            while from < range.offsets().end
+                && let Some((Found::Batches { next, .. }, bytes)) =
+                    self.read(source, range, from).await
+            {
                 buffer.extend_from_slice(&bytes);
                 from = Offset(next);
             }

@@ -38,7 +38,13 @@ pub(crate) async fn repair_metadata_log(
             Some((damage, is_last || log.may_accept_loss()))
         });
         let Ok(Some((damage, may_truncate))) = first else { return attempt > 1 };
-        let repair = RangeRepair { host, partition, peers: Some(peers), nodes: addresses.nodes() };
+        let repair = RangeRepair {
+            host,
+            partition,
+            peers: Some(peers),
+            store: None,
+            nodes: addresses.nodes(),
+        };
         let mut outcome = CopyOutcome::NoCopy;
         for mut range in repair.find().await.unwrap_or_default() {
             outcome = outcome.max(repair.copy(&mut range).await);

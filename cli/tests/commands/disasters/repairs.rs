@@ -69,3 +69,36 @@ fn a_record_without_an_intact_copy_fails_health_until_its_loss_is_accepted() {
     cluster.await_success("partition move s:0 --to 2 --wait");
     assert_eq!(cluster.await_success("consume s -e -f %o%k"), "0a2b3c4d");
 }
+
+#[test]
+fn the_object_store_repairs_a_record_that_no_replica_has_intact() {
+    for (policy, config) in
+        [("delete", "remote.storage.enable=true"), ("compact", "min.cleanable.dirty.ratio=1")]
+    {
+        let mut cluster = Cluster::with_segments(policy);
+        cluster.restart_all(|cluster| {
+            let store = cluster.path("store");
+            fs::create_dir(&store).unwrap();
+            for id in ALL {
+                let mut file = File::options().append(true).open(cluster.path(format!("{id}.properties"))).unwrap();
+                let keys = "remote.log.storage.system.enable=true\nremote.log.manager.task.interval.ms=200";
+                write!(file, "\n{keys}\nottla.remote.store=file://{}", store.display()).unwrap();
+            }
+        });
+        cluster.await_success(&format!("topic set s {config}"));
+        cluster.await_success("config set --broker default ottla.backup.compacted=true");
+        cluster.await_success("cluster backup");
+        // Segments are uploaded in order, so the first is complete once the third exists.
+        cluster.poll("the upload", || {
+            let all = Command::new("find").arg(cluster.path("store")).output().unwrap().stdout;
+            let all = String::from_utf8(all).unwrap();
+            (all.contains("/index-") || all.contains(&format!("/{:020}-", 2)), all)
+        });
+        cluster.restart_all(|cluster| ALL.into_iter().for_each(|id| cluster.flip(id, 0)));
+        cluster.await_success("cluster scrub");
+        assert!(
+            ALL.into_iter().all(|id| fs::read(cluster.segment(id, 0)).unwrap()[1_000] == b'x'),
+            "{policy}"
+        );
+    }
+}

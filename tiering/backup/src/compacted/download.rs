@@ -3,6 +3,7 @@
 //! Invariant: the log reaches the restore point's end only with all records in it and no transaction open.
 //! Until then it is not served, and an interrupted download starts over.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -15,9 +16,12 @@ use ottla_replication::partition::Partition;
 use super::{Index, PartitionBackup, local_error, version_of};
 use crate::boundary::{NO_PRODUCER, OpenTransaction, RemoteTail};
 use crate::plan::StoredPartition;
+use crate::stored_copies::take_batches;
 
 /// A segment spans less than 2^31 offsets, so a longer gap needs batches at which the log can roll.
 const STEP_OFFSETS: usize = 1 << 30;
+/// Large, because parts have no offsets, so that each read starts at the first.
+const READ_BYTES: usize = 64 << 20;
 
 impl PartitionBackup<'_> {
     /// The newest readable index. An upload that tore its index has not deleted the previous one.
@@ -68,6 +72,19 @@ impl PartitionBackup<'_> {
             ..RestorePoint::compacted(version)
         };
         Ok((StoredPartition { begins, bytes: index.bytes() }, tail, notes))
+    }
+
+    /// The first batches that the backup has within `offsets`.
+    pub(crate) async fn read(&self, offsets: &Range<Offset>) -> Result<Bytes, StoreError> {
+        let (_, index) = self.readable_index(&mut Vec::new()).await?;
+        let (mut buffer, mut found) = (BytesMut::new(), BytesMut::new());
+        for part in index.parts.iter().filter(|_| offsets.start.get() < index.end) {
+            buffer.extend_from_slice(&self.read_part(part).await??);
+            if take_batches(&mut buffer, offsets, &mut found) || found.len() >= READ_BYTES {
+                break;
+            }
+        }
+        Ok(found.freeze())
     }
 
     /// Fills the log up to the restore point's end.

@@ -1,0 +1,118 @@
+//! Reads a partition's batches from the object store, for the repair of a damaged local log.
+//!
+//! They come from a tiered partition's segments or a compacted one's backup. The repair verifies them.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::future::BoxFuture;
+use ottla_broker_cluster::repair::StoredCopies;
+use ottla_object_store::ObjectStore;
+use ottla_platform::clock::Clock;
+use ottla_platform::host::Host;
+use ottla_protocol::model::Offset;
+use ottla_protocol::records::BatchHeader;
+use ottla_replication::partition::{Isolation, Partition, ReadPlan};
+use ottla_storage::MinOneBatch;
+use ottla_tiering::{RemoteReadError, RemoteReader};
+
+use crate::compacted::PartitionBackup;
+
+const READ_BYTES: u32 = 1 << 20;
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The object store as a source for repairs.
+#[derive(Debug)]
+pub struct StoreReader {
+    pub store: Arc<dyn ObjectStore>,
+    pub reader: RemoteReader,
+    pub host: Host,
+    pub clock: Clock,
+}
+
+/// Removes the complete batches from `buffer`, and adds those within `offsets` to `found`. Returns whether
+/// the end of `offsets` was reached.
+pub(crate) fn take_batches(
+    buffer: &mut BytesMut,
+    offsets: &Range<Offset>,
+    found: &mut BytesMut,
+) -> bool {
+    while let Some(header) =
+        BatchHeader::parse(buffer).ok().filter(|header| header.size() <= buffer.len())
+    {
+        let batch = buffer.split_to(header.size());
+        if header.base_offset >= offsets.start && header.next_offset() <= offsets.end {
+            found.extend_from_slice(&batch);
+        }
+        if header.next_offset() >= offsets.end {
+            return true;
+        }
+    }
+    false
+}
+
+impl StoreReader {
+    async fn read_tiered(
+        &self,
+        partition: &Partition,
+        offsets: Range<Offset>,
+    ) -> Result<Bytes, String> {
+        let plan = ReadPlan {
+            from: offsets.start,
+            bytes_max: READ_BYTES,
+            isolation: Isolation::ReadUncommitted,
+            min_one: MinOneBatch::Yes,
+        };
+        let read = match self
+            .reader
+            .read(partition, plan, self.clock.now().mono.plus(TIMEOUT))
+            .await
+        {
+            Ok(remote) if remote.is_timed_out => return Err(RemoteReadError::Timeout.to_string()),
+            Ok(remote) => remote.read,
+            Err(RemoteReadError::OutOfRange { .. } | RemoteReadError::Corrupt { .. }) => {
+                return Ok(Bytes::new());
+            }
+            Err(RemoteReadError::Store(error)) if error.is_not_found() => return Ok(Bytes::new()),
+            Err(error) => return Err(error.to_string()),
+        };
+        let loaded = self
+            .host
+            .run_blocking(move || read.to_bytes())
+            .await
+            .map_err(|error| error.to_string())?;
+        let mut found = BytesMut::new();
+        take_batches(&mut loaded.map_err(|error| error.to_string())?.into(), &offsets, &mut found);
+        Ok(found.freeze())
+    }
+}
+
+impl StoredCopies for StoreReader {
+    fn read<'a>(
+        &'a self,
+        partition: &'a Partition,
+        offsets: Range<Offset>,
+    ) -> BoxFuture<'a, Result<Bytes, String>> {
+        Box::pin(async move {
+            if partition
+                .remote_state()
+                .is_some_and(|remote| (remote.start..remote.uploaded).contains(&offsets.start))
+            {
+                return self.read_tiered(partition, offsets).await;
+            }
+            let is_compacted = partition.try_inspect(|log, _| log.settings().cleanup.compacts());
+            if !is_compacted.map_err(|error| error.to_string())? {
+                return Ok(Bytes::new());
+            }
+            let backup = PartitionBackup::new(
+                &*self.store,
+                &self.host,
+                partition.topic_id(),
+                partition.name().partition,
+            );
+            backup.read(&offsets).await.map_err(|error| error.to_string())
+        })
+    }
+}
