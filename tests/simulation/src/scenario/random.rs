@@ -7,6 +7,7 @@
 //! This file owns that order and the report of a run. Faults persist through a quiet period, in which
 //! `truth` compares health and may-stop with what clients see. No sequence of events is scripted.
 
+mod accepted_loss;
 mod actions;
 mod admin;
 mod clients;
@@ -98,6 +99,10 @@ async fn run_phases(world: &Rc<World>) {
     if recover(world).await {
         clients::check_final_state(world).await;
         corruption::check_repaired(world).await;
+        let has_corruption = world.setup.has_fault(|kind| kind == faults::FaultKind::BitRot);
+        if has_corruption && accepted_loss::run(world).await.is_some() && recover(world).await {
+            clients::check_final_state(world).await;
+        }
     }
     admin::report(world).await;
     admin::refresh_view(world).await;

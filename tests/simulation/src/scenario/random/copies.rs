@@ -43,12 +43,12 @@ pub(super) fn read(machine: &Machine, path: &Path) -> Option<Bytes> {
     read_from(&fork(machine), path)
 }
 
-/// The path and contents of each file of a replica, in order.
-pub(super) fn files(world: &World, machine: &Machine, target: Target<'_>) -> Vec<(PathBuf, Bytes)> {
+/// The path and contents of each readable file in a folder of the log directories, in order.
+pub(super) fn files(world: &World, machine: &Machine, folder: &str) -> Vec<(PathBuf, Bytes)> {
     let disk = fork(machine);
     let mut found = Vec::new();
     for log_dir in world.setup.log_dirs {
-        let dir = Path::new(log_dir).join(format!("{}-{}", target.topic, target.partition));
+        let dir = Path::new(log_dir).join(folder);
         let entries = disk.list(&dir).unwrap_or_default();
         let paths = entries.iter().map(|entry| dir.join(&entry.name));
         found.extend(paths.filter_map(|path| read_from(&disk, &path).map(|bytes| (path, bytes))));
@@ -62,7 +62,8 @@ pub(super) fn records(world: &World, machine: &Machine, target: Target<'_>) -> V
     let has_gaps = specs.any(|one| one.name == target.topic && one.kind == TopicKind::Compacted);
     let (mut all, mut end) = (Vec::new(), None);
     let is_log = |path: &Path| path.extension().is_some_and(|extension| extension == "log");
-    for (path, bytes) in files(world, machine, target).into_iter().filter(|(path, _)| is_log(path))
+    let folder = format!("{}-{}", target.topic, target.partition);
+    for (path, bytes) in files(world, machine, &folder).into_iter().filter(|(path, _)| is_log(path))
     {
         let base = path.file_stem().and_then(|stem| stem.to_str()?.parse().ok()).unwrap_or(0);
         if !has_gaps && end.is_some_and(|end| end < base) {

@@ -1,4 +1,4 @@
-//! Damages the files of partitions, and checks at the end that every replica is intact again.
+//! Damages files, and checks at the end that every replica is intact again.
 //!
 //! Invariant: a batch is damaged only while another in-sync replica has the same bytes.
 
@@ -8,102 +8,196 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use ottla_balancer::admin::Request;
 use ottla_protocol::records::BatchIter;
+use ottla_storage::fs::FileSystem as _;
+use ottla_storage::fs::bad_blocks::{self, BLOCK_BYTES};
 
 use super::faults::{self, FaultKind};
+use super::machine::Machine;
 use super::world::{World, now, sleep};
 use super::{actions, admin, copies};
 
-/// Until a broker has recorded that a batch is durable, corruption looks like a torn write.
-const DURABLE_AFTER: u64 = 3_000;
+/// Until a broker has recorded that a batch is durable, zeros in it look like a torn write.
+pub(super) const DURABLE_AFTER: u64 = 3_000;
 const REPAIR_TIMEOUT: u64 = 40_000;
+const METADATA: &str = "__cluster_metadata-0";
+/// A broker does not start with one of these damaged.
+const IDENTITY_FILES: [&str; 3] = ["replica-journal", "meta.properties", "ottla-quorum.json"];
 
-/// Bytes that a fault wrote to a segment.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Kind {
+    Flip,
+    /// A flip just before a kill, so that no checkpoint covers the batch.
+    RecentFlip,
+    Zeros,
+    Shortened,
+    Unreadable,
+}
+
+/// What a fault did to a segment.
 #[derive(Debug)]
 pub(super) struct Corruption {
     node: i32,
     path: PathBuf,
+    kind: Kind,
     position: usize,
     bytes: Vec<u8>,
 }
 
-fn is_log(path: &Path) -> bool {
+impl Corruption {
+    fn remains(&self, machine: &Machine) -> bool {
+        let Some(file) = copies::read(machine, &self.path) else {
+            return machine.disk.exists(&self.path).unwrap_or(false);
+        };
+        let rest = file.get(self.position..).unwrap_or_default();
+        match self.kind {
+            Kind::Unreadable => false,
+            Kind::Shortened => rest == self.bytes,
+            _ => rest.starts_with(&self.bytes),
+        }
+    }
+}
+
+pub(super) fn is_log(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "log")
 }
 
-/// One batch of a segment, or the whole of another file.
-fn pick_range(world: &World, path: &Path, bytes: &Bytes) -> Option<Range<usize>> {
-    if !is_log(path) {
-        return Some(0..bytes.len());
-    }
-    let batches = BatchIter::new(bytes).map_while(Result::ok).scan(0, |at, batch| {
+pub(super) fn batch_ranges(bytes: &Bytes) -> Vec<Range<usize>> {
+    let ranges = BatchIter::new(bytes).map_while(Result::ok).scan(0, |at, batch| {
         *at += batch.bytes().len();
         Some(*at - batch.bytes().len()..*at)
     });
-    world.pick(&batches.collect::<Vec<_>>())
+    ranges.collect()
 }
 
-/// Flips a bit or zeroes some bytes in a file of one replica, whose broker may be killed first.
-pub(super) async fn inject(world: &World) -> Option<()> {
-    let view = world.pick_partition(&admin::refresh_view(world).await?.partitions)?;
-    let node = world.pick(&view.isr)?;
-    let (partition, machine) = (world.partition(&view)?, world.machine(node));
-    if partition.spec.page_cache || world.has_fault(node, |_| true) {
-        return None;
+fn damaged(world: &World, intact: &[u8], kind: Kind) -> Vec<u8> {
+    let mut bytes = intact.to_vec();
+    // A third of the damage is in the fields that no CRC covers.
+    let at = world.below(if world.one_in(3) { bytes.len().min(17) } else { bytes.len() } as u64)
+        as usize;
+    bytes[at] ^= 1 << world.below(8);
+    match kind {
+        Kind::Zeros => bytes[at + 1..].fill(0),
+        Kind::Shortened => bytes.truncate(at + 1),
+        _ => {}
     }
-    let files = |node| copies::files(world, world.machine(node), partition.target());
-    let (wants_log, mut candidates) = (!world.one_in(4), files(node));
-    // A wrong topic id costs the whole replica, which is another fault.
+    bytes
+}
+
+/// The nodes that are known to have the folder's records.
+async fn in_sync(world: &World, folder: &str) -> Option<Vec<i32>> {
+    let view = admin::refresh_view(world).await?;
+    match folder {
+        METADATA => Some(view.unfenced),
+        _ => Some(view.partitions.into_iter().find(|one| one.name == folder)?.isr),
+    }
+}
+
+async fn pick_folder(world: &World) -> Option<String> {
+    if world.one_in(5) {
+        return Some(METADATA.to_owned());
+    }
+    let view = world.pick_partition(&admin::refresh_view(world).await?.partitions)?;
+    // These would take the other replica's copy.
+    let drops_unsynced = |kind| kind == FaultKind::PowerLoss || FaultKind::fails_disk_calls(kind);
+    let is_at_risk = world.partition(&view).is_some_and(|one| one.spec.page_cache)
+        && world.setup.has_fault(drops_unsynced);
+    (!is_at_risk).then_some(view.name)
+}
+
+/// Damages a file of one replica, whose broker may be killed first.
+pub(super) async fn inject(world: &World) -> Option<()> {
+    if world.one_in(10) {
+        return damage_directory_file(world, world.pick_broker(), false);
+    }
+    let folder = pick_folder(world).await?;
+    let node = world
+        .pick(&in_sync(world, &folder).await?)
+        .filter(|node| !world.has_fault(*node, |_| true))?;
+    let (machine, files) =
+        (world.machine(node), |node| copies::files(world, world.machine(node), &folder));
+    let kind = world.pick(&[
+        Kind::Flip,
+        Kind::Flip,
+        Kind::RecentFlip,
+        Kind::Zeros,
+        Kind::Shortened,
+        Kind::Unreadable,
+    ])?;
+    let (wants_log, mut candidates) = (kind == Kind::RecentFlip || !world.one_in(4), files(node));
+    let active = candidates.iter().rfind(|(path, _)| is_log(path))?.0.clone();
     candidates.retain(|(path, bytes)| {
-        is_log(path) == wants_log && !bytes.is_empty() && !path.ends_with("partition.metadata")
+        let fits = match kind {
+            Kind::RecentFlip => *path == active && machine.disk.zeroes_lost_writes(path),
+            // An append to such a block fails, and so does the log directory.
+            Kind::Unreadable => {
+                path.file_stem() != active.file_stem() && bad_blocks::is_repairable(path)
+            }
+            Kind::Shortened => *path != active,
+            Kind::Flip | Kind::Zeros => true,
+        };
+        fits && is_log(path) == wants_log && !bytes.is_empty()
     });
     let (path, bytes) = world.pick(&candidates)?;
-    let (range, faults_before) = (pick_range(world, &path, &bytes)?, machine.faults.get());
-    sleep(DURABLE_AFTER).await;
-    let isr = partition.find_in(&admin::refresh_view(world).await?)?.isr.clone();
-    if machine.faults.get() != faults_before || isr.len() < 2 {
-        return None;
-    }
-    if world.one_in(3) {
+    let (mut batches, faults_before) = (batch_ranges(&bytes), machine.faults.get());
+    let skipped = if kind == Kind::RecentFlip { batches.len().saturating_sub(3) } else { 0 };
+    let range = if wants_log { world.pick(&batches[skipped..])? } else { 0..bytes.len() };
+    sleep(if kind == Kind::RecentFlip { 0 } else { DURABLE_AFTER }).await;
+    let isr = in_sync(world, &folder)
+        .await
+        .filter(|isr| isr.len() > 1 && machine.faults.get() == faults_before)?;
+    if kind == Kind::RecentFlip || world.one_in(3) {
         faults::start(world, FaultKind::Kill, node, 50 + faults::draw_duration(world));
         sleep(20).await;
     }
-    let intact = &bytes[range.clone()];
-    let has_copy = |other: &i32| {
-        files(*other).iter().any(|(path, bytes)| {
-            is_log(path) && bytes.windows(intact.len()).any(|some| some == intact)
-        })
+    let block = range.start - range.start % BLOCK_BYTES as usize;
+    let lost = match kind {
+        Kind::Unreadable => block..bytes.len().min(block + BLOCK_BYTES as usize),
+        Kind::Shortened => range.start..bytes.len(),
+        _ => range.clone(),
     };
-    if wants_log && !isr.iter().filter(|other| **other != node).any(has_copy) {
-        return None;
-    }
-    let mut damaged = intact.to_vec();
-    // A third of the damage is in the fields that no CRC covers.
-    let at = world.below(if world.one_in(3) { damaged.len().min(17) } else { damaged.len() } as u64)
-        as usize;
-    damaged[at] ^= 1 << world.below(8);
-    if world.one_in(4) {
-        damaged[at + 1..].fill(0);
-    }
-    world
-        .note(format!("fault: byte {at} of {range:?} in {} on n{node} is damaged", path.display()));
-    let change = |file: &mut Vec<u8>| {
-        if let Some(bytes) = file.get_mut(range.clone()).filter(|bytes| *bytes == intact) {
-            bytes.copy_from_slice(&damaged);
-        }
-    };
-    machine.disk.sim().damage(&path, change).ok()?;
+    batches.retain(|batch| batch.start < lost.end && lost.start < batch.end);
     if wants_log {
-        world.corruptions.borrow_mut().push(Corruption {
-            node,
-            path,
-            position: range.start,
-            bytes: damaged,
-        });
+        let needed = &bytes[batches.first()?.start..batches.last()?.end.max(lost.end)];
+        let mut others = isr.iter().filter(|other| **other != node).flat_map(|other| files(*other));
+        others.find(|(path, bytes)| {
+            is_log(path) && bytes.windows(needed.len()).any(|some| some == needed)
+        })?;
     }
+    copies::read(machine, &path).filter(|current| current.starts_with(&bytes))?;
+    let changed = damaged(world, &bytes[range.clone()], kind);
+    apply(world, Corruption { node, path, kind, position: range.start, bytes: changed })?;
     if world.one_in(2) {
         actions::send(world, &Request::Scrub { broker: node }).await.ok()?;
     }
     Some(())
+}
+
+fn apply(world: &World, corruption: Corruption) -> Option<()> {
+    let Corruption { node, path, kind, position, bytes } = &corruption;
+    let (disk, range) = (world.machine(*node).disk.sim(), *position..position + bytes.len());
+    world.note(format!("fault: {range:?} in {} on n{node} is damaged: {kind:?}", path.display()));
+    let change = |file: &mut Vec<u8>| {
+        if let Some(old) = file.get_mut(range.clone()) {
+            old.copy_from_slice(bytes);
+            file.truncate(if *kind == Kind::Shortened { range.end } else { usize::MAX });
+        }
+    };
+    match kind {
+        Kind::Unreadable => disk.make_unreadable(path, *position as u64).ok()?,
+        _ => disk.damage(path, change).ok()?,
+    }
+    is_log(path).then(|| world.corruptions.borrow_mut().push(corruption))
+}
+
+/// Damages a checkpoint or the like, or else a file without which the log directory must be replaced.
+pub(super) fn damage_directory_file(world: &World, node: i32, is_fatal: bool) -> Option<()> {
+    let mut files = copies::files(world, world.machine(node), "");
+    files.retain(|(path, bytes)| {
+        !bytes.is_empty() && IDENTITY_FILES.iter().any(|name| path.ends_with(name)) == is_fatal
+    });
+    let ((path, bytes), kind) =
+        (world.pick(&files)?, world.pick(&[Kind::Flip, Kind::Zeros, Kind::Shortened])?);
+    apply(world, Corruption { node, path, kind, position: 0, bytes: damaged(world, &bytes, kind) })
 }
 
 /// Scrubs the brokers that still have damaged bytes, until none has.
@@ -111,9 +205,7 @@ pub(super) async fn check_repaired(world: &World) {
     let (mut left, deadline) = (world.corruptions.take(), now() + REPAIR_TIMEOUT);
     loop {
         left.retain(|one| {
-            let file = copies::read(world.machine(one.node), &one.path).unwrap_or_default();
-            world.members().contains(&one.node)
-                && file.get(one.position..).is_some_and(|rest| rest.starts_with(&one.bytes))
+            world.members().contains(&one.node) && one.remains(world.machine(one.node))
         });
         let Some(first) = left.first() else { return };
         if now() > deadline {

@@ -189,6 +189,13 @@ pub(super) async fn inject(world: &World, kind: FaultKind) {
         FaultKind::ObjectStore if !world.setup.has_tiered_storage() => {}
         FaultKind::ReplaceDisks | FaultKind::LoseBroker => {
             if reserve_metadata_loss(world, node).await.is_some() {
+                // The disk is replaced because of damage, with which its broker has tried to start.
+                if kind == FaultKind::ReplaceDisks && world.one_in(3) {
+                    start(world, FaultKind::Kill, node, 50);
+                    sleep(20).await;
+                    corruption::damage_directory_file(world, node, true);
+                    sleep(world.below(3_000)).await;
+                }
                 let millis = if kind == FaultKind::LoseBroker { FOREVER } else { millis };
                 start(world, kind, node, millis);
             }
