@@ -467,16 +467,7 @@ impl Replicas {
                 } else if new.durability == Durability::PageCache
                     && report.torn.as_ref().is_some_and(|torn| !torn.is_cut_short())
                 {
-                    // Writes were lost after the process had made them, and it may have acknowledged them.
-                    let group = GroupId { topic: new.topic_id, partition: new.name.partition };
-                    let recorded = directory
-                        .journal_if_any(&self.fs)
-                        .map(|journal| journal.record_possible_loss(group));
-                    recorded.transpose().map_err(|source| LogError::Io {
-                        action: "record a loss in",
-                        path: log.dir().to_path_buf(),
-                        source,
-                    })?;
+                    self.record_lost_writes(directory, new)?;
                 }
                 if let Some(damage) = &report.damage {
                     tracing::error!(partition = %new.name, %damage, "log is damaged");

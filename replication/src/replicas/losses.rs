@@ -5,9 +5,10 @@
 use std::io;
 
 use ottla_protocol::model::{TopicPartition, Uuid};
+use ottla_storage::LogError;
 use ottla_storage::log_dir::SetAsideLog;
 
-use super::Replicas;
+use super::{Directory, NewPartition, Replicas};
 use crate::raft::{GroupId, journal};
 
 impl Replicas {
@@ -30,6 +31,22 @@ impl Replicas {
             }
         }
         Ok(())
+    }
+
+    /// For a log that lost complete writes, which the replica may have acknowledged without a sync.
+    pub(super) fn record_lost_writes(
+        &self,
+        directory: &Directory,
+        new: &NewPartition,
+    ) -> Result<(), LogError> {
+        let Some(journal) = directory.journal_if_any(&self.fs) else { return Ok(()) };
+        let group = GroupId { topic: new.topic_id, partition: new.name.partition };
+        let path = directory.log_dir().path().join(journal::FILE_NAME);
+        journal.record_possible_loss(group).map_err(|source| LogError::Io {
+            action: "write",
+            path,
+            source,
+        })
     }
 
     /// Whether the metadata names a log directory that this node does not have.

@@ -1,4 +1,4 @@
-//! Turns blocks that a working disk cannot read into wrong bytes, so that they are repaired like flipped bits.
+//! Turns blocks that a working disk cannot read into wrong bytes, which are repaired like flipped bits.
 //!
 //! This applies only to files whose readers verify them. Any other read error fails the log directory.
 
