@@ -191,10 +191,15 @@ pub(super) async fn inject(world: &World, kind: FaultKind) {
             if reserve_metadata_loss(world, node).await.is_some() {
                 // The disk is replaced because of damage, with which its broker has tried to start.
                 if kind == FaultKind::ReplaceDisks && world.one_in(3) {
+                    let replacements = world.machine(node).replacements.get();
                     start(world, FaultKind::Kill, node, 50);
                     sleep(20).await;
                     corruption::damage_directory_file(world, node, true);
                     sleep(world.below(3_000)).await;
+                    // The reservation was for the old disk, and the new one may vote by now.
+                    if world.machine(node).replacements.get() != replacements {
+                        return;
+                    }
                 }
                 let millis = if kind == FaultKind::LoseBroker { FOREVER } else { millis };
                 start(world, kind, node, millis);

@@ -64,6 +64,7 @@ fn begin(world: &World, sim: &mut Sim<'_>, fault: &ActiveFault) {
         FaultKind::Kill | FaultKind::CleanStop => kill(world, sim, machine),
         FaultKind::PowerLoss => cut_power(world, sim, machine),
         FaultKind::ReplaceDisks | FaultKind::LoseBroker => {
+            machine.replacements.update(|count| count + 1);
             erase(world, sim, machine, &[dirs, &[UNMOUNTED]].concat())
         }
         FaultKind::UnmountSecondDisk => move_disk(world, sim, machine, dirs[1], UNMOUNTED),

@@ -65,6 +65,8 @@ pub(super) struct Machine {
     pub was_drained: Cell<bool>,
     /// Whether a disk was ever replaced or lost.
     pub was_erased: Cell<bool>,
+    /// How often all of its disks were erased.
+    pub replacements: Cell<u64>,
     pub faults: Cell<u64>,
     pub stops: Cell<u64>,
     seed: u64,
@@ -87,6 +89,7 @@ impl Machine {
             had_failed_sync: Cell::default(),
             was_drained: Cell::default(),
             was_erased: Cell::default(),
+            replacements: Cell::default(),
             faults: Cell::default(),
             stops: Cell::default(),
             seed: random.next(),
