@@ -23,7 +23,7 @@ use ottla_protocol::messages::{
 use ottla_protocol::model::{TopicName, TopicPartition};
 use ottla_replication::partition::Partition;
 use ottla_replication::replicas::{DirectoryReport, FutureReplica};
-use ottla_storage::LogHealth;
+
 use ottla_storage::activity::DiskCondition;
 use ottla_storage::log_dir::SpaceLevel;
 use ottla_tiering::tier_status;
@@ -91,8 +91,8 @@ fn damaged_logs(directories: &[DirectoryReport]) -> Vec<DamagedLog> {
         directories.iter().filter(|dir| !matches!(dir.condition, DiskCondition::Hanging));
     let mut found = Vec::new();
     for partition in responsive.flat_map(|dir| &dir.partitions) {
-        if let Ok(LogHealth::Damaged(damage)) = partition.try_inspect(|log, _| log.health().clone())
-            && !partition.is_replicated()
+        if !partition.is_replicated()
+            && let Some(damage) = partition.known_damage().unwrap_or_default().first()
         {
             let (name, from) = (partition.name(), damage.from.get());
             found.push(DamagedLog {

@@ -42,7 +42,7 @@ async fn fetch_from(client: &Client, broker: i32) -> Vec<(Partition, String)> {
 
 pub(crate) fn describe(log: &DamagedLog, broker: i32) -> String {
     format!(
-        "the only replica of {}-{} is damaged: writes are refused, and reads end at offset {}; on \
+        "the only replica of {}-{} is damaged: writes may be refused, and reads fail at offset {}; on \
          broker {broker}, find the files with `ottla log verify DIRECTORY`, and restore them from \
          a backup while it is stopped, or see `ottla partition accept-loss --help`",
         log.topic, log.partition, log.from

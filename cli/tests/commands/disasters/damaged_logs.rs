@@ -13,13 +13,15 @@ fn a_damaged_single_replica_is_reported_until_its_files_are_restored() {
     cluster.stop(2);
     fs::rename(cluster.segment(2, 1), cluster.path("backup")).unwrap();
     cluster.start(&[2]);
-    let hint = "s-0 is damaged: writes are refused, and reads end at offset 1; on broker 2";
+    let hint = "s-0 is damaged: writes may be refused, and reads fail at offset 1; on broker 2";
     cluster.await_output("partition list s --unhealthy --format tsv", "\tdamaged\n");
     cluster.await_output("partition list s", hint);
     cluster.poll("cluster health fails", || {
         let (is_healthy, text) = cluster.run("cluster health", "");
         (!is_healthy && text.contains(hint), text)
     });
+    cluster.produce_segment("later");
+    assert_eq!(cluster.await_success("consume s -e -o 2 -f %o"), "23");
 
     cluster.stop(2);
     fs::rename(cluster.path("backup"), cluster.segment(2, 1)).unwrap();
