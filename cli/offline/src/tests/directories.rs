@@ -248,7 +248,12 @@ fn data_truncated_by_recovery_can_be_exported() {
     let fs = ottla_log();
     let second = &logs(&fs)[1];
     let base = SegmentFileName::parse(second.file_name().unwrap().to_str().unwrap()).unwrap().base;
-    fs.damage(second, |bytes| bytes[70] ^= 1).unwrap();
+    // A lost write leaves zeros, here at the end of the first batch.
+    let lose = |bytes: &mut Vec<u8>| {
+        let end = ottla_protocol::records::BatchHeader::parse(bytes).unwrap().size();
+        bytes[end - 32..end].fill(0);
+    };
+    fs.damage(second, lose).unwrap();
     let ctx = OpenContext { unsynced_damage: UnsyncedDamage::Truncate, ..context() };
     let log = open(&fs, &ctx);
     assert_eq!(log.log_end(), base);
