@@ -72,6 +72,8 @@ pub struct SegmentFileName {
 pub const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
 /// `partition.metadata`.
 pub const PARTITION_METADATA: &str = "partition.metadata";
+/// A log directory's identity.
+pub const META_PROPERTIES_FILE: &str = "meta.properties";
 /// An Ottla-specific file with the index checksums of sealed segments. Kafka ignores it.
 pub const SEGMENT_SEALS: &str = "segment-seals";
 /// Holds the partition's remote state for tiered storage.

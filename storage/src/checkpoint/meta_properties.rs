@@ -12,7 +12,7 @@ use super::{CheckpointError, TextError, read_text, replace_file};
 use crate::fs::FileSystem;
 
 /// The file's name.
-pub const META_PROPERTIES_FILE: &str = "meta.properties";
+pub use crate::file_name::META_PROPERTIES_FILE;
 
 /// The newest and strictest version of the configuration defaults. A release increments it when it tightens a
 /// default that users rely on. Brokers keep the version that their directories were created with.

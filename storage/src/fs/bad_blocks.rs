@@ -8,8 +8,7 @@ use std::path::Path;
 use rustix::io::Errno;
 
 use super::{File, FileSystem, OpenMode};
-use crate::checkpoint::META_PROPERTIES_FILE;
-use crate::file_name::{FileStage, LEADER_EPOCH_CHECKPOINT, SegmentFileName};
+use crate::file_name::{FileStage, LEADER_EPOCH_CHECKPOINT, META_PROPERTIES_FILE, SegmentFileName};
 
 /// The unit in which reads fail.
 pub const BLOCK_BYTES: u64 = 4096;

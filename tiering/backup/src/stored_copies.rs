@@ -13,12 +13,12 @@ use ottla_object_store::ObjectStore;
 use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
 use ottla_protocol::model::Offset;
-use ottla_protocol::records::BatchHeader;
 use ottla_replication::partition::{Isolation, Partition, ReadPlan};
 use ottla_storage::MinOneBatch;
 use ottla_tiering::{RemoteReadError, RemoteReader};
 
 use crate::compacted::PartitionBackup;
+use crate::compacted::download::take_batches;
 
 const READ_BYTES: u32 = 1 << 20;
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,27 +30,6 @@ pub struct StoreReader {
     pub reader: RemoteReader,
     pub host: Host,
     pub clock: Clock,
-}
-
-/// Removes the complete batches from `buffer`, and adds those within `offsets` to `found`. Returns whether
-/// the end of `offsets` was reached.
-pub(crate) fn take_batches(
-    buffer: &mut BytesMut,
-    offsets: &Range<Offset>,
-    found: &mut BytesMut,
-) -> bool {
-    while let Some(header) =
-        BatchHeader::parse(buffer).ok().filter(|header| header.size() <= buffer.len())
-    {
-        let batch = buffer.split_to(header.size());
-        if header.base_offset >= offsets.start && header.next_offset() <= offsets.end {
-            found.extend_from_slice(&batch);
-        }
-        if header.next_offset() >= offsets.end {
-            return true;
-        }
-    }
-    false
 }
 
 impl StoreReader {

@@ -16,7 +16,6 @@ use ottla_replication::partition::Partition;
 use super::{Index, PartitionBackup, local_error, version_of};
 use crate::boundary::{NO_PRODUCER, OpenTransaction, RemoteTail};
 use crate::plan::StoredPartition;
-use crate::stored_copies::take_batches;
 
 /// A segment spans less than 2^31 offsets, so a longer gap needs batches at which the log can roll.
 const STEP_OFFSETS: usize = 1 << 30;
@@ -131,6 +130,27 @@ impl PartitionBackup<'_> {
         let markers = self.blocking(move || abort_markers(&restored, end, now.wall)).await?;
         append(None, markers).await
     }
+}
+
+/// Removes the complete batches from `buffer`, and adds those within `offsets` to `found`. Returns whether
+/// the end of `offsets` was reached.
+pub(crate) fn take_batches(
+    buffer: &mut BytesMut,
+    offsets: &Range<Offset>,
+    found: &mut BytesMut,
+) -> bool {
+    while let Some(header) =
+        BatchHeader::parse(buffer).ok().filter(|header| header.size() <= buffer.len())
+    {
+        let batch = buffer.split_to(header.size());
+        if header.base_offset >= offsets.start && header.next_offset() <= offsets.end {
+            found.extend_from_slice(&batch);
+        }
+        if header.next_offset() >= offsets.end {
+            return true;
+        }
+    }
+    false
 }
 
 /// Markers that end at `end` and abort the open transactions. Without any, one moves consumers over the gap.
