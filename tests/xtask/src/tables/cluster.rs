@@ -92,12 +92,7 @@ fn median(rounds: &Value, key: &str) -> Option<f64> {
 
 fn conditions(part: &str, data: &Value) -> Result<String> {
     let machine = data["machine"].as_str().with_context(|| format!("{part}: machine"))?;
-    let load = &data["load"];
-    Ok(format!(
-        "{part}: {machine}; load average {} at the start and {} at the end.\n",
-        number(&load[0], 1),
-        number(&load[1], 1),
-    ))
+    Ok(format!("{part}: {machine}.\n"))
 }
 
 /// Formats a number with thousands separators, or a dash if it is missing.

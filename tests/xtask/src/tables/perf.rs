@@ -218,7 +218,7 @@ fn comparison_rows(row: &Value, words: &str, metrics: &[Metric]) -> Vec<Vec<Stri
         .collect()
 }
 
-/// One sentence on the run: machine, rounds, load. Its date and commit stay in the result file.
+/// One sentence on the run: machine and rounds. Its date, load and commit stay in the result file.
 pub(super) fn conditions(data: &Value) -> Result<String> {
     let text = |value: &Value| match value {
         Value::String(text) => text.clone(),
@@ -226,14 +226,11 @@ pub(super) fn conditions(data: &Value) -> Result<String> {
     };
     let machine = data.get("machine").context("a perf file without a machine")?;
     Ok(format!(
-        "{} ({} cores, {} GiB), medians of {} interleaved rounds (min..max); load average {} at \
-         the start and {} at the end.",
+        "{} ({} cores, {} GiB), medians of {} interleaved rounds (min..max).",
         text(&machine["cpu"]),
         text(&machine["cores"]),
         text(&machine["memory_gib"]),
         text(&data["rounds"]),
-        text(&data["load_start"]),
-        text(&data["load_end"]),
     ))
 }
 
@@ -310,13 +307,12 @@ mod tests {
     }
 
     #[test]
-    fn conditions_have_the_hardware_and_load_but_no_date_or_commit() {
+    fn conditions_have_the_hardware_but_no_date_load_or_commit() {
         let data = json!({
             "date": "d", "machine": {"cpu": "c", "cores": 2, "memory_gib": 24}, "rounds": 3,
             "load_start": 4, "load_end": 5, "note": "ottla abc+changes",
         });
-        let expected = "c (2 cores, 24 GiB), medians of 3 interleaved rounds (min..max); \
-                        load average 4 at the start and 5 at the end.";
+        let expected = "c (2 cores, 24 GiB), medians of 3 interleaved rounds (min..max).";
         assert_eq!(conditions(&data).unwrap(), expected);
     }
 
