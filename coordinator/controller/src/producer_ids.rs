@@ -4,7 +4,8 @@
 //! Invariant: no id is in two blocks, even across restarts, because a block is in the log before it is used.
 //!
 //! A cluster starts at a random id, because producers outlive clusters. If a replacement cluster also counted
-//! from 0, two producers would share an id and their batches would be dropped as duplicates.
+//! from 0, two producers would share an id and their batches would be dropped as duplicates. Blocks have random
+//! gaps for the same reason: the log may have lost its last blocks, through damage or a restored disk.
 
 use std::ops::Range;
 
@@ -22,11 +23,13 @@ pub const PRODUCER_ID_BLOCK_SIZE: i64 = 1_000;
 /// low enough to stay exact in a JSON number.
 const START: Range<i64> = 1 << 40..1 << 52;
 
+const GAP_MAX: u64 = 1 << 26;
+
 /// The first id of the next block.
 pub(super) fn next_block(image: &MetadataImage, random: &mut Random) -> ProducerId {
     let next = image.next_producer_id();
     if next.0 >= START.start {
-        return next;
+        return ProducerId(next.0.saturating_add_unsigned(random.next_u64() % GAP_MAX));
     }
     let drawn = random.next_u64() % (START.end - START.start).unsigned_abs();
     ProducerId(START.start.saturating_add_unsigned(drawn))

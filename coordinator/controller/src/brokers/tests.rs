@@ -135,7 +135,8 @@ fn blocks_of_producer_ids_do_not_overlap() {
     let mut cluster = Cluster::new(1);
     let firsts: Vec<i64> =
         (0..3).map(|_| cluster.run(AllocateProducerIds).unwrap().first.0).collect();
-    assert_eq!(firsts, [0, 1_000, 2_000].map(|step| firsts[0] + step));
+    // More than a block apart, because a log that lost its end must not repeat the next block.
+    assert!(firsts.is_sorted_by(|a, b| a + 1_000 < *b), "{firsts:?}");
     cluster.check_replay();
 }
 
