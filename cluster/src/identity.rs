@@ -12,15 +12,13 @@ use ottla_broker_metadata::service::METADATA_TOPIC;
 use ottla_coordinator::formation::{Formation, Recovery, Voter};
 use ottla_protocol::model::{NodeId, Uuid, kafka_uuid_text};
 use ottla_replication::replicas::OpenError;
-use ottla_storage::checkpoint::{MetaProperties, replace_file};
-use ottla_storage::fs::{FileSystem, OpenMode};
+use ottla_storage::checkpoint::{CopiedFile, MetaProperties};
+use ottla_storage::fs::FileSystem;
 use ottla_storage::log_dir::is_blank;
 use serde::{Deserialize, Serialize};
 
 /// In the first log directory, beside `meta.properties`.
 const FILE: &str = "ottla-quorum.json";
-/// No valid file is larger: it holds a few nodes and their addresses.
-const BYTES_MAX: u64 = 1 << 20;
 
 /// Why a node's identity cannot be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -173,16 +171,22 @@ impl IdentityFile {
         Ok(self.dirs.first().cloned().unwrap_or_default())
     }
 
+    fn file<'a>(&'a self, path: &'a Path) -> CopiedFile<'a> {
+        let is_valid = |bytes: &[u8]| serde_json::from_slice::<Identity>(bytes).is_ok();
+        CopiedFile { fs: &*self.fs, path, is_valid }
+    }
+
+    /// Repairs the file or its second copy.
+    pub(crate) fn repair(&self) {
+        self.file(&self.path()).repair();
+    }
+
     fn read_file(&self) -> Result<Identity, IdentityError> {
         let path = self.path();
         let io = |error| IdentityError::Io { path: path.clone(), error };
-        let none = Identity { formation: None, directories: BTreeMap::new() };
-        if !self.fs.exists(&path).map_err(io)? {
-            return Ok(none);
-        }
-        let file = self.fs.open(&path, OpenMode::Read).map_err(io)?;
-        let len = file.len().map_err(io)?.min(BYTES_MAX);
-        let bytes = file.read_bytes_at(0, usize::try_from(len).unwrap_or(0)).map_err(io)?;
+        let Some(bytes) = self.file(&path).read().map_err(io)? else {
+            return Ok(Identity { formation: None, directories: BTreeMap::new() });
+        };
         serde_json::from_slice(&bytes).map_err(|error| IdentityError::Damaged {
             path: path.clone(),
             cause: error.to_string(),
@@ -235,8 +239,7 @@ impl IdentityFile {
             self.fs.create_dir_all(dir).map_err(io)?;
         }
         let bytes = serde_json::to_vec_pretty(identity).map_err(|error| io(error.into()))?;
-        replace_file(&*self.fs, &path, &bytes).map_err(io)?;
-        self.fs.sync_dir(path.parent().unwrap_or_else(|| Path::new("."))).map_err(io)
+        self.file(&path).write(&bytes).map_err(io)
     }
 }
 

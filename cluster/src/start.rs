@@ -223,6 +223,7 @@ fn load_identity(
     let mut identity = file.read(first.as_ref(), || args.random.next_uuid())?;
     let cluster_id = identity.formation.as_ref().map(|formation| formation.cluster_id.clone());
     check_ownership(&*args.fs, args.dirs, node, cluster_id)?;
+    file.repair();
     let changed =
         identity.formation.as_mut().is_some_and(|formation| sync_auth_requirement(auth, formation));
     if first.is_some() || changed {

@@ -7,6 +7,7 @@
 //! error, never a partial result.
 
 mod meta_properties;
+mod second_copy;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -19,6 +20,7 @@ use thiserror::Error;
 use crate::fs::{FileSystem, OpenMode};
 
 pub use meta_properties::{DEFAULTS_VERSION, META_PROPERTIES_FILE, MetaProperties};
+pub use second_copy::CopiedFile;
 
 /// The size limit for reading. It allows 100,000 partitions with the longest topic names.
 const FILE_BYTES_MAX: u64 = 32 << 20;
@@ -209,9 +211,7 @@ pub(crate) fn read_text(
 /// # Errors
 /// An I/O error.
 pub fn replace_file(fs: &dyn FileSystem, path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut temporary = path.as_os_str().to_owned();
-    temporary.push(".tmp");
-    let temporary = PathBuf::from(temporary);
+    let temporary = temporary_path(path);
     let file = fs.open(&temporary, OpenMode::Create)?;
     // Discard the content of an interrupted attempt.
     file.set_len(0)?;
@@ -222,6 +222,10 @@ pub fn replace_file(fs: &dyn FileSystem, path: &Path, bytes: &[u8]) -> io::Resul
         Some(dir) => fs.sync_dir(dir),
         None => Ok(()),
     }
+}
+
+fn temporary_path(path: &Path) -> PathBuf {
+    path.with_added_extension("tmp")
 }
 
 /// The marker file that records that the broker flushed everything before it stopped.

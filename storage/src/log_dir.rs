@@ -159,6 +159,7 @@ impl LogDir {
         })?;
         let was_new = MetaProperties::read(&*fs, &path)?.is_none();
         let (meta, directory_id) = load_or_create_identity(&*fs, &path, identity)?;
+        MetaProperties::repair(&*fs, &path);
         let health = Arc::new(DirHealth::with_file_system(path.clone(), Arc::clone(&fs)));
         health.space().ensure_space(0);
         let machine_restarted = boot_id::has_changed(&*fs, &path).map_err(io)?;

@@ -11,6 +11,7 @@
 //! that a file which lost its end is not taken for a torn one.
 
 mod anchors;
+mod files;
 mod record;
 mod state;
 #[cfg(test)]
@@ -30,17 +31,19 @@ use ottla_storage::log_dir::{SpaceGuard, is_disk_fault};
 use tokio::sync::{Semaphore, oneshot};
 
 pub(super) use anchors::ANCHOR_GAP;
+pub use files::{COPY_NAME, exists};
 pub use record::{EntryPosition, Identity, MoveStage, Record, Recordless, RecordlessKind};
 pub use state::GroupRecords;
 
 use super::GroupId;
 use crate::dir_handle::LogDirHandle;
-use crate::disk_frame::{self, Tail};
+use crate::disk_frame;
+use files::{Contents, header};
 use state::State;
 
 /// The journal's file name, next to the partition directories.
 pub const FILE_NAME: &str = "replica-journal";
-const TEMP_FILE_NAME: &str = "replica-journal.tmp";
+const TEMP_FILE_NAME: &str = "replica-journal.new";
 /// The file is rewritten once it exceeds both this size and twice the size of its live state. If there is no
 /// space for a copy, the rewrite is retried after it has grown by half this size.
 const REWRITE_BYTES: u64 = if cfg!(test) { 2048 } else { 1 << 20 };
@@ -59,9 +62,9 @@ pub enum JournalError {
     #[error("{action} {}: {source}", path.display())]
     Io { action: &'static str, path: PathBuf, source: io::Error },
     #[error(
-        "{} is damaged at byte {position}: the votes and Raft state of its replicas are lost. \
-         Remove this log directory's contents, so that its replicas are recreated from their \
-         peers",
+        "{} is damaged at byte {position} and has no intact second copy: the votes and Raft state \
+         of its replicas are lost. Move this log directory's contents away, so that its replicas \
+         are recreated from their peers",
         path.display()
     )]
     Damaged { path: PathBuf, position: usize },
@@ -122,55 +125,15 @@ impl Journal {
     /// Opens the journal of a log directory, or creates it.
     ///
     /// # Errors
-    /// The disk fails, or a durable part of the file is corrupt.
+    /// The disk fails, or a durable part of both copies is corrupt.
     pub fn open(
         fs: Arc<dyn FileSystem>,
         dir: &Path,
         dir_handle: LogDirHandle,
     ) -> Result<Arc<Self>, JournalError> {
-        let path = dir.join(FILE_NAME);
-        let io = |action| {
-            let path = path.clone();
-            move |source| JournalError::Io { action, path, source }
-        };
-        let temp_path = dir.join(TEMP_FILE_NAME);
-        if fs.exists(&temp_path).map_err(io("look for"))? {
-            fs.remove_file(&temp_path).map_err(io("remove an unfinished copy of"))?;
-        }
-        let file = fs.open(&path, OpenMode::Create).map_err(io("open"))?;
-        // The page cache may hold clean pages that an earlier process failed to make durable.
-        file.drop_page_cache(0).map_err(io("read"))?;
-        let len = file.len().map_err(io("measure"))?;
-        let bytes = file
-            .read_bytes_at(0, usize::try_from(len).unwrap_or(usize::MAX))
-            .map_err(io("read"))?;
-        let (bytes, mut state) = (with_valid_header(bytes.into()), State::default());
-        let tail = disk_frame::walk(&bytes, |frame| {
-            if frame.body.is_empty() {
-                return Ok(());
-            }
-            record::decode_all(frame.body, |record| state.apply(record))
-                .ok_or(frame.end - disk_frame::HEADER_BYTES)
-        });
-        let damaged = |position| JournalError::Damaged { path: path.clone(), position };
-        let durable = disk_frame::parse(&bytes, 0)
-            .filter(|first| first.body.is_empty())
-            .map(|first| first.synced);
-        let len = match tail.map_err(damaged)? {
-            Tail::Intact if Some(len) < durable => return Err(damaged(bytes.len())),
-            Tail::Torn(at) if Some(at as u64) < durable => return Err(damaged(at)),
-            // The header is durable before anything follows it.
-            Tail::Torn(0) if bytes.len() > disk_frame::HEADER_BYTES => return Err(damaged(0)),
-            Tail::Intact => bytes.len(),
-            Tail::Torn(at) => {
-                tracing::info!(path = %path.display(), at, "truncating the torn tail of the replica journal");
-                file.set_len(at as u64).map_err(io("truncate the torn tail of"))?;
-                at
-            }
-            Tail::Damaged(position) => return Err(damaged(position)),
-        };
-        let inner = Inner::new(file, len as u64, durable.is_some(), state).map_err(io("sync"))?;
-        fs.sync_dir(dir).map_err(io("sync the directory of"))?;
+        let inner = Inner::open(&*fs, dir, Contents::recover(&*fs, dir)?).map_err(|source| {
+            JournalError::Io { action: "open", path: dir.join(FILE_NAME), source }
+        })?;
         Ok(Arc::new(Self {
             fs,
             dir: dir.to_path_buf(),
@@ -338,7 +301,7 @@ impl Journal {
         }
         let write = || inner.file.write_all_at(&[IoSlice::new(&bytes)], inner.len);
         let written = write().or_else(|error| match error.kind() {
-            io::ErrorKind::StorageFull if self.space().ensure_space(bytes.len()) => write(),
+            io::ErrorKind::StorageFull if self.space().ensure_space(2 * bytes.len()) => write(),
             _ => Err(error),
         });
         if let Err(error) = written {
@@ -433,16 +396,17 @@ impl Journal {
             record.encode(&mut body);
             disk_frame::push(&mut bytes, 0, 0, &body);
         }
-        bytes.splice(..disk_frame::HEADER_BYTES, header(bytes.len() as u64));
         let (temp_path, path) = (self.dir.join(TEMP_FILE_NAME), self.dir.join(FILE_NAME));
-        let file = self.write_temp_file(&temp_path, &bytes).map_err(RewriteError::Unchanged)?;
+        let file = files::create(&*self.fs, &temp_path, &bytes).map_err(RewriteError::Unchanged)?;
         self.fs.rename(&temp_path, &path).map_err(RewriteError::Incomplete)?;
-        inner.file = file;
+        inner.file = Arc::clone(&file);
         inner.has_header = true;
         inner.len = bytes.len() as u64;
         inner.synced = inner.len;
         inner.rewrite_threshold = rewrite_threshold(inner.len);
-        self.fs.sync_dir(&self.dir).map_err(|error| {
+        let sync_dir = || self.fs.sync_dir(&self.dir);
+        let copied = sync_dir().and_then(|()| files::with_copy(file, &*self.fs, &self.dir, &bytes));
+        copied.map(|both| inner.file = both).and_then(|()| sync_dir()).map_err(|error| {
             if !is_out_of_descriptors(&error) {
                 return RewriteError::Incomplete(error);
             }
@@ -450,14 +414,6 @@ impl Journal {
             inner.needs_rewrite = true;
             RewriteError::Unchanged(error)
         })
-    }
-
-    fn write_temp_file(&self, path: &Path, bytes: &[u8]) -> io::Result<Arc<dyn File>> {
-        let file = self.fs.open(path, OpenMode::Create)?;
-        file.set_len(0)?;
-        file.write_all_at(&[IoSlice::new(bytes)], 0)?;
-        file.sync_data()?;
-        Ok(file)
     }
 
     /// Handles a failed rewrite. If the old file is certainly still in place, the journal keeps using it.
@@ -585,39 +541,29 @@ impl FlushTarget for Journal {
     }
 }
 
-/// The first frame of a file that is durable up to `len`.
-fn header(len: u64) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    disk_frame::push(&mut bytes, 0, len, &[]);
-    bytes
-}
-
-/// A crash can interrupt the write of the header, which changes neither its magic nor its size. The durable
-/// length is then unknown.
-fn with_valid_header(mut bytes: Vec<u8>) -> Vec<u8> {
-    let unknown = header(0);
-    if bytes.len() > unknown.len()
-        && bytes[..8] == unknown[..8]
-        && disk_frame::parse(&bytes, 0).is_none()
-    {
-        bytes[..unknown.len()].copy_from_slice(&unknown);
-    }
-    bytes
-}
-
 impl Inner {
-    fn new(
-        file: Arc<dyn File>,
-        mut len: u64,
-        mut has_header: bool,
-        state: State,
-    ) -> io::Result<Self> {
-        if len == 0 {
-            file.write_all_at(&[IoSlice::new(&header(0))], 0)?;
-            (len, has_header) = (disk_frame::HEADER_BYTES as u64, true);
+    fn open(fs: &dyn FileSystem, dir: &Path, contents: Contents) -> io::Result<Self> {
+        let Contents { mut bytes, durable, state } = contents;
+        let has_header = durable.is_some() || bytes.is_empty();
+        files::remove(fs, &dir.join(TEMP_FILE_NAME))?;
+        let mut file = fs.open(&dir.join(FILE_NAME), OpenMode::Create)?;
+        if file.len()? > bytes.len() as u64 {
+            tracing::info!(dir = %dir.display(), at = bytes.len(), "truncating the torn tail of the replica journal");
+            file.set_len(bytes.len() as u64)?;
+        }
+        if bytes.is_empty() {
+            bytes = header(0);
+            file.write_all_at(&[IoSlice::new(&bytes)], 0)?;
         }
         // The data just read is relied on from now on, so it must be durable.
         file.sync_data()?;
+        if has_header {
+            file = files::with_copy(file, fs, dir, &bytes)?;
+        } else {
+            files::remove(fs, &dir.join(COPY_NAME))?;
+        }
+        fs.sync_dir(dir)?;
+        let len = bytes.len() as u64;
         Ok(Self {
             file,
             len,

@@ -26,7 +26,7 @@ use super::ownership::{check_unique_ids, reject_kafka_directory};
 use super::removal::Removal;
 use super::{NodeIdentity, OpenError};
 use crate::dir_handle::LogDirHandle;
-use crate::raft::journal::{FILE_NAME as JOURNAL_FILE, Journal, JournalError};
+use crate::raft::journal::{self, Journal, JournalError};
 
 /// An open log directory.
 #[derive(Debug)]
@@ -116,9 +116,9 @@ impl Directory {
     pub(super) fn journal_if_any(&self, fs: &Arc<dyn FileSystem>) -> Option<Arc<Journal>> {
         let known = self.journal.lock().clone();
         known.or_else(|| {
-            let path = self.log_dir.path().join(JOURNAL_FILE);
+            let exists = journal::exists(&**fs, self.log_dir.path());
             // An open error is reported later, to the caller that needs the journal.
-            matches!(fs.exists(&path), Ok(true)).then(|| self.journal(fs).ok()).flatten()
+            matches!(exists, Ok(true)).then(|| self.journal(fs).ok()).flatten()
         })
     }
 

@@ -24,7 +24,7 @@ impl Replicas {
         for directory in online.filter(|directory| is_missing || directory.holds(name)) {
             if directory.machine_restarted()
                 && !directory.was_clean()
-                && self.fs.exists(&directory.log_dir().path().join(journal::FILE_NAME))?
+                && journal::exists(&*self.fs, directory.log_dir().path())?
             {
                 let journal = directory.journal(&self.fs).map_err(io::Error::other)?;
                 journal.record_possible_loss(GroupId { topic, partition: name.partition })?;

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use ottla_protocol::model::{NodeId, Uuid, kafka_uuid_text, parse_kafka_uuid};
 
-use super::{CheckpointError, TextError, read_text, replace_file};
+use super::{CheckpointError, CopiedFile, TextError};
 use crate::fs::FileSystem;
 
 /// The file's name.
@@ -104,10 +104,23 @@ impl MetaProperties {
     /// An I/O error, or the file is damaged.
     pub fn read(fs: &dyn FileSystem, dir: &Path) -> Result<Option<Self>, CheckpointError> {
         let path = dir.join(META_PROPERTIES_FILE);
-        match read_text(fs, &path)? {
-            None => Ok(None),
-            Some(text) => Self::parse(&text).map(Some).map_err(|error| error.with_path(&path)),
-        }
+        let read = Self::file(fs, &path).read();
+        let bytes = read.map_err(|source| CheckpointError::Io { path: path.clone(), source })?;
+        bytes.map(|bytes| Self::decode(&bytes).map_err(|error| error.with_path(&path))).transpose()
+    }
+
+    /// Repairs the file or its second copy. The caller holds the directory's lock.
+    pub(crate) fn repair(fs: &dyn FileSystem, dir: &Path) {
+        Self::file(fs, &dir.join(META_PROPERTIES_FILE)).repair();
+    }
+
+    fn file<'a>(fs: &'a dyn FileSystem, path: &'a Path) -> CopiedFile<'a> {
+        CopiedFile { fs, path, is_valid: |bytes| Self::decode(bytes).is_ok() }
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, TextError> {
+        let not_text = |_| TextError::Malformed { line: 1, reason: "the file is not valid UTF-8" };
+        Self::parse(str::from_utf8(bytes).map_err(not_text)?)
     }
 
     /// Writes the file durably.
@@ -116,7 +129,8 @@ impl MetaProperties {
     /// An I/O error.
     pub fn write(&self, fs: &dyn FileSystem, dir: &Path) -> Result<(), CheckpointError> {
         let path = dir.join(META_PROPERTIES_FILE);
-        replace_file(fs, &path, self.to_text().as_bytes())
+        Self::file(fs, &path)
+            .write(self.to_text().as_bytes())
             .map_err(|source| CheckpointError::Io { path, source })
     }
 }

@@ -163,6 +163,7 @@ fn a_flipped_durable_bit_never_drops_records_silently() {
     };
     let path = dir().join(FILE_NAME);
     let len = fs.open(&path, OpenMode::Read).unwrap().len().unwrap();
+    fs.remove_file(&dir().join(COPY_NAME)).unwrap();
     let (mut rejected, mut whole) = (0, 0);
     for bit in (0..len * 8).step_by(5) {
         let fs = fs.fork(bit);
@@ -179,6 +180,29 @@ fn a_flipped_durable_bit_never_drops_records_silently() {
         }
     }
     assert!(rejected > whole, "{rejected} refused, {whole} read");
+}
+
+#[test]
+fn each_copy_repairs_the_other() {
+    let (intact, expected) = (disk(1), states(88).pop().unwrap());
+    assert_eq!(write(&intact, 88), (88, 88));
+    let len = intact.open(&dir().join(FILE_NAME), OpenMode::Read).unwrap().len().unwrap() as usize;
+    for (at, kind) in (0..len - 24).step_by(13).flat_map(|at| (0..4).map(move |kind| (at, kind))) {
+        let fs = intact.fork(at as u64);
+        for path in [FILE_NAME, COPY_NAME, FILE_NAME].map(|name| dir().join(name)) {
+            match kind {
+                0 => fs.damage(&path, |bytes| bytes[at] ^= 4),
+                1 => fs.damage(&path, |bytes| bytes[at..].fill(0)),
+                2 => fs.damage(&path, |bytes| bytes.truncate(at)),
+                _ => fs.remove_file(&path),
+            }
+            .unwrap();
+            let (journal, _) = open(&fs).unwrap();
+            let found: Vec<_> = (0..GROUPS).map(|p| journal.group(group(p))).collect();
+            assert_eq!(found, expected, "damage {kind} at {at} in {path:?}");
+            fs.crash();
+        }
+    }
 }
 
 #[test]
@@ -359,6 +383,7 @@ fn a_file_that_lost_its_durable_end_is_damaged_and_not_torn() {
         let cut =
             |bytes: &mut Vec<u8>| if zeroes { bytes[end..].fill(0) } else { bytes.truncate(end) };
         copy.damage(&path, cut).unwrap();
+        copy.damage(&dir().join(COPY_NAME), cut).unwrap();
         assert!(
             matches!(open(&copy), Err(JournalError::Damaged { .. })),
             "at {end}, zeroes: {zeroes}"

@@ -20,7 +20,7 @@ use super::{actions, admin, copies};
 pub(super) const DURABLE_AFTER: u64 = 3_000;
 const REPAIR_TIMEOUT: u64 = 40_000;
 const METADATA: &str = "__cluster_metadata-0";
-/// A broker does not start with one of these damaged.
+/// A broker does not start if one of these and its second copy are damaged.
 const IDENTITY_FILES: [&str; 3] = ["replica-journal", "meta.properties", "ottla-quorum.json"];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -106,8 +106,11 @@ async fn pick_folder(world: &World) -> Option<String> {
 
 /// Damages a file of one replica, whose broker may be killed first.
 pub(super) async fn inject(world: &World) -> Option<()> {
-    if world.one_in(10) {
-        return damage_directory_file(world, world.pick_broker(), false);
+    if world.one_in(6) {
+        let node = world.pick_broker();
+        faults::start(world, FaultKind::Kill, node, 50 + faults::draw_duration(world));
+        sleep(20).await;
+        return damage_directory_file(world, node, false);
     }
     let folder = pick_folder(world).await?;
     let node = world
@@ -189,15 +192,37 @@ fn apply(world: &World, corruption: Corruption) -> Option<()> {
     is_log(path).then(|| world.corruptions.borrow_mut().push(corruption))
 }
 
-/// Damages a checkpoint or the like, or else a file without which the log directory must be replaced.
+/// Damages a file beside the partitions. If `is_fatal`, damages both copies of one without which the log
+/// directory must be replaced.
 pub(super) fn damage_directory_file(world: &World, node: i32, is_fatal: bool) -> Option<()> {
+    let original = |path: &Path| path.to_string_lossy().trim_end_matches(".tmp").to_owned();
+    let is_identity =
+        |path: &Path| IDENTITY_FILES.iter().any(|name| original(path).ends_with(name));
     let mut files = copies::files(world, world.machine(node), "");
-    files.retain(|(path, bytes)| {
-        !bytes.is_empty() && IDENTITY_FILES.iter().any(|name| path.ends_with(name)) == is_fatal
-    });
-    let ((path, bytes), kind) =
-        (world.pick(&files)?, world.pick(&[Kind::Flip, Kind::Zeros, Kind::Shortened])?);
-    apply(world, Corruption { node, path, kind, position: 0, bytes: damaged(world, &bytes, kind) })
+    files.retain(|(path, bytes)| !bytes.is_empty() && (is_identity(path) || !is_fatal));
+    let picked = world.pick(&files)?;
+    files.retain(|(path, _)| original(path) == original(&picked.0));
+    if !is_fatal {
+        // A small file's copy ends with a line that holds its checksum.
+        let is_intact = |file: &Bytes, copy: &Bytes| {
+            let trailer = format!("\n#crc32c {:08x}\n", crc32c::crc32c(file));
+            copy == file || *copy == [file, trailer.as_bytes()].concat()
+        };
+        if is_identity(&picked.0)
+            && !matches!(&files[..], [(_, file), (_, copy)] if is_intact(file, copy))
+        {
+            return None;
+        }
+        files = vec![picked];
+    }
+    for (path, bytes) in files {
+        let kind = world.pick(&[Kind::Flip, Kind::Zeros, Kind::Shortened])?;
+        apply(
+            world,
+            Corruption { node, path, kind, position: 0, bytes: damaged(world, &bytes, kind) },
+        );
+    }
+    Some(())
 }
 
 /// Scrubs the brokers that still have damaged bytes, until none has.
