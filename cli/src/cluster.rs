@@ -4,6 +4,7 @@
 //! `cluster backup` writes to the object store, and `cluster secret` writes a file.
 //! Invariant: pure functions compute the health status from the brokers' responses.
 
+mod accept_loss;
 mod backup;
 mod broker_checks;
 mod elections;
@@ -57,6 +58,8 @@ pub(crate) enum ClusterCommand {
     Quorum(QuorumArgs),
     /// On a stopped node: continue from its data after most controllers are lost for good
     Recover(RecoverArgs),
+    /// On a stopped node: give up damaged metadata of which no node has an intact copy
+    AcceptLoss(accept_loss::AcceptLossArgs),
     /// Back up the metadata, schemas and group offsets to the object store now
     Backup,
     /// Restore a lost cluster from its tiered storage into an empty cluster
@@ -108,6 +111,7 @@ impl ClusterCommand {
             Self::Health(_) => "cluster health",
             Self::Quorum(args) => args.name(),
             Self::Recover(_) => recover::NAME,
+            Self::AcceptLoss(_) => accept_loss::NAME,
             Self::Backup => backup::NAME,
             Self::Scrub(_) => scrub::NAME,
             Self::FinalizeUpgrade(_) => finalize_upgrade::NAME,
@@ -122,6 +126,7 @@ impl ClusterCommand {
             Self::Health(_) => FINDING_COLUMNS,
             Self::Quorum(_) => quorum::COLUMNS,
             Self::Recover(_) => recover::COLUMNS,
+            Self::AcceptLoss(_) => accept_loss::COLUMNS,
             Self::Backup => backup::COLUMNS,
             Self::Scrub(_) => scrub::COLUMNS,
             Self::FinalizeUpgrade(_) => finalize_upgrade::COLUMNS,
@@ -136,6 +141,7 @@ impl ClusterCommand {
             Self::Health(args) => health(context, *args).await,
             Self::Quorum(args) => args.run(context).await,
             Self::Recover(args) => recover::run(context, args).await,
+            Self::AcceptLoss(args) => accept_loss::run(context, args),
             Self::Backup => backup::run(context).await,
             Self::Restore(args) => restore::run(context, args).await,
             Self::Scrub(args) => scrub::run(context, args).await,

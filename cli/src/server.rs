@@ -246,6 +246,10 @@ fn start_failure(error: &StartError) -> Failure {
             "this user must be able to create and write the directory: choose another with \
              --data (dev) or log.dirs",
         ),
+        StartError::Metadata(error) if error.is_damage() => failure.fix(
+            "restore the file from a backup, or see what is lost with `ottla cluster accept-loss \
+             --dry-run` and this node's configuration",
+        ),
         _ => failure,
     }
 }

@@ -4,6 +4,8 @@
 //! Invariant: the command's only write is one atomic replacement of the identity file. The next start does
 //! the rest in repeatable steps (`start`, `RecoverCluster`), so a crash at any point is harmless.
 
+mod metadata_loss;
+
 use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -17,11 +19,12 @@ use ottla_protocol::model::{NodeId, Now, Offset, TopicPartition, Uuid};
 use ottla_protocol::records::{BatchHeader, HEADER};
 use ottla_replication::raft::journal::{self, GroupRecords, JournalError, RecordlessKind};
 use ottla_replication::replicas::{NodeIdentity, OpenError, Replicas};
-use ottla_storage::checkpoint::META_PROPERTIES_FILE;
+use ottla_storage::checkpoint::MetaProperties;
 use ottla_storage::flush::FlushOptions;
 use ottla_storage::fs::{EntryKind, FileSystem, LockGuard, MemoryFileSystem, OpenMode};
 use ottla_storage::log_dir::LOCK_FILE;
 
+pub use self::metadata_loss::MetadataLoss;
 use crate::groups::METADATA_GROUP;
 use crate::identity::{IdentityError, IdentityFile};
 
@@ -78,23 +81,11 @@ impl SurvivingNode {
         let file = IdentityFile::new(Arc::clone(&fs), dirs.clone());
         let dir = file.metadata_dir()?;
         let no_metadata = || RecoveryError::NoMetadata(dir.clone());
-        if !file.is_formed() || !file.has_metadata_log()? {
+        if !file.is_formed() {
             return Err(no_metadata());
         }
-        let lock = fs.lock(&dir.join(LOCK_FILE)).map_err(|error| match error.kind() {
-            io::ErrorKind::WouldBlock => RecoveryError::Running(dir.clone()),
-            _ => error.into(),
-        })?;
         let log = TopicPartition::new(METADATA_TOPIC, 0);
-        let copy = Arc::new(copy_to_memory(&*fs, &dir, &log)?);
-        let identity = NodeIdentity { node, cluster_id: None, new_cluster_id: Uuid::nil() };
-        let replicas = Replicas::open(
-            copy,
-            &identity,
-            std::slice::from_ref(&dir),
-            FlushOptions::default(),
-            Uuid::nil,
-        )?;
+        let (replicas, lock) = open_copy(&*fs, &file, node)?;
         let image = image_at_log_end(&replicas, now)?;
         let journal = replicas.journal_of(&log).ok_or_else(no_metadata)??;
         let voters = journal.group(METADATA_GROUP).as_ref().and_then(last_voters);
@@ -153,6 +144,25 @@ impl SurvivingNode {
     }
 }
 
+/// Locks the directory of the metadata log, and opens a copy of it.
+fn open_copy(
+    fs: &dyn FileSystem,
+    file: &IdentityFile,
+    node: NodeId,
+) -> Result<(Replicas, Box<dyn LockGuard>), RecoveryError> {
+    let dir = file.metadata_dir()?;
+    if !file.has_metadata_log()? {
+        return Err(RecoveryError::NoMetadata(dir));
+    }
+    let lock = fs.lock(&dir.join(LOCK_FILE)).map_err(|error| match error.kind() {
+        io::ErrorKind::WouldBlock => RecoveryError::Running(dir.clone()),
+        _ => error.into(),
+    })?;
+    let copy = Arc::new(copy_to_memory(fs, &dir, &TopicPartition::new(METADATA_TOPIC, 0))?);
+    let identity = NodeIdentity { node, cluster_id: None, new_cluster_id: Uuid::nil() };
+    Ok((Replicas::open(copy, &identity, &[dir], FlushOptions::default(), Uuid::nil)?, lock))
+}
+
 /// Opening a log repairs it and removes the clean-shutdown marker, which a dry run must not do.
 fn copy_to_memory(
     fs: &dyn FileSystem,
@@ -162,7 +172,11 @@ fn copy_to_memory(
     let (copy, log_path) = (MemoryFileSystem::new(), dir.join(log.to_string()));
     copy.create_dir_all(&log_path)?;
     let files = fs.list(&log_path)?.into_iter().filter(|entry| entry.kind == EntryKind::File);
-    let beside = [META_PROPERTIES_FILE, journal::FILE_NAME].map(|name| dir.join(name));
+    if let Some(meta) = MetaProperties::read(fs, dir).map_err(io::Error::other)? {
+        meta.write(&copy, dir).map_err(io::Error::other)?;
+    }
+    let journals = [journal::FILE_NAME, journal::COPY_NAME].map(|name| dir.join(name));
+    let beside = journals.into_iter().filter(|path| fs.exists(path).unwrap_or(true));
     for path in files.map(|entry| log_path.join(entry.name)).chain(beside) {
         let bytes = fs.open(&path, OpenMode::Read)?.read_bytes_at(0, usize::MAX)?;
         copy.open(&path, OpenMode::Create)?.write_all_at(&[IoSlice::new(&bytes)], 0)?;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use clap::Args;
 use futures_util::future::join_all;
 use ottla_broker::clock::SystemClock;
-use ottla_broker::recovery::{PartitionRecovery, RecoveryError, SurvivingNode};
+use ottla_broker::recovery::{PartitionRecovery, SurvivingNode};
 use ottla_config::BrokerConfig;
 use ottla_protocol::model::{NodeId, TopicPartition};
 use ottla_storage::fs::OsFileSystem;
@@ -34,13 +34,35 @@ pub(super) const COLUMNS: &[Column] = &[
 ];
 
 #[derive(Args, Debug)]
-pub(crate) struct RecoverArgs {
-    /// The configuration of the stopped survivor, as for `ottla serve`
+pub(super) struct NodeArgs {
+    /// The configuration of the stopped node, as for `ottla serve`
     #[arg(long = "config", short = 'c', value_name = "FILE")]
     file: Option<PathBuf>,
     /// A configuration key, as for `ottla serve`; may be repeated
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
+}
+
+impl NodeArgs {
+    pub(super) fn load(&self) -> Result<BrokerConfig, Vec<Failure>> {
+        let loaded = config::load_file(self.file.as_deref(), environment(), &self.settings)?;
+        if !loaded.values.contains_key("log.dirs") && !loaded.values.contains_key("log.dir") {
+            let fix = "name the node's configuration with -c";
+            return Err(vec![Failure::usage("log.dirs is not set").fix(fix)]);
+        }
+        BrokerConfig::from_layers(&loaded.layers())
+            .map_err(|error| vec![Failure::usage(error.to_string())])
+    }
+}
+
+pub(super) fn failed(error: impl ToString) -> Failure {
+    Failure::new("NOT_RECOVERED", error.to_string(), Exit::ItemFailed)
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct RecoverArgs {
+    #[command(flatten)]
+    node: NodeArgs,
     /// The nodes whose data is lost; by default all other metadata voters
     #[arg(long, value_name = "IDS", value_delimiter = ',')]
     lost: Vec<i32>,
@@ -49,23 +71,14 @@ pub(crate) struct RecoverArgs {
 }
 
 pub(super) async fn run(context: &Context, args: &RecoverArgs) -> Result<Report, Failure> {
-    let loaded = match config::load_file(args.file.as_deref(), environment(), &args.settings) {
-        Ok(loaded) => loaded,
+    let config = match args.node.load() {
+        Ok(config) => config,
         Err(errors) => return Ok(Report::table(NAME, COLUMNS, Vec::new()).with_errors(errors)),
     };
-    if !loaded.values.contains_key("log.dirs") && !loaded.values.contains_key("log.dir") {
-        return Err(
-            Failure::usage("log.dirs is not set").fix("name the node's configuration with -c")
-        );
-    }
-    let config = BrokerConfig::from_layers(&loaded.layers())
-        .map_err(|error| Failure::usage(error.to_string()))?;
     if !config.node.quorum.is_controller {
         let fix = "use a surviving controller; if there is none, give this node that role and a controller listener";
         return Err(Failure::usage("process.roles does not include controller").fix(fix));
     }
-    let failed =
-        |error: RecoveryError| Failure::new("NOT_RECOVERED", error.to_string(), Exit::ItemFailed);
     let (node, now) = (NodeId(config.node.node_id), SystemClock::shared().now());
     let survivor =
         SurvivingNode::open(Arc::new(OsFileSystem::new()), config.log.dirs.clone(), node, now)

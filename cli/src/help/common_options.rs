@@ -51,7 +51,12 @@ fn is_offline(command: &str) -> bool {
     command.starts_with("log ")
         || matches!(
             command,
-            "cert dev" | "cluster recover" | "cluster secret" | "config check" | "config show"
+            "cert dev"
+                | "cluster accept-loss"
+                | "cluster recover"
+                | "cluster secret"
+                | "config check"
+                | "config show"
         )
 }
 

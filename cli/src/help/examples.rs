@@ -72,6 +72,7 @@ const EXAMPLES: &[&str] = &[
     "ottla cluster quorum add 4",
     "ottla cluster quorum remove 3 --dry-run",
     "ottla cluster recover -c server.properties --dry-run",
+    "ottla cluster accept-loss -c server.properties --dry-run",
     "ottla cluster backup",
     "ottla cluster scrub",
     "ottla cluster finalize-upgrade --dry-run",

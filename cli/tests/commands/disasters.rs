@@ -43,8 +43,7 @@ impl Drop for Cluster {
 }
 
 impl Cluster {
-    /// Topic `t` has two partitions with three replicas, and the record `first`.
-    fn new() -> Self {
+    fn stopped() -> Self {
         let mut cluster = Self {
             nodes: [None, None, None],
             addresses: Vec::new(),
@@ -53,6 +52,12 @@ impl Cluster {
             next_sequence: Cell::new(0),
         };
         cluster.assign_addresses();
+        cluster
+    }
+
+    /// Topic `t` has two partitions with three replicas, and the record `first`.
+    fn new() -> Self {
+        let mut cluster = Self::stopped();
         cluster.start(&ALL);
         cluster.await_success("topic create t:2:3");
         cluster.produce_to_all("first");

@@ -31,6 +31,7 @@ use ottla_protocol::model::{MonoTime, Now, Offset};
 use ottla_replication::partition::{Partition, PartitionError, ReplicationMode};
 use ottla_replication::raft::Group;
 use ottla_replication::replicas::{History, OpenError, Replicas};
+use ottla_storage::{LogError, LogHealth, ReadError};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
@@ -78,6 +79,19 @@ pub enum MetadataError {
     NoMajority,
     #[error("this broker cannot register: {0:?}")]
     Register(ControllerError),
+}
+
+impl MetadataError {
+    /// Whether the log's files are damaged.
+    #[must_use]
+    pub const fn is_damage(&self) -> bool {
+        let (Self::Log(error) | Self::Replay(ReplayError::Log(error))) = self else { return false };
+        matches!(
+            error,
+            PartitionError::Log(LogError::Damaged(_))
+                | PartitionError::Read(ReadError::Log(LogError::Damaged(_)))
+        )
+    }
 }
 
 /// The transition from one image to the next.
@@ -164,6 +178,12 @@ impl MetadataService {
         parts: MetadataParts,
     ) -> Result<Arc<Self>, MetadataError> {
         let log = MetadataLog::open(replicas, copies, parts.clock.now())?;
+        if copies == ReplicationMode::Single
+            && let LogHealth::Damaged(damage) =
+                log.partition().inspect(|log, _| log.health().clone())?
+        {
+            return Err(PartitionError::from(LogError::Damaged(damage)).into());
+        }
         let image = log.read_committed(&MetadataImage::starting_at(log.start_offset()))?.image;
         let (named, held) = (replicas.cluster_id(), image.cluster_id());
         if !held.is_empty() && held != named {

@@ -70,7 +70,7 @@ pub(crate) async fn repair_metadata_log(
         }
         if attempt % ATTEMPTS == 3 {
             tracing::error!(%damage, "the metadata log is damaged; waiting for a node with an intact copy. If \
-                there is none, see \"Corrupt or missing files\" in docs/disaster-recovery.md");
+                there is none, stop this node and run `ottla cluster accept-loss --dry-run`");
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }

@@ -232,7 +232,10 @@ impl Partition {
     }
 
     /// Repairs a damaged log by truncating it at `offset`, before a group runs on it.
-    pub(crate) fn truncate_damaged(&self, offset: Offset, now: Now) -> Result<(), LogError> {
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub fn truncate_damaged(&self, offset: Offset, now: Now) -> Result<(), LogError> {
         let mut state = self.state.lock();
         let end = match state.log.truncate_to(offset, now) {
             Ok(end) => end,

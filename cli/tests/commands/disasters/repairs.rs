@@ -71,6 +71,71 @@ fn a_record_without_an_intact_copy_fails_health_until_its_loss_is_accepted() {
 }
 
 #[test]
+fn all_nodes_repair_their_journals_and_identities_from_the_second_copies() {
+    let mut cluster = Cluster::new();
+    cluster.kill(&ALL);
+    for id in ALL {
+        for name in ["replica-journal", "meta.properties", "ottla-quorum.json"] {
+            let file =
+                File::options().write(true).open(cluster.path(format!("{id}/a/{name}"))).unwrap();
+            file.set_len(file.metadata().unwrap().len() * id as u64 / 3).unwrap();
+        }
+    }
+    cluster.start(&ALL);
+    cluster.produce_to_all("second");
+    assert_eq!(cluster.records(), "first second ");
+}
+
+impl Cluster {
+    /// Damages the creation of the topic `late` on these nodes, and accepts its loss.
+    fn lose_metadata(&mut self, ids: &[usize]) {
+        self.await_success(&format!("topic create late:1:{}", ids.len()));
+        self.await_success("cluster health");
+        ids.iter().for_each(|id| self.stop(*id));
+        for id in ids {
+            let accept = format!("cluster accept-loss -c {id}.properties");
+            self.await_output(&format!("{accept} --yes"), "nothing to do");
+            let path = self.path(format!("{id}/a/__cluster_metadata-0/{:020}.log", 0));
+            let mut bytes = fs::read(&path).unwrap();
+            let at = bytes.windows(6).position(|some| some == b"\"late\"").unwrap();
+            bytes[at] ^= 1;
+            fs::write(path, bytes).unwrap();
+            self.await_output(&format!("{accept} --dry-run --format tsv"), "\nlate\t");
+            if ids.len() == 1 {
+                self.await_output("serve -c 0.properties", "ottla cluster accept-loss");
+            }
+            self.await_success(&format!("{accept} --yes"));
+        }
+    }
+}
+
+#[test]
+fn a_cluster_continues_after_it_accepts_the_loss_of_metadata() {
+    let mut cluster = Cluster::new();
+    cluster.lose_metadata(&ALL);
+    cluster.await_success("cluster recover -c 0.properties --yes");
+    cluster.start(&ALL);
+    cluster.produce("second");
+    assert_eq!(cluster.records(), "first second ");
+    assert!(!cluster.await_success("topic list").contains("late"));
+}
+
+#[test]
+fn a_single_broker_continues_after_it_accepts_the_loss_of_metadata() {
+    let mut cluster = Cluster::stopped();
+    let listeners = format!("listeners=PLAINTEXT://{}\nottla.http.listener=", cluster.addresses[0]);
+    fs::write(cluster.path("0.properties"), format!("log.dirs=0/a\n{listeners}")).unwrap();
+    cluster.start(&[0]);
+    cluster.await_success("topic create t:1");
+    cluster.produce("first");
+    cluster.lose_metadata(&[0]);
+    cluster.start(&[0]);
+    cluster.produce("second");
+    assert_eq!(cluster.records(), "first second ");
+    assert!(!cluster.await_success("topic list").contains("late"));
+}
+
+#[test]
 fn the_object_store_repairs_a_record_that_no_replica_has_intact() {
     for (policy, config) in
         [("delete", "remote.storage.enable=true"), ("compact", "min.cleanable.dirty.ratio=1")]

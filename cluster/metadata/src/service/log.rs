@@ -11,7 +11,7 @@ use ottla_protocol::records::{
     BatchBuilder, BatchHeader, BuildError, Compression, HEADER, NewRecord,
 };
 use ottla_replication::partition::{
-    AckLevel, Isolation, Outcome, Partition, ReplicationMode, SubmittedBatch,
+    AckLevel, Isolation, Outcome, Partition, PartitionError, ReplicationMode, SubmittedBatch,
 };
 use ottla_replication::replicas::{History, NewPartition, Replicas};
 use ottla_replication::wait::{Countdown, Waiting, Watch};
@@ -194,12 +194,17 @@ impl MetadataLog {
     }
 }
 
-/// Opens a replica of the metadata log without its group, and applies all its records, committed or not.
+/// Opens a replica of the metadata log without its group, and applies all its records, committed or not. It
+/// truncates the log at damage, so `replicas` must be a copy.
 ///
 /// # Errors
-/// When the disk fails or the log is damaged.
+/// When the disk fails or a record is invalid.
 pub fn image_at_log_end(replicas: &Replicas, now: Now) -> Result<MetadataImage, MetadataError> {
     let log = MetadataLog::open(replicas, ReplicationMode::Raft, now)?;
+    let damage = log.partition.inspect(|log, _| log.first_damage(Offset::ZERO))?;
+    if let Some(damage) = damage.map_err(PartitionError::from)? {
+        log.partition.truncate_damaged(damage, now).map_err(PartitionError::from)?;
+    }
     Ok(log.read(&MetadataImage::starting_at(log.start_offset()), Isolation::LogEnd)?.image)
 }
 
