@@ -7,8 +7,8 @@ use std::path::Path;
 use anyhow::Result;
 
 use super::tools::{
-    CARGO_DENY, CHROMIUM, CLIPPY, CURL, CXX, IP, JDK, JQ, KCAT, MAVEN, MICROMAMBA, NFT, NPM,
-    OPENSSL, PYTHON, ROOT, RUSTFMT, Tool, VALGRIND,
+    CARGO_DENY, CHROMIUM, CLIPPY, CURL, CXX, IP, JDK, KCAT, MAVEN, MICROMAMBA, NFT, NPM, OPENSSL,
+    PYTHON, ROOT, RUSTFMT, Tool, VALGRIND,
 };
 use crate::metadata::Metadata;
 use crate::steps::{self, Priority, cargo};
@@ -301,7 +301,7 @@ pub(super) const STEPS: &[Step] = &[
         name: "manual",
         about: "the manual's sh blocks, files and inline commands; takes page names",
         suite: Suite::Slow,
-        tools: &[PYTHON, JDK, MAVEN, IP, CURL, JQ, OPENSSL, ROOT],
+        tools: &[PYTHON, JDK, MAVEN, IP, CURL, OPENSSL, ROOT],
         action: Action::Script("tests/manual/run", Broker::Debug),
     },
     Step {

@@ -58,7 +58,6 @@ pub(super) const JDK: Tool = debian!("javac", "default-jdk-headless");
 pub(super) const MAVEN: Tool = debian!("mvn", "maven");
 pub(super) const KCAT: Tool = debian!("kcat", "kcat");
 pub(super) const CURL: Tool = debian!("curl", "curl");
-pub(super) const JQ: Tool = debian!("jq", "jq");
 pub(super) const OPENSSL: Tool = debian!("openssl", "openssl");
 pub(super) const CXX: Tool = debian!("g++", "g++ make");
 pub(super) const CHROMIUM: Tool = debian!("chromium", "chromium fonts-dejavu-core");
