@@ -15,7 +15,7 @@ use ottla_replication::partition::{
     Isolation, Partition, PartitionError, PartitionRead, ReadPlan, Watermarks,
 };
 use ottla_security::acl::Operation;
-use ottla_storage::{MinOneBatch, ReadError};
+use ottla_storage::{LogError, MinOneBatch, ReadError};
 
 use super::params::FetcherKind;
 use super::replica_selector::RackSelector;
@@ -131,7 +131,7 @@ fn fetch_partition(
         if let Some(node) = other {
             return Ok(Outcome::Preferred { node, marks: partition.watermarks() });
         }
-        read(&partition, wanted, plan).map_err(|error| error_code(&error, &partition))
+        read(&partition, wanted, plan).map_err(|error| error_code(services, &error, &partition))
     });
     let read_bound = match &outcome {
         Ok(Outcome::Read(read) | Outcome::Diverging { read, .. }) => {
@@ -197,7 +197,11 @@ fn find_partition(
 
 /// The error code for a failed read. A follower may be behind the consumer's position, so it avoids
 /// OFFSET_OUT_OF_RANGE there, which would reset the consumer's offset.
-fn error_code(error: &PartitionError, partition: &Partition) -> ErrorCode {
+fn error_code(services: &Services, error: &PartitionError, partition: &Partition) -> ErrorCode {
+    // An error that is no disk fault, such as a lack of file descriptors, is logged nowhere else.
+    if let PartitionError::Read(ReadError::Log(cause @ LogError::Io { .. })) = error {
+        services.log_failure(cause, error.code(), "a fetch cannot read the log");
+    }
     match error {
         PartitionError::Read(ReadError::OutOfRange { offset, end, .. })
             if offset > end && !partition.is_leader() =>
