@@ -85,3 +85,6 @@ impl Replicas {
             .collect()
     }
 }
+
+#[cfg(test)]
+mod tests;
