@@ -15,6 +15,7 @@ pub mod index;
 pub mod leader_epoch;
 pub mod log;
 pub mod log_dir;
+pub mod parallel;
 pub mod partition_metadata;
 pub mod planted_bugs;
 pub mod producer_state;

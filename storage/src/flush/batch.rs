@@ -15,6 +15,7 @@ use super::disk_sync::{DiskSync, clone_error};
 use super::strategy::SyncMethod;
 use super::{FlushJob, FlushTarget};
 use crate::fs::FileSystem;
+use crate::parallel;
 
 /// Statistics of one batch, for metrics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -28,12 +29,14 @@ pub struct SyncReport {
     pub failed: usize,
 }
 
-/// Runs a batch to its end. A target that panics is reported and does not stop the others.
+/// Runs a batch to its end. A target that panics is reported and does not stop the others. Individual
+/// syncs use up to `threads` threads.
 pub(super) fn run(
     fs: &dyn FileSystem,
     disk: &Path,
     choose: impl FnOnce(usize) -> SyncMethod,
     targets: Vec<Arc<dyn FlushTarget>>,
+    threads: usize,
 ) -> SyncReport {
     let mut started = Vec::with_capacity(targets.len());
     for target in targets {
@@ -62,11 +65,19 @@ pub(super) fn run(
         started.into_iter().for_each(|(target, job)| complete(&*target, job, Ok(())));
         return report;
     }
-    for (dir, error) in &mut dirs {
-        *error = fs.sync_dir(dir).err();
+    let errors = parallel::map(&Vec::from_iter(dirs.keys()), threads, |dir| fs.sync_dir(dir).err());
+    dirs.values_mut().zip(errors).for_each(|(slot, error)| *slot = error);
+    let sync =
+        |index, job: &_| disk_sync.result(index).unwrap_or_else(|| sync_per_file(job, &dirs));
+    let mut results = Vec::new().into_iter();
+    // Starting a thread costs about as much as a fast sync.
+    if threads > 1 && files > 2 {
+        let jobs = Vec::from_iter(started.iter().map(|(_, job)| job).enumerate());
+        results =
+            parallel::map(&jobs, threads.min(files), |(index, job)| sync(*index, job)).into_iter();
     }
     for (index, (target, job)) in started.into_iter().enumerate() {
-        let result = disk_sync.result(index).unwrap_or_else(|| sync_per_file(&job, &dirs));
+        let result = results.next().unwrap_or_else(|| sync(index, &job));
         report.failed += usize::from(result.is_err());
         complete(&*target, job, result);
     }

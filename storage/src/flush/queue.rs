@@ -90,7 +90,7 @@ impl InlineRunner {
         loop {
             let Some(targets) = self.queue.lock().take_batch() else { return ran };
             let mut strategy = SyncStrategy::new(self.policy);
-            batch::run(&*self.fs, &self.disk, |files| strategy.choose(files), targets);
+            batch::run(&*self.fs, &self.disk, |files| strategy.choose(files), targets, 1);
             self.queue.lock().finish();
             ran = true;
         }

@@ -29,6 +29,9 @@ const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The thread stops checking after this many checks without an inline flush.
 const IDLE_CHECKS_MAX: u32 = 50;
 
+/// How many files are synced at once without `syncfs`. The threads wait for the disk, so cores do not matter.
+const SYNC_THREADS: usize = 16;
+
 /// How a flush thread behaves.
 #[derive(Clone, Default)]
 pub struct FlushOptions {
@@ -236,10 +239,10 @@ impl Shared {
     ) -> (SyncReport, Option<(MonoTime, Duration)>) {
         let choose = |files| self.strategy.lock().choose(files);
         let Some(clock) = &self.options.clock else {
-            return (batch::run(&*self.fs, &self.disk, choose, targets), None);
+            return (batch::run(&*self.fs, &self.disk, choose, targets, SYNC_THREADS), None);
         };
         let start = clock();
-        let report = batch::run(&*self.fs, &self.disk, choose, targets);
+        let report = batch::run(&*self.fs, &self.disk, choose, targets, SYNC_THREADS);
         let method = if report.whole_disk { SyncMethod::WholeDisk } else { SyncMethod::PerFile };
         let done = clock();
         let took = done.since(start);
