@@ -11,6 +11,7 @@
 
 mod acknowledged;
 mod append;
+mod backlog;
 mod damage;
 mod flushing;
 pub(crate) mod group;
@@ -163,6 +164,7 @@ pub struct Partition {
     published: watermarks::PublishedWatermarks,
     /// The end of the records that were acknowledged before their commit.
     acknowledged_end: AtomicI64,
+    backlog: backlog::BacklogMarks,
     flush_is_free: bool,
     /// The log was replaced by a snapshot from a peer, or was reset.
     log_replaced: AtomicBool,
@@ -226,6 +228,7 @@ impl Partition {
             topic_id: parts.topic_id,
             node: parts.node,
             published: watermarks::PublishedWatermarks::default(),
+            backlog: backlog::BacklogMarks::default(),
             acknowledged_end: AtomicI64::default(),
             state: Mutex::new(State {
                 log: parts.log,

@@ -156,11 +156,13 @@ impl Partition {
             },
             frame_bytes: proposal.frame_bytes,
         };
+        let bytes_before = state.bytes_appended;
         let info = match self.append_as_leader(&mut state, &append, epoch, proposal.now) {
             Ok(info) => info,
             Err(error @ AppendError::Log(_)) => return Err(self.handle_error(state, error.into())),
             Err(rejection) => return Ok(Err(rejection.into())),
         };
+        self.backlog.on_append(bytes_before, state.bytes_appended, state.log.log_end());
         self.record_acknowledged(proposal.submission.ack_level(), &info);
         proposal.submission.mark_appended(info);
         if state.is_committed(&info) {

@@ -87,7 +87,8 @@ impl Appender<'_> {
             .group()
             .and_then(|group| MinIsrWait::required(&ctx.services, topic, index, group))
             .filter(|_| acks_all);
-        let until = if acks_all { AckLevel::Committed } else { AckLevel::Appended };
+        let waits = acks_all || partition.has_commit_backlog();
+        let until = if waits { AckLevel::Committed } else { AckLevel::Appended };
         let submission = partition.submit(batch, ctx.now, until, Some(&self.commits));
         if let Some(error) = submission.take_immediate_rejection() {
             return Err(Rejection::from_log_error(&error, log_start()));
