@@ -29,6 +29,7 @@ pub mod network;
 mod outbound;
 mod raft_codec;
 mod relay;
+mod routing;
 mod server;
 pub mod settings;
 mod shared;
@@ -152,6 +153,11 @@ impl Peers {
         });
         peers.addresses_changed();
         peers
+    }
+
+    /// Sets over how many connections to each peer the appends of busy groups are spread.
+    pub fn set_append_connections(&self, count: usize) {
+        self.links.set_append_connections(count);
     }
 
     /// The runtime that serves the links.

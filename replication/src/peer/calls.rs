@@ -58,13 +58,25 @@ impl PendingCalls {
         timeout: Duration,
         permit: Option<QueuePermit>,
     ) -> Result<(u64, ResponseReceiver), PeerError> {
+        self.begin_as(None, kind, now, timeout, permit)
+    }
+
+    /// As [`Self::begin`], with the id that the fair queue chose, if any.
+    pub(crate) fn begin_as(
+        &self,
+        correlation: Option<u64>,
+        kind: FrameKind,
+        now: MonoTime,
+        timeout: Duration,
+        permit: Option<QueuePermit>,
+    ) -> Result<(u64, ResponseReceiver), PeerError> {
         let mut state = self.0.lock();
         if let Some(error) = &state.broken {
             return Err(PeerError::Broken(Arc::clone(error)));
         }
         let (sender, waiting) = oneshot::channel();
         state.last_correlation += 1;
-        let correlation = state.last_correlation;
+        let correlation = correlation.unwrap_or(state.last_correlation);
         let call = Call { kind, sender, deadline: now.plus(timeout), timeout, _permit: permit };
         state.waiting.insert(correlation, call);
         Ok((correlation, waiting))

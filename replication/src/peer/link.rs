@@ -5,6 +5,7 @@
 //! One task runs a link for the broker's whole life. It connects, then reads, writes and sends heartbeats
 //! until the connection ends, fails all pending calls, and reconnects.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use tokio::time::Instant;
 
 use super::calls::{PendingCalls, ResponseReceiver};
 use super::connect::{Connected, FIRST_SEQUENCE, connect, connect_via};
-use super::outbound::Outbound;
+use super::outbound::{Outbound, QueuePermit};
 use super::relay;
 use super::shared::{PeerContact, PeerProblem, ProblemKind, Shared};
 
@@ -29,6 +30,9 @@ use super::shared::{PeerContact, PeerProblem, ProblemKind, Shared};
 pub(crate) struct Connection {
     pub(crate) node: NodeId,
     pub(crate) info: PeerInfo,
+    pub(super) channel: PeerChannel,
+    /// They end with this connection, so that they follow its route and share its failure detection.
+    append_links: Mutex<AppendLinks>,
     out: Outbound,
     calls: PendingCalls,
     /// The correlation id and send time of the last heartbeat.
@@ -37,11 +41,34 @@ pub(crate) struct Connection {
     min_round_trip: Mutex<Duration>,
 }
 
+#[derive(Debug, Default)]
+struct AppendLinks(BTreeMap<usize, Arc<Link>>);
+
+impl Drop for AppendLinks {
+    fn drop(&mut self) {
+        self.0.values().for_each(|link| link.end());
+    }
+}
+
 impl Connection {
+    /// One of the peer's links for large appends. `start` runs a new one.
+    pub(super) fn append_link(&self, index: usize, start: impl FnOnce(&Arc<Link>)) -> Arc<Link> {
+        Arc::clone(self.append_links.lock().0.entry(index).or_insert_with(|| {
+            let link = Arc::new(Link::new(self.node, PeerChannel::Bulk));
+            start(&link);
+            link
+        }))
+    }
+
+    /// The bytes of the requests that have no response yet.
+    pub(super) fn bytes_in_flight(&self) -> usize {
+        self.out.reserved()
+    }
+
     /// Measures the round-trip time if `correlation` is that of the last heartbeat.
     fn measure_round_trip(&self, correlation: u64, shared: &Shared, contact: &PeerContact) {
         let (beat, sent) = *self.last_heartbeat.lock();
-        if correlation == beat {
+        if correlation == beat && self.channel == PeerChannel::Requests {
             let took = shared.now().since(sent);
             contact.record_round_trip(took);
             let mut least = self.min_round_trip.lock();
@@ -66,13 +93,41 @@ impl Connection {
         timeout: Duration,
     ) -> Result<ResponseReceiver, PeerError> {
         let bytes = head.len() + payload.iter().map(Bytes::len).sum::<usize>();
-        let permit = tokio::time::timeout(timeout, self.out.reserve(bytes))
-            .await
-            .map_err(|_| PeerError::Timeout(timeout))?
-            .map_err(|_| PeerError::NotConnected(self.node))?;
+        let permit = self.reserve(bytes, timeout).await?;
         let (correlation, waiting) = self.calls.begin(kind, shared.now(), timeout, Some(permit))?;
         self.out.push_bounded(OutFrame::new(kind, correlation, head, payload));
         Ok(waiting)
+    }
+
+    async fn reserve(&self, bytes: usize, timeout: Duration) -> Result<QueuePermit, PeerError> {
+        tokio::time::timeout(timeout, self.out.reserve(bytes))
+            .await
+            .map_err(|_| PeerError::Timeout(timeout))?
+            .map_err(|_| PeerError::NotConnected(self.node))
+    }
+
+    /// As [`Self::request`], for an append that follows the one with the correlation id `after`. Also returns
+    /// its own id.
+    pub(super) async fn append(
+        &self,
+        shared: &Shared,
+        head: Vec<u8>,
+        payload: Vec<Bytes>,
+        after: u64,
+    ) -> Result<(u64, ResponseReceiver), PeerError> {
+        let (kind, timeout) = (FrameKind::Append, shared.settings.append_timeout);
+        let bytes = head.len() + payload.iter().map(Bytes::len).sum::<usize>();
+        let permit = self.reserve(bytes, timeout).await?;
+        let build = |tag| {
+            let call = self.calls.begin_as(tag, kind, shared.now(), timeout, Some(permit));
+            call.map(|call| (OutFrame::new(kind, call.0, head, payload), call))
+        };
+        if self.channel != PeerChannel::Requests {
+            return self.out.push_fair(after, bytes, |tag| build(Some(tag)));
+        }
+        let (frame, call) = build(None)?;
+        self.out.push_bounded(frame);
+        Ok(call)
     }
 
     /// Sends a further frame of request `correlation`. The frame gets no response of its own.
@@ -139,6 +194,8 @@ pub(crate) struct Link {
     /// Signals that the peer has left the cluster.
     end: Notify,
     last_used: Mutex<MonoTime>,
+    /// Since when [`Self::demand`] has found no connection.
+    wanted_since: Mutex<Option<MonoTime>>,
 }
 
 impl Link {
@@ -150,6 +207,7 @@ impl Link {
             wake: Notify::new(),
             end: Notify::new(),
             last_used: Mutex::default(),
+            wanted_since: Mutex::default(),
         }
     }
 
@@ -159,6 +217,18 @@ impl Link {
     /// `NotConnected`.
     pub(crate) fn current(&self) -> Result<Arc<Connection>, PeerError> {
         self.current.borrow().clone().ok_or(PeerError::NotConnected(self.node))
+    }
+
+    /// The current connection, for immediate use.
+    ///
+    /// # Errors
+    /// For how long one has been wanted. The link then tries to connect.
+    pub(super) fn demand(&self, now: MonoTime) -> Result<Arc<Connection>, Duration> {
+        self.touch(now);
+        self.current().map_err(|_| {
+            self.wake();
+            now.since(*self.wanted_since.lock().get_or_insert(now))
+        })
     }
 
     pub(crate) fn is_connected(&self) -> bool {
@@ -311,6 +381,8 @@ impl Link {
         let connection = Arc::new(Connection {
             node: self.node,
             info,
+            channel: self.channel,
+            append_links: Mutex::default(),
             out: Outbound::new(shared.settings.queue_bytes_max).with_counters(&shared.traffic),
             calls: PendingCalls::default(),
             last_heartbeat: Mutex::default(),
@@ -352,6 +424,8 @@ impl Link {
     fn drop_connection(&self, error: &Arc<LinkError>) {
         let connection = self.current.send_replace(None);
         if let Some(connection) = connection {
+            *self.wanted_since.lock() = None;
+            *connection.append_links.lock() = AppendLinks::default();
             connection.out.close();
             connection.calls.fail_all(error);
         }
@@ -422,7 +496,9 @@ impl Heartbeats {
     fn send(&mut self, shared: &Shared, connection: &Connection, now: MonoTime) {
         // Announcements in flight are not resent. The response soon shows whether they arrived.
         let after = self.in_flight.back().map_or(self.acked_sequence, |(_, upto, _)| *upto);
-        let announcements = shared.table.announcements(after, shared.settings.announcements_max);
+        let is_ordered = connection.channel == PeerChannel::Requests;
+        let count = if is_ordered { shared.settings.announcements_max } else { 0 };
+        let announcements = shared.table.announcements(after, count);
         let upto = announcements.upto;
         let mut head = OutFrame::buffer();
         let (wall, resumed_groups) = (shared.wall(), shared.groups.resumed_count());

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::wire::handshake::PeerChannel;
 use ottla_leaders::token_bucket::TokenBucket;
@@ -19,6 +20,7 @@ pub(crate) struct Links {
     links: Mutex<BTreeMap<(NodeId, PeerChannel), Arc<Link>>>,
     bulk_limiters: Mutex<BTreeMap<NodeId, Arc<BulkRateLimiter>>>,
     bulk_permits: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
+    append_connections: AtomicUsize,
     runtime: tokio::runtime::Handle,
 }
 
@@ -29,6 +31,7 @@ impl Links {
             links: Mutex::default(),
             bulk_limiters: Mutex::default(),
             bulk_permits: Mutex::default(),
+            append_connections: AtomicUsize::new(1),
             runtime,
         }
     }
@@ -45,11 +48,24 @@ impl Links {
         let link = Arc::new(Link::new(node, channel));
         if !self.shared.is_stopping() && node != self.shared.me {
             links.insert((node, channel), Arc::clone(&link));
-            // As a task group, so that the thread that queues a frame also writes it.
-            let running = Arc::clone(&link).run(Arc::clone(&self.shared));
-            self.runtime.spawn(task_group::run_as_group(running));
+            self.spawn(&link);
         }
         link
+    }
+
+    /// Runs a link as a task group, so that the thread that queues a frame also writes it.
+    pub(super) fn spawn(&self, link: &Arc<Link>) {
+        self.runtime
+            .spawn(task_group::run_as_group(Arc::clone(link).run(Arc::clone(&self.shared))));
+    }
+
+    pub(super) fn append_connections(&self) -> usize {
+        self.append_connections.load(Ordering::Relaxed)
+    }
+
+    /// More connections than the limit would only take memory.
+    pub(super) fn set_append_connections(&self, count: usize) {
+        self.append_connections.store(count.clamp(1, 64), Ordering::Relaxed);
     }
 
     /// Keeps a link to each of `nodes`, and none to others.

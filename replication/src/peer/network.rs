@@ -34,6 +34,7 @@ use super::groups::SnapshotSource;
 use super::link::{Connection, await_response};
 use super::links::Links;
 use super::raft_codec::{self as codec, AppendPart};
+use super::routing::Route;
 use crate::leadership::Claim;
 use crate::model::{GroupId, ReplicaId, TypeConfig, Vote};
 
@@ -209,23 +210,29 @@ impl<S: SnapshotSource> ReplicaClient<S> {
         })
     }
 
-    /// Sends one append, or a part of one.
+    /// See [`Route::choose`].
+    pub(super) fn route(&self, bytes: usize) -> Result<Route, PeerError> {
+        let requests = self.links.link(self.target.node, PeerChannel::Requests).current()?;
+        Ok(Route::choose(&self.links, requests, self.group, bytes))
+    }
+
+    /// Sends one append, or a part of one. See [`Connection::append`].
     pub(super) async fn send_append(
         &self,
+        connection: &Connection,
+        after: u64,
         part: &AppendPart<'_>,
-    ) -> Result<ResponseReceiver, PeerError> {
+    ) -> Result<(u64, ResponseReceiver), PeerError> {
         let shared = &self.links.shared;
-        let connection = self.links.link(self.target.node, PeerChannel::Requests).current()?;
-        let mut head = self.request_head(&connection)?;
+        let mut head = self.request_head(connection)?;
         let mut payload = Vec::new();
         let group = || {
             shared.groups.get(&self.group).ok_or_else(|| io::Error::other("the group has stopped"))
         };
         codec::put_append(&mut head, &mut payload, part, |base, end| group()?.batches(base, end))
             .map_err(|error| PeerError::Unsendable(error.to_string()))?;
-        let timeout = shared.settings.append_timeout;
         shared.count_append();
-        connection.request(shared, FrameKind::Append, (head, payload), timeout).await
+        connection.append(shared, head, payload, after).await
     }
 }
 

@@ -2,8 +2,11 @@
 //!
 //! Frames of all groups accumulate while a write is in progress, and leave in one vectored write. Under load
 //! a write carries many frames, and no frame waits for others to arrive. Frame contents are opaque here.
+//!
+//! Large appends leave by self-clocked fair queuing: each group gets the same share of bytes, and one that
+//! sends less than its share does not wait behind the others' backlog.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
@@ -16,7 +19,9 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use super::traffic::TrafficCounters;
 
 /// The bytes taken from the queue for one round of writing, which bounds the wait of an urgent frame.
-const ROUND_BYTES: usize = 1024 * 1024;
+const ROUND_BYTES: usize = 256 * 1024;
+/// Tags of the fair queue start above all other correlation ids.
+const FIRST_TAG: u64 = 1 << 62;
 /// The maximum number of buffers in one vectored write.
 const IO_SLICES_MAX: usize = 128;
 
@@ -31,6 +36,20 @@ struct Queued {
 struct Queues {
     urgent: VecDeque<Queued>,
     normal: VecDeque<Queued>,
+    /// Frames by their tag, which is their finish time in bytes.
+    fair: BTreeMap<u64, OutFrame>,
+    /// The tag of the last frame that left `fair`.
+    virtual_time: u64,
+}
+
+impl Queues {
+    fn pop(&mut self) -> Option<Queued> {
+        self.urgent.pop_front().or_else(|| self.normal.pop_front()).or_else(|| {
+            let (tag, frame) = self.fair.pop_first()?;
+            self.virtual_time = tag;
+            Some(Queued { frame, permit: None })
+        })
+    }
 }
 
 /// The send queue.
@@ -94,6 +113,31 @@ impl Outbound {
         self.ready.notify_one();
     }
 
+    /// As [`Self::push_bounded`], in the fair queue. `after` is the tag of the group's previous frame. `build`
+    /// gets the new tag. Tags are unique and rise in the order of sending, so they serve as correlation ids.
+    pub(crate) fn push_fair<T, E>(
+        &self,
+        after: u64,
+        bytes: usize,
+        build: impl FnOnce(u64) -> Result<(OutFrame, T), E>,
+    ) -> Result<T, E> {
+        let mut queue = self.queue.lock();
+        let mut tag = after.max(queue.virtual_time).max(FIRST_TAG) + bytes.max(1) as u64;
+        while queue.fair.contains_key(&tag) {
+            tag += 1;
+        }
+        let (frame, result) = build(tag)?;
+        queue.fair.insert(tag, frame);
+        drop(queue);
+        self.ready.notify_one();
+        Ok(result)
+    }
+
+    /// The capacity that permits hold.
+    pub(crate) fn reserved(&self) -> usize {
+        self.bytes_max - self.reserve.available_permits()
+    }
+
     /// Fails all waits for capacity.
     pub(crate) fn close(&self) {
         self.reserve.close();
@@ -107,8 +151,7 @@ impl Outbound {
         let mut queue = self.queue.lock();
         let (mut frames, mut bytes, mut permits) = (0, 0, Vec::new());
         while bytes < ROUND_BYTES {
-            let urgent = queue.urgent.pop_front();
-            let Some(queued) = urgent.or_else(|| queue.normal.pop_front()) else { break };
+            let Some(queued) = queue.pop() else { break };
             frames += 1;
             bytes += queued.frame.size();
             permits.extend(queued.permit);

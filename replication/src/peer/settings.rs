@@ -43,6 +43,8 @@ pub struct PeerSettings {
     pub append_window: usize,
     /// The same window in bytes, so that a group with a stalled replica leaves capacity for the others.
     pub append_window_bytes: usize,
+    /// The in-flight bytes up to which appends share the connection for requests.
+    pub priority_bytes: usize,
     /// A peer with a shorter round-trip time is near: waiting for its response delays a record less than a
     /// sync does. Round trips between cloud zones are longer.
     pub near_round_trip: Duration,
@@ -57,7 +59,7 @@ pub struct PeerSettings {
     /// The maximum number of concurrent snapshots to one peer; others wait. They share the rate, so a limit
     /// lets the first ones finish sooner.
     pub bulk_concurrency: usize,
-    /// A connection for snapshots that is not used for this long is closed.
+    /// A connection for snapshots or appends that is not used for this long is closed.
     pub bulk_idle_timeout: Duration,
     /// A larger clock skew is reported.
     pub clock_skew_max: Duration,
@@ -84,6 +86,7 @@ impl Default for PeerSettings {
             append_bytes_max: 2 << 20,
             append_window: 32,
             append_window_bytes: 4 << 20,
+            priority_bytes: 256 << 10,
             near_round_trip: Duration::from_micros(400),
             commit_notify_delay: Duration::from_millis(100),
             spare_linger: Duration::from_millis(20),

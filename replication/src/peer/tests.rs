@@ -5,6 +5,7 @@ mod appends;
 mod calls;
 mod commit_notify;
 mod elections;
+mod fairness;
 mod faults;
 mod fixture;
 mod handshake;

@@ -4,7 +4,7 @@
 //! frames and connections.
 //!
 //! The stream has no task of its own: the replication task polls it. It sends ahead up to the window and
-//! yields the responses in order.
+//! yields the responses in order. To keep that order, it changes the connection only while nothing is in flight.
 //!
 //! **Small appends** cost both sides more in overhead than in bytes. For a nearby follower, nothing is sent
 //! while a small append is in flight. The next one would wait for the follower's next sync anyway, and all
@@ -25,6 +25,7 @@ use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 use crate::wire::error::PeerError;
 use crate::wire::primitives::WireReader;
@@ -38,6 +39,7 @@ use super::{AppendResult, ReplicaClient, RpcError, rpc_error};
 use crate::model::{Batch, Entry, LogId, Payload, Probe, TypeConfig};
 use crate::peer::calls::{CallResult, ResponseReceiver};
 use crate::peer::groups::SnapshotSource;
+use crate::peer::link::Connection;
 use crate::peer::raft_codec::{self as codec, APPEND_ENTRIES_MAX, AppendPart};
 use crate::planted_bugs::PlantedReplicationBug;
 
@@ -114,6 +116,8 @@ struct SentPart {
     prev: Option<LogId>,
     last: Option<LogId>,
     bytes: usize,
+    connection: Arc<Connection>,
+    correlation: u64,
     waiting: ResponseReceiver,
     /// Nothing more is sent until its response arrives.
     blocks_pipeline: bool,
@@ -190,7 +194,11 @@ where
                     if self.failed.is_none()
                         && let Some((request, has_waited)) = self.hold(request)
                     {
-                        Box::pin(self.send(request, has_waited)).await;
+                        if self.should_change_connection(&request) {
+                            self.hold_until_answered(request);
+                        } else {
+                            Box::pin(self.send(request, has_waited)).await;
+                        }
                     }
                     if PlantedReplicationBug::AckDeferredEntries.is_active()
                         && self.sent.is_empty()
@@ -233,6 +241,22 @@ where
         None
     }
 
+    fn should_change_connection(&self, request: &Request) -> bool {
+        self.sent.back().is_some_and(|last| {
+            let bytes = self.sent_bytes + request.entries.iter().map(payload_bytes).sum::<usize>();
+            self.client.route(bytes).is_ok_and(|route| !route.is(&last.connection))
+        })
+    }
+
+    /// Holds a request until all earlier ones have their responses.
+    fn hold_until_answered(&mut self, request: Request) {
+        if let Some(last) = self.sent.back_mut() {
+            last.blocks_pipeline = true;
+        }
+        let due = Box::pin(tokio::time::sleep(Duration::ZERO));
+        self.held = Some(HeldRequest { request, until: self.client.links.shared.now(), due });
+    }
+
     /// How long these entries can be held for a spare follower.
     fn spare_deadline(&mut self, request: &Request, now: MonoTime) -> Option<MonoTime> {
         if !self.spare.is_ready() || !is_small(&request.entries) {
@@ -256,8 +280,11 @@ where
 
     async fn next_event(&mut self) -> Event {
         let settings = &self.client.links.shared.settings;
+        // Many busy groups get smaller windows, so that the connection keeps capacity for another one.
+        let in_flight = self.sent.back().map_or(0, |last| last.connection.bytes_in_flight());
         let may_send = self.sent.len() < settings.append_window
             && self.sent_bytes < settings.append_window_bytes
+            && self.sent_bytes <= settings.queue_bytes_max.saturating_sub(in_flight) / 2
             && !self.sent.back().is_some_and(|last| last.blocks_pipeline)
             && self.failed.is_none();
         poll_fn(|cx| {
@@ -305,11 +332,9 @@ where
         let sent_eagerly_at = is_eager.then(|| self.client.links.shared.now());
         for part in split_request(&request, self.client.links.shared.settings.append_bytes_max) {
             self.client.throttle(&part).await;
-            let sent = match self.client.send_append(&part).await {
+            let sent = match self.send_part(&part, part.prev, sent_eagerly_at).await {
                 Err(PeerError::Unsendable(_)) => Box::pin(self.send_around_damage(part)).await,
-                sent => {
-                    sent.map(|waiting| self.on_sent(&part, part.prev, waiting, sent_eagerly_at))
-                }
+                sent => sent,
             };
             if let Err(error) = sent {
                 self.failed = Some(rpc_error(&error));
@@ -324,11 +349,10 @@ where
     async fn send_around_damage(&mut self, part: AppendPart<'_>) -> Result<(), PeerError> {
         let mut left = vec![part];
         while let Some(part) = left.pop() {
-            match (self.client.send_append(&part).await, part.entries.len()) {
+            match (self.send_part(&part, part.prev, None).await, part.entries.len()) {
                 (Err(PeerError::Unsendable(_)), 1) => {
                     let question = AppendPart { prev: last_log_id(&part), entries: &[], ..part };
-                    let waiting = self.client.send_append(&question).await?;
-                    self.on_sent(&question, None, waiting, None);
+                    self.send_part(&question, None, None).await?;
                 }
                 (Err(PeerError::Unsendable(_)), count @ 2..) => {
                     let (first, second) = part.entries.split_at(count / 2);
@@ -338,19 +362,26 @@ where
                         first,
                     ]);
                 }
-                (sent, _) => self.on_sent(&part, part.prev, sent?, None),
+                (sent, _) => sent?,
             }
         }
         Ok(())
     }
 
-    fn on_sent(
+    async fn send_part(
         &mut self,
         part: &AppendPart<'_>,
         prev: Option<LogId>,
-        waiting: ResponseReceiver,
         sent_eagerly_at: Option<MonoTime>,
-    ) {
+    ) -> Result<(), PeerError> {
+        let (connection, after) = match self.sent.back() {
+            Some(last) => (Arc::clone(&last.connection), last.correlation),
+            None => {
+                let whole = part.request.entries.iter().map(payload_bytes).sum();
+                (self.client.route(whole)?.connection().await, 0)
+            }
+        };
+        let (correlation, waiting) = self.client.send_append(&connection, after, part).await?;
         let (last, bytes) = (last_log_id(part), part.entries.iter().map(payload_bytes).sum());
         self.sent_bytes += bytes;
         self.last_sent = last;
@@ -359,10 +390,13 @@ where
             prev,
             last,
             bytes,
+            connection,
+            correlation,
             waiting,
             blocks_pipeline,
             sent_eagerly_at,
         });
+        Ok(())
     }
 
     /// Handles the response to the oldest part. A failure ends the stream.

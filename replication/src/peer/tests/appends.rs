@@ -275,7 +275,11 @@ async fn a_stalled_disk_is_no_reason_for_suspicion_and_delays_no_other_group() {
     for stream in streams {
         assert_eq!(stream.await.unwrap(), 1);
     }
-    assert_eq!(net.dialled.load(Ordering::Relaxed), 6);
+    assert_eq!(
+        net.dialled.load(Ordering::Relaxed),
+        6 + 1,
+        "one connection is for the large appends"
+    );
 }
 
 /// The peer reads nothing: queued bytes stay bounded, and waiting senders time out.

@@ -1,0 +1,83 @@
+//! Tests that busy groups do not delay others on a slow link. The clock is simulated.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use openraft::RaftNetworkV2;
+use openraft::raft::AppendEntriesRequest;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use super::appends::{append, client, option, pair};
+use super::fixture::*;
+use crate::model::{Batch, Payload, TypeConfig};
+
+/// Each connection carries 16 MB/s.
+const SLOW: LinkCondition = LinkCondition::Delayed(Duration::from_millis(1));
+
+fn sized(index: u64, bytes: usize) -> AppendEntriesRequest<TypeConfig> {
+    let mut request = append(index, index);
+    request.entries[0].payload = Payload::Batch(Batch::Received(vec![0; bytes].into()));
+    request
+}
+
+/// Sends appends of these sizes, and checks that the last is acknowledged.
+async fn send(node: &Node, group: i32, sizes: Vec<usize>) -> JoinHandle<()> {
+    let (mut client, count) = (client(node, group, 2).await, sizes.len() as u64);
+    tokio::spawn(async move {
+        let requests =
+            futures_util::stream::iter((1..).zip(sizes).map(|(at, bytes)| sized(at, bytes)));
+        let mut responses: Vec<_> =
+            client.stream_append(requests, option()).await.unwrap().collect().await;
+        assert_eq!(responses.pop().unwrap().unwrap().unwrap().unwrap().index, count);
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_and_medium_appends_overtake_a_backlog() {
+    let net: Arc<Net> = Arc::default();
+    let (nodes, followers) = pair(&net, 13).await;
+    net.set(1, 2, SLOW);
+    let mut busy = Vec::new();
+    for group in 1..13 {
+        busy.push(send(&nodes[0], group, vec![256 << 10; 40]).await);
+    }
+    wait_until("a backlog", || followers[1].bytes.load(Ordering::Relaxed) > 1 << 20).await;
+    // The backlog is worth more than a second.
+    for (bytes, millis) in [(100, 10), (100 << 10, 300)] {
+        let began = Instant::now();
+        send(&nodes[0], 0, vec![bytes]).await.await.unwrap();
+        assert!(began.elapsed().as_millis() < millis, "{bytes} bytes: {:?}", began.elapsed());
+    }
+    for stream in busy {
+        stream.await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn appends_keep_their_order_when_they_change_the_connection() {
+    let net: Arc<Net> = Arc::default();
+    let (nodes, followers) = pair(&net, 12).await;
+    nodes[0].peers.set_append_connections(2);
+    net.set(1, 2, SLOW);
+    let sizes: Vec<usize> = (1..200).map(|at| if at % 50 == 0 { 500_000 } else { 100 }).collect();
+    for (group, follower) in (0..).zip(&followers) {
+        send(&nodes[0], group, sizes.clone()).await.await.unwrap();
+        assert!(follower.appended.lock().is_sorted(), "{:?}", follower.appended.lock());
+        assert_eq!(follower.bytes.load(Ordering::Relaxed), sizes.iter().sum::<usize>());
+    }
+    assert_eq!(net.dialled.load(Ordering::Relaxed), 6 + 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_appends_use_the_request_connection_if_no_other_can_be_opened() {
+    let (nodes, _followers) = pair(&Arc::default(), 1).await;
+    nodes[0].book.0.lock().clear();
+    let began = Instant::now();
+    for _ in 0..10 {
+        send(&nodes[0], 0, vec![500_000; 3]).await.await.unwrap();
+    }
+    assert!(began.elapsed() < Duration::from_secs(1), "only the first append waits");
+}
