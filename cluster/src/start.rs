@@ -320,6 +320,9 @@ impl Startup {
         let replicas = Replicas::open(args.fs, &node_identity, args.dirs, flush, new_id)?;
         let replicas = Arc::new(replicas.with_tail_cache(MemoryBudgets::detect().tail_cache));
         local.attach(&peers, &replicas);
+        peers.set_append_connections(
+            args.config.node.parallelism.append_connections(args.host.cores()),
+        );
         let parts = MetadataParts {
             settings: ControllerSettings::from_static(args.config.effective().clone())?,
             clock: Arc::clone(&args.clock),
@@ -369,7 +372,12 @@ impl Startup {
 /// If consumers fetch from followers, the followers must learn of commits immediately.
 fn peer_settings(config: &BrokerConfig) -> PeerSettings {
     let spare_linger = config.node.spare_follower_linger;
-    let mut settings = PeerSettings { spare_linger, ..PeerSettings::default() };
+    let mut settings = PeerSettings {
+        spare_linger,
+        priority_bytes: config.node.priority_bytes.to_usize(),
+        bulk_bytes_per_second: config.node.snapshot_bytes_per_second,
+        ..PeerSettings::default()
+    };
     if config.node.replica_selector == ReplicaSelector::RackAware {
         settings.commit_notify_delay = Duration::ZERO;
     }

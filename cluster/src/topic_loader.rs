@@ -6,7 +6,7 @@
 
 mod missed_removals;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -77,6 +77,9 @@ struct Source {
     unseen: History,
     now: Now,
 }
+
+/// The logs that were opened ahead of their topics.
+type Recovered = BTreeMap<(Uuid, PartitionId), PartitionSlot>;
 
 /// A topic whose logs are open.
 struct LoadedTopic {
@@ -188,12 +191,16 @@ impl TopicLoader {
         if let Err(error) = self.config.set_dynamic(values(&default), values(&own)) {
             tracing::error!(%error, "cannot apply the dynamic broker configs");
         }
+        if let Some(cluster) = &self.cluster {
+            let parallelism = self.config.get().broker.node.parallelism;
+            cluster.peers.set_append_connections(parallelism.append_connections(self.host.cores()));
+        }
     }
 
     fn load(&self, source: &Source, changed: &BTreeSet<Uuid>) -> Vec<LoadedTopic> {
         let image = &source.image;
         let configuration = self.config.get();
-        let mut loaded = Vec::new();
+        let mut topics = Vec::new();
         for topic in changed.iter().filter_map(|id| image.topic_by_id(*id)) {
             let overrides = image.topic_configs(&topic.name).map(|configs| (**configs).clone());
             let config =
@@ -202,19 +209,76 @@ impl TopicLoader {
                 Ok(mut config) => {
                     // As in Kafka, internal topics are not tiered: coordinators read them from the disk.
                     config.tier = config.tier.filter(|_| !topic_name::is_internal(&topic.name));
-                    loaded.push(self.load_topic(source, topic, config));
+                    topics.push((&**topic, config));
                 }
                 Err(error) => {
                     tracing::error!(topic = %topic.name, %error, "topic is not served: bad settings");
                 }
             }
         }
+        let mut recovered = self.recover(source, &topics);
+        let load = |(topic, config)| self.load_topic(source, topic, config, &mut recovered);
+        let loaded = topics.into_iter().map(load).collect();
         // Flushes before any request can read: at startup nothing listens yet, and later all logs are new.
         self.replicas.flush_opened();
         loaded
     }
 
-    fn load_topic(&self, source: &Source, topic: &TopicImage, config: TopicConfig) -> LoadedTopic {
+    /// Opens the existing logs of topics that are not loaded yet, in parallel. New logs are created in order
+    /// afterwards, because each one changes where the next belongs.
+    fn recover(&self, source: &Source, topics: &[(&TopicImage, TopicConfig)]) -> Recovered {
+        let mut logs = Vec::new();
+        for (topic, config) in topics.iter().filter(|one| self.topics.by_id(one.0.id).is_none()) {
+            for (partition, image) in topic.iter().filter(|one| one.1.replicas.contains(&self.me)) {
+                let name = TopicPartition { topic: Arc::clone(&topic.name), partition };
+                if self.replicas.has_one_log(&name) {
+                    logs.push((name, *topic, config, image));
+                }
+            }
+        }
+        if logs.is_empty() {
+            return Recovered::new();
+        }
+        let (parallelism, dirs) =
+            (self.config.get().broker.node.parallelism, self.replicas.directory_ids().len());
+        let threads = parallelism.recovery_threads(self.host.cores(), dirs);
+        let slots = self.host.map_blocking(&logs, threads, |(name, topic, config, image)| {
+            (self.replicas.stored_topic_id(name) == Some(topic.id)).then(|| {
+                let new = self.new_partition(source, topic, config, name.partition, image);
+                ((topic.id, name.partition), self.open(source, image, new, None))
+            })
+        });
+        slots.into_iter().flatten().collect()
+    }
+
+    fn new_partition(
+        &self,
+        source: &Source,
+        topic: &TopicImage,
+        config: &TopicConfig,
+        index: PartitionId,
+        image: &PartitionImage,
+    ) -> NewPartition {
+        let replicated = image.replicas.len() > 1;
+        NewPartition {
+            name: TopicPartition { topic: Arc::clone(&topic.name), partition: index },
+            topic_id: topic.id,
+            settings: log_settings(config, &self.config.get().broker),
+            durability: config.durability,
+            epoch: image.leader_epoch,
+            replication: if replicated { ReplicationMode::Raft } else { ReplicationMode::Single },
+            directory: image.directory_of(self.me).unwrap_or_default(),
+            history: self.history(source, self.topics.by_id(topic.id).as_deref(), index, image),
+        }
+    }
+
+    fn load_topic(
+        &self,
+        source: &Source,
+        topic: &TopicImage,
+        config: TopicConfig,
+        recovered: &mut Recovered,
+    ) -> LoadedTopic {
         let known = self.topics.by_id(topic.id);
         let settings = log_settings(&config, &self.config.get().broker);
         let mut slots = Vec::with_capacity(topic.partitions.len());
@@ -231,24 +295,10 @@ impl TopicLoader {
                     partition.reconfigure(settings.clone(), config.durability, image.leader_epoch);
                     PartitionSlot::Local(partition)
                 }
-                None => {
-                    let replicated = image.replicas.len() > 1;
-                    let new = NewPartition {
-                        name: TopicPartition { topic: Arc::clone(&topic.name), partition: index },
-                        topic_id: topic.id,
-                        settings: settings.clone(),
-                        durability: config.durability,
-                        epoch: image.leader_epoch,
-                        replication: if replicated {
-                            ReplicationMode::Raft
-                        } else {
-                            ReplicationMode::Single
-                        },
-                        directory: image.directory_of(self.me).unwrap_or_default(),
-                        history: self.history(source, known.as_deref(), index, image),
-                    };
+                None => recovered.remove(&(topic.id, index)).unwrap_or_else(|| {
+                    let new = self.new_partition(source, topic, &config, index, image);
                     self.open(source, image, new, known.as_deref())
-                }
+                }),
             };
             if let PartitionSlot::Local(partition) = &slot {
                 specs.extend(self.group_spec(&source.image, topic, index, image, partition));

@@ -6,6 +6,7 @@
 //!
 //! Invariant: every field is validated, and the cross-key rules of `broker/validate.rs` hold.
 
+mod parallelism;
 mod streams;
 mod validate;
 
@@ -14,6 +15,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub use self::parallelism::Parallelism;
 use crate::balance::BalanceConfig;
 use crate::console::ConsoleConfig;
 use crate::error::ConfigError;
@@ -86,6 +88,11 @@ pub struct NodeConfig {
     pub replica_selector: ReplicaSelector,
     /// How long the leader may batch small appends for a spare follower, which commits do not depend on.
     pub spare_follower_linger: Duration,
+    /// `ottla.replica.priority.bytes`
+    pub priority_bytes: ByteSize,
+    /// `ottla.replica.snapshot.bytes.per.second`
+    pub snapshot_bytes_per_second: u64,
+    pub parallelism: Parallelism,
     /// The maximum number of replicas on this broker; `None` derives it from the machine's limits.
     pub partitions_max: Option<u64>,
 }
@@ -338,6 +345,11 @@ impl NodeConfig {
             heartbeat_interval: typed.millis("broker.heartbeat.interval.ms")?,
             replica_lag_max: typed.millis("replica.lag.time.max.ms")?,
             spare_follower_linger: typed.millis("ottla.replica.gather.ms")?,
+            priority_bytes: typed.bytes("ottla.replica.priority.bytes")?,
+            snapshot_bytes_per_second: typed
+                .long("ottla.replica.snapshot.bytes.per.second")?
+                .unsigned_abs(),
+            parallelism: Parallelism::read(typed)?,
             partitions_max: u64::try_from(typed.long("ottla.max.partitions.per.broker")?).ok(),
             leader_rebalance: typed
                 .boolean("auto.leader.rebalance.enable")?

@@ -91,10 +91,33 @@ impl Host {
             Self::System => {
                 let stream = connect(to, |to| Ok(to.to_socket_addrs()?.collect())).await?;
                 stream.set_nodelay(true)?;
+                // Data that waits in the broker's queue, and not in the socket, can still be overtaken.
+                #[cfg(target_os = "linux")]
+                let _optional = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(256 << 10);
                 Ok(Stream::Tcp(stream))
             }
             Self::Simulated(network) => Ok(Stream::Custom(network.dial(to).await?)),
         }
+    }
+
+    /// The cores that this process may use.
+    #[must_use]
+    pub fn cores(&self) -> usize {
+        match self {
+            Self::System => std::thread::available_parallelism().map_or(1, usize::from),
+            Self::Simulated(_) => 1,
+        }
+    }
+
+    /// Applies blocking `work` to each item, on up to `threads` threads including this one.
+    pub fn map_blocking<T: Sync, R: Send>(
+        &self,
+        items: &[T],
+        threads: usize,
+        work: impl Fn(&T) -> R + Sync,
+    ) -> Vec<R> {
+        let threads = if matches!(self, Self::System) { threads } else { 1 };
+        ottla_storage::parallel::map(items, threads, work)
     }
 
     /// Runs work that blocks on disk I/O, off the worker threads.

@@ -166,6 +166,7 @@ pub struct Replicas {
     moves: Moves,
     recovery_flushes: RecoveryFlushes,
     cleaner_scan: RwLock<CleanerScan>,
+    cleanings: compaction::Cleanings,
     compaction_requests: CompactionRequests,
     scrub: Scrub,
 }
@@ -211,6 +212,7 @@ impl Replicas {
             moves: Moves::default(),
             recovery_flushes: RecoveryFlushes::default(),
             cleaner_scan: RwLock::default(),
+            cleanings: compaction::Cleanings::default(),
             compaction_requests: CompactionRequests::default(),
             scrub: Scrub::default(),
         })
@@ -324,6 +326,12 @@ impl Replicas {
         }
         self.partitions.write().insert(new.name, hosted);
         Ok(partition)
+    }
+
+    /// Whether exactly one log directory has a log of this name, open or not.
+    #[must_use]
+    pub fn has_one_log(&self, name: &TopicPartition) -> bool {
+        self.directories.all().iter().filter(|directory| directory.holds(name)).count() == 1
     }
 
     /// The topic id in a partition's directory. `None` if there is no such directory, or it is unreadable.

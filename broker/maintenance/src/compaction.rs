@@ -1,6 +1,6 @@
 //! Runs log compaction.
 //!
-//! Cleans the logs in order, enforces `log.cleaner.io.max.bytes.per.second` and aborts promptly at shutdown.
+//! Each thread cleans one log after another, with its share of memory and I/O rate, and aborts at shutdown.
 //! It does not decide which records are kept.
 
 use std::ops::ControlFlow;
@@ -37,16 +37,26 @@ pub(super) fn run_for(
     clean(context, |memory, budget| context.replicas.compact_one(settings, memory, then, budget));
 }
 
+pub(super) fn threads(context: &Maintenance) -> usize {
+    context.config.get().broker.node.parallelism.cleaner_threads(context.host.cores())
+}
+
 /// Repeats `step` while it returns true.
 fn clean(context: &Maintenance, step: impl Fn(OffsetMapOptions, &mut dyn CleanThrottle) -> bool) {
     let config = context.config.get();
     let cleaner = &config.broker.log.cleaner;
     let memory = OffsetMapOptions {
-        bytes: cleaner.dedupe_buffer.to_usize().min(MemoryBudgets::detect().compaction_keys),
+        bytes: cleaner.dedupe_buffer.to_usize().min(MemoryBudgets::detect().compaction_keys)
+            / threads(context),
         seeds: [context.random.next_u64(), context.random.next_u64()],
     };
     let clock = || context.clock.now().mono;
-    let mut rate = Throttler::new(cleaner.io_bytes_per_second_max, clock());
+    // A cleaning may take hours, and the operator may raise the rate meanwhile.
+    let share = || {
+        let total = context.config.get().broker.log.cleaner.io_bytes_per_second_max;
+        total / context.replicas.running_cleanings().max(1) as f64
+    };
+    let mut rate = Throttler::new(share(), clock());
     loop {
         let mut budget = |bytes: u64| {
             rate.spend(bytes, clock, |wait| {
@@ -54,9 +64,7 @@ fn clean(context: &Maintenance, step: impl Fn(OffsetMapOptions, &mut dyn CleanTh
                     return ControlFlow::Break(());
                 }
                 std::thread::sleep(wait);
-                // A cleaning may take hours, and the operator may raise the rate meanwhile.
-                let config = context.config.get();
-                ControlFlow::Continue(config.broker.log.cleaner.io_bytes_per_second_max)
+                ControlFlow::Continue(share())
             })
         };
         if !step(memory, &mut budget) {

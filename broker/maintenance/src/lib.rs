@@ -113,7 +113,7 @@ async fn await_new_hang(replicas: &Replicas, known: usize) {
     }
 }
 
-/// Runs never overlap. `log.cleaner.backoff.ms` is dynamic, so it is read while waiting.
+/// Starts the idle cleaner threads after each backoff. `log.cleaner.backoff.ms` is dynamic, so it is read while waiting.
 async fn compact_periodically(context: Arc<Maintenance>) {
     let (mut stopping, mut last) = (context.stopping.clone(), context.clock.now().mono);
     let left = |last| {
@@ -128,24 +128,36 @@ async fn compact_periodically(context: Arc<Maintenance>) {
     };
     let requests = context.replicas.compaction_requests();
     let is_requested = || requests.is_waiting(context.clock.now().mono);
+    let mut running = JoinSet::new();
     loop {
         tokio::select! {
             biased;
             flow = stopping.pause(&context.clock, left(last).min(REMOVAL_INTERVAL)) => {
-                if flow.is_break() { return }
+                if flow.is_break() { break }
             }
             () = requests.added() => {}
             () = tokio::time::sleep(REQUEST_RETRY_INTERVAL), if is_requested() => {}
         }
-        let (worker, is_due) = (Arc::clone(&context), left(last).is_zero());
-        if (is_due || is_requested())
-            && context.host.run_blocking(move || compaction::run(&worker, is_due)).await.is_err()
-        {
-            tracing::error!("the log cleaner panicked; it runs again after its backoff");
+        let is_due = left(last).is_zero();
+        if is_due || is_requested() {
+            while running.try_join_next().is_some() {}
+            for _ in running.len()..compaction::threads(&context) {
+                running.spawn(compact(Arc::clone(&context), is_due));
+            }
+            running.join_next().await;
         }
         if is_due {
             last = context.clock.now().mono;
         }
+    }
+    // Logs are closed only after every run has ended.
+    while running.join_next().await.is_some() {}
+}
+
+async fn compact(context: Arc<Maintenance>, is_due: bool) {
+    let host = context.host.clone();
+    if host.run_blocking(move || compaction::run(&context, is_due)).await.is_err() {
+        tracing::error!("the log cleaner panicked; it runs again after its backoff");
     }
 }
 

@@ -48,11 +48,6 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "Comma-separated addresses to listen on, as `NAME://host:port`. An empty host binds all \
          interfaces; port 0 picks a free port.",
     ),
-    broker("log.cleaner.threads", Int)
-        .default("1")
-        .at_least(0)
-        .cluster_wide()
-        .ignored(reason::THREADS),
     broker("max.connection.creation.rate", Int)
         .default("2147483647")
         .at_least(0)

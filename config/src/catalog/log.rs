@@ -74,6 +74,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(0)
         .cluster_wide()
         .used("A record younger than this is not compacted."),
+    broker("log.cleaner.threads", Int).default("1").at_least(0).cluster_wide().used(
+        "How many logs are compacted at once; 0 counts as 1. They share the cleaner's memory and \
+         I/O rate. If unset, Ottla uses one thread for every four cores, from 1 to 8.",
+    ),
     broker("log.cleanup.policy", List)
         .default("delete")
         .each_of(&["compact", "delete"])

@@ -145,13 +145,14 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(1)
         .high()
         .cluster_wide()
-        .ignored(reason::THREADS),
-    broker("num.replica.fetchers", Int)
-        .default("1")
-        .at_least(1)
-        .high()
-        .cluster_wide()
-        .ignored(reason::THREADS),
+        .used(
+            "Threads for each log directory that open and recover logs at startup. If unset, \
+             Ottla uses at least one for each core in total.",
+        ),
+    broker("num.replica.fetchers", Int).default("1").at_least(1).high().cluster_wide().used(
+        "Connections to each follower over which a leader spreads its busy partitions, up to 64. \
+         If unset, Ottla uses one for every four cores, from 1 to 8.",
+    ),
     broker("process.roles", List)
         .default("broker,controller")
         .each_of(&["broker", "controller"])

@@ -144,6 +144,15 @@ pub(super) const KEYS: &[ConfigKey] = &[
          they are sent after a tenth of this time. 0 sends every append to all followers \
          immediately.",
     ),
+    broker("ottla.replica.priority.bytes", Int).default("262144").at_least(0).used(
+        "Bytes of quiet partitions that may be in flight to a follower on the connection that \
+         busy partitions do not use. A partition is busy if it needs more than a quarter of the \
+         unused part.",
+    ),
+    broker("ottla.replica.snapshot.bytes.per.second", Long).default("67108864").at_least(65_536).used(
+        "Maximum rate at which a broker sends compacted segments to one follower that is new or \
+         far behind.",
+    ),
     broker("ottla.schema.registry.allow.anonymous", Boolean).default("false").used(
         "Lets clients without credentials use the schema registry, as `User:ANONYMOUS`, although \
          a Kafka listener requires authentication.",

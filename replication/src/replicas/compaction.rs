@@ -6,6 +6,7 @@
 
 mod requests;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use ottla_storage::checkpoint::CheckpointKind;
 use ottla_storage::cleaner::range::{CleanableRange, CompactionSettings};
 use ottla_storage::cleaner::{CleanError, CleanReport, CleanRun, CleanThrottle, OffsetMapOptions};
 use ottla_storage::{LogError, PartitionLog};
+use parking_lot::Mutex;
 
 pub use self::requests::{CompactionProgress, CompactionRequests};
 use super::{HostedPartition, Replicas};
@@ -59,6 +61,38 @@ struct DirtyLog {
     range: CleanableRange,
 }
 
+/// Keeps the cleaner's threads apart.
+#[derive(Debug, Default)]
+pub(super) struct Cleanings {
+    running: Mutex<BTreeSet<TopicPartition>>,
+    /// Held while a thread chooses and claims a log, so that the range that it saw stays current.
+    choosing: Mutex<()>,
+    /// Held from reading the offsets to writing their checkpoint, so that no older state is written last.
+    checkpoint: Mutex<()>,
+}
+
+/// The right to clean one log.
+struct Claim<'a>(&'a Cleanings, TopicPartition);
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        self.0.running.lock().remove(&self.1);
+    }
+}
+
+impl Cleanings {
+    /// Claims the log that `choose` returns, unless another thread has it.
+    fn claim<T>(
+        &self,
+        choose: impl FnOnce() -> Option<(TopicPartition, T)>,
+    ) -> Option<(Claim<'_>, T)> {
+        let _choosing = self.choosing.lock();
+        let (name, chosen) = choose()?;
+        let is_free = self.running.lock().insert(name.clone());
+        is_free.then(|| (Claim(self, name), chosen))
+    }
+}
+
 /// The result of the cleaner's search for a log to compact.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub struct CleanerScan {
@@ -68,7 +102,8 @@ pub struct CleanerScan {
 }
 
 impl Replicas {
-    /// Cleans the dirtiest log that is due; false when there is none. `settings` gives those of a
+    /// Cleans the dirtiest log that is due and not being cleaned; false when there is none.
+    /// `settings` gives those of a
     /// compacted topic and `None` for others.
     pub fn compact_one(
         &self,
@@ -77,7 +112,9 @@ impl Replicas {
         now: Now,
         budget: &mut dyn CleanThrottle,
     ) -> bool {
-        let Some(due) = self.dirtiest(settings, now) else { return false };
+        let choose =
+            || self.dirtiest(settings, now).map(|due| (due.hosted.partition.name().clone(), due));
+        let Some((_claim, due)) = self.cleanings.claim(choose) else { return false };
         self.clean_and_record(&due, memory, now, budget)
             .is_ok_and(|report| report.cleaned_up_to > due.range.first_dirty)
     }
@@ -129,6 +166,9 @@ impl Replicas {
         let due = hosted.into_iter().filter_map(|hosted| {
             let name = hosted.partition.name();
             let settings = settings(name).filter(|_| !hosted.directory.activity().hangs())?;
+            if self.cleanings.running.lock().contains(name) {
+                return None;
+            }
             if hosted.partition.take_log_replaced() {
                 // The cleaner's state refers to the replaced log.
                 self.forget_cleaned(&hosted);
@@ -230,8 +270,14 @@ impl Replicas {
     }
 
     fn checkpoint_cleaned(&self, hosted: &HostedPartition) {
-        let directory = &hosted.directory;
+        let (directory, _one_writer) = (&hosted.directory, self.cleanings.checkpoint.lock());
         self.write_checkpoint(directory, CheckpointKind::Cleaner, &directory.all_cleaned());
+    }
+
+    /// How many logs are being cleaned.
+    #[must_use]
+    pub fn running_cleanings(&self) -> usize {
+        self.cleanings.running.lock().len()
     }
 
     /// The latest scan. Before the first one, its time is the broker's start.

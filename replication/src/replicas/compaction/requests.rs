@@ -1,6 +1,6 @@
 //! Compacts the logs that an operator asks for, whatever their dirty ratio, and keeps the results.
 //!
-//! The cleaner's task does the work, so cleanings never overlap. Requests are kept in memory only, and only
+//! The cleaner's threads do the work. Requests are kept in memory only, and only
 //! while the operator asks for their progress.
 
 use std::collections::BTreeMap;
@@ -98,6 +98,13 @@ impl Replicas {
         budget: &mut dyn CleanThrottle,
     ) {
         for (key, end) in self.compaction_requests.waiting(now.mono) {
+            let Some(_claim) = self.cleanings.claim(|| Some((key.1.clone(), ()))) else { continue };
+            // Another thread may have served it meanwhile.
+            let progress =
+                self.compaction_requests.all.lock().get(&key).map(|one| one.progress.clone());
+            if !matches!(progress, Some(CompactionProgress::Waiting(_))) {
+                continue;
+            }
             let hosted = self.partitions.read().get(&key.1).cloned();
             let result = match (hosted, settings(&key.1)) {
                 (None, _) => {

@@ -205,3 +205,23 @@ fn a_request_waits_for_its_records_and_is_done_only_when_all_are_compacted() {
     requests.add(3, name.clone(), Offset(99), now(2_000).mono);
     assert!(requests.is_waiting(now(3_000).mono) && !requests.is_waiting(now(99_000).mono));
 }
+
+#[test]
+fn a_second_cleaner_takes_another_log() {
+    let replicas = replicas(&SimFileSystem::new(9, SimOptions::default()));
+    let names = [0, 1].map(|index| TopicPartition::new("compacted", index));
+    for name in names.clone() {
+        let partition =
+            replicas.open_partition(NewPartition { name, ..compacted() }, now(0)).unwrap();
+        (0..20).for_each(|_| append(&partition, "key"));
+        await_flush(&partition, |log| !log.closed_needs_flush());
+    }
+    let cleaned = || names.iter().filter_map(|name| replicas.cleaned_up_to(name)).count();
+    let mut meanwhile = |_bytes| {
+        while replicas.compact_one(settings, MEMORY, now(2_000), &mut Unlimited) {}
+        assert_eq!((cleaned(), replicas.running_cleanings()), (1, 1));
+        std::ops::ControlFlow::Continue(())
+    };
+    assert!(replicas.compact_one(settings, MEMORY, now(2_000), &mut meanwhile));
+    assert_eq!((cleaned(), replicas.running_cleanings()), (2, 0));
+}

@@ -158,6 +158,12 @@ fn options(world: &World, machine: &Machine) -> Result<BrokerOptions, Box<dyn Er
         format!("replica.lag.time.max.ms={}", setup.lag_millis),
         format!("transaction.state.log.replication.factor={}", setup.brokers.min(3)),
         format!("ottla.replica.gather.ms={}", [20, 200, 500][(machine.seed % 3) as usize]),
+        // Small enough for these records to change between the connections.
+        format!(
+            "ottla.replica.priority.bytes={}",
+            [0, 1_000, 4_000, 4_000, 262_144][(machine.seed % 5) as usize]
+        ),
+        format!("num.replica.fetchers={}", 1 + machine.seed % 2),
     ];
     settings.extend(SETTINGS.split_whitespace().map(str::to_owned));
     if setup.has_tiered_storage() {
