@@ -104,6 +104,7 @@ mod write_share_group_state;
 mod write_txn_markers;
 
 use entry::ApiEntry;
+use ottla_protocol::extensions;
 use streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdate;
 
 use crate::platform::error;
@@ -189,6 +190,20 @@ pub(crate) static TABLE: &[ApiEntry] = &[
     ApiEntry::new::<StreamsGroupTopologyDescriptionUpdate>(),
     ApiEntry::new::<unregister_controller::UnregisterController>(),
 ];
+
+// An extension is forwarded with its API, so a table that says otherwise must not compile.
+const _: () = {
+    let mut remaining = extensions::ALL;
+    while let [extension, rest @ ..] = remaining {
+        let mut row = 0;
+        while TABLE[row].key != extension.api as i16 {
+            row += 1;
+        }
+        let is_forwarded = matches!(TABLE[row].route, handler::Route::Controller);
+        assert!(is_forwarded == matches!(extension.route, extensions::Route::Controller));
+        remaining = rest;
+    }
+};
 
 /// The index of an API key in the table.
 pub(crate) fn index_of(key: i16) -> Option<usize> {

@@ -7,6 +7,7 @@
 //! size.
 
 pub mod error_code;
+pub mod extensions;
 pub mod frame;
 pub mod guard;
 pub mod messages;

@@ -25,9 +25,8 @@ use crate::search::{Matcher, SearchTerm};
 
 /// The version of the Fetch responses that are filtered.
 pub(crate) const FETCH_VERSION: i16 = 12;
-/// The tagged field that holds a partition's matches instead of its records. Kafka numbers its own tags from
-/// 0.
-const SCAN_RESULT_TAG: i32 = 10_000;
+/// The tagged field that holds a partition's matches instead of its records.
+const SCAN_RESULT_TAG: i32 = ottla_protocol::extensions::SEARCH_RESULT.tag();
 /// About the size of all matches of one Fetch response.
 const FOUND_BYTES_MAX: usize = 1024 * 1024;
 /// The minimum row limit of a partition, however many partitions share the limit: a single odd timestamp

@@ -76,6 +76,6 @@ mod users;
 
 pub use filter::SearchFilter;
 pub use host::{Caller, ConsoleRequest, ConsoleSettings, Host, HostInfo, LoginMode, Visibility};
-pub use offsets::REFETCH_QUERY;
+pub use ottla_protocol::extensions::REFETCH_QUERY;
 pub use registry::SchemaRegistry;
 pub use route::{Body, Console, HttpPeer};

@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
 use kafka_protocol::messages::{ListOffsetsRequest, TopicName};
+use ottla_protocol::extensions::REFETCH_QUERY;
 
 use crate::client::{KafkaClient, text};
 use crate::error::{self, ConsoleError};
@@ -145,13 +146,6 @@ pub(crate) async fn stable_offsets_across_topics<'a>(
     }
     stable
 }
-
-/// A special ListOffsets timestamp, used only between brokers. This value plus an offset queries where
-/// consumers restarted fetching, from that offset on.
-///
-/// In the response, the offset is the restart position, the timestamp is the number of consecutive restarts,
-/// and the leader epoch is the number of seconds for which the broker has counted.
-pub const REFETCH_QUERY: i64 = i64::MIN;
 
 /// The response to a `REFETCH_QUERY` query.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

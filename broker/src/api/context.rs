@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use ottla_authorization::Permissions;
 use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::extensions::{Extension, Permission};
 use ottla_protocol::model::{NodeId, Now};
+use ottla_security::acl::Operation;
 
 use super::active_controller::{ActiveController, RetryFlag};
 use crate::client_session::ConnectionInfo;
@@ -52,6 +54,20 @@ impl RequestContext {
         let (image, connection) = (self.services.metadata.image(), &self.connection);
         let (acls, host) = (image.security().acls(), connection.peer.ip());
         self.services.access.permissions(&connection.client, acls, host)
+    }
+
+    /// Whether the sender may use an extension that needs more than its API does.
+    pub(crate) fn may_use(&self, extension: &Extension) -> bool {
+        let operation = match extension.permission {
+            Permission::DescribeCluster => Operation::Describe,
+            Permission::AlterCluster => Operation::Alter,
+            Permission::Broker => return self.from_broker.is_some(),
+            // Only the code that knows the resource's name can grant these.
+            Permission::DescribeGroup | Permission::ReadTopic | Permission::Registry => {
+                return false;
+            }
+        };
+        self.permissions().is_none_or(|permissions| permissions.may_cluster(operation))
     }
 
     /// The addresses of those `nodes` that the client can reach. Responses carry them with a new leader's id

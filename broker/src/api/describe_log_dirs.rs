@@ -33,7 +33,7 @@ use super::wire;
 use crate::metadata::service::METADATA_TOPIC;
 
 /// Tagged field of a directory in DescribeLogDirs: its `SpaceLevel` as one byte, unless that is `Enough`.
-pub const SPACE_LEVEL_TAG: i32 = 10_040;
+pub const SPACE_LEVEL_TAG: i32 = ottla_protocol::extensions::SPACE_LEVEL.tag();
 const UNKNOWN_SPACE: i64 = -1;
 
 #[derive(Debug)]

@@ -22,6 +22,7 @@ use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use kafka_protocol::messages::{DescribeShareGroupOffsetsRequest as Fields, GroupId};
 use ottla_coordinator::group::{Input, ShareInput};
 use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::extensions::SHARE_LEADER_STATS;
 use ottla_protocol::messages::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, ListOffsetsRequest,
     ShareDeliveryStats,
@@ -53,7 +54,8 @@ impl ApiHandler for DescribeShareGroupOffsets {
         request: DescribeShareGroupOffsetsRequest,
     ) -> Reply<DescribeShareGroupOffsetsResponse> {
         // A coordinator names partitions; a broker's console requests whole groups, as clients do.
-        if ctx.from_broker.is_some() && request.0.groups.iter().all(|group| group.topics.is_some())
+        if ctx.may_use(&SHARE_LEADER_STATS)
+            && request.0.groups.iter().all(|group| group.topics.is_some())
         {
             return Reply::message(local_in_flight(ctx, request));
         }

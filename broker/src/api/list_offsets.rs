@@ -10,7 +10,7 @@
 //! Differences from Apache Kafka: a leader whose lease has expired confirms its leadership with a majority
 //! before it reports the end. An unknown isolation level gets INVALID_REQUEST, not -1, as in Fetch. Between
 //! brokers, a very negative timestamp queries the offset that consumers keep rereading (see
-//! [`ottla_console::REFETCH_QUERY`]); clients get UNSUPPORTED_VERSION for it, as in Kafka.
+//! [`REFETCHES`]); clients get UNSUPPORTED_VERSION for it, as in Kafka.
 
 mod lookup;
 
@@ -26,6 +26,7 @@ use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
 use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::extensions::REFETCHES;
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use ottla_protocol::model::{LeaderEpoch, MonoTime, Timestamp};
 use ottla_replication::partition::{Isolation, Partition, PendingFlush};
@@ -219,7 +220,7 @@ fn look_up(
     isolation: Isolation,
     deposed: &BTreeSet<GroupId>,
 ) -> Result<(Arc<Partition>, LookupResult), ErrorCode> {
-    let rereads = reread_query_offset(requested.timestamp).filter(|_| ctx.from_broker.is_some());
+    let rereads = reread_query_offset(requested.timestamp).filter(|_| ctx.may_use(&REFETCHES));
     if rereads.is_none() && !is_supported(requested.timestamp, ctx.version) {
         return Err(ErrorCode::UnsupportedVersion);
     }

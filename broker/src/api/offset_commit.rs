@@ -21,6 +21,7 @@ use ottla_coordinator::group::{
     TopicOutcome,
 };
 use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::extensions::RESTORE_OFFSETS;
 use ottla_protocol::messages::OffsetCommitRequest as WireRequest;
 use ottla_protocol::model::Uuid;
 
@@ -46,7 +47,7 @@ impl ApiHandler for OffsetCommit {
         let mut response = CommitResults::new(ctx.version >= IDS_FROM);
         let mut topics = Vec::with_capacity(request.topics.len());
         // A broker commits offsets only to restore a lost cluster, before the topics exist.
-        let is_restore = ctx.from_broker.is_some();
+        let is_restore = ctx.may_use(&RESTORE_OFFSETS);
         if is_restore {
             topics.extend(std::mem::take(&mut request.topics).iter().map(unchecked_topic));
         }

@@ -2,7 +2,7 @@
 //!
 //! Behaviour: finalizes feature levels, all or none (KIP-584, KIP-778). Versions 0 and 1 return a result per
 //! feature, version 2 one for the request (KIP-1022). With an Ottla tagged field, the request restores a lost
-//! cluster instead (`ottla_backup::log_close`).
+//! cluster instead ([`ottla_protocol::extensions::RESTORE`]).
 //! Differences from Apache Kafka: none intended.
 
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;

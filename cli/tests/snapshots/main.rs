@@ -7,6 +7,7 @@
 //! This file has the command lines, and treats the binary as a black box.
 //! Invariant: only ids, times and addresses are normalised.
 
+mod extensions;
 mod session;
 
 use session::Session;

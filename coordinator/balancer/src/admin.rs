@@ -10,8 +10,7 @@ use crate::may_stop::StopVerdict;
 use crate::plan::Plan;
 use crate::report::Report;
 
-/// The field's tag: "ob". Kafka numbers its own tags from 0.
-pub const TAG: i32 = 0x6f62;
+pub const TAG: i32 = ottla_protocol::extensions::BALANCER_QUERY.tag();
 
 /// An operator's request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

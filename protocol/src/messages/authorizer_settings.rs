@@ -16,7 +16,7 @@ pub struct AuthorizerSettings {
 }
 
 impl AuthorizerSettings {
-    pub const TAG: i32 = 10_102;
+    pub const TAG: i32 = crate::extensions::AUTHORIZER_SETTINGS.tag();
 
     /// Adds the settings to the tagged fields of a response.
     pub fn write(&self, fields: &mut BTreeMap<i32, Bytes>) {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 pub struct BlocksRebalance(pub bool);
 
 impl BlocksRebalance {
-    pub const TAG: i32 = 10_110;
+    pub const TAG: i32 = crate::extensions::BLOCKS_REBALANCE.tag();
     /// The first version of DescribeGroups that has tagged fields.
     pub const FIRST_VERSION: i16 = 5;
 

@@ -16,7 +16,7 @@ pub struct DamagedLog {
 }
 
 impl DamagedLog {
-    pub const TAG: i32 = 10_111;
+    pub const TAG: i32 = crate::extensions::DAMAGED_LOGS.tag();
 
     /// Adds the logs to the tagged fields of a response.
     pub fn write_all(logs: &[Self], fields: &mut BTreeMap<i32, Bytes>) {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 pub struct DirectoryFailure(pub String);
 
 impl DirectoryFailure {
-    pub const TAG: i32 = 10_104;
+    pub const TAG: i32 = crate::extensions::DIRECTORY_FAILURE.tag();
 
     /// Adds the error to the tagged fields of a directory.
     pub fn write(self, fields: &mut BTreeMap<i32, Bytes>) {

@@ -14,7 +14,7 @@ pub enum DirectoryStall {
 }
 
 impl DirectoryStall {
-    const TAG: i32 = 10_100;
+    const TAG: i32 = crate::extensions::DIRECTORY_STALL.tag();
 
     /// Adds the stall to the tagged fields of a directory's result.
     pub fn write(self, fields: &mut BTreeMap<i32, Bytes>) {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 pub struct FailedTlsReloads(pub Vec<String>);
 
 impl FailedTlsReloads {
-    pub const TAG: i32 = 10_103;
+    pub const TAG: i32 = crate::extensions::FAILED_TLS_RELOADS.tag();
 
     /// Adds the listeners to the tagged fields of a response.
     pub fn write(&self, fields: &mut BTreeMap<i32, Bytes>) {

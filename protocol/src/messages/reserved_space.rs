@@ -11,7 +11,7 @@ use bytes::Bytes;
 pub struct ReservedSpace(pub i64);
 
 impl ReservedSpace {
-    pub const TAG: i32 = 10_101;
+    pub const TAG: i32 = crate::extensions::RESERVED_SPACE.tag();
 
     /// Adds the size to the tagged fields of a directory's result.
     pub fn write(self, fields: &mut BTreeMap<i32, Bytes>) {

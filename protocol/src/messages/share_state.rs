@@ -103,8 +103,7 @@ pub struct ShareDeliveryStats {
 }
 
 impl ShareDeliveryStats {
-    /// Far above Kafka's tag numbers, which start at 0.
-    const TAG: i32 = 10_000;
+    const TAG: i32 = crate::extensions::SHARE_DELIVERY_STATS.tag();
 
     /// Adds the statistics to the partition's tagged fields.
     pub fn write(self, partition: &mut DescribeShareGroupOffsetsResponsePartition) {

@@ -20,8 +20,7 @@ pub struct TieredPartitionStatus {
 }
 
 impl TieredPartitionStatus {
-    /// Far above Kafka's tag numbers, which start at 0.
-    const TAG: i32 = 10_000;
+    const TAG: i32 = crate::extensions::TIERED_STATUS.tag();
 
     /// Adds the status to the partition's tagged fields.
     pub fn write(self, partition: &mut DescribeLogDirsPartition) {

@@ -14,8 +14,7 @@ use ottla_security::Principal;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// The field's tag: "or". Kafka numbers its own tags from 0.
-const TAG: i32 = 0x6f72;
+const TAG: i32 = ottla_protocol::extensions::SCHEMA_REGISTRY.tag();
 /// Room for the longest HTTP request head, even if every character is escaped.
 const HEADER_BYTES_MAX: usize = 512 << 10;
 

@@ -11,8 +11,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use serde::{Deserialize, Serialize};
 
-/// The field's tag: "ot". Kafka numbers its own tags from 0.
-const TAG: i32 = 0x6f74;
+const TAG: i32 = ottla_protocol::extensions::RESTORE.tag();
 /// The largest [`RestoreRequest::offset_gap`]: offsets stay exact in a JSON number through many restores.
 pub const OFFSET_GAP_MAX: u64 = 1_000_000_000_000;
 

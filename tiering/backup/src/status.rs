@@ -13,8 +13,7 @@ use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_protocol::model::Offset;
 use serde::{Deserialize, Serialize};
 
-/// The field's tag: "os". Kafka numbers its own tags from 0.
-const TAG: i32 = 0x6f73;
+const TAG: i32 = ottla_protocol::extensions::BACKUP_STATUS.tag();
 
 /// Offsets are saved every five minutes, so a backup of this age has missed two rounds.
 pub const BACKUP_AGE_MAX: Duration = Duration::from_secs(900);

@@ -5,7 +5,7 @@
 
 use kafka_protocol::messages::DescribeClusterResponse;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_security::acl::Operation;
+use ottla_protocol::extensions::BACKUP_NOW;
 
 use crate::api::handler::{Reply, RequestContext};
 use crate::backup_status::BackupRequest;
@@ -20,7 +20,7 @@ pub(super) fn respond(
         backup.status().add_to(&mut response);
         return Reply::message(response);
     };
-    if ctx.permissions().is_some_and(|permissions| !permissions.may_cluster(Operation::Alter)) {
+    if !ctx.may_use(&BACKUP_NOW) {
         return Reply::message(
             response.with_error_code(ErrorCode::ClusterAuthorizationFailed.code()),
         );

@@ -11,6 +11,7 @@ use ottla_authorization::Permissions;
 use ottla_balancer::admin::{Request, Response, TAG};
 use ottla_broker_balancer::VisibleTopics;
 use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::extensions::{BALANCER_COMMAND, BALANCER_QUERY, Permission};
 use ottla_security::acl::{Operation, ResourceKind};
 
 use crate::api::handler::{Reply, RequestContext};
@@ -50,9 +51,10 @@ fn authorize(
     let request: Request = serde_json::from_slice(field).map_err(|error| {
         (ErrorCode::InvalidRequest, format!("cannot parse the request for the balancer: {error}"))
     })?;
-    let operation = if request.is_read_only() { Operation::Describe } else { Operation::Alter };
-    let permissions = ctx.permissions();
-    if permissions.as_ref().is_some_and(|permissions| !permissions.may_cluster(operation)) {
+    let extension = if request.is_read_only() { &BALANCER_QUERY } else { &BALANCER_COMMAND };
+    if !ctx.may_use(extension) {
+        let alters = extension.permission == Permission::AlterCluster;
+        let operation = if alters { Operation::Alter } else { Operation::Describe };
         let message = format!("this needs the {} permission on the cluster", operation.name());
         return Err((ErrorCode::ClusterAuthorizationFailed, message));
     }
@@ -60,7 +62,7 @@ fn authorize(
         let principal = ctx.connection.client.session().principal().to_string();
         tracing::info!(?principal, ?request, "received a request for the balancer");
     }
-    let restricted = permissions.filter(|permissions| !permissions.is_super_user());
+    let restricted = ctx.permissions().filter(|permissions| !permissions.is_super_user());
     Ok((
         request,
         restricted.map_or(VisibleTopics::All, |permissions| visible_topics(ctx, &permissions)),

@@ -3,8 +3,8 @@
 //! Interprets the special timestamps and decides whether tiered storage is needed. It does not read tiered
 //! storage and never waits.
 
-use ottla_console::REFETCH_QUERY;
 use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::extensions::REFETCH_QUERY;
 use ottla_protocol::model::{LeaderEpoch, Offset, Timestamp};
 use ottla_replication::partition::rereads::RereadStats;
 use ottla_replication::partition::{Isolation, Partition, PartitionError, Watermarks};

@@ -24,6 +24,7 @@ use kafka_protocol::messages::{
     offset_for_leader_epoch_request, txn_offset_commit_request,
 };
 use kafka_protocol::protocol::Request;
+use ottla_protocol::extensions;
 use ottla_protocol::model::Uuid;
 use ottla_security::Principal;
 use ottla_security::acl::{
@@ -101,6 +102,37 @@ where
     !rejected && bytes(&requested) == bytes(request)
 }
 
+fn acl_for(extension: &extensions::Extension) -> Option<(O, K)> {
+    match extension.permission {
+        extensions::Permission::DescribeCluster => Some((O::Describe, K::Cluster)),
+        extensions::Permission::AlterCluster => Some((O::Alter, K::Cluster)),
+        extensions::Permission::DescribeGroup => Some((O::Describe, K::Group)),
+        extensions::Permission::ReadTopic => Some((O::Read, K::Topic)),
+        extensions::Permission::Registry | extensions::Permission::Broker => None,
+    }
+}
+
+#[test]
+fn the_backup_status_needs_the_permission_in_the_extension_table() {
+    let is_sent = |acls: &[(Permission, O, K)]| {
+        let context =
+            AuthzContext { permissions: &permissions_with(acls), version: 0, topics: &one_topic() };
+        let mut request = kafka::DescribeClusterRequest::default()
+            .with_include_cluster_authorized_operations(true);
+        let mut response = kafka::DescribeClusterResponse::default()
+            .with_cluster_authorized_operations(1 << O::Describe.id())
+            .with_unknown_tagged_field(extensions::BACKUP_STATUS.tag(), "{}".into());
+        if let Authorization::Partial(complete) = authorize(&mut request, &context) {
+            complete(&mut response);
+        }
+        !response.unknown_tagged_fields.is_empty()
+    };
+    let (operation, kind) = acl_for(&extensions::BACKUP_STATUS).unwrap();
+    assert!(is_sent(&[(Permission::Allow, operation, kind)]));
+    assert!(!is_sent(&[(Permission::Allow, O::All, kind), (Permission::Deny, operation, kind)]));
+    assert!(!is_sent(&[]));
+}
+
 /// The API keys that have been checked so far.
 #[derive(Default)]
 struct CheckedApis(BTreeSet<i16>);
@@ -113,6 +145,10 @@ impl CheckedApis {
     {
         let key = R::KEY;
         self.0.insert(key);
+        // An extension of this API relies on its rule, unless it is only for brokers.
+        for extension in extensions::ALL.iter().filter(|extension| extension.api as i16 == key) {
+            assert!(acl_for(extension).is_none_or(|acl| needed.contains(&acl)), "{extension:?}");
+        }
         let with = |permission: Permission| {
             needed.iter().map(move |(operation, kind)| (permission, *operation, *kind))
         };

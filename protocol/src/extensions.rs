@@ -1,0 +1,132 @@
+//! The table of Ottla's extensions to Kafka's protocol: each one's API, marker, permission and route.
+//!
+//! `docs/reference/protocol-extensions.md` is generated from it. Payloads are encoded by their own types.
+//! Invariants: no other module declares a wire tag or a special value, and a released one never changes.
+
+use kafka_protocol::messages::ApiKey;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Extension {
+    pub name: &'static str,
+    pub api: ApiKey,
+    pub marker: Marker,
+    pub permission: Permission,
+    pub route: Route,
+    pub description: &'static str,
+}
+
+/// How a message shows that it uses an extension.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Marker {
+    /// A tagged field of the request, and of the response to such a request. Kafka's own tags start at 0.
+    Tag(i32),
+    /// A tagged field of the response only.
+    ResponseTag(i32),
+    /// A ListOffsets timestamp of this value plus an offset.
+    Timestamp(i64),
+    /// The request arrives over a peer link.
+    PeerLink,
+}
+
+/// What the sender needs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Permission {
+    DescribeCluster,
+    AlterCluster,
+    DescribeGroup,
+    ReadTopic,
+    /// What the schema registry requires for the same request over HTTP.
+    Registry,
+    /// The sender is a broker that acts on its own behalf.
+    Broker,
+}
+
+/// Which broker responds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Route {
+    /// The broker that receives the request.
+    Local,
+    /// The active controller, to which the whole request is forwarded.
+    Controller,
+    /// The receiving broker authorizes the request, and its balancer or registry passes it on if necessary.
+    Service,
+}
+
+impl Extension {
+    /// # Panics
+    /// The extension has no tag. In a constant, that is a compile error.
+    #[must_use]
+    pub const fn tag(&self) -> i32 {
+        match self.marker {
+            Marker::Tag(tag) | Marker::ResponseTag(tag) => tag,
+            Marker::Timestamp(_) | Marker::PeerLink => panic!("the extension has no tag"),
+        }
+    }
+}
+
+/// The base of the timestamps of [`REFETCHES`].
+pub const REFETCH_QUERY: i64 = i64::MIN;
+
+macro_rules! extensions {
+    ($($(#[doc = $doc:literal])+
+       $name:ident: $api:ident, $marker:ident $(($value:expr))?, $permission:ident, $route:ident;)*) => {
+        $($(#[doc = $doc])+
+        pub const $name: Extension = Extension {
+            name: stringify!($name),
+            api: ApiKey::$api,
+            marker: Marker::$marker $(($value))?,
+            permission: Permission::$permission,
+            route: Route::$route,
+            description: concat!($($doc),+),
+        };)*
+
+        pub const ALL: &[Extension] = &[$($name),*];
+    };
+}
+
+extensions! {
+    /// A health report, a preview or progress from the balancer, as JSON.
+    BALANCER_QUERY: DescribeCluster, Tag(0x6f62), DescribeCluster, Service;
+    /// Any other request for the balancer, such as a drain, a scrub or a compaction, as JSON.
+    BALANCER_COMMAND: DescribeCluster, Tag(BALANCER_QUERY.tag()), AlterCluster, Service;
+    /// A REST call of the schema registry: an int32 length, a JSON header of that length, and the body.
+    SCHEMA_REGISTRY: DescribeCluster, Tag(0x6f72), Registry, Service;
+    /// The state of the broker's backup, as JSON. The request must set `IncludeClusterAuthorizedOperations`.
+    BACKUP_STATUS: DescribeCluster, Tag(0x6f73), DescribeCluster, Local;
+    /// As `BACKUP_STATUS`, after writing a backup up to the int64 metadata offset in the request's field.
+    BACKUP_NOW: DescribeCluster, Tag(BACKUP_STATUS.tag()), AlterCluster, Local;
+    /// Starts a restore of the cluster or polls its progress, as JSON.
+    RESTORE: UpdateFeatures, Tag(0x6f74), AlterCluster, Controller;
+    /// Commits a restored group's offsets before its topics exist.
+    RESTORE_OFFSETS: OffsetCommit, PeerLink, Broker, Local;
+    /// Per tiered partition, on its leader, as int64: local start offset, first offset not uploaded, remote
+    /// segments, remote bytes, bytes to upload.
+    TIERED_STATUS: DescribeLogDirs, ResponseTag(10_000), DescribeCluster, Local;
+    /// Per directory that is short of space, one byte: 1 for low, 2 for full.
+    SPACE_LEVEL: DescribeLogDirs, ResponseTag(10_040), DescribeCluster, Local;
+    /// Per stalled directory, one byte: 1 for slow, 2 for hanging.
+    DIRECTORY_STALL: DescribeLogDirs, ResponseTag(10_100), DescribeCluster, Local;
+    /// Per directory, the file system's reserved bytes, as int64.
+    RESERVED_SPACE: DescribeLogDirs, Tag(10_101), DescribeCluster, Local;
+    /// The listeners that cannot reload their certificates, separated by commas.
+    FAILED_TLS_RELOADS: DescribeLogDirs, Tag(10_103), DescribeCluster, Local;
+    /// Per offline directory, its error as text.
+    DIRECTORY_FAILURE: DescribeLogDirs, Tag(10_104), DescribeCluster, Local;
+    /// One line `TOPIC PARTITION OFFSET` for each damaged unreplicated log.
+    DAMAGED_LOGS: DescribeLogDirs, Tag(10_111), DescribeCluster, Local;
+    /// `allow.everyone.if.no.acl.found` as one byte, then `super.users` as text.
+    AUTHORIZER_SETTINGS: DescribeAcls, Tag(10_102), DescribeCluster, Local;
+    /// Per member, one byte: whether the rebalance waits for it.
+    BLOCKS_REBALANCE: DescribeGroups, Tag(10_110), DescribeGroup, Local;
+    /// Per partition, as int64: locked records, waiting records, highest delivery count, dead letters,
+    /// pending dead letters.
+    SHARE_DELIVERY_STATS: DescribeShareGroupOffsets, ResponseTag(10_000), DescribeGroup, Local;
+    /// A request that names partitions gets their `SHARE_DELIVERY_STATS` from the leader.
+    SHARE_LEADER_STATS: DescribeShareGroupOffsets, PeerLink, Broker, Local;
+    /// Per partition, the matches of a console search as JSON, instead of the records. The filter is in the
+    /// envelope in which a broker forwards its viewer's request.
+    SEARCH_RESULT: Fetch, ResponseTag(10_000), ReadTopic, Local;
+    /// Where consumers keep restarting, from an offset on. The response has the position in `Offset`, the
+    /// number of restarts in `Timestamp`, and the seconds observed in `LeaderEpoch`.
+    REFETCHES: ListOffsets, Timestamp(REFETCH_QUERY), Broker, Local;
+}
