@@ -549,7 +549,7 @@ async fn settings_from_configs(
             "SECURITY_DISABLED",
             "no authorizer is configured, so every operation is allowed",
         );
-        return Err(failure.fix("set authorizer.class.name; see docs/security.md"));
+        return Err(failure.fix("set authorizer.class.name; see docs/authorization.md"));
     }
     let mut withheld = vec![SUPER_USERS, ALLOW_WITHOUT_ACL];
     withheld.retain(|key| entries.iter().any(|entry| entry.name == *key && entry.value.is_none()));

@@ -289,9 +289,9 @@ pub(crate) fn finish_pending_change(
             if let Err(error) = group.finish_joint_change(RemovedVoters::KeepAsLearners).await {
                 tracing::debug!(%error, "cannot finish the change of the metadata voters yet");
             }
-        } else if let Some(heir) = group.transfer_target(|_| true) {
-            tracing::info!(%heir, "this controller is no longer a voter; transferring leadership");
-            if let Err(error) = group.transfer_leadership(heir).await {
+        } else if let Some(successor) = group.transfer_target(|_| true) {
+            tracing::info!(%successor, "this controller is no longer a voter; transferring leadership");
+            if let Err(error) = group.transfer_leadership(successor).await {
                 tracing::debug!(%error, "cannot transfer the controller's leadership yet");
             }
         }

@@ -175,10 +175,12 @@ async fn transfer_away(cluster: &Cluster, metadata: &MetadataService, group: &Ar
         };
         let in_service =
             group.transfer_target(|node| eligible(node) && !image.is_in_maintenance(node));
-        let Some(heir) = in_service.or_else(|| group.transfer_target(eligible)) else { return };
-        if let Err(error) = group.transfer_leadership(heir).await {
-            tracing::debug!(group = %group.id(), %heir, %error, "leadership stays");
-            failed.push(heir.node);
+        let Some(successor) = in_service.or_else(|| group.transfer_target(eligible)) else {
+            return;
+        };
+        if let Err(error) = group.transfer_leadership(successor).await {
+            tracing::debug!(group = %group.id(), %successor, %error, "leadership stays");
+            failed.push(successor.node);
         }
     }
 }

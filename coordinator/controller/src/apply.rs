@@ -358,11 +358,11 @@ impl MetadataImage {
                 partitions: pending.partitions,
             }
         }));
-        let beginnings = self.restore_points.iter().map(|((topic_id, partition), at)| {
+        let restore_points = self.restore_points.iter().map(|((topic_id, partition), at)| {
             let (topic_id, partition, at) = (*topic_id, *partition, at.clone());
             MetadataRecord::PartitionRestored { topic_id, partition, at }
         });
-        records.extend(beginnings);
+        records.extend(restore_points);
         records.extend(self.security.to_records());
         if self.next_producer_id.0 != 0 {
             records.push(MetadataRecord::ProducerIds { next: self.next_producer_id });

@@ -55,8 +55,8 @@ impl fmt::Debug for MetadataImage {
             .field("features", &self.features)
             .field("next_producer_id", &self.next_producer_id)
             .field("security", &self.security)
-            .field("tiers_left", &self.remote_deletions)
-            .field("beginnings", &self.restore_points)
+            .field("remote_deletions", &self.remote_deletions)
+            .field("restore_points", &self.restore_points)
             .finish_non_exhaustive()
     }
 }

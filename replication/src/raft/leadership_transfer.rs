@@ -104,17 +104,17 @@ impl Group {
 
     /// Sends transfer requests until this replica no longer leads in `epoch`.
     async fn run_transfer(&self, epoch: LeaderEpoch, to: ReplicaId) -> Result<(), GroupError> {
-        let mut heir = to;
+        let mut successor = to;
         for tries in 1..=TRIES_MAX {
-            let triggered = self.raft.trigger().transfer_leader(heir).await;
+            let triggered = self.raft.trigger().transfer_leader(successor).await;
             triggered.map_err(|error| self.stopped_error(&error))?;
             if tokio::time::timeout(RETRY_INTERVAL, self.wait_not_leader(epoch)).await.is_ok() {
                 return Ok(());
             }
             if tries % TRIES_PER_TARGET == 0 {
-                let other = self.transfer_target(|node| node != heir.node);
-                tracing::warn!(group = %self.id(), %heir, ?other, "the target of a leadership transfer does not take over");
-                heir = other.unwrap_or(heir);
+                let other = self.transfer_target(|node| node != successor.node);
+                tracing::warn!(group = %self.id(), %successor, ?other, "the target of a leadership transfer does not take over");
+                successor = other.unwrap_or(successor);
             }
         }
         let text = "no replica took over in a leadership transfer";
