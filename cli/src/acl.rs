@@ -6,11 +6,8 @@
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
-use kafka_protocol::messages::create_acls_request::AclCreation;
-use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
-use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 use ottla_client::configs::{self, Resource};
-use ottla_client::{Client, text};
+use ottla_client::{Client, acls};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::AuthorizerSettings;
 use ottla_security::Principal;
@@ -26,8 +23,6 @@ use crate::failure::Failure;
 use crate::output::{Column, Report};
 use crate::{suggest, units};
 
-/// Kafka's code for ANY in an ACL filter.
-const FILTER_ANY: i8 = 1;
 const SUPER_USERS: &str = "super.users";
 const ALLOW_WITHOUT_ACL: &str = "allow.everyone.if.no.acl.found";
 
@@ -297,28 +292,13 @@ async fn grant(context: &Context, args: &RuleArgs) -> Result<Report, Failure> {
         let report = Report::table("acl grant", COLUMNS, acls.iter().map(row).collect());
         return Ok(Report { dry_run: true, ..report });
     }
-    let creations = acls.iter().map(|acl| {
-        AclCreation::default()
-            .with_resource_type(acl.resource.id())
-            .with_resource_name(text(&acl.name))
-            .with_resource_pattern_type(acl.pattern.id())
-            .with_principal(text(&acl.principal))
-            .with_host(text(&acl.host))
-            .with_operation(acl.operation.id())
-            .with_permission_type(acl.permission.id())
-    });
-    let request = CreateAclsRequest::default().with_creations(creations.collect());
-    let response = context.client().await?.send_any(|_| request.clone()).await?;
-    require_authorizer(response.results.iter().map(|result| result.error_code))?;
-    let granted = acls.iter().zip(&response.results).filter(|(_, result)| result.error_code == 0);
+    let results = acls::create(&context.client().await?, &acls).await?;
+    require_authorizer(results.iter().map(|result| result.code))?;
+    let granted = acls.iter().zip(&results).filter(|(_, result)| result.code.is_none());
     let report = Report::table("acl grant", COLUMNS, granted.map(|(acl, _)| row(acl)).collect());
-    let failed = acls.iter().zip(&response.results).filter(|(_, result)| result.error_code != 0);
+    let failed = acls.iter().zip(&results).filter(|(_, result)| !result.code.is_none());
     let errors = failed.map(|(acl, result)| {
-        Failure::rejected(
-            resource_text(acl),
-            ErrorCode::from_code(result.error_code),
-            result.error_message.as_deref(),
-        )
+        Failure::rejected(resource_text(acl), result.code, result.message.as_deref())
     });
     Ok(with_summary(report, "added", &args.user).with_errors(errors.collect()))
 }
@@ -348,9 +328,9 @@ pub(crate) async fn remaining_notes(client: &Client, users: &[&str]) -> Vec<Stri
 }
 
 /// Fails with a single error, instead of one per ACL, if the cluster has no authorizer.
-fn require_authorizer(mut codes: impl Iterator<Item = i16>) -> Result<(), Failure> {
+fn require_authorizer(mut codes: impl Iterator<Item = ErrorCode>) -> Result<(), Failure> {
     let code = ErrorCode::SecurityDisabled;
-    if !codes.any(|found| found == code.code()) {
+    if !codes.any(|found| found == code) {
         return Ok(());
     }
     Err(Failure::rejected("", code, Some("the cluster has no authorizer, so it has no ACLs")).fix(
@@ -387,31 +367,17 @@ async fn acls_of(context: &Context, user: &str) -> Result<Vec<Acl>, Failure> {
 }
 
 async fn delete_acls(context: &Context, acls: &[Acl]) -> Result<Report, Failure> {
-    let filters = acls.iter().map(|acl| {
-        DeleteAclsFilter::default()
-            .with_resource_type_filter(acl.resource.id())
-            .with_resource_name_filter(Some(text(&acl.name)))
-            .with_pattern_type_filter(acl.pattern.id())
-            .with_principal_filter(Some(text(&acl.principal)))
-            .with_host_filter(Some(text(&acl.host)))
-            .with_operation(acl.operation.id())
-            .with_permission_type(acl.permission.id())
-    });
-    let request = DeleteAclsRequest::default().with_filters(filters.collect());
-    let response = context.client().await?.send_any(|_| request.clone()).await?;
-    require_authorizer(response.filter_results.iter().map(|result| result.error_code))?;
+    let filters: Vec<_> = acls.iter().map(acls::exactly).collect();
+    let results = acls::delete(&context.client().await?, &filters).await?;
+    require_authorizer(results.iter().map(|(result, _)| result.code))?;
     // If nothing matches, a name is probably mistyped and the user still has the access.
-    let has_match = response.filter_results.iter().any(|result| !result.matching_acls.is_empty());
+    let has_match = results.iter().any(|(_, matches)| *matches > 0);
     let (mut deleted, mut errors) = (Vec::new(), Vec::new());
-    for (acl, result) in acls.iter().zip(&response.filter_results) {
-        if result.error_code != 0 {
-            let code = ErrorCode::from_code(result.error_code);
-            errors.push(Failure::rejected(
-                resource_text(acl),
-                code,
-                result.error_message.as_deref(),
-            ));
-        } else if result.matching_acls.is_empty() {
+    for (acl, (result, matches)) in acls.iter().zip(results) {
+        if !result.code.is_none() {
+            let message = result.message.as_deref();
+            errors.push(Failure::rejected(resource_text(acl), result.code, message));
+        } else if matches == 0 {
             let message = format!(
                 "no matching ACL for the operation {}",
                 acl.operation.name().to_lowercase()
@@ -432,45 +398,12 @@ async fn delete_acls(context: &Context, acls: &[Acl]) -> Result<Report, Failure>
 }
 
 async fn describe_acls(client: &Client) -> Result<(AclSet, Option<AuthorizerSettings>), Failure> {
-    let request = DescribeAclsRequest::default()
-        .with_resource_type_filter(FILTER_ANY)
-        .with_resource_name_filter(None)
-        .with_pattern_type_filter(FILTER_ANY)
-        .with_principal_filter(None)
-        .with_host_filter(None)
-        .with_operation(FILTER_ANY)
-        .with_permission_type(FILTER_ANY);
-    let tagged =
-        request.clone().with_unknown_tagged_field(AuthorizerSettings::TAG, bytes::Bytes::new());
-    let build = |version: i16| if version >= 2 { tagged.clone() } else { request.clone() };
-    let response = client.send_any(build).await?;
-    if response.error_code != 0 {
-        let code = ErrorCode::from_code(response.error_code);
-        return Err(Failure::rejected("acls", code, response.error_message.as_deref()));
+    let (all, settings) = acls::describe(client, &acls::ALL).await.map_err(Failure::targeted)?;
+    let mut set = AclSet::default();
+    for acl in all {
+        set.insert(acl);
     }
-    let mut acls = AclSet::default();
-    for described in &response.resources {
-        for acl in &described.acls {
-            // Skip ACL types that are newer than this program: they cannot affect a check that it can
-            // express.
-            let known = ResourceKind::from_id(described.resource_type)
-                .zip(PatternKind::from_id(described.pattern_type))
-                .zip(
-                    Operation::from_id(acl.operation).zip(Permission::from_id(acl.permission_type)),
-                );
-            let Some(((resource, pattern), (operation, permission))) = known else { continue };
-            acls.insert(Acl {
-                resource,
-                name: described.resource_name.to_string(),
-                pattern,
-                principal: acl.principal.to_string(),
-                host: acl.host.to_string(),
-                operation,
-                permission,
-            });
-        }
-    }
-    Ok((acls, AuthorizerSettings::read(&response.unknown_tagged_fields)))
+    Ok((set, settings))
 }
 
 async fn check(context: &Context, args: &CheckArgs) -> Result<Report, Failure> {

@@ -7,10 +7,10 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::DescribeClusterRequest;
-use ottla_balancer::admin::{Request, Response, TAG};
+use ottla_balancer::admin::{Request, Response};
 use ottla_balancer::{Blocker, BrokerState, Report as ClusterReport};
-use ottla_client::Client;
 use ottla_client::error::ClientError;
+use ottla_client::{Client, admin};
 use ottla_protocol::error_code::ErrorCode;
 
 use crate::context::Wait;
@@ -29,15 +29,13 @@ const ALTER_BIT: i32 = 1 << 7;
 /// Sends a request to any broker, and repeats it while a controller is being elected.
 pub(crate) async fn send(client: &Client, request: &Request) -> Result<Option<Response>, Failure> {
     let body = serde_json::to_vec(request).map_err(|error| Failure::usage(error.to_string()))?;
-    let request = DescribeClusterRequest::default().with_unknown_tagged_field(TAG, body.into());
     let mut deadline = client.deadline();
     loop {
-        let sent = Box::pin(client.send_any::<DescribeClusterRequest>(|_| request.clone()));
-        let response = match sent.await {
+        let response = match admin::call_balancer(client, body.clone().into()).await {
             Err(ClientError::Unsupported { .. }) => return Ok(None),
             result => result?,
         };
-        let Some(body) = response.unknown_tagged_fields.get(&TAG) else { return Ok(None) };
+        let Some(body) = &response else { return Ok(None) };
         let (code, message) = match serde_json::from_slice(body).map_err(|_| bad_response())? {
             Response::Unsupported => return Ok(None),
             Response::Refused { code, message } => (ErrorCode::from_code(code), message),

@@ -62,6 +62,24 @@ impl Failure {
         Self::item(&target, code.name(), message).with_resource_name(Some(&target))
     }
 
+    /// A client error, with the subject of a rejection as the target.
+    pub(crate) fn targeted(error: ClientError) -> Self {
+        match error {
+            ClientError::Rejected { what, code, message } => {
+                Self::rejected(what, code, message.as_deref())
+            }
+            error => error.into(),
+        }
+    }
+
+    /// Separates the rejection of one item, which a report lists, from an error that ends the command.
+    pub(crate) fn rejection(result: Result<(), ClientError>) -> Result<Option<Self>, ClientError> {
+        match result {
+            Err(error @ ClientError::Rejected { .. }) => Ok(Some(Self::targeted(error))),
+            result => result.map(|()| None),
+        }
+    }
+
     /// A partition for which a request failed.
     pub(crate) fn partition((topic, index): &Partition, error: impl Into<PartitionError>) -> Self {
         let error = error.into();

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::position::{Clock, Position};
+use crate::position::{Clock, Position, describe_time};
 use crate::{escape, units};
 
 pub(crate) use table::TableStyle;
@@ -124,7 +124,7 @@ impl Report {
     /// If `position` is a time, adds a note that shows how it was interpreted.
     #[must_use]
     pub(crate) fn with_time_note(mut self, position: Position, clock: &Clock) -> Self {
-        self.notes.extend(position.describe_time(clock));
+        self.notes.extend(describe_time(position, clock));
         self
     }
 

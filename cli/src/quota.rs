@@ -2,13 +2,8 @@
 //!
 //! `ottla_security::quota` decides which quota applies, as it does for the broker.
 
-use std::collections::BTreeMap;
-
 use clap::{Args, Subcommand};
-use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
-use kafka_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
-use ottla_client::{Client, text};
-use ottla_protocol::error_code::ErrorCode;
+use ottla_client::{Client, quotas};
 use ottla_security::quota::{
     EntityKind, EntityName, QuotaEntity, QuotaKind, QuotaValue, Quotas, resolve,
 };
@@ -248,32 +243,14 @@ async fn alter(
     target: &QuotaEntity,
     ops: Vec<(QuotaKind, Option<f64>)>,
 ) -> Result<Report, Failure> {
-    let entity = target.parts().map(|(kind, name)| {
-        let name = match name {
-            EntityName::Default => None,
-            EntityName::Named(name) => Some(text(name)),
-        };
-        EntityData::default().with_entity_type(text(kind.name())).with_entity_name(name)
+    let entity = target.parts().map(|(kind, name)| match name {
+        EntityName::Default => (kind.name().to_owned(), None),
+        EntityName::Named(name) => (kind.name().to_owned(), Some(name.clone())),
     });
-    let changes = ops.iter().map(|(kind, limit)| {
-        let op = OpData::default().with_key(text(kind.key())).with_remove(limit.is_none());
-        op.with_value(limit.unwrap_or_default())
-    });
-    let entry = EntryData::default().with_entity(entity.collect()).with_ops(changes.collect());
-    let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
-    let response = client.send_any(|_| request.clone()).await?;
-    let failed = response.entries.iter().filter(|entry| entry.error_code != 0);
-    let errors: Vec<Failure> = failed
-        .map(|entry| {
-            Failure::rejected(
-                "quota",
-                ErrorCode::from_code(entry.error_code),
-                entry.error_message.as_deref(),
-            )
-        })
-        .collect();
-    if !errors.is_empty() {
-        return Ok(Report::table(command, COLUMNS, Vec::new()).with_errors(errors));
+    let entity: Vec<_> = entity.collect();
+    let changes: Vec<_> = ops.iter().map(|(kind, limit)| (kind.key(), *limit)).collect();
+    if let Some(failure) = Failure::rejection(quotas::alter(client, &entity, &changes).await)? {
+        return Ok(Report::table(command, COLUMNS, Vec::new()).with_errors(vec![failure]));
     }
     let rows = ops.iter().map(|(kind, limit)| row(target, kind.key(), *limit)).collect();
     let verb = if ops.iter().any(|(_, limit)| limit.is_some()) { "set" } else { "unset" };
@@ -282,32 +259,16 @@ async fn alter(
 }
 
 async fn describe_quotas(client: &Client) -> Result<Quotas, Failure> {
-    let response = client.send_any(|_| DescribeClientQuotasRequest::default()).await?;
-    if response.error_code != 0 {
-        let code = ErrorCode::from_code(response.error_code);
-        return Err(Failure::rejected("quotas", code, response.error_message.as_deref()));
-    }
     let mut quotas = Quotas::new();
-    for entry in response.entries.into_iter().flatten() {
+    for entry in quotas::describe(client).await.map_err(Failure::targeted)? {
         let mut entity = QuotaEntity::default();
-        for part in &entry.entity {
-            let Some(kind) =
-                EntityKind::ALL.into_iter().find(|kind| kind.name() == &*part.entity_type)
-            else {
-                continue;
-            };
-            let name = part.entity_name.as_ref();
-            entity.set(
-                kind,
-                name.map_or(EntityName::Default, |name| EntityName::Named(name.to_string())),
-            );
+        for (kind, name) in entry.entity {
+            if let Some(kind) = EntityKind::ALL.into_iter().find(|known| known.name() == kind) {
+                entity.set(kind, name.map_or(EntityName::Default, EntityName::Named));
+            }
         }
-        let limits: BTreeMap<String, QuotaValue> = entry
-            .values
-            .iter()
-            .map(|quota| (quota.key.to_string(), QuotaValue(quota.value)))
-            .collect();
-        quotas.insert(entity, limits);
+        let limits = entry.values.into_iter().map(|(key, limit)| (key, QuotaValue(limit)));
+        quotas.insert(entity, limits.collect());
     }
     Ok(quotas)
 }

@@ -4,20 +4,12 @@
 //! Invariant: the password is hashed here, and the cluster never sees it.
 
 use std::io::{BufRead as _, BufReader, IsTerminal as _};
-use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use kafka_protocol::messages::alter_user_scram_credentials_request::{
-    ScramCredentialDeletion, ScramCredentialUpsertion,
-};
-use kafka_protocol::messages::{
-    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
-    DescribeUserScramCredentialsRequest,
-};
-use ottla_client::{Client, text};
+use ottla_client::Client;
+use ottla_client::users::{self, CredentialChange};
 use ottla_config::encoding::decode_lines;
-use ottla_protocol::error_code::ErrorCode;
 use ottla_security::sasl::Mechanism;
 use ottla_security::sasl::scram::ScramHash;
 use ring::rand::{SecureRandom as _, SystemRandom};
@@ -128,17 +120,10 @@ impl UserCommand {
 }
 
 async fn list_credentials(client: &Client) -> Result<Vec<Value>, Failure> {
-    let request = |_| DescribeUserScramCredentialsRequest::default().with_users(None);
-    let response = client.send_any(request).await?;
-    if response.error_code != 0 {
-        let code = ErrorCode::from_code(response.error_code);
-        return Err(Failure::rejected("users", code, response.error_message.as_deref()));
-    }
-    let rows = response.results.iter().flat_map(|result| {
-        result.credential_infos.iter().map(|info| {
-            let mechanism = ScramHash::from_id(info.mechanism).map(name);
-            json!({ "user": &*result.user, "mechanism": mechanism, "iterations": info.iterations })
-        })
+    let users = users::describe(client, None).await.map_err(Failure::targeted)?;
+    let rows = users.iter().flat_map(|user| {
+        user.credentials.iter().map(|(hash, iterations)| {
+json!({ "user": user.name, "mechanism": hash.map(name), "iterations": iterations }) })
     });
     Ok(rows.collect())
 }
@@ -149,20 +134,12 @@ async fn set(client: &Client, args: &SetArgs) -> Result<Report, Failure> {
         None => (generate_password()?, true),
     };
     let hash = args.mechanism.hash();
-    let salt: [u8; 24] = random_bytes()?;
-    let count = NonZeroU32::new(args.iterations.unsigned_abs()).unwrap_or(NonZeroU32::MIN);
-    let upsertion = ScramCredentialUpsertion::default()
-        .with_name(text(&args.user))
-        .with_mechanism(hash.id())
-        .with_iterations(args.iterations)
-        .with_salted_password(hash.salted_password(&password, &salt, count).into())
-        .with_salt(salt.to_vec().into());
-    let request = AlterUserScramCredentialsRequest::default().with_upsertions(vec![upsertion]);
+    let change = CredentialChange::set(&args.user, hash, &password, args.iterations)
+        .ok_or_else(random_failure)?;
     // Asked first, because the change may replace this client's own password.
     let warning = other_password_warning(client, &args.user, hash).await;
-    let errors = collect_failures(&alter(client, &request).await?);
-    if !errors.is_empty() {
-        return Ok(Report::table("user set", COLUMNS, Vec::new()).with_errors(errors));
+    if let Some(failure) = Failure::rejection(users::alter(client, &change).await)? {
+        return Ok(Report::table("user set", COLUMNS, Vec::new()).with_errors(vec![failure]));
     }
     if let Some(warning) = warning {
         warn(&warning);
@@ -224,24 +201,16 @@ async fn delete(context: &Context, client: &Client, args: &DeleteArgs) -> Result
         return Ok(*report);
     }
     let deletions = to_delete.iter().filter_map(|row| {
-        let hashes = [ScramHash::Sha256, ScramHash::Sha512];
-        let mechanism = hashes.into_iter().find(|hash| row["mechanism"] == name(*hash))?;
-        let user = text(row["user"].as_str()?);
-        Some((
-            row,
-            ScramCredentialDeletion::default().with_name(user).with_mechanism(mechanism.id()),
-        ))
+        let hash = ScramHash::ALL.into_iter().find(|hash| row["mechanism"] == name(*hash))?;
+        Some((row, CredentialChange::delete(row["user"].as_str()?, hash)))
     });
     let mut failed = plan.errors.clone();
     let mut deleted = Vec::new();
-    // Kafka accepts only one change per user in a request.
     for (row, deletion) in deletions {
-        let request = AlterUserScramCredentialsRequest::default().with_deletions(vec![deletion]);
-        let failures = collect_failures(&alter(client, &request).await?);
-        if failures.is_empty() {
-            deleted.push(row.clone());
+        match Failure::rejection(users::alter(client, &deletion).await)? {
+            Some(failure) => failed.push(failure),
+            None => deleted.push(row.clone()),
         }
-        failed.extend(failures);
     }
     let mut users: Vec<&str> = args.users.iter().map(String::as_str).collect();
     users.retain(|user| failed.iter().all(|failure| failure.target != *user));
@@ -258,28 +227,8 @@ async fn delete(context: &Context, client: &Client, args: &DeleteArgs) -> Result
     ))
 }
 
-/// Sends the request to the controller, because with ZooKeeper only the controller can alter credentials.
-async fn alter(
-    client: &Client,
-    request: &AlterUserScramCredentialsRequest,
-) -> Result<AlterUserScramCredentialsResponse, Failure> {
-    let not_controller = |response: &AlterUserScramCredentialsResponse| {
-        response.results.iter().any(|result| result.error_code == ErrorCode::NotController.code())
-    };
-    Ok(client.send_to_controller(|_| request.clone(), not_controller).await?)
-}
-
 fn name(hash: ScramHash) -> &'static str {
     Mechanism::Scram(hash).name()
-}
-
-fn collect_failures(response: &AlterUserScramCredentialsResponse) -> Vec<Failure> {
-    let failed = response.results.iter().filter(|result| result.error_code != 0);
-    let failures = failed.map(|result| {
-        let code = ErrorCode::from_code(result.error_code);
-        Failure::rejected(&*result.user, code, result.error_message.as_deref())
-    });
-    failures.collect()
 }
 
 /// Reads the first line of the file or of stdin; `None` if there is no file and stdin is a terminal.
@@ -332,11 +281,12 @@ fn generate_password() -> Result<String, Failure> {
 /// Cryptographically secure random bytes.
 pub(crate) fn random_bytes<const N: usize>() -> Result<[u8; N], Failure> {
     let mut bytes = [0; N];
-    let filled = SystemRandom::new().fill(&mut bytes);
-    let failure =
-        |_| Failure::new("RANDOM", "the system's random number generator failed", Exit::ItemFailed);
-    filled.map_err(failure)?;
+    SystemRandom::new().fill(&mut bytes).map_err(|_| random_failure())?;
     Ok(bytes)
+}
+
+pub(crate) fn random_failure() -> Failure {
+    Failure::new("RANDOM", "the system's random number generator failed", Exit::ItemFailed)
 }
 
 #[cfg(test)]

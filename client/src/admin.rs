@@ -1,5 +1,5 @@
 //! Admin requests for topics: CreateTopics, DeleteTopics, CreatePartitions, DeleteRecords, and replica sizes
-//! from DescribeLogDirs.
+//! from DescribeLogDirs. Also carries requests to the balancer, which places the replicas.
 //!
 //! Builds each request for the negotiated version and parses its response. It does not prompt for
 //! confirmation or print.
@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bytes::Bytes;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
@@ -19,16 +20,18 @@ use kafka_protocol::messages::delete_records_request::{
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
-    DeleteRecordsRequest, DeleteTopicsRequest, DeleteTopicsResponse, DescribeLogDirsRequest,
-    DescribeLogDirsResponse, TopicName,
+    DeleteRecordsRequest, DeleteTopicsRequest, DeleteTopicsResponse, DescribeClusterRequest,
+    DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName,
 };
 use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::extensions::BALANCER_QUERY;
 pub use ottla_protocol::messages::TieredPartitionStatus;
 
 use crate::error::ClientError;
 use crate::leaders::{self, PartitionResults, Responses};
-use crate::metadata::ClusterView;
+use crate::metadata::{ClusterView, by_topic};
 use crate::offsets::Partition;
+use crate::transport::{Route, Transport};
 use crate::{Client, ConnectionKind, text};
 
 /// The timeout of DescribeLogDirs. It is short, because the sizes are only informational.
@@ -62,11 +65,22 @@ pub struct AdminResult {
     pub throttle_time_ms: i32,
 }
 
-pub async fn create_topics(
-    client: &Client,
+impl AdminResult {
+    pub(crate) fn new(name: &str, code: i16, message: Option<&str>, throttle_time_ms: i32) -> Self {
+        let (code, message) = (ErrorCode::from_code(code), message.map(str::to_owned));
+        Self { name: name.to_owned(), code, message, throttle_time_ms }
+    }
+
+    pub fn check(&self) -> Result<(), ClientError> {
+        ClientError::check(&self.name, self.code.code(), self.message.as_deref())
+    }
+}
+
+pub async fn create_topics<T: Transport>(
+    client: &T,
     topics: &[NewTopic],
     effect: ApplyMode,
-) -> Result<CreateTopicsResponse, ClientError> {
+) -> Result<CreateTopicsResponse, T::Error> {
     let timeout = client.timeout_ms();
     let build = |_| {
         CreateTopicsRequest::default()
@@ -77,7 +91,7 @@ pub async fn create_topics(
     let wrong_broker = |response: &CreateTopicsResponse| {
         response.topics.iter().any(|topic| is_not_controller(topic.error_code))
     };
-    client.send_to_controller::<CreateTopicsRequest>(build, wrong_broker).await
+    client.send(Route::Controller(wrong_broker), build).await
 }
 
 /// Whether this is NOT_CONTROLLER, which a ZooKeeper-based broker returns if it is not the controller.
@@ -102,10 +116,10 @@ fn creatable(topic: &NewTopic) -> CreatableTopic {
         .with_configs(configs.collect())
 }
 
-pub async fn delete_topics(
-    client: &Client,
+pub async fn delete_topics<T: Transport>(
+    client: &T,
     names: &[String],
-) -> Result<Vec<AdminResult>, ClientError> {
+) -> Result<Vec<AdminResult>, T::Error> {
     let timeout = client.timeout_ms();
     let build = |version: i16| {
         let request = DeleteTopicsRequest::default().with_timeout_ms(timeout);
@@ -121,22 +135,25 @@ pub async fn delete_topics(
     let wrong_broker = |response: &DeleteTopicsResponse| {
         response.responses.iter().any(|topic| is_not_controller(topic.error_code))
     };
-    let response = client.send_to_controller::<DeleteTopicsRequest>(build, wrong_broker).await?;
-    let results = response.responses.into_iter().map(|topic| AdminResult {
-        name: topic.name.map(|name| name.0.to_string()).unwrap_or_default(),
-        code: ErrorCode::from_code(topic.error_code),
-        message: topic.error_message.map(|message| message.to_string()),
-        throttle_time_ms: response.throttle_time_ms,
+    let response = client.send(Route::Controller(wrong_broker), build).await?;
+    let results = response.responses.into_iter().map(|topic| {
+        let name = topic.name.unwrap_or_default();
+        AdminResult::new(
+            &name,
+            topic.error_code,
+            topic.error_message.as_deref(),
+            response.throttle_time_ms,
+        )
     });
     Ok(results.collect())
 }
 
 /// Grows topics to the given numbers of partitions.
-pub async fn create_partitions(
-    client: &Client,
+pub async fn create_partitions<T: Transport>(
+    client: &T,
     topics: &[(String, i32)],
     effect: ApplyMode,
-) -> Result<Vec<AdminResult>, ClientError> {
+) -> Result<Vec<AdminResult>, T::Error> {
     let timeout = client.timeout_ms();
     let build = |_| {
         let topics = topics.iter().map(|(name, count)| {
@@ -153,8 +170,7 @@ pub async fn create_partitions(
     let wrong_broker = |response: &CreatePartitionsResponse| {
         response.results.iter().any(|topic| is_not_controller(topic.error_code))
     };
-    let response =
-        client.send_to_controller::<CreatePartitionsRequest>(build, wrong_broker).await?;
+    let response = client.send(Route::Controller(wrong_broker), build).await?;
     let results = response.results.into_iter().map(|topic| AdminResult {
         name: topic.name.0.to_string(),
         code: ErrorCode::from_code(topic.error_code),
@@ -176,30 +192,22 @@ pub async fn delete_records(
     .await
 }
 
-async fn delete_records_at(
-    client: &Client,
+pub async fn delete_records_at<T: Transport>(
+    client: &T,
     leader: i32,
     before: BTreeMap<Partition, i64>,
-) -> Result<Responses<i64>, ClientError> {
+) -> Result<Responses<i64>, T::Error> {
     let timeout = client.timeout_ms();
-    let response = client
-        .send_to::<DeleteRecordsRequest>(leader, |_| {
-            let mut topics: BTreeMap<&str, Vec<DeleteRecordsPartition>> = BTreeMap::new();
-            for ((topic, index), offset) in &before {
-                topics.entry(topic).or_default().push(
-                    DeleteRecordsPartition::default()
-                        .with_partition_index(*index)
-                        .with_offset(*offset),
-                );
-            }
-            let topics = topics.into_iter().map(|(name, partitions)| {
-                DeleteRecordsTopic::default()
-                    .with_name(TopicName(text(name)))
-                    .with_partitions(partitions)
-            });
-            DeleteRecordsRequest::default().with_topics(topics.collect()).with_timeout_ms(timeout)
-        })
-        .await?;
+    let build = |_| {
+        let entries = before.iter().map(|((topic, index), offset)| {
+            let entry = DeleteRecordsPartition::default().with_partition_index(*index);
+            (topic, entry.with_offset(*offset))
+        });
+        let topics =
+            by_topic(entries, DeleteRecordsTopic::with_name, DeleteRecordsTopic::with_partitions);
+        DeleteRecordsRequest::default().with_topics(topics).with_timeout_ms(timeout)
+    };
+    let response = client.send(Route::Broker(leader), build).await?;
     let mut results = Responses::new();
     for topic in response.topics {
         for found in topic.partitions {
@@ -333,4 +341,14 @@ pub async fn log_dirs(
         code => code,
     };
     Err(ClientError::rejected(format!("the log directories of broker {broker}"), code))
+}
+
+/// Sends an encoded query or command to the balancer. Returns `None` if the broker has no balancer.
+pub async fn call_balancer<T: Transport>(
+    client: &T,
+    body: Bytes,
+) -> Result<Option<Bytes>, T::Error> {
+    let tag = BALANCER_QUERY.tag();
+    let build = |_| DescribeClusterRequest::default().with_unknown_tagged_field(tag, body.clone());
+    Ok(client.send(Route::Any, build).await?.unknown_tagged_fields.remove(&tag))
 }

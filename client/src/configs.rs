@@ -9,14 +9,13 @@ use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use kafka_protocol::messages::{
-    DescribeConfigsRequest, DescribeConfigsResponse, IncrementalAlterConfigsRequest,
-};
+use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 use ottla_protocol::error_code::ErrorCode;
 use serde::Serialize;
 
 use crate::admin::{AdminResult, ApplyMode};
 use crate::error::ClientError;
+use crate::transport::{Route, Transport};
 use crate::{Client, text};
 
 /// A resource that has configs.
@@ -54,6 +53,13 @@ impl Resource {
             Self::Topic(name) | Self::Group(name) => name.clone(),
             Self::Broker(id) => id.map(|id| id.to_string()).unwrap_or_default(),
             Self::BrokerLogger(id) => id.to_string(),
+        }
+    }
+
+    const fn route<A>(&self) -> Route<A> {
+        match self {
+            Self::Broker(Some(id)) | Self::BrokerLogger(id) => Route::Broker(*id),
+            _ => Route::Any,
         }
     }
 
@@ -116,10 +122,10 @@ impl Change {
 }
 
 /// Every config of a resource, sorted by name.
-pub async fn describe(
-    client: &Client,
+pub async fn describe<T: Transport>(
+    client: &T,
     resource: &Resource,
-) -> Result<Vec<ConfigEntry>, ClientError> {
+) -> Result<Vec<ConfigEntry>, T::Error> {
     let build = |version: i16| {
         let requested = DescribeConfigsResource::default()
             .with_resource_type(resource.code())
@@ -130,25 +136,10 @@ pub async fn describe(
             .with_include_synonyms(true);
         if version >= 3 { request.with_include_documentation(true) } else { request }
     };
-    let response: DescribeConfigsResponse = match resource {
-        Resource::Broker(Some(id)) | Resource::BrokerLogger(id) => {
-            client.send_to(*id, build).await?
-        }
-        _ => client.send_any(build).await?,
-    };
+    let response = client.send(resource.route(), build).await?;
     let mut entries = Vec::new();
     for result in response.results {
-        let code = ErrorCode::from_code(result.error_code);
-        if !code.is_none() {
-            return Err(ClientError::Rejected {
-                what: resource.title(),
-                code,
-                message: result
-                    .error_message
-                    .map(|message| message.to_string())
-                    .filter(|message| !message.is_empty()),
-            });
-        }
+        ClientError::check(resource.title(), result.error_code, result.error_message.as_deref())?;
         entries.extend(result.configs.into_iter().map(|config| {
             ConfigEntry {
                 name: config.name.to_string(),
@@ -174,13 +165,29 @@ pub async fn describe(
     Ok(entries)
 }
 
-/// Applies `changes` to one resource.
+/// [`alter_once`], repeated if the controller changes during the request. That does no harm.
 pub async fn alter(
     client: &Client,
     resource: &Resource,
     changes: &[(String, Change)],
     effect: ApplyMode,
 ) -> Result<AdminResult, ClientError> {
+    let mut deadline = client.deadline();
+    loop {
+        let result = alter_once(client, resource, changes, effect).await?;
+        if result.code != ErrorCode::NotController || !deadline.pause().await {
+            return Ok(result);
+        }
+    }
+}
+
+/// Applies `changes` to one resource.
+pub async fn alter_once<T: Transport>(
+    client: &T,
+    resource: &Resource,
+    changes: &[(String, Change)],
+    effect: ApplyMode,
+) -> Result<AdminResult, T::Error> {
     let build = |_| {
         let configs = changes.iter().map(|(name, change)| {
             AlterableConfig::default()
@@ -196,38 +203,11 @@ pub async fn alter(
             .with_resources(vec![requested])
             .with_validate_only(effect == ApplyMode::ValidateOnly)
     };
-    let mut deadline = client.deadline();
-    let response = loop {
-        let response = match resource {
-            Resource::Broker(Some(id)) | Resource::BrokerLogger(id) => {
-                client.send_to(*id, build).await?
-            }
-            _ => client.send_any(build).await?,
-        };
-        // The controller changed during the request. Repeating a config change does no harm.
-        let interrupted = response
-            .responses
-            .iter()
-            .any(|result| result.error_code == ErrorCode::NotController.code());
-        if !interrupted || !deadline.pause().await {
-            break response;
-        }
-    };
-    let result = response.responses.into_iter().next().map_or_else(
-        || AdminResult {
-            name: resource.name(),
-            code: ErrorCode::UnknownServerError,
-            message: None,
-            throttle_time_ms: response.throttle_time_ms,
-        },
-        |altered| AdminResult {
-            name: resource.name(),
-            code: ErrorCode::from_code(altered.error_code),
-            message: altered.error_message.map(|message| message.to_string()),
-            throttle_time_ms: response.throttle_time_ms,
-        },
-    );
-    Ok(result)
+    let response = client.send(resource.route(), build).await?;
+    let result = response.responses.first();
+    let code = result.map_or(-1, |result| result.error_code);
+    let message = result.and_then(|result| result.error_message.as_deref());
+    Ok(AdminResult::new(&resource.name(), code, message, response.throttle_time_ms))
 }
 
 /// Kafka's `ConfigEntry.ConfigSource`.

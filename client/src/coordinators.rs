@@ -16,14 +16,14 @@ use crate::metadata::ClusterView;
 /// How long to wait for a broker that is asked only in case the metadata is stale.
 const NON_LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the responses, with broker ids, of all brokers that may lead a partition of `topic`, the
+/// Returns the items listed by all brokers that may lead a partition of `topic`, the
 /// coordinators' internal topic. A failed broker stays in the metadata for a few seconds, but not as a
 /// leader.
 pub(crate) async fn query_all<T>(
     client: &Client,
     topic: &str,
-    send: impl AsyncFn(i32) -> Result<T, ClientError>,
-) -> Result<Vec<(i32, T)>, ClientError> {
+    send: impl AsyncFn(i32) -> Result<Vec<T>, ClientError>,
+) -> Result<Vec<T>, ClientError> {
     let mut deadline = client.deadline();
     loop {
         let view = client.metadata(Some(&[topic])).await?;
@@ -32,11 +32,11 @@ pub(crate) async fn query_all<T>(
             let is_needed = may_lead(&view, topic, broker.id);
             let result = tokio::select! {
                 biased;
-                result = send(broker.id) => result,
+                result = when_loaded(client, broker.id, &send) => result,
                 () = tokio::time::sleep(NON_LEADER_TIMEOUT), if !is_needed => continue,
             };
             match result {
-                Ok(response) => responses.push((broker.id, response)),
+                Ok(response) => responses.extend(response),
                 Err(error) if !error.retriable() => return Err(error),
                 Err(error) if is_needed => failure = Some(error),
                 Err(_) => {}
@@ -46,6 +46,23 @@ pub(crate) async fn query_all<T>(
             None => return Ok(responses),
             Some(error) if !deadline.pause().await => return Err(error),
             Some(_) => {}
+        }
+    }
+}
+
+/// Repeats a request while the coordinator loads its state.
+async fn when_loaded<T>(
+    client: &Client,
+    broker: i32,
+    send: &impl AsyncFn(i32) -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
+    let mut deadline = client.deadline();
+    loop {
+        let result = send(broker).await;
+        let is_loading =
+            matches!(&result, Err(ClientError::Rejected { code, .. }) if code.retriable());
+        if !is_loading || !deadline.pause().await {
+            return result;
         }
     }
 }

@@ -80,6 +80,15 @@ impl ClientError {
         Self::Rejected { what: what.into(), code, message: None }
     }
 
+    /// Converts a response's error code and message to a result.
+    pub fn check(what: impl Into<String>, code: i16, message: Option<&str>) -> Result<(), Self> {
+        let message = message.filter(|text| !text.is_empty()).map(str::to_owned);
+        match ErrorCode::from_code(code) {
+            ErrorCode::None => Ok(()),
+            code => Err(Self::Rejected { what: what.into(), code, message }),
+        }
+    }
+
     /// Attributes a failure to connect to one broker.
     #[must_use]
     pub fn at_broker(mut self, id: i32) -> Self {

@@ -1,7 +1,7 @@
 //! The description of a group, in one form for all group types.
 //!
-//! Also checks whether a response describes the group. The requests are sent by `groups`, `shares` and
-//! `streams`.
+//! Also checks whether a response describes the group. The requests are sent by `groups`, `share_groups`
+//! and `streams_groups`.
 
 use std::collections::BTreeMap;
 
@@ -35,6 +35,10 @@ pub struct GroupMemberView {
     /// broker does not report it.
     pub protocol: Option<&'static str>,
     pub partitions: Vec<Partition>,
+    /// The topics that the member subscribes to by name. Empty in a streams group.
+    pub subscription: Vec<String>,
+    /// The subscribed regular expression. Only the consumer protocol sends it to the broker.
+    pub pattern: Option<String>,
     /// Only for a streams group.
     pub tasks: Vec<TaskView>,
 }
@@ -51,11 +55,6 @@ pub struct TaskView {
 /// The error code of an offset change, per partition.
 pub type PartitionCodes = BTreeMap<Partition, ErrorCode>;
 
-pub(crate) fn sorted_members(mut members: Vec<GroupMemberView>) -> Vec<GroupMemberView> {
-    members.sort_by(|left, right| left.member_id.cmp(&right.member_id));
-    members
-}
-
 /// Whether a response describes the group. False if the group has another type or does not exist.
 ///
 /// # Errors
@@ -70,16 +69,14 @@ pub(crate) fn is_described(
         return Err(error);
     }
     match code {
-        ErrorCode::None => Ok(true),
         // The last two mean a cluster without this group type, and an id that only classic groups may have.
         ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion | ErrorCode::InvalidGroupId => {
             Ok(false)
         }
-        code => Err(ClientError::Rejected {
-            what: format!("group {group}"),
-            code,
-            message: message.filter(|text| !text.is_empty()).map(|text| text.to_string()),
-        }),
+        code => {
+            ClientError::check(format!("group {group}"), code.code(), message.map(|text| &**text))
+                .map(|()| true)
+        }
     }
 }
 

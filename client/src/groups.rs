@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -14,23 +14,22 @@ use kafka_protocol::messages::offset_delete_request::{
 };
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{
-    ConsumerGroupDescribeRequest, ConsumerProtocolAssignment, DeleteGroupsRequest,
-    DescribeGroupsRequest, GroupId, ListGroupsRequest, ListGroupsResponse, OffsetCommitRequest,
-    OffsetDeleteRequest, OffsetFetchRequest, TopicName,
+    ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, GroupId,
+    ListGroupsRequest, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest,
 };
-use kafka_protocol::protocol::{Decodable, StrBytes};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::BlocksRebalance;
 
+use crate::consumer_protocol::{decode_assignment, decode_subscription};
 use crate::coordinators::query_all;
 use crate::error::ClientError;
+use crate::group_view::is_described;
 pub use crate::group_view::{GroupMemberView, GroupView, PartitionCodes, TaskView};
-use crate::group_view::{is_described, sorted_members};
+use crate::metadata::{by_topic, partitions_of};
 use crate::offsets::Partition;
 use crate::rebalance::{classic_blockers, consumer_blockers};
-use crate::{
-    Client, ConnectionKind, CoordinatorKey, coordinator_error, share_groups, streams_groups, text,
-};
+use crate::transport::{Route, Transport};
+use crate::{Client, CoordinatorKey, coordinator_error, share_groups, streams_groups, text};
 
 #[derive(Clone, Debug)]
 pub struct ListedGroup {
@@ -69,65 +68,75 @@ pub enum PendingOffsets {
 
 /// Lists the groups of all brokers, sorted by name.
 pub async fn list(client: &Client) -> Result<Vec<ListedGroup>, ClientError> {
-    let mut groups = Vec::new();
     let send = async |broker| list_at(client, broker).await;
-    for (coordinator, response) in query_all(client, "__consumer_offsets", send).await? {
-        groups.extend(response.groups.into_iter().map(|group| ListedGroup {
-            id: group.group_id.0.to_string(),
-            protocol_type: group.protocol_type.to_string(),
-            state: group.group_state.to_string(),
-            kind: group.group_type.to_string().to_lowercase(),
-            coordinator,
-        }));
-    }
+    let mut groups = query_all(client, "__consumer_offsets", send).await?;
     groups.sort_by(|left, right| left.id.cmp(&right.id));
     groups.dedup_by(|left, right| left.id == right.id);
     Ok(groups)
 }
 
-/// Lists the groups of one broker, retrying while the broker loads them.
-async fn list_at(client: &Client, broker: i32) -> Result<ListGroupsResponse, ClientError> {
-    let mut deadline = client.deadline();
-    loop {
-        let response =
-            client.send_to::<ListGroupsRequest>(broker, |_| ListGroupsRequest::default()).await?;
-        let code = ErrorCode::from_code(response.error_code);
-        if code.is_none() {
-            return Ok(response);
-        }
-        if !code.retriable() || !deadline.pause().await {
-            return Err(ClientError::rejected(format!("groups of broker {broker}"), code));
-        }
-    }
+pub async fn list_at<T: Transport>(client: &T, broker: i32) -> Result<Vec<ListedGroup>, T::Error> {
+    let response = client.send(Route::Broker(broker), |_| ListGroupsRequest::default()).await?;
+    ClientError::check(format!("groups of broker {broker}"), response.error_code, None)?;
+    let groups = response.groups.into_iter().map(|group| ListedGroup {
+        id: group.group_id.to_string(),
+        protocol_type: group.protocol_type.to_string(),
+        state: group.group_state.to_string(),
+        kind: group.group_type.to_lowercase(),
+        coordinator: broker,
+    });
+    Ok(groups.collect())
 }
 
 /// Describes a group of any protocol. Fails with GROUP_ID_NOT_FOUND if the group does not exist.
 pub async fn describe(client: &Client, group: &str) -> Result<GroupView, ClientError> {
     let key = CoordinatorKey::Group(group);
-    client.with_coordinator(key, async |node| describe_at(client, group, node).await).await
+    let send = async |node| {
+        for kind in ["consumer", "streams", share_groups::SHARE, "classic"] {
+            match describe_at(client, group, kind, node).await {
+                Ok(Some(view)) => return Ok(view),
+                Ok(None) => {}
+                // A broker may lack the newer protocols.
+                Err(ClientError::Unsupported { .. }) if kind != "classic" => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Err(ClientError::rejected(
+            format!("group {group} does not exist"),
+            ErrorCode::GroupIdNotFound,
+        ))
+    };
+    let mut view = client.with_coordinator(key, send).await?;
+    view.members.sort_by(|left, right| left.member_id.cmp(&right.member_id));
+    if view.kind == "classic" {
+        view.members.iter_mut().for_each(|member| member.partitions.sort());
+    }
+    Ok(view)
 }
 
-async fn describe_at(
-    client: &Client,
+/// Returns `None` if there is no such group of this kind, or the kind is unknown.
+pub async fn describe_at<T: Transport>(
+    client: &T,
+    group: &str,
+    kind: &str,
+    coordinator: i32,
+) -> Result<Option<GroupView>, T::Error> {
+    match kind {
+        "consumer" => describe_consumer(client, group, coordinator).await,
+        "streams" => streams_groups::describe(client, group, coordinator).await,
+        share_groups::SHARE => share_groups::describe_at(client, group, coordinator).await,
+        "classic" | "" => describe_classic(client, group, coordinator).await,
+        _ => Ok(None),
+    }
+}
+
+async fn describe_classic<T: Transport>(
+    client: &T,
     group: &str,
     coordinator: i32,
-) -> Result<GroupView, ClientError> {
-    // Fall back to DescribeGroups for classic groups, and for brokers without the newer protocols.
-    let if_supported = |described| match described {
-        Err(ClientError::Unsupported { .. }) => Ok(None),
-        described => described,
-    };
-    if let Some(view) = if_supported(describe_consumer(client, group, coordinator).await)? {
-        return Ok(view);
-    }
-    if let Some(view) = if_supported(streams_groups::describe(client, group, coordinator).await)? {
-        return Ok(view);
-    }
-    if let Some(view) = share_groups::describe_at(client, group, coordinator).await? {
-        return Ok(view);
-    }
+) -> Result<Option<GroupView>, T::Error> {
     let response = client
-        .send_to::<DescribeGroupsRequest>(coordinator, |version| {
+        .send(Route::Broker(coordinator), |version| {
             let request = DescribeGroupsRequest::default().with_groups(vec![GroupId(text(group))]);
             if version < BlocksRebalance::FIRST_VERSION {
                 return request;
@@ -135,23 +144,19 @@ async fn describe_at(
             request.with_unknown_tagged_field(BlocksRebalance::TAG, Bytes::new())
         })
         .await?;
-    let Some(found) = response.groups.into_iter().next() else {
-        return Err(ClientError::rejected(group, ErrorCode::GroupIdNotFound));
-    };
+    let Some(found) = response.groups.into_iter().next() else { return Ok(None) };
     let code = ErrorCode::from_code(found.error_code);
     if let Some(error) = coordinator_error(CoordinatorKey::Group(group), code) {
-        return Err(error);
+        return Err(error.into());
     }
     // Before version 6 a group that does not exist is described as dead.
     if code == ErrorCode::GroupIdNotFound || (code.is_none() && &*found.group_state == "Dead") {
-        return Err(ClientError::rejected(
-            format!("group {group} does not exist"),
-            ErrorCode::GroupIdNotFound,
-        ));
+        return Ok(None);
     }
-    if !code.is_none() {
-        return Err(ClientError::rejected(format!("group {group}"), code));
-    }
+    ClientError::check(format!("group {group}"), found.error_code, None)?;
+    // Other members, such as Kafka Connect's workers, have their own formats.
+    let of_consumer =
+        |bytes| if &*found.protocol_type == "consumer" { bytes } else { Bytes::new() };
     let blockers = classic_blockers(&found);
     let members = found.members.into_iter().map(|member| GroupMemberView {
         member_id: member.member_id.to_string(),
@@ -159,27 +164,28 @@ async fn describe_at(
         client_id: member.client_id.to_string(),
         host: member.client_host.to_string(),
         protocol: Some("classic"),
-        partitions: assigned_partitions(member.member_assignment),
-        tasks: Vec::new(),
+        partitions: decode_assignment(of_consumer(member.member_assignment)).unwrap_or_default(),
+        subscription: decode_subscription(of_consumer(member.member_metadata)).unwrap_or_default(),
+        ..GroupMemberView::default()
     });
-    Ok(GroupView {
+    Ok(Some(GroupView {
         id: group.to_owned(),
         kind: "classic".to_owned(),
         state: found.group_state.to_string(),
         assignor: found.protocol_data.to_string(),
         coordinator,
-        members: sorted_members(members.collect()),
+        members: members.collect(),
         blockers,
-    })
+    }))
 }
 
-async fn describe_consumer(
-    client: &Client,
+async fn describe_consumer<T: Transport>(
+    client: &T,
     group: &str,
     coordinator: i32,
-) -> Result<Option<GroupView>, ClientError> {
+) -> Result<Option<GroupView>, T::Error> {
     let response = client
-        .send_to::<ConsumerGroupDescribeRequest>(coordinator, |_| {
+        .send(Route::Broker(coordinator), |_| {
             ConsumerGroupDescribeRequest::default().with_group_ids(vec![GroupId(text(group))])
         })
         .await?;
@@ -198,11 +204,13 @@ async fn describe_consumer(
             .assignment
             .topic_partitions
             .into_iter()
-            .flat_map(|topic| {
-                let name = topic.topic_name.0.to_string();
-                topic.partitions.into_iter().map(move |index| (name.clone(), index))
-            })
+            .flat_map(|topic| partitions_of(topic.topic_name, topic.partitions))
             .collect(),
+        subscription: member.subscribed_topic_names.iter().map(|name| name.to_string()).collect(),
+        pattern: member
+            .subscribed_topic_regex
+            .filter(|regex| !regex.is_empty())
+            .map(|regex| regex.to_string()),
         tasks: Vec::new(),
     });
     Ok(Some(GroupView {
@@ -211,7 +219,7 @@ async fn describe_consumer(
         state: found.group_state.to_string(),
         assignor: found.assignor_name.to_string(),
         coordinator,
-        members: sorted_members(members.collect()),
+        members: members.collect(),
         blockers,
     }))
 }
@@ -226,22 +234,8 @@ const fn member_protocol(member_type: i8) -> Option<&'static str> {
 }
 
 /// Decodes the partitions of a classic consumer's assignment. Returns none for another protocol type.
-pub fn assigned_partitions(mut assignment: Bytes) -> Vec<Partition> {
-    if assignment.len() < 2 {
-        return Vec::new();
-    }
-    let version = assignment.get_i16().clamp(0, 3);
-    let Ok(decoded) = ConsumerProtocolAssignment::decode(&mut assignment, version) else {
-        return Vec::new();
-    };
-    let mut partitions: Vec<Partition> = decoded
-        .assigned_partitions
-        .into_iter()
-        .flat_map(|topic| {
-            let name = topic.topic.0.to_string();
-            topic.partitions.into_iter().map(move |index| (name.clone(), index))
-        })
-        .collect();
+pub fn assigned_partitions(assignment: Bytes) -> Vec<Partition> {
+    let mut partitions = decode_assignment(assignment).unwrap_or_default();
     partitions.sort();
     partitions
 }
@@ -253,62 +247,62 @@ pub async fn committed(
     pending: PendingOffsets,
 ) -> Result<BTreeMap<Partition, Committed>, ClientError> {
     let key = CoordinatorKey::Group(group);
-    client
-        .with_coordinator(key, async |node| committed_at(client, group, node, pending).await)
-        .await
+    let send = async |node| {
+        let found = committed_at(client, &[group], node, pending).await?.pop();
+        // The error is retriable if the coordinator is moving or a transactional commit is pending.
+        found
+            .map_or(Err(ErrorCode::UnknownServerError), |(_, offsets)| offsets)
+            .map_err(|code| ClientError::rejected(format!("offsets of group {group}"), code))
+    };
+    client.with_coordinator(key, send).await
 }
 
-async fn committed_at(
-    client: &Client,
-    group: &str,
+/// A group's name, and all of its committed offsets or the first error.
+pub type GroupOffsets = (String, Result<BTreeMap<Partition, Committed>, ErrorCode>);
+
+/// Reads one group's offsets. Version 8 of OffsetFetch has the same fields as earlier ones, in other types.
+macro_rules! group_offsets {
+    ($group:expr) => {{
+        let (mut offsets, mut code) = (BTreeMap::new(), $group.error_code);
+        for topic in $group.topics {
+            for found in topic.partitions {
+                code = if code == 0 { found.error_code } else { code };
+                let (offset, epoch) = (found.committed_offset, found.committed_leader_epoch);
+                if offset >= 0 {
+                    let metadata = found.metadata.unwrap_or_default().to_string();
+                    let partition = (topic.name.to_string(), found.partition_index);
+                    offsets.insert(partition, Committed { offset, epoch, metadata });
+                }
+            }
+        }
+        if code == 0 { Ok(offsets) } else { Err(ErrorCode::from_code(code)) }
+    }};
+}
+
+/// A broker without version 8 of OffsetFetch reports only the first group.
+pub async fn committed_at<T: Transport>(
+    client: &T,
+    groups: &[&str],
     coordinator: i32,
     pending: PendingOffsets,
-) -> Result<BTreeMap<Partition, Committed>, ClientError> {
-    let response = client
-        .send_to::<OffsetFetchRequest>(coordinator, |version| {
-            let request = OffsetFetchRequest::default()
-                .with_require_stable(version >= 7 && pending == PendingOffsets::Await);
-            if version >= 8 {
-                let asked = OffsetFetchRequestGroup::default()
-                    .with_group_id(GroupId(text(group)))
-                    .with_topics(None);
-                request.with_groups(vec![asked])
-            } else {
-                request.with_group_id(GroupId(text(group))).with_topics(None)
-            }
-        })
-        .await?;
-    let mut offsets = BTreeMap::new();
-    let mut codes = vec![response.error_code];
-    let mut keep =
-        |topic: &str, index: i32, offset: i64, epoch: i32, raw_metadata: Option<StrBytes>| {
-            if offset >= 0 {
-                let metadata = raw_metadata.map(|text| text.to_string()).unwrap_or_default();
-                offsets.insert((topic.to_owned(), index), Committed { offset, epoch, metadata });
-            }
-        };
-    for topic in response.topics {
-        for found in topic.partitions {
-            let (offset, epoch) = (found.committed_offset, found.committed_leader_epoch);
-            keep(&topic.name.0, found.partition_index, offset, epoch, found.metadata);
-            codes.push(found.error_code);
+) -> Result<Vec<GroupOffsets>, T::Error> {
+    let Some(&first) = groups.first() else { return Ok(Vec::new()) };
+    let build = |version| {
+        let request = OffsetFetchRequest::default()
+            .with_require_stable(version >= 7 && pending == PendingOffsets::Await);
+        if version < 8 {
+            return request.with_group_id(GroupId(text(first))).with_topics(None);
         }
+        let entry = || OffsetFetchRequestGroup::default().with_topics(None);
+        let entries = groups.iter().map(|id| entry().with_group_id(GroupId(text(id))));
+        request.with_groups(entries.collect())
+    };
+    let response = client.send(Route::Broker(coordinator), build).await?;
+    if response.groups.is_empty() {
+        return Ok(vec![(first.to_owned(), group_offsets!(response))]);
     }
-    for entry in response.groups {
-        codes.push(entry.error_code);
-        for topic in entry.topics {
-            for found in topic.partitions {
-                let (offset, epoch) = (found.committed_offset, found.committed_leader_epoch);
-                keep(&topic.name.0, found.partition_index, offset, epoch, found.metadata);
-                codes.push(found.error_code);
-            }
-        }
-    }
-    match codes.into_iter().map(ErrorCode::from_code).find(|code| !code.is_none()) {
-        // The error is retriable if the coordinator is moving or a transactional commit is pending.
-        Some(code) => Err(ClientError::rejected(format!("offsets of group {group}"), code)),
-        None => Ok(offsets),
-    }
+    let groups = response.groups.into_iter();
+    Ok(groups.map(|group| (group.group_id.to_string(), group_offsets!(group))).collect())
 }
 
 /// The sender of an offset commit: a group member, or an administrator if the group is empty.
@@ -334,58 +328,42 @@ pub async fn commit(
     offsets: &BTreeMap<Partition, Committed>,
 ) -> Result<PartitionCodes, ClientError> {
     let key = CoordinatorKey::Group(group);
-    client
-        .with_coordinator(key, async |node| {
-            commit_at(client, (group, node), committer, offsets).await
-        })
-        .await
+    let send = async |node| commit_at(client, group, node, committer, offsets).await;
+    client.with_coordinator(key, send).await
 }
 
-async fn commit_at(
-    client: &Client,
-    (group, coordinator): (&str, i32),
+pub async fn commit_at<T: Transport>(
+    client: &T,
+    group: &str,
+    coordinator: i32,
     committer: &Committer,
     offsets: &BTreeMap<Partition, Committed>,
-) -> Result<PartitionCodes, ClientError> {
-    let response = client
-        .send_on::<OffsetCommitRequest>(
-            ConnectionKind::Group,
-            coordinator,
-            |version| {
-                let mut topics: BTreeMap<&str, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
-                for ((topic, index), committed) in offsets {
-                    topics.entry(topic).or_default().push(
-                        OffsetCommitRequestPartition::default()
-                            .with_partition_index(*index)
-                            .with_committed_offset(committed.offset)
-                            .with_committed_leader_epoch(committed.epoch)
-                            .with_committed_metadata(Some(text(&committed.metadata))),
-                    );
-                }
-                let topics = topics.into_iter().map(|(name, partitions)| {
-                    OffsetCommitRequestTopic::default()
-                        .with_name(TopicName(text(name)))
-                        .with_partitions(partitions)
-                });
-                let mut request = OffsetCommitRequest::default()
-                    .with_group_id(GroupId(text(group)))
-                    .with_generation_id_or_member_epoch(committer.generation)
-                    .with_member_id(text(&committer.member_id))
-                    .with_topics(topics.collect());
-                if version >= 7 {
-                    request.group_instance_id = committer.instance.as_deref().map(text);
-                }
-                request
-            },
-            client.options().request_timeout,
-        )
-        .await?;
+) -> Result<PartitionCodes, T::Error> {
+    use OffsetCommitRequestTopic as Topic;
+    let build = |version| {
+        let entries = offsets.iter().map(|((topic, index), committed)| {
+            let entry = OffsetCommitRequestPartition::default()
+                .with_partition_index(*index)
+                .with_committed_offset(committed.offset)
+                .with_committed_leader_epoch(committed.epoch);
+            (topic, entry.with_committed_metadata(Some(text(&committed.metadata))))
+        });
+        OffsetCommitRequest::default()
+            .with_group_id(GroupId(text(group)))
+            .with_generation_id_or_member_epoch(committer.generation)
+            .with_member_id(text(&committer.member_id))
+            .with_group_instance_id(
+                committer.instance.as_deref().filter(|_| version >= 7).map(text),
+            )
+            .with_topics(by_topic(entries, Topic::with_name, Topic::with_partitions))
+    };
+    let response = client.send(Route::GroupCoordinator(coordinator), build).await?;
     let mut codes = PartitionCodes::new();
     for topic in response.topics {
         for found in topic.partitions {
             let code = ErrorCode::from_code(found.error_code);
             if let Some(error) = coordinator_error(CoordinatorKey::Group(group), code) {
-                return Err(error);
+                return Err(error.into());
             }
             codes.insert((topic.name.0.to_string(), found.partition_index), code);
         }
@@ -397,14 +375,20 @@ async fn commit_at(
 pub async fn delete(client: &Client, group: &str) -> Result<ErrorCode, ClientError> {
     let key = CoordinatorKey::Group(group);
     let send = async |node| {
-        let build =
-            |_| DeleteGroupsRequest::default().with_groups_names(vec![GroupId(text(group))]);
-        let response = client.send_to::<DeleteGroupsRequest>(node, build).await?;
-        let code = response.results.first().map_or(-1, |result| result.error_code);
-        let code = ErrorCode::from_code(code);
+        let code = delete_at(client, group, node).await?;
         coordinator_error(key, code).map_or(Ok(code), Err)
     };
     client.with_coordinator(key, send).await
+}
+
+pub async fn delete_at<T: Transport>(
+    client: &T,
+    group: &str,
+    coordinator: i32,
+) -> Result<ErrorCode, T::Error> {
+    let build = |_| DeleteGroupsRequest::default().with_groups_names(vec![GroupId(text(group))]);
+    let response = client.send(Route::Broker(coordinator), build).await?;
+    Ok(ErrorCode::from_code(response.results.first().map_or(-1, |result| result.error_code)))
 }
 
 /// Deletes a group's offsets of the given partitions.
@@ -414,42 +398,19 @@ pub async fn delete_offsets(
     partitions: &[Partition],
 ) -> Result<PartitionCodes, ClientError> {
     let key = CoordinatorKey::Group(group);
-    client
-        .with_coordinator(key, async |node| {
-            delete_offsets_at(client, group, node, partitions).await
-        })
-        .await
-}
-
-async fn delete_offsets_at(
-    client: &Client,
-    group: &str,
-    coordinator: i32,
-    partitions: &[Partition],
-) -> Result<PartitionCodes, ClientError> {
-    let response = client
-        .send_to::<OffsetDeleteRequest>(coordinator, |_| {
-            let mut topics: BTreeMap<&str, Vec<OffsetDeleteRequestPartition>> = BTreeMap::new();
-            for (topic, index) in partitions {
-                topics
-                    .entry(topic)
-                    .or_default()
-                    .push(OffsetDeleteRequestPartition::default().with_partition_index(*index));
-            }
-            let topics = topics.into_iter().map(|(name, partitions)| {
-                OffsetDeleteRequestTopic::default()
-                    .with_name(TopicName(text(name)))
-                    .with_partitions(partitions)
-            });
-            OffsetDeleteRequest::default()
-                .with_group_id(GroupId(text(group)))
-                .with_topics(topics.collect())
-        })
-        .await?;
-    let code = ErrorCode::from_code(response.error_code);
-    if !code.is_none() {
-        return Err(ClientError::rejected(format!("group {group}"), code));
-    }
+    let build = |_| {
+        use OffsetDeleteRequestTopic as Topic;
+        let entry = |index| OffsetDeleteRequestPartition::default().with_partition_index(index);
+        let entries = partitions.iter().map(|(topic, index)| (topic, entry(*index)));
+        let topics = by_topic(entries, Topic::with_name, Topic::with_partitions);
+        OffsetDeleteRequest::default().with_group_id(GroupId(text(group))).with_topics(topics)
+    };
+    let send = async |node| {
+        let response = client.send_to(node, build).await?;
+        ClientError::check(format!("group {group}"), response.error_code, None)?;
+        Ok(response)
+    };
+    let response = client.with_coordinator(key, send).await?;
     let mut codes = PartitionCodes::new();
     for topic in response.topics {
         for found in topic.partitions {

@@ -62,7 +62,7 @@ impl fmt::Display for PartitionError {
 pub type PartitionResults<A> = BTreeMap<Partition, Result<A, PartitionError>>;
 
 /// The per-partition results in one leader's response.
-pub(crate) type Responses<A> = BTreeMap<Partition, Result<A, ErrorCode>>;
+pub type Responses<A> = BTreeMap<Partition, Result<A, ErrorCode>>;
 
 /// The per-partition queries for one leader.
 #[derive(Debug)]

@@ -12,6 +12,8 @@
 //! connections and applies the overall timeout. It does not print, read configuration files or know about CLI
 //! commands.
 //!
+//! The console shares the admin operations through [`transport::Transport`].
+//!
 //! Invariants: every request has a deadline. A change to the cluster is not retried if its outcome is
 //! unknown.
 //!
@@ -22,12 +24,14 @@
 //! groups. krafka 0.28 comes closest, but has breaking changes every few weeks and exposes single records,
 //! while our commands and benchmarks read and write whole batches with the broker's own code.
 
+pub mod acls;
 pub mod admin;
 mod any_broker;
 pub mod backoff;
 mod broker_cache;
 pub mod configs;
 pub mod connection;
+mod consumer_protocol;
 mod coordinators;
 mod epochs;
 pub mod error;
@@ -41,9 +45,10 @@ pub mod metadata;
 pub mod offsets;
 pub mod outage;
 pub mod partitioner;
-mod position;
+pub mod position;
 pub mod producer;
 pub mod quorum;
+pub mod quotas;
 pub mod rebalance;
 pub mod records;
 pub mod replicas;
@@ -52,6 +57,8 @@ pub mod share_groups;
 mod streams_groups;
 mod throttle;
 pub mod transactions;
+pub mod transport;
+pub mod users;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
@@ -71,6 +78,7 @@ use handshake::Handshake;
 use metadata::ClusterView;
 use outage::{Outage, RetryTracker};
 pub use throttle::Throttled;
+use transport::{Route, Transport};
 
 /// How long to wait for a newly created topic to appear in the metadata.
 const TOPIC_CREATION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -191,18 +199,9 @@ impl Client {
         self.retries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The timeout to put into a request. It is a little shorter than the client's, so that the broker
-    /// responds before the client gives up.
-    pub(crate) fn timeout_ms(&self) -> i32 {
-        let timeout = self.options.api_timeout.min(self.options.request_timeout);
-        i32::try_from((timeout - timeout / 20).as_millis()).unwrap_or(i32::MAX)
-    }
-
     /// The cluster's brokers and `topics` (`None`: every topic), as one broker sees them.
     pub async fn metadata(&self, topics: Option<&[&str]>) -> Result<ClusterView, ClientError> {
-        let response =
-            self.send_any::<MetadataRequest>(|version| metadata::request(topics, version)).await?;
-        let view = ClusterView::from_response(response);
+        let view = metadata::fetch(self, topics).await?;
         self.directory.update(&view);
         Ok(view)
     }
@@ -411,7 +410,7 @@ impl Client {
     pub async fn coordinator(&self, key: CoordinatorKey<'_>) -> Result<i32, ClientError> {
         let mut deadline = self.deadline();
         loop {
-            let found = self.find_coordinator(key).await?;
+            let found = find_coordinator(self, key).await?;
             let code = match found {
                 Ok(node) => {
                     if self.directory.address(node).is_none() {
@@ -425,29 +424,6 @@ impl Client {
                 return Err(ClientError::rejected(key.title(), code));
             }
         }
-    }
-
-    pub(crate) async fn find_coordinator(
-        &self,
-        key: CoordinatorKey<'_>,
-    ) -> Result<Result<i32, ErrorCode>, ClientError> {
-        let (kind, name) = key.key();
-        let response = self
-            .send_any::<FindCoordinatorRequest>(|version| {
-                let request = FindCoordinatorRequest::default().with_key_type(kind);
-                if version >= 4 {
-                    request.with_coordinator_keys(vec![text(name)])
-                } else {
-                    request.with_key(text(name))
-                }
-            })
-            .await?;
-        let (code, node) = match response.coordinators.first() {
-            Some(found) => (found.error_code, found.node_id.0),
-            None => (response.error_code, response.node_id.0),
-        };
-        let code = ErrorCode::from_code(code);
-        Ok(if code.is_none() { Ok(node) } else { Err(code) })
     }
 
     /// Sends a request to the coordinator. Retries while the coordinator is moving, loading or unreachable.
@@ -518,6 +494,30 @@ impl Client {
         *slot = Some(found.clone());
         Ok(found)
     }
+}
+
+/// Asks once which broker is the coordinator.
+pub async fn find_coordinator<T: Transport>(
+    client: &T,
+    key: CoordinatorKey<'_>,
+) -> Result<Result<i32, ErrorCode>, T::Error> {
+    let (kind, name) = key.key();
+    let response = client
+        .send(Route::Any, |version| {
+            let request = FindCoordinatorRequest::default().with_key_type(kind);
+            if version >= 4 {
+                request.with_coordinator_keys(vec![text(name)])
+            } else {
+                request.with_key(text(name))
+            }
+        })
+        .await?;
+    let (code, node) = match response.coordinators.first() {
+        Some(found) => (found.error_code, found.node_id.0),
+        None => (response.error_code, response.node_id.0),
+    };
+    let code = ErrorCode::from_code(code);
+    Ok(if code.is_none() { Ok(node) } else { Err(code) })
 }
 
 async fn call<R: Throttled>(

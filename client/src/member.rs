@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::consumer_protocol_assignment::TopicPartition;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
@@ -17,10 +17,11 @@ use kafka_protocol::messages::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, GroupId, HeartbeatRequest,
     JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest, TopicName,
 };
-use kafka_protocol::protocol::{Decodable, Encodable};
+use kafka_protocol::protocol::Encodable;
 use ottla_protocol::error_code::ErrorCode;
 use tokio::time::Instant;
 
+use crate::consumer_protocol::decode_subscription;
 use crate::error::ClientError;
 use crate::groups::{
     self, Committed, Committer, PartitionCodes, PendingOffsets, assigned_partitions,
@@ -138,7 +139,7 @@ impl Member {
             loop {
                 tokio::time::sleep(COORDINATOR_CHECK_INTERVAL).await;
                 let group = CoordinatorKey::Group(&self.settings.group);
-                let found = self.client.find_coordinator(group).await;
+                let found = crate::find_coordinator(&self.client, group).await;
                 if matches!(found, Ok(Ok(node)) if node != self.coordinator) {
                     return self.group_error(ErrorCode::NotCoordinator);
                 }
@@ -210,7 +211,7 @@ impl Member {
     ) -> Result<Vec<SyncGroupRequestAssignment>, ClientError> {
         let mut subscriptions: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for member in &joined.members {
-            let topics = subscribed_topics(member.metadata.clone());
+            let topics = decode_subscription(member.metadata.clone()).unwrap_or_default();
             subscriptions.insert(member.member_id.to_string(), topics);
         }
         let mut names: Vec<&str> = subscriptions.values().flatten().map(String::as_str).collect();
@@ -390,16 +391,6 @@ fn status_from_code(code: ErrorCode) -> Option<MemberStatus> {
 fn partition_counts(names: &[&str], view: &ClusterView) -> BTreeMap<String, usize> {
     let count = |name: &&str| view.topic(name).map_or(0, |topic| topic.partitions.len());
     names.iter().map(|name| ((*name).to_owned(), count(name))).collect()
-}
-
-fn subscribed_topics(mut metadata: Bytes) -> Vec<String> {
-    if metadata.len() < 2 {
-        return Vec::new();
-    }
-    let version = metadata.get_i16().clamp(0, 3);
-    ConsumerProtocolSubscription::decode(&mut metadata, version)
-        .map(|subscription| subscription.topics.iter().map(ToString::to_string).collect())
-        .unwrap_or_default()
 }
 
 /// Kafka's RangeAssignor: per topic, members in order of their id take consecutive partitions.

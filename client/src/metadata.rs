@@ -1,7 +1,8 @@
 //! The client's view of the cluster metadata: brokers, topics, partitions and leaders.
 //!
-//! The view is built from a Metadata response. This module does not send the request. Invariant: topics are
-//! sorted by name and partitions by index.
+//! The view is built from a Metadata response. Invariant: topics are sorted by name and partitions by index.
+
+use std::collections::BTreeMap;
 
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::{
@@ -12,6 +13,7 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::Uuid;
 
 use crate::text;
+use crate::transport::{Route, Transport};
 
 /// A partition by topic and index.
 pub type Partition = (String, i32);
@@ -52,6 +54,42 @@ pub struct PartitionView {
     pub offline: Vec<i32>,
 }
 
+/// The brokers and `topics` (`None`: every topic), as any one broker sees them.
+pub async fn fetch<T: Transport>(
+    client: &T,
+    topics: Option<&[&str]>,
+) -> Result<ClusterView, T::Error> {
+    Ok(ClusterView::from_response(
+        client.send(Route::Any, |version| request(topics, version)).await?,
+    ))
+}
+
+/// An address as clients take it, with an IPv6 host in brackets.
+pub fn host_and_port(host: &str, port: i32) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+/// Builds a request's topics from the entries of their partitions.
+pub(crate) fn by_topic<'a, P, T: Default>(
+    entries: impl Iterator<Item = (&'a String, P)>,
+    with_name: fn(T, TopicName) -> T,
+    with_partitions: fn(T, Vec<P>) -> T,
+) -> Vec<T> {
+    let mut topics: BTreeMap<&str, Vec<P>> = BTreeMap::new();
+    for (topic, entry) in entries {
+        topics.entry(topic).or_default().push(entry);
+    }
+    let named = |name| with_name(T::default(), TopicName(text(name)));
+    topics.into_iter().map(|(name, entries)| with_partitions(named(name), entries)).collect()
+}
+
+pub(crate) fn partitions_of(
+    topic: TopicName,
+    indexes: Vec<i32>,
+) -> impl Iterator<Item = Partition> {
+    indexes.into_iter().map(move |index| (topic.to_string(), index))
+}
+
 pub(crate) fn request(topics: Option<&[&str]>, version: i16) -> MetadataRequest {
     let named = topics.map(|names| {
         names
@@ -67,11 +105,7 @@ pub(crate) fn request(topics: Option<&[&str]>, version: i16) -> MetadataRequest 
 impl BrokerView {
     /// `host:port`, with brackets around an IPv6 address.
     pub fn address(&self) -> String {
-        if self.host.contains(':') {
-            format!("[{}]:{}", self.host, self.port)
-        } else {
-            format!("{}:{}", self.host, self.port)
-        }
+        host_and_port(&self.host, self.port)
     }
 }
 

@@ -6,14 +6,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kafka_protocol::messages::ListOffsetsRequest;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::{ListOffsetsRequest, TopicName};
 use ottla_protocol::error_code::ErrorCode;
 
+use crate::Client;
 use crate::error::ClientError;
 use crate::leaders::{self, LeaderQueries, Responses};
 pub use crate::metadata::Partition;
-use crate::{Client, text};
+use crate::metadata::by_topic;
+use crate::transport::{Route, Transport};
 
 /// The special timestamps of ListOffsets. Other values are times in epoch milliseconds.
 pub const LATEST: i64 = -1;
@@ -71,33 +73,36 @@ pub async fn list_detailed(
         .await
 }
 
-async fn list_at_leader(
-    client: &Client,
+/// Asks one broker, whichever leader epoch it has.
+pub async fn list_at<T: Transport>(
+    client: &T,
+    broker: i32,
+    timestamps: BTreeMap<Partition, i64>,
+    isolation: Isolation,
+) -> Result<Responses<OffsetAt>, T::Error> {
+    let queries = LeaderQueries { leader: broker, partitions: timestamps, epochs: BTreeMap::new() };
+    list_at_leader(client, queries, isolation).await
+}
+
+async fn list_at_leader<T: Transport>(
+    client: &T,
     LeaderQueries { leader, partitions: queries, epochs }: LeaderQueries<i64>,
     isolation: Isolation,
-) -> Result<Responses<OffsetAt>, ClientError> {
-    let response = client
-        .send_to::<ListOffsetsRequest>(leader, |version| {
-            let mut topics: BTreeMap<&str, Vec<ListOffsetsPartition>> = BTreeMap::new();
-            for (partition @ (topic, index), time) in &queries {
-                topics.entry(topic).or_default().push(
-                    ListOffsetsPartition::default()
-                        .with_partition_index(*index)
-                        .with_current_leader_epoch(epochs.get(partition).copied().unwrap_or(-1))
-                        .with_timestamp(*time),
-                );
-            }
-            let topics = topics.into_iter().map(|(name, partitions)| {
-                ListOffsetsTopic::default()
-                    .with_name(TopicName(text(name)))
-                    .with_partitions(partitions)
-            });
-            let request = ListOffsetsRequest::default()
-                .with_replica_id((-1).into())
-                .with_topics(topics.collect());
-            if version >= 2 { request.with_isolation_level(isolation.code()) } else { request }
-        })
-        .await?;
+) -> Result<Responses<OffsetAt>, T::Error> {
+    let build = |version| {
+        let entries = queries.iter().map(|(partition @ (topic, index), time)| {
+            let entry = ListOffsetsPartition::default()
+                .with_partition_index(*index)
+                .with_current_leader_epoch(epochs.get(partition).copied().unwrap_or(-1));
+            (topic, entry.with_timestamp(*time))
+        });
+        let topics =
+            by_topic(entries, ListOffsetsTopic::with_name, ListOffsetsTopic::with_partitions);
+        let request =
+            ListOffsetsRequest::default().with_replica_id((-1).into()).with_topics(topics);
+        if version >= 2 { request.with_isolation_level(isolation.code()) } else { request }
+    };
+    let response = client.send(Route::Broker(leader), build).await?;
     let mut results = Responses::new();
     for topic in response.topics {
         for partition in topic.partitions {

@@ -14,6 +14,8 @@ use kafka_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse, To
 use ottla_protocol::error_code::ErrorCode;
 
 use crate::error::ClientError;
+use crate::metadata::host_and_port;
+use crate::transport::{Route, Transport};
 use crate::{Client, text};
 
 /// A voter is in sync if it was caught up within this time.
@@ -87,7 +89,7 @@ impl Quorum {
     }
 }
 
-fn request() -> DescribeQuorumRequest {
+pub fn request() -> DescribeQuorumRequest {
     let topic = TopicData::default()
         .with_topic_name(TopicName(text("__cluster_metadata")))
         .with_partitions(vec![RequestedPartition::default()]);
@@ -118,17 +120,14 @@ fn parse_response(response: DescribeQuorumResponse) -> Result<Quorum, ClientErro
 }
 
 /// Describes the quorum as its leader sees it, or as a broker sees it if there is no leader.
-pub async fn describe(client: &Client) -> Result<Quorum, ClientError> {
-    parse_response(client.send_any::<DescribeQuorumRequest>(|_| request()).await?)
+pub async fn describe<T: Transport>(client: &T) -> Result<Quorum, T::Error> {
+    Ok(parse_response(client.send(Route::Any, |_| request()).await?)?)
 }
 
 /// The ids and addresses of the voting controllers. Empty if the cluster does not report them.
 pub async fn controllers(client: &Client) -> Result<Vec<(i32, String)>, ClientError> {
     let response = client.send_any::<DescribeQuorumRequest>(|_| request()).await?;
-    let address = |listener: &Listener| match listener.host.contains(':') {
-        true => format!("[{}]:{}", &*listener.host, listener.port),
-        false => format!("{}:{}", &*listener.host, listener.port),
-    };
+    let address = |listener: &Listener| host_and_port(&listener.host, listener.port.into());
     let nodes = response.nodes.iter();
     let known = nodes.filter_map(|node| Some((node.node_id.0, address(node.listeners.first()?))));
     Ok(known.collect())

@@ -21,6 +21,7 @@ use ottla_protocol::model::Uuid;
 use crate::admin::is_not_controller;
 use crate::error::ClientError;
 use crate::offsets::Partition;
+use crate::transport::{Route, Transport};
 use crate::{Client, text};
 
 /// The outcome of a request for one partition.
@@ -90,27 +91,22 @@ pub async fn reassign(
 }
 
 /// Lists the reassignments in progress, sorted by topic and partition.
-pub async fn list_reassignments(client: &Client) -> Result<Vec<OngoingReassignment>, ClientError> {
+pub async fn list_reassignments<T: Transport>(
+    client: &T,
+) -> Result<Vec<OngoingReassignment>, T::Error> {
     let timeout = client.timeout_ms();
     let build =
         |_| ListPartitionReassignmentsRequest::default().with_timeout_ms(timeout).with_topics(None);
     let wrong_controller =
         |response: &ListPartitionReassignmentsResponse| is_not_controller(response.error_code);
-    let response = client
-        .send_to_controller::<ListPartitionReassignmentsRequest>(build, wrong_controller)
-        .await?;
-    ongoing_reassignments(response)
+    let response = client.send(Route::Controller(wrong_controller), build).await?;
+    Ok(ongoing_reassignments(response)?)
 }
 
 fn ongoing_reassignments(
     response: ListPartitionReassignmentsResponse,
 ) -> Result<Vec<OngoingReassignment>, ClientError> {
-    let code = ErrorCode::from_code(response.error_code);
-    if !code.is_none() {
-        let message =
-            response.error_message.filter(|text| !text.is_empty()).map(|text| text.to_string());
-        return Err(ClientError::Rejected { what: "reassignments".to_owned(), code, message });
-    }
+    ClientError::check("reassignments", response.error_code, response.error_message.as_deref())?;
     let ids = |nodes: Vec<kafka_protocol::messages::BrokerId>| {
         nodes.into_iter().map(|node| node.0).collect::<Vec<i32>>()
     };

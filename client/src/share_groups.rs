@@ -21,8 +21,11 @@ pub use ottla_protocol::messages::ShareDeliveryStats;
 use crate::error::ClientError;
 use crate::group_view::is_described;
 use crate::groups::{GroupMemberView, GroupView, PartitionCodes};
+use crate::leaders::Responses;
+use crate::metadata::{by_topic, partitions_of};
 use crate::offsets::Partition;
 use crate::rebalance::Blockers;
+use crate::transport::{Route, Transport};
 use crate::{Client, CoordinatorKey, coordinator_error, text};
 
 /// The group type name of share groups.
@@ -40,47 +43,38 @@ pub struct ShareOffset {
 }
 
 /// Describes a share group. Returns `None` if this broker has no share group of that name.
-pub(crate) async fn describe_at(
-    client: &Client,
+pub(crate) async fn describe_at<T: Transport>(
+    client: &T,
     group: &str,
     coordinator: i32,
-) -> Result<Option<GroupView>, ClientError> {
+) -> Result<Option<GroupView>, T::Error> {
     let build = |_| ShareGroupDescribeRequest::default().with_group_ids(vec![GroupId(text(group))]);
-    let response = match client.send_to::<ShareGroupDescribeRequest>(coordinator, build).await {
-        Ok(response) => response,
-        // Brokers without KIP-932.
-        Err(ClientError::Unsupported { .. }) => return Ok(None),
-        Err(error) => return Err(error),
-    };
+    let response = client.send(Route::Broker(coordinator), build).await?;
     let Some(found) = response.groups.into_iter().next() else { return Ok(None) };
     if !is_described(group, found.error_code, found.error_message.as_ref())? {
         return Ok(None);
     }
-    let members = found.members.into_iter().map(|member| {
-        let topics = member.assignment.topic_partitions.into_iter();
-        let partitions = topics.flat_map(|topic| {
-            let name = topic.topic_name.0.to_string();
-            topic.partitions.into_iter().map(move |index| (name.clone(), index))
-        });
-        GroupMemberView {
-            member_id: member.member_id.to_string(),
-            instance_id: None,
-            client_id: member.client_id.to_string(),
-            host: member.client_host.to_string(),
-            protocol: Some("share"),
-            partitions: partitions.collect(),
-            tasks: Vec::new(),
-        }
+    let members = found.members.into_iter().map(|member| GroupMemberView {
+        member_id: member.member_id.to_string(),
+        client_id: member.client_id.to_string(),
+        host: member.client_host.to_string(),
+        protocol: Some(SHARE),
+        partitions: member
+            .assignment
+            .topic_partitions
+            .into_iter()
+            .flat_map(|topic| partitions_of(topic.topic_name, topic.partitions))
+            .collect(),
+        subscription: member.subscribed_topic_names.iter().map(|name| name.to_string()).collect(),
+        ..GroupMemberView::default()
     });
-    let mut members: Vec<GroupMemberView> = members.collect();
-    members.sort_by(|left, right| left.member_id.cmp(&right.member_id));
     Ok(Some(GroupView {
         id: group.to_owned(),
         kind: SHARE.to_owned(),
         state: found.group_state.to_string(),
         assignor: found.assignor_name.to_string(),
         coordinator,
-        members,
+        members: members.collect(),
         // Members share their partitions, so none waits for another.
         blockers: Some(Blockers::new()),
     }))
@@ -92,39 +86,45 @@ pub async fn describe_offsets(
     group: &str,
 ) -> Result<BTreeMap<Partition, ShareOffset>, ClientError> {
     let key = CoordinatorKey::Group(group);
-    let send = async |node| {
-        let build = |_| {
-            let entry = DescribeShareGroupOffsetsRequestGroup::default()
-                .with_group_id(GroupId(text(group)))
-                .with_topics(None);
-            DescribeShareGroupOffsetsRequest(Described::default().with_groups(vec![entry]))
-        };
-        let response = client.send_to::<DescribeShareGroupOffsetsRequest>(node, build).await?;
-        let mut lags = response.lags.into_iter();
-        let mut offsets = BTreeMap::new();
-        for found in response.fields.groups {
-            let code = ErrorCode::from_code(found.error_code);
-            if let Some(error) = coordinator_error(key, code) {
-                return Err(error);
-            }
-            if !code.is_none() {
-                return Err(ClientError::rejected(format!("offsets of group {group}"), code));
-            }
-            for topic in found.topics {
-                for partition in topic.partitions {
-                    let lag = lags.next().filter(|lag| *lag >= 0);
-                    if partition.error_code == 0 && partition.start_offset >= 0 {
-                        let in_flight = ShareDeliveryStats::read(&partition);
-                        let offset = ShareOffset { start: partition.start_offset, lag, in_flight };
-                        let name = topic.topic_name.0.to_string();
-                        offsets.insert((name, partition.partition_index), offset);
-                    }
-                }
-            }
-        }
-        Ok(offsets)
+    let send = async |node| describe_offsets_at(client, group, node).await;
+    let results = client.with_coordinator(key, send).await?.into_iter().flatten();
+    Ok(results.filter_map(|(partition, result)| Some((partition, result.ok()?))).collect())
+}
+
+/// Returns `None` if the response does not name the group, as an old coordinator's to another broker.
+pub async fn describe_offsets_at<T: Transport>(
+    client: &T,
+    group: &str,
+    coordinator: i32,
+) -> Result<Option<Responses<ShareOffset>>, T::Error> {
+    let build = |_| {
+        let entry = DescribeShareGroupOffsetsRequestGroup::default()
+            .with_group_id(GroupId(text(group)))
+            .with_topics(None);
+        DescribeShareGroupOffsetsRequest(Described::default().with_groups(vec![entry]))
     };
-    client.with_coordinator(key, send).await
+    let response = client.send(Route::Broker(coordinator), build).await?;
+    let Some(found) = response.fields.groups.into_iter().next() else { return Ok(None) };
+    check("offsets of group", group, found.error_code)?;
+    let (mut lags, mut offsets) = (response.lags.into_iter(), Responses::new());
+    for topic in found.topics {
+        for partition in topic.partitions {
+            let (start, lag) = (partition.start_offset, lags.next().filter(|lag| *lag >= 0));
+            let in_flight = ShareDeliveryStats::read(&partition);
+            let result = match ErrorCode::from_code(partition.error_code) {
+                ErrorCode::None if start < 0 => continue,
+                ErrorCode::None => Ok(ShareOffset { start, lag, in_flight }),
+                code => Err(code),
+            };
+            offsets.insert((topic.topic_name.to_string(), partition.partition_index), result);
+        }
+    }
+    Ok((**found.group_id == *group).then_some(offsets))
+}
+
+fn check(subject: &str, group: &str, code: i16) -> Result<(), ClientError> {
+    coordinator_error(CoordinatorKey::Group(group), ErrorCode::from_code(code))
+        .map_or_else(|| ClientError::check(format!("{subject} {group}"), code, None), Err)
 }
 
 /// Sets the start offsets of an empty share group, and returns each partition's error code.
@@ -136,31 +136,17 @@ pub async fn alter_offsets(
     let key = CoordinatorKey::Group(group);
     let send = async |node| {
         let build = |_| {
-            let mut topics: BTreeMap<&str, Vec<AlterShareGroupOffsetsRequestPartition>> =
-                BTreeMap::new();
-            for ((topic, index), offset) in offsets {
-                let partition = AlterShareGroupOffsetsRequestPartition::default()
-                    .with_partition_index(*index)
-                    .with_start_offset(*offset);
-                topics.entry(topic).or_default().push(partition);
-            }
-            let topics = topics.into_iter().map(|(name, partitions)| {
-                AlterShareGroupOffsetsRequestTopic::default()
-                    .with_topic_name(TopicName(text(name)))
-                    .with_partitions(partitions)
+            use AlterShareGroupOffsetsRequestTopic as Topic;
+            let entries = offsets.iter().map(|((topic, index), offset)| {
+                let entry = AlterShareGroupOffsetsRequestPartition::default();
+                (topic, entry.with_partition_index(*index).with_start_offset(*offset))
             });
             AlterShareGroupOffsetsRequest::default()
                 .with_group_id(GroupId(text(group)))
-                .with_topics(topics.collect())
+                .with_topics(by_topic(entries, Topic::with_topic_name, Topic::with_partitions))
         };
         let response = client.send_to::<AlterShareGroupOffsetsRequest>(node, build).await?;
-        let code = ErrorCode::from_code(response.error_code);
-        if let Some(error) = coordinator_error(key, code) {
-            return Err(error);
-        }
-        if !code.is_none() {
-            return Err(ClientError::rejected(format!("group {group}"), code));
-        }
+        check("group", group, response.error_code)?;
         let results = response.responses.into_iter().flat_map(|topic| {
             let name = topic.topic_name.0.to_string();
             topic.partitions.into_iter().map(move |result| {
@@ -190,13 +176,7 @@ pub async fn delete_offsets(
                 .with_topics(topics.collect())
         };
         let response = client.send_to::<DeleteShareGroupOffsetsRequest>(node, build).await?;
-        let code = ErrorCode::from_code(response.error_code);
-        if let Some(error) = coordinator_error(key, code) {
-            return Err(error);
-        }
-        if !code.is_none() {
-            return Err(ClientError::rejected(format!("group {group}"), code));
-        }
+        check("group", group, response.error_code)?;
         let results = response.responses.into_iter();
         let results = results
             .map(|topic| (topic.topic_name.0.to_string(), ErrorCode::from_code(topic.error_code)));

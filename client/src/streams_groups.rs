@@ -8,23 +8,23 @@ use ottla_protocol::messages::{
     DescribedStreamsGroup, DescribedStreamsMember, StreamsGroupDescribeRequest, StreamsTaskIds,
 };
 
-use crate::error::ClientError;
-use crate::group_view::{GroupMemberView, GroupView, TaskView, is_described, sorted_members};
+use crate::group_view::{GroupMemberView, GroupView, TaskView, is_described};
 use crate::offsets::Partition;
 use crate::rebalance::streams_blockers;
-use crate::{Client, text};
+use crate::transport::{Route, Transport};
+use crate::{metadata, text};
 
 /// The topics that the tasks of each subtopology read.
 type SourceTopics = BTreeMap<String, Vec<String>>;
 
 /// Describes a streams group. Returns `None` if the group has another type or does not exist.
-pub(crate) async fn describe(
-    client: &Client,
+pub(crate) async fn describe<T: Transport>(
+    client: &T,
     group: &str,
     coordinator: i32,
-) -> Result<Option<GroupView>, ClientError> {
+) -> Result<Option<GroupView>, T::Error> {
     let response = client
-        .send_to::<StreamsGroupDescribeRequest>(coordinator, |_| StreamsGroupDescribeRequest {
+        .send(Route::Broker(coordinator), |_| StreamsGroupDescribeRequest {
             group_ids: vec![text(group)],
             ..StreamsGroupDescribeRequest::default()
         })
@@ -36,7 +36,7 @@ pub(crate) async fn describe(
     let sources = source_topics(&found);
     let names: Vec<&str> = sources.values().flatten().map(String::as_str).collect();
     // The group may have no topology. The list is then empty, which requests no topics.
-    let topics = client.metadata(Some(&names)).await?.topics;
+    let topics = metadata::fetch(client, Some(&names)).await?.topics;
     let counts: BTreeMap<&str, usize> =
         topics.iter().map(|topic| (topic.name.as_str(), topic.partitions.len())).collect();
     let blockers = Some(streams_blockers(&found));
@@ -47,7 +47,7 @@ pub(crate) async fn describe(
         state: found.group_state.to_string(),
         assignor: found.assignor_name.map(|name| name.to_string()).unwrap_or_default(),
         coordinator,
-        members: sorted_members(members.collect()),
+        members: members.collect(),
         blockers,
     }))
 }
@@ -99,5 +99,6 @@ fn member_view(
         protocol: Some("streams"),
         partitions: assignment.active_tasks.iter().flat_map(input_partitions).collect(),
         tasks,
+        ..GroupMemberView::default()
     }
 }

@@ -12,21 +12,23 @@ use kafka_protocol::messages::write_txn_markers_request::{
 };
 use kafka_protocol::messages::{
     DescribeProducersRequest, DescribeTransactionsRequest, InitProducerIdRequest,
-    ListTransactionsRequest, ListTransactionsResponse, TopicName, TransactionalId,
-    WriteTxnMarkersRequest,
+    ListTransactionsRequest, TopicName, TransactionalId, WriteTxnMarkersRequest,
 };
 use ottla_protocol::error_code::ErrorCode;
 
 use crate::coordinators::query_all;
 use crate::error::ClientError;
 use crate::leaders::{self, LeaderQueries, PartitionError, PartitionResults, Responses};
+use crate::metadata::{by_topic, partitions_of};
 use crate::offsets::Partition;
+use crate::transport::{Route, Transport};
 use crate::{Client, CoordinatorKey, coordinator_error, text};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedTransaction {
     pub id: String,
     pub producer: i64,
+    pub state: String,
 }
 
 /// A transactional id as its coordinator knows it.
@@ -71,86 +73,70 @@ pub async fn list(
     client: &Client,
     states: &[String],
 ) -> Result<Vec<ListedTransaction>, ClientError> {
-    let mut found = Vec::new();
     let send = async |broker| list_at(client, broker, states).await;
-    for (_, response) in query_all(client, "__transaction_state", send).await? {
-        found.extend(response.transaction_states.into_iter().map(|state| ListedTransaction {
-            id: state.transactional_id.0.to_string(),
-            producer: state.producer_id.0,
-        }));
-    }
+    let mut found = query_all(client, "__transaction_state", send).await?;
     found.sort_by(|left, right| left.id.cmp(&right.id));
     found.dedup_by(|left, right| left.id == right.id);
     Ok(found)
 }
 
-/// Lists the transactional ids of one coordinator, retrying while the coordinator loads them.
-async fn list_at(
-    client: &Client,
+pub async fn list_at<T: Transport>(
+    client: &T,
     broker: i32,
     states: &[String],
-) -> Result<ListTransactionsResponse, ClientError> {
-    let mut deadline = client.deadline();
-    loop {
-        let build = |_| {
-            let states = states.iter().map(|state| text(state)).collect();
-            ListTransactionsRequest::default().with_state_filters(states)
-        };
-        let response = client.send_to::<ListTransactionsRequest>(broker, build).await?;
-        let code = ErrorCode::from_code(response.error_code);
-        if code.is_none() {
-            return Ok(response);
-        }
-        if !code.retriable() || !deadline.pause().await {
-            return Err(ClientError::rejected(format!("transactions of broker {broker}"), code));
-        }
-    }
+) -> Result<Vec<ListedTransaction>, T::Error> {
+    let filters = || states.iter().map(|state| text(state)).collect();
+    let build = |_| ListTransactionsRequest::default().with_state_filters(filters());
+    let response = client.send(Route::Broker(broker), build).await?;
+    ClientError::check(format!("transactions of broker {broker}"), response.error_code, None)?;
+    let listed = response.transaction_states.into_iter().map(|found| ListedTransaction {
+        id: found.transactional_id.to_string(),
+        producer: found.producer_id.0,
+        state: found.transaction_state.to_string(),
+    });
+    Ok(listed.collect())
 }
 
 /// Describes a transactional id. Fails with TRANSACTIONAL_ID_NOT_FOUND if no producer has used it.
 pub async fn describe(client: &Client, id: &str) -> Result<TransactionView, ClientError> {
     let key = CoordinatorKey::Transaction(id);
-    client.with_coordinator(key, async |node| describe_at(client, node, id).await).await
+    let rejected = |code| ClientError::rejected(format!("transactional id {id}"), code);
+    let send = async |node| {
+        let found = describe_at(client, node, &[id]).await?.pop();
+        let found = found.unwrap_or(Err(ErrorCode::TransactionalIdNotFound));
+        found.map_err(|code| coordinator_error(key, code).unwrap_or_else(|| rejected(code)))
+    };
+    client.with_coordinator(key, send).await
 }
 
-async fn describe_at(
-    client: &Client,
+pub async fn describe_at<T: Transport>(
+    client: &T,
     coordinator: i32,
-    id: &str,
-) -> Result<TransactionView, ClientError> {
-    let build = |_| {
-        let ids = vec![TransactionalId(text(id))];
-        DescribeTransactionsRequest::default().with_transactional_ids(ids)
-    };
-    let response = client.send_to::<DescribeTransactionsRequest>(coordinator, build).await?;
-    let rejected = |code| ClientError::rejected(format!("transactional id {id}"), code);
-    let Some(found) = response.transaction_states.into_iter().next() else {
-        return Err(rejected(ErrorCode::TransactionalIdNotFound));
-    };
-    let code = ErrorCode::from_code(found.error_code);
-    if !code.is_none() {
-        return Err(coordinator_error(CoordinatorKey::Transaction(id), code)
-            .unwrap_or_else(|| rejected(code)));
-    }
-    let mut partitions: Vec<Partition> = found
-        .topics
-        .into_iter()
-        .flat_map(|topic| {
-            let name = topic.topic.0.to_string();
-            topic.partitions.into_iter().map(move |index| (name.clone(), index))
+    ids: &[&str],
+) -> Result<Vec<Result<TransactionView, ErrorCode>>, T::Error> {
+    let ids = || ids.iter().map(|id| TransactionalId(text(id))).collect();
+    let build = |_| DescribeTransactionsRequest::default().with_transactional_ids(ids());
+    let response = client.send(Route::Broker(coordinator), build).await?;
+    let views = response.transaction_states.into_iter().map(|found| {
+        if found.error_code != 0 {
+            return Err(ErrorCode::from_code(found.error_code));
+        }
+        let topics = found.topics.into_iter();
+        let mut partitions: Vec<_> =
+            topics.flat_map(|topic| partitions_of(topic.topic, topic.partitions)).collect();
+        partitions.sort();
+        Ok(TransactionView {
+            id: found.transactional_id.to_string(),
+            state: found.transaction_state.to_string(),
+            producer: found.producer_id.0,
+            epoch: found.producer_epoch,
+            timeout_ms: found.transaction_timeout_ms,
+            started: found.transaction_start_time_ms,
+            partitions,
+            coordinator,
         })
-        .collect();
-    partitions.sort();
-    Ok(TransactionView {
-        id: id.to_owned(),
-        state: found.transaction_state.to_string(),
-        producer: found.producer_id.0,
-        epoch: found.producer_epoch,
-        timeout_ms: found.transaction_timeout_ms,
-        started: found.transaction_start_time_ms,
-        partitions,
-        coordinator,
-    })
+    });
+    Ok(views.collect())
 }
 
 /// The producers that each partition's leader knows.
@@ -163,16 +149,10 @@ pub async fn describe_producers(
         client,
         &queries,
         |LeaderQueries::<()> { leader, partitions: requested, .. }| async move {
-            let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-            for (topic, index) in requested.keys() {
-                topics.entry(topic).or_default().push(*index);
-            }
-            let topics = topics.into_iter().map(|(name, indexes)| {
-                TopicRequest::default()
-                    .with_name(TopicName(text(name)))
-                    .with_partition_indexes(indexes)
-            });
-            let request = DescribeProducersRequest::default().with_topics(topics.collect());
+            let entries = requested.keys().map(|(topic, index)| (topic, *index));
+            let topics =
+                by_topic(entries, TopicRequest::with_name, TopicRequest::with_partition_indexes);
+            let request = DescribeProducersRequest::default().with_topics(topics);
             let response =
                 client.send_to::<DescribeProducersRequest>(leader, |_| request.clone()).await?;
             let mut results = Responses::new();
@@ -205,14 +185,8 @@ pub async fn fence(client: &Client, id: &str) -> Result<(), ClientError> {
     let mut deadline = client.deadline();
     loop {
         let send = async |node| {
-            let build = |_| {
-                InitProducerIdRequest::default()
-                    .with_transactional_id(Some(TransactionalId(text(id))))
-                    // The next producer with this id sets its own timeout.
-                    .with_transaction_timeout_ms(1)
-            };
-            let response = client.send_to::<InitProducerIdRequest>(node, build).await?;
-            let code = ErrorCode::from_code(response.error_code);
+            // The next producer with this id sets its own timeout.
+            let code = fence_at(client, node, id, 1).await?;
             coordinator_error(key, code).map_or(Ok(code), Err)
         };
         match client.with_coordinator(key, send).await? {
@@ -222,6 +196,21 @@ pub async fn fence(client: &Client, id: &str) -> Result<(), ClientError> {
             code => return Err(ClientError::rejected(format!("transactional id {id}"), code)),
         }
     }
+}
+
+/// Returns CONCURRENT_TRANSACTIONS while the abort is in progress.
+pub async fn fence_at<T: Transport>(
+    client: &T,
+    coordinator: i32,
+    id: &str,
+    transaction_timeout_ms: i32,
+) -> Result<ErrorCode, T::Error> {
+    let build = |_| {
+        InitProducerIdRequest::default()
+            .with_transactional_id(Some(TransactionalId(text(id))))
+            .with_transaction_timeout_ms(transaction_timeout_ms)
+    };
+    Ok(ErrorCode::from_code(client.send(Route::Broker(coordinator), build).await?.error_code))
 }
 
 /// Writes an abort marker for this producer's open transaction to one partition.

@@ -3,22 +3,17 @@
 //! The lists are shown as the broker returns them, and never contain a password. The check has no rules of
 //! its own: it runs the broker's authorizer on the ACLs that the viewer may see.
 
-use kafka_protocol::messages::{
-    DescribeAclsRequest, DescribeClientQuotasRequest, DescribeUserScramCredentialsRequest,
-};
+use ottla_client::{acls, quotas, users};
 use ottla_security::acl::{
-    AccessRequest, Acl, AclSet, CLUSTER_NAME, Operation, PatternKind, Permission, ResourceKind,
-    Rule, WILDCARD,
+    AccessRequest, Acl, AclSet, CLUSTER_NAME, Operation, ResourceKind, Rule, WILDCARD,
 };
+use ottla_security::sasl::scram::ScramHash;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::acls::{parse_name, principal};
 use crate::context::QueryContext;
-use crate::error::{self, ConsoleError};
-
-/// Kafka's `ANY` value in an ACL filter.
-const MATCH_ANY: i8 = 1;
+use crate::error::ConsoleError;
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct AccessQuery {
@@ -35,32 +30,7 @@ pub(crate) struct AccessQuery {
 }
 
 async fn describe_acls(context: &QueryContext) -> Result<Vec<Acl>, ConsoleError> {
-    let request = DescribeAclsRequest::default()
-        .with_resource_type_filter(MATCH_ANY)
-        .with_resource_name_filter(None)
-        .with_pattern_type_filter(MATCH_ANY)
-        .with_principal_filter(None)
-        .with_host_filter(None)
-        .with_operation(MATCH_ANY)
-        .with_permission_type(MATCH_ANY);
-    let response = context.user.send(3, &request).await?;
-    error::check(response.error_code, response.error_message.as_deref())?;
-    let all = response.resources.into_iter().flat_map(|resource| {
-        let (kind, name) = (resource.resource_type, resource.resource_name.to_string());
-        let pattern = resource.pattern_type;
-        resource.acls.into_iter().filter_map(move |acl| {
-            Some(Acl {
-                resource: ResourceKind::from_id(kind)?,
-                name: name.clone(),
-                pattern: PatternKind::from_id(pattern)?,
-                principal: acl.principal.to_string(),
-                host: acl.host.to_string(),
-                operation: Operation::from_id(acl.operation)?,
-                permission: Permission::from_id(acl.permission_type)?,
-            })
-        })
-    });
-    Ok(all.collect())
+    Ok(acls::describe(&context.user, &acls::ALL).await?.0)
 }
 
 fn row(acl: &Acl) -> Value {
@@ -76,36 +46,15 @@ fn row(acl: &Acl) -> Value {
 }
 
 pub(crate) async fn list(context: &QueryContext) -> Result<Value, ConsoleError> {
-    let users = DescribeUserScramCredentialsRequest::default().with_users(None);
-    let quotas = DescribeClientQuotasRequest::default();
-    let (users, quotas, acls) = tokio::join!(
-        context.user.send(0, &users),
-        context.user.send(1, &quotas),
-        describe_acls(context)
-    );
-    let users = users.and_then(|response| {
-        error::check(response.error_code, response.error_message.as_deref())?;
-        let rows = response.results.into_iter().map(|user| {
-            let kinds = user.credential_infos.iter().map(|info| match info.mechanism {
-                1 => "SCRAM-SHA-256",
-                _ => "SCRAM-SHA-512",
-            });
-            json!({ "name": user.user.as_str(), "mechanisms": kinds.collect::<Vec<_>>() })
-        });
-        Ok(rows.collect::<Vec<_>>())
-    });
-    let quotas = quotas.and_then(|response| {
-        error::check(response.error_code, response.error_message.as_deref())?;
-        let rows = response.entries.into_iter().flatten().map(|entry| {
-            let entity = entry
-                .entity
-                .iter()
-                .map(|part| json!([part.entity_type.as_str(), part.entity_name.as_deref()]));
-            let values = entry.values.iter().map(|value| json!([value.key.as_str(), value.value]));
-            json!({ "entity": entity.collect::<Vec<_>>(), "values": values.collect::<Vec<_>>() })
-        });
-        Ok(rows.collect::<Vec<_>>())
-    });
+    let user = &context.user;
+    let (users, quotas, acls) =
+        tokio::join!(users::describe(user, None), quotas::describe(user), describe_acls(context));
+    let user_row = |user: users::User| {
+        let kinds = user.credentials.iter().map(|(hash, _)| hash.map(ScramHash::mechanism));
+        json!({ "name": user.name, "mechanisms": kinds.collect::<Vec<_>>() })
+    };
+    let quota_row =
+        |found: quotas::EntityQuotas| json!({ "entity": found.entity, "values": found.values });
     // Each list fails separately: a viewer may have permission to see ACLs but not users.
     let part = |result: Result<Vec<Value>, ConsoleError>| match result {
         Ok(rows) => json!({ "rows": rows }),
@@ -118,8 +67,8 @@ pub(crate) async fn list(context: &QueryContext) -> Result<Value, ConsoleError> 
         visible.map(ToString::to_string).collect::<Vec<_>>()
     });
     Ok(json!({
-        "users": part(users),
-        "quotas": part(quotas),
+        "users": part(users.map(|users| users.into_iter().map(user_row).collect())),
+        "quotas": part(quotas.map(|quotas| quotas.into_iter().map(quota_row).collect())),
         "acls": part(acls.map(|acls| acls.iter().map(row).collect())),
         "super_users": super_users,
         "operations": Operation::ALL.iter().map(|operation| operation.name()).collect::<Vec<_>>(),

@@ -3,9 +3,7 @@
 //! Converts one ACL from the page into a CreateAcls or DeleteAcls request, without evaluating it. Names are
 //! never trimmed: a name may begin or end with a space, and its ACL must still be deletable.
 
-use kafka_protocol::messages::create_acls_request::AclCreation;
-use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
-use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest};
+use ottla_client::acls;
 use ottla_security::Principal;
 use ottla_security::acl::{
     Acl, CLUSTER_NAME, Operation, PatternKind, Permission, ResourceKind, WILDCARD,
@@ -13,9 +11,8 @@ use ottla_security::acl::{
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::client::text;
 use crate::context::QueryContext;
-use crate::error::{self, ConsoleError};
+use crate::error::ConsoleError;
 
 /// An ACL with Kafka's names for its values, as in the ACL list.
 #[derive(Debug, Default, Deserialize)]
@@ -75,37 +72,17 @@ impl AclArgs {
 }
 
 pub(crate) async fn grant(context: &QueryContext, args: AclArgs) -> Result<Value, ConsoleError> {
-    let acl = args.to_acl()?;
-    let creation = AclCreation::default()
-        .with_resource_type(acl.resource.id())
-        .with_resource_name(text(&acl.name))
-        .with_resource_pattern_type(acl.pattern.id())
-        .with_principal(text(&acl.principal))
-        .with_host(text(&acl.host))
-        .with_operation(acl.operation.id())
-        .with_permission_type(acl.permission.id());
-    let request = CreateAclsRequest::default().with_creations(vec![creation]);
-    for result in context.user.send(3, &request).await?.results {
-        error::check(result.error_code, result.error_message.as_deref())?;
+    for result in acls::create(&context.user, &[args.to_acl()?]).await? {
+        result.check()?;
     }
     Ok(json!({}))
 }
 
 /// Deletes exactly this ACL, and no similar one.
 pub(crate) async fn revoke(context: &QueryContext, args: AclArgs) -> Result<Value, ConsoleError> {
-    let acl = args.to_acl()?;
-    let filter = DeleteAclsFilter::default()
-        .with_resource_type_filter(acl.resource.id())
-        .with_resource_name_filter(Some(text(&acl.name)))
-        .with_pattern_type_filter(acl.pattern.id())
-        .with_principal_filter(Some(text(&acl.principal)))
-        .with_host_filter(Some(text(&acl.host)))
-        .with_operation(acl.operation.id())
-        .with_permission_type(acl.permission.id());
-    let request = DeleteAclsRequest::default().with_filters(vec![filter]);
-    for result in context.user.send(3, &request).await?.filter_results {
-        error::check(result.error_code, result.error_message.as_deref())?;
-        if result.matching_acls.is_empty() {
+    for (result, matches) in acls::delete(&context.user, &[acls::exactly(&args.to_acl()?)]).await? {
+        result.check()?;
+        if matches == 0 {
             return Err(ConsoleError::not_found("this ACL no longer exists"));
         }
     }

@@ -4,23 +4,16 @@
 
 use std::time::Duration;
 
-use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
-use kafka_protocol::messages::{DescribeQuorumRequest, ListPartitionReassignmentsRequest};
+use ottla_client::metadata::host_and_port;
+use ottla_client::{quorum, replicas};
 use serde_json::{Value, json};
 
-use crate::client::text;
 use crate::context::QueryContext;
 use crate::error::ConsoleError;
 use crate::sample::{Broker, Sample};
 
-const TIMEOUT_MS: i32 = 5000;
 /// The page is needed most when there is no controller, and it gives up on a stream that is silent for 3 s.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// An address as clients take it, with an IPv6 host in brackets.
-pub(crate) fn host_and_port(host: &str, port: i32) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
-}
 
 /// One broker as a row.
 pub(crate) fn row(broker: &Broker, sample: &Sample) -> Value {
@@ -55,15 +48,10 @@ pub(crate) fn row(broker: &Broker, sample: &Sample) -> Value {
 pub(crate) async fn list(context: &QueryContext) -> Result<Value, ConsoleError> {
     let sample = context.sample().await?;
     let rows: Vec<_> = sample.brokers.iter().map(|broker| row(broker, &sample)).collect();
-    let metadata = TopicData::default()
-        .with_topic_name(text("__cluster_metadata").into())
-        .with_partitions(vec![PartitionData::default()]);
-    let quorum = DescribeQuorumRequest::default().with_topics(vec![metadata]);
-    let moves =
-        ListPartitionReassignmentsRequest::default().with_timeout_ms(TIMEOUT_MS).with_topics(None);
+    let user = &context.user;
     // These two need permission to describe the cluster. Every viewer gets the rest.
     let responses =
-        async { tokio::join!(context.user.send(2, &quorum), context.user.send(0, &moves)) };
+        async { tokio::join!(quorum::describe(user), replicas::list_reassignments(user)) };
     let clock = context.user.clock();
     let (quorum, moves) = tokio::select! {
         biased;
@@ -72,31 +60,22 @@ pub(crate) async fn list(context: &QueryContext) -> Result<Value, ConsoleError> 
             return Ok(json!({ "rows": rows, "quorum": null, "moves": null }));
         }
     };
-    let quorum = quorum.ok().and_then(|response| {
-        let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next()?;
+    let quorum = quorum.ok().map(|quorum::Quorum { partition, .. }| {
         let end = partition.high_watermark;
         let voters = partition.current_voters.iter().map(|voter| {
             let behind = (voter.log_end_offset >= 0).then(|| (end - voter.log_end_offset).max(0));
             json!({ "id": voter.replica_id.0, "behind": behind })
         });
-        (partition.error_code == 0).then(
-            || json!({ "leader": partition.leader_id.0, "voters": voters.collect::<Vec<_>>() }),
-        )
+        json!({ "leader": partition.leader_id.0, "voters": voters.collect::<Vec<_>>() })
     });
-    let moves = moves.ok().filter(|response| response.error_code == 0).map(|response| {
-        let all = response.topics.into_iter().flat_map(|topic| {
-            let name = topic.name.to_string();
-            topic.partitions.into_iter().map(move |partition| {
-                json!({
-                    "topic": name,
-                    "partition": partition.partition_index,
-                    "adding": partition.adding_replicas.iter().map(|id| id.0).collect::<Vec<_>>(),
-                    "removing": partition.removing_replicas.iter().map(|id| id.0).collect::<Vec<_>>(),
-                })
-            })
+    let moves =
+        moves.ok().map(|moves| {
+            let all = moves.into_iter().map(|found| {
+let replicas::OngoingReassignment { partition: (topic, index), adding, removing, .. } = found;
+json!({ "topic": topic, "partition": index, "adding": adding, "removing": removing })
+});
+            all.collect::<Vec<_>>()
         });
-        all.collect::<Vec<_>>()
-    });
     Ok(json!({ "rows": rows, "quorum": quorum, "moves": moves }))
 }
 

@@ -4,6 +4,7 @@
 //! code.
 
 use hyper::StatusCode;
+use ottla_client::error::ClientError;
 use ottla_protocol::error_code::ErrorCode;
 use serde_json::{Value, json};
 
@@ -44,21 +45,36 @@ impl ConsoleError {
 /// Converts a Kafka error code to a result. The error has the broker's message, or else the code's default
 /// message.
 pub(crate) fn check(code: i16, message: Option<&str>) -> Result<(), ConsoleError> {
-    let code = ErrorCode::from_code(code);
-    if code.is_none() {
-        return Ok(());
+    Ok(ClientError::check("", code, message)?)
+}
+
+impl From<ClientError> for ConsoleError {
+    fn from(error: ClientError) -> Self {
+        match error {
+            ClientError::Rejected { code, message: Some(message), .. } => {
+                Self { message, ..code.into() }
+            }
+            ClientError::Rejected { code, .. } => code.into(),
+            error => Self::unavailable(error.to_string()),
+        }
     }
-    let status = match code {
-        ErrorCode::TopicAuthorizationFailed
-        | ErrorCode::GroupAuthorizationFailed
-        | ErrorCode::ClusterAuthorizationFailed
-        | ErrorCode::TransactionalIdAuthorizationFailed => StatusCode::FORBIDDEN,
-        ErrorCode::UnknownTopicOrPartition | ErrorCode::GroupIdNotFound => StatusCode::NOT_FOUND,
-        code if code.retriable() => StatusCode::SERVICE_UNAVAILABLE,
-        _ => StatusCode::CONFLICT,
-    };
-    let sentence = message.filter(|text| !text.is_empty()).unwrap_or_else(|| code.message());
-    Err(ConsoleError::new(status, code.name(), sentence))
+}
+
+impl From<ErrorCode> for ConsoleError {
+    fn from(code: ErrorCode) -> Self {
+        let status = match code {
+            ErrorCode::TopicAuthorizationFailed
+            | ErrorCode::GroupAuthorizationFailed
+            | ErrorCode::ClusterAuthorizationFailed
+            | ErrorCode::TransactionalIdAuthorizationFailed => StatusCode::FORBIDDEN,
+            ErrorCode::UnknownTopicOrPartition | ErrorCode::GroupIdNotFound => {
+                StatusCode::NOT_FOUND
+            }
+            code if code.retriable() => StatusCode::SERVICE_UNAVAILABLE,
+            _ => StatusCode::CONFLICT,
+        };
+        Self::new(status, code.name(), code.message())
+    }
 }
 
 #[cfg(test)]

@@ -6,11 +6,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use kafka_protocol::messages::DeleteGroupsRequest;
+use ottla_client::groups;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::client::text;
 use crate::context::QueryContext;
 use crate::diagnosis::{self, GroupStatus};
 use crate::error::{self, ConsoleError};
@@ -101,7 +100,7 @@ pub(crate) async fn describe(
     let name = args.name.as_str();
     let sample = context.sample().await?;
     let group = sample.group(name)?;
-    let members = members::describe(&context.user, name, group, &sample).await;
+    let members = members::describe(&context.user, name, group).await;
     let GroupDetails { partitions, lag, reasons } = match group.is_share() {
         true => share_groups::details(context, &sample, group, members.as_deref()).await,
         false => details(context, &sample, (name, group), members.as_deref()).await?,
@@ -195,11 +194,7 @@ pub(crate) async fn lag_history(
 pub(crate) async fn delete(context: &QueryContext, args: GroupArgs) -> Result<Value, ConsoleError> {
     let sample = context.sample().await?;
     let coordinator = sample.group(&args.name)?.coordinator;
-    let request = DeleteGroupsRequest::default().with_groups_names(vec![text(&args.name).into()]);
-    let response = context.user.send_to(coordinator, 2, &request).await?;
-    for result in response.results {
-        error::check(result.error_code, None)?;
-    }
+    error::check(groups::delete_at(&context.user, &args.name, coordinator).await?.code(), None)?;
     Ok(json!({}))
 }
 

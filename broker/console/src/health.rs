@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use kafka_protocol::messages::DescribeClusterRequest;
-use ottla_balancer::admin::{Request, Response, TAG};
+use ottla_balancer::admin::{Request, Response};
+use ottla_client::admin;
 use ottla_protocol::error_code::ErrorCode;
 use serde_json::{Value, json};
 
@@ -19,17 +19,15 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 pub(crate) async fn show(context: &QueryContext) -> Result<Value, ConsoleError> {
     let invalid = |error: serde_json::Error| ConsoleError::unavailable(error.to_string());
     let body = serde_json::to_vec(&Request::Report).map_err(invalid)?;
-    let request = DescribeClusterRequest::default().with_unknown_tagged_field(TAG, body.into());
     let clock = context.user.clock();
     let response = tokio::select! {
         biased;
-        response = context.user.send(0, &request) => response?,
+        response = admin::call_balancer(&context.user, body.into()) => response?,
         () = clock.sleep_until(clock.now().mono.plus(TIMEOUT)) => {
             return Err(ConsoleError::unavailable("the controller's health report timed out"));
         }
     };
-    let body = response.unknown_tagged_fields.get(&TAG);
-    let response = body.map(|body| serde_json::from_slice::<Response>(body));
+    let response = response.map(|body| serde_json::from_slice::<Response>(&body));
     let report = match response.transpose().map_err(invalid)? {
         Some(Response::Report(report)) => Some(report),
         Some(Response::Refused { code, message })

@@ -12,9 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{FetchRequest, MetadataRequest, TopicName};
+use ottla_client::metadata;
 use ottla_coordinator::group::{OffsetValue, RecordKey};
 use ottla_coordinator::shard::partition_for;
 use ottla_platform::keyed_lock::KeyedLock;
@@ -24,8 +22,8 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::budget::RecordBudget;
-use crate::client::{DEBUG_REPLICA_ID, KafkaClient, text};
-use crate::error::{self, ConsoleError};
+use crate::client::KafkaClient;
+use crate::error::ConsoleError;
 use crate::offsets::offsets_at;
 use crate::sample::{OFFSETS_TOPIC, Partition, Topic, TopicPartition};
 
@@ -129,38 +127,20 @@ async fn commits(
     group: &str,
     since: i64,
 ) -> Result<Commits, ConsoleError> {
-    let name = TopicName(text(OFFSETS_TOPIC));
-    let requested = MetadataRequestTopic::default().with_name(Some(name.clone()));
-    let request = MetadataRequest::default()
-        .with_topics(Some(vec![requested]))
-        .with_allow_auto_topic_creation(false);
-    let topic = internal.send(12, &request).await?.topics.into_iter().next();
+    let topic = metadata::fetch(internal, Some(&[OFFSETS_TOPIC])).await?.topics.pop();
     let partitions = topic.map(|topic| topic.partitions).unwrap_or_default();
     let count = u32::try_from(partitions.len()).ok().and_then(NonZeroU32::new);
     let Some(count) = count else { return Ok(Commits::new()) };
     let index = partition_for(group, count).get();
-    let leader = partitions.iter().find(|state| state.partition_index == index);
-    let leader = leader.map_or(-1, |state| state.leader_id.0);
+    let leader = partitions.iter().find(|state| state.index == index);
+    let leader = leader.map_or(-1, |state| state.leader);
     let topic =
         Topic { partitions: vec![partition_with_leader(index, leader)], ..Topic::default() };
     let begin = offsets_at(internal, OFFSETS_TOPIC, &topic, &[index], since).await?;
     let Some(mut next) = begin.get(&index).copied() else { return Ok(Commits::new()) };
     let (mut found, mut bytes) = (Commits::new(), 0);
     while bytes < BYTES_MAX {
-        let partition = FetchPartition::default()
-            .with_partition(index)
-            .with_fetch_offset(next)
-            .with_partition_max_bytes(ROUND_BYTES);
-        let topic = FetchTopic::default().with_topic(name.clone()).with_partitions(vec![partition]);
-        let request = FetchRequest::default()
-            .with_replica_id(DEBUG_REPLICA_ID.into())
-            .with_max_bytes(ROUND_BYTES)
-            .with_session_epoch(-1)
-            .with_topics(vec![topic]);
-        let response = internal.send_to(leader, 12, &request).await?;
-        let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
-        let Some(data) = data else { break };
-        error::check(data.error_code, None)?;
+        let data = internal.fetch(leader, OFFSETS_TOPIC, index, next, ROUND_BYTES).await?;
         let records = data.records.unwrap_or_default();
         if records.is_empty() {
             break;
@@ -254,21 +234,8 @@ async fn batch_at(
     leader: i32,
     offset: i64,
 ) -> Option<(Bytes, i64)> {
-    let requested = FetchPartition::default()
-        .with_partition(*partition)
-        .with_fetch_offset(offset)
-        .with_partition_max_bytes(1);
-    let requested =
-        FetchTopic::default().with_topic(TopicName(text(topic))).with_partitions(vec![requested]);
-    let request = FetchRequest::default()
-        .with_replica_id(DEBUG_REPLICA_ID.into())
-        .with_max_bytes(1)
-        .with_session_epoch(-1)
-        .with_topics(vec![requested]);
-    let response = internal.send_to(leader, 12, &request).await.ok()?;
-    let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next()?;
-    let end = data.high_watermark;
-    data.records.filter(|_| data.error_code == 0).map(|bytes| (bytes, end))
+    let data = internal.fetch(leader, topic, *partition, offset, 1).await.ok()?;
+    Some((data.records?, data.high_watermark))
 }
 
 /// The timestamp of the batch's first record at or after an offset.

@@ -48,7 +48,6 @@ mod mock;
 mod offsets;
 mod origin;
 mod overview;
-mod partitioner;
 mod partitions;
 mod position;
 mod preview;

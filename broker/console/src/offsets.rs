@@ -7,18 +7,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
-use kafka_protocol::messages::{ListOffsetsRequest, TopicName};
+use ottla_client::leaders::Responses;
+use ottla_client::offsets::{self, EARLIEST, Isolation, LATEST, OffsetAt, Partition};
 use ottla_protocol::extensions::REFETCH_QUERY;
 
-use crate::client::{KafkaClient, text};
-use crate::error::{self, ConsoleError};
+use crate::client::KafkaClient;
+use crate::error::ConsoleError;
 use crate::sample::{Sample, Topic, TopicPartition};
 
-const UNCOMMITTED: i8 = 0;
-const COMMITTED: i8 = 1;
-const LATEST: i64 = -1;
+/// The timestamps to look up, by broker.
+type Queries = BTreeMap<i32, BTreeMap<Partition, i64>>;
 
 /// Groups partitions by topic. Partitions without a leader are left out.
 pub(crate) fn group_by_topic<'a>(
@@ -45,54 +43,33 @@ pub(crate) async fn bounds(
     topic: &Topic,
     partitions: &[i32],
 ) -> Result<BTreeMap<i32, (i64, i64)>, ConsoleError> {
-    let starts = offsets_at(user, name, topic, partitions, -2).await?;
-    let ends = offsets_at(user, name, topic, partitions, -1).await?;
+    let starts = offsets_at(user, name, topic, partitions, EARLIEST).await?;
+    let ends = offsets_at(user, name, topic, partitions, LATEST).await?;
     let both =
         starts.into_iter().filter_map(|(index, start)| Some((index, (start, *ends.get(&index)?))));
     Ok(both.collect())
 }
 
-/// Sends ListOffsets to the leaders, with a timestamp per partition. Partitions without a leader are left
-/// out.
+/// Asks the leaders that the sample names. Partitions without a leader are left out.
 async fn list_at_leaders(
     user: &KafkaClient,
-    (name, topic): (&str, &Topic),
-    times: impl Iterator<Item = (i32, i64)>,
-    isolation: i8,
-) -> Result<Vec<ListOffsetsPartitionResponse>, ConsoleError> {
-    let mut by_leader: BTreeMap<i32, Vec<(i32, i64)>> = BTreeMap::new();
-    for (partition, time) in times {
-        if let Some(state) = topic.partition(partition).filter(|state| state.leader >= 0) {
-            by_leader.entry(state.leader).or_default().push((partition, time));
+    name: &str,
+    topic: &Topic,
+    partitions: &[i32],
+    time: i64,
+    isolation: Isolation,
+) -> Result<Responses<OffsetAt>, ConsoleError> {
+    let mut by_leader = Queries::new();
+    for index in partitions {
+        if let Some(state) = topic.partition(*index).filter(|state| state.leader >= 0) {
+            by_leader.entry(state.leader).or_default().insert((name.to_owned(), *index), time);
         }
     }
-    let mut results = Vec::new();
+    let mut results = Responses::new();
     for (leader, times) in by_leader {
-        results.extend(list_at_broker(user, leader, name, &times, isolation).await?);
+        results.extend(offsets::list_at(user, leader, times, isolation).await?);
     }
     Ok(results)
-}
-
-/// Sends ListOffsets to one broker, with a timestamp per partition.
-async fn list_at_broker(
-    user: &KafkaClient,
-    node: i32,
-    name: &str,
-    times: &[(i32, i64)],
-    isolation: i8,
-) -> Result<Vec<ListOffsetsPartitionResponse>, ConsoleError> {
-    let partitions = times.iter().map(|(index, time)| {
-        ListOffsetsPartition::default().with_partition_index(*index).with_timestamp(*time)
-    });
-    let asked = ListOffsetsTopic::default()
-        .with_name(TopicName(text(name)))
-        .with_partitions(partitions.collect());
-    let request = ListOffsetsRequest::default()
-        .with_replica_id((-1).into())
-        .with_isolation_level(isolation)
-        .with_topics(vec![asked]);
-    let response = user.send_to(node, 7, &request).await?;
-    Ok(response.topics.into_iter().flat_map(|topic| topic.partitions).collect())
 }
 
 /// The first offset at or after a time, of each partition that has one; -1 and -2 are the end and the start.
@@ -103,16 +80,15 @@ pub(crate) async fn offsets_at(
     partitions: &[i32],
     time: i64,
 ) -> Result<BTreeMap<i32, i64>, ConsoleError> {
-    let times = partitions.iter().map(|partition| (*partition, time));
-    let results = list_at_leaders(user, (name, topic), times, UNCOMMITTED).await?;
+    let results =
+        list_at_leaders(user, name, topic, partitions, time, Isolation::ReadUncommitted).await?;
     if results.is_empty() && !partitions.is_empty() {
         return Err(ConsoleError::unavailable(format!("no partition of {name} has a leader now")));
     }
     let mut found = BTreeMap::new();
-    for result in results {
-        error::check(result.error_code, None)?;
-        if result.offset >= 0 {
-            found.insert(result.partition_index, result.offset);
+    for ((_, index), result) in results {
+        if let offset @ 0.. = result?.offset {
+            found.insert(index, offset);
         }
     }
     Ok(found)
@@ -125,10 +101,10 @@ pub(crate) async fn stable_offsets(
     topic: &Topic,
     partitions: &[i32],
 ) -> Result<BTreeMap<i32, i64>, ConsoleError> {
-    let times = partitions.iter().map(|partition| (*partition, LATEST));
-    let results = list_at_leaders(user, (name, topic), times, COMMITTED).await?;
-    let known = results.into_iter().filter(|result| result.error_code == 0);
-    Ok(known.map(|result| (result.partition_index, result.offset)).collect())
+    let results =
+        list_at_leaders(user, name, topic, partitions, LATEST, Isolation::ReadCommitted).await?;
+    let known = results.into_iter().filter_map(|((_, index), at)| Some((index, at.ok()?.offset)));
+    Ok(known.collect())
 }
 
 /// The last stable offsets of partitions of several topics.
@@ -177,31 +153,30 @@ pub(crate) async fn refetches_since(
 ) -> Result<BTreeMap<i32, RefetchStats>, ConsoleError> {
     let (_, topic) = sample.topic(name)?;
     let has_racks = sample.brokers.iter().any(|broker| broker.rack.is_some());
-    let mut by_node: BTreeMap<i32, Vec<(i32, i64)>> = BTreeMap::new();
+    let mut by_node = Queries::new();
     for (index, since) in positions {
         let Some(state) = topic.partition(*index).filter(|state| state.leader >= 0) else {
             continue;
         };
         let followers = state.in_sync.iter().filter(|node| has_racks && **node != state.leader);
         for node in followers.chain([&state.leader]) {
-            by_node.entry(*node).or_default().push((*index, REFETCH_QUERY.saturating_add(*since)));
+            let time = REFETCH_QUERY.saturating_add(*since);
+            by_node.entry(*node).or_default().insert((name.to_owned(), *index), time);
         }
     }
-    let requests = by_node
-        .iter()
-        .map(|(node, times)| list_at_broker(internal, *node, name, times, UNCOMMITTED));
+    let requests = by_node.iter().map(|(node, times)| {
+        offsets::list_at(internal, *node, times.clone(), Isolation::ReadUncommitted)
+    });
     let mut known: BTreeMap<i32, RefetchStats> = BTreeMap::new();
     for (times, results) in by_node.values().zip(join_all(requests).await) {
         // A broker of another version may not support the query.
         let results = results.unwrap_or_default();
-        for (index, _) in times {
-            let reported = results
-                .iter()
-                .find(|result| result.partition_index == *index && result.error_code == 0);
+        for partition @ (_, index) in times.keys() {
+            let reported = results.get(partition).and_then(|result| result.ok());
             let seen = reported.map_or(RefetchStats::UNKNOWN, |result| RefetchStats {
                 offset: result.offset,
                 count: result.timestamp,
-                watched_seconds: result.leader_epoch,
+                watched_seconds: result.epoch,
             });
             known.entry(*index).and_modify(|all| *all = all.merge(seen)).or_insert(seen);
         }

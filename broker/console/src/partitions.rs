@@ -2,20 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
-use kafka_protocol::messages::delete_records_request::{
-    DeleteRecordsPartition, DeleteRecordsTopic,
-};
-use kafka_protocol::messages::{CreatePartitionsRequest, DeleteRecordsRequest, TopicName};
+use ottla_client::admin::{self, ApplyMode};
+use ottla_client::metadata::Partition;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::client::text;
 use crate::context::QueryContext;
-use crate::error::{self, ConsoleError};
+use crate::error::ConsoleError;
 use crate::sample::Topic;
-
-const TIMEOUT_MS: i32 = 30_000;
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct AddArgs {
@@ -32,14 +26,9 @@ pub(crate) struct DeleteRecordsArgs {
 }
 
 pub(crate) async fn add(context: &QueryContext, args: AddArgs) -> Result<Value, ConsoleError> {
-    let topic = CreatePartitionsTopic::default()
-        .with_name(TopicName(text(&args.topic)))
-        .with_count(args.total)
-        .with_assignments(None);
-    let request =
-        CreatePartitionsRequest::default().with_topics(vec![topic]).with_timeout_ms(TIMEOUT_MS);
-    for result in context.user.send(3, &request).await?.results {
-        error::check(result.error_code, result.error_message.as_deref())?;
+    let topics = [(args.topic, args.total)];
+    for result in admin::create_partitions(&context.user, &topics, ApplyMode::Apply).await? {
+        result.check()?;
     }
     Ok(json!({}))
 }
@@ -52,17 +41,12 @@ pub(crate) async fn delete_records(
     let sample = context.sample().await?;
     let (_, topic) = sample.topic(&args.topic)?;
     let mut done = Vec::new();
-    for (leader, partitions) in by_leader(topic, &args.before)? {
-        let topic = DeleteRecordsTopic::default()
-            .with_name(TopicName(text(&args.topic)))
-            .with_partitions(partitions);
-        let request =
-            DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(TIMEOUT_MS);
-        let outcome = context.user.send_to(leader, 2, &request).await.and_then(|response| {
-            let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
-            let deleted = results.clone().filter(|result| result.error_code == 0);
-            done.extend(deleted.map(|result| result.partition_index));
-            results.try_for_each(|result| error::check(result.error_code, None))
+    for (leader, partitions) in by_leader(topic, &args)? {
+        let results = admin::delete_records_at(&context.user, leader, partitions).await;
+        let outcome = results.and_then(|results| {
+            let deleted = results.iter().filter(|(_, result)| result.is_ok());
+            done.extend(deleted.map(|((_, index), _)| *index));
+            Ok(results.into_values().try_for_each(|result| result.map(drop))?)
         });
         if let Err(mut error) = outcome {
             if !done.is_empty() {
@@ -77,10 +61,10 @@ pub(crate) async fn delete_records(
 /// Checks every partition before any is changed.
 fn by_leader(
     topic: &Topic,
-    before: &BTreeMap<i32, String>,
-) -> Result<BTreeMap<i32, Vec<DeleteRecordsPartition>>, ConsoleError> {
-    let mut requests: BTreeMap<i32, Vec<DeleteRecordsPartition>> = BTreeMap::new();
-    for (index, typed) in before {
+    args: &DeleteRecordsArgs,
+) -> Result<BTreeMap<i32, BTreeMap<Partition, i64>>, ConsoleError> {
+    let mut requests: BTreeMap<i32, BTreeMap<Partition, i64>> = BTreeMap::new();
+    for (index, typed) in &args.before {
         // Kafka takes -1 for all records, including those that arrived after the confirmation.
         let Ok(offset @ 0..) = typed.parse::<i64>() else {
             return Err(ConsoleError::invalid(format!("{typed} is not a valid offset")));
@@ -91,9 +75,7 @@ fn by_leader(
         if partition.leader < 0 {
             return Err(ConsoleError::unavailable(format!("partition {index} has no leader now")));
         }
-        let request =
-            DeleteRecordsPartition::default().with_partition_index(*index).with_offset(offset);
-        requests.entry(partition.leader).or_default().push(request);
+        requests.entry(partition.leader).or_default().insert((args.topic.clone(), *index), offset);
     }
     Ok(requests)
 }

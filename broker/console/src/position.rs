@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_client::partitioner::partition_of;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -13,7 +14,6 @@ use crate::context::QueryContext;
 use crate::cursor::{Cursor, CursorText, Span, UNBOUNDED};
 use crate::error::ConsoleError;
 use crate::offsets::{bounds, offsets_at};
-use crate::partitioner::partition_of;
 use crate::sample::{Sample, Topic};
 use crate::search::{SearchField, SearchTerm, hex_bytes};
 

@@ -10,18 +10,18 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::{MetadataRequest, ProduceRequest, TopicName};
+use ottla_client::partitioner::partition_of;
+use ottla_client::text;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::Timestamp;
 use ottla_protocol::records::{BatchBuilder, Codec, Compression, NewRecord};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::client::text;
 use crate::context::QueryContext;
 use crate::decoder::Part;
 use crate::encoder::{self, SchemaChoice};
 use crate::error::{self, ConsoleError};
-use crate::partitioner::partition_of;
 use crate::records::{self, FullRecord};
 use crate::search::{decode_hex, hex_bytes};
 
@@ -163,7 +163,7 @@ pub(crate) async fn send(context: &QueryContext, args: ProduceArgs) -> Result<Va
         .with_acks(ACKS_ALL)
         .with_timeout_ms(TIMEOUT_MS)
         .with_topic_data(vec![topic]);
-    let response = context.user.send_to(leader, 9, &request).await?;
+    let response = context.user.call(Some(leader), request).await?;
     let stored = response.responses.into_iter().flat_map(|topic| topic.partition_responses).next();
     let stored =
         stored.ok_or_else(|| ConsoleError::unavailable("the broker returned no offset"))?;
@@ -194,7 +194,7 @@ async fn await_leaders(
     let clock = context.user.clock();
     let mut last_error = ConsoleError::unavailable(format!("a partition of {name} has no leader"));
     for _ in 0..LEADER_ATTEMPTS {
-        let response = context.user.send(12, &request).await?;
+        let response = context.user.call(None, request.clone()).await?;
         let found = response.topics.into_iter().next();
         let found =
             found.ok_or_else(|| ConsoleError::not_found(format!("there is no topic {name}")))?;

@@ -15,17 +15,16 @@ use futures_util::{StreamExt as _, stream};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{FetchRequest, TopicName};
+use ottla_client::text;
 use ottla_platform::background::BackgroundThread;
 use ottla_protocol::error_code::ErrorCode;
 
 use crate::budget::RecordBudget;
-use crate::client::{DEBUG_REPLICA_ID, KafkaClient, text};
+use crate::client::{DEBUG_REPLICA_ID, KafkaClient};
 use crate::cursor::{Cursor, Span, UNBOUNDED};
 use crate::decoder::Decoder;
 use crate::error::{self, ConsoleError};
-use crate::filter::{
-    FETCH_VERSION, ScanResult, SearchFilter, has_records, partitions_with_records,
-};
+use crate::filter::{ScanResult, SearchFilter, has_records, partitions_with_records};
 use crate::merge::{Merge, Merged};
 use crate::offsets::offsets_at;
 use crate::sample::Topic;
@@ -194,7 +193,7 @@ impl RecordReader<'_> {
                 .with_isolation_level(isolation)
                 .with_session_epoch(-1)
                 .with_topics(vec![topic]);
-            (Arc::new(filter), user.send_to(leader, FETCH_VERSION, &request).await)
+            (Arc::new(filter), user.call(Some(leader), request).await)
         });
         // A search loads one broker at a time, since brokers may share hardware. A long poll waits at all of
         // them at once.

@@ -5,18 +5,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::{FetchRequest, TopicName};
 use ottla_protocol::records::{BatchIter, Codec};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::budget::MemoryPermit;
-use crate::client::{DEBUG_REPLICA_ID, text};
 use crate::context::QueryContext;
 use crate::cursor::{Cursor, CursorText};
 use crate::decoder::{Decoder, Part};
-use crate::error::{self, ConsoleError};
+use crate::error::ConsoleError;
 use crate::filter::BATCH_BYTES_MAX;
 use crate::reader::RecordReader;
 use crate::record_json;
@@ -136,22 +133,7 @@ pub(crate) async fn fetch_at(
     if leader < 0 {
         return Err(ConsoleError::unavailable(format!("partition {partition} has no leader now")));
     }
-    let requested = FetchPartition::default()
-        .with_partition(partition)
-        .with_fetch_offset(offset)
-        .with_partition_max_bytes(bytes_max);
-    let requested =
-        FetchTopic::default().with_topic(TopicName(text(name))).with_partitions(vec![requested]);
-    let request = FetchRequest::default()
-        .with_replica_id(DEBUG_REPLICA_ID.into())
-        .with_max_bytes(bytes_max)
-        .with_session_epoch(-1)
-        .with_topics(vec![requested]);
-    let response = context.user.send_to(leader, 12, &request).await?;
-    error::check(response.error_code, None)?;
-    let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
-    let data = data.ok_or_else(|| ConsoleError::not_found("there is no such partition"))?;
-    error::check(data.error_code, None)?;
+    let data = context.user.fetch(leader, name, partition, offset, bytes_max).await?;
     Ok(data.records.unwrap_or_default())
 }
 

@@ -8,15 +8,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kafka_protocol::messages::OffsetCommitRequest;
-use kafka_protocol::messages::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
+use ottla_client::groups::{Committed, Committer, commit_at};
+use ottla_client::offsets::{EARLIEST, LATEST};
+use ottla_client::position::{Bounds, Position};
 use ottla_protocol::error_code::ErrorCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::client::text;
 use crate::context::QueryContext;
 use crate::error::{self, ConsoleError};
 use crate::groups;
@@ -64,8 +62,8 @@ pub(crate) async fn plan(context: &QueryContext, wanted: ResetArgs) -> Result<Va
         // A reset may include a partition for which the group has never committed.
         partitions.entry((Arc::from(topic), partition)).or_default();
     }
-    let starts = groups::offsets(context, &sample, &partitions, -2).await?;
-    let ends = groups::offsets(context, &sample, &partitions, -1).await?;
+    let starts = groups::offsets(context, &sample, &partitions, EARLIEST).await?;
+    let ends = groups::offsets(context, &sample, &partitions, LATEST).await?;
     let found = match &wanted.to {
         ResetTo::Time(time) => groups::offsets(context, &sample, &partitions, *time).await?,
         _ => BTreeMap::new(),
@@ -82,14 +80,14 @@ pub(crate) async fn plan(context: &QueryContext, wanted: ResetArgs) -> Result<Va
     };
     let rows = partitions.iter().filter_map(|(key, before)| {
         let (start, end) = (*starts.get(key)?, *ends.get(key)?);
-        let after = match &wanted.to {
-            ResetTo::Start => start,
-            ResetTo::End => end,
-            ResetTo::Time(_) => found.get(key).copied().unwrap_or(end),
-            ResetTo::Offset(_) => exact?,
-            ResetTo::By(records) => before.unwrap_or(start).saturating_add(*records),
+        let position = match wanted.to {
+            ResetTo::Start => Position::Start,
+            ResetTo::End => Position::End,
+            ResetTo::Time(time) => Position::Time(time),
+            ResetTo::Offset(_) => Position::Offset(exact?),
+            ResetTo::By(records) => Position::shifted(*before, records),
         };
-        let after = after.clamp(start, end);
+        let after = position.resolve(Bounds { start, end, at_time: found.get(key).copied() });
         Some(json!({
             "topic": *key.0,
             "partition": key.1,
@@ -106,27 +104,14 @@ pub(crate) async fn plan(context: &QueryContext, wanted: ResetArgs) -> Result<Va
 pub(crate) async fn execute(context: &QueryContext, plan: Plan) -> Result<Value, ConsoleError> {
     let sample = context.sample().await?;
     let coordinator = sample.group(&plan.group)?.coordinator;
-    let mut topics: BTreeMap<String, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
+    let mut offsets = BTreeMap::new();
     for (topic, partition, offset) in plan.offsets {
         let offset = offset.parse().map_err(|_| ConsoleError::invalid("invalid offset"))?;
-        let partition = OffsetCommitRequestPartition::default()
-            .with_partition_index(partition)
-            .with_committed_offset(offset)
-            .with_committed_metadata(Some(text("")));
-        topics.entry(topic).or_default().push(partition);
+        offsets.insert((topic, partition), Committed::at(offset));
     }
-    let topics = topics.into_iter().map(|(name, partitions)| {
-        let topic = OffsetCommitRequestTopic::default().with_name(text(&name).into());
-        topic.with_partitions(partitions)
-    });
-    // A commit without a member id is accepted only if the group has no members.
-    let request = OffsetCommitRequest::default()
-        .with_group_id(text(&plan.group).into())
-        .with_generation_id_or_member_epoch(-1)
-        .with_topics(topics.collect());
-    let response = context.user.send_to(coordinator, 8, &request).await?;
-    for result in response.topics.into_iter().flat_map(|topic| topic.partitions) {
-        let code = ErrorCode::from_code(result.error_code);
+    let committer = Committer::administrator();
+    let codes = commit_at(&context.user, &plan.group, coordinator, &committer, &offsets).await?;
+    for code in codes.into_values() {
         let is_in_use = matches!(
             code,
             ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration | ErrorCode::StaleMemberEpoch
@@ -134,7 +119,7 @@ pub(crate) async fn execute(context: &QueryContext, plan: Plan) -> Result<Value,
         let message = is_in_use.then_some(
             "the group has active members: stop the application, reset, and start it again",
         );
-        error::check(result.error_code, message)?;
+        error::check(code.code(), message)?;
     }
     Ok(json!({}))
 }

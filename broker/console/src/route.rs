@@ -22,12 +22,12 @@ use hyper::header::{
 };
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode};
+use ottla_client::metadata::host_and_port;
 use ottla_platform::login_delay::{LoginDelay, truncate_name};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::assets::Asset;
-use crate::brokers::host_and_port;
 use crate::client::KafkaClient;
 use crate::context::{QueryContext, SharedState};
 use crate::error::ConsoleError;

@@ -10,18 +10,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use kafka_protocol::messages::DescribeLogDirsRequest;
 use kafka_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use kafka_protocol::messages::{
-    DescribeLogDirsRequest, ListGroupsRequest, ListOffsetsRequest, MetadataRequest,
-    MetadataResponse, OffsetFetchRequest, TopicName,
-};
+use ottla_client::groups::{self, PendingOffsets};
+use ottla_client::metadata::{self, ClusterView};
+use ottla_client::offsets::{self, EARLIEST, Isolation, LATEST};
+use ottla_client::share_groups::ShareOffset;
 use ottla_protocol::messages::ReservedSpace;
 use ottla_security::acl::{CLUSTER_NAME, ResourceKind};
 
-use self::share_offsets::SharePartition;
-use crate::client::{KafkaClient, text};
+use crate::client::KafkaClient;
 use crate::error::{self, ConsoleError};
 use crate::response_cache::ResponseCache;
 
@@ -30,9 +28,6 @@ const GROUPS_PER_REQUEST: usize = 500;
 
 /// The leader of a partition of this topic coordinates that partition's groups.
 pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
-
-const EARLIEST: i64 = -2;
-const LATEST: i64 = -1;
 
 /// A topic name and a partition index.
 pub(crate) type TopicPartition = (Arc<str>, i32);
@@ -110,7 +105,7 @@ pub(crate) struct Group {
     /// The topics that the members subscribe to or are assigned. Empty for a share group.
     pub(crate) subscribed: BTreeSet<Arc<str>>,
     /// For a share group: further state of the partitions in `commits`.
-    pub(crate) shares: BTreeMap<TopicPartition, SharePartition>,
+    pub(crate) shares: BTreeMap<TopicPartition, ShareOffset>,
     /// `None` if the group has no offsets to compute a lag from.
     pub(crate) lag: Option<i64>,
     /// The coordinator did not report the group's offsets: `commits` is from an earlier sample, or empty.
@@ -312,9 +307,7 @@ impl Sample {
 
 /// Takes a sample, still without subscriptions and lag. `user` must be allowed to describe everything.
 pub(crate) async fn take(user: &KafkaClient) -> Result<Sample, ConsoleError> {
-    let request =
-        MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false);
-    let mut sample = from_metadata(user.send(12, &request).await?);
+    let mut sample = from_metadata(metadata::fetch(user, None).await?);
     let nodes: Vec<i32> = sample.brokers.iter().map(|broker| broker.id).collect();
     let leaders: BTreeSet<i32> = sample
         .topics
@@ -329,13 +322,13 @@ pub(crate) async fn take(user: &KafkaClient) -> Result<Sample, ConsoleError> {
         let request = DescribeLogDirsRequest::default()
             .with_topics(None)
             .with_unknown_tagged_field(ReservedSpace::TAG, bytes::Bytes::new());
-        async move { (*node, user.send_to(*node, 4, &request).await) }
+        async move { (*node, user.call(Some(*node), request).await) }
     });
     let groups = nodes.iter().map(|node| list_groups(user, &sample, *node));
     let (offsets, sizes, groups) =
         tokio::join!(join_all(requested), join_all(sizes), join_all(groups));
     for (timestamp, key, offset) in offsets.into_iter().flatten() {
-        let topic = sample.topics.get_mut(&key.0);
+        let topic = sample.topics.get_mut(key.0.as_str());
         let partition = topic.and_then(|topic| topic.partition_mut(key.1));
         match (partition, timestamp) {
             (Some(partition), EARLIEST) => partition.start = Some(offset),
@@ -360,38 +353,24 @@ pub(crate) async fn take(user: &KafkaClient) -> Result<Sample, ConsoleError> {
     Ok(sample)
 }
 
-fn from_metadata(response: MetadataResponse) -> Sample {
-    let ids =
-        |nodes: Vec<kafka_protocol::messages::BrokerId>| nodes.iter().map(|id| id.0).collect();
-    let brokers = response.brokers.into_iter().map(|broker| Broker {
-        id: broker.node_id.0,
-        host: broker.host.to_string(),
+fn from_metadata(view: ClusterView) -> Sample {
+    let brokers = view.brokers.into_iter().map(|broker| Broker {
+        id: broker.id,
+        host: broker.host,
         port: broker.port,
-        rack: broker.rack.map(|rack| rack.to_string()),
+        rack: broker.rack,
         disks: Vec::new(),
     });
-    let topics = response.topics.into_iter().filter_map(|topic| {
-        let name: Arc<str> = Arc::from(&***topic.name.as_ref()?);
-        let mut partitions: Vec<Partition> = topic
-            .partitions
-            .into_iter()
-            .map(|partition| Partition {
-                index: partition.partition_index,
-                // An isolated broker names a leader without an ISR: that is only its guess.
-                leader: if partition.isr_nodes.is_empty() { -1 } else { partition.leader_id.0 },
-                replicas: ids(partition.replica_nodes),
-                in_sync: ids(partition.isr_nodes),
-                start: None,
-                end: None,
-                bytes: None,
-            })
-            .collect();
-        partitions.sort_by_key(|partition| partition.index);
-        let topic = Topic { is_internal: topic.is_internal, partitions, ..Topic::default() };
-        Some((name, topic))
+    let topics = view.topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.into_iter().map(|partition| {
+            let metadata::PartitionView { index, leader, replicas, in_sync, .. } = partition;
+            Partition { index, leader, replicas, in_sync, start: None, end: None, bytes: None }
+        });
+        let partitions = partitions.collect();
+        (topic.name.into(), Topic { is_internal: topic.internal, partitions, ..Topic::default() })
     });
     Sample {
-        controller: response.controller_id.0,
+        controller: view.controller,
         brokers: brokers.collect(),
         topics: topics.collect(),
         ..Sample::default()
@@ -404,31 +383,15 @@ async fn list_offsets(
     sample: &Sample,
     leader: i32,
     timestamp: i64,
-) -> Vec<(i64, TopicPartition, i64)> {
-    let topics = sample.topics.iter().filter_map(|(name, topic)| {
+) -> Vec<(i64, metadata::Partition, i64)> {
+    let mut queries = BTreeMap::new();
+    for (name, topic) in &sample.topics {
         let led = topic.partitions.iter().filter(|partition| partition.leader == leader);
-        let partitions: Vec<ListOffsetsPartition> = led
-            .map(|partition| {
-                let requested =
-                    ListOffsetsPartition::default().with_partition_index(partition.index);
-                requested.with_timestamp(timestamp)
-            })
-            .collect();
-        let name = TopicName(text(name));
-        let requested = ListOffsetsTopic::default().with_name(name).with_partitions(partitions);
-        (!requested.partitions.is_empty()).then_some(requested)
-    });
-    let request =
-        ListOffsetsRequest::default().with_replica_id((-1).into()).with_topics(topics.collect());
-    let Ok(response) = user.send_to(leader, 7, &request).await else { return Vec::new() };
-    let found = response.topics.into_iter().flat_map(|topic| {
-        let name: Arc<str> = Arc::from(&**topic.name);
-        let known = topic.partitions.into_iter().filter(|partition| partition.error_code == 0);
-        known.map(move |partition| {
-            (timestamp, (Arc::clone(&name), partition.partition_index), partition.offset)
-        })
-    });
-    found.collect()
+        queries.extend(led.map(|partition| ((name.to_string(), partition.index), timestamp)));
+    }
+    let results = offsets::list_at(user, leader, queries, Isolation::ReadUncommitted).await;
+    let results = results.unwrap_or_default().into_iter();
+    results.filter_map(|(key, found)| Some((timestamp, key, found.ok()?.offset))).collect()
 }
 
 impl Sample {
@@ -471,50 +434,34 @@ async fn list_groups(
     sample: &Sample,
     node: i32,
 ) -> Option<BTreeMap<Arc<str>, Group>> {
-    let response = user.send_to(node, 5, &ListGroupsRequest::default()).await;
-    let response = response.ok().filter(|response| response.error_code == 0)?;
+    let all = groups::list_at(user, node).await.ok()?;
     let mut groups: BTreeMap<Arc<str>, Group> = BTreeMap::new();
-    for group in response.groups {
+    for group in &all {
         let listed = Group {
             is_stale: true,
-            kind: group.group_type.to_lowercase(),
-            state: group.group_state.to_string(),
-            protocol: group.protocol_type.to_string(),
+            kind: group.kind.clone(),
+            state: group.state.clone(),
+            protocol: group.protocol_type.clone(),
             coordinator: node,
             commits: Vec::new(),
             subscribed: BTreeSet::new(),
             shares: BTreeMap::new(),
             lag: None,
         };
-        groups.insert(Arc::from(&**group.group_id), listed);
+        groups.insert(Arc::from(&*group.id), listed);
     }
-    let requested: Vec<OffsetFetchRequestGroup> = groups
-        .iter()
-        .filter(|(_, group)| !group.is_share())
-        .map(|(name, _)| {
-            let group = OffsetFetchRequestGroup::default().with_group_id(text(name).into());
-            group.with_topics(None)
-        })
-        .collect();
+    let requested: Vec<&str> =
+        all.iter().map(|group| &*group.id).filter(|id| !groups[*id].is_share()).collect();
     for chunk in requested.chunks(GROUPS_PER_REQUEST) {
-        let request = OffsetFetchRequest::default().with_groups(chunk.to_vec());
-        let Ok(response) = user.send_to(node, 8, &request).await else { continue };
-        for found in response.groups.into_iter().filter(|group| group.error_code == 0) {
-            let Some(group) = groups.get_mut(&**found.group_id) else { continue };
+        let results = groups::committed_at(user, chunk, node, PendingOffsets::Ignore).await;
+        for (name, offsets) in results.unwrap_or_default() {
+            let (Some(group), Ok(offsets)) = (groups.get_mut(&*name), offsets) else { continue };
             (group.lag, group.is_stale) = (Some(0), false);
-            for topic in found.topics {
+            for ((topic, index), committed) in offsets {
                 // Share the topic name's allocation, because there may be many groups.
-                let known = sample.topics.get_key_value(&**topic.name).map(|(name, _)| name);
-                let name = known.map_or_else(|| Arc::from(&**topic.name), Arc::clone);
-                let kept = topic
-                    .partitions
-                    .into_iter()
-                    .filter(|partition| partition.committed_offset >= 0);
-                let partitions = kept
-                    .map(|partition| ((Arc::clone(&name), partition.partition_index), partition));
-                group
-                    .commits
-                    .extend(partitions.map(|(key, partition)| (key, partition.committed_offset)));
+                let known = sample.topics.get_key_value(&*topic).map(|(name, _)| name);
+                let topic = known.map_or_else(|| topic.into(), Arc::clone);
+                group.commits.push(((topic, index), committed.offset));
             }
         }
     }

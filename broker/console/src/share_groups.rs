@@ -45,7 +45,7 @@ pub(crate) async fn details(
         // Transaction markers do not count as lag.
         let lag = if pending == Pending::OnlyMarkers { Some(0) } else { lag };
         let since = if let Pending::Since(time) = pending { Some(time) } else { None };
-        let work = group.shares.get(partition).and_then(|share| share.work);
+        let work = group.shares.get(partition).and_then(|share| share.in_flight);
         let row = json!({
             "topic": *partition.0,
             "partition": partition.1,

@@ -4,13 +4,10 @@
 
 use std::sync::Arc;
 
-use kafka_protocol::messages::create_topics_request::CreatableTopic;
-use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
-use kafka_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest, TopicName};
+use ottla_client::admin::{self, ApplyMode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::client::text;
 use crate::configs::{self, Resource};
 use crate::context::QueryContext;
 use crate::error::{self, ConsoleError};
@@ -18,7 +15,6 @@ use crate::sample::{Sample, Topic};
 
 /// Rows of one page of any list.
 pub(crate) const PAGE_ROWS: usize = 100;
-const TIMEOUT_MS: i32 = 30_000;
 
 /// The filter, sort order and page of a list.
 #[derive(Debug, Default, Deserialize)]
@@ -142,7 +138,7 @@ pub(crate) async fn describe(
         .collect();
     let readers = sample.groups.iter().filter(|(_, state)| state.topics().contains(name));
     let readers = readers.map(|(group, state)| {
-let here = state.commits.iter().filter(|((topic, _), _)| topic == name);
+        let here = state.commits.iter().filter(|((topic, _), _)| topic == name);
         let behind = here.filter_map(|(partition, at)| sample.lag(state, partition, *at));
         json!({
             "name": **group,
@@ -161,24 +157,22 @@ let here = state.commits.iter().filter(|((topic, _), _)| topic == name);
 }
 
 pub(crate) async fn create(context: &QueryContext, args: NewTopic) -> Result<Value, ConsoleError> {
-    let topic = CreatableTopic::default()
-        .with_name(TopicName(text(args.name.trim())))
-        .with_num_partitions(args.partitions.unwrap_or(-1))
-        .with_replication_factor(args.replicas.unwrap_or(-1));
-    let request =
-        CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(TIMEOUT_MS);
-    for result in context.user.send(7, &request).await?.topics {
+    let topic = admin::NewTopic {
+        name: args.name.trim().to_owned(),
+        partitions: args.partitions.unwrap_or(-1),
+        replication_factor: args.replicas.unwrap_or(-1),
+        assignment: Vec::new(),
+        configs: Vec::new(),
+    };
+    for result in admin::create_topics(&context.user, &[topic], ApplyMode::Apply).await?.topics {
         error::check(result.error_code, result.error_message.as_deref())?;
     }
     Ok(json!({}))
 }
 
 pub(crate) async fn delete(context: &QueryContext, args: TopicArgs) -> Result<Value, ConsoleError> {
-    let topic = DeleteTopicState::default().with_name(Some(TopicName(text(&args.name))));
-    let request =
-        DeleteTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(TIMEOUT_MS);
-    for result in context.user.send(6, &request).await?.responses {
-        error::check(result.error_code, result.error_message.as_deref())?;
+    for result in admin::delete_topics(&context.user, &[args.name]).await? {
+        result.check()?;
     }
     Ok(json!({}))
 }

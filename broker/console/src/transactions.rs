@@ -7,17 +7,14 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use kafka_protocol::messages::describe_transactions_response::TransactionState;
-use kafka_protocol::messages::{
-    DescribeTransactionsRequest, FindCoordinatorRequest, InitProducerIdRequest,
-    ListTransactionsRequest,
-};
+use ottla_client::transactions::{self, TransactionView};
+use ottla_client::{CoordinatorKey, find_coordinator};
+use ottla_protocol::error_code::ErrorCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::client::text;
 use crate::context::QueryContext;
-use crate::error::{self, ConsoleError};
+use crate::error::ConsoleError;
 use crate::offsets::stable_offsets;
 use crate::sample::{Sample, TopicPartition};
 
@@ -46,15 +43,10 @@ pub(crate) struct TransactionArgs {
 async fn describe_all(
     context: &QueryContext,
     sample: &Sample,
-    filter: &[&str],
-) -> Result<(Vec<TransactionState>, usize, bool), ConsoleError> {
-    let filter = || filter.iter().map(|state| text(state)).collect();
+    filter: &[String],
+) -> Result<(Vec<TransactionView>, usize, bool), ConsoleError> {
     let listed = sample.brokers.iter().map(|broker| async move {
-        let request = ListTransactionsRequest::default()
-            .with_state_filters(filter())
-            .with_duration_filter(-1);
-        let response = context.user.send_to(broker.id, 1, &request).await.ok()?;
-        (response.error_code == 0).then_some((broker.id, response.transaction_states))
+        Some((broker.id, transactions::list_at(&context.user, broker.id, filter).await.ok()?))
     });
     let (mut all, mut count) = (Vec::new(), 0);
     let listed = join_all(listed).await;
@@ -63,22 +55,21 @@ async fn describe_all(
     for (node, mut states) in listed.into_iter().flatten() {
         count += states.len();
         // Open transactions come first.
-        states.sort_by_key(|txn| is_completed(&txn.transaction_state));
+        states.sort_by_key(|txn| is_completed(&txn.state));
         states.truncate(SHOWN_MAX);
-        let ids: Vec<_> = states.into_iter().map(|txn| txn.transactional_id).collect();
+        let ids: Vec<_> = states.iter().map(|txn| txn.id.as_str()).collect();
         if ids.is_empty() {
             continue;
         }
-        let request = DescribeTransactionsRequest::default().with_transactional_ids(ids);
-        let response = context.user.send_to(node, 0, &request).await?;
-        all.extend(response.transaction_states.into_iter().filter(|txn| txn.error_code == 0));
+        let described = transactions::describe_at(&context.user, node, &ids).await?;
+        all.extend(described.into_iter().flatten());
     }
     Ok((all, count, incomplete))
 }
 
-fn start_time(txn: &TransactionState) -> Option<i64> {
-    let started = txn.transaction_start_time_ms;
-    (started > 0 && !is_completed(&txn.transaction_state)).then_some(started)
+fn start_time(txn: &TransactionView) -> Option<i64> {
+    let started = txn.started;
+    (started > 0 && !is_completed(&txn.state)).then_some(started)
 }
 
 pub(crate) async fn list(context: &QueryContext) -> Result<Value, ConsoleError> {
@@ -86,21 +77,22 @@ pub(crate) async fn list(context: &QueryContext) -> Result<Value, ConsoleError> 
     let (states, count, incomplete) = describe_all(context, &sample, &[]).await?;
     let mut rows = Vec::with_capacity(states.len());
     for txn in states {
-        let is_over = is_completed(&txn.transaction_state);
+        let is_over = is_completed(&txn.state);
         let mut partitions = Vec::new();
-        for topic in txn.topics.iter().filter(|_| !is_over) {
-            partitions.extend(
-                blocked_partitions(context, &sample, &topic.topic, &topic.partitions).await?,
-            );
+        let topics: Vec<_> =
+            txn.partitions.chunk_by(|one, next| one.0 == next.0).filter(|_| !is_over).collect();
+        for topic in topics {
+            let indexes: Vec<i32> = topic.iter().map(|(_, index)| *index).collect();
+            partitions.extend(blocked_partitions(context, &sample, &topic[0].0, &indexes).await?);
         }
         rows.push(json!({
-            "name": txn.transactional_id.as_str(),
-            "state": txn.transaction_state.as_str(),
+            "name": txn.id,
+            "state": txn.state.as_str(),
             "over": is_over,
             "since": start_time(&txn),
-            "timeout_ms": txn.transaction_timeout_ms,
-            "producer": txn.producer_id.0.to_string(),
-            "epoch": txn.producer_epoch,
+            "timeout_ms": txn.timeout_ms,
+            "producer": txn.producer.to_string(),
+            "epoch": txn.epoch,
             "places": partitions,
         }));
     }
@@ -113,15 +105,12 @@ pub(crate) async fn list_open(
     context: &QueryContext,
     sample: &Sample,
 ) -> Result<Vec<(Vec<TopicPartition>, OpenTxn)>, ConsoleError> {
-    let (states, ..) = describe_all(context, sample, &OPEN_STATES).await?;
+    let (states, ..) = describe_all(context, sample, &OPEN_STATES.map(str::to_owned)).await?;
     let open = states.into_iter().map(|txn| {
-        let partitions = txn.topics.iter().flat_map(|topic| {
-            let name: Arc<str> = Arc::from(&**topic.topic);
-            topic.partitions.iter().map(move |partition| (Arc::clone(&name), *partition))
-        });
+        let partitions = txn.partitions.iter().map(|(topic, index)| (Arc::from(&**topic), *index));
         let started = start_time(&txn);
-        let expires = started.map(|started| started + i64::from(txn.transaction_timeout_ms));
-        (partitions.collect(), OpenTxn { name: txn.transactional_id.to_string(), started, expires })
+        let expires = started.map(|started| started + i64::from(txn.timeout_ms));
+        (partitions.collect(), OpenTxn { name: txn.id, started, expires })
     });
     Ok(open.collect())
 }
@@ -163,24 +152,10 @@ pub(crate) async fn abort(
     context: &QueryContext,
     args: TransactionArgs,
 ) -> Result<Value, ConsoleError> {
-    let key = FindCoordinatorRequest::default()
-        .with_key_type(1)
-        .with_coordinator_keys(vec![text(&args.name)]);
-    let found = context.user.send(4, &key).await?.coordinators.into_iter().next();
-    let found =
-        found.ok_or_else(|| ConsoleError::unavailable("the transaction has no coordinator"))?;
-    error::check(found.error_code, found.error_message.as_deref())?;
-    let request = InitProducerIdRequest::default()
-        .with_transactional_id(Some(text(&args.name).into()))
-        .with_transaction_timeout_ms(TIMEOUT_MS)
-        .with_producer_id((-1).into())
-        .with_producer_epoch(-1);
-    let response = context.user.send_to(found.node_id.0, 4, &request).await?;
-    // The abort is in progress. The new producer id is not needed.
-    let is_ending =
-        response.error_code == ottla_protocol::error_code::ErrorCode::ConcurrentTransactions.code();
-    if !is_ending {
-        error::check(response.error_code, None)?;
+    let node = find_coordinator(&context.user, CoordinatorKey::Transaction(&args.name)).await??;
+    match transactions::fence_at(&context.user, node, &args.name, TIMEOUT_MS).await? {
+        // The page does not wait for an abort that is in progress.
+        ErrorCode::None | ErrorCode::ConcurrentTransactions => Ok(json!({})),
+        code => Err(code.into()),
     }
-    Ok(json!({}))
 }

@@ -20,7 +20,7 @@ use crate::context::{ConfirmArgs, Confirmation, Context};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{Column, Report};
-use crate::position::{Bounds, Position};
+use crate::position::{Bounds, Position, parse_position};
 use crate::select::PartitionSelector;
 use crate::{offset_bounds, rows, select};
 
@@ -70,7 +70,7 @@ enum SeekTarget {
 pub(super) async fn run(context: &Context, args: &SeekArgs) -> Result<Report, Failure> {
     let clock = Context::clock();
     let goal = match (&args.to, args.by) {
-        (Some(text), _) => SeekTarget::To(Position::parse(text, &clock).map_err(Failure::usage)?),
+        (Some(text), _) => SeekTarget::To(parse_position(text, &clock).map_err(Failure::usage)?),
         (None, by) => SeekTarget::By(by.unwrap_or_default()),
     };
     let client = context.client().await?;
@@ -196,10 +196,7 @@ async fn plan(
 fn target_offset(goal: SeekTarget, bounds: Bounds, before: Option<i64>) -> i64 {
     match goal {
         SeekTarget::To(position) => position.resolve(bounds),
-        SeekTarget::By(count) => {
-            let from = before.unwrap_or(bounds.start);
-            Position::Offset(from.saturating_add(count)).resolve(bounds)
-        }
+        SeekTarget::By(count) => Position::shifted(before, count).resolve(bounds),
     }
 }
 

@@ -4,15 +4,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kafka_protocol::messages::create_acls_request::AclCreation;
-use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
-use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
-use ottla_client::{Client, text};
+use ottla_client::Client;
+use ottla_client::acls::{self, FILTER_ANY, FILTER_MATCH};
 use ottla_security::acl::{
-    CLUSTER_NAME, Operation, PatternKind, Permission, ResourceKind, WILDCARD,
+    Acl, AclFilter, CLUSTER_NAME, Operation, PatternFilter, PatternKind, Permission, ResourceKind,
+    WILDCARD,
 };
 
-use super::error::{ToolError, ToolResult, check};
+use super::error::{ToolError, ToolResult};
 use super::options::{Options, Spec};
 use super::output::{joined, out};
 
@@ -23,9 +22,6 @@ pub(super) const SPEC: Spec = Spec {
     ..Spec::NONE
 };
 const RESOURCE_OPTIONS: &str = "topic group transactional-id delegation-token user-principal cluster resource-pattern-type force";
-/// Filter codes: ANY matches any value, and MATCH matches every pattern that applies to a name.
-const FILTER_ANY: i8 = 1;
-const FILTER_MATCH: i8 = 2;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Resource {
@@ -45,6 +41,22 @@ struct Entry {
 type Acls = BTreeMap<Resource, BTreeSet<Entry>>;
 
 impl Resource {
+    /// Matches this entry of the resource, or all of them.
+    fn filter(&self, entry: Option<&Entry>) -> AclFilter {
+        AclFilter {
+            resource: Some(self.kind),
+            name: Some(self.name.clone()),
+            pattern: match self.pattern {
+                FILTER_MATCH => PatternFilter::Match,
+                id => PatternKind::from_id(id).map_or(PatternFilter::Any, PatternFilter::Only),
+            },
+            principal: entry.map(|entry| entry.principal.clone()),
+            host: entry.map(|entry| entry.host.clone()),
+            operation: entry.map(|entry| entry.operation),
+            permission: entry.map(|entry| entry.permission),
+        }
+    }
+
     fn text(&self) -> String {
         let pattern = PatternKind::from_id(self.pattern).map_or("UNKNOWN", PatternKind::name);
         format!(
@@ -203,36 +215,12 @@ fn requested_acls(options: &Options, resources: Vec<Resource>) -> ToolResult<Acl
 
 /// The cluster's ACLs for the resources that match `filter`; all ACLs without a filter.
 async fn describe_acls(client: &Client, filter: Option<&Resource>) -> ToolResult<Acls> {
-    let request = DescribeAclsRequest::default()
-        .with_resource_type_filter(filter.map_or(FILTER_ANY, |resource| resource.kind.id()))
-        .with_resource_name_filter(filter.map(|resource| text(&resource.name)))
-        .with_pattern_type_filter(filter.map_or(FILTER_ANY, |resource| resource.pattern))
-        .with_principal_filter(None)
-        .with_host_filter(None)
-        .with_operation(FILTER_ANY)
-        .with_permission_type(FILTER_ANY);
-    let response = client.send_any(|_| request.clone()).await?;
-    check(response.error_code, response.error_message.as_deref())?;
+    let filter = filter.map_or(acls::ALL, |resource| resource.filter(None));
+    let (found, _) = acls::describe(client, &filter).await.map_err(ToolError::bare)?;
     let mut acls = Acls::new();
-    for found in response.resources {
-        let Some(kind) = ResourceKind::from_id(found.resource_type) else { continue };
-        let entries = found.acls.iter().filter_map(|acl| {
-            let (operation, permission) =
-                (Operation::from_id(acl.operation)?, Permission::from_id(acl.permission_type)?);
-            Some(Entry {
-                principal: acl.principal.to_string(),
-                host: acl.host.to_string(),
-                operation,
-                permission,
-            })
-        });
-        acls.entry(Resource {
-            kind,
-            name: found.resource_name.to_string(),
-            pattern: found.pattern_type,
-        })
-        .or_default()
-        .extend(entries);
+    for Acl { resource: kind, name, pattern, principal, host, operation, permission } in found {
+        let entries = acls.entry(Resource { kind, name, pattern: pattern.id() }).or_default();
+        entries.insert(Entry { principal, host, operation, permission });
     }
     Ok(acls)
 }
@@ -271,49 +259,26 @@ async fn add(client: &Client, acls: &Acls) -> ToolResult {
             resource.text(),
             format_entries(entries)
         ));
-        let creation = |entry: &Entry| {
-            AclCreation::default()
-                .with_resource_type(resource.kind.id())
-                .with_resource_name(text(&resource.name))
-                .with_resource_pattern_type(resource.pattern)
-                .with_principal(text(&entry.principal))
-                .with_host(text(&entry.host))
-                .with_operation(entry.operation.id())
-                .with_permission_type(entry.permission.id())
+        let pattern = PatternKind::from_id(resource.pattern)
+            .ok_or_else(|| ToolError::usage("--add needs a literal or prefixed pattern"))?;
+        let acl = |Entry { principal, host, operation, permission }| {
+            let (resource, name) = (resource.kind, resource.name.clone());
+            Acl { resource, name, pattern, principal, host, operation, permission }
         };
-        let response = client
-            .send_any(|_| {
-                CreateAclsRequest::default().with_creations(entries.iter().map(creation).collect())
-            })
-            .await?;
-        response
-            .results
-            .iter()
-            .try_for_each(|result| check(result.error_code, result.error_message.as_deref()))?;
+        let added: Vec<_> = entries.iter().cloned().map(acl).collect();
+        for result in acls::create(client, &added).await? {
+            result.check().map_err(ToolError::bare)?;
+        }
     }
     Ok(())
 }
 
 async fn remove(client: &Client, acls: &Acls) -> ToolResult {
-    let filter = |resource: &Resource, entry: Option<&Entry>| {
-        DeleteAclsFilter::default()
-            .with_resource_type_filter(resource.kind.id())
-            .with_resource_name_filter(Some(text(&resource.name)))
-            .with_pattern_type_filter(resource.pattern)
-            .with_principal_filter(entry.map(|entry| text(&entry.principal)))
-            .with_host_filter(entry.map(|entry| text(&entry.host)))
-            .with_operation(entry.map_or(FILTER_ANY, |entry| entry.operation.id()))
-            .with_permission_type(entry.map_or(FILTER_ANY, |entry| entry.permission.id()))
-    };
     let mut filters = Vec::new();
     for (resource, entries) in acls {
-        filters.extend(entries.is_empty().then(|| filter(resource, None)));
-        filters.extend(entries.iter().map(|entry| filter(resource, Some(entry))));
+        filters.extend(entries.is_empty().then(|| resource.filter(None)));
+        filters.extend(entries.iter().map(|entry| resource.filter(Some(entry))));
     }
-    let response =
-        client.send_any(|_| DeleteAclsRequest::default().with_filters(filters.clone())).await?;
-    response
-        .filter_results
-        .iter()
-        .try_for_each(|result| check(result.error_code, result.error_message.as_deref()))
+    let results = acls::delete(client, &filters).await?;
+    results.iter().try_for_each(|(result, _)| result.check()).map_err(ToolError::bare)
 }

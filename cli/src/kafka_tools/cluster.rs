@@ -3,13 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
+use kafka_protocol::messages::ApiVersionsResponse;
 use kafka_protocol::messages::describe_quorum_response::{
     Node, PartitionData as Quorum, ReplicaState,
 };
-use kafka_protocol::messages::{ApiVersionsResponse, DescribeQuorumRequest, TopicName};
 use ottla_client::connection::api_name;
-use ottla_client::text;
 use ottla_protocol::model::kafka_uuid_text;
 
 use super::error::{ToolError, ToolResult, check};
@@ -75,12 +73,7 @@ pub(super) async fn quorum(options: &Options) -> ToolResult {
     }
     let action = options.one_of("status replication")?;
     let client = options.client().await?;
-    let topic = TopicData::default()
-        .with_topic_name(TopicName(text("__cluster_metadata")))
-        .with_partitions(vec![PartitionData::default()]);
-    let response = client
-        .send_any(|_| DescribeQuorumRequest::default().with_topics(vec![topic.clone()]))
-        .await?;
+    let response = client.send_any(|_| ottla_client::quorum::request()).await?;
     check(response.error_code, response.error_message.as_deref())?;
     let quorum = response.topics.first().and_then(|topic| topic.partitions.first());
     let quorum = quorum.ok_or_else(|| ToolError::failed("the response describes no quorum"))?;

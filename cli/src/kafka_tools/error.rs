@@ -22,6 +22,11 @@ impl ToolError {
         Self::Usage(text.into())
     }
 
+    /// A client error, of which a rejection shows only the broker's message.
+    pub(super) fn bare(error: ClientError) -> Self {
+        Self::Failed(Failure::targeted(error).message)
+    }
+
     pub(super) fn failed(cause: impl std::fmt::Display) -> Self {
         Self::Failed(cause.to_string())
     }

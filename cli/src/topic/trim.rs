@@ -13,7 +13,7 @@ use serde::Serialize;
 use crate::context::{ConfirmArgs, Confirmation, Context};
 use crate::failure::Failure;
 use crate::output::{Column, Report};
-use crate::position::{Bounds, Position};
+use crate::position::{Bounds, Position, parse_position};
 use crate::select::PartitionSelector;
 use crate::{offset_bounds, rows, select};
 
@@ -50,7 +50,7 @@ struct Item {
 
 pub(super) async fn run(context: &Context, args: &TrimArgs) -> Result<Report, Failure> {
     let clock = Context::clock();
-    let position = Position::parse(&args.before, &clock).map_err(Failure::usage)?;
+    let position = parse_position(&args.before, &clock).map_err(Failure::usage)?;
     let wanted = PartitionSelector::parse(&args.topic)?;
     let client = context.client().await?;
     let mut selection = select::topics(&client, std::slice::from_ref(&wanted.topic)).await?;

@@ -1,26 +1,9 @@
-//! Parses log positions (`start`, `end`, `N`, `+N`, `-N`, `@TIME`) and ranges of them, and resolves them to
-//! offsets.
-//!
-//! The caller supplies the log's bounds, so no broker is contacted. Invariant: a resolved offset lies between
-//! the log's start and end.
+//! Parses log positions (`start`, `end`, `N`, `+N`, `-N`, `@TIME`) and ranges of them.
 
 use jiff::tz::TimeZone;
+pub(crate) use ottla_client::position::{Bounds, Position};
 
 use crate::values::units::{local_time, parse_time};
-
-/// A position in a partition.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Position {
-    Start,
-    End,
-    Offset(i64),
-    /// `+N`: N offsets after the start.
-    AfterStart(i64),
-    /// `-N`: N offsets before the end.
-    BeforeEnd(i64),
-    /// `@TIME`: the first record at or after this timestamp, in epoch milliseconds.
-    Time(i64),
-}
 
 /// A range of positions with an exclusive end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,15 +31,6 @@ impl Clock {
     }
 }
 
-/// A partition's start and end offsets, and the result of the timestamp lookup for [`Position::Time`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Bounds {
-    pub(crate) start: i64,
-    pub(crate) end: i64,
-    /// The offset at the requested time, or `None` if all records are older.
-    pub(crate) at_time: Option<i64>,
-}
-
 /// Parses a time into epoch milliseconds. Uses the clock's time zone if the text has none.
 ///
 /// # Errors
@@ -76,67 +50,42 @@ pub(crate) fn parse_timestamp(text: &str, clock: &Clock) -> Result<i64, String> 
     })
 }
 
-impl Position {
-    /// Parses a position.
-    ///
-    /// # Errors
-    /// Returns a message that lists the accepted formats.
-    pub(crate) fn parse(text: &str, clock: &Clock) -> Result<Self, String> {
-        let invalid = || {
-            format!(
-                "\"{text}\" is not a valid log position: use start, end, an offset, +N (after \
+/// Parses a position.
+///
+/// # Errors
+/// Returns a message that lists the accepted formats.
+pub(crate) fn parse_position(text: &str, clock: &Clock) -> Result<Position, String> {
+    let invalid = || {
+        format!(
+            "\"{text}\" is not a valid log position: use start, end, an offset, +N (after \
                  the start), -N (before the end) or @TIME"
-            )
-        };
-        let number = |digits: &str| digits.parse::<i64>().ok().filter(|n| *n >= 0);
-        match text {
-            "start" | "earliest" | "oldest" | "beginning" => return Ok(Self::Start),
-            "end" | "latest" | "newest" => return Ok(Self::End),
-            _ => {}
-        }
-        if let Some(time) = text.strip_prefix('@') {
-            return parse_timestamp(time, clock).map(Self::Time);
-        }
-        let position = if let Some(digits) = text.strip_prefix('+') {
-            number(digits).map(Self::AfterStart)
-        } else if let Some(digits) = text.strip_prefix('-') {
-            number(digits).map(Self::BeforeEnd)
-        } else {
-            number(text).map(Self::Offset)
-        };
-        position.ok_or_else(invalid)
+        )
+    };
+    let number = |digits: &str| digits.parse::<i64>().ok().filter(|n| *n >= 0);
+    match text {
+        "start" | "earliest" | "oldest" | "beginning" => return Ok(Position::Start),
+        "end" | "latest" | "newest" => return Ok(Position::End),
+        _ => {}
     }
+    if let Some(time) = text.strip_prefix('@') {
+        return parse_timestamp(time, clock).map(Position::Time);
+    }
+    let position = if let Some(digits) = text.strip_prefix('+') {
+        number(digits).map(Position::AfterStart)
+    } else if let Some(digits) = text.strip_prefix('-') {
+        number(digits).map(Position::BeforeEnd)
+    } else {
+        number(text).map(Position::Offset)
+    };
+    position.ok_or_else(invalid)
+}
 
-    /// The offset in a partition with these bounds.
-    #[must_use]
-    pub(crate) fn resolve(self, bounds: Bounds) -> i64 {
-        let offset = match self {
-            Self::Start => bounds.start,
-            Self::End => bounds.end,
-            Self::Offset(offset) => offset,
-            Self::AfterStart(count) => bounds.start.saturating_add(count),
-            Self::BeforeEnd(count) => bounds.end.saturating_sub(count),
-            Self::Time(_) => bounds.at_time.unwrap_or(bounds.end),
-        };
-        offset.clamp(bounds.start, bounds.end.max(bounds.start))
-    }
-
-    /// Describes a time position for a command's plan. The text includes the UTC offset, so that the user
-    /// sees which time zone was used.
-    #[must_use]
-    pub(crate) fn describe_time(self, clock: &Clock) -> Option<String> {
-        let timestamp = local_time(self.time()?, &clock.zone);
-        Some(format!("the first records at or after {timestamp}"))
-    }
-
-    /// The timestamp that must be looked up before this position can be resolved.
-    #[must_use]
-    pub(crate) const fn time(self) -> Option<i64> {
-        match self {
-            Self::Time(timestamp) => Some(timestamp),
-            _ => None,
-        }
-    }
+/// Describes a time position for a command's plan. The text includes the UTC offset, so that the user
+/// sees which time zone was used.
+#[must_use]
+pub(crate) fn describe_time(position: Position, clock: &Clock) -> Option<String> {
+    let timestamp = local_time(position.time()?, &clock.zone);
+    Some(format!("the first records at or after {timestamp}"))
 }
 
 impl PositionRange {
@@ -147,12 +96,12 @@ impl PositionRange {
     pub(crate) fn parse(text: &str, clock: &Clock) -> Result<Self, String> {
         let side = |part: &str| match part {
             "" => Ok(None),
-            part => Position::parse(part, clock).map(Some),
+            part => parse_position(part, clock).map(Some),
         };
         if let Some((from, to)) = text.split_once("..") {
             return Ok(Self { from: side(from)?, to: side(to)? });
         }
-        let error = match Position::parse(text, clock) {
+        let error = match parse_position(text, clock) {
             Ok(from) => return Ok(Self { from: Some(from), to: None }),
             Err(error) => error,
         };
@@ -186,10 +135,10 @@ mod tests {
             ("@-1h", Position::Time(NOW - 3_600_000)),
             ("@2023-11-14T22:13:20Z", Position::Time(NOW)),
         ] {
-            assert_eq!(Position::parse(text, &clock()), Ok(expected));
+            assert_eq!(parse_position(text, &clock()), Ok(expected));
         }
         for invalid in ["", "x", "--1", "+-1", "@tomorrow", "1.5"] {
-            assert!(Position::parse(invalid, &clock()).is_err(), "{invalid}");
+            assert!(parse_position(invalid, &clock()).is_err(), "{invalid}");
         }
     }
 

@@ -357,3 +357,26 @@ fn a_surviving_password_and_an_ambiguous_unit_cause_warnings() {
         assert_eq!(count, usize::from(warning.is_some()), "{args}: {text}");
     }
 }
+
+#[test]
+fn the_console_sets_and_deletes_the_passwords_of_both_mechanisms() {
+    let builder = TestCluster::builder().config("ottla.http.listener", "127.0.0.1:0");
+    let cluster = builder.config("ottla.console", "on").start_blocking().unwrap();
+    let (http, body) = (cluster.http_address().unwrap(), r#"{"name":"ann","password":"anders"}"#);
+    for (change, expected) in [("set-user", 2), ("delete-user", 0)] {
+        let request = format!(
+            "POST /console/api/change/{change} HTTP/1.1\r\nHost: {http}\r\nOrigin: http://{http}\r\n\
+             Connection: close\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        let mut stream = std::net::TcpStream::connect(http).unwrap();
+        stream.write_all(request.as_bytes()).unwrap();
+        let response = std::io::read_to_string(stream).unwrap();
+        assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
+        let mut list = Command::new(env!("CARGO_BIN_EXE_ottla"));
+        let output =
+            list.args(["user", "list", "-b", cluster.bootstrap()]).env_clear().output().unwrap();
+        assert!(output.status.success());
+        assert_eq!(output_text(&output).matches("SCRAM-SHA-").count(), expected);
+    }
+}

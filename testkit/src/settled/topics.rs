@@ -3,20 +3,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use bytes::{Buf as _, Bytes};
-use kafka_protocol::messages::{
-    ConsumerGroupDescribeRequest, DescribeGroupsRequest, ShareGroupDescribeRequest,
-};
+use ottla_client::Client;
 use ottla_client::error::ClientError;
 use ottla_client::groups::{self, GroupView, PendingOffsets};
 use ottla_client::offsets::Partition;
 use ottla_client::share_groups::{self, SHARE};
-use ottla_client::{Client, text};
 use ottla_coordinator::group::matching_topics;
-use ottla_protocol::error_code::ErrorCode;
 
 use super::assignments;
-use super::classic::{CLASSIC, HiddenSubscriptions};
+use super::classic::HiddenSubscriptions;
 
 /// The partitions of the subscribed and assigned topics, or of those that an empty group has offsets for.
 pub(super) async fn consumed_partitions(
@@ -67,61 +62,14 @@ pub(super) async fn partitions_of(
 
 /// The topics that members subscribe to. A streams group is not stable while it lacks one.
 async fn subscriptions(client: &Client, view: &GroupView) -> Result<Vec<String>, ClientError> {
-    let (ids, node) = (|| vec![text(&view.id).into()], view.coordinator);
-    let mut patterns = BTreeSet::new();
-    let described = match view.kind.as_str() {
-        CLASSIC => {
-            let request = |_| DescribeGroupsRequest::default().with_groups(ids());
-            client.send_to(node, request).await?.groups.pop().map(|group| {
-                let members =
-                    group.members.into_iter().filter(|_| &*group.protocol_type == "consumer");
-                let topics = members.filter_map(|member| decode_topics(member.member_metadata));
-                (group.error_code, topics.flatten().collect())
-            })
-        }
-        "consumer" => {
-            let request = |_| ConsumerGroupDescribeRequest::default().with_group_ids(ids());
-            client.send_to(node, request).await?.groups.pop().map(|group| {
-                let regexes = group
-                    .members
-                    .iter()
-                    .filter_map(|member| member.subscribed_topic_regex.as_deref());
-                patterns.extend(regexes.filter(|regex| !regex.is_empty()).map(str::to_owned));
-                let topics = group.members.iter().flat_map(|member| &member.subscribed_topic_names);
-                (group.error_code, topics.map(|name| name.to_string()).collect())
-            })
-        }
-        SHARE => {
-            let request = |_| ShareGroupDescribeRequest::default().with_group_ids(ids());
-            client.send_to(node, request).await?.groups.pop().map(|group| {
-                let topics = group.members.iter().flat_map(|member| &member.subscribed_topic_names);
-                (group.error_code, topics.map(|name| name.to_string()).collect())
-            })
-        }
-        _ => None,
-    };
-    match described.unwrap_or_default() {
-        (0, topics) if patterns.is_empty() => Ok(topics),
-        (0, named) => {
-            let all = client.metadata(None).await?.topics;
-            let all: Vec<Arc<str>> = all.into_iter().map(|topic| topic.name.into()).collect();
-            let matched = patterns.iter().flat_map(|pattern| matching_topics(pattern, all.iter()));
-            Ok(matched.map(|name| name.to_string()).chain(named).collect())
-        }
-        (code, _) => {
-            Err(ClientError::rejected(format!("group {}", view.id), ErrorCode::from_code(code)))
-        }
+    let members = || view.members.iter();
+    let mut topics: Vec<_> = members().flat_map(|member| member.subscription.clone()).collect();
+    let patterns: BTreeSet<_> = members().filter_map(|member| member.pattern.as_ref()).collect();
+    if !patterns.is_empty() {
+        let all = client.metadata(None).await?.topics;
+        let all: Vec<Arc<str>> = all.into_iter().map(|topic| topic.name.into()).collect();
+        let matched = patterns.iter().flat_map(|pattern| matching_topics(pattern, all.iter()));
+        topics.extend(matched.map(|name| name.to_string()));
     }
-}
-
-/// Every version of a classic subscription starts with the version and the topic names.
-fn decode_topics(mut bytes: Bytes) -> Option<Vec<String>> {
-    bytes.try_get_i16().ok()?;
-    let count = bytes.try_get_i32().ok()?;
-    let topic = |_| {
-        let length = usize::from(bytes.try_get_u16().ok()?);
-        let name = (length <= bytes.len()).then(|| bytes.split_to(length))?;
-        String::from_utf8(name.to_vec()).ok()
-    };
-    (0..count).map(topic).collect()
+    Ok(topics)
 }

@@ -247,6 +247,10 @@ fn check_group_apis(checked: &mut CheckedApis) {
     let find = kafka::FindCoordinatorRequest::default().with_coordinator_keys(vec![x()]);
     checked.check(&find, 4, &[(O::Describe, K::Group)]);
     checked.check(&find.with_key_type(1), 4, &[(O::Describe, K::TransactionalId)]);
+    let mut offsets =
+        kafka::DescribeShareGroupOffsetsRequest::default().with_groups(vec![Default::default()]);
+    offsets.groups[0].group_id = group();
+    checked.check(&ours::DescribeShareGroupOffsetsRequest(offsets), 0, &[(O::Describe, K::Group)]);
     let describe = kafka::DescribeGroupsRequest::default().with_groups(vec![group()]);
     checked.check(&describe, 4, &[(O::Describe, K::Group)]);
     let describe = kafka::ConsumerGroupDescribeRequest::default().with_group_ids(vec![group()]);
@@ -376,7 +380,7 @@ fn every_api_needs_exactly_its_permissions() {
     // permission.
     let others = [1, 16, 17, 18, 36, 38, 39, 40, 41, 60, 66];
     // `tests/differential` compares these with a real Kafka, except API 93, which rejects every client.
-    let group_apis = [78, 79, 85, 87, 90, 91, 92, 93];
+    let group_apis = [78, 79, 85, 87, 91, 92, 93];
     let all: BTreeSet<i16> = checked.0.into_iter().chain(others).chain(group_apis).collect();
     assert_eq!(api_keys().collect::<BTreeSet<i16>>(), all);
     assert!(api_keys().is_sorted());
