@@ -2,44 +2,18 @@
 //!
 //! Invariant: decode(encode(x)) = x.
 
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD, STANDARD};
+use base64::{Engine as _, alphabet};
 
 pub(crate) fn encode(bytes: &[u8]) -> String {
-    let mut out = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for chunk in bytes.chunks(3) {
-        let word = chunk
-            .iter()
-            .enumerate()
-            .fold(0u32, |word, (index, byte)| word | u32::from(*byte) << (16 - 8 * index));
-        for position in 0..4 {
-            if position <= chunk.len() {
-                let six = (word >> (18 - 6 * position)) & 63;
-                out.push(char::from(ALPHABET[six as usize]));
-            } else {
-                out.push('=');
-            }
-        }
-    }
-    out
+    STANDARD.encode(bytes)
 }
 
+/// Ignores up to two padding characters, needed or not, and the unused bits of the last character.
 pub(crate) fn decode(text: &str) -> Option<Vec<u8>> {
-    let trimmed = text.trim_end_matches('=');
-    if text.len() - trimmed.len() > 2 || trimmed.len() % 4 == 1 {
-        return None;
-    }
-    let mut out = Vec::with_capacity(trimmed.len() * 3 / 4);
-    let (mut word, mut bits) = (0u32, 0);
-    for byte in trimmed.bytes() {
-        let six = ALPHABET.iter().position(|letter| *letter == byte)?;
-        word = (word << 6) | u32::try_from(six).ok()?;
-        bits += 6;
-        if bits >= 8 {
-            bits -= 8;
-            out.push(((word >> bits) & 0xff) as u8);
-        }
-    }
-    Some(out)
+    const LENIENT: GeneralPurpose =
+        GeneralPurpose::new(&alphabet::STANDARD, NO_PAD.with_decode_allow_trailing_bits(true));
+    LENIENT.decode(text.strip_suffix("==").or_else(|| text.strip_suffix('=')).unwrap_or(text)).ok()
 }
 
 pub(crate) fn hex(bytes: &[u8]) -> String {

@@ -14,9 +14,7 @@ use ottla_config::security::{ClientAuth, KeyStoreConfig, KeyStoreFormat, TlsConf
 use ottla_platform::stream::Stream;
 use ottla_protocol::model::MonoTime;
 use ottla_security::Principal;
-use ottla_security::certificate::Certificate;
 use ottla_security::principal_mapping::MappingRules;
-use ottla_security::stores::{KeyEntry, KeyFormat, KeyStore, Passwords, PrivateKey, StoreError};
 use parking_lot::Mutex;
 use rustls::client::UnbufferedClientConnection;
 use rustls::crypto::CryptoProvider;
@@ -28,8 +26,10 @@ use rustls::server::UnbufferedServerConnection;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, Error, InconsistentKeys, ServerConfig};
 
+use crate::certificate::Certificate;
 use crate::diagnosis::SecurityProblem;
 use crate::file_stamps::FileStamps;
+use crate::stores::{KeyEntry, KeyFormat, KeyStore, Passwords, PrivateKey, StoreError};
 
 mod probe;
 mod protocols;
@@ -193,7 +193,7 @@ impl TlsServer {
     /// Runs the server handshake. Returns the principal of the client certificate, if there is one.
     ///
     /// # Errors
-    /// The handshake fails, or no mapping rule matches the certificate's subject.
+    /// The handshake fails, the certificate cannot be parsed, or no mapping rule matches its subject.
     pub async fn accept(
         &self,
         config: &TlsConfig,
@@ -210,8 +210,9 @@ impl TlsServer {
 }
 
 fn map_principal(der: &CertificateDer<'_>, mapping: &MappingRules) -> io::Result<Principal> {
-    let certificate = Certificate::parse(der);
-    let subject = certificate.map(|parsed| parsed.subject).unwrap_or_default();
+    // rustls verifies a certificate without parsing its subject.
+    let unreadable = || io::Error::other("the client certificate is malformed: issue a new one");
+    let subject = Certificate::parse(der).ok_or_else(unreadable)?.subject;
     let user = mapping.apply(&subject);
     let no_rule = || format!("no rule in ssl.principal.mapping.rules matches {subject}");
     user.map(Principal::user).ok_or_else(|| io::Error::other(no_rule()))

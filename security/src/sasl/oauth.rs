@@ -1,6 +1,8 @@
 //! SASL/OAUTHBEARER (RFC 7628, KIP-768): authentication with a signed JWT.
 //!
 //! Parses the messages and the signing keys (a JWKS), and validates tokens. It does not fetch keys.
+//! `jsonwebtoken` reads keys and verifies signatures. The claims are checked here, because it reads the system
+//! clock for that, and refuses `"aud": ["kafka", 7]`.
 //! Invariants: a token needs a signature by a known key with a supported algorithm, `exp`, `iat`, and the
 //! expected audience and issuer. A token for another audience passes only if that is explicitly allowed.
 //! Without rules, every token is rejected.
@@ -9,7 +11,9 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
+use jsonwebtoken::crypto::rust_crypto::DEFAULT_PROVIDER;
+use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -17,6 +21,8 @@ use super::{CredentialStore, Identity, SaslError, Step};
 
 /// The empty message with which a client acknowledges an error.
 const ERROR_ACK: &[u8] = b"\x01";
+/// 2048 bits, as RFC 7518 requires. The library would accept 1024.
+const RSA_BYTES_MIN: usize = 256;
 
 /// The rules for validating a token.
 #[derive(Clone, Debug, Default)]
@@ -66,46 +72,17 @@ pub enum TokenError {
 
 /// The public keys of a JWKS (RFC 7517).
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Keys(Vec<Key>);
-
-#[derive(Clone, PartialEq, Eq)]
-struct Key {
-    id: Option<String>,
-    material: KeyMaterial,
-}
-
-#[derive(Clone, PartialEq, Eq)]
-enum KeyMaterial {
-    Rsa {
-        n: Vec<u8>,
-        e: Vec<u8>,
-    },
-    /// The curve's name and the point.
-    Curve(String, Vec<u8>),
-}
+pub struct Keys(Vec<Jwk>);
 
 impl fmt::Debug for Keys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.0.iter().map(|key| &key.id)).finish()
+        f.debug_list().entries(self.0.iter().map(|key| &key.common.key_id)).finish()
     }
 }
 
 #[derive(Deserialize)]
 struct Jwks {
-    keys: Vec<Jwk>,
-}
-
-#[derive(Deserialize)]
-struct Jwk {
-    kid: Option<String>,
-    kty: String,
-    #[serde(rename = "use")]
-    purpose: Option<String>,
-    crv: Option<String>,
-    n: Option<String>,
-    e: Option<String>,
-    x: Option<String>,
-    y: Option<String>,
+    keys: Vec<Value>,
 }
 
 impl Keys {
@@ -115,9 +92,8 @@ impl Keys {
     /// The text is not a JWKS, or has no usable key.
     pub fn parse(text: &str) -> Result<Self, String> {
         let set: Jwks = serde_json::from_str(text).map_err(|error| error.to_string())?;
-        let signs = |key: &Jwk| key.purpose.as_deref().is_none_or(|purpose| purpose == "sig");
-        let keys = set.keys.into_iter().filter(signs);
-        let keys: Vec<Key> = keys.filter_map(Key::from_jwk).collect();
+        let keys = set.keys.into_iter().filter_map(|key| serde_json::from_value(key).ok());
+        let keys: Vec<Jwk> = keys.filter(|key| verifying_key(key).is_some()).collect();
         if keys.is_empty() {
             return Err("it has no RSA or EC key for signatures".to_owned());
         }
@@ -131,55 +107,27 @@ impl Keys {
         let token = parse_first_message(message).and_then(|(_, token)| token.split_once('.'));
         match token.map(|(header, _)| decode::<Header>(header)) {
             Some(Ok(Header { kid: named @ Some(_), .. })) => {
-                self.0.iter().any(|key| key.id == named)
+                self.0.iter().any(|key| key.common.key_id == named)
             }
             _ => true,
         }
     }
 }
 
-impl Key {
-    fn from_jwk(jwk: Jwk) -> Option<Self> {
-        let bytes = |text: Option<String>| BASE64.decode(text?).ok();
-        let material = match jwk.kty.as_str() {
-            "RSA" => KeyMaterial::Rsa { n: bytes(jwk.n)?, e: bytes(jwk.e)? },
-            "EC" => {
-                let point = [vec![4], bytes(jwk.x)?, bytes(jwk.y)?].concat();
-                KeyMaterial::Curve(jwk.crv?, point)
-            }
-            _ => return None,
-        };
-        Some(Self { id: jwk.kid, material })
-    }
-
-    fn verify_signature(&self, algorithm: &str, message: &[u8], signature: &[u8]) -> bool {
-        match &self.material {
-            KeyMaterial::Rsa { n, e } => {
-                let parameters = match algorithm {
-                    "RS256" => &signature::RSA_PKCS1_2048_8192_SHA256,
-                    "RS384" => &signature::RSA_PKCS1_2048_8192_SHA384,
-                    "RS512" => &signature::RSA_PKCS1_2048_8192_SHA512,
-                    "PS256" => &signature::RSA_PSS_2048_8192_SHA256,
-                    "PS384" => &signature::RSA_PSS_2048_8192_SHA384,
-                    "PS512" => &signature::RSA_PSS_2048_8192_SHA512,
-                    _ => return false,
-                };
-                RsaPublicKeyComponents { n, e }.verify(parameters, message, signature).is_ok()
-            }
-            KeyMaterial::Curve(curve, point) => {
-                let algorithm = match (algorithm, curve.as_str()) {
-                    ("ES256", "P-256") => &signature::ECDSA_P256_SHA256_FIXED,
-                    ("ES384", "P-384") => &signature::ECDSA_P384_SHA384_FIXED,
-                    _ => return false,
-                };
-                UnparsedPublicKey::new(algorithm, point).verify(message, signature).is_ok()
-            }
-        }
-    }
+/// HMAC is excluded, because anyone who can read the key set could sign with it.
+fn is_supported(family: AlgorithmFamily) -> bool {
+    matches!(family, AlgorithmFamily::Rsa | AlgorithmFamily::Ec)
 }
 
-const ALGORITHMS: [&str; 8] =
-    ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384"];
+fn verifying_key(jwk: &Jwk) -> Option<DecodingKey> {
+    let signs = matches!(jwk.common.public_key_use, None | Some(PublicKeyUse::Signature));
+    DecodingKey::from_jwk(jwk).ok().filter(|key| signs && is_supported(key.family()))
+}
+
+fn is_weak(key: &DecodingKey) -> bool {
+    let DecodingKeyKind::RsaModulusExponent { n, .. } = key.kind() else { return false };
+    n.iter().skip_while(|byte| **byte == 0).count() < RSA_BYTES_MIN
+}
 
 #[derive(Deserialize)]
 struct Header {
@@ -198,13 +146,17 @@ impl TokenRules {
         let (message, signature) = token.rsplit_once('.').ok_or(TokenError::Malformed)?;
         let (header, claims) = message.split_once('.').ok_or(TokenError::Malformed)?;
         let header: Header = decode(header)?;
-        if !ALGORITHMS.contains(&header.alg.as_str()) || header.crit.is_some() {
+        let algorithm: Algorithm = header.alg.parse().map_err(|_| TokenError::Algorithm)?;
+        if !is_supported(algorithm.family()) || header.crit.is_some() {
             return Err(TokenError::Algorithm);
         }
         let signature = BASE64.decode(signature).map_err(|_| TokenError::Malformed)?;
-        let matches_kid = |key: &&Key| header.kid.is_none() || key.id == header.kid;
-        let mut keys = self.keys.0.iter().filter(matches_kid);
-        if !keys.any(|key| key.verify_signature(&header.alg, message.as_bytes(), &signature)) {
+        let matches_kid = |key: &&Jwk| header.kid.is_none() || key.common.key_id == header.kid;
+        let keys = self.keys.0.iter().filter(matches_kid).filter_map(verifying_key);
+        // Not the process-wide provider, which belongs to a program that embeds the broker.
+        let verifier = |key| (DEFAULT_PROVIDER.verifier_factory)(&algorithm, &key).ok();
+        let mut verifiers = keys.filter(|key| !is_weak(key)).filter_map(verifier);
+        if !verifiers.any(|verifier| verifier.verify(message.as_bytes(), &signature).is_ok()) {
             return Err(TokenError::Signature);
         }
         self.check_claims(&decode(claims)?, now_ms)
@@ -401,6 +353,23 @@ mod tests {
         }
         let other = Issuer::new().token(&header, &claims());
         assert_eq!(rules.verify(&other, NOW), Err(TokenError::Signature));
+    }
+
+    /// OpenSSL signed these tokens.
+    #[test]
+    fn every_algorithm_is_verified_and_a_short_rsa_key_is_not_trusted() {
+        let text = include_str!("oauth_tokens.json");
+        let rules = TokenRules { keys: Keys::parse(text).unwrap(), ..Issuer::new().rules() };
+        let file: Value = serde_json::from_str(text).unwrap();
+        let token = |name: &str| file["tokens"][name].as_str().unwrap();
+        for name in ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES384"] {
+            assert_eq!(rules.verify(token(name), NOW).unwrap().user, "ann", "{name}");
+            let (message, _) = token(name).rsplit_once('.').unwrap();
+            for wrong in [token(name).replacen(".ey", ".ez", 1), format!("{message}.")] {
+                assert_eq!(rules.verify(&wrong, NOW), Err(TokenError::Signature), "{name}");
+            }
+        }
+        assert_eq!(rules.verify(token("1024 bits"), NOW), Err(TokenError::Signature));
     }
 
     #[test]

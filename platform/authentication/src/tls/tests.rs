@@ -105,6 +105,22 @@ async fn a_requested_client_certificate_sets_the_principal() {
     assert!(handshake(&server, &config(), here).await.is_err(), "no rule matches");
 }
 
+/// The CA has signed this certificate, whose subject has a SEQUENCE in place of a SET.
+#[tokio::test]
+async fn a_client_certificate_with_a_malformed_subject_is_refused() {
+    let client = TlsConfig { key_store: store(file("malformed-subject.pem"), None), ..config() };
+    for client_auth in [ClientAuth::Requested, ClientAuth::Required] {
+        let trust_store = store(file("malformed-subject-ca.pem"), None);
+        let server =
+            TlsConfig { client_auth, trust_store, mapping_rules: "DEFAULT".into(), ..config() };
+        let (accepted, ping) =
+            handshake_results(&server, &client, ("localhost", HostCheck::Strict)).await;
+        let error = accepted.unwrap_err().to_string();
+        assert!(error.contains("the client certificate is malformed"), "{error}");
+        assert!(ping.is_err());
+    }
+}
+
 /// A file used as both key store and trust store trusts one certificate, not all that its CA has signed.
 #[tokio::test]
 async fn a_key_entry_in_a_trust_store_trusts_only_its_own_certificate() {

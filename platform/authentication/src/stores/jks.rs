@@ -1,13 +1,14 @@
 //! Reads JKS key stores, Java's default format until Java 9.
 //!
 //! Parses the entries, verifies the checksum and decrypts keys (`sun.security.provider.KeyProtector`). It
-//! does not write stores.
+//! does not write stores. The `jks` crate does not fit, because it refuses passwords that are not ASCII.
 
+use asn1_rs::FromBer as _;
+use ottla_security::sasl::constant_time_eq;
 use ring::digest;
 
+use super::cipher::AlgorithmOutput;
 use super::{KeyEntry, KeyFormat, KeyStore, Passwords, PrivateKey, StoreError};
-use crate::der::{OCTET_STRING, Reader, SEQUENCE};
-use crate::sasl::constant_time_eq;
 
 /// The fixed salt of the JKS checksum.
 const CHECKSUM_SALT: &[u8] = b"Mighty Aphrodite";
@@ -102,9 +103,7 @@ fn sha1(parts: &[&[u8]]) -> Vec<u8> {
 /// hash of the password and plain key.
 fn decrypt_key(protected: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
     let read = || {
-        let mut info = Reader(Reader(protected).expect(SEQUENCE)?);
-        info.expect(SEQUENCE)?;
-        let encrypted = info.expect(OCTET_STRING)?;
+        let encrypted = AlgorithmOutput::from_ber(protected).ok()?.1.bytes;
         let (salt, rest) = encrypted.split_at_checked(SHA1_LEN)?;
         let (encrypted, check) = rest.split_at_checked(rest.len().checked_sub(SHA1_LEN)?)?;
         Some((salt, encrypted, check))

@@ -4,6 +4,14 @@ use proptest::prelude::*;
 
 use super::*;
 
+const OBJECT_ID: u8 = 0x06;
+const UTC_TIME: u8 = 0x17;
+const GENERALIZED_TIME: u8 = 0x18;
+const SEQUENCE: u8 = 0x30;
+const SET: u8 = 0x31;
+const VERSION: u8 = 0xa0;
+const UID: &[u8] = &asn1_rs::oid!(raw 0.9.2342.19200300.100.1.1);
+
 fn der_value(tag: u8, contents: &[u8]) -> Vec<u8> {
     let mut bytes = vec![tag];
     match u8::try_from(contents.len()) {
@@ -21,19 +29,23 @@ fn attribute(id: &[u8], tag: u8, text: &str) -> Vec<u8> {
     der_value(SEQUENCE, &[der_value(OBJECT_ID, id), der_value(tag, text.as_bytes())].concat())
 }
 
-/// Builds a certificate with only the fields that the parser reads. `sets` are the subject's attribute sets.
+/// Builds a certificate without a real key or signature. `sets` are the subject's attribute sets.
 fn certificate(sets: &[Vec<u8>], end: &[u8]) -> Vec<u8> {
-    let validity = [der_value(UTC_TIME, b"200101000000Z"), der_value(UTC_TIME, end)].concat();
+    let algorithm = der_value(SEQUENCE, &der_value(OBJECT_ID, &[0x2b, 0x65, 0x70]));
+    let signature = [algorithm.clone(), der_value(3, &[0, 0])].concat();
+    let time = if end.len() > 13 { GENERALIZED_TIME } else { UTC_TIME };
+    let validity = [der_value(UTC_TIME, b"200101000000Z"), der_value(time, end)].concat();
     let sets: Vec<u8> = sets.iter().flat_map(|set| der_value(SET, set)).collect();
     let signed = [
         der_value(VERSION, &der_value(2, &[2])),
         der_value(2, &[1]),
-        der_value(SEQUENCE, &[]),
+        algorithm,
         der_value(SEQUENCE, &[]),
         der_value(SEQUENCE, &validity),
         der_value(SEQUENCE, &sets),
+        der_value(SEQUENCE, &signature),
     ];
-    der_value(SEQUENCE, &der_value(SEQUENCE, &signed.concat()))
+    der_value(SEQUENCE, &[der_value(SEQUENCE, &signed.concat()), signature].concat())
 }
 
 /// The expected names come from `X500Principal.getName()` in OpenJDK 17.
@@ -49,7 +61,7 @@ fn names_are_written_as_java_does() {
             "1.2.840.113549.1.9.1=#16056140622e63",
         ),
         (vec![attribute(&[0x55, 4, 5], 0x13, "5")], "2.5.4.5=#130135"),
-        (vec![[attribute(KEYWORDS[8].0, 0x0c, "u"), cn("c")].concat()], "UID=u+CN=c"),
+        (vec![[attribute(UID, 0x0c, "u"), cn("c")].concat()], "UID=u+CN=c"),
     ] {
         let read = Certificate::parse(&certificate(&sets, b"491231235959Z")).unwrap();
         assert_eq!(read.subject, name);
@@ -59,10 +71,24 @@ fn names_are_written_as_java_does() {
 
 #[test]
 fn utc_time_and_generalized_time_are_parsed() {
-    assert_eq!(parse_time(UTC_TIME, b"700101000001Z"), Some(1));
-    assert_eq!(parse_time(GENERALIZED_TIME, b"20000229120000Z"), Some(951_825_600));
-    assert_eq!(parse_time(GENERALIZED_TIME, b"2000022912Z"), None);
-    assert_eq!(parse_time(UTC_TIME, b"70010100000xZ"), None);
+    let end = |text: &[u8]| Certificate::parse(&certificate(&[], text)).map(|read| read.not_after);
+    assert_eq!(end(b"700101000001Z"), Some(1));
+    assert_eq!(end(b"20000229120000Z"), Some(951_825_600));
+    assert_eq!(end(b"99991231235959Z"), Some(253_402_300_799));
+    assert_eq!(end(b"70010100000xZ"), None);
+}
+
+#[test]
+fn a_name_is_read_completely_or_not_at_all() {
+    let subject =
+        |sets: &[Vec<u8>]| Some(Certificate::parse(&certificate(sets, b"491231235959Z"))?.subject);
+    let admin = attribute(&[0x55, 4, 3], 0x0c, "admin");
+    for malformed in [der_value(2, &[1]), der_value(SEQUENCE, &[]), vec![SEQUENCE, 9]] {
+        assert_eq!(subject(&[[&admin[..], &malformed].concat()]), None);
+        assert_eq!(subject(&[admin.clone(), malformed]), None);
+    }
+    let large_arc = attribute(&[0x88, 0x37, 1], 0x13, "5");
+    assert_eq!(subject(&[admin, large_arc]).unwrap(), "2.999.1=#130135,CN=admin");
 }
 
 proptest! {

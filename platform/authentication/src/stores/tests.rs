@@ -5,14 +5,20 @@ use proptest::prelude::*;
 
 use super::*;
 
+macro_rules! fixture {
+    ($name:literal) => {
+        include_bytes!(concat!("../../../../security/src/stores/files/", $name))
+    };
+}
+
 const ENCRYPTED: Passwords<'_> = Passwords { store: Some("geheim"), key: None };
-const PLAIN: &[u8] = include_bytes!("files/plain.pem");
-const JKS: &[u8] = include_bytes!("files/java.jks");
+const PLAIN: &[u8] = fixture!("plain.pem");
+const JKS: &[u8] = fixture!("java.jks");
 const STORES: [&[u8]; 4] = [
-    include_bytes!("files/openssl.p12"),
-    include_bytes!("files/legacy.p12"),
-    include_bytes!("files/java.p12"),
-    include_bytes!("files/encrypted.pem"),
+    fixture!("openssl.p12"),
+    fixture!("legacy.p12"),
+    fixture!("java.p12"),
+    fixture!("encrypted.pem"),
 ];
 
 fn plain() -> KeyStore {
@@ -31,15 +37,25 @@ fn every_format_holds_the_same_identity() {
     }
     let passwords = Passwords { key: Some("anders"), ..ENCRYPTED };
     assert_eq!(KeyStore::read(JKS, passwords).as_ref(), Ok(&expected));
-    let sec1 = KeyStore::read(include_bytes!("files/sec1.pem"), Passwords::default()).unwrap();
+    let sec1 = KeyStore::read(fixture!("sec1.pem"), Passwords::default()).unwrap();
     assert_eq!(sec1.identity.unwrap().key.format, KeyFormat::Sec1);
 }
 
 #[test]
+fn rare_ciphers_passwords_and_lengths_are_read() {
+    let passwords = Passwords { store: Some("gehéim🔑"), key: None };
+    for store in [&fixture!("rc2-aes128-sha512.p12")[..], fixture!("des-aes192-sha384.p12")] {
+        assert_eq!(KeyStore::read(store, passwords), Ok(plain()));
+        let padded = [&[0x30, 0x84, 0, 0], store.strip_prefix(&[0x30, 0x82]).unwrap()].concat();
+        assert_eq!(KeyStore::read(&padded, passwords), Ok(plain()));
+    }
+}
+
+#[test]
 fn trust_stores_contain_only_certificates() {
-    let pem = KeyStore::read(include_bytes!("files/ca.pem"), Passwords::default()).unwrap();
+    let pem = KeyStore::read(fixture!("ca.pem"), Passwords::default()).unwrap();
     assert_eq!((pem.identity.is_none(), pem.certificates.len()), (true, 1));
-    for store in [&include_bytes!("files/trust.p12")[..], include_bytes!("files/trust.jks")] {
+    for store in [&fixture!("trust.p12")[..], fixture!("trust.jks")] {
         assert_eq!(KeyStore::read(store, ENCRYPTED).as_ref(), Ok(&pem));
     }
 }

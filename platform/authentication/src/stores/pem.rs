@@ -1,10 +1,12 @@
 //! Reads certificates and keys from PEM blocks. Text between the blocks is ignored.
+//!
+//! The parser of rustls does not fit, because it skips encrypted keys and refuses a block on one line, as
+//! Kafka's properties files have them.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
 use super::{KeyEntry, KeyFormat, KeyStore, Passwords, PrivateKey, StoreError, cipher};
-use crate::der::{OCTET_STRING, Reader, SEQUENCE};
 
 pub(super) fn read(text: &str, passwords: Passwords<'_>) -> Result<KeyStore, StoreError> {
     let (mut key, mut certificates) = (None, Vec::new());
@@ -32,7 +34,7 @@ pub(super) fn read(text: &str, passwords: Passwords<'_>) -> Result<KeyStore, Sto
         }
         let mut der = decode(body)?;
         if label == "ENCRYPTED PRIVATE KEY" {
-            der = decrypt_key(&der, passwords.key_password()?)?;
+            der = cipher::decrypt_key(&der, passwords.key_password()?)?;
         }
         key.get_or_insert(PrivateKey { format, der });
     }
@@ -49,15 +51,4 @@ pub(super) fn read(text: &str, passwords: Passwords<'_>) -> Result<KeyStore, Sto
 fn decode(body: &str) -> Result<Vec<u8>, StoreError> {
     let text: String = body.split_whitespace().collect();
     BASE64.decode(text).map_err(|_| StoreError::Corrupt("a PEM block is not valid base64"))
-}
-
-/// Decrypts an `EncryptedPrivateKeyInfo`.
-pub(super) fn decrypt_key(der: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
-    let read = || {
-        let mut info = Reader(Reader(der).expect(SEQUENCE)?);
-        Some((info.expect(SEQUENCE)?, info.expect(OCTET_STRING)?))
-    };
-    let (algorithm, encrypted) =
-        read().ok_or(StoreError::Corrupt("an encrypted key is malformed"))?;
-    cipher::decrypt(algorithm, password, encrypted)
 }
