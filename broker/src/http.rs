@@ -5,7 +5,7 @@
 //! Invariant: health checks get a response however many or slow the other clients are.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
+use std::future::pending;
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,9 +21,7 @@ use hyper::header::{
     ACCEPT, ACCEPT_ENCODING, CONNECTION, CONTENT_ENCODING, CONTENT_TYPE, HeaderName, HeaderValue,
     RETRY_AFTER,
 };
-use hyper::service::service_fn;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode};
-use hyper_util::rt::{TokioIo, TokioTimer};
 use ottla_authentication::{ApiVersionsFn, Authenticator, Stream};
 use ottla_config::BrokerConfig;
 use ottla_config::security::{HTTP, ListenerSecurity};
@@ -34,9 +32,9 @@ use tokio::task::JoinSet;
 use crate::access_control::AccessControl;
 use crate::metrics::{CertificateRefresh, Format, GroupLag, Scraper, quality};
 use crate::platform::clock::Clock;
+use crate::platform::http_server::{self, HeadLimits};
 use crate::platform::sockets::{self, ListenSocket};
 use crate::platform::stop::StopSignal;
-use crate::platform::write_timeout::WriteTimeout;
 use crate::services::Services;
 use crate::startup::StartupProgress;
 
@@ -145,17 +143,9 @@ async fn connection(stream: Stream, peer: SocketAddr, session: HttpSession, cloc
         }
     };
     let origin = HttpPeer { peer, is_tls: session.server.tls.is_some() };
-    let session = Arc::new(session);
-    let service = service_fn(move |request| {
-        let session = Arc::clone(&session);
-        async move { Ok::<_, Infallible>(session.respond(request, origin).await) }
-    });
-    let served = hyper::server::conn::http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_TIMEOUT)
-        .serve_connection(TokioIo::new(WriteTimeout::new(stream, clock)), service)
-        .await;
-    if let Err(error) = served {
+    let limits = HeadLimits { timeout: Some(HEAD_TIMEOUT), bytes_max: None };
+    let respond = |request| session.respond(request, origin);
+    if let Err(error) = http_server::serve(stream, clock, limits, pending(), respond).await {
         tracing::debug!(%peer, %error, "HTTP connection ended");
     }
 }

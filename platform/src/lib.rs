@@ -8,6 +8,7 @@ pub mod calendar;
 pub mod clock;
 pub mod error;
 pub mod host;
+pub mod http_server;
 pub mod interruptible;
 pub mod keyed_lock;
 pub mod live_config;

@@ -6,7 +6,7 @@
 //! process can detect that tests run here. A control that has started completes even if the client
 //! disconnects.
 
-use std::convert::Infallible;
+use std::future::pending;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,9 +15,10 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
-use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::rt::TokioIo;
+use ottla_broker::Stream;
+use ottla_broker::clock::SystemClock;
+use ottla_broker::http_server::{self, HeadLimits};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use serde_json::{Map, Value, json};
 use tokio::net::TcpListener;
@@ -77,12 +78,10 @@ impl ControlServer {
             let _ignored = stream.set_nodelay(true);
             let (cluster, key) = (Arc::clone(&cluster), Arc::clone(&key));
             tokio::spawn(async move {
-                let service = service_fn(|request| {
-                    let (cluster, key) = (Arc::clone(&cluster), Arc::clone(&key));
-                    async move { Ok::<_, Infallible>(handle_request(cluster, &key, request).await) }
-                });
-                let connection = hyper::server::conn::http1::Builder::new()
-                    .serve_connection(TokioIo::new(stream), service);
+                let respond = |request| handle_request(Arc::clone(&cluster), &key, request);
+                let (stream, clock) = (Stream::Tcp(stream), SystemClock::shared());
+                let connection =
+                    http_server::serve(stream, clock, HeadLimits::default(), pending(), respond);
                 if let Err(error) = connection.await {
                     tracing::debug!(%error, "a test control connection failed");
                 }

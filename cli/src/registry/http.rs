@@ -7,13 +7,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue, USER_AGENT};
+use http_body_util::Full;
+use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use hyper::{Request, Uri};
-use hyper_util::rt::TokioIo;
-use ottla_authentication::Stream;
+use ottla_authentication::http_client::{Endpoint, HttpConnection};
 use ottla_authentication::tls::TlsClient;
+use ottla_broker::host::Host;
 use ottla_registry_server::RestRequest;
 use percent_encoding::percent_decode_str;
 use tokio::sync::Mutex;
@@ -29,21 +28,19 @@ const RESPONSE_BYTES_MAX: usize = 64 << 20;
 const CREDENTIAL_BYTES_MAX: usize = 64 << 10;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
-type Connection = SendRequest<Full<Bytes>>;
-
 pub(super) struct HttpClient {
     /// Without credentials.
     base: Uri,
-    address: String,
+    server: Endpoint,
     tls: Option<TlsClient>,
     authorization: Option<HeaderValue>,
     timeout: Duration,
-    idle: Mutex<Option<Connection>>,
+    idle: Mutex<Option<HttpConnection>>,
 }
 
 impl fmt::Debug for HttpClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("HttpClient").field("address", &self.address).finish_non_exhaustive()
+        f.debug_struct("HttpClient").field("address", &self.server.address).finish_non_exhaustive()
     }
 }
 
@@ -58,28 +55,25 @@ impl HttpClient {
         // Up to the last `@`: people paste passwords without escaping them.
         let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
         let base: Uri = format!("{scheme}://{rest}").parse().map_err(|_| invalid())?;
-        let (tls, port) = match (scheme, base.query()) {
-            ("http", None) => (None, 80),
-            ("https", None) => (Some(security::tls_client(settings)?), 443),
+        let tls = match (scheme, base.query()) {
+            ("http", None) => None,
+            ("https", None) => Some(security::tls_client(settings)?),
             _ => return Err(invalid()),
         };
         let authority = base.authority().ok_or_else(invalid)?;
-        let address = match authority.port_u16() {
-            Some(_) => authority.to_string(),
-            None if authority.as_str() == authority.host() => format!("{authority}:{port}"),
-            None => return Err(invalid()),
-        };
+        let is_port_valid = authority.port_u16().is_some() || authority == authority.host();
+        let server = Endpoint::from_uri(&base).filter(|_| is_port_valid).ok_or_else(invalid)?;
         let authorization = match auth {
             Some(path) => Some(authorization(&file::read_input(path, CREDENTIAL_BYTES_MAX)?)?),
             None if login.is_empty() => None,
             None => Some(authorization(&percent_decode_str(login).decode_utf8_lossy())?),
         };
         let timeout = settings.timeout.unwrap_or(DEFAULT_TIMEOUT);
-        Ok(Self { base, address, tls, authorization, timeout, idle: Mutex::default() })
+        Ok(Self { base, server, tls, authorization, timeout, idle: Mutex::default() })
     }
 
     pub(super) fn address(&self) -> &str {
-        &self.address
+        &self.server.address
     }
 
     /// Returns the status and the body.
@@ -103,49 +97,32 @@ impl HttpClient {
         // The server may have closed an idle connection, so only a request that can be repeated tries it.
         let idle = self.idle.lock().await.take();
         if request.method != "DELETE"
-            && let Some(connection) = idle
+            && let Some(mut connection) = idle
+            && connection.is_usable().await
             && let Ok(response) = self.exchange(connection, request).await
         {
             return Ok(response);
         }
-        let connection = Box::pin(self.connect()).await?;
-        self.exchange(connection, request).await
-    }
-
-    async fn connect(&self) -> anyhow::Result<Connection> {
-        let socket = ottla_dial::connect(self.address()).await?;
-        socket.set_nodelay(true)?;
-        let mut stream = Stream::Tcp(socket);
-        if let Some(tls) = &self.tls {
-            let host = self.base.host().unwrap_or_default().trim_matches(['[', ']']);
-            stream = tls.connect(host, stream).await?;
-        }
-        let (sender, driver) = http1::handshake::<_, Full<Bytes>>(TokioIo::new(stream)).await?;
-        // The task ends when the sender is dropped, and the sender reports its errors.
-        tokio::spawn(driver);
-        Ok(sender)
+        let opened = HttpConnection::open(&Host::System, &self.server, self.tls.as_ref()).await;
+        self.exchange(opened.map_err(|failed| failed.error)?, request).await
     }
 
     async fn exchange(
         &self,
-        mut connection: Connection,
+        mut connection: HttpConnection,
         request: &RestRequest,
     ) -> anyhow::Result<(u16, Bytes)> {
         let mut http = Request::builder()
             .method(request.method.as_str())
             .uri(format!("{}{}", self.base.path().trim_end_matches('/'), request.target))
-            .header(HOST, self.base.authority().map_or("", |authority| authority.as_str()))
-            .header(USER_AGENT, "ottla")
             .header(ACCEPT, MEDIA_TYPE)
             .header(CONTENT_TYPE, MEDIA_TYPE)
             .body(Full::new(request.body.clone()))?;
         if let Some(authorization) = &self.authorization {
             http.headers_mut().insert(AUTHORIZATION, authorization.clone());
         }
-        connection.ready().await?;
-        let (head, body) = connection.send_request(http).await?.into_parts();
-        let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
-        let body = body.map_err(std::io::Error::other)?.to_bytes();
+        let (head, body) = connection.send(http).await?.into_parts();
+        let body = connection.read_body(body, RESPONSE_BYTES_MAX).await?;
         *self.idle.lock().await = Some(connection);
         Ok((head.status.as_u16(), body))
     }

@@ -19,6 +19,7 @@ pub mod certificate;
 mod client;
 mod diagnosis;
 mod file_stamps;
+pub mod http_client;
 pub mod sasl;
 mod session;
 pub mod stores;

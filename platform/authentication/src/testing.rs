@@ -36,7 +36,8 @@ impl MockProvider {
                 while !request.ends_with(b"\r\n\r\n") {
                     stream.read_buf(&mut request).await.unwrap();
                 }
-                assert!(request.starts_with(b"GET /keys HTTP/1.1\r\nhost: 127.0.0.1:"));
+                assert!(request.starts_with(b"GET /keys HTTP/1.1\r\n"));
+                assert!(String::from_utf8_lossy(&request).contains("\r\nhost: 127.0.0.1:"));
                 let response = serving.jwks_response();
                 stream.write_all(response.as_bytes()).await.unwrap();
             }

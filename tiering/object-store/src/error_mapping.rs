@@ -6,10 +6,11 @@ use std::error::Error;
 use std::io;
 
 use ottla_authentication::SecurityProblem;
+use ottla_authentication::http_client::ConnectError;
 
 use crate::address::{Location, Provider};
 use crate::error_response::ErrorResponse;
-use crate::http::{ConnectError, TransportError};
+use crate::http::TransportError;
 use crate::{StoreError, StoreErrorKind};
 
 /// Converts the `object_store` error of a request for `name`. The cause is taken from the nested error that
@@ -82,7 +83,7 @@ pub(crate) fn map_io_error(error: &io::Error, location: &Location) -> StoreError
 }
 
 fn map_connect_error(connect_error: &ConnectError) -> StoreError {
-    let ConnectError { address, error } = connect_error;
+    let ConnectError { address, error, .. } = connect_error;
     if let Some(tls_error) = SecurityProblem::from_io_error(error) {
         let cause = format!("the object store at {address} is not trusted: {}", tls_error.cause);
         let hint = "set SSL_CERT_FILE to the CA certificate in the broker's environment, or correct \

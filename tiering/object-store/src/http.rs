@@ -6,29 +6,24 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::poll;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use http_body_util::BodyExt as _;
-use hyper::Uri;
 use hyper::body::{Body, Frame, Incoming};
-use hyper::client::conn::http1::{self, Connection, SendRequest};
-use hyper::header::{HOST, HeaderValue, USER_AGENT};
-use hyper_util::rt::TokioIo;
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
     HttpResponse, HttpResponseBody, HttpService,
 };
 use ottla_authentication::HostEnv;
+use ottla_authentication::http_client::{self, Endpoint};
 use ottla_authentication::tls::TlsClient;
-use ottla_platform::stream::Stream;
 use ottla_protocol::model::MonoTime;
 use parking_lot::Mutex;
 
@@ -46,6 +41,8 @@ const IDLE_MAX: usize = 16;
 /// A connection that was idle for longer may have been dropped silently: servers close them after 20 s or
 /// more, and routers forget them.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+
+type HttpConnection = http_client::HttpConnection<HttpRequestBody>;
 
 /// Sends HTTP requests over pooled connections.
 #[derive(Clone, Debug)]
@@ -80,12 +77,12 @@ struct BodyReader {
 impl BodyReader {
     /// The next buffer; `None` at the end.
     async fn next(&mut self) -> Result<Option<Bytes>, HttpError> {
-        while let Some(HttpConnection { connection, is_closed, .. }) = &mut self.conn {
-            let frame = drive(connection, is_closed, self.body.frame());
+        while let Some(conn) = &mut self.conn {
+            let frame = conn.drive(self.body.frame());
             let frame = self.transport.with_timeout(READ_TIMEOUT, frame).await?;
             let frame = frame.transpose().map_err(from_hyper_error)?;
             if (frame.is_none() || self.body.is_end_stream())
-                && let Some(conn) = self.conn.take().filter(|conn| !conn.is_closed)
+                && let Some(conn) = self.conn.take()
             {
                 self.transport.return_to_pool(std::mem::take(&mut self.address), conn);
             }
@@ -135,61 +132,12 @@ struct IdleConnection {
     since: MonoTime,
 }
 
-/// An HTTP/1 connection. It makes progress only while the requesting task awaits `drive`. With a task of its
-/// own, every few KiB of a response would wait for a task switch.
-struct HttpConnection {
-    sender: SendRequest<HttpRequestBody>,
-    connection: Pin<Box<Connection<TokioIo<Stream>, HttpRequestBody>>>,
-    is_closed: bool,
-}
-
-impl HttpConnection {
-    /// Whether the server has kept the connection open.
-    async fn is_usable(&mut self) -> bool {
-        if poll!(self.connection.as_mut()).is_ready() {
-            return false;
-        }
-        // The last response was read completely, so the connection is ready or about to be.
-        let ready = self.sender.ready();
-        drive(&mut self.connection, &mut self.is_closed, ready).await.is_ok() && !self.is_closed
-    }
-}
-
-/// Polls the connection until `work` completes.
-async fn drive<T>(
-    connection: &mut Pin<Box<Connection<TokioIo<Stream>, HttpRequestBody>>>,
-    is_closed: &mut bool,
-    work: impl Future<Output = T>,
-) -> T {
-    let mut work = pin!(work);
-    tokio::select! {
-        biased;
-        done = &mut work => return done,
-        ended = connection, if !*is_closed => {
-            *is_closed = true;
-            if let Err(error) = ended {
-                tracing::debug!(%error, "a connection to the object store ended");
-            }
-        }
-    }
-    // Data received before the close can still be read.
-    work.await
-}
-
 impl std::fmt::Debug for Shared {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Shared")
             .field("uses_machine_role", &self.uses_machine_role)
             .finish_non_exhaustive()
     }
-}
-
-/// The TCP connection or the TLS handshake failed.
-#[derive(Debug, thiserror::Error)]
-#[error("{address}: {error}")]
-pub(crate) struct ConnectError {
-    pub(crate) address: String,
-    pub(crate) error: io::Error,
 }
 
 /// Why a request failed on the client side.
@@ -247,33 +195,6 @@ fn http_error(why: TransportError) -> HttpError {
     HttpError::new(kind, why)
 }
 
-/// The address to connect to, and the server's host name.
-struct Endpoint {
-    is_https: bool,
-    host: String,
-    address: String,
-    authority: String,
-}
-
-impl Endpoint {
-    fn from_uri(uri: &Uri) -> Option<Self> {
-        let is_https = uri.scheme_str() == Some("https");
-        let default_port = if is_https { 443 } else { 80 };
-        let authority = uri.authority()?;
-        let port = authority.port_u16().unwrap_or(default_port);
-        let address = format!("{}:{port}", authority.host());
-        // Signatures cover the host name without the default port.
-        let named =
-            if port == default_port { authority.host().to_owned() } else { address.clone() };
-        let host = authority.host().trim_matches(['[', ']']).to_owned();
-        Some(Self { is_https, host, address, authority: named })
-    }
-
-    fn connect_error(&self, kind: HttpErrorKind, error: io::Error) -> HttpError {
-        HttpError::new(kind, ConnectError { address: self.address.clone(), error })
-    }
-}
-
 #[async_trait]
 impl HttpService for HttpTransport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
@@ -281,15 +202,13 @@ impl HttpService for HttpTransport {
             Endpoint::from_uri(request.uri()).ok_or_else(|| http_error(TransportError::NoHost))?;
         let method = request.method().clone();
         let streamed = request.extensions().get::<StreamResponse>().copied();
-        let request = origin_form(request, &endpoint)?;
         let mut conn = match self.take_from_pool(&endpoint.address).await {
             Some(conn) => conn,
             None => self.with_timeout(CONNECT_TIMEOUT, self.dial(&endpoint)).await??,
         };
         let sent = request.body().content_length() as u64;
         let timeout = READ_TIMEOUT + Duration::from_secs(sent / BYTES_PER_SECOND_MIN);
-        let HttpConnection { sender, connection, is_closed } = &mut conn;
-        let response = drive(connection, is_closed, sender.send_request(request));
+        let response = conn.send(request);
         let (parts, body) =
             self.with_timeout(timeout, response).await?.map_err(from_hyper_error)?.into_parts();
         let streamed = streamed.filter(|_| parts.status.is_success());
@@ -340,19 +259,16 @@ impl HttpTransport {
     }
 
     async fn dial(&self, endpoint: &Endpoint) -> Result<HttpConnection, HttpError> {
-        let connected = self.0.host_env.host.dial(&endpoint.address).await;
-        let mut stream =
-            connected.map_err(|error| endpoint.connect_error(HttpErrorKind::Connect, error))?;
-        if endpoint.is_https {
-            let tls = self.0.tls.as_ref().ok_or_else(|| http_error(TransportError::NoTls))?;
-            let handshake = tls.connect(&endpoint.host, stream).await;
-            // Not retriable: a rejected certificate would be rejected again.
-            stream =
-                handshake.map_err(|error| endpoint.connect_error(HttpErrorKind::Unknown, error))?;
+        if endpoint.is_https && self.0.tls.is_none() {
+            return Err(http_error(TransportError::NoTls));
         }
-        let (sender, connection) =
-            http1::handshake(TokioIo::new(stream)).await.map_err(from_hyper_error)?;
-        Ok(HttpConnection { sender, connection: Box::pin(connection), is_closed: false })
+        let opened =
+            HttpConnection::open(&self.0.host_env.host, endpoint, self.0.tls.as_ref()).await;
+        opened.map_err(|error| match error.in_handshake {
+            // Not retriable: a rejected certificate would be rejected again.
+            true => HttpError::new(HttpErrorKind::Unknown, error),
+            false => HttpError::new(HttpErrorKind::Connect, error),
+        })
     }
 
     async fn with_timeout<T>(
@@ -369,19 +285,6 @@ impl HttpTransport {
             }
         }
     }
-}
-
-/// Rewrites a request to origin form, as it is sent to a server without a proxy.
-fn origin_form(request: HttpRequest, endpoint: &Endpoint) -> Result<HttpRequest, HttpError> {
-    let (mut parts, body) = request.into_parts();
-    let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
-    let origin = Uri::builder().path_and_query(path).build();
-    parts.uri = origin.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
-    let host = HeaderValue::try_from(&endpoint.authority);
-    let host = host.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
-    parts.headers.insert(HOST, host);
-    parts.headers.insert(USER_AGENT, HeaderValue::from_static("ottla"));
-    Ok(HttpRequest::from_parts(parts, body))
 }
 
 /// Converts a hyper error. It is retriable if another connection may succeed.

@@ -2,7 +2,6 @@
 //!
 //! Invariant: a request's body is read only after its sender is authenticated.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,11 +13,9 @@ use hyper::header::{
     ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE,
     X_CONTENT_TYPE_OPTIONS,
 };
-use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use ottla_platform::http_server::{self, HeadLimits};
 use ottla_platform::stream::Stream;
-use ottla_platform::write_timeout::WriteTimeout;
 use ottla_protocol::model::MonoTime;
 use ottla_registry::ErrorCode;
 use ottla_security::Principal;
@@ -69,30 +66,10 @@ impl Connection {
         let (parts, peer) = (Arc::clone(&self.server.registry.parts), self.peer);
         let handshake = Box::pin(self.server.logins.handshake(stream, peer.ip())).await;
         let Some((stream, certificate)) = handshake else { return };
-        let service = service_fn(move |request: Request<Incoming>| {
-            let (connection, certificate) = (Arc::clone(&self), certificate.clone());
-            Box::pin(
-                async move { Ok::<_, Infallible>(connection.respond(request, certificate).await) },
-            )
-        });
-        let stream = TokioIo::new(WriteTimeout::new(stream, Arc::clone(&parts.clock)));
-        let serving = hyper::server::conn::http1::Builder::new()
-            .timer(TokioTimer::new())
-            .header_read_timeout(IDLE_TIMEOUT)
-            .max_buf_size(HEAD_BYTES_MAX)
-            // Otherwise hyper copies a response into a buffer of its own, outside the budget.
-            .writev(true)
-            .serve_connection(stream, service);
-        let mut serving = std::pin::pin!(serving);
-        let mut stopping = parts.stopping.clone();
-        let result = tokio::select! {
-            biased;
-            result = serving.as_mut() => result,
-            () = stopping.stopped() => {
-                serving.as_mut().graceful_shutdown();
-                serving.await
-            }
-        };
+        let limits = HeadLimits { timeout: Some(IDLE_TIMEOUT), bytes_max: Some(HEAD_BYTES_MAX) };
+        let respond = |request| Box::pin(self.respond(request, certificate.clone()));
+        let (clock, mut stopping) = (Arc::clone(&parts.clock), parts.stopping.clone());
+        let result = http_server::serve(stream, clock, limits, stopping.stopped(), respond).await;
         if let Err(error) = result {
             tracing::debug!(%peer, %error, "schema registry connection ended");
         }

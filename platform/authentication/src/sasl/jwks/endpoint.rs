@@ -51,7 +51,7 @@ impl JwksEndpoint {
         host_env: &HostEnv,
     ) -> Result<Self, String> {
         let address = HttpUrl::parse(url)?;
-        if address.is_https {
+        if address.server.is_https {
             tls_client(&trust)?;
         }
         let (publish, rules) = watch::channel(None);
@@ -149,7 +149,7 @@ impl KeyFetcher {
 
     async fn fetch(&self) -> Result<Keys, String> {
         // Recreated for each fetch, because the trusted CAs may change.
-        let tls = self.address.is_https.then(|| tls_client(&self.trust)).transpose();
+        let tls = self.address.server.is_https.then(|| tls_client(&self.trust)).transpose();
         let body = match tls {
             Ok(tls) => self.address.get(&self.host_env.host, tls.as_ref()).await,
             Err(error) => Err(error),
