@@ -11,6 +11,7 @@ use ottla_balancer::admin::{Request, Response};
 use ottla_balancer::{Blocker, BrokerState, Report as ClusterReport};
 use ottla_client::error::ClientError;
 use ottla_client::{Client, admin};
+use ottla_protocol::backoff::Backoff;
 use ottla_protocol::error_code::ErrorCode;
 
 use crate::context::Wait;
@@ -19,8 +20,7 @@ use crate::failure::Failure;
 use crate::{output, units};
 
 /// Polls slow down, because the controller asks every broker for each report.
-const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
-const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 const FIRST_PROGRESS: Duration = Duration::from_secs(1);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// Alter in Kafka's bit field of authorized operations (KIP-430).
@@ -107,7 +107,7 @@ pub(crate) fn in_maintenance(report: &ClusterReport) -> Vec<i32> {
 #[derive(Debug)]
 pub(crate) struct Poller {
     deadline: Option<Instant>,
-    interval: Duration,
+    interval: Backoff,
     next_progress: Instant,
 }
 
@@ -116,7 +116,7 @@ impl Poller {
     pub(crate) fn new(wait: Wait) -> Option<Self> {
         let Wait::Until(deadline) = wait else { return None };
         let next_progress = Instant::now() + FIRST_PROGRESS;
-        Some(Self { deadline, interval: MIN_POLL_INTERVAL, next_progress })
+        Some(Self { deadline, interval: POLL_INTERVAL, next_progress })
     }
 
     /// Sleeps until the next poll, or fails with `pending` at the deadline.
@@ -130,8 +130,7 @@ impl Poller {
             self.next_progress = now + PROGRESS_INTERVAL;
             writeln!(std::io::stderr(), "{}", output::escape_multiline(&text)).ok();
         }
-        tokio::time::sleep(self.interval).await;
-        self.interval = (self.interval * 2).min(MAX_POLL_INTERVAL);
+        tokio::time::sleep(self.interval.advance()).await;
         Ok(())
     }
 }

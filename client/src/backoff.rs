@@ -2,26 +2,28 @@
 
 use std::time::Duration;
 
+use ottla_protocol::backoff::Backoff as Delays;
 use tokio::time::Instant;
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
+const DELAYS: Delays = Delays::new(INITIAL_BACKOFF, MAX_BACKOFF);
 
 /// An operation's deadline, with exponential backoff between its attempts.
 #[derive(Clone, Copy, Debug)]
 pub struct Deadline {
     at: Instant,
-    pause: Duration,
+    delays: Delays,
 }
 
 impl Deadline {
     pub fn after(timeout: Duration) -> Self {
-        Self { at: Instant::now() + timeout, pause: INITIAL_BACKOFF }
+        Self { at: Instant::now() + timeout, delays: DELAYS }
     }
 
     /// A deadline whose backoff starts at 1 ms, for conditions that clear within milliseconds.
     pub fn with_short_backoff(timeout: Duration) -> Self {
-        Self { pause: Duration::from_millis(1), ..Self::after(timeout) }
+        Self { delays: Delays::new(Duration::from_millis(1), MAX_BACKOFF), ..Self::after(timeout) }
     }
 
     pub fn remaining(&self) -> Duration {
@@ -30,11 +32,11 @@ impl Deadline {
 
     /// Sleeps before the next attempt. Returns false if the deadline leaves no time for one.
     pub async fn pause(&mut self) -> bool {
-        if Instant::now() + self.pause >= self.at {
+        if Instant::now() + self.delays.delay() >= self.at {
             return false;
         }
-        tokio::time::sleep(self.pause).await;
-        self.pause = (self.pause * 2).min(MAX_BACKOFF);
+        tokio::time::sleep(self.delays.delay()).await;
+        self.delays.advance();
         true
     }
 }
@@ -45,18 +47,15 @@ impl Deadline {
 pub struct Backoff {
     since: Instant,
     retry_at: Instant,
-    pause: Duration,
+    delays: Delays,
 }
 
 impl Backoff {
     /// The state after a failure at `now`. `previous` is `None` for the first failure.
     #[must_use]
     pub fn after_failure(previous: Option<Self>, now: Instant) -> Self {
-        let (since, pause) = match previous {
-            Some(previous) => (previous.since, (previous.pause * 2).min(MAX_BACKOFF)),
-            None => (now, INITIAL_BACKOFF),
-        };
-        Self { since, retry_at: now + pause, pause }
+        let (since, mut delays) = previous.map_or((now, DELAYS), |last| (last.since, last.delays));
+        Self { since, retry_at: now + delays.advance(), delays }
     }
 
     #[must_use]

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
+use ottla_protocol::backoff::Backoff;
 use ottla_protocol::model::MonoTime;
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
@@ -68,7 +69,7 @@ fn network_of(address: IpAddr) -> IpAddr {
 
 fn delay_after(failures: u32) -> Duration {
     let doublings = failures.checked_sub(FREE_FAILURES);
-    doublings.map_or(Duration::ZERO, |count| DELAY_MAX.min(DELAY_MIN * (1 << count.min(16))))
+    doublings.map_or(Duration::ZERO, |count| Backoff::new(DELAY_MIN, DELAY_MAX).delay_after(count))
 }
 
 impl LoginDelay {

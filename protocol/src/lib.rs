@@ -6,6 +6,7 @@
 //! Invariant: untrusted bytes never cause a panic, or an allocation of more than a small multiple of their
 //! size.
 
+pub mod backoff;
 pub mod error_code;
 pub mod extensions;
 pub mod frame;

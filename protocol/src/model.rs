@@ -7,6 +7,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
+
 pub use uuid::Uuid;
 
 macro_rules! integer {
@@ -205,42 +207,13 @@ impl fmt::Debug for TopicPartition {
 /// Writes a topic id or cluster id as Kafka does: 22 characters of URL-safe base64, no padding.
 #[must_use]
 pub fn kafka_uuid_text(id: Uuid) -> String {
-    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    let value = id.as_u128();
-    // 128 bits are 21 groups of six and a last group of two, padded on the right with zeros.
-    (0..22)
-        .map(|group| {
-            let six = if group < 21 { value >> (122 - 6 * group) } else { value << 4 };
-            char::from(ALPHABET[(six & 63) as usize])
-        })
-        .collect()
+    BASE64_URL_SAFE_NO_PAD.encode(id)
 }
 
 /// Parses the format of [`kafka_uuid_text`]. Returns `None` for any other string.
 #[must_use]
 pub fn parse_kafka_uuid(text: &str) -> Option<Uuid> {
-    if text.len() != 22 {
-        return None;
-    }
-    let mut value: u128 = 0;
-    for (group, byte) in text.bytes().enumerate() {
-        let six = u128::from(match byte {
-            b'A'..=b'Z' => byte - b'A',
-            b'a'..=b'z' => byte - b'a' + 26,
-            b'0'..=b'9' => byte - b'0' + 52,
-            b'-' => 62,
-            b'_' => 63,
-            _ => return None,
-        });
-        if group < 21 {
-            value = (value << 6) | six;
-        } else if six & 15 != 0 {
-            return None;
-        } else {
-            value = (value << 2) | (six >> 4);
-        }
-    }
-    Some(Uuid::from_u128(value))
+    Uuid::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(text).ok()?).ok()
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ use ottla_platform::live_config::LiveConfig;
 use ottla_platform::metrics::Metrics;
 use ottla_platform::random::RandomSource;
 use ottla_platform::stop::StopSignal;
+use ottla_protocol::backoff::Backoff;
 use ottla_protocol::model::{MonoTime, NodeId, TopicPartition, Uuid};
 use ottla_replication::partition::Partition;
 use ottla_tiering_model::UploadState;
@@ -238,10 +239,11 @@ fn has_remote_objects(partition: &Partition) -> bool {
 
 /// The backoff after this many consecutive failures.
 fn retry_backoff(retry: &RetryConfig, failures: u32, random: u64) -> Duration {
-    let doubled = retry.backoff.saturating_mul(1 << failures.saturating_sub(1).min(20));
+    let doubled =
+        Backoff::new(retry.backoff, retry.backoff_max).delay_after(failures.saturating_sub(1));
     // From -1 to 1.
     let spread = (random >> 11) as f64 / (1u64 << 52) as f64 - 1.0;
-    doubled.min(retry.backoff_max).mul_f64((1.0 + retry.jitter * spread).max(0.0))
+    doubled.mul_f64((1.0 + retry.jitter * spread).max(0.0))
 }
 
 /// Identifies a partition. A recreated partition with the same name has a different key.

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ottla_protocol::backoff::Backoff;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId};
 
 use crate::GroupId;
@@ -336,7 +337,7 @@ fn backoff(
     tries: u32,
     random: &mut impl FnMut(u64) -> u64,
 ) -> Duration {
-    let span = min.saturating_mul(1 << tries.min(16)).min(max);
+    let span = Backoff::new(min, max).delay_after(tries);
     let half = u64::try_from(span.as_micros() / 2).unwrap_or(u64::MAX);
     span + Duration::from_micros(random(half.max(1)))
 }

@@ -14,6 +14,7 @@ use crate::wire::frame::{FrameKind, OutFrame};
 use crate::wire::handshake::{PeerChannel, PeerInfo};
 use crate::wire::heartbeat::{Heartbeat, HeartbeatAck};
 use bytes::Bytes;
+use ottla_protocol::backoff::Backoff;
 use ottla_protocol::model::{MonoTime, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -300,7 +301,8 @@ impl Link {
     /// Runs one connection after another, beginning with `first`; never returns.
     async fn reconnect(&self, shared: &Shared, mut first: Option<Connected>) {
         let contact = shared.contact(self.node);
-        let mut backoff = shared.settings.reconnect_min;
+        let initial = Backoff::new(shared.settings.reconnect_min, shared.settings.reconnect_max);
+        let mut backoff = initial;
         loop {
             // A caller wakes the link only once, and then waits until an attempt succeeds.
             if self.channel == PeerChannel::Bulk && self.current.receiver_count() == 0 {
@@ -328,17 +330,17 @@ impl Link {
                         Ok(connected) => self.run_connection(shared, connected, &contact).await,
                         Err(error) => error,
                     };
-                    if !matches!(error, LinkError::Closed) || began.elapsed() < backoff {
+                    if !matches!(error, LinkError::Closed) || began.elapsed() < backoff.delay() {
                         self.report_failure(shared, &address, &contact, &error);
                     }
                     if began.elapsed() > shared.settings.reconnect_max {
-                        backoff = shared.settings.reconnect_min;
+                        backoff = initial;
                     }
                 }
             }
             // A wake-up shortens the backoff, but never to zero: two peers that wake each other and fail
             // would loop forever.
-            let whole = shared.jittered(backoff);
+            let whole = shared.jittered(backoff.advance());
             let part = whole.min(shared.settings.reconnect_min / 2);
             tokio::time::sleep(part).await;
             tokio::select! {
@@ -346,7 +348,6 @@ impl Link {
                 () = self.wake.notified() => {}
                 () = tokio::time::sleep(whole - part) => {}
             }
-            backoff = (backoff * 2).min(shared.settings.reconnect_max);
         }
     }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use crate::wire::error::LinkError;
 use crate::wire::handshake::{Hello, PeerChannel};
+use ottla_protocol::backoff::Backoff;
 use ottla_protocol::model::NodeId;
 
 use super::connect::{Connected, connect, connect_via};
@@ -36,7 +37,8 @@ pub(super) async fn find(
     let is_cut = || shared.since_last_response(contact) >= timeout && !contact.rejected();
     let mut failures = 0;
     loop {
-        let backoff = (interval * 2).saturating_mul(1 << (failures / 4).min(4)).min(RETRY_MAX);
+        let backoff =
+            Backoff::new(interval * 2, RETRY_MAX).delay_after((failures / 4).min(4) as u32);
         tokio::time::sleep_until(shared.next_tick(backoff)).await;
         if !is_cut() || PlantedReplicationBug::NoRelay.is_active() {
             failures = 0;

@@ -28,6 +28,7 @@ use ottla_platform::host::Host;
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::random::RandomSource;
 use ottla_platform::stop::StopSignal;
+use ottla_protocol::backoff::Backoff;
 use ottla_protocol::model::{
     LeaderEpoch, MonoTime, NodeId, Now, Offset, PartitionId, Timestamp, Uuid,
 };
@@ -50,7 +51,7 @@ use crate::versions::{self, SPARE_VERSIONS};
 /// How often the task checks whether a write is due.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Uploads wait for the lease, so the first retries come sooner.
-const FIRST_RETRY_AFTER: Duration = Duration::from_millis(100);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), POLL_INTERVAL);
 /// Changes within this time go into one backup.
 const DEBOUNCE: Duration = Duration::from_secs(10);
 /// How often offsets are backed up. After a restore, groups read again what they committed since.
@@ -214,7 +215,7 @@ impl BackupWriter {
     }
 
     async fn run_metadata(&self, mut stopping: StopSignal) {
-        let (mut progress, mut retry_after) = (WriterProgress::default(), FIRST_RETRY_AFTER);
+        let (mut progress, mut backoff) = (WriterProgress::default(), BACKOFF);
         let started = self.clock.now().mono;
         self.backup_state.state.lock().started = started;
         self.mark_saved(started);
@@ -230,9 +231,12 @@ impl BackupWriter {
             if let Some(request) = progress.request {
                 requests.complete(request, written);
             }
-            let pause = if result.is_ok() { POLL_INTERVAL } else { retry_after };
-            retry_after =
-                if result.is_ok() { FIRST_RETRY_AFTER } else { POLL_INTERVAL.min(2 * pause) };
+            let pause = if result.is_ok() {
+                backoff = BACKOFF;
+                POLL_INTERVAL
+            } else {
+                backoff.advance()
+            };
             match result {
                 Ok(_) if was_failing => {
                     tracing::info!("the cluster backup to the object store has resumed");

@@ -13,6 +13,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use ottla_object_store::{KeyRing, ObjectStore, ObjectStream, SMALL_BYTES_MAX, StoreError};
 use ottla_platform::clock::Clock;
 use ottla_platform::live_config::LiveConfig;
+use ottla_protocol::backoff::Backoff;
 use ottla_protocol::model::MonoTime;
 use ottla_tiering_model::checksums::HeaderChecksums;
 use ottla_tiering_model::segment_list::IndexSizes;
@@ -26,8 +27,7 @@ use crate::stats::ThrottleStats;
 
 /// How long to retry an object that is not visible yet, or that arrives corrupt.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
-const BACKOFF_MIN: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_secs(2);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 /// The minimum interval between warnings about a failing store.
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
 /// More than all indexes of a 2 GiB segment with the smallest batches and a million producers.
@@ -116,7 +116,7 @@ impl Download<'_> {
 pub(super) struct Retries {
     clock: Clock,
     deadline: MonoTime,
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 impl Retries {
@@ -130,8 +130,7 @@ impl Retries {
             return Err(failure);
         }
         tracing::debug!(%failure, "retrying a read from tiered storage");
-        self.clock.sleep_until(now.plus(self.backoff)).await;
-        self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
+        self.clock.sleep_until(now.plus(self.backoff.advance())).await;
         Ok(())
     }
 }
@@ -163,7 +162,7 @@ impl Downloader {
 
     pub(super) fn retries(&self) -> Retries {
         let deadline = self.clock.now().mono.plus(RETRY_TIMEOUT);
-        Retries { clock: Clock::clone(&self.clock), deadline, backoff: BACKOFF_MIN }
+        Retries { clock: Clock::clone(&self.clock), deadline, backoff: BACKOFF }
     }
 
     pub(super) fn keys(&self) -> &Arc<KeyRing> {

@@ -18,6 +18,7 @@ use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use kafka_protocol::messages::{ProduceRequest, TopicName as WireName};
 use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::metadata::{ConfigResource, TopicImage};
+use ottla_protocol::backoff::Backoff;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, PartitionId, Timestamp};
 use ottla_protocol::records::{BatchBuilder, Codec, Compression, NewRecord};
@@ -34,8 +35,7 @@ const BATCH_RECORDS_MAX: usize = 500;
 /// The last version of Produce that names topics.
 const PRODUCE_VERSION: i16 = 12;
 const PRODUCE_TIMEOUT: Duration = Duration::from_secs(30);
-const BACKOFF_MIN: Duration = Duration::from_millis(100);
-const BACKOFF_MAX: Duration = Duration::from_secs(10);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 /// A batch does not record its compression level. A high one makes a copy fit where the original did.
 const COMPRESSION_LEVEL: i32 = 9;
 
@@ -54,7 +54,7 @@ enum WriteError {
 impl SharePartitionManager {
     /// Writes dead letters until no record is waiting for one.
     pub(super) async fn drain_dead_letters(self: Arc<Self>, handle: Arc<ShareHandle>) {
-        let mut backoff = BACKOFF_MIN;
+        let mut backoff = BACKOFF;
         while let Some(pending) = handle.next_dead_letters(BATCH_RECORDS_MAX) {
             let config = self.group_config(&handle.key().group);
             let written = match &config.dead_letters {
@@ -70,8 +70,7 @@ impl SharePartitionManager {
                 Err(WriteError::Rejected(_, reason)) => (1, Some(reason)),
                 Err(WriteError::Retriable(reason)) => {
                     tracing::warn!(%group, %partition, %reason, "cannot write dead letters; retrying");
-                    self.clock.sleep_until(self.clock.now().mono.plus(backoff)).await;
-                    backoff = (backoff * 2).min(BACKOFF_MAX);
+                    self.clock.sleep_until(self.clock.now().mono.plus(backoff.advance())).await;
                     continue;
                 }
             };
@@ -80,7 +79,7 @@ impl SharePartitionManager {
                 tracing::error!(%group, %partition, first = first.offset, last = last.offset,
                     count, %reason, "records are dropped without a dead letter");
             }
-            backoff = BACKOFF_MIN;
+            backoff = BACKOFF;
             handle.complete_dead_letters(done, failure.is_none());
             self.persist(&handle);
         }

@@ -32,6 +32,7 @@ use ottla_coordinator::metadata::topic_name::SHARE_GROUP_STATE;
 use ottla_coordinator::shard::partition_for;
 use ottla_platform::clock::Clock;
 use ottla_platform::stop::StopSignal;
+use ottla_protocol::backoff::Backoff;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::{
     ReadShareGroupStateSummaryRequest, ShareStateWrite, StateSummary, WriteShareGroupStateRequest,
@@ -45,8 +46,7 @@ use ottla_share::state::SharePartitionKey;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for all retries, which allows for a coordinator failover.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
-const BACKOFF_MIN: Duration = Duration::from_millis(5);
-const BACKOFF_MAX: Duration = Duration::from_millis(500);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(500));
 
 /// Sends requests to share coordinators.
 #[derive(Debug)]
@@ -229,7 +229,7 @@ impl StatePersister {
         Q::Response: Decodable + HeaderVersion,
     {
         let deadline = self.clock.now().mono.plus(RETRY_TIMEOUT);
-        let mut backoff = BACKOFF_MIN;
+        let mut backoff = BACKOFF;
         loop {
             let response = match self.coordinator(key).await {
                 Some(node) => self.send(node, version, request).await.and_then(&read),
@@ -240,8 +240,7 @@ impl StatePersister {
                 Err(code)
                     if is_retriable(code) && now < deadline && !self.stopping.is_triggered() =>
                 {
-                    self.clock.sleep_until(now.plus(backoff)).await;
-                    backoff = (backoff * 2).min(BACKOFF_MAX);
+                    self.clock.sleep_until(now.plus(backoff.advance())).await;
                 }
                 response => return response,
             }

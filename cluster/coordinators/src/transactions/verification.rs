@@ -22,6 +22,7 @@ use ottla_coordinator::shard::partition_for;
 use ottla_platform::clock::Clock;
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::metrics::Metrics;
+use ottla_protocol::backoff::Backoff;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, PartitionId, ProducerEpoch, ProducerId};
 use ottla_storage::VerificationMode;
@@ -69,7 +70,7 @@ impl PartitionVerifier {
         let deadline = began.plus(config.add_partitions_retry_max);
         let partitions: usize = write.partitions.values().map(Vec::len).sum();
         let request = build_request(&write);
-        let mut backoff = BACKOFF_MIN;
+        let mut backoff = Backoff::new(BACKOFF_MIN, config.add_partitions_retry);
         let result = loop {
             let result = self.send(&write, &request).await;
             let is_concurrent = match &result {
@@ -83,8 +84,7 @@ impl PartitionVerifier {
                 break result;
             }
             // The markers of the producer's previous transaction are still in flight.
-            self.clock.sleep_until(now.plus(backoff.min(config.add_partitions_retry))).await;
-            backoff *= 2;
+            self.clock.sleep_until(now.plus(backoff.advance())).await;
         };
         let took = self.clock.now().mono.since(began);
         let failed = result.as_ref().map_or(partitions, BTreeMap::len);

@@ -12,6 +12,7 @@ use ottla_broker_cluster::restored::pending_download;
 use ottla_broker_metadata::topics::TopicEntry;
 use ottla_object_store::StoreError;
 use ottla_platform::stop::StopSignal;
+use ottla_protocol::backoff::Backoff;
 use ottla_protocol::model::{MonoTime, PartitionId, TopicPartition, Uuid};
 use ottla_replication::partition::Partition;
 use parking_lot::Mutex;
@@ -23,7 +24,7 @@ use crate::compacted::upload::{LogState, Uploader};
 use crate::status::{CompactedLag, RecordsStatus, TopicNames};
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
-const BACKOFF_MAX: Duration = Duration::from_secs(60);
+const BACKOFF: Backoff = Backoff::new(SCAN_INTERVAL, Duration::from_secs(60));
 /// A change of leader can fail an attempt or two.
 const FAILURES_UNREPORTED: u32 = 2;
 
@@ -214,8 +215,7 @@ impl BackupWriter {
                     tracing::warn!(partition = %job.partition.name(), work = ?job.work, %error,
                         "cannot access the backup of a compacted partition; will retry");
                 }
-                let backoff = SCAN_INTERVAL.saturating_mul(2_u32.saturating_pow(job.failures));
-                job.retry_at = self.clock.now().mono.plus(backoff.min(BACKOFF_MAX));
+                job.retry_at = self.clock.now().mono.plus(BACKOFF.delay_after(job.failures));
                 (job.failures, job.failure) = (job.failures.saturating_add(1), Some(error));
                 job.stored = None;
             }

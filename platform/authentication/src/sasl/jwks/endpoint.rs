@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use ottla_config::security::{OAuthBearerConfig, TlsConfig};
 use ottla_platform::clock::Clock;
+use ottla_protocol::backoff::Backoff;
 use ottla_security::sasl::oauth::{Keys, TokenRules};
 use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
@@ -181,8 +182,8 @@ struct FetchIntervals {
 impl FetchIntervals {
     /// The backoff after this many consecutive fetches that failed, or found no new key for a client.
     fn backoff(&self, misses: u32) -> Duration {
-        let factor = 2_u32.saturating_pow(misses.saturating_sub(1));
-        self.retry_min.saturating_mul(factor).min(self.retry_max).max(BACKOFF_MIN)
+        let backoff = Backoff::new(self.retry_min, self.retry_max);
+        backoff.delay_after(misses.saturating_sub(1)).max(BACKOFF_MIN)
     }
 }
 
