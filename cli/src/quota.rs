@@ -184,14 +184,11 @@ fn parse_limit(text: &str) -> Result<(QuotaKind, f64), Failure> {
 
 /// Parses a size that may have a fraction, such as `1.5 MiB`. Brokers accept only whole bytes.
 fn parse_size(text: &str) -> Option<f64> {
-    let text = text.trim();
-    let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let factor = units::parse_bytes(&format!("1{unit}"))?;
+    let bytes = units::parse_fractional_bytes(text)?;
     if let Some(warning) = units::ambiguous_size_warning(text) {
         warn(&warning);
     }
-    Some((number.parse::<f64>().ok()? * factor as f64).round())
+    Some(bytes.round())
 }
 
 /// One note for each of these deleted users that still has quotas. Empty if the quotas cannot be listed.

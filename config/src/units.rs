@@ -1,11 +1,12 @@
-//! Converts config values with units, such as `7d` or `1GiB`, to the plain number that Kafka's key expects.
-//! Also defines [`ByteSize`].
+//! Parses amounts with units, such as `7d` or `1GiB`, for configs, the CLI and test controls. Also defines
+//! [`ByteSize`]. `1MB` is 1,000,000 in [`to_plain_number`], and 1,048,576 in [`parse_bytes`].
 //!
 //! Units are accepted in files, in the environment and on the command line. They are converted on loading, so
 //! the protocol and the typed structs only see plain numbers. Values received over the protocol are not
 //! converted, because Kafka rejects units there.
 
 use std::fmt;
+use std::time::Duration;
 
 use crate::key::ConfigKey;
 use crate::value::Kind;
@@ -80,22 +81,21 @@ impl Unit {
 /// The unit does not apply to the key, or the amount is not a whole number in the key's unit.
 pub fn to_plain_number(key: &ConfigKey, text: &str) -> Result<String, String> {
     let trimmed = text.trim();
-    let digits = trimmed.len() - trimmed.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-    let (number, suffix) = trimmed.split_at(digits);
-    let suffix = suffix.trim();
+    let (number, suffix) = split_amount(trimmed);
     let unit = Unit::for_key(key);
     let starts_as_word = suffix.starts_with(|c: char| c.is_ascii_alphabetic());
-    if number.is_empty() || !starts_as_word || unit == Unit::Plain || is_exponent(key, suffix) {
+    let is_whole = !number.is_empty() && !number.contains('.');
+    if !is_whole || !starts_as_word || unit == Unit::Plain || is_exponent(key, suffix) {
         return Ok(text.to_owned());
     }
     let factor = match unit {
-        Unit::Bytes => byte_factor(suffix),
-        _ => time_factor(suffix),
+        Unit::Bytes => config_byte_factor(suffix),
+        _ => config_time_factor(suffix),
     };
     let Some(factor) = factor else {
         return Err(format!("`{suffix}` is not a unit of {}; {}", key.name, known_units(unit)));
     };
-    let amount = number.parse::<i64>().ok().and_then(|n| i128::from(n).checked_mul(factor));
+    let amount = number.parse::<i64>().ok().and_then(|n| i128::from(n).checked_mul(factor.into()));
     let Some(amount) = amount else { return Err(format!("{trimmed} is too large a number")) };
     if amount % unit.scale() != 0 {
         return Err(format!("{trimmed} is not a whole number of {unit:?}").to_lowercase());
@@ -118,31 +118,84 @@ fn known_units(unit: Unit) -> &'static str {
     }
 }
 
-fn time_factor(suffix: &str) -> Option<i128> {
-    Some(match suffix {
-        "ms" => 1,
-        "s" | "sec" | "secs" => 1_000,
-        "m" | "min" | "mins" => 60_000,
-        "h" | "hour" | "hours" => 3_600_000,
-        "d" | "day" | "days" => 86_400_000,
-        "w" | "week" | "weeks" => 604_800_000,
+/// Splits `1.5 MiB` into the number and the rest.
+fn split_amount(text: &str) -> (&str, &str) {
+    let text = text.trim();
+    let rest = text.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
+    (&text[..text.len() - rest.len()], rest.trim())
+}
+
+/// Each unit's symbol, the words that configs also accept, and its milliseconds.
+const TIME_UNITS: [(&str, &[&str], u64); 6] = [
+    ("ms", &[], 1),
+    ("s", &["sec", "secs"], 1_000),
+    ("m", &["min", "mins"], 60_000),
+    ("h", &["hour", "hours"], 3_600_000),
+    ("d", &["day", "days"], 86_400_000),
+    ("w", &["week", "weeks"], 604_800_000),
+];
+
+fn time_factor(suffix: &str) -> Option<u64> {
+    TIME_UNITS.iter().find(|(symbol, ..)| *symbol == suffix).map(|(.., millis)| *millis)
+}
+
+fn config_time_factor(suffix: &str) -> Option<u64> {
+    let by_word = TIME_UNITS.iter().find(|(_, words, _)| words.contains(&suffix));
+    time_factor(by_word.map_or(suffix, |(symbol, ..)| symbol))
+}
+
+fn binary_factor(suffix: &str) -> Option<u64> {
+    Some(match suffix.to_ascii_lowercase().as_str() {
+        "" | "b" => 1,
+        "k" | "kb" | "kib" => 1 << 10,
+        "m" | "mb" | "mib" => 1 << 20,
+        "g" | "gb" | "gib" => 1 << 30,
+        "t" | "tb" | "tib" => 1 << 40,
         _ => return None,
     })
 }
 
-fn byte_factor(suffix: &str) -> Option<i128> {
-    Some(match suffix {
-        "B" | "b" => 1,
-        "kB" | "KB" => 1_000,
-        "MB" => 1_000_000,
-        "GB" => 1_000_000_000,
-        "TB" => 1_000_000_000_000,
-        "KiB" | "K" | "k" => 1 << 10,
-        "MiB" | "M" => 1 << 20,
-        "GiB" | "G" => 1 << 30,
-        "TiB" | "T" => 1 << 40,
-        _ => return None,
-    })
+fn config_byte_factor(suffix: &str) -> Option<u64> {
+    match suffix {
+        "kB" | "KB" | "MB" | "GB" | "TB" => Some(1_000_u64.pow(binary_factor(suffix)?.ilog(1024))),
+        "B" | "b" | "KiB" | "K" | "k" | "MiB" | "M" | "GiB" | "G" | "TiB" | "T" => {
+            binary_factor(suffix)
+        }
+        _ => None,
+    }
+}
+
+/// Parses a duration in whole units: `250ms`, `3m20s`, `2w`.
+pub fn parse_duration(mut text: &str) -> Option<Duration> {
+    let mut total = 0_u64;
+    loop {
+        let (number, rest) = split_amount(text);
+        text = rest.trim_start_matches(|c: char| c.is_ascii_alphabetic());
+        let factor = time_factor(rest.strip_suffix(text)?)?;
+        total = total.checked_add(factor.checked_mul(number.parse().ok()?)?)?;
+        if text.is_empty() {
+            return Some(Duration::from_millis(total));
+        }
+    }
+}
+
+/// Parses a duration in one unit, which may have a fraction: `1.5s`.
+pub fn parse_fractional_duration(text: &str) -> Option<Duration> {
+    let (number, unit) = split_amount(text);
+    let unit = Duration::from_millis(time_factor(unit)?);
+    Duration::try_from_secs_f64(unit.as_secs_f64() * number.parse::<f64>().ok()?).ok()
+}
+
+/// Parses a size: `1048576`, `1MiB`, `64k`. All units are powers of 1024.
+pub fn parse_bytes(text: &str) -> Option<i64> {
+    let (number, unit) = split_amount(text);
+    binary_factor(unit)?.checked_mul(number.parse().ok()?)?.try_into().ok()
+}
+
+/// Like [`parse_bytes`], but with a fraction: `1.5 MiB`.
+pub fn parse_fractional_bytes(text: &str) -> Option<f64> {
+    let (number, unit) = split_amount(text);
+    Some(number.parse::<f64>().ok()? * binary_factor(unit)? as f64)
 }
 
 #[cfg(test)]

@@ -3,26 +3,12 @@
 
 use std::time::Duration;
 
+pub use ottla_config::units::parse_fractional_duration as parse;
 use serde::{Deserialize, Deserializer, de};
-
-const UNITS: [(&str, u64); 5] =
-    [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
 
 /// A duration in JSON: a string with a unit, or a number of milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JsonDuration(pub Duration);
-
-/// Parses a duration such as `1.5s`. Returns `None` if the text is invalid.
-#[must_use]
-pub fn parse(text: &str) -> Option<Duration> {
-    let text = text.trim();
-    let end = text.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-    let (number, unit) = text.split_at(end);
-    let (_, millis) = UNITS.into_iter().find(|(name, _)| *name == unit.trim())?;
-    let millis = Duration::from_millis(millis);
-    let number: f64 = number.parse().ok()?;
-    Duration::try_from_secs_f64(millis.as_secs_f64() * number).ok()
-}
 
 impl<'de> Deserialize<'de> for JsonDuration {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

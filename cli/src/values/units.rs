@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+pub(crate) use ottla_config::units::{parse_bytes, parse_duration, parse_fractional_bytes};
 
 const BYTE_UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 
@@ -57,51 +58,6 @@ pub(crate) fn duration(span: Duration) -> String {
     } else {
         format!("{large}{large_unit}{small}{small_unit}")
     }
-}
-
-/// Parses a duration: `250ms`, `30s`, `3m20s`, `1h`, `7d`, `2w`.
-#[must_use]
-pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
-    let mut rest = text.trim();
-    let mut total = 0u64;
-    if rest.is_empty() {
-        return None;
-    }
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit())?;
-        let number: u64 = rest[..digits].parse().ok()?;
-        rest = &rest[digits..];
-        let end = rest.find(|c: char| c.is_ascii_digit()).unwrap_or(rest.len());
-        let factor = match rest[..end].trim() {
-            "ms" => 1,
-            "s" => 1000,
-            "m" => 60_000,
-            "h" => 3_600_000,
-            "d" => 86_400_000,
-            "w" => 604_800_000,
-            _ => return None,
-        };
-        total = total.checked_add(number.checked_mul(factor)?)?;
-        rest = &rest[end..];
-    }
-    Some(Duration::from_millis(total))
-}
-
-/// Parses a size: `1048576`, `1MiB`, `1M`, `64k`. Units are powers of 1024.
-#[must_use]
-pub(crate) fn parse_bytes(text: &str) -> Option<i64> {
-    let text = text.trim();
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let number: i64 = text[..digits].parse().ok()?;
-    let power = match text[digits..].trim().to_ascii_lowercase().as_str() {
-        "" | "b" => 0,
-        "k" | "kb" | "kib" => 1,
-        "m" | "mb" | "mib" => 2,
-        "g" | "gb" | "gib" => 3,
-        "t" | "tb" | "tib" => 4,
-        _ => return None,
-    };
-    number.checked_mul(1 << (10 * power))
 }
 
 /// A warning if [`parse_bytes`] reads the size's unit differently from topic and broker settings.
