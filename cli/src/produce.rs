@@ -53,6 +53,8 @@ pub(crate) const ABORTED: &str = "the open transaction was aborted";
 const CR_KEPT: &str =
     "a carriage return (CR) stays in the record, because the first line ends in LF";
 const MARK_KEPT: &str = "a byte order mark stays in the record; only the first line's is removed";
+const BLANK_SKIPPED: &str = "blank lines are skipped, because the topic's schema has no empty value; \
+     if they are tombstones, add --null ''";
 const TIME_REPLACED: &str = "a negative timestamp is replaced with the current time";
 
 #[derive(Args, Debug)]
@@ -450,6 +452,12 @@ impl LineReader {
         }
         let topic = self.topic.as_deref().unwrap_or_default();
         let is_text = self.input == InputFormat::Lines;
+        // Files of JSON lines often have blank lines. Without a schema, they are records.
+        let is_blank = is_text && line.is_empty() && self.null.as_deref() != Some(line);
+        if is_blank && writer.values.schema_rejects(topic, line).await? {
+            writer.warnings.warn(number, BLANK_SKIPPED);
+            return Ok(());
+        }
         if is_text && line.contains(&b'\r') {
             writer.warnings.warn(number, CR_KEPT);
         }

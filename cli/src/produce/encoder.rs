@@ -93,21 +93,16 @@ impl Encoder {
         let invalid = |message: String| {
             Failure::item(format!("line {line} of stdin"), "INVALID_RECORD", message)
         };
-        let encoded = found.encode(text);
-        if text.is_empty() {
-            // `consume` prints nothing for null, and quotes around every string.
-            let option = if part == "key" { "--null-key" } else { "--null" };
-            let (other, fix) = match encoded {
-                Ok(_) => ("an empty string", "write \"\" for the string"),
-                Err(_) => ("a gap in the input", "remove the line; `grep .` drops blank lines"),
-            };
-            return Err(invalid(format!("an empty {part} may be null or {other}"))
-                .fix(format!("add {option} '' for null, or {fix}")));
-        }
-        let encoded = encoded.map_err(|cause| {
+        let encoded = found.encode(text).map_err(|cause| {
             invalid(format!("the {part} does not match {}: {cause}", found.label))
                 .fix(format!("`ottla schema show` prints the schema; {RAW_HINT}"))
         })?;
+        if text.is_empty() {
+            // `consume` prints nothing for null, and quotes around every string.
+            let option = if part == "key" { "--null-key" } else { "--null" };
+            return Err(invalid(format!("an empty {part} may be null or an empty string"))
+                .fix(format!("add {option} '' for null, or write \"\" for the string")));
+        }
         if let Some(other) = found.alternative_for(text) {
             let first = found.schema.record_name(&found.message).unwrap_or_default();
             let doubt = format!("the {part} may be the message {first} or {other}");
@@ -117,6 +112,15 @@ impl Encoder {
             return Err(invalid(doubt).fix(fix));
         }
         Ok(Some(encoded))
+    }
+
+    /// Whether the topic has a schema that cannot encode this text.
+    pub(super) async fn schema_rejects(
+        &mut self,
+        topic: &str,
+        text: &[u8],
+    ) -> Result<bool, Failure> {
+        Ok(self.schema(topic).await?.is_some_and(|found| found.encode(text).is_err()))
     }
 
     async fn schema(&mut self, topic: &str) -> Result<Option<&TopicSchema>, Failure> {

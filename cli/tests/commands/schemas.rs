@@ -329,15 +329,13 @@ fn an_https_registry_is_reached_with_the_ssl_settings() {
 }
 
 #[test]
-fn a_blank_line_under_a_schema_is_a_tombstone_or_is_refused() {
+fn blank_lines_are_skipped_only_if_they_cannot_be_records() {
     let dev = Dev::start(&[]);
     dev.run("ottla topic create orders plain --partitions 1", 0);
     dev.schema("register orders-value long.avsc");
     dev.write("lines", "{\"id\":1}\r\n\r\n{\"id\":2}\n\n");
+    dev.prints("ottla produce orders < lines", 0, "2 records");
     dev.prints("ottla produce orders --null '' < lines", 0, "4 records");
-    dev.run("ottla consume orders -e > printed", 0);
-    dev.prints("ottla produce orders < printed", 1, "line 2 of stdin: an empty value may be null");
-    dev.prints("ottla produce orders --null '' < printed", 0, "4 records");
     dev.prints("ottla produce plain < lines", 0, "4 records");
 }
 

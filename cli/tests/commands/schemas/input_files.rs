@@ -103,7 +103,7 @@ fn protobuf_records_keep_their_message_and_unknown_fields() {
             (r#"{"id":7}"#, "produce t", "Created or Deleted…--value-message…exit 1"),
             (r#"{"id":7}"#, "produce t --value-message Created", "1 record"),
             (r#"{"new":true,"new":false}"#, "produce t", "given twice…exit 1"),
-            ("{}\n\n", "produce t", "line 2 of stdin: …null or a gap…--null ''…exit 1"),
+            ("{}\n\n", "produce t", "line 2 of stdin: blank lines are skipped…1 record"),
             (r#"{"type":"int","type":"long"}"#, "schema register a in --type avro", "given twice"),
         ],
     );
