@@ -12,8 +12,8 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use ottla_authentication::certificate::Certificate;
 use ottla_broker::host::read_hostname;
+use ottla_security::certificate::Certificate;
 use serde::Serialize;
 
 use self::files::{ConfigFiles, Identity};

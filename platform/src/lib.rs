@@ -4,7 +4,6 @@
 //! configuration, metrics, and the Kafka error codes for errors of lower crates. It contains no broker logic.
 
 pub mod background;
-pub mod calendar;
 pub mod clock;
 pub mod error;
 pub mod host;

@@ -3,11 +3,11 @@
 //! Invariants: for any name, a line is one JSON object of bounded length without a line break. No field holds
 //! a secret.
 
-use ottla_platform::calendar::format_utc_millis;
 use ottla_protocol::model::Timestamp;
 use ottla_registry::{Audit, ErrorCode};
 use ottla_registry_server::Caller;
 use ottla_security::acl::{AccessRequest, Rule};
+use ottla_security::calendar::format_utc_millis;
 use serde::Serialize;
 
 /// Longer names are truncated.

@@ -4,8 +4,8 @@
 
 use std::path::Path;
 
-use ottla_authentication::certificate::Certificate;
-use ottla_authentication::stores::{KeyStore, Passwords};
+use ottla_security::certificate::Certificate;
+use ottla_security::stores::{KeyStore, Passwords};
 
 use crate::exit::Exit;
 use crate::failure::Failure;

@@ -6,9 +6,9 @@
 use std::io;
 use std::time::Duration;
 
-use ottla_authentication::certificate::Certificate;
 use ottla_authentication::{ClientSecurity, SecurityProblem, Stream, probe_mechanisms, tls};
-use ottla_broker::calendar::format_utc_seconds;
+use ottla_security::calendar::format_utc_seconds;
+use ottla_security::certificate::Certificate;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 

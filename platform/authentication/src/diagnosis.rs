@@ -4,7 +4,7 @@
 
 use std::io;
 
-use ottla_platform::calendar::format_utc_seconds;
+use ottla_security::calendar::format_utc_seconds;
 use ottla_security::sasl::Mechanism;
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, Error};

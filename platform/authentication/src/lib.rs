@@ -15,14 +15,12 @@ use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
 
 mod authenticator;
-pub mod certificate;
 mod client;
 mod diagnosis;
 mod file_stamps;
 pub mod http_client;
 pub mod sasl;
 mod session;
-pub mod stores;
 #[cfg(test)]
 mod testing;
 pub mod tls;

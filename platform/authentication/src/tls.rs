@@ -14,7 +14,9 @@ use ottla_config::security::{ClientAuth, KeyStoreConfig, KeyStoreFormat, TlsConf
 use ottla_platform::stream::Stream;
 use ottla_protocol::model::MonoTime;
 use ottla_security::Principal;
+use ottla_security::certificate::Certificate;
 use ottla_security::principal_mapping::MappingRules;
+use ottla_security::stores::{KeyEntry, KeyFormat, KeyStore, Passwords, PrivateKey, StoreError};
 use parking_lot::Mutex;
 use rustls::client::UnbufferedClientConnection;
 use rustls::crypto::CryptoProvider;
@@ -26,10 +28,8 @@ use rustls::server::UnbufferedServerConnection;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, Error, InconsistentKeys, ServerConfig};
 
-use crate::certificate::Certificate;
 use crate::diagnosis::SecurityProblem;
 use crate::file_stamps::FileStamps;
-use crate::stores::{KeyEntry, KeyFormat, KeyStore, Passwords, PrivateKey, StoreError};
 
 mod probe;
 mod protocols;

@@ -240,13 +240,13 @@ const IMPURE: &[&str] = &[
     "tokio-util",
 ];
 
-/// Unavoidable and harmless transitive dependencies: crate, package, reason.
+/// Unavoidable and harmless transitive dependencies: crate, package, reason. They also hold for the crates
+/// that have the package only through that crate.
 const EXCEPTIONS: &[(&str, &str, &str)] = &[
     (SECURITY, "getrandom", "ring uses it to generate keys, and this crate generates none"),
     (TIERING_MODEL, "getrandom", "as for the security crate"),
-    (CONTROLLER, "getrandom", "through the security crate"),
-    (COORDINATOR, "getrandom", "through the security crate"),
-    (SHARE, "getrandom", "through the security crate"),
+    (SECURITY, "jiff", "it only formats dates"),
+    (SECURITY, "time", "x509-parser only converts dates with it"),
     (REGISTRY, "getrandom", "the hash traits below md-5 can generate keys, and MD5 has none"),
 ];
 
@@ -297,12 +297,14 @@ fn check_dependencies(metadata: &Metadata, member: &Package) -> Vec<String> {
 
 fn check_purity(metadata: &Metadata, package: &Package) -> Vec<String> {
     let closure = metadata.transitive_dependencies(package);
-    let excepted = |name: &str| EXCEPTIONS.iter().any(|(c, n, _)| *c == package.name && *n == name);
     IMPURE
         .iter()
-        .filter(|name| !excepted(name))
         .filter_map(|name| {
             let path = closure.get(*name)?;
+            let is_through = |owner: &str| path.iter().any(|step| step == owner);
+            if EXCEPTIONS.iter().any(|(owner, excepted, _)| excepted == name && is_through(owner)) {
+                return None;
+            }
             Some(format!(
                 "{} must not depend on a runtime, sockets, a clock or randomness, but has \
                  {name} by {}",

@@ -5,6 +5,7 @@
 use std::sync::{Arc, OnceLock};
 
 use ottla_platform::stream::Stream;
+use ottla_security::certificate::Certificate;
 use rustls::client::UnbufferedClientConnection;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -12,7 +13,6 @@ use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
 use super::protocols::ring_provider;
 use super::stream::TlsStream;
-use crate::certificate::Certificate;
 
 #[derive(Debug)]
 struct CapturingVerifier {

@@ -7,6 +7,8 @@
 
 use std::sync::Arc;
 
+use ottla_security::certificate::Certificate;
+use ottla_security::stores::{KeyStore, Passwords};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;
@@ -20,8 +22,6 @@ use rustls::{
 };
 
 use super::{HostCheck, TlsError};
-use crate::certificate::Certificate;
-use crate::stores::{KeyStore, Passwords};
 
 /// The paths of the CA bundle on common systems.
 const SYSTEM_CA_BUNDLES: [&str; 4] = [

@@ -3,8 +3,8 @@
 //! Parses the entries, verifies the checksum and decrypts keys (`sun.security.provider.KeyProtector`). It
 //! does not write stores. The `jks` crate does not fit, because it refuses passwords that are not ASCII.
 
+use crate::sasl::constant_time_eq;
 use asn1_rs::FromBer as _;
-use ottla_security::sasl::constant_time_eq;
 use ring::digest;
 
 use super::cipher::AlgorithmOutput;

@@ -7,7 +7,7 @@ use super::*;
 
 macro_rules! fixture {
     ($name:literal) => {
-        include_bytes!(concat!("../../../../security/src/stores/files/", $name))
+        include_bytes!(concat!("files/", $name))
     };
 }
 
