@@ -41,6 +41,8 @@ pub(crate) struct IndexFile<E> {
     /// The CRC32C of each block in the file. `None` for a file that was not verified against its seal.
     checksums: Option<Vec<u32>>,
     last: Option<E>,
+    /// The file may go on with entries that were replaced.
+    has_replaced: bool,
     kind: PhantomData<E>,
 }
 
@@ -102,6 +104,7 @@ impl<E: IndexEntry> IndexFile<E> {
             pending: Vec::new(),
             checksums: (len.unwrap_or(0) == 0).then(Vec::new),
             last: None,
+            has_replaced: false,
             kind: PhantomData,
         }
     }
@@ -275,12 +278,21 @@ impl<E: IndexEntry> IndexFile<E> {
     /// Replaces all entries. Overwrites the file instead of emptying it first, so that a crash does not leave
     /// fewer entries than before.
     pub(crate) fn replace(&mut self, dir: &PartitionDir, entries: &[E]) -> io::Result<()> {
-        let is_filled = self.written > 0;
+        self.replace_in_memory(entries);
+        self.write(dir)?;
+        self.trim_replaced(dir)
+    }
+
+    fn trim_replaced(&mut self, dir: &PartitionDir) -> io::Result<()> {
+        if std::mem::take(&mut self.has_replaced) { self.trim_file(dir) } else { Ok(()) }
+    }
+
+    /// Replaces all entries, and leaves the file as it is until the next write or truncation.
+    pub(crate) fn replace_in_memory(&mut self, entries: &[E]) {
+        self.has_replaced |= self.written > 0;
         (self.written, self.pending, self.checksums) = (0, Vec::new(), Some(Vec::new()));
         entries.iter().for_each(|entry| entry.encode(&mut self.pending));
         self.last = entries.last().copied();
-        self.write(dir)?;
-        if is_filled { self.trim_file(dir) } else { Ok(()) }
     }
 
     /// Keeps the leading entries that satisfy `keep`, or none if the file is damaged. The index must be
@@ -299,6 +311,7 @@ impl<E: IndexEntry> IndexFile<E> {
 
     /// Keeps the first `entries` entries.
     pub(crate) fn truncate(&mut self, dir: &PartitionDir, entries: u64) -> io::Result<()> {
+        self.trim_replaced(dir)?;
         if entries >= self.len() {
             return Ok(());
         }

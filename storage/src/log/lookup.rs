@@ -180,7 +180,10 @@ impl PartitionLog {
         }
         let aborted = self.scan_aborted(index)?;
         let mut indexes = segment.indexes();
-        if let Err(error) = indexes.transactions.replace(&self.dir, &aborted) {
+        if !self.is_writable() && index + 1 == self.segments.len() {
+            // Only the file has the outcomes after the damage, which an accepted loss needs.
+            indexes.transactions.replace_in_memory(&aborted);
+        } else if let Err(error) = indexes.transactions.replace(&self.dir, &aborted) {
             tracing::debug!(%error, "cannot write the rebuilt transaction index yet");
         }
         indexes.transaction_trust = Trust::Trusted;
@@ -191,14 +194,19 @@ impl PartitionLog {
     /// producer state only if there are markers.
     fn scan_aborted(&self, index: usize) -> Result<Vec<AbortedTxn>, LogError> {
         let segment = &self.segments[index];
-        // Also by its size, in case a marker's attributes are damaged.
-        let marker = self.for_each_frame(index, segment.base(), |Frame { header, .. }| {
-            let is_marker = header.attributes.is_control()
+        let (mut aborted, mut has_marker) = (Vec::new(), false);
+        // The file of a damaged log goes on after the log's end.
+        if segment.base() >= self.log_end {
+            return Ok(aborted);
+        }
+        let _ended = self.for_each_frame(index, segment.base(), |Frame { header, .. }| {
+            // Also by its size, in case a marker's attributes are damaged.
+            has_marker = header.attributes.is_control()
                 || (header.size() == MARKER_BYTES && header.attributes.is_transactional());
-            if is_marker { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            let is_done = has_marker || header.next_offset() == self.log_end;
+            if is_done { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
-        let mut aborted = Vec::new();
-        if marker.is_break() {
+        if has_marker {
             let mut state = self.producers_at(segment.base(), index)?;
             self.replay(index, segment.base(), &mut state, |txn| aborted.push(txn))?;
         }
