@@ -51,3 +51,29 @@ fn an_upgraded_cluster_holds_back_new_formats_until_it_is_finalized() {
     await_success(&cluster, &register);
     assert!(await_success(&cluster, "cluster finalize-upgrade").err.contains("nothing to do"));
 }
+
+#[test]
+fn the_data_of_each_release_opens_whole() {
+    for (format, is_finalized) in [("format-4", false), ("format-5", true)] {
+        let dir = tempfile::tempdir().unwrap();
+        let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/integration/earlier");
+        copy(&stored.join(format), dir.path());
+        let builder = TestCluster::builder()
+            .data_dir(dir.path())
+            .config("offsets.retention.minutes", "2000000000")
+            .config("ottla.schema.registry.listener", "127.0.0.1:0");
+        let cluster = builder.start_blocking().unwrap();
+        for (command, wanted) in [
+            ("consume orders -e -f %k%v", "a1b2c3"),
+            ("group lag billing --by partition --format tsv", "billing\torders\t0\t-\t0\t"),
+            ("user list", "app"),
+            ("quota list", "app"),
+            ("schema show orders-value", "message Order"),
+        ] {
+            let printed = await_success(&cluster, command).out;
+            assert!(printed.contains(wanted), "{format}: {command}: {printed}");
+        }
+        let health = await_success(&cluster, "cluster health").err;
+        assert_eq!(health.contains("finalize-upgrade"), !is_finalized, "{format}: {health}");
+    }
+}
