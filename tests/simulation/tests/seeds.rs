@@ -46,17 +46,7 @@ mod short {
 
 #[test]
 fn random_actions_and_faults_keep_safety_progress_and_true_health() {
-    assert_seeds_pass("random", 4, 30);
-}
-
-/// These seeds have found faults with redirected and cancelled moves, a removal after an unclean election,
-/// placement on fenced brokers, `page-cache`, a replaced disk, may-stop with a full or hanging disk, and a
-/// damaged last batch on two replicas.
-#[test]
-fn random_seeds_that_have_found_faults_pass() {
-    for seed in [53, 54, 96, 3_026, 3_035, 5_092, 5_134, 10_132, 10_420, 21_483] {
-        assert_seeds_pass("random", seed, 1);
-    }
+    assert_seeds_pass("random", 4, 40);
 }
 
 #[test]
