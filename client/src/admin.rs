@@ -29,10 +29,19 @@ pub use ottla_protocol::messages::TieredPartitionStatus;
 
 use crate::error::ClientError;
 use crate::leaders::{self, PartitionResults, Responses};
-use crate::metadata::{ClusterView, by_topic};
+use crate::metadata::{self, ClusterView, by_topic};
 use crate::offsets::Partition;
 use crate::transport::{Route, Transport};
 use crate::{Client, ConnectionKind, text};
+
+/// The brokers and `topics` (`None`: every topic), as any one broker sees them.
+pub async fn cluster_view<T: Transport>(
+    client: &T,
+    topics: Option<&[&str]>,
+) -> Result<ClusterView, T::Error> {
+    let response = client.send(Route::Any, |version| metadata::request(topics, version)).await?;
+    Ok(ClusterView::from_response(response))
+}
 
 /// The timeout of DescribeLogDirs. It is short, because the sizes are only informational.
 const LOG_DIRS_TIMEOUT: Duration = Duration::from_secs(5);

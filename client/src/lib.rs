@@ -201,7 +201,7 @@ impl Client {
 
     /// The cluster's brokers and `topics` (`None`: every topic), as one broker sees them.
     pub async fn metadata(&self, topics: Option<&[&str]>) -> Result<ClusterView, ClientError> {
-        let view = metadata::fetch(self, topics).await?;
+        let view = admin::cluster_view(self, topics).await?;
         self.directory.update(&view);
         Ok(view)
     }

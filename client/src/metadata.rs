@@ -13,7 +13,6 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::Uuid;
 
 use crate::text;
-use crate::transport::{Route, Transport};
 
 /// A partition by topic and index.
 pub type Partition = (String, i32);
@@ -52,16 +51,6 @@ pub struct PartitionView {
     pub replicas: Vec<i32>,
     pub in_sync: Vec<i32>,
     pub offline: Vec<i32>,
-}
-
-/// The brokers and `topics` (`None`: every topic), as any one broker sees them.
-pub async fn fetch<T: Transport>(
-    client: &T,
-    topics: Option<&[&str]>,
-) -> Result<ClusterView, T::Error> {
-    Ok(ClusterView::from_response(
-        client.send(Route::Any, |version| request(topics, version)).await?,
-    ))
 }
 
 /// An address as clients take it, with an IPv6 host in brackets.

@@ -12,7 +12,7 @@ use crate::group_view::{GroupMemberView, GroupView, TaskView, is_described};
 use crate::offsets::Partition;
 use crate::rebalance::streams_blockers;
 use crate::transport::{Route, Transport};
-use crate::{metadata, text};
+use crate::{admin, text};
 
 /// The topics that the tasks of each subtopology read.
 type SourceTopics = BTreeMap<String, Vec<String>>;
@@ -36,7 +36,7 @@ pub(crate) async fn describe<T: Transport>(
     let sources = source_topics(&found);
     let names: Vec<&str> = sources.values().flatten().map(String::as_str).collect();
     // The group may have no topology. The list is then empty, which requests no topics.
-    let topics = metadata::fetch(client, Some(&names)).await?.topics;
+    let topics = admin::cluster_view(client, Some(&names)).await?.topics;
     let counts: BTreeMap<&str, usize> =
         topics.iter().map(|topic| (topic.name.as_str(), topic.partitions.len())).collect();
     let blockers = Some(streams_blockers(&found));

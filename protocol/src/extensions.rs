@@ -69,7 +69,8 @@ pub const REFETCH_QUERY: i64 = i64::MIN;
 
 macro_rules! extensions {
     ($($(#[doc = $doc:literal])+
-       $name:ident: $api:ident, $marker:ident $(($value:expr))?, $permission:ident, $route:ident;)*) => {
+       $name:ident: $api:ident, $marker:ident $(($value:expr))?,
+       $permission:ident, $route:ident;)*) => {
         $($(#[doc = $doc])+
         pub const $name: Extension = Extension {
             name: stringify!($name),

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_client::metadata;
+use ottla_client::admin;
 use ottla_coordinator::group::{OffsetValue, RecordKey};
 use ottla_coordinator::shard::partition_for;
 use ottla_platform::keyed_lock::KeyedLock;
@@ -127,7 +127,7 @@ async fn commits(
     group: &str,
     since: i64,
 ) -> Result<Commits, ConsoleError> {
-    let topic = metadata::fetch(internal, Some(&[OFFSETS_TOPIC])).await?.topics.pop();
+    let topic = admin::cluster_view(internal, Some(&[OFFSETS_TOPIC])).await?.topics.pop();
     let partitions = topic.map(|topic| topic.partitions).unwrap_or_default();
     let count = u32::try_from(partitions.len()).ok().and_then(NonZeroU32::new);
     let Some(count) = count else { return Ok(Commits::new()) };

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use kafka_protocol::messages::DescribeLogDirsRequest;
 use kafka_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
+use ottla_client::admin;
 use ottla_client::groups::{self, PendingOffsets};
 use ottla_client::metadata::{self, ClusterView};
 use ottla_client::offsets::{self, EARLIEST, Isolation, LATEST};
@@ -307,7 +308,7 @@ impl Sample {
 
 /// Takes a sample, still without subscriptions and lag. `user` must be allowed to describe everything.
 pub(crate) async fn take(user: &KafkaClient) -> Result<Sample, ConsoleError> {
-    let mut sample = from_metadata(metadata::fetch(user, None).await?);
+    let mut sample = from_metadata(admin::cluster_view(user, None).await?);
     let nodes: Vec<i32> = sample.brokers.iter().map(|broker| broker.id).collect();
     let leaders: BTreeSet<i32> = sample
         .topics

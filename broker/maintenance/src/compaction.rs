@@ -137,7 +137,7 @@ mod tests {
         let mut rate = Throttler::new(rates[0], now());
         let seconds = rates.iter().map(|wanted| {
             let begin = time.get();
-            let pause = |wait| {
+            let pause = |wait: Duration| {
                 time.set(time.get() + wait);
                 longest.set(wait.max(longest.get()));
                 ControlFlow::Continue(*wanted)

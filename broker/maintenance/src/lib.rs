@@ -113,7 +113,8 @@ async fn await_new_hang(replicas: &Replicas, known: usize) {
     }
 }
 
-/// Starts the idle cleaner threads after each backoff. `log.cleaner.backoff.ms` is dynamic, so it is read while waiting.
+/// Starts the idle cleaner threads after each backoff. `log.cleaner.backoff.ms` is dynamic, so it is read
+/// while waiting.
 async fn compact_periodically(context: Arc<Maintenance>) {
     let (mut stopping, mut last) = (context.stopping.clone(), context.clock.now().mono);
     let left = |last| {

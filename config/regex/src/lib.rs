@@ -2,8 +2,8 @@
 //!
 //! Adds the syntax that `regex-lite` lacks: quoted text, Unicode categories, and brackets and dashes within a
 //! class. An expression always matches the whole input, never a substring.
-//! The `regex` crate does not fit, because its `(?i)kafka` also matches a name with a Kelvin sign, which would
-//! widen principal mapping rules, and without Unicode it refuses `.` and `\pL`.
+//! The `regex` crate does not fit, because its `(?i)kafka` also matches a name with a Kelvin sign, which
+//! would widen principal mapping rules, and without Unicode it refuses `.` and `\pL`.
 
 use std::fmt::Write as _;
 

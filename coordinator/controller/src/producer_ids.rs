@@ -4,8 +4,8 @@
 //! Invariant: no id is in two blocks, even across restarts, because a block is in the log before it is used.
 //!
 //! A cluster starts at a random id, because producers outlive clusters. If a replacement cluster also counted
-//! from 0, two producers would share an id and their batches would be dropped as duplicates. Blocks have random
-//! gaps for the same reason: the log may have lost its last blocks, through damage or a restored disk.
+//! from 0, two producers would share an id and their batches would be dropped as duplicates. Blocks have
+//! random gaps for the same reason: the log may have lost its last blocks, through damage or a restored disk.
 
 use std::ops::Range;
 

@@ -113,8 +113,9 @@ impl Outbound {
         self.ready.notify_one();
     }
 
-    /// As [`Self::push_bounded`], in the fair queue. `after` is the tag of the group's previous frame. `build`
-    /// gets the new tag. Tags are unique and rise in the order of sending, so they serve as correlation ids.
+    /// As [`Self::push_bounded`], in the fair queue. `after` is the tag of the group's previous frame.
+    /// `build` gets the new tag. Tags are unique and rise in the order of sending, so they serve as
+    /// correlation ids.
     pub(crate) fn push_fair<T, E>(
         &self,
         after: u64,

@@ -1,8 +1,8 @@
 //! SASL/OAUTHBEARER (RFC 7628, KIP-768): authentication with a signed JWT.
 //!
 //! Parses the messages and the signing keys (a JWKS), and validates tokens. It does not fetch keys.
-//! `jsonwebtoken` reads keys and verifies signatures. The claims are checked here, because it reads the system
-//! clock for that, and refuses `"aud": ["kafka", 7]`.
+//! `jsonwebtoken` reads keys and verifies signatures. The claims are checked here, because it reads the
+//! system clock for that, and refuses `"aud": ["kafka", 7]`.
 //! Invariants: a token needs a signature by a known key with a supported algorithm, `exp`, `iat`, and the
 //! expected audience and issuer. A token for another audience passes only if that is explicitly allowed.
 //! Without rules, every token is rejected.

@@ -1,4 +1,5 @@
-//! Keeps a checksummed second copy of a small file that no other node could supply, such as `meta.properties`.
+//! Keeps a checksummed second copy of a small file that no other node could supply, such as
+//! `meta.properties`.
 //!
 //! The copy replaces a file that is unreadable, invalid or off by one bit. Any other change, and a removal,
 //! is taken to be an operator's.

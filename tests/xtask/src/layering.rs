@@ -1,7 +1,8 @@
 //! `cargo xtask layering`: checks the dependencies between crates against ARCHITECTURE.md, and that the pure
 //! crates stay pure.
 //!
-//! [`folders`] checks those between top-level folders, and [`files`] those within a crate. No file is changed.
+//! [`folders`] checks those between top-level folders, and [`files`] those within a crate. No file is
+//! changed.
 //! Invariant: a crate that is not in the table may depend on no crate of this workspace.
 
 mod files;

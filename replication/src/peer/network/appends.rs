@@ -4,7 +4,8 @@
 //! frames and connections.
 //!
 //! The stream has no task of its own: the replication task polls it. It sends ahead up to the window and
-//! yields the responses in order. To keep that order, it changes the connection only while nothing is in flight.
+//! yields the responses in order. To keep that order, it changes the connection only while nothing is in
+//! flight.
 //!
 //! **Small appends** cost both sides more in overhead than in bytes. For a nearby follower, nothing is sent
 //! while a small append is in flight. The next one would wait for the follower's next sync anyway, and all

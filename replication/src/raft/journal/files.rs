@@ -13,7 +13,8 @@ use super::state::State;
 use super::{FILE_NAME, JournalError, record};
 use crate::disk_frame::{self, HEADER_BYTES, Tail};
 
-/// Release 0.1.0 does not update the copy, but removes a file of this name, so a rollback leaves no stale one.
+/// Release 0.1.0 does not update the copy, but removes a file of this name, so a rollback leaves no stale
+/// one.
 pub const COPY_NAME: &str = "replica-journal.tmp";
 
 /// Whether a log directory has a journal.
