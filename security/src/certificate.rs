@@ -124,10 +124,10 @@ fn escape(text: &str) -> String {
 /// The first encoded number holds two arcs, which `Oid`'s own formatting splits wrongly from 2.40 on.
 fn dotted_oid(id: &Oid<'_>) -> Option<String> {
     let encoded = Oid::new_relative(id.as_bytes().into());
-    let mut numbers = encoded.iter()?;
-    let both = numbers.next()?;
+    let mut numbers = encoded.iter_bigint();
+    let both = u64::try_from(numbers.next()?).ok()?;
     let first = (both / 40).min(2);
-    let arcs = [first, both - first * 40].into_iter().chain(numbers);
+    let arcs = [first, both - first * 40].map(Into::into).into_iter().chain(numbers);
     Some(arcs.map(|arc| arc.to_string()).collect::<Vec<_>>().join("."))
 }
 

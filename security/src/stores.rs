@@ -9,6 +9,8 @@
 
 use std::fmt;
 
+use p256::pkcs8::{DecodePrivateKey as _, EncodePrivateKey as _};
+
 use crate::certificate::Certificate;
 
 mod cipher;
@@ -39,6 +41,17 @@ pub struct PrivateKey {
     pub der: Vec<u8>,
 }
 
+impl PrivateKey {
+    /// Adds the public point to an EC key. `keytool` omits it, and ring needs it.
+    #[must_use]
+    pub fn with_public_point(self) -> Self {
+        let complete = p256::SecretKey::from_pkcs8_der(&self.der)
+            .and_then(|key| key.to_pkcs8_der())
+            .or_else(|_| p384::SecretKey::from_pkcs8_der(&self.der)?.to_pkcs8_der());
+        complete.map_or(self, |der| Self { format: KeyFormat::Pkcs8, der: der.as_bytes().to_vec() })
+    }
+}
+
 impl fmt::Debug for PrivateKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("PrivateKey([hidden])")
@@ -66,7 +79,10 @@ pub enum StoreError {
     UnknownFormat,
     #[error("it is corrupt: {0}")]
     Corrupt(&'static str),
-    #[error("its encryption scheme is not supported; convert it with `keytool -importkeystore`")]
+    #[error(
+        "its encryption scheme is not supported; convert it with `keytool -importkeystore`, or a \
+         PEM key with `openssl pkcs8 -topk8`"
+    )]
     UnsupportedCipher,
 }
 
@@ -98,7 +114,13 @@ impl KeyStore {
     pub fn read(bytes: &[u8], passwords: Passwords<'_>) -> Result<Self, StoreError> {
         match bytes {
             [0xfe, 0xed, 0xfe, 0xed, ..] => jks::read(bytes, passwords),
-            [0x30, ..] => pkcs12::read(bytes, passwords),
+            // An empty setting counts as unset.
+            [0x30, ..] => pkcs12::read(bytes, passwords).or_else(|error| match error {
+                StoreError::NoPassword => {
+                    pkcs12::read(bytes, Passwords { store: Some(""), ..passwords }).or(Err(error))
+                }
+                _ => Err(error),
+            }),
             _ => pem::read(
                 std::str::from_utf8(bytes).map_err(|_| StoreError::UnknownFormat)?,
                 passwords,

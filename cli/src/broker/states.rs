@@ -99,9 +99,18 @@ pub(super) async fn drain(context: &Context, args: &DrainArgs) -> Result<Report,
         return drain_without_state(context, args).await;
     }
     let mut report = moves_report("broker drain", &led);
-    let count = units::count(led.len(), "partition");
-    report.text = Some(format!("broker {id} enters maintenance and stops leading {count}\n"));
     let needed = needed_as_leaders(&cluster.brokers, id, &led);
+    let stays = |one: &&Reassignment| {
+        args.maintenance
+            && !needed_as_leaders(&cluster.brokers, id, std::slice::from_ref(one)).is_empty()
+    };
+    let kept = led.iter().filter(stays).count();
+    let count = units::count(led.len() - kept, "partition");
+    report.text = Some(format!("broker {id} enters maintenance and stops leading {count}\n"));
+    if kept > 0 {
+        let kept = units::count(kept, "partition");
+        report = report.note(format!("warning: it leads {kept} until you resume another broker"));
+    }
     for other in balancer::in_maintenance(&cluster).into_iter().filter(|other| *other != id) {
         let effect = if args.maintenance || !needed.contains(&other) {
             "is in maintenance too, and takes no leadership"

@@ -94,7 +94,10 @@ fn cluster_operation(command: &str) -> &'static str {
         ("config" | "quota", _) => "describe-configs",
         ("acl", "grant" | "revoke")
         | ("user", "set" | "delete")
-        | ("broker", "drain" | "resume" | "remove")
+        | ("broker", "drain" | "maintain" | "resume" | "remove")
+        | ("topic", "compact")
+        | ("partition", "accept-loss")
+        | ("cluster", "scrub" | "finalize-upgrade")
         | ("partition", "move" | "rebalance" | "elect" | "cancel" | "unpin")
         | ("cluster", "backup" | "restore" | "quorum add" | "quorum remove")
         | ("txn", "abort") => "alter",

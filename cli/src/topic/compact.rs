@@ -140,7 +140,7 @@ async fn poll(client: &Client, compaction: &Compaction) -> Result<Vec<Compaction
         Some(_) => Err(balancer::bad_response()),
         None => Err(Failure::new(
             "UNSUPPORTED",
-            "Apache Kafka and Ottla 0.1.0 cannot compact on request",
+            "this needs Ottla 0.2.0 or later on all nodes",
             Exit::ItemFailed,
         )),
     };

@@ -316,7 +316,7 @@ impl TlsClient {
 /// Pairs a key with certificates of any X.509 version. `openssl x509 -req` without extensions creates version
 /// 1 certificates, and Java clients accept them.
 fn certified_key(identity: KeyEntry, provider: &CryptoProvider) -> Result<SingleCertAndKey, Error> {
-    let (chain, key) = for_rustls(identity);
+    let (chain, key) = for_rustls(KeyEntry { key: identity.key.with_public_point(), ..identity });
     let certified = CertifiedKey::new(chain, provider.key_provider.load_private_key(key)?);
     match certified.keys_match() {
         Ok(()) | Err(Error::InconsistentKeys(InconsistentKeys::Unknown)) => {}

@@ -82,7 +82,7 @@ impl fmt::Debug for Keys {
 
 #[derive(Deserialize)]
 struct Jwks {
-    keys: Vec<Value>,
+    keys: Vec<Map<String, Value>>,
 }
 
 impl Keys {
@@ -92,7 +92,13 @@ impl Keys {
     /// The text is not a JWKS, or has no usable key.
     pub fn parse(text: &str) -> Result<Self, String> {
         let set: Jwks = serde_json::from_str(text).map_err(|error| error.to_string())?;
-        let keys = set.keys.into_iter().filter_map(|key| serde_json::from_value(key).ok());
+        let keys = set.keys.into_iter().filter_map(|mut key| {
+            // Some providers publish other fields with the wrong type, which the library refuses.
+            key.retain(|name, _| {
+                ["kty", "kid", "use", "n", "e", "crv", "x", "y"].contains(&&**name)
+            });
+            serde_json::from_value(key.into()).ok()
+        });
         let keys: Vec<Jwk> = keys.filter(|key| verifying_key(key).is_some()).collect();
         if keys.is_empty() {
             return Err("it has no RSA or EC key for signatures".to_owned());
@@ -358,7 +364,7 @@ mod tests {
     /// OpenSSL signed these tokens.
     #[test]
     fn every_algorithm_is_verified_and_a_short_rsa_key_is_not_trusted() {
-        let text = include_str!("oauth_tokens.json");
+        let text = &include_str!("oauth_tokens.json").replace("\"kty\"", "\"x5c\": 5, \"kty\"");
         let rules = TokenRules { keys: Keys::parse(text).unwrap(), ..Issuer::new().rules() };
         let file: Value = serde_json::from_str(text).unwrap();
         let token = |name: &str| file["tokens"][name].as_str().unwrap();

@@ -42,6 +42,19 @@ fn every_format_holds_the_same_identity() {
 }
 
 #[test]
+fn an_empty_password_and_an_ec_key_from_keytool_are_usable() {
+    use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
+
+    assert_eq!(KeyStore::read(fixture!("empty-password.p12"), Passwords::default()), Ok(plain()));
+    let key = KeyStore::read(fixture!("keytool-ec.p12"), ENCRYPTED).unwrap().identity.unwrap().key;
+    let random = ring::rand::SystemRandom::new();
+    let loads = |key: &PrivateKey| {
+        EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &key.der, &random).is_ok()
+    };
+    assert!(!loads(&key) && loads(&key.with_public_point()));
+}
+
+#[test]
 fn rare_ciphers_passwords_and_lengths_are_read() {
     let passwords = Passwords { store: Some("gehéim🔑"), key: None };
     for store in [&fixture!("rc2-aes128-sha512.p12")[..], fixture!("des-aes192-sha384.p12")] {

@@ -39,20 +39,22 @@ fn one_request_elects_and_reports_many_partitions() {
 #[test]
 fn health_names_the_brokers_whose_replicas_failed_to_start() {
     let mut cluster = Cluster::with_segments("delete");
-    cluster.await_success("partition move s:0 --to 0,1,2 --wait");
-    cluster.await_success("partition elect s");
+    // Without an intact copy, no repair ends the state before health has shown it.
+    let intact = fs::read(cluster.segment(0, 0)).unwrap();
+    for id in ALL {
+        cluster.stop(id);
+        cluster.flip(id, 0);
+    }
+    cluster.start(&ALL);
     for (id, brokers) in [(2, "broker 2"), (1, "brokers 1, 2")] {
         cluster.stop(id);
         fs::remove_file(cluster.segment(id, 0)).unwrap();
         cluster.start(&[id]);
         cluster.await_output("cluster health", &format!("failed to start on {brokers}:"));
     }
-    // Node 0 still leads, so the manual's repair needs no unclean election.
-    for id in [1, 2] {
-        cluster.stop(id);
-        fs::remove_dir_all(cluster.folder(id)).unwrap();
-        cluster.start(&[id]);
-    }
+    cluster.stop(0);
+    fs::write(cluster.segment(0, 0), intact).unwrap();
+    cluster.start(&[0]);
     cluster.await_success("cluster health");
     assert_eq!(cluster.keys(), "abbc");
 }
