@@ -23,7 +23,7 @@ use ottla_replication::partition::{Partition, UnrepairedRange};
 use ottla_replication::peer::AddressBook;
 use ottla_replication::raft::{GroupId, OnDamage};
 use ottla_replication::replicas::Replicas;
-use ottla_storage::{Damage, DamagedRange};
+use ottla_storage::{CopyCheck, Damage, DamagedRange};
 use tokio::time::Instant;
 
 pub use self::ranges::StoredCopies;
@@ -162,10 +162,20 @@ impl Repairer {
             if copied != CopyOutcome::Progress {
                 copied = copied.max(search_store(&repair, range, &mut replica.in_store).await);
             }
+            if copied == CopyOutcome::NoCopy && !report.has_no_copy && range.needs_whole_copy() {
+                copied = combine_copies(&repair, range, report).await;
+            }
             if copied != CopyOutcome::Progress
-                && let Some((_, may_lose)) =
-                    accepted.as_ref().filter(|(offsets, _)| *offsets == range.offsets())
-                && self.give_up(id, &repair, range, *may_lose).await
+                && let Some((offsets, may_lose)) =
+                    accepted.as_ref().filter(|one| one.0 == report.lost)
+                && self
+                    .give_up(
+                        id,
+                        &repair,
+                        range,
+                        if *may_lose { offsets.start } else { offsets.end },
+                    )
+                    .await
             {
                 copied = CopyOutcome::Progress;
             }
@@ -188,16 +198,37 @@ impl Repairer {
         partition.set_unrepaired_ranges(
             replica.ranges.iter().map(|(_, report)| report.clone()).collect(),
         );
-        if let Some(cluster) = self
-            .cluster
-            .as_ref()
-            .filter(|_| id != METADATA_GROUP && Instant::now() >= replica.next_fallback)
+        if id == METADATA_GROUP {
+            if let Some((range, _)) =
+                replica.ranges.last().filter(|_| outcome != CopyOutcome::Unknown)
+            {
+                self.replace_metadata(&repair, range.offsets().end).await;
+            }
+        } else if let Some(cluster) =
+            self.cluster.as_ref().filter(|_| Instant::now() >= replica.next_fallback)
         {
             let (leader, began) =
                 (cluster.peers.leaderships().leader(&id).map(|claim| claim.leader), Instant::now());
             self.fall_back(id, &repair, choose(outcome, failed_to_start, leader, cluster.me)).await;
             // Another replica may have read its whole log for this.
             replica.next_fallback = Instant::now() + began.elapsed() * 4;
+        }
+    }
+
+    /// The image in memory is an intact copy of the metadata before `end`. Once the controller has written it
+    /// as a snapshot, the damaged segment can be deleted.
+    async fn replace_metadata(&self, repair: &RangeRepair<'_>, end: Offset) {
+        let now = self.clock.now();
+        let close_or_delete = move |partition: &Arc<Partition>| {
+            partition.maintain(|log, _| {
+                if log.active_base() < end { log.roll(now).map(drop) } else { Ok(()) }
+            })??;
+            partition.apply_retention(now)?;
+            partition
+                .inspect(|log, _| log.segments().map(|(base, _)| base).find(|base| *base >= end))
+        };
+        if let Some(Some(next_segment)) = repair.on_disk(close_or_delete).await {
+            self.metadata.snapshot_after(next_segment).await;
         }
     }
 
@@ -251,17 +282,18 @@ impl Repairer {
         }
     }
 
-    /// Carries out an accepted loss. A replica that does so after another takes that one's batches.
+    /// Carries out a loss that is accepted from `accepted` on. A replica that does so after another takes
+    /// that one's batches.
     async fn give_up(
         &self,
         id: GroupId,
         repair: &RangeRepair<'_>,
         range: &DamagedRange,
-        may_lose: bool,
+        accepted: Offset,
     ) -> bool {
-        let (partition, Range { start: from, end: to }) = (repair.partition, range.offsets());
-        let (copy, range, now) = (repair.any_copy(range).await, range.clone(), self.clock.now());
-        if copy.is_none() && !may_lose {
+        let (range, now) = (repair.salvage(range).await, self.clock.now());
+        let (partition, Range { start: from, end: to }) = (repair.partition, range.lost_offsets());
+        if from < accepted {
             tracing::warn!(partition = %partition.name(), %from, %to,
                 "more records are lost than were accepted; nothing was changed");
             return false;
@@ -272,15 +304,36 @@ impl Repairer {
                 let purged = journal.purge_through(id, to..=Offset(i64::MAX)).await;
                 purged.inspect_err(|error| tracing::error!(partition = %partition.name(), %error, "cannot accept the loss")).ok()?;
             }
-            repair.on_disk(move |partition| partition.give_up_range(&range, copy, now)).await
+            repair.on_disk(move |partition| partition.give_up_range(&range, now)).await
         };
         let is_done =
             self.while_stopped(id, partition, OnDamage::StayOffline, work).await.is_some();
-        if is_done {
+        if is_done && from < to {
             tracing::error!(partition = %partition.name(), %from, %to, "gave up damaged records, as requested");
         }
         is_done
     }
+}
+
+/// Repairs a compacted range from the parts that several sources have, or finds where its loss begins.
+async fn combine_copies(
+    repair: &RangeRepair<'_>,
+    range: &DamagedRange,
+    report: &mut UnrepairedRange,
+) -> CopyOutcome {
+    let combined = repair.salvage(range).await;
+    if let CopyCheck::Matches(replacement) = range.check_copy(combined.salvaged().to_vec().into()) {
+        let written = repair.write(range, replacement).await;
+        return written.map_or(CopyOutcome::Unknown, |_| CopyOutcome::Progress);
+    }
+    if !combined.lost_offsets().is_empty() {
+        report.lost = combined.lost_offsets();
+        let affected = repair.on_disk(move |partition| {
+            partition.inspect(|log, _| log.affected_transactions(&combined).ok())
+        });
+        report.transactions = affected.await.flatten();
+    }
+    CopyOutcome::NoCopy
 }
 
 /// A search may download a whole backup or wait for a timeout, so its result is kept for much longer.
@@ -322,7 +375,16 @@ impl DamagedReplica {
                     let (offsets, cause) = (range.offsets(), range.damage().to_string());
                     tracing::error!(partition = %partition.name(), %cause, "a log is damaged");
                     let transactions = log.affected_transactions(&range).ok();
-                    (range, UnrepairedRange { offsets, cause, has_no_copy: false, transactions })
+                    (
+                        range,
+                        UnrepairedRange {
+                            lost: offsets.clone(),
+                            offsets,
+                            cause,
+                            has_no_copy: false,
+                            transactions,
+                        },
+                    )
                 });
                 reports.collect()
             })

@@ -46,7 +46,7 @@ pub(crate) fn damaged_ranges(broker: NodeId, partition: &Partition) -> Vec<Damag
         to: Some(one.offsets.end.get()),
         status: if one.has_no_copy { RepairStatus::NoIntactCopy } else { RepairStatus::Waiting },
         transactions: one.transactions.map(|all| all.into_iter().map(transaction).collect()),
-        ..range(one.offsets.start, one.cause)
+        ..range(one.lost.start, one.cause)
     };
     unrepaired.into_iter().map(describe).collect()
 }

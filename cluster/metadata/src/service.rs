@@ -388,6 +388,16 @@ impl MetadataService {
         reply.await.map_err(|_| ErrorCode::UnknownServerError)
     }
 
+    /// On the active controller, writes a snapshot that replaces the records below `offset`, unless one has.
+    pub async fn snapshot_after(self: &Arc<Self>, offset: Offset) {
+        let decide = move |service: &Self| {
+            let is_needed = service.log.start_offset() < offset && offset <= service.image().end();
+            if is_needed { service.image().snapshot() } else { Vec::new() }
+        };
+        let deadline = self.parts.clock.now().mono.plus(COMMAND_TIMEOUT);
+        let _caller_repeats = self.run_until(Box::new(decide), deadline).await;
+    }
+
     async fn run_until(
         self: &Arc<Self>,
         decide: Decide,

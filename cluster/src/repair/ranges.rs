@@ -11,7 +11,7 @@ use ottla_protocol::model::{NodeId, Offset};
 use ottla_protocol::records::BatchIter;
 use ottla_replication::partition::{Partition, PartitionError};
 use ottla_replication::peer::Peers;
-use ottla_storage::{CopyCheck, DamagedRange};
+use ottla_storage::{CopyCheck, DamagedRange, Replacement};
 
 use super::calls::{Found, RemoteReplica};
 
@@ -170,13 +170,7 @@ impl RangeRepair<'_> {
                 CopyCheck::NeedsMore | CopyCheck::Differs => return CopyOutcome::Differs,
             };
             buffer.clear();
-            let mut rest = range.clone();
-            match self
-                .on_disk(move |partition| {
-                    Ok(partition.repair(&mut rest, &replacement)?.then_some(rest))
-                })
-                .await
-            {
+            match self.write(range, replacement).await {
                 Some(Some(rest)) => *range = rest,
                 Some(None) => break,
                 None => return CopyOutcome::Unknown,
@@ -185,23 +179,38 @@ impl RangeRepair<'_> {
         CopyOutcome::Progress
     }
 
-    /// The batches that some source has for the whole range, even if they are not the original ones.
-    pub(super) async fn any_copy(&self, range: &DamagedRange) -> Option<Bytes> {
+    /// Returns the rest of the range, unless its segment has changed. `None` if the disk fails.
+    pub(super) async fn write(
+        &self,
+        range: &DamagedRange,
+        replacement: Replacement,
+    ) -> Option<Option<DamagedRange>> {
+        let mut rest = range.clone();
+        self.on_disk(move |partition| {
+            Ok(partition.repair(&mut rest, &replacement)?.then_some(rest))
+        })
+        .await
+    }
+
+    /// The range with as many of its first batches as the sources have together, even if they are not the
+    /// original ones.
+    pub(super) async fn salvage(&self, range: &DamagedRange) -> DamagedRange {
         let mut sources: Vec<_> = self.others().into_iter().map(Source::Replica).collect();
         sources.extend(self.store.map(Source::Store));
-        for source in sources {
-            let (mut from, mut buffer) = (range.offsets().start, Vec::new());
-            while from < range.offsets().end
-                && let Some((Found::Batches { next, .. }, bytes)) =
-                    self.read(source, range, from).await
-            {
-                buffer.extend_from_slice(&bytes);
-                from = Offset(next);
+        let (mut range, mut index, mut has_supplied) = (range.clone(), 0, false);
+        // The sources that lack the next batch.
+        let mut lacking = 0;
+        while lacking < sources.len() && !range.lost_offsets().is_empty() {
+            match self.read(sources[index], &range, range.lost_offsets().start).await {
+                Some((Found::Batches { .. }, bytes)) if range.salvage(&bytes) => {
+                    (lacking, has_supplied) = (0, true);
+                    continue;
+                }
+                Some((Found::Removed, _)) if has_supplied => range.salvage_gap(),
+                _ => {}
             }
-            if range.is_covered_by(&buffer) {
-                return Some(buffer.into());
-            }
+            (lacking, index, has_supplied) = (lacking + 1, (index + 1) % sources.len(), false);
         }
-        None
+        range
     }
 }

@@ -7,7 +7,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
 use ottla_protocol::model::{Now, Offset};
 use ottla_storage::{
     AffectedTransaction, Damage, DamagedRange, Inspection, LogError, PartitionLog, ReadError,
@@ -20,6 +19,8 @@ use super::{Partition, PartitionError};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UnrepairedRange {
     pub offsets: Range<Offset>,
+    /// The part that accepting the loss gives up. Other sources have the offsets before it.
+    pub lost: Range<Offset>,
     /// The file, and what is wrong with it.
     pub cause: String,
     /// Every other replica responded, and none has the first record.
@@ -62,7 +63,7 @@ impl Partition {
     /// only take the batches of another replica.
     pub fn accept_loss(&self, offsets: Range<Offset>, may_lose: bool) {
         let mut state = self.repair.lock();
-        if state.unrepaired.iter().any(|range| range.offsets == offsets) {
+        if state.unrepaired.iter().any(|range| range.lost == offsets) {
             state.accepted = Some((offsets, may_lose));
         }
     }
@@ -166,7 +167,7 @@ impl Partition {
         self.reopen_with(|log| log.reopen_repaired(now))
     }
 
-    /// Replaces a range with another replica's batches, or else with empty ones. A group must be stopped, and
+    /// Replaces a range with its salvaged batches and empty ones. A group must be stopped, and
     /// must have purged the range's entries.
     ///
     /// # Errors
@@ -174,11 +175,10 @@ impl Partition {
     pub fn give_up_range(
         self: &Arc<Self>,
         range: &DamagedRange,
-        copy: Option<Bytes>,
         now: Now,
     ) -> Result<(), PartitionError> {
         self.reopen_with(|log| {
-            let batches = copy.map_or_else(|| log.batches_for_loss(range, now), Ok)?;
+            let batches = log.batches_for_loss(range, now)?;
             log.replace_range(range, &batches, now).map(Some)
         })
     }

@@ -35,6 +35,8 @@ pub struct DamagedRange {
     pub(super) damage: Damage,
     /// Each producer's first marker in the rest of the segment.
     pub(super) next_markers: BTreeMap<ProducerId, TxnOutcome>,
+    /// Other sources' batches for the start of the range, which are not written yet, and where they end.
+    pub(super) salvaged: Option<(Vec<u8>, BatchBoundary)>,
 }
 
 impl DamagedRange {
@@ -142,6 +144,7 @@ impl Inspection {
             version: self.version.clone(),
             damage: Damage { to: Some(end.offset), ..damage },
             next_markers: BTreeMap::new(),
+            salvaged: None,
         });
     }
 

@@ -10,8 +10,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use ottla_protocol::model::{LeaderEpoch, Now, Offset, ProducerEpoch, ProducerId};
-use ottla_protocol::records::{BatchHeader, ControlType, EndTxnMarker, HEADER};
+use ottla_protocol::records::{BatchHeader, BatchIter, ControlType, EndTxnMarker, HEADER};
 
+use super::append::parse_end_marker;
 use super::snapshot_transfer::empty_batch;
 use super::{DamagedRange, PartitionLog};
 use crate::error::LogError;
@@ -20,7 +21,7 @@ use crate::fs::{File, OpenMode};
 use crate::index::AbortedTxn;
 use crate::index::entries::IndexEntry as _;
 use crate::producer_state::snapshot::Expiry;
-use crate::producer_state::{ProducerState, TxnOutcome};
+use crate::producer_state::{ProducerState, StagedBatch, TxnOutcome};
 use crate::segment::Segment;
 
 const COPY_BYTES: u64 = 1 << 20;
@@ -43,8 +44,10 @@ impl PartitionLog {
         &self,
         range: &DamagedRange,
     ) -> Result<Vec<AffectedTransaction>, LogError> {
-        let Range { start, end } = range.offsets();
-
+        let Range { start, end } = range.lost_offsets();
+        if start >= end {
+            return Ok(Vec::new());
+        }
         let next = self
             .segments
             .iter()
@@ -59,7 +62,7 @@ impl PartitionLog {
             .or_else(|| (next.is_none() && self.is_writable()).then_some(&self.producers));
         let (aborted, may_have_markers) =
             (self.aborted_in_segment(range), !self.is_one_data_batch(range));
-        let before = self.producers_below(start)?;
+        let before = self.producers_before_loss(range)?;
         let open = before.iter().filter_map(|(producer_id, entry)| {
             let first_offset = entry.txn_first?;
             let is_open = |state: &ProducerState| {
@@ -91,6 +94,19 @@ impl PartitionLog {
             })
         });
         Ok(open.collect())
+    }
+
+    fn producers_before_loss(&self, range: &DamagedRange) -> Result<ProducerState, LogError> {
+        let mut state = self.producers_below(range.offsets().start)?;
+        for batch in BatchIter::new(range.salvaged()).map_while(Result::ok) {
+            let header = batch.header();
+            if header.has_producer_id() {
+                let marker = parse_end_marker(header, &batch.bytes()[HEADER..]);
+                let _completed =
+                    state.replay(StagedBatch { header, first_offset: header.base_offset, marker });
+            }
+        }
+        Ok(state)
     }
 
     /// The transaction index of the range's segment, if it is known to be intact.
@@ -128,7 +144,7 @@ impl PartitionLog {
         })
     }
 
-    /// The batches that stand for the records of `range`.
+    /// The batches that stand for the records of `range`: the salvaged ones, then markers and empty ones.
     ///
     /// # Errors
     /// As [`Self::affected_transactions`], or the range has too few offsets for the markers.
@@ -139,9 +155,10 @@ impl PartitionLog {
                 text,
             ))
         };
-        let (Range { start: mut next, end }, epochs) = (range.offsets(), &range.expected.epochs);
+        let (Range { start: mut next, end }, epochs) =
+            (range.lost_offsets(), &range.expected.epochs);
         let first = epochs.entries().first().map_or(LeaderEpoch::ZERO, |entry| entry.epoch);
-        let mut out = Vec::new();
+        let mut out = range.salvaged().to_vec();
         for txn in self.affected_transactions(range)? {
             let Some(marker) = txn.new_marker else { continue };
             if next >= end {

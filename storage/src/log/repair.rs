@@ -16,7 +16,7 @@ use crate::error::LogError;
 use crate::file_name::{FileKind, SegmentFileName};
 use crate::fs::{OpenMode, bad_blocks};
 use crate::segment::scan::Gaps;
-use crate::segment::{BatchBoundary, FileLengths, Segment};
+use crate::segment::{BatchBoundary, Expected, FileLengths, Segment};
 
 /// How another replica's batches compare with a damaged range.
 #[derive(Debug)]
@@ -51,21 +51,54 @@ impl DamagedRange {
         }
     }
 
-    /// Whether `bytes` are intact batches that can stand for the whole range, at any size.
-    #[must_use]
-    pub fn is_covered_by(&self, bytes: &[u8]) -> bool {
-        let mut resized = self.clone();
-        resized.expected.end.position = UNKNOWN_SIZE;
-        resized.follow(bytes).is_some_and(|(end, _)| end.offset == self.offsets().end)
+    /// Keeps `bytes` for an accepted loss, if they are intact batches at the start of [`Self::lost_offsets`],
+    /// however they were compacted.
+    pub fn salvage(&mut self, bytes: &[u8]) -> bool {
+        let mut any_size = self.expected.clone();
+        any_size.end.position = UNKNOWN_SIZE;
+        let (all, end) = self.salvaged.get_or_insert_with(|| (Vec::new(), self.from));
+        let Some((next, _)) = Self::follow(&any_size, *end, bytes) else { return false };
+        all.extend_from_slice(bytes);
+        *end = next;
+        !bytes.is_empty()
     }
 
-    /// Where batches end if they are valid at the range's start, and whether compaction has left them as they
-    /// were.
-    fn follow(&self, mut rest: &[u8]) -> Option<(BatchBoundary, bool)> {
-        let (mut at, mut has_all_records) = (self.from, true);
+    /// Records that compaction has left no batch after the salvaged ones.
+    pub fn salvage_gap(&mut self) {
+        if let Some((_, end)) =
+            self.salvaged.as_mut().filter(|_| self.expected.gaps == Gaps::Allowed)
+        {
+            end.offset = self.expected.end.offset;
+        }
+    }
+
+    #[must_use]
+    pub fn salvaged(&self) -> &[u8] {
+        self.salvaged.as_ref().map_or(&[], |(bytes, _)| bytes)
+    }
+
+    /// The offsets after the salvaged batches.
+    #[must_use]
+    pub fn lost_offsets(&self) -> std::ops::Range<Offset> {
+        self.salvaged.as_ref().map_or(self.from, |(_, end)| *end).offset..self.offsets().end
+    }
+
+    /// Whether only a copy of the whole range can repair it, because compaction may have changed it.
+    #[must_use]
+    pub fn needs_whole_copy(&self) -> bool {
+        self.expected.gaps == Gaps::Allowed
+    }
+
+    /// Where batches end if they are valid from `at` on, and whether compaction has left them as they were.
+    fn follow(
+        expected: &Expected,
+        mut at: BatchBoundary,
+        mut rest: &[u8],
+    ) -> Option<(BatchBoundary, bool)> {
+        let mut has_all_records = true;
         while !rest.is_empty() {
             let is_intact = Batch::parse(rest).is_ok_and(|batch| batch.check_crc().is_ok());
-            let header = self.expected.check(rest, at).ok().filter(|_| is_intact)?;
+            let header = expected.check(rest, at).ok().filter(|_| is_intact)?;
             has_all_records &= header.base_offset == at.offset
                 && i64::from(header.records_count) == header.next_offset().since(at.offset)
                 && !header.attributes.has_delete_horizon();
@@ -81,7 +114,9 @@ impl DamagedRange {
     /// Compares the first batches that another replica has in this range.
     #[must_use]
     pub fn check_copy(&self, bytes: Bytes) -> CopyCheck {
-        let Some((at, has_all_records)) = self.follow(&bytes) else { return CopyCheck::Differs };
+        let Some((at, has_all_records)) = Self::follow(&self.expected, self.from, &bytes) else {
+            return CopyCheck::Differs;
+        };
         let end = self.expected.end;
         let is_original = has_all_records && self.expected.gaps == Gaps::Rejected;
         let may_end = at.offset < end.offset || end.position == UNKNOWN_SIZE;

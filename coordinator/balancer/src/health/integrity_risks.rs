@@ -30,6 +30,10 @@ pub(super) fn damaged_records(context: &Context<'_>, broker: &Broker) -> Option<
         RepairStatus::Repairing => {
             ("is being repaired", Fix::new("check its disk, and wait", "ottla cluster health"))
         }
+        _ if worst.topic == "__cluster_metadata" => (
+            "waits for another node's copy, or for a snapshot",
+            Fix::new("keep it running, and start all other nodes", "ottla cluster quorum"),
+        ),
         RepairStatus::Waiting => (
             "waits for a replica with an intact copy",
             Fix::new(
