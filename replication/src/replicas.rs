@@ -286,6 +286,7 @@ impl Replicas {
         let name = new.name.clone();
         let failed = |error| OpenError::Log { partition: name.clone(), error };
         self.resolve_duplicates(&new)?;
+        self.recreate_vanished_folder(&new).map_err(failed)?;
         let holding = self.directories.find_by_partition(&new.name);
         let recovered = holding.is_some();
         if holding.as_ref().is_some_and(|directory| self.has_group(directory, &new)) {

@@ -76,8 +76,8 @@ pub enum LogDirError {
     OtherNode { path: PathBuf, found: NodeId, wanted: NodeId },
     #[error(
         "log directory {path} holds partitions ({example}) but no meta.properties, so their \
-         cluster and node are unknown; restore that file from a backup or choose an empty \
-         directory"
+         cluster and node are unknown; restore that file from a backup or from \
+         meta.properties.tmp, or choose an empty directory"
     )]
     NoIdentity { path: PathBuf, example: String },
     #[error(transparent)]

@@ -63,8 +63,8 @@ pub enum JournalError {
     Io { action: &'static str, path: PathBuf, source: io::Error },
     #[error(
         "{} is damaged at byte {position} and has no intact second copy: the votes and Raft state \
-         of its replicas are lost. Move this log directory's contents away, so that its replicas \
-         are recreated from their peers",
+         of its replicas are lost. If other brokers have these partitions, move this log \
+         directory's contents away; otherwise restore it from a backup",
         path.display()
     )]
     Damaged { path: PathBuf, position: usize },

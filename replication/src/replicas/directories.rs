@@ -46,6 +46,8 @@ pub(super) struct Directory {
     uncleanable: Mutex<BTreeMap<TopicPartition, Option<MonoTime>>>,
     /// The partitions with a live directory here.
     partition_dirs: Mutex<BTreeSet<TopicPartition>>,
+    /// The partitions that had records at the last checkpoint, and no directory of any stage at startup.
+    vanished: Mutex<BTreeSet<TopicPartition>>,
     /// The directories of replicas that were moving here when the process ended.
     futures: Mutex<Vec<PartitionDirName>>,
     /// The directories of deleted partitions.
@@ -155,6 +157,11 @@ impl Directory {
     /// Whether the partition has a live directory here.
     pub(super) fn holds(&self, partition: &TopicPartition) -> bool {
         self.partition_dirs.lock().contains(partition)
+    }
+
+    /// Whether something other than the broker removed the partition's directory; true only once.
+    pub(super) fn take_vanished(&self, partition: &TopicPartition) -> bool {
+        self.vanished.lock().remove(partition)
     }
 
     pub(super) fn set_checkpointed(&self, kind: CheckpointKind, written: PartitionOffsets) {
@@ -386,7 +393,11 @@ fn load_directory(
     let mut partition_dirs = BTreeSet::new();
     let mut removals = Vec::new();
     let mut futures = Vec::new();
+    let recovery_points = load_checkpoint(&dir, CheckpointKind::RecoveryPoint);
+    let had_records = recovery_points.iter().filter(|(_, end)| **end > Offset::ZERO);
+    let mut vanished: BTreeSet<_> = had_records.map(|(name, _)| name.clone()).collect();
     for entry in contents.partition_dirs {
+        vanished.remove(&entry.name.partition);
         match entry.name.stage {
             DirStage::Live => {
                 partition_dirs.insert(entry.name.partition);
@@ -402,7 +413,8 @@ fn load_directory(
         failure_signal: Arc::clone(failure_signal),
     };
     Ok(Directory {
-        recovery_points: Mutex::new(load_checkpoint(&dir, CheckpointKind::RecoveryPoint)),
+        recovery_points: Mutex::new(recovery_points),
+        vanished: Mutex::new(vanished),
         log_starts: Mutex::new(load_checkpoint(&dir, CheckpointKind::LogStart)),
         cleaned: Mutex::new(load_checkpoint(&dir, CheckpointKind::Cleaner)),
         uncleanable: Mutex::default(),

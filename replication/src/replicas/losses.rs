@@ -8,7 +8,8 @@ use ottla_protocol::model::{TopicPartition, Uuid};
 use ottla_storage::LogError;
 use ottla_storage::log_dir::SetAsideLog;
 
-use super::{Directory, NewPartition, Replicas};
+use super::{Directory, History, NewPartition, Replicas};
+use crate::partition::ReplicationMode;
 use crate::raft::{GroupId, journal};
 
 impl Replicas {
@@ -47,6 +48,33 @@ impl Replicas {
             path,
             source,
         })
+    }
+
+    /// Gives a sole replica whose folder was removed an empty one. It then opens as a log that has lost its
+    /// records, and not as a new one that would use their offsets again.
+    pub(super) fn recreate_vanished_folder(&self, new: &NewPartition) -> Result<(), LogError> {
+        let Some(directory) =
+            self.directories.all().iter().find(|one| one.take_vanished(&new.name))
+        else {
+            return Ok(());
+        };
+        // In a cluster, a crash may have left the checkpoint of a topic that was then created again.
+        let is_certain = directory.was_clean() || directory.journal_if_any(&self.fs).is_none();
+        if is_certain
+            && (new.history, new.replication) == (History::Existing, ReplicationMode::Single)
+            && self.has_no_log(&new.name)
+            && !self.lacks_directory(new.directory)
+            && !self.has_group(directory, new)
+        {
+            let path = directory.log_dir().partition_path(&new.name);
+            self.fs.create_dir_all(&path).map_err(|source| LogError::Io {
+                action: "create",
+                path,
+                source,
+            })?;
+            directory.add_partition(&new.name);
+        }
+        Ok(())
     }
 
     /// Whether the metadata names a log directory that this node does not have.
