@@ -174,7 +174,8 @@ pub(crate) enum Command {
     /// Settings of topics, brokers and groups: get, set, unset, list, explain, show, check
     #[command(subcommand, alias = "configs")]
     Config(ConfigCommand),
-    /// The cluster: info, health, quorum, recover, accept-loss, backup, restore, scrub, finalize-upgrade, secret
+    /// The cluster: info, health, quorum, recover, accept-loss, backup, restore, scrub, finalize-upgrade,
+    /// secret
     #[command(subcommand, alias = "clusters")]
     Cluster(ClusterCommand),
     /// Partitions: list, dirs, move, rebalance, elect, moves, cancel, unpin, accept-loss

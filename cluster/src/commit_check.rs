@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use ottla_coordinator::metadata::MetadataImage;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::model::{LeaderEpoch, NodeId};
+use ottla_protocol::model::{LeaderEpoch, NodeId, TopicPartition};
 use ottla_replication::peer::ControlError;
 use ottla_replication::raft::GroupId;
 use ottla_replication::raft::journal::EntryPosition;
@@ -28,21 +29,42 @@ pub(crate) struct CommitPoint {
     partition: PartitionRef,
     epoch: i32,
     end: i64,
+    /// Whom to ask if no leader is announced, as for a partition without a Raft group.
+    #[serde(skip)]
+    sole_replica: Option<NodeId>,
 }
 
 impl CommitPoint {
-    pub(crate) fn new(id: GroupId, committed: Option<EntryPosition>) -> Self {
+    pub(crate) fn new(id: GroupId, committed: Option<EntryPosition>, replicas: &[NodeId]) -> Self {
+        let sole_replica = replicas.first().copied().filter(|_| replicas.len() == 1);
         let (term, end) = committed.map_or((0, 0), |point| (point.term, point.end.get()));
         let epoch = i32::try_from(term).unwrap_or(i32::MAX);
-        Self { partition: (id.topic.as_u128(), id.partition.get()), epoch, end }
+        Self { partition: (id.topic.as_u128(), id.partition.get()), epoch, end, sole_replica }
     }
 
     pub(crate) fn group(&self) -> GroupId {
         group_of(self.partition)
     }
 
+    /// A partition keeps the group that a move gave it. So a log that leads without one never got the moved
+    /// records: the metadata has lost the move.
+    fn leads_without_group(&self, cluster: &Cluster, image: &MetadataImage) -> Option<bool> {
+        let GroupId { topic, partition } = self.group();
+        let name = TopicPartition { topic: image.topic_by_id(topic)?.name.clone(), partition };
+        let local = cluster.groups.replicas()?.partition(&name)?;
+        Some(local.topic_id() == topic && !local.is_replicated() && local.is_leader())
+    }
+
     /// `None` unless this broker leads the partition, without a replica on `from`.
-    fn is_in_local_log(&self, cluster: &Cluster, from: NodeId) -> Option<bool> {
+    fn is_in_local_log(
+        &self,
+        cluster: &Cluster,
+        image: &MetadataImage,
+        from: NodeId,
+    ) -> Option<bool> {
+        if self.leads_without_group(cluster, image) == Some(true) {
+            return Some(false);
+        }
         let group = cluster.groups.get(&self.group())?;
         let (leadership, epoch) = (group.leadership(), LeaderEpoch(self.epoch));
         if !leadership.leads_here || group.membership().nodes().any(|(id, _)| id.node == from) {
@@ -57,10 +79,16 @@ impl CommitPoint {
 }
 
 /// Handles another broker's query.
-pub(crate) fn serve(cluster: &Cluster, from: NodeId, body: &[u8]) -> Result<Bytes, ControlError> {
+pub(crate) fn serve(
+    cluster: &Cluster,
+    image: &MetadataImage,
+    from: NodeId,
+    body: &[u8],
+) -> Result<Bytes, ControlError> {
     let points: Vec<CommitPoint> = serde_json::from_slice(body)
         .map_err(|error| control_error(ErrorCode::InvalidRequest, error.to_string()))?;
-    let answers: Vec<_> = points.iter().map(|point| point.is_in_local_log(cluster, from)).collect();
+    let answers: Vec<_> =
+        points.iter().map(|point| point.is_in_local_log(cluster, image, from)).collect();
     Ok(serde_json::to_vec(&answers).unwrap_or_default().into())
 }
 
@@ -71,8 +99,9 @@ pub(crate) async fn ask_leaders(
 ) -> Vec<(CommitPoint, bool)> {
     let mut by_leader: BTreeMap<NodeId, Vec<CommitPoint>> = BTreeMap::new();
     for point in points {
-        if let Some(claim) = cluster.peers.leaderships().leader(&point.group()) {
-            by_leader.entry(claim.leader).or_default().push(point);
+        let claim = cluster.peers.leaderships().leader(&point.group());
+        if let Some(leader) = claim.map(|claim| claim.leader).or(point.sole_replica) {
+            by_leader.entry(leader).or_default().push(point);
         }
     }
     by_leader.remove(&cluster.me);

@@ -112,7 +112,7 @@ impl ControlHandlers {
                 TRANSFER => groups::serve_transfer(&cluster, &body).await,
                 LAST_ENTRY => groups::lost_entries::serve(&cluster, &body),
                 REPLICA_STATUS => replica_reports::serve(&cluster, &leaders.image(), &body),
-                COMMIT_CHECK => commit_check::serve(&cluster, from, &body),
+                COMMIT_CHECK => commit_check::serve(&cluster, &leaders.image(), from, &body),
                 ControlKind(other) => {
                     let text = format!("this version does not support control call kind {other}");
                     Err(control_error(ErrorCode::UnsupportedVersion, text))

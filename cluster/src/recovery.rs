@@ -13,13 +13,14 @@ use std::sync::Arc;
 
 use ottla_broker_metadata::service::{METADATA_TOPIC, MetadataError, image_at_log_end};
 use ottla_coordinator::formation::Recovery;
-use ottla_coordinator::metadata::MetadataImage;
 pub use ottla_coordinator::metadata::PartitionRecovery;
+use ottla_coordinator::metadata::{MetadataImage, NO_LEADER};
 use ottla_protocol::model::{NodeId, Now, Offset, TopicPartition, Uuid};
 use ottla_protocol::records::{BatchHeader, HEADER};
 use ottla_replication::raft::journal::{self, GroupRecords, JournalError, RecordlessKind};
 use ottla_replication::replicas::{NodeIdentity, OpenError, Replicas};
 use ottla_storage::checkpoint::MetaProperties;
+use ottla_storage::file_name::ACCEPT_DATA_LOSS;
 use ottla_storage::flush::FlushOptions;
 use ottla_storage::fs::{EntryKind, FileSystem, LockGuard, MemoryFileSystem, OpenMode};
 use ottla_storage::log_dir::LOCK_FILE;
@@ -61,6 +62,8 @@ pub struct SurvivingNode {
     /// The metadata that the cluster would continue with.
     pub image: MetadataImage,
     pub voters: BTreeSet<NodeId>,
+    /// Its metadata log has lost entries or is about to, so it cannot elect itself.
+    has_loss: bool,
     directory: Uuid,
     fs: Arc<dyn FileSystem>,
     dirs: Vec<PathBuf>,
@@ -91,7 +94,11 @@ impl SurvivingNode {
         let voters = journal.group(METADATA_GROUP).as_ref().and_then(last_voters);
         let voters = voters.filter(|_| !image.cluster_id().is_empty()).ok_or_else(no_metadata)?;
         let directory = replicas.directory_of(&log).ok_or_else(no_metadata)?;
-        Ok(Self { node, image, voters, directory, fs, dirs, _lock: lock })
+        let has_loss = journal
+            .group(METADATA_GROUP)
+            .is_some_and(|known| known.lost_term.is_some() || known.synced > image.end())
+            || fs.exists(&dir.join(log.to_string()).join(ACCEPT_DATA_LOSS))?;
+        Ok(Self { node, image, voters, has_loss, directory, fs, dirs, _lock: lock })
     }
 
     /// The nodes to give up: those that the operator named, or else all other voters.
@@ -105,7 +112,7 @@ impl SurvivingNode {
         let is_known = |node: NodeId| others.contains(&node) || self.image.broker(node).is_some();
         match named.iter().find(|node| **node == self.node || !is_known(**node)) {
             Some(node) => Err(RecoveryError::NotAnotherNode(*node)),
-            None if others.is_empty() => Err(RecoveryError::OnlyVoter),
+            None if others.is_empty() && !self.has_loss => Err(RecoveryError::OnlyVoter),
             None if named.is_empty() => Ok(others),
             None => Ok(named.into_iter().collect()),
         }
@@ -138,6 +145,8 @@ impl SurvivingNode {
     pub fn recover(self, lost: &[NodeId]) -> Result<(), RecoveryError> {
         let file = IdentityFile::new(self.fs, self.dirs);
         let (number, directory) = (file.recoveries()?.saturating_add(1), self.directory.as_u128());
+        // An empty list would mean that this node has only heard of the recovery.
+        let lost = if lost.is_empty() { &[NO_LEADER] } else { lost };
         let lost = lost.iter().map(|node| node.0).collect();
         file.record_recovery(Recovery { number, directory, lost })?;
         Ok(())

@@ -84,7 +84,8 @@ impl UnassignedReplicas {
         } else {
             tracing::info!(partition = %partition.name(),
                 "keeping an unassigned replica until the leader confirms that it has the records");
-            let point = CommitPoint::new(id, known.applied());
+            let assigned = image.partition(partition.name()).map(|state| &state.replicas[..]);
+            let point = CommitPoint::new(id, known.applied(), assigned.unwrap_or_default());
             self.waiting.lock().await.insert(id, (partition, point));
             self.added.notify_one();
         }

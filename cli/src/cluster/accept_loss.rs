@@ -46,12 +46,13 @@ pub(super) fn run(context: &Context, args: &AcceptLossArgs) -> Result<Report, Fa
     let changes =
         format!("changes to topics, configs, users and ACLs from offset {} on", loss.from);
     let mut rows = vec![json!({ "topic": "__cluster_metadata", "lost": changes })];
-    let lost = "the topic or its newer partitions; save the records first, with `ottla log export`";
+    let lost = "its creation, deletion or move; first save its records with `ottla log export`";
     rows.extend(loss.topics.iter().map(|topic| json!({ "topic": topic, "lost": lost })));
     let folder = loss.folder.display().to_string();
     let plan = || {
         Report::table(NAME, COLUMNS, rows.clone())
             .note("earlier passwords, ACLs and retention limits apply again")
+            .note("transactions may be left open: check `ottla txn producers` afterwards")
             .note(format!("`ottla log export {folder}` shows the changes that are still readable"))
     };
     let prompt = format!("Give up the metadata of node {node} from offset {} on", loss.from);
@@ -60,7 +61,9 @@ pub(super) fn run(context: &Context, args: &AcceptLossArgs) -> Result<Report, Fa
     }
     let next = match loss.is_standalone {
         true => "start this node",
-        false => "run `ottla cluster recover` on the node that loses least, then start the nodes",
+        false => {
+            "do this on every damaged node, then `ottla cluster recover` on the one that loses least"
+        }
     };
     loss.accept().map_err(failed)?;
     Ok(plan().note(next))

@@ -85,6 +85,7 @@ pub(super) async fn run(context: &Context, args: &RecoverArgs) -> Result<Report,
             .map_err(failed)?;
     let lost = survivor.lost(&args.lost).map_err(failed)?;
     let names = lost.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    let names = if lost.is_empty() { "(none)".to_owned() } else { names };
     let rows = collapse_internal(rows(&survivor, &lost), context.format);
     let plan = || {
         Report::table(NAME, COLUMNS, rows.clone()).note(format!(
@@ -120,7 +121,7 @@ async fn check_majority_is_down(
     });
     let running: Vec<String> = join_all(probes).await.into_iter().flatten().collect();
     let votes = running.len() + usize::from(survivor.voters.contains(&survivor.node));
-    (votes * 2 > survivor.voters.len()).then(|| {
+    (!running.is_empty() && votes * 2 > survivor.voters.len()).then(|| {
         let message =
             format!("controllers run at {}, so the majority may not be lost", running.join(", "));
         Failure::new("CONTROLLERS_RUNNING", message, Exit::ItemFailed).fix(

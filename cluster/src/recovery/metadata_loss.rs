@@ -11,6 +11,7 @@ use ottla_protocol::model::{NodeId, Now, Offset};
 use ottla_storage::file_name::ACCEPT_DATA_LOSS;
 use ottla_storage::fs::{FileSystem, LockGuard, OpenMode};
 use ottla_storage::log_dir::{DirStage, scan};
+use ottla_storage::partition_metadata;
 
 use super::{RecoveryError, open_copy};
 use crate::identity::IdentityFile;
@@ -22,7 +23,7 @@ pub struct MetadataLoss {
     pub folder: PathBuf,
     /// The offset of the first lost change.
     pub from: Offset,
-    /// The topics with a partition on this node that the remaining metadata lacks.
+    /// The topics whose folders on this node are not those that the remaining metadata assigns to it.
     pub topics: BTreeSet<String>,
     pub is_standalone: bool,
     fs: Arc<dyn FileSystem>,
@@ -43,13 +44,20 @@ impl MetadataLoss {
         let file = IdentityFile::new(Arc::clone(&fs), dirs.to_vec());
         let (replicas, lock) = open_copy(&*fs, &file, node)?;
         let (image, mut topics) = (image_at_log_end(&replicas, now)?, BTreeSet::new());
-        for entry in dirs.iter().flat_map(|dir| scan(&*fs, dir)).flat_map(|all| all.partition_dirs)
-        {
-            let name = &entry.name.partition;
-            if entry.name.stage == DirStage::Live && image.partition(name).is_none() {
-                topics.insert(name.topic.to_string());
-            }
+        let mut assigned = BTreeSet::new();
+        for topic in image.topics() {
+            let here = topic.iter().filter(|(_, state)| state.replicas.contains(&node));
+            assigned.extend(here.map(|(index, _)| (topic.name.to_string(), index, Some(topic.id))));
         }
+        let folders =
+            dirs.iter().flat_map(|dir| scan(&*fs, dir)).flat_map(|all| all.partition_dirs);
+        let stored = BTreeSet::from_iter(
+            folders.filter(|one| one.name.stage == DirStage::Live).map(|one| {
+                let name = one.name.partition;
+                (name.topic.to_string(), name.partition, partition_metadata::read(&*fs, &one.path))
+            }),
+        );
+        topics.extend(assigned.symmetric_difference(&stored).map(|(topic, ..)| topic.clone()));
         topics.remove(METADATA_TOPIC);
         let folder = file.metadata_dir()?.join(format!("{METADATA_TOPIC}-0"));
         Ok(Self {

@@ -71,6 +71,42 @@ fn a_record_without_an_intact_copy_fails_health_until_its_loss_is_accepted() {
 }
 
 #[test]
+fn compacted_replicas_lose_only_the_records_that_none_of_them_has() {
+    let mut cluster = Cluster::new();
+    cluster.await_success("topic create s:1:3 -c cleanup.policy=compact -c min.insync.replicas=3");
+    cluster.await_success("cluster health");
+    for key in "abcdefghijk".chars() {
+        assert!(cluster.run("produce s -k = --compression none", &format!("{key}=value-{key}")).0);
+    }
+    // Each of h, i and j has one intact copy, and d has none.
+    cluster.restart_all(|cluster| {
+        for (id, keys) in ALL.into_iter().zip(["bcdhij", "defh", "cdeij"]) {
+            keys.chars()
+                .for_each(|key| flip_text(&cluster.segment(id, 0), &format!("value-{key}")));
+        }
+    });
+    assert!(!cluster.run("cluster scrub", "").0);
+    cluster.await_output("partition accept-loss s --dry-run --format tsv", "s\t0\t3\t3\tnone\n");
+    cluster.await_success("partition accept-loss s --yes");
+    cluster.await_success("cluster scrub");
+    assert_eq!(cluster.keys(), "abcefghijk");
+    let files = ALL.map(|id| fs::read(cluster.segment(id, 0)).unwrap());
+    assert!(files[0] == files[1] && files[1] == files[2]);
+}
+
+fn flip_text(path: &std::path::Path, text: &str) {
+    use std::os::unix::fs::FileExt as _;
+    let bytes = fs::read(path).unwrap();
+    let at = bytes.windows(text.len()).position(|some| some == text.as_bytes()).unwrap();
+    File::options()
+        .write(true)
+        .open(path)
+        .unwrap()
+        .write_all_at(&[bytes[at] ^ 1], at as u64)
+        .unwrap();
+}
+
+#[test]
 fn all_nodes_repair_their_journals_and_identities_from_the_second_copies() {
     let mut cluster = Cluster::new();
     cluster.kill(&ALL);
@@ -87,21 +123,37 @@ fn all_nodes_repair_their_journals_and_identities_from_the_second_copies() {
 }
 
 impl Cluster {
+    /// Only node 0, standalone or as a cluster of its own, with the record `first` in `t`.
+    fn single(is_standalone: bool) -> Self {
+        let mut cluster = Self::stopped();
+        let (clients, controller) = (&cluster.addresses[0], &cluster.addresses[3]);
+        let mut text =
+            format!("log.dirs=0/a\nottla.http.listener=\nlisteners=PLAINTEXT://{clients}");
+        if !is_standalone {
+            text += &format!(",CONTROLLER://{controller}\ncontroller.listener.names=CONTROLLER\n");
+            text += &format!("controller.quorum.bootstrap.servers={controller}");
+        }
+        fs::write(cluster.path("0.properties"), text).unwrap();
+        cluster.start(&[0]);
+        cluster.await_success("topic create t:1");
+        cluster.produce("first");
+        cluster
+    }
+
+    fn flip_metadata(&self, id: usize, text: &str) {
+        flip_text(&self.path(format!("{id}/a/__cluster_metadata-0/{:020}.log", 0)), text);
+    }
+
     /// Damages the creation of the topic `late` on these nodes, and accepts its loss.
     fn lose_metadata(&mut self, ids: &[usize]) {
-        self.await_success(&format!("topic create late:1:{}", ids.len()));
         self.await_success("cluster health");
         ids.iter().for_each(|id| self.stop(*id));
         for id in ids {
             let accept = format!("cluster accept-loss -c {id}.properties");
             self.await_output(&format!("{accept} --yes"), "nothing to do");
-            let path = self.path(format!("{id}/a/__cluster_metadata-0/{:020}.log", 0));
-            let mut bytes = fs::read(&path).unwrap();
-            let at = bytes.windows(6).position(|some| some == b"\"late\"").unwrap();
-            bytes[at] ^= 1;
-            fs::write(path, bytes).unwrap();
+            self.flip_metadata(*id, "\"late\"");
             self.await_output(&format!("{accept} --dry-run --format tsv"), "\nlate\t");
-            if ids.len() == 1 {
+            if !self.path("0/a/ottla-quorum.json").exists() {
                 self.await_output("serve -c 0.properties", "ottla cluster accept-loss");
             }
             self.await_success(&format!("{accept} --yes"));
@@ -112,9 +164,14 @@ impl Cluster {
 #[test]
 fn a_cluster_continues_after_it_accepts_the_loss_of_metadata() {
     let mut cluster = Cluster::new();
+    cluster.await_success("topic create moved --assignment 0");
+    cluster.await_success("topic create late:1:3");
+    cluster.await_success("partition move moved --to 1 --wait");
+    assert!(cluster.run("produce moved", "record").0);
     cluster.lose_metadata(&ALL);
     cluster.await_success("cluster recover -c 0.properties --yes");
     cluster.start(&ALL);
+    cluster.await_output("cluster health", "but that the other replicas have lost");
     cluster.produce("second");
     assert_eq!(cluster.records(), "first second ");
     assert!(!cluster.await_success("topic list").contains("late"));
@@ -122,17 +179,42 @@ fn a_cluster_continues_after_it_accepts_the_loss_of_metadata() {
 
 #[test]
 fn a_single_broker_continues_after_it_accepts_the_loss_of_metadata() {
-    let mut cluster = Cluster::stopped();
-    let listeners = format!("listeners=PLAINTEXT://{}\nottla.http.listener=", cluster.addresses[0]);
-    fs::write(cluster.path("0.properties"), format!("log.dirs=0/a\n{listeners}")).unwrap();
+    for is_standalone in [true, false] {
+        let mut cluster = Cluster::single(is_standalone);
+        cluster.await_success("topic create late:1");
+        cluster.lose_metadata(&[0]);
+        if !is_standalone {
+            cluster.await_success("cluster recover -c 0.properties --yes");
+        }
+        cluster.start(&[0]);
+        cluster.produce("second");
+        assert_eq!(cluster.records(), "first second ");
+        assert!(!cluster.await_success("topic list").contains("late"));
+    }
+}
+
+#[test]
+fn a_running_controller_replaces_damaged_metadata_with_a_snapshot() {
+    for is_standalone in [true, false] {
+        let mut cluster = Cluster::single(is_standalone);
+        cluster.flip_metadata(0, "\"t\"");
+        cluster.await_success("cluster scrub");
+        cluster.stop(0);
+        cluster.start(&[0]);
+        assert_eq!(cluster.records(), "first ");
+    }
+}
+
+#[test]
+fn a_sole_replica_whose_folder_is_gone_reports_the_loss() {
+    let mut cluster = Cluster::single(true);
+    cluster.stop(0);
+    fs::remove_dir_all(cluster.path("0/a/t-0")).unwrap();
     cluster.start(&[0]);
-    cluster.await_success("topic create t:1");
-    cluster.produce("first");
-    cluster.lose_metadata(&[0]);
-    cluster.start(&[0]);
+    cluster.await_output("cluster health", "offset 0 of t-0 has no intact copy");
+    cluster.await_success("partition accept-loss t --yes");
     cluster.produce("second");
-    assert_eq!(cluster.records(), "first second ");
-    assert!(!cluster.await_success("topic list").contains("late"));
+    assert_eq!(cluster.await_success("consume t -e -f %o"), "1");
 }
 
 #[test]
