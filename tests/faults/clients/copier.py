@@ -4,10 +4,12 @@ On librdkafka, until it is killed. What its library calls fatal ends it with 1; 
 """
 import random, sys
 
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 bootstrap, source, target, part, name = sys.argv[1:4] + [int(sys.argv[4]), sys.argv[5]]
 BASE = {"bootstrap.servers": bootstrap, "log_level": 0, "reconnect.backoff.max.ms": 500, "topic.metadata.refresh.interval.ms": 2000}
+COORDINATOR_MOVED = {KafkaError.NOT_COORDINATOR, KafkaError.COORDINATOR_NOT_AVAILABLE, KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
+                     KafkaError._TRANSPORT, KafkaError._WAIT_COORD, KafkaError._TIMED_OUT}
 consumer = Consumer({**BASE, "group.id": name, "enable.auto.commit": False, "isolation.level": "read_committed", "auto.offset.reset": "earliest"})
 producer = Producer({**BASE, "transactional.id": name, "transaction.timeout.ms": 10000})
 
@@ -18,7 +20,8 @@ def insist(step, *args):
         try:
             return step(*args)
         except KafkaException as failed:
-            if not failed.args[0].retriable():
+            # librdkafka marks only errors of its transactional calls as retriable.
+            if not (failed.args[0].retriable() or step == consumer.committed and failed.args[0].code() in COORDINATOR_MOVED):
                 raise
 
 
