@@ -131,3 +131,15 @@ def accept_a_loss(page: Page) -> None:
     block.finish()
     node.run("ottla cluster health")
     assert 0 < len(f.orders(node)) < len(f.ORDERS)
+
+
+@scenario("disaster-recovery")
+def accept_lost_metadata(page: Page) -> None:
+    node = f.single(page)
+    f.create_orders(node)
+    node.run("ottla topic create newest")
+    node.broker.stop()
+    node.run("sed -i s/newest/damage/ /var/lib/ottla/__cluster_metadata-0/00000000000000000000.log")
+    assert "newest" in page.inline("cluster accept-loss")
+    f.start_all([node])
+    eventually(lambda: f.orders(node), f.ORDERS)
