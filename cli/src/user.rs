@@ -123,7 +123,8 @@ async fn list_credentials(client: &Client) -> Result<Vec<Value>, Failure> {
     let users = users::describe(client, None).await.map_err(Failure::targeted)?;
     let rows = users.iter().flat_map(|user| {
         user.credentials.iter().map(|(hash, iterations)| {
-json!({ "user": user.name, "mechanism": hash.map(name), "iterations": iterations }) })
+            json!({ "user": user.name, "mechanism": hash.map(name), "iterations": iterations })
+        })
     });
     Ok(rows.collect())
 }

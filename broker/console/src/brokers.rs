@@ -68,14 +68,14 @@ pub(crate) async fn list(context: &QueryContext) -> Result<Value, ConsoleError> 
         });
         json!({ "leader": partition.leader_id.0, "voters": voters.collect::<Vec<_>>() })
     });
-    let moves =
-        moves.ok().map(|moves| {
-            let all = moves.into_iter().map(|found| {
-let replicas::OngoingReassignment { partition: (topic, index), adding, removing, .. } = found;
-json!({ "topic": topic, "partition": index, "adding": adding, "removing": removing })
-});
-            all.collect::<Vec<_>>()
+    let moves = moves.ok().map(|moves| {
+        let all = moves.into_iter().map(|found| {
+            let ((topic, index), adding, removing) =
+                (found.partition, found.adding, found.removing);
+            json!({ "topic": topic, "partition": index, "adding": adding, "removing": removing })
         });
+        all.collect::<Vec<_>>()
+    });
     Ok(json!({ "rows": rows, "quorum": quorum, "moves": moves }))
 }
 
