@@ -11,7 +11,7 @@ RESULTS = HERE / "results"
 
 
 def find():
-    """The kit's folder. Its Kafka is the release that the published results name, unless KAFKA_VERSION is set."""
+    """The kit's folder. Its Kafka is the release of the suites' baselines, unless KAFKA_VERSION is set."""
     os.environ.setdefault("KAFKA_VERSION", "4.3.1")
     return ROOT / "tests" / "kit"
 

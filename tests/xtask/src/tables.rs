@@ -1,15 +1,16 @@
 //! `cargo xtask tables`: generates the tables in README.md and docs/ from the results of the evidence
-//! scripts.
+//! scripts, and the README's chart.
 //!
 //! It writes or compares all blocks between `<!-- table: NAME -->` and `<!-- end of table -->`. It contains
 //! no measurements, and `tests/evidence` runs the suites and benchmarks.
 //! Invariant: the text between the markers depends only on committed files.
 
+mod chart;
 mod clients;
 mod cluster;
+mod compare;
 mod console;
 mod engines;
-mod groups;
 mod perf;
 mod suites;
 
@@ -24,18 +25,19 @@ const BEGIN: &str = "<!-- table: ";
 const END: &str = "<!-- end of table -->";
 /// The directory of the scripts' results.
 const RESULTS: &str = "tests/evidence/results";
+const CHART: &str = "docs/performance.svg";
 
-/// Rewrites the tables.
+/// Rewrites the tables and the chart.
 pub(crate) fn write(root: &Path) -> Result<()> {
     for page in pages(root)? {
         let text = page.read()?;
         std::fs::write(&page.path, replace_tables(&page.name, &text, |name| table(root, name))?)
             .with_context(|| page.name.clone())?;
     }
-    Ok(())
+    std::fs::write(root.join(CHART), draw_chart(root)?).context(CHART)
 }
 
-/// Returns a problem for each page with a stale table, and for incomplete data.
+/// Returns a problem for each page with a stale table, for a stale chart, and for incomplete data.
 pub(crate) fn check(root: &Path) -> Result<Vec<String>> {
     let mut problems = suites::unexplained(root)?;
     problems.extend(engines::unexplained(root)?);
@@ -46,7 +48,27 @@ pub(crate) fn check(root: &Path) -> Result<Vec<String>> {
             problems.push(format!("{name}: a table is stale: `cargo xtask tables` writes it"));
         }
     }
+    if std::fs::read_to_string(root.join(CHART)).ok() != Some(draw_chart(root)?) {
+        problems.push(format!("{CHART}: the chart is stale: `cargo xtask tables` writes it"));
+    }
     Ok(problems)
+}
+
+fn draw_chart(root: &Path) -> Result<String> {
+    let parts = compare::WARM_PARTS.into_iter().chain(["start"]);
+    chart::render(&measured_parts(root, parts)?)
+}
+
+/// The results of those `parts` of `tests/evidence/compare` that have run.
+fn measured_parts<'a>(root: &Path, parts: impl IntoIterator<Item = &'a str>) -> Result<Vec<Value>> {
+    let path = |part| root.join(RESULTS).join(format!("compare-{part}.json"));
+    parts.into_iter().map(path).filter(|path| path.exists()).map(|path| json(&path)).collect()
+}
+
+fn part_table(root: &Path, part: &str, render: fn(&Value) -> Result<String>) -> Result<String> {
+    measured_parts(root, [part])?
+        .first()
+        .map_or_else(|| Ok(compare::NOT_MEASURED.to_owned()), render)
 }
 
 fn table(root: &Path, name: &str) -> Result<String> {
@@ -55,24 +77,14 @@ fn table(root: &Path, name: &str) -> Result<String> {
         "engines" => engines::render(root),
         "suites" => suites::render(root),
         "suites-on-three" => suites::three_broker_summary(root),
-        "perf" => perf::speed(&results(root, "perf-fsync.json")?),
-        "long" => {
-            perf::long(&results(root, "perf-long.json")?, &results(root, "perf-generator.json")?)
+        _ if name == "start" || compare::WARM_PARTS.contains(&name) => {
+            part_table(root, name, compare::table)
         }
-        "durability" => perf::durability(
-            &results(root, "perf-page-cache.json")?,
-            &results(root, "perf-durable.json")?,
-            &results(root, "perf-fsync.json")?,
-        ),
-        "transactions" => perf::transactions(&results(root, "perf-transactions.json")?),
-        "compressed" => perf::compressed(&results(root, "perf-compressed.json")?),
-        "secure" => perf::secure(&results(root, "perf-secure.json")?),
-        "ping" => perf::ping(&results(root, "perf-ping.json")?),
+        "floor" => part_table(root, name, compare::baseline),
+        "warm-up" => compare::warm_up(&measured_parts(root, compare::WARM_PARTS)?),
         "copies" => perf::replication(&results(root, "copies.json")?),
-        "groups" => groups::render(&results(root, "groups.json")?),
         "console" => console::render(&results(root, "console.json")?),
         "replicated" => cluster::replicated(
-            &results(root, "cluster-load.json")?,
             &results(root, "cluster-idle.json")?,
             &results(root, "cluster-catchup.json")?,
         ),

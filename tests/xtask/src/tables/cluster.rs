@@ -33,34 +33,13 @@ pub(super) fn gaps(failover: &Value, handover: &Value) -> Result<String> {
     Ok(text)
 }
 
-/// Throughput with replication factor 3, the cost of many idle partitions, and the catch-up of new replicas.
-pub(super) fn replicated(load: &Value, idle: &Value, catchup: &Value) -> Result<String> {
-    let mut rows = Vec::new();
-    for row in load["rows"].as_array().context("rows")? {
-        for (key, label, decimals) in
-            [("cpu_s_per_gb", "CPU-s per GB, all nodes", 1), ("records_per_s", "records/s", 0)]
-        {
-            let median_of = |broker: &str| {
-                median(&row[broker], key).with_context(|| format!("{broker}: {key}"))
-            };
-            let (kafka, ottla) = (median_of("kafka")?, median_of("ottla")?);
-            rows.push(vec![
-                row["row"].as_str().context("row")?.to_owned(),
-                label.to_owned(),
-                number(&kafka.into(), decimals),
-                number(&ottla.into(), decimals),
-                number(&(ottla / kafka).into(), 2),
-            ]);
-        }
-    }
-    let header = ["produce, three replicas", "metric", "Kafka", "Ottla", "Ottla / Kafka"];
+/// The cost of many idle partitions, and the catch-up of new replicas.
+pub(super) fn replicated(idle: &Value, catchup: &Value) -> Result<String> {
     Ok(format!(
-        "{}\n{}\n{}\n{} partitions with three replicas each have leaders {} s after creation, and {} s after \
+        "{}\n{} partitions with three replicas each have leaders {} s after creation, and {} s after \
          all nodes were killed and restarted; idle, they take {} % of a core and {} KB of memory per replica on each node.\n\n{}\nTwo empty \
          replicas got {} MB each in {} s; meanwhile a paced producer waited {} ms (p50) and {} ms (p99) \
          for its acknowledgements, and {} and {} ms before.\n",
-        conditions("load", load)?,
-        markdown(&header, &rows),
         conditions("idle", idle)?,
         number(&idle["partitions"], 0),
         number(&idle["led_s"], 1),
@@ -77,22 +56,10 @@ pub(super) fn replicated(load: &Value, idle: &Value, catchup: &Value) -> Result<
     ))
 }
 
-/// A metric's median over the rounds.
-fn median(rounds: &Value, key: &str) -> Option<f64> {
-    let mut found: Vec<f64> =
-        rounds.as_array()?.iter().filter_map(|round| round[key].as_f64()).collect();
-    found.sort_by(f64::total_cmp);
-    let middle = found.len() / 2;
-    match found.len() {
-        0 => None,
-        odd if odd % 2 == 1 => Some(found[middle]),
-        _ => Some(f64::midpoint(found[middle - 1], found[middle])),
-    }
-}
-
 fn conditions(part: &str, data: &Value) -> Result<String> {
     let machine = data["machine"].as_str().with_context(|| format!("{part}: machine"))?;
-    Ok(format!("{part}: {machine}.\n"))
+    let commit = data["ottla"].as_str().with_context(|| format!("{part}: commit"))?;
+    Ok(format!("{part}: commit {commit} on {machine}.\n"))
 }
 
 /// Formats a number with thousands separators, or a dash if it is missing.
@@ -136,21 +103,18 @@ mod tests {
     }
 
     #[test]
-    fn three_node_load_and_idle_cost_are_rendered() {
+    fn idle_cost_and_catch_up_are_rendered() {
         let about = json!({"date": "d", "machine": "m", "load": [1.0, 2.0], "ottla": "abc"});
         let with = |more: Value| {
             let mut data = about.clone();
             data.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
             data
         };
-        let round = |cpu: f64| json!({"records_per_s": 1000.0, "cpu_s_per_gb": cpu});
-        let rows =
-            json!([{"row": "r", "kafka": [round(20.0), round(10.0)], "ottla": [round(6.0)]}]);
         let idle = json!({"partitions": 1000, "led_s": 1.64, "led_again_s": 2.0, "cpu_percent_a_node": 1.17, "kb_a_replica": 73.1});
         let (before, during) = (json!({"p50": 1.0, "p99": 2.0}), json!({"p50": 3.0, "p99": 4.0}));
         let catchup = json!({"bytes_each": 5e6, "seconds": 6.4, "ack_ms_before": before, "ack_ms_during": during});
-        let text = replicated(&with(json!({"rows": rows})), &with(idle), &with(catchup)).unwrap();
-        assert!(text.contains("| r | CPU-s per GB, all nodes | 15.0 | 6.0 | 0.40 |"), "{text}");
+        let text = replicated(&with(idle), &with(catchup)).unwrap();
+        assert!(text.contains("idle: commit abc on m."), "{text}");
         assert!(
             text.contains("1,000 partitions with three replicas each have leaders 1.6 s"),
             "{text}"
