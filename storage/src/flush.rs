@@ -15,6 +15,8 @@
 //! The queue fills while the previous batch is synced, so there is no timer, and a busier disk gets larger
 //! batches. `begin` is called as late as possible, so the job covers all appends up to that moment.
 //!
+//! While a large batch runs, a second thread syncs the logs that have only a few new records (`priority`).
+//!
 //! The appending thread may run the flush inline ([`DeferredFlush`]), because on an idle broker two thread
 //! switches cost more than the fsync of a fast disk. If the disk stalls during an inline flush, the flush
 //! thread detects it and has other threads take over the blocked thread's work ([`FlushOptions::on_stall`]).
@@ -27,6 +29,7 @@
 
 mod batch;
 mod disk_sync;
+mod priority;
 mod queue;
 mod strategy;
 #[cfg(test)]
@@ -36,7 +39,7 @@ mod thread;
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -67,24 +70,36 @@ pub trait FlushTarget: Send + Sync + fmt::Debug {
     fn complete(&self, job: FlushJob, result: io::Result<()>);
 }
 
-/// Whether a log waits in a queue.
+/// Whether a log waits in a queue, and with how many bytes.
 #[derive(Debug, Default)]
-pub struct FlushTicket(AtomicBool);
+pub struct FlushTicket {
+    is_queued: AtomicBool,
+    bytes: AtomicU64,
+}
 
 impl FlushTicket {
     #[must_use]
     pub const fn new() -> Self {
-        Self(AtomicBool::new(false))
+        Self { is_queued: AtomicBool::new(false), bytes: AtomicU64::new(0) }
+    }
+
+    /// Sets the amount appended since the log's last flush began. Without it, a flush gets no priority.
+    pub fn set_bytes(&self, bytes: u64) {
+        self.bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
     }
 
     /// Marks the log as queued. Returns false if it already was.
     fn try_acquire(&self) -> bool {
-        !self.0.swap(true, Ordering::AcqRel)
+        !self.is_queued.swap(true, Ordering::AcqRel)
     }
 
     /// Lets the next request queue the log again.
     fn release(&self) {
-        self.0.store(false, Ordering::Release);
+        self.is_queued.store(false, Ordering::Release);
     }
 }
 
@@ -254,11 +269,13 @@ impl FlushCoordinator {
     /// it also returns on a busy disk.
     pub fn flush_together(&self, targets: Vec<Arc<dyn FlushTarget>>) {
         let Mode::Thread(shared) = &self.mode else { return self.flush_all(targets) };
-        targets.iter().for_each(|target| self.request(target));
-        let (reached, wait) = mpsc::channel();
-        shared.enqueue(Arc::new(Barrier { ticket: FlushTicket::new(), _reached: reached }));
-        shared.flush_inline();
-        let _dropped = wait.recv();
+        shared.in_order(|| {
+            targets.iter().for_each(|target| self.request(target));
+            let (reached, wait) = mpsc::channel();
+            shared.enqueue(Arc::new(Barrier { ticket: FlushTicket::new(), _reached: reached }));
+            shared.flush_inline();
+            let _dropped = wait.recv();
+        });
     }
 
     /// Flushes the queued logs on the caller's thread, unless another thread is flushing. Returns whether

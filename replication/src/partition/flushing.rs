@@ -62,6 +62,7 @@ impl State {
     pub(super) fn flush_request(&self) -> FlushRequest {
         let target: Arc<dyn FlushTarget> = Arc::<LogFlush>::clone(&self.flush);
         let bytes = self.bytes_appended.saturating_sub(self.bytes_flushing);
+        self.flush.ticket.set_bytes(bytes);
         FlushRequest { dir_handle: self.dir_handle.clone(), target, bytes }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The queue is a state machine without I/O or threads.
 //!
-//! Invariant: at most one batch runs at a time.
+//! Invariant: at most one main batch and one priority batch run at a time.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 
 use super::FlushTarget;
 use super::batch;
+use super::priority::{self, PriorityFlushes};
 use super::strategy::{SyncPolicy, SyncStrategy};
 use crate::fs::FileSystem;
 
@@ -20,6 +21,7 @@ pub struct FlushQueue {
     waiting: Vec<Arc<dyn FlushTarget>>,
     running: bool,
     finished: u64,
+    pub(super) priority: PriorityFlushes,
 }
 
 impl FlushQueue {
@@ -34,8 +36,20 @@ impl FlushQueue {
         if self.running || self.waiting.is_empty() {
             return None;
         }
-        self.running = true;
-        Some(std::mem::take(&mut self.waiting))
+        let batch = self.priority.take_main(&mut self.waiting);
+        self.running = !batch.is_empty();
+        self.running.then_some(batch)
+    }
+
+    /// Whether the log that was queued last may start a priority batch.
+    pub(super) fn has_priority_work(&self) -> bool {
+        self.priority.is_main_large()
+            && self.waiting.last().is_some_and(priority::is_small)
+            && self.priority.may_start(&self.waiting)
+    }
+
+    pub(super) fn take_priority_batch(&mut self) -> Option<Vec<Arc<dyn FlushTarget>>> {
+        self.priority.take(&mut self.waiting)
     }
 
     /// Marks the running batch as done.
@@ -43,6 +57,7 @@ impl FlushQueue {
         debug_assert!(self.running, "finish requires a running batch");
         self.running = false;
         self.finished += 1;
+        self.priority.finish_main();
     }
 
     #[must_use]
@@ -52,7 +67,7 @@ impl FlushQueue {
 
     #[must_use]
     pub fn is_running(&self) -> bool {
-        self.running
+        self.running || self.priority.is_running()
     }
 }
 

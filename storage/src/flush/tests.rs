@@ -594,3 +594,69 @@ fn a_panicking_target_does_not_stop_the_others() {
     flush.flush_pending();
     assert_eq!(done.try_recv().unwrap(), (1, None));
 }
+
+/// A log whose flushes each announce their start, and then wait for the test.
+#[derive(Debug)]
+struct Gated {
+    ticket: FlushTicket,
+    began: Sender<()>,
+    gate: Mutex<Receiver<()>>,
+}
+
+impl FlushTarget for Gated {
+    fn ticket(&self) -> &FlushTicket {
+        &self.ticket
+    }
+
+    fn begin(&self) -> FlushJob {
+        self.began.send(()).unwrap();
+        let _opened = self.gate.lock().recv();
+        FlushJob::default()
+    }
+
+    fn complete(&self, _: FlushJob, _: io::Result<()>) {}
+}
+
+#[test]
+fn a_small_flush_completes_while_a_large_one_runs() {
+    let (_, fs, root) = simulated(1);
+    let thread =
+        FlushThread::spawn(Arc::clone(&fs), root.clone(), FlushOptions::default()).unwrap();
+    let ((began, has_begun), (_open, gate)) = (channel(), channel());
+    let busy: Arc<dyn FlushTarget> =
+        Arc::new(Gated { ticket: FlushTicket::new(), began, gate: Mutex::new(gate) });
+    busy.ticket().set_bytes(1 << 20);
+    thread.coordinator().request(&busy);
+    has_begun.recv().unwrap();
+    let (quiet, done) = Log::new(&*fs, &root.join("quiet"));
+    quiet.ticket.set_bytes(100);
+    for end in 1..=3 {
+        quiet.append();
+        thread.coordinator().request(&target(&quiet));
+        assert_eq!(done.recv_timeout(Duration::from_secs(60)), Ok((end, None)));
+    }
+}
+
+#[test]
+fn a_log_is_never_in_the_main_and_the_priority_batch() {
+    let (_, fs, root) = simulated(1);
+    let [busy, quiet] = ["busy", "quiet"].map(|name| target(&Log::new(&*fs, &root.join(name)).0));
+    let mut queue = FlushQueue::default();
+    let request = |queue: &mut FlushQueue, log: &Arc<dyn FlushTarget>, bytes| {
+        log.ticket().set_bytes(bytes);
+        queue.enqueue(Arc::clone(log));
+    };
+    let is_only = |batch: Option<Vec<Arc<dyn FlushTarget>>>, log: &Arc<dyn FlushTarget>| matches!(batch.as_deref(), Some([only]) if Arc::ptr_eq(only, log));
+    request(&mut queue, &busy, 1 << 20);
+    assert!(is_only(queue.take_batch(), &busy));
+    request(&mut queue, &busy, 100);
+    request(&mut queue, &quiet, 100);
+    assert!(is_only(queue.take_priority_batch(), &quiet));
+    request(&mut queue, &quiet, 100);
+    queue.finish();
+    assert!(queue.is_running() && is_only(queue.take_batch(), &busy));
+    queue.priority.finish();
+    assert!(queue.take_priority_batch().is_none(), "the main batch is small");
+    queue.finish();
+    assert!(is_only(queue.take_batch(), &quiet));
+}

@@ -1,6 +1,6 @@
 //! The flush thread of one disk: how it sleeps, wakes and stops, and how it detects stalled inline flushes.
 //!
-//! The syncs themselves are in `batch`.
+//! The first large batch starts a second thread for priority batches. The syncs themselves are in `batch`.
 //!
 //! Invariants: a request either wakes the thread, or finds it awake and is seen before it sleeps. Dropping
 //! the thread's owner flushes the queued logs and joins the thread.
@@ -66,6 +66,7 @@ pub(super) struct Shared {
     state: Mutex<State>,
     /// Wakes the flush thread, and callers that wait for a batch on another thread.
     changed: Condvar,
+    priority_work: Condvar,
     /// Equal to the queue's length; read without the lock by a thread that spins.
     waiting: AtomicUsize,
 }
@@ -81,7 +82,7 @@ struct State {
     queue: FlushQueue,
     asleep: bool,
     stopping: bool,
-    /// The number of callers waiting for the queue to drain.
+    /// The number of callers waiting for all earlier requests. No priority batch starts meanwhile.
     drain_waiters: usize,
     /// When the last batch was done, and how long it took.
     last_sync: Option<(MonoTime, Duration)>,
@@ -128,10 +129,18 @@ impl State {
 }
 
 impl Shared {
-    pub(super) fn enqueue(&self, target: Arc<dyn FlushTarget>) {
+    fn push(&self, target: Arc<dyn FlushTarget>) -> MutexGuard<'_, State> {
         let mut state = self.state.lock();
         state.queue.enqueue(target);
         self.waiting.store(state.queue.waiting(), Ordering::Release);
+        if state.queue.has_priority_work() {
+            self.priority_work.notify_one();
+        }
+        state
+    }
+
+    pub(super) fn enqueue(&self, target: Arc<dyn FlushTarget>) {
+        let mut state = self.push(target);
         // An awake thread checks the queue before it sleeps, so it needs no system call.
         let wake = std::mem::take(&mut state.asleep);
         drop(state);
@@ -142,9 +151,7 @@ impl Shared {
 
     /// Queues a log without waking the thread. Returns false if another thread will check the queue anyway.
     pub(super) fn enqueue_deferred(&self, target: Arc<dyn FlushTarget>) -> bool {
-        let mut state = self.state.lock();
-        state.queue.enqueue(target);
-        self.waiting.store(state.queue.waiting(), Ordering::Release);
+        let state = self.push(target);
         state.asleep && !state.queue.is_running()
     }
 
@@ -200,6 +207,15 @@ impl Shared {
         state.drain_waiters -= 1;
     }
 
+    /// Runs `work` while all requests are completed in their order.
+    pub(super) fn in_order(&self, work: impl FnOnce()) {
+        let mut state = self.state.lock();
+        state.drain_waiters += 1;
+        self.changed.wait_while(&mut state, |state| state.queue.priority.is_running());
+        MutexGuard::unlocked(&mut state, work);
+        state.drain_waiters -= 1;
+    }
+
     /// Runs one batch on the caller's thread. Returns false if the queue is empty or a batch is running.
     pub(super) fn flush_inline(&self) -> bool {
         let batch = self.state.lock().queue.take_batch();
@@ -223,6 +239,11 @@ impl Shared {
             state.totals.count += 1;
             state.totals.time += took;
         }
+        self.wake_after_batch(state);
+    }
+
+    fn wake_after_batch(&self, mut state: MutexGuard<'_, State>) {
+        self.waiting.store(state.queue.waiting(), Ordering::Release);
         // The flush thread handles the logs that were queued meanwhile.
         let wake = state.queue.waiting() > 0 || state.stopping || state.drain_waiters > 0;
         state.asleep &= !wake;
@@ -268,7 +289,28 @@ impl Shared {
         }
     }
 
-    fn run_until_stopped(&self) {
+    fn run_priority_batches(&self) {
+        let mut state = self.state.lock();
+        while !state.stopping {
+            let may_start = state.drain_waiters == 0;
+            let Some(targets) = may_start.then(|| state.queue.take_priority_batch()).flatten()
+            else {
+                self.priority_work.wait(&mut state);
+                continue;
+            };
+            MutexGuard::unlocked(&mut state, || {
+                let per_file = |_| SyncMethod::PerFile;
+                let report = batch::run(&*self.fs, &self.disk, per_file, targets, SYNC_THREADS);
+                self.options.on_batch.iter().for_each(|on_batch| on_batch(report));
+                let mut state = self.state.lock();
+                state.queue.priority.finish();
+                self.wake_after_batch(state);
+            });
+        }
+    }
+
+    fn run_until_stopped<'scope>(&'scope self, scope: &'scope thread::Scope<'scope, '_>) {
+        let mut has_priority_thread = false;
         loop {
             for _ in 0..self.options.spins {
                 if self.waiting() > 0 {
@@ -288,7 +330,14 @@ impl Shared {
                 self.sleep(&mut state);
                 state.asleep = false;
             };
+            let is_large = state.queue.priority.is_main_large();
             drop(state);
+            if is_large && !has_priority_thread {
+                // Without the thread, small flushes wait for the next batch.
+                let builder = thread::Builder::new().name("flush-priority".to_owned());
+                has_priority_thread =
+                    builder.spawn_scoped(scope, || self.run_priority_batches()).is_ok();
+            }
             self.run(targets);
         }
     }
@@ -320,12 +369,13 @@ impl FlushThread {
             options,
             state: Mutex::new(State::default()),
             changed: Condvar::new(),
+            priority_work: Condvar::new(),
             waiting: AtomicUsize::new(0),
         });
         let run = Arc::clone(&shared);
         let thread = thread::Builder::new()
             .name("flush".to_owned())
-            .spawn(move || run.run_until_stopped())?;
+            .spawn(move || thread::scope(|scope| run.run_until_stopped(scope)))?;
         Ok(Self { shared, thread: Some(thread) })
     }
 
@@ -341,6 +391,7 @@ impl Drop for FlushThread {
     fn drop(&mut self) {
         self.shared.state.lock().stopping = true;
         self.shared.changed.notify_all();
+        self.shared.priority_work.notify_one();
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {
