@@ -89,13 +89,13 @@ pub struct LogResources {
 }
 
 impl LogResources {
-    /// Keeps about `open_files` files open and `tail_bytes` of recent batches in memory, at most
-    /// 1 MiB of them per log.
+    /// Keeps about `open_files` files open and `tail_bytes` of recent batches in memory. One log gets an
+    /// eighth, or 1 MiB: a busy one must keep its batches until they are flushed and replicated.
     #[must_use]
     pub fn new(open_files: usize, tail_bytes: u64) -> Arc<Self> {
         Arc::new(Self {
             handles: Arc::new(HandleCache::new(open_files)),
-            tail: Arc::new(TailBudget::new(tail_bytes, 1 << 20)),
+            tail: Arc::new(TailBudget::new(tail_bytes, (tail_bytes / 8).max(1 << 20))),
         })
     }
 

@@ -130,7 +130,7 @@ class Loads:
             result = self.bench(broker, "consume", topic, 1)
             return {"records_per_s": result["records_per_s"], "bytes": result["records_per_s"] * result["seconds"] * KIB}
 
-        # Ottla's tail cache holds 1 MiB of a partition.
+        # They fit in Ottla's tail cache.
         fill = partial(self.write, records=700, size=KIB)
         return Row("consume 1 KiB, newest data", THROUGHPUT, lambda broker, topic: metered(broker, lambda: load(broker, topic)), fill=fill)
 
