@@ -101,7 +101,7 @@ struct Inner {
 
 /// Without this limit, a request to thousands of idle groups would renew so many leases at once that each
 /// expires before it is used.
-const RENEWALS_MAX: usize = 128;
+const RENEWALS_MAX: usize = 32;
 
 /// A log directory's journal.
 pub struct Journal {

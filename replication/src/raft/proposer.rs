@@ -111,7 +111,8 @@ impl Proposer {
     }
 
     async fn send(&self, message: &[Arc<Proposal>]) {
-        let mut tried = false;
+        // Kept until the batches are appended, so that other renewals cannot use up the new lease.
+        let mut permit = None;
         loop {
             let countdown = Countdown::held();
             let batches: Vec<Batch> = message
@@ -130,12 +131,11 @@ impl Proposer {
             Waiting(countdown).await;
             let rejected = message.iter().any(|proposal| proposal.submission.is_pending());
             let leads = self.log.leadership().leader == Some(self.log.me);
-            if !rejected || !leads || tried {
+            if !rejected || !leads || permit.is_some() {
                 return;
             }
             // The leader of an idle group has no lease, so it confirms its leadership with the followers.
-            tried = true;
-            let _permit = self.log.journal.renewals.acquire().await;
+            permit = Some(self.log.journal.renewals.acquire().await);
             let renewal = self.raft.get_read_log_id(ReadPolicy::ReadIndex);
             match tokio::time::timeout(self.renew_timeout, renewal).await {
                 Ok(Ok(_)) => {}
