@@ -206,8 +206,10 @@ impl Cluster {
     /// The leader of a replicated partition, as far as this node knows.
     pub fn leadership(&self, group: &GroupId) -> Option<Claim> {
         let table = self.peers.leaderships();
+        let claims = (table.leader(group), table.last_known(group));
         let local = self.groups.get(group).map(|group| {
-            let voters = if group.is_new() { GroupRpc::voters(&*group) } else { Vec::new() };
+            let needs_voters = claims.1.is_none() && group.is_new();
+            let voters = if needs_voters { GroupRpc::voters(&*group) } else { Vec::new() };
             let mut local = group.leadership();
             // A leader known only from the journal no longer leads unless its claims say so.
             if local == group.leadership_at_start() {
@@ -215,7 +217,6 @@ impl Cluster {
             }
             (local, voters)
         });
-        let claims = (table.leader(group), table.last_known(group));
         leader_change::newest_claim(claims, local, self.me, |node| self.is_alive(node))
     }
 }

@@ -22,6 +22,7 @@ pub mod control;
 pub mod dial;
 mod driver;
 mod fan_out;
+mod first_election;
 pub mod groups;
 mod link;
 mod links;

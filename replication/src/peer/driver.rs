@@ -9,9 +9,9 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId};
 
-use super::fan_out;
 use super::groups::{GroupRpc, GroupStarter};
 use super::links::Links;
+use super::{fan_out, first_election};
 use crate::elections::{
     ElectionScheduler, KnownLeader, LeaderlessGroup, RestartScheduler, leaderless_cause,
 };
@@ -424,18 +424,21 @@ impl ElectionDriver {
         if due.is_empty() || shared.is_shutting_down() {
             return;
         }
-        let mut groups: Vec<Arc<dyn GroupRpc>> =
-            due.iter().filter_map(|id| shared.groups.get(id)).collect();
+        let mut groups: Vec<_> =
+            due.iter().filter_map(|id| Some((*id, shared.groups.get(id)?))).collect();
         // An election cannot succeed without a reachable majority, and many groups would keep retrying.
         let reached = |node: &NodeId| *node == shared.me || self.links.is_connected(*node);
         let has_majority = |nodes: &Vec<NodeId>| {
             nodes.iter().filter(|node| reached(node)).count() * 2 > nodes.len() || nodes.is_empty()
         };
-        groups.retain(|group| group.voter_sets().iter().all(has_majority));
+        groups.retain(|(_, group)| group.voter_sets().iter().all(has_majority));
+        let links = Arc::clone(&self.links);
         tracing::debug!(groups = groups.len(), "starting elections");
         // Not awaited: a busy group must not delay failure detection.
         tokio::spawn(async move {
-            let electing = join_all(groups.iter().map(|group| group.elect()));
+            let electing = join_all(
+                groups.iter().map(|(id, group)| first_election::campaign(&links, *id, &**group)),
+            );
             if tokio::time::timeout(GROUP_REQUEST_TIMEOUT, electing).await.is_err() {
                 tracing::warn!(
                     "groups take more than {GROUP_REQUEST_TIMEOUT:?} to begin an election"

@@ -131,6 +131,12 @@ pub trait GroupRpc: Send + Sync + 'static {
         vec![self.voters()]
     }
 
+    /// A pre-vote request and the other voters, while this replica has had no leader since its restart and
+    /// should leave the election to a later log.
+    fn first_election(&self) -> Option<(VoteRequest<TypeConfig>, Vec<ReplicaId>)> {
+        None
+    }
+
     /// Starts an election, with pre-vote. A no-op if this replica leads or is not a voter.
     fn elect(&self) -> BoxFuture<'static, ()>;
     /// Gives up the leadership of `epoch`, and notifies waiting clients. A no-op in any later epoch.

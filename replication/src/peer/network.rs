@@ -36,6 +36,7 @@ use super::links::Links;
 use super::raft_codec::{self as codec, AppendPart};
 use super::routing::Route;
 use crate::leadership::Claim;
+use crate::liveness::Liveness;
 use crate::model::{GroupId, ReplicaId, TypeConfig, Vote};
 
 /// How soon a throttled replica gets its records once another replica has failed.
@@ -80,6 +81,16 @@ impl<S> GroupNetwork<S> {
         Self { links, group, commit_notify_delay, snapshot: PhantomData }
     }
 
+    pub(super) fn client(&self, target: ReplicaId) -> ReplicaClient<S> {
+        ReplicaClient {
+            links: Arc::clone(&self.links),
+            group: self.group,
+            target,
+            commit_notify_delay: self.commit_notify_delay,
+            snapshot: PhantomData,
+        }
+    }
+
     /// Notifies followers of commits at once, for a group whose followers act on committed records.
     #[must_use]
     pub fn with_eager_commit_notify(self) -> Self {
@@ -91,14 +102,7 @@ impl<S: SnapshotSource> RaftNetworkFactory<TypeConfig> for GroupNetwork<S> {
     type Network = ReplicaClient<S>;
 
     async fn new_client(&mut self, target: ReplicaId, _node: &EmptyNode) -> ReplicaClient<S> {
-        let Self { links, group, commit_notify_delay, .. } = &*self;
-        ReplicaClient {
-            links: Arc::clone(links),
-            group: *group,
-            target,
-            commit_notify_delay: *commit_notify_delay,
-            snapshot: PhantomData,
-        }
+        self.client(target)
     }
 }
 
@@ -114,7 +118,7 @@ pub(super) fn rpc_error(error: &PeerError) -> RpcError {
     }
 }
 
-impl<S: SnapshotSource> ReplicaClient<S> {
+impl<S> ReplicaClient<S> {
     /// Starts a request's head with the target group and replica.
     fn request_head(&self, connection: &Connection) -> Result<Vec<u8>, PeerError> {
         let mut head = OutFrame::buffer();
@@ -144,6 +148,15 @@ impl<S: SnapshotSource> ReplicaClient<S> {
         let shared = &self.links.shared;
         let waiting = connection.request(shared, kind, (head, Vec::new()), timeout).await?;
         Ok(read(&mut WireReader::new(await_response(waiting).await?))?)
+    }
+
+    pub(super) async fn request_pre_vote(
+        &self,
+        request: &VoteRequest<TypeConfig>,
+        timeout: Duration,
+    ) -> Result<VoteResponse<TypeConfig>, PeerError> {
+        let put = |head: &mut Vec<u8>| codec::put_vote_request(head, request);
+        self.call(FrameKind::PreVote, put, codec::read_vote_response, timeout).await
     }
 
     /// A replica that catches up waits for the throttle, but only while producers do not wait for it.
@@ -287,10 +300,7 @@ impl<S: SnapshotSource> RaftNetworkV2<TypeConfig> for ReplicaClient<S> {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let put = |head: &mut Vec<u8>| codec::put_vote_request(head, &request);
-        self.call(FrameKind::PreVote, put, codec::read_vote_response, option.hard_ttl())
-            .await
-            .map_err(|error| rpc_error(&error))
+        self.request_pre_vote(&request, option.hard_ttl()).await.map_err(|error| rpc_error(&error))
     }
 
     async fn transfer_leader(
@@ -319,10 +329,17 @@ impl<S: SnapshotSource> RaftNetworkV2<TypeConfig> for ReplicaClient<S> {
         sent.map_err(|error| rpc_error(&error).into())
     }
 
-    /// An exponential backoff. It is cut short when the link reconnects.
+    /// An exponential backoff. It is cut short when the link reconnects. A broker that is down gets no early
+    /// retries, which thousands of groups would make in the middle of their failover.
     fn backoff(&self) -> Option<Backoff> {
-        let waits = [50, 100, 200, 400, 800, 1_600].map(Duration::from_millis);
-        Some(Backoff::new(waits.into_iter().chain(std::iter::repeat(Duration::from_secs(3)))))
+        let (links, node) = (Arc::clone(&self.links), self.target.node);
+        let mut early = [50, 100, 200, 400, 800, 1_600].into_iter();
+        Some(Backoff::new(std::iter::repeat_with(move || {
+            let status = links.shared.liveness.lock().status(node);
+            let is_down = matches!(status, Liveness::Suspected { .. }) && !links.is_connected(node);
+            let millis = if is_down { None } else { early.next() };
+            Duration::from_millis(millis.unwrap_or(3_000))
+        })))
     }
 }
 

@@ -164,6 +164,11 @@ impl GroupError {
     }
 }
 
+/// Unlike `Membership::voter_ids`, this allocates nothing.
+pub(super) fn has_voter(members: &Membership, replica: ReplicaId) -> bool {
+    members.get_joint_config().iter().any(|voters| voters.contains(&replica))
+}
+
 fn format_nodes(replicas: &BTreeSet<ReplicaId>) -> String {
     let nodes: Vec<String> =
         replicas.iter().map(|replica| format!("node {}", replica.node)).collect();
@@ -447,7 +452,6 @@ impl Group {
             *self.progress.lock() = Progress::default();
             return Vec::new();
         };
-        let voters: BTreeSet<ReplicaId> = metrics.membership_config.voter_ids().collect();
         let now = self.log.now().mono;
         let end = self.log.partition.log_end();
         let mut progress = self.progress.lock();
@@ -470,7 +474,7 @@ impl Group {
             }
             followers.push(FollowerProgress {
                 replica: *replica,
-                voter: voters.contains(replica),
+                voter: has_voter(metrics.membership_config.membership(), *replica),
                 matched,
                 caught_up: progress.caught_up.get(replica).copied(),
             });

@@ -24,7 +24,12 @@ impl Group {
     /// The newest membership that this replica knows.
     #[must_use]
     pub fn membership(&self) -> Membership {
-        self.raft.metrics().borrow_watched().membership_config.membership().clone()
+        self.with_membership(Membership::clone)
+    }
+
+    /// Reads it without a copy, for callers that visit every group or every append.
+    pub(super) fn with_membership<T>(&self, read: impl FnOnce(&Membership) -> T) -> T {
+        read(self.raft.metrics().borrow_watched().membership_config.membership())
     }
 
     /// The voters of the last locally committed membership; during a change, the old voters. A new voter can
@@ -58,9 +63,7 @@ impl Group {
     /// majority of the old voters.
     #[must_use]
     pub fn is_joint(&self) -> bool {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        metrics.membership_config.membership().get_joint_config().len() > 1
+        self.with_membership(|members| members.get_joint_config().len() > 1)
     }
 
     /// Completes a change whose joint membership is committed, after the leader that started it failed or

@@ -30,7 +30,7 @@ impl Group {
     /// The number of replicas that a commit needs: a majority of the voters.
     #[must_use]
     pub fn majority(&self) -> usize {
-        self.membership().voter_ids().count() / 2 + 1
+        self.with_membership(|members| members.voter_ids().count()) / 2 + 1
     }
 
     /// The number of voters other than this replica.

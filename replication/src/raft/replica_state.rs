@@ -18,6 +18,9 @@ use super::{ReplicaId, TypeConfig, Vote};
 /// The term and index of an entry. Their order is that of Raft's election restriction.
 pub type EntryId = (u64, u64);
 
+/// How long a restarted replica leaves the election to a later log, which may be unable to win it.
+const DEFERRAL_MAX: Duration = Duration::from_secs(3);
+
 /// Whether a log has every entry that its replica acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Completeness {
@@ -45,6 +48,7 @@ pub(super) struct ReplicaState {
     removed_at: Option<EntryPosition>,
     /// openraft forgets leases on restart, which could make the leader's lease reads stale.
     restarted_as_follower_at: Option<MonoTime>,
+    first_campaign_at: Option<MonoTime>,
 }
 
 impl ReplicaState {
@@ -52,6 +56,7 @@ impl ReplicaState {
         let role = RoleState::recovered(me, records.vote);
         Self {
             restarted_as_follower_at: matches!(role.role(), Role::Follower(_)).then_some(now),
+            first_campaign_at: None,
             role,
             saved_vote: records.vote,
             completeness: records
@@ -105,6 +110,11 @@ impl ReplicaState {
     /// How much longer a leader may hold a lease that this replica granted before its restart.
     pub(super) fn restart_lease_left(&self, lease: Duration, now: MonoTime) -> Duration {
         self.restarted_as_follower_at.map_or(Duration::ZERO, |at| at.plus(lease).since(now))
+    }
+
+    /// Records an attempt to campaign, and returns whether a later log should go first.
+    pub(super) fn defers_campaign(&mut self, now: MonoTime) -> bool {
+        now.since(*self.first_campaign_at.get_or_insert(now)) < DEFERRAL_MAX
     }
 
     /// Whether Raft may consider a vote request.

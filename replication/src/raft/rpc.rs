@@ -20,9 +20,10 @@ use ottla_leaders::isr::Follower;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Now, Offset};
 use ottla_storage::activity::DiskActivity;
 
+use super::group::has_voter;
 use super::resignation::ResignCause;
 use super::snapshot_install::SnapshotReceiver;
-use super::{Batch, Group, Payload, ReplicaId, TypeConfig, check_batch};
+use super::{Batch, Group, Payload, ReplicaId, TypeConfig, Vote, check_batch};
 use crate::peer::{
     GroupFault, GroupFuture, GroupLeadership, GroupRpc, IncomingSnapshot, SnapshotSink,
 };
@@ -180,6 +181,19 @@ impl GroupRpc for Group {
         Ok(Box::new(SnapshotReceiver::begin(self.raft.clone(), Arc::clone(&self.log), snapshot)?))
     }
 
+    fn first_election(&self) -> Option<(VoteRequest<TypeConfig>, Vec<ReplicaId>)> {
+        let is_first = self.leadership_at_start().epoch > LeaderEpoch::ZERO
+            && self.log.last_leader_contact().is_none()
+            && self.may_campaign();
+        if !is_first || !self.log.state.lock().defers_campaign(self.now().mono) {
+            return None;
+        }
+        let (me, last) = (self.replica(), self.log.with_map(|map| map.last()));
+        let vote = Vote::new(self.log.vote()?.leader_id.term + 1, me);
+        let others = self.membership().voter_ids().filter(|voter| *voter != me).collect();
+        Some((VoteRequest::new(vote, last.map(|point| point.log_id())), others))
+    }
+
     fn elect(&self) -> futures_util::future::BoxFuture<'static, ()> {
         if !self.may_campaign() {
             return Box::pin(std::future::ready(()));
@@ -218,16 +232,16 @@ impl GroupRpc for Group {
     }
 
     fn voters(&self) -> Vec<NodeId> {
-        self.membership().voter_ids().map(|replica| replica.node).collect()
+        self.with_membership(|members| members.voter_ids().map(|replica| replica.node).collect())
     }
 
     fn is_voter(&self, replica: ReplicaId) -> bool {
-        self.membership().voter_ids().any(|voter| voter == replica)
+        self.with_membership(|members| has_voter(members, replica))
     }
 
     fn voter_sets(&self) -> Vec<Vec<NodeId>> {
         let nodes = |voters: &BTreeSet<ReplicaId>| voters.iter().map(|voter| voter.node).collect();
-        self.membership().get_joint_config().iter().map(nodes).collect()
+        self.with_membership(|members| members.get_joint_config().iter().map(nodes).collect())
     }
 
     fn established_voters(&self) -> Vec<NodeId> {

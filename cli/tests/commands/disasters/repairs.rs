@@ -90,8 +90,38 @@ fn compacted_replicas_lose_only_the_records_that_none_of_them_has() {
     cluster.await_success("partition accept-loss s --yes");
     cluster.await_success("cluster scrub");
     assert_eq!(cluster.keys(), "abcefghijk");
-    let files = ALL.map(|id| fs::read(cluster.segment(id, 0)).unwrap());
-    assert!(files[0] == files[1] && files[1] == files[2]);
+    // A replica may be rebuilt from the first one that accepted the loss, and then has other segments.
+    cluster.poll("the same batches on all replicas", || {
+        let segments = |id| (0..11).flat_map(|base| fs::read(cluster.segment(id, base))).collect();
+        let logs = ALL.map(segments).map(|files: Vec<_>| files.concat());
+        (logs[0] == logs[1] && logs[1] == logs[2], format!("{logs:?}"))
+    });
+}
+
+#[test]
+fn a_record_survives_that_a_majority_lost_before_it_was_known_to_be_synced() {
+    let mut cluster = Cluster::new();
+    cluster.await_success("topic create s --assignment 0,1,2 -c min.insync.replicas=3");
+    cluster.await_success("cluster health");
+    let produce = |line| assert!(cluster.run("produce s -k = --compression none", line).0);
+    produce("a=first");
+    // The disks of nodes 0 and 1 return to this state, in which nothing shows that there was more.
+    let mut earlier = Vec::new();
+    for id in [0, 1] {
+        let folder = cluster.folder(id);
+        for name in ["replica-journal", "replica-journal.tmp", "recovery-point-offset-checkpoint"] {
+            let path = folder.with_file_name(name);
+            earlier.push((fs::read(&path).unwrap_or_default(), path));
+        }
+        let zeroed = [fs::read(cluster.segment(id, 0)).unwrap(), vec![0; 76]].concat();
+        earlier.push((zeroed, cluster.segment(id, 0)));
+    }
+    produce("b=second");
+    cluster.kill(&ALL);
+    earlier.into_iter().for_each(|(bytes, path)| fs::write(path, bytes).unwrap());
+    cluster.start(&[2, 1, 0]);
+    cluster.await_success("cluster health");
+    assert_eq!(cluster.keys(), "ab");
 }
 
 fn flip_text(path: &std::path::Path, text: &str) {
