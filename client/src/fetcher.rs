@@ -279,8 +279,9 @@ impl FetchLoop {
             _ => self.client.options().delivery_timeout,
         };
         // Retry UNKNOWN_SERVER_ERROR, as Kafka's consumers do: tiered storage returns it when the object
-        // store fails.
-        let is_retriable = code.retriable() || code == ErrorCode::UnknownServerError;
+        // store fails. Like them, report CORRUPT_MESSAGE at once: the records have no intact copy.
+        let is_retriable = (code.retriable() && code != ErrorCode::CorruptMessage)
+            || code == ErrorCode::UnknownServerError;
         if is_retriable && self.back_off(partition, timeout) {
             return Ok(());
         }
