@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use ottla_balancer::RiskKind;
 use ottla_protocol::model::PartitionId;
 use ottla_replication::partition::PartitionError;
 
@@ -94,7 +95,11 @@ pub(super) fn encode(out: &mut Exposition, services: &Services) {
     if is_active_controller(services) {
         encode_topics(out, services);
     }
-    let offline = if is_active_controller(services) { offline_count(services, &topics) } else { 0 };
+    let offline = if is_active_controller(services) {
+        offline_count(services, &topics).max(offline_on_faulty_disks(services))
+    } else {
+        0
+    };
     let help = "Partitions without a leader, on the active controller";
     out.gauge("kafka_controller_kafkacontroller_offlinepartitionscount", help, offline);
 }
@@ -190,6 +195,14 @@ fn encode_topics(out: &mut Exposition, services: &Services) {
         "Unclean leader elections in existing topics, which may have lost acknowledged records",
         states.map(|(_, state)| u64::from(state.unclean_elections())).sum::<u64>(),
     );
+}
+
+/// A sole replica on a hanging disk remains the leader in the metadata. Only the health report knows better.
+fn offline_on_faulty_disks(services: &Services) -> usize {
+    let Some(report) = services.balancer.latest_report() else { return 0 };
+    let risks = |kind| report.risks.iter().filter(move |risk| risk.kind == kind);
+    let offline = || risks(RiskKind::Offline).map(|risk| risk.partitions as usize).sum();
+    risks(RiskKind::DiskFault).next().map_or(0, |_| offline())
 }
 
 /// The number of partitions in the cluster without a leader.

@@ -226,6 +226,11 @@ fn a_client_that_is_blocked_in_a_read_is_disconnected() {
     assert!(value("ottla_replicas_unreadable") >= Some(1.0), "{metrics}");
     let size = |index| value(&format!("kafka_log_log_size{{topic=\"t\",partition=\"{index}\"}}"));
     assert!(size(good).is_some() && size(bad).is_none(), "{metrics}");
+    wait_until("the partition counts as offline", || {
+        let metrics = http::get(&node.broker.http_address().unwrap().to_string(), "/metrics");
+        let series = "kafka_controller_kafkacontroller_offlinepartitionscount";
+        http::metric_value(&metrics, series).filter(|count| *count > 0.0)
+    });
     assert_eq!(error_of(node.send(good)), 0);
     node.disks.delay(None);
     wait_until("the partition resumes", || (error_of(node.send(bad)) == 0).then_some(()));
