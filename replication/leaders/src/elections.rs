@@ -47,7 +47,9 @@ pub struct ElectionSettings {
     /// The initial limit on concurrent first elections. It grows by one on each success and halves on a
     /// failure. Without a limit they would take so long that all fail.
     pub first_concurrency: usize,
-    /// The limit on other concurrent elections, with which a failover is as fast as the machines allow.
+    /// The highest limit on other concurrent elections. It falls by one on each timeout and grows by one on
+    /// each timely success. Otherwise a large failover would overload the brokers until they suspect each
+    /// other. It does not halve, because a candidate with a shorter log times out too.
     pub concurrency: usize,
     /// The maximum rate of new elections. The rate falls to `per_second_min` while elections fail and rises
     /// as they succeed, so that retries do not add load to an overloaded cluster.
@@ -181,6 +183,7 @@ const LEASE_TRIES: u32 = 2;
 /// How long a first election counts as in flight.
 const FIRST_ELECTION_TIMEOUT: Duration = Duration::from_millis(600);
 const FIRST_CONCURRENCY: std::ops::RangeInclusive<usize> = 4..=256;
+const CONCURRENCY_MIN: usize = 16;
 
 /// Decides when each local replica campaigns.
 #[derive(Debug)]
@@ -215,6 +218,9 @@ impl ElectionScheduler {
         if attempt.tries > 0 || under_way.is_some() {
             let rate = self.rate_limit.per_second() * 1.02 + 1.0;
             self.rate_limit.set_per_second(rate.min(self.settings.per_second as f64), now);
+        }
+        if !attempt.is_first && under_way.is_some() {
+            self.later.concurrency = (self.later.concurrency + 1).min(self.settings.concurrency);
         }
         if attempt.is_first && attempt.tries > 0 {
             self.first.concurrency = (self.first.concurrency + 1).min(*FIRST_CONCURRENCY.end());
@@ -297,6 +303,9 @@ impl ElectionScheduler {
         if self.first.in_flight.values().any(|until| *until <= now) {
             self.first.concurrency = (self.first.concurrency / 2).max(*FIRST_CONCURRENCY.start());
         }
+        let timed_out = self.later.in_flight.values().filter(|until| **until <= now).count();
+        let lowest = CONCURRENCY_MIN.min(self.settings.concurrency);
+        self.later.concurrency = self.later.concurrency.saturating_sub(timed_out).max(lowest);
         for first in [false, true] {
             self.queue(first).in_flight.retain(|_, until| *until > now);
             while self.queue(first).deadline().is_some_and(|due| due <= now)

@@ -221,6 +221,23 @@ fn first_election_concurrency_adapts_to_success() {
 }
 
 #[test]
+fn a_failover_slows_down_while_its_elections_time_out() {
+    let mut elections = elections(ME);
+    for n in 0..1_000 {
+        let cause = Leaderless::Suspected(B);
+        let request = LeaderlessGroup { group: group(n), ..leaderless_group(cause, &[ME]) };
+        elections.on_leaderless(&request, all_alive, at(0), |_| 0);
+    }
+    assert_eq!(elections.take_due(at(0), |_| 0).len(), 128);
+    let rounds = [300, 320, 340, 360, 380, 400].map(|millis| {
+        let started = elections.take_due(at(millis), |_| 0);
+        started.iter().for_each(|id| elections.resolve(id, at(millis)));
+        started.len()
+    });
+    assert_eq!(rounds, [16, 32, 64, 128, 128, 128]);
+}
+
+#[test]
 fn replicas_wait_while_a_successor_is_being_elected() {
     let mut elections = elections(ME);
     let transferred = LeaderlessGroup {
@@ -341,10 +358,10 @@ fn the_election_rate_falls_on_failures_and_recovers() {
         }
         count
     };
-    begun(0, 60_000, &mut elections, false);
-    let failing = begun(60_000, 70_000, &mut elections, false);
+    begun(0, 90_000, &mut elections, false);
+    let failing = begun(90_000, 100_000, &mut elections, false);
     assert!((150..=250).contains(&failing), "{failing}");
-    let winning = begun(70_000, 80_000, &mut elections, true);
+    let winning = begun(100_000, 110_000, &mut elections, true);
     assert!(winning > 500, "{winning}");
 }
 
