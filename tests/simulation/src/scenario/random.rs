@@ -18,6 +18,7 @@ mod hosts;
 mod ledger;
 mod machine;
 mod maintenance;
+mod metadata_loss;
 mod moves;
 mod operator;
 mod setup;
@@ -101,6 +102,9 @@ async fn run_phases(world: &Rc<World>) {
         corruption::check_repaired(world).await;
         let has_corruption = world.setup.has_fault(|kind| kind == faults::FaultKind::BitRot);
         if has_corruption && accepted_loss::run(world).await.is_some() && recover(world).await {
+            clients::check_final_state(world).await;
+        }
+        if world.one_in(3) && metadata_loss::run(world).await.is_some() && recover(world).await {
             clients::check_final_state(world).await;
         }
     }

@@ -19,7 +19,7 @@ use super::{actions, admin, copies};
 /// Until a broker has recorded that a batch is durable, zeros in it look like a torn write.
 pub(super) const DURABLE_AFTER: u64 = 3_000;
 const REPAIR_TIMEOUT: u64 = 40_000;
-const METADATA: &str = "__cluster_metadata-0";
+pub(super) const METADATA: &str = "__cluster_metadata-0";
 /// A broker does not start if one of these and its second copy are damaged.
 const IDENTITY_FILES: [&str; 3] = ["replica-journal", "meta.properties", "ottla-quorum.json"];
 
