@@ -189,7 +189,7 @@ impl TopicLoader {
         let values =
             |resource| image.configs(resource).map(|values| (**values).clone()).unwrap_or_default();
         if let Err(error) = self.config.set_dynamic(values(&default), values(&own)) {
-            tracing::error!(%error, "cannot apply the dynamic broker configs");
+            tracing::error!(%error, "cannot apply all dynamic broker configs");
         }
         if let Some(cluster) = &self.cluster {
             let parallelism = self.config.get().broker.node.parallelism;

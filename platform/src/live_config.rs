@@ -56,7 +56,8 @@ impl LiveConfig {
     /// Replaces the dynamic layers.
     ///
     /// # Errors
-    /// The resulting configuration is invalid. The previous one stays in effect.
+    /// Some values are invalid on this broker. All others are applied, because a starting broker would
+    /// otherwise fall back to the default retention.
     pub fn set_dynamic(&self, default: Values, broker: Values) -> Result<(), ConfigError> {
         let before = self.get();
         let mut layers = before.layers.clone();
@@ -65,8 +66,33 @@ impl LiveConfig {
         if layers != before.layers {
             warn_of_ignored(&before.layers, &layers);
         }
+        let result = BrokerConfig::from_layers(&layers).map(drop).map_err(|error| {
+            let names = remove_conflicts(&mut layers).join(", ");
+            ConfigError::Rejected(format!("ignoring {names}: {error}"))
+        });
         self.0.send_replace(Arc::new(Configuration::from_layers(layers)?));
-        Ok(())
+        result
+    }
+}
+
+/// Keeps as many dynamic values as are valid together, this broker's own first. Returns the other names.
+fn remove_conflicts(layers: &mut ConfigLayers) -> Vec<String> {
+    let own = std::mem::take(&mut layers.dynamic_broker).into_iter().map(|pair| (true, pair));
+    let default = std::mem::take(&mut layers.dynamic_default).into_iter().map(|pair| (false, pair));
+    let mut left: Vec<_> = own.chain(default).collect();
+    // A value may become valid through a later one.
+    loop {
+        let count = left.len();
+        left.retain(|(is_own, (name, value))| {
+            let mut trial = layers.clone();
+            let layer =
+                if *is_own { &mut trial.dynamic_broker } else { &mut trial.dynamic_default };
+            layer.insert(name.clone(), value.clone());
+            BrokerConfig::from_layers(&trial).map(|_| *layers = trial).is_err()
+        });
+        if left.len() == count {
+            return left.into_iter().map(|(_, (name, _))| name).collect();
+        }
     }
 }
 
@@ -88,5 +114,23 @@ fn warn_of_ignored(before: &ConfigLayers, after: &ConfigLayers) {
                  broker's own configuration"
             );
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_conflict_between_two_dynamic_keys_leaves_the_retention_in_effect() {
+        let values = |pairs: &[(&str, &str)]| {
+            pairs.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect()
+        };
+        let live = LiveConfig::new(Configuration::from_layers(ConfigLayers::default()).unwrap());
+        let default = values(&[("log.cleaner.threads", "8"), ("log.retention.ms", "-1")]);
+        let own = values(&[("log.cleaner.dedupe.buffer.size", "2000000")]);
+        let error = live.set_dynamic(default, own).unwrap_err().to_string();
+        assert!(error.starts_with("ignoring log.cleaner.threads: "), "{error}");
+        assert_eq!(live.get().layers.effective()["log.retention.ms"], "-1");
     }
 }
