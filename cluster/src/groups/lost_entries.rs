@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_balancer::VoterProblem;
+use ottla_balancer::{Voter, VoterProblem};
 use ottla_broker_metadata::service::MetadataService;
 use ottla_coordinator::metadata::{MetadataImage, PartitionImage};
 use ottla_platform::clock::Clock;
@@ -107,7 +107,10 @@ async fn compare_logs(
                 &reports,
                 state,
                 group.leader_before_loss(),
-                group.acknowledges_unsynced(),
+                group.acknowledges_unsynced()
+                    || group
+                        .acknowledged_at_start()
+                        .is_some_and(|last| survives(last, &reports, state)),
             )
         {
             group.on_logs_compared(best);
@@ -115,13 +118,21 @@ async fn compare_logs(
     }
 }
 
+/// Whether all voters run, and one has a log that reaches `last`.
+fn survives(last: EntryPosition, reports: &Reports, state: &PartitionImage) -> bool {
+    reports.quorum(state).voters().all(Voter::can_follow)
+        && reports.running(state).any(|(_, other)| {
+            other.last >= Some((last.term, last.index)) && other.log_end >= last.end.get()
+        })
+}
+
 /// The last entry of the best voter, if electing it needs no operator's consent: it has every committed
-/// record, or the topic uses `page-cache` and no voter can have more.
+/// record, or no voter can have more and `latest_suffices`.
 fn best_surviving(
     reports: &Reports,
     state: &PartitionImage,
     last_leader: Option<ReplicaId>,
-    is_page_cache: bool,
+    latest_suffices: bool,
 ) -> Option<EntryId> {
     let quorum = reports.quorum(state);
     let voters = || {
@@ -146,7 +157,9 @@ fn best_surviving(
             .running(state)
             .all(|(_, other)| other.last <= best || Some(other.log_end) <= end);
     best.filter(|_| {
-        has_last_leader || quorum.has_all_commits() || (is_page_cache && all_responded && is_latest)
+        has_last_leader
+            || quorum.has_all_commits()
+            || (latest_suffices && all_responded && is_latest)
     })
 }
 

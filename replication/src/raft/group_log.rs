@@ -141,8 +141,11 @@ impl GroupLog {
             known => known.unwrap_or_default(),
         };
         partition.install_remote_state(records.remote.as_deref().cloned());
+        let durable = partition.inspect(|log, _| log.max_recovery_point())?;
+        let acknowledged = records.acknowledged(durable);
         let (map, records) = LogRecovery { parts: &parts, records }.reconcile().await?;
         let log = Self::assemble(parts, map, &records);
+        log.state.lock().acknowledged_at_start = acknowledged;
         let remote = records.remote.as_deref().cloned();
         let start =
             remote.as_ref().map_or(records.log_start, |state| state.start.max(records.log_start));

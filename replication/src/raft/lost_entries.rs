@@ -58,6 +58,12 @@ impl Group {
         self.log.state.lock().on_compared(best);
     }
 
+    /// What this replica is known to have acknowledged before it started.
+    #[must_use]
+    pub fn acknowledged_at_start(&self) -> Option<EntryPosition> {
+        self.log.state.lock().acknowledged_at_start
+    }
+
     /// The leader that this replica last followed, if that had all committed entries which it lost.
     #[must_use]
     pub fn leader_before_loss(&self) -> Option<ReplicaId> {

@@ -43,6 +43,8 @@ pub(super) struct ReplicaState {
     /// The last durable vote. The role changes before its vote is durable.
     pub(super) saved_vote: Option<Vote>,
     completeness: Completeness,
+    /// How far the log reached before recovery shortened it, if that is known.
+    pub(super) acknowledged_at_start: Option<EntryPosition>,
     /// The replica had acknowledged entries up to here when it was removed from the group. Comparing logs
     /// does not replace them, because the voters that it knows may have been removed too.
     removed_at: Option<EntryPosition>,
@@ -57,6 +59,7 @@ impl ReplicaState {
         Self {
             restarted_as_follower_at: matches!(role.role(), Role::Follower(_)).then_some(now),
             first_campaign_at: None,
+            acknowledged_at_start: None,
             role,
             saved_vote: records.vote,
             completeness: records

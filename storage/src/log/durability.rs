@@ -282,6 +282,12 @@ impl PartitionLog {
         }
     }
 
+    /// The highest offset up to which the log is known to have been durable, even if it now ends earlier.
+    #[must_use]
+    pub const fn max_recovery_point(&self) -> Offset {
+        self.durability.max_recovery_point()
+    }
+
     /// Whether `flush.messages` or `flush.ms` requires a flush, given the time since the last one.
     #[must_use]
     pub fn flush_due(&self, since_last: std::time::Duration) -> bool {

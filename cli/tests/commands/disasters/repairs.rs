@@ -124,6 +124,26 @@ fn a_record_survives_that_a_majority_lost_before_it_was_known_to_be_synced() {
     assert_eq!(cluster.keys(), "ab");
 }
 
+#[test]
+fn an_intact_follower_leads_after_the_others_have_lost_their_last_segment() {
+    let mut cluster = Cluster::with_segments("delete");
+    cluster.await_success("partition move s:0 --to 0,1,2 --wait");
+    cluster.poll("node 0 leads", || {
+        cluster.run("partition elect s", "");
+        let text = cluster.await_success("partition list s --format tsv");
+        (text.starts_with("s\t0\t0\t"), text)
+    });
+    cluster.await_success("topic set s min.insync.replicas=3");
+    cluster.produce_segment("d");
+    cluster.await_text(cluster.segment(2, 4).to_str().unwrap(), "xxx");
+    // The leader stops last, so that it has no successor.
+    [2, 1, 0].into_iter().for_each(|id| cluster.stop(id));
+    [0, 1].into_iter().for_each(|id| fs::remove_file(cluster.segment(id, 4)).unwrap());
+    cluster.start(&ALL);
+    cluster.await_success("cluster health");
+    assert_eq!(cluster.keys(), "abbcd");
+}
+
 fn flip_text(path: &std::path::Path, text: &str) {
     use std::os::unix::fs::FileExt as _;
     let bytes = fs::read(path).unwrap();

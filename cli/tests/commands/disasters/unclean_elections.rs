@@ -5,8 +5,10 @@ use super::*;
 #[test]
 fn no_broker_reports_a_former_leader_while_most_replicas_cannot_vote() {
     let mut cluster = Cluster::with_segments("delete");
-    // An intact replica that was the last leader would be elected without consent.
-    for id in [2, 1, 0] {
+    // An intact replica with all records would be elected without consent.
+    cluster.stop(2);
+    assert!(cluster.run("produce s -k =", "d=1").0);
+    for id in [1, 0] {
         cluster.stop(id);
     }
     for id in [0, 1] {

@@ -109,6 +109,15 @@ impl GroupRecords {
         EntryPosition { index, term, end: end.max(self.removed_at.map_or(end, |left| left.end)) }
     }
 
+    /// [`Self::last_acked`] of a log that was durable up to `durable`. `None` while an earlier loss remains,
+    /// because recovery has then lowered the recorded offsets.
+    pub(in crate::raft) fn acknowledged(&self, durable: Offset) -> Option<EntryPosition> {
+        let applied = self.applied()?;
+        let end = durable.max(self.synced).max(applied.end);
+        let position = self.last_acked(self.vote?.leader_id.term, end);
+        self.lost_term.is_none_or(|lost| applied.term > lost).then_some(position)
+    }
+
     fn apply(&mut self, record: &Record) {
         // A late hint from a stopped instance refers to a log that is no longer here.
         if (self.is_removed || self.moved) && record.is_hint() {
