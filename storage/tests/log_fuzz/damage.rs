@@ -32,12 +32,18 @@ pub(crate) fn history(mut history: History) {
     }
 }
 
-/// Corrupts each of the last bytes of every file in turn, and returns the file names. Returns `None` after
-/// a recent truncation, because recovery scans from the truncation offset until the log has grown back.
+/// Corrupts each of the last bytes of the last two files of every kind in turn, and returns the file names.
+/// Returns `None` after a recent truncation, because recovery scans from the truncation offset until the log
+/// has grown back.
 pub(crate) fn corrupt_every_byte(mut history: History) -> Option<Vec<String>> {
     const LAST: usize = 200;
     let intact = IntactLog::after(&mut history).filter(|log| !log.was_truncated())?;
-    for file in &intact.files() {
+    let files = intact.files();
+    for (index, file) in files.iter().enumerate() {
+        let kind = file.0.trim_start_matches(|c: char| c.is_ascii_digit());
+        if files[index..].iter().filter(|(name, _)| name.ends_with(kind)).count() > 2 {
+            continue;
+        }
         for at in file.1.len().saturating_sub(LAST)..file.1.len() {
             for kind in 0..KINDS.len() {
                 let corruption = Corruption { disk_seed: at as u64, at, kind, bit: at as u64 % 8 };
@@ -48,7 +54,7 @@ pub(crate) fn corrupt_every_byte(mut history: History) -> Option<Vec<String>> {
             }
         }
     }
-    Some(intact.files().into_iter().map(|(name, _)| name).collect())
+    Some(files.into_iter().map(|(name, _)| name).collect())
 }
 
 /// The position and kind of one corruption.

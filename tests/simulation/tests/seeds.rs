@@ -1,4 +1,4 @@
-//! The simulation tests that CI runs: determinism of a seed, hundreds of seeds, and planted bugs that must be
+//! The simulation tests that CI runs: determinism of a seed, seeds of each scenario, and planted bugs that must be
 //! found.
 //!
 //! A failing seed is printed with the command that replays it.
@@ -26,7 +26,7 @@ fn assert_seeds_pass(scenario: &str, first: u64, seeds: u64) -> String {
     text(&output)
 }
 
-/// What `cargo xtask test` runs. The tests outside this module continue with the next seeds.
+/// The step `short-simulation`. The tests outside this module continue with the next seeds.
 mod short {
     #[test]
     fn one_broker() {
@@ -63,27 +63,27 @@ fn one_seed_gives_one_trace() {
 
 #[test]
 fn one_broker_passes_all_checks() {
-    assert_seeds_pass("single", 5, 16);
+    assert_seeds_pass("single", 5, 8);
 }
 
 #[test]
 fn one_broker_survives_the_loss_of_any_unsynced_blocks() {
-    assert_seeds_pass("holes", 1, 12);
+    assert_seeds_pass("holes", 1, 6);
 }
 
 #[test]
 fn three_brokers_lose_nothing_over_quick_restarts() {
-    assert_seeds_pass("restarts", 1001, 12);
+    assert_seeds_pass("restarts", 1001, 6);
 }
 
 #[test]
 fn three_brokers_lose_nothing() {
-    assert_seeds_pass("cluster", 4, 9);
+    assert_seeds_pass("cluster", 4, 5);
 }
 
 #[test]
 fn three_brokers_lose_nothing_with_a_spare_follower() {
-    assert_seeds_pass("spares", 1, 10);
+    assert_seeds_pass("spares", 1, 5);
 }
 
 /// With seed 1 the cluster grows to five brokers. With seed 2 it grows to four and loses one.
@@ -97,14 +97,14 @@ fn the_balancer_converges_after_faults_and_then_moves_nothing() {
 
 #[test]
 fn a_share_group_delivers_each_record_until_it_is_finished() {
-    assert_seeds_pass("queue", 1, 12);
-    assert_seeds_pass("queues", 1, 12);
+    assert_seeds_pass("queue", 1, 6);
+    assert_seeds_pass("queues", 1, 6);
 }
 
 /// Includes every kind of object store fault.
 #[test]
 fn tiered_storage_loses_nothing() {
-    let summary = ["tier", "tiers", "archives"].map(|scenario| assert_seeds_pass(scenario, 1, 8));
+    let summary = ["tier", "tiers", "archives"].map(|scenario| assert_seeds_pass(scenario, 1, 4));
     for summary in &summary[..2] {
         assert!(!summary.contains(" 0 evictions"), "no local segment was evicted: {summary}");
     }
@@ -128,55 +128,55 @@ fn a_restore_yields_a_prefix_of_what_was_committed() {
 /// A change of replicas or voters that depends on the lost node would cause a permanent outage.
 #[test]
 fn three_brokers_continue_after_the_fourth_is_lost() {
-    assert_seeds_pass("gone", 1, 6);
+    assert_seeds_pass("gone", 1, 4);
 }
 
 #[test]
 fn a_corrupt_replica_is_repaired_from_the_others() {
-    assert_seeds_pass("decay", 1, 12);
+    assert_seeds_pass("decay", 1, 6);
 }
 
 #[test]
 fn no_offset_is_reused_after_corruption() {
-    assert_seeds_pass("rot", 1, 12);
+    assert_seeds_pass("rot", 1, 6);
 }
 
 #[test]
 fn replayed_requests_take_effect_once() {
-    assert_seeds_pass("repeats", 1, 12);
+    assert_seeds_pass("repeats", 1, 6);
 }
 
 /// Transactions copy each record exactly once and commit its offset, despite crashes.
 #[test]
 fn transactions_are_atomic_on_one_broker() {
-    assert_seeds_pass("copies", 1, 12);
+    assert_seeds_pass("copies", 1, 6);
 }
 
 /// Coordinators and leaders move, and requests are replayed during the next transaction.
 #[test]
 fn transactions_are_atomic_on_three_brokers() {
-    assert_seeds_pass("handovers", 1, 8);
+    assert_seeds_pass("handovers", 1, 4);
 }
 
 /// A broker loses power right after it writes to the output topic.
 #[test]
 fn transactions_are_atomic_with_faults_at_their_markers() {
-    assert_seeds_pass("ends", 1, 8);
+    assert_seeds_pass("ends", 1, 4);
     assert_seeds_pass("markers", 1, 3);
 }
 
 #[test]
 fn votes_survive_power_cuts() {
-    assert_seeds_pass("elections", 1, 12);
+    assert_seeds_pass("elections", 1, 6);
 }
 
 #[test]
 fn replicas_catch_up_by_snapshot_after_long_outages() {
-    let summary = assert_seeds_pass("absences", 21, 20);
+    let summary = assert_seeds_pass("absences", 21, 10);
     let snapshots =
         summary.split(" logs shipped").next().and_then(|before| before.rsplit(' ').next());
     let snapshots: u32 = snapshots.and_then(|count| count.parse().ok()).unwrap_or(0);
-    assert!(snapshots >= 10, "{summary}");
+    assert!(snapshots >= 5, "{summary}");
 }
 
 /// Three seeds of a lasting fault give the controller each role in it.

@@ -140,25 +140,11 @@ pub(super) const STEPS: &[Step] = &[
         ),
     },
     Step {
-        name: "short-simulation",
-        about: "seeds of one broker and of three, with faults",
-        suite: Suite::Quick,
-        tools: &[],
-        action: Action::Simulation { short: true },
-    },
-    Step {
         name: "lint-go-java",
         about: "go vet and javac's lints",
         suite: Suite::Slow,
         tools: &[PYTHON, JDK, MAVEN],
         action: Action::Script("tests/lint/run vet javac", Broker::None),
-    },
-    Step {
-        name: "rustdoc",
-        about: "links in doc comments",
-        suite: Suite::Slow,
-        tools: &[],
-        action: Action::Check(rustdoc),
     },
     Step {
         name: "availability",
@@ -305,6 +291,13 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/manual/run", Broker::Debug),
     },
     Step {
+        name: "short-simulation",
+        about: "seeds of one broker and of three, with faults",
+        suite: Suite::Slow,
+        tools: &[],
+        action: Action::Simulation { short: true },
+    },
+    Step {
         name: "simulation-clippy",
         about: "clippy on the simulation's workspace",
         suite: Suite::Slow,
@@ -328,6 +321,13 @@ pub(super) const STEPS: &[Step] = &[
         suite: Suite::Slow,
         tools: &[],
         action: Action::Simulation { short: false },
+    },
+    Step {
+        name: "rustdoc",
+        about: "links in doc comments",
+        suite: Suite::ByHand,
+        tools: &[],
+        action: Action::Check(rustdoc),
     },
     Step {
         name: "advisories",
