@@ -159,6 +159,11 @@ impl Directory {
         self.partition_dirs.lock().contains(partition)
     }
 
+    /// The number of live partition directories, whether their logs are open or not.
+    pub(super) fn partition_dir_count(&self) -> usize {
+        self.partition_dirs.lock().len()
+    }
+
     /// Whether something other than the broker removed the partition's directory; true only once.
     pub(super) fn take_vanished(&self, partition: &TopicPartition) -> bool {
         self.vanished.lock().remove(partition)

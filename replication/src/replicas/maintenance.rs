@@ -302,17 +302,22 @@ impl Replicas {
     }
 
     /// Flushes and closes every log, then writes the clean shutdown markers. A directory with a log that
-    /// cannot be closed gets no marker, so that the next startup recovers it.
+    /// cannot be closed, or that was not opened since a crash, gets no marker, so that the next startup
+    /// recovers it.
     pub fn close(&self, now: Now) {
         let mut unclean = BTreeSet::new();
         for directory in self.directories.all().iter().filter(|dir| dir.is_online()) {
-            for logs in self.partitions_in(directory).chunks(CLOSE_BATCH_SIZE) {
+            let open = self.partitions_in(directory);
+            if !directory.was_clean() && open.len() < directory.partition_dir_count() {
+                unclean.insert(directory.id());
+            }
+            for logs in open.chunks(CLOSE_BATCH_SIZE) {
                 if !close_together(directory, logs, now) {
                     unclean.insert(directory.id());
                 }
             }
             if let Some(journal) = directory.journal_if_open() {
-                record_first_offsets(&journal, &self.partitions_in(directory));
+                record_first_offsets(&journal, &open);
                 journal.compact();
             }
         }

@@ -50,6 +50,20 @@ fn logs_share_their_syncs_when_they_are_closed() {
     assert!(again < first, "{again} instead of {first}: nothing was written since");
 }
 
+#[test]
+fn a_stop_is_clean_only_once_the_logs_of_a_crash_are_recovered() {
+    let sim = SimFileSystem::new(1, SimOptions::default());
+    append(&open(&sim).open_partition(numbered(0, History::New), now(0)).unwrap(), 0);
+    let was_clean = |node: &Replicas| node.directories.all().iter().all(|dir| dir.was_clean());
+    open(&sim).close(now(1));
+    let replicas = open(&sim);
+    assert!(!was_clean(&replicas));
+    replicas.open_partition(numbered(0, History::Existing), now(2)).unwrap();
+    replicas.close(now(3));
+    drop(replicas);
+    assert!(was_clean(&open(&sim)));
+}
+
 /// Deletes a partition whose `file.delete.delay.ms` is 60 seconds.
 fn with_deleted(sim: &SimFileSystem, kind: RemovalKind) -> Replicas {
     let replicas = open(sim);
