@@ -204,10 +204,18 @@ impl Replicas {
         });
         for directory in self.directories.all().iter().filter(|dir| dir.is_online() && wanted(dir))
         {
-            if let Err(error) = directory.log_dir().mark_recovered() {
+            if self.is_recovered(directory)
+                && let Err(error) = directory.log_dir().mark_recovered()
+            {
                 tracing::warn!(%error, "cannot record the boot id in a log directory");
             }
         }
+    }
+
+    /// Whether every log that a crash left in the directory has been opened.
+    fn is_recovered(&self, directory: &Directory) -> bool {
+        directory.was_clean()
+            || self.partitions_in(directory).len() >= directory.partition_dir_count()
     }
 
     fn partitions_in(&self, directory: &Directory) -> Vec<Arc<Partition>> {
@@ -308,7 +316,7 @@ impl Replicas {
         let mut unclean = BTreeSet::new();
         for directory in self.directories.all().iter().filter(|dir| dir.is_online()) {
             let open = self.partitions_in(directory);
-            if !directory.was_clean() && open.len() < directory.partition_dir_count() {
+            if !self.is_recovered(directory) {
                 unclean.insert(directory.id());
             }
             for logs in open.chunks(CLOSE_BATCH_SIZE) {
