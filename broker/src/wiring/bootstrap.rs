@@ -83,10 +83,6 @@ pub(super) async fn open_logs(
             let nodes = entry.controllers.join(", ");
             startup.set_waiting_for(format!("the nodes {nodes} to form a cluster"));
             let joined = start::join_cluster(entry, tasks, stopped).await;
-            if joined.is_err() {
-                // Frees the ports for another attempt.
-                tasks.shutdown().await;
-            }
             let joined = joined.map_err(Box::new)?;
             Ok((OpenedLogs::ClusterMember(Box::new(joined)), Vec::new()))
         }
