@@ -59,6 +59,7 @@ impl KafkaError for AppendError {
         match self {
             Self::Producer(error) => error.code(),
             Self::BatchTooLarge { .. } => ErrorCode::MessageTooLarge,
+            Self::ReadOnly => ErrorCode::PolicyViolation,
             Self::AppendTooLarge { .. } => ErrorCode::RecordListTooLarge,
             Self::FencedEpoch { .. } => ErrorCode::FencedLeaderEpoch,
             Self::OffsetMismatch { .. } => ErrorCode::UnknownServerError,

@@ -140,6 +140,9 @@ pub enum AppendError {
     /// `FENCED_LEADER_EPOCH` (74).
     #[error("leader epoch {epoch} is below {latest}, the latest in this log")]
     FencedEpoch { epoch: LeaderEpoch, latest: LeaderEpoch },
+    /// `POLICY_VIOLATION` (44).
+    #[error("the partition belongs to a mirror, and is read-only until it is promoted")]
+    ReadOnly,
     /// Replicated batches do not continue at the log end offset.
     #[error("the batches begin at offset {first}, but the log ends at {end}")]
     OffsetMismatch { first: Offset, end: Offset },

@@ -39,7 +39,7 @@ pub use log::{
 };
 pub use producer_state::{AppendOrigin, ProducerError, VerificationGuard, VerificationMode};
 pub use remote_state_file::RemoteStateFile;
-pub use settings::{CleanupPolicy, LogSettings, Retention};
+pub use settings::{CleanupPolicy, LogSettings, MirrorRole, Retention};
 
 /// The directory of sample files written by Apache Kafka.
 #[cfg(test)]

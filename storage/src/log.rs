@@ -44,6 +44,7 @@ mod inspection;
 mod located;
 mod lookup;
 mod loss;
+mod mirror;
 mod missing_segments;
 mod open;
 mod open_context;

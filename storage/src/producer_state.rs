@@ -43,6 +43,8 @@ pub enum AppendOrigin {
     BumpedEpochMarker,
     /// Replication, or replay at startup. The batches were already validated and are not checked.
     Replication,
+    /// One batch of a mirror's source. It keeps its offsets, and is appended only if the log ends here.
+    Mirror { log_end: Offset },
 }
 
 impl AppendOrigin {

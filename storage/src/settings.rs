@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use ottla_config::{ByteSize, TopicConfig};
+use ottla_protocol::model::Offset;
 
 /// `cleanup.policy`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -26,6 +27,29 @@ impl CleanupPolicy {
     #[must_use]
     pub const fn compacts(self) -> bool {
         matches!(self, Self::Compact | Self::CompactAndDelete)
+    }
+}
+
+/// Whether a log holds records that a mirror copied from another cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum MirrorRole {
+    #[default]
+    Never,
+    /// Only the mirror appends.
+    Active,
+    /// Clients append from this offset on.
+    Ended { at: Offset, is_failover: bool },
+}
+
+impl MirrorRole {
+    /// Whether the mirror writes this offset.
+    #[must_use]
+    pub fn covers(self, offset: Offset) -> bool {
+        match self {
+            Self::Never => false,
+            Self::Active => true,
+            Self::Ended { at, .. } => offset < at,
+        }
     }
 }
 
@@ -76,6 +100,7 @@ pub struct LogSettings {
     pub flush_age: Option<Duration>,
     /// The broker's `producer.id.expiration.ms`.
     pub producer_id_expiration: Duration,
+    pub mirror: MirrorRole,
 }
 
 impl LogSettings {
@@ -106,6 +131,7 @@ impl Default for LogSettings {
             local_retention: None,
             replicas_skip_uploaded: false,
             verify_fetches: true,
+            mirror: MirrorRole::Never,
             oversized_appends: false,
             file_delete_delay: Duration::from_secs(60),
             cleanup: CleanupPolicy::Delete,
@@ -136,6 +162,7 @@ impl From<&TopicConfig> for LogSettings {
             }),
             replicas_skip_uploaded: false,
             verify_fetches: true,
+            mirror: MirrorRole::Never,
             oversized_appends: false,
             file_delete_delay: topic.file_delete_delay,
             cleanup: match (policy.delete, policy.compact) {

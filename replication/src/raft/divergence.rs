@@ -122,6 +122,10 @@ impl GroupLog {
         else {
             return Ok(());
         };
+        let is_mirrored = self.partition.try_inspect(|log, _| log.settings().mirror.covers(base));
+        if base > own.end && is_mirrored.unwrap_or(true) {
+            return Ok(());
+        }
         let is_committed = request.leader_commit.is_some_and(|commit| commit.index >= index);
         let damage = self.partition.try_inspect(|log, _| log.first_damage(own.end.plus(-1)));
         if is_committed || !matches!(damage, Ok(Ok(None))) {

@@ -3,7 +3,7 @@
 //! It holds no batch data and accesses no files.
 //!
 //! Invariants: indexes are contiguous after the purge point. Each entry begins at the offset where the
-//! previous one ends, except for gaps left by compaction. An entry without records ends where it begins.
+//! previous one ends, except below a mirror's gap limit. An entry without records ends where it begins.
 //! Terms never decrease.
 
 mod cold;
@@ -238,6 +238,11 @@ impl EntryMap {
     }
 }
 
+/// Whether a batch that starts at `base` may follow an entry that ends at `end`.
+pub(super) fn continues(end: Offset, base: Offset, gap_limit: Offset) -> bool {
+    (end..=end.max(gap_limit)).contains(&base)
+}
+
 fn point(index: u64, slot: &Slot) -> EntryPosition {
     EntryPosition { index, term: slot.term.into(), end: slot.end }
 }
@@ -248,6 +253,7 @@ pub struct EntryMapBuilder<'a> {
     map: EntryMap,
     /// This replica never followed a leader of a later term.
     term_max: u64,
+    gap_limit: Offset,
     remaining: std::collections::btree_map::Iter<'a, u64, super::journal::Recordless>,
     next: Option<(&'a u64, &'a super::journal::Recordless)>,
 }
@@ -259,7 +265,13 @@ impl<'a> EntryMapBuilder<'a> {
         let term_max = records.vote.map_or(0, |vote| vote.leader_id.term);
         let mut remaining = records.recordless.iter();
         let next = remaining.next();
-        Self { map, term_max, remaining, next }
+        Self { map, term_max, gap_limit: Offset::ZERO, remaining, next }
+    }
+
+    /// Lets a gap precede the batches that start at or below `gap_limit`.
+    #[must_use]
+    pub fn with_gap_limit(self, gap_limit: Offset) -> Self {
+        Self { gap_limit, ..self }
     }
 
     /// Where the entries so far end.
@@ -275,7 +287,7 @@ impl<'a> EntryMapBuilder<'a> {
     pub fn push_batch(&mut self, header: &BatchHeader) -> Result<(), MapError> {
         self.recordless_upto(header.base_offset)?;
         let (expected, found) = (self.map.end(), header.base_offset);
-        if found != expected {
+        if !continues(expected, found, self.gap_limit) {
             return Err(MapError::Gap { expected, found });
         }
         let LeaderEpoch(epoch) = header.leader_epoch;

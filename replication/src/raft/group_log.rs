@@ -457,7 +457,11 @@ impl GroupLog {
         let offset = {
             let map = self.map.lock();
             match map.slot(first) {
-                Some(slot) => slot.base,
+                // A gap before the entry's batch is removed with it.
+                Some(slot) => match first.checked_sub(1).and_then(|before| map.point(before)) {
+                    Some(before) => before.end,
+                    None => slot.base,
+                },
                 // A cold entry is committed.
                 None if map.is_cold(first) => Offset::NONE,
                 None => return Ok(()),

@@ -21,6 +21,8 @@ pub(super) enum ResignCause {
     NoMajority,
     TransferFailed,
     DiskStalled,
+    /// The next leader needs this epoch or a later one.
+    EpochTooLow(LeaderEpoch),
 }
 
 /// A vote for a nonexistent replica. It is always safe: the others can still elect a leader in that term.
@@ -29,6 +31,14 @@ pub(super) fn abstention(term: u64) -> Vote {
 }
 
 impl Group {
+    /// Makes a leader with a lower epoch resign, so that the group continues at `epoch` or above.
+    pub fn raise_epoch(&self, epoch: LeaderEpoch) {
+        let current = self.leadership().epoch;
+        if current < epoch {
+            self.resign(current, ResignCause::EpochTooLow(epoch));
+        }
+    }
+
     /// Resigns at once if this replica leads in `epoch`. It may campaign again once the term has ended.
     pub(super) fn resign(&self, epoch: LeaderEpoch, cause: ResignCause) {
         let Ok(term) = u64::try_from(epoch.get()) else { return };
@@ -37,10 +47,14 @@ impl Group {
         }
         let (raft, id) = (self.raft.clone(), self.id());
         tracing::debug!(group = %id, %epoch, ?cause, "the leader resigned");
-        // openraft has no call that ends a term, but a vote in the next one has that effect.
+        let next = match cause {
+            ResignCause::EpochTooLow(epoch) => epoch.get().unsigned_abs().into(),
+            _ => term + 1,
+        };
+        // openraft has no call that ends a term, but a vote in a later one has that effect.
         let request = VoteRequest {
-            vote: abstention(term + 1),
-            last_log_id: Some(LogId::new(CommittedLeaderId::new(term + 1), u64::MAX)),
+            vote: abstention(next),
+            last_log_id: Some(LogId::new(CommittedLeaderId::new(next), u64::MAX)),
             // Bypasses the lease, which this replica holds itself.
             leadership_transfer: true,
         };

@@ -14,6 +14,7 @@ mod durability;
 mod faults;
 mod leadership_transfer;
 mod memberships;
+mod mirror;
 mod network;
 mod remote_state;
 mod restored;

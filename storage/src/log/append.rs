@@ -20,9 +20,11 @@ use crate::error::{AppendError, LogError};
 use crate::fs::is_out_of_descriptors;
 use crate::index::AbortedTxn;
 use crate::producer_state::{
-    AppendOrigin, EndMarker, RecentBatch, StagedBatch, StagedChanges, TxnOutcome, Verdict,
+    AppendOrigin, EndMarker, ProducerError, RecentBatch, StagedBatch, StagedChanges, TxnOutcome,
+    Verdict,
 };
 use crate::segment::scan::FrameFault;
+use crate::settings::MirrorRole;
 
 /// A validated batch to append.
 #[derive(Clone, Debug)]
@@ -85,6 +87,11 @@ impl PartitionLog {
         if let Some(latest) = self.epochs.latest().filter(|latest| epoch < *latest) {
             return Err(AppendError::FencedEpoch { epoch, latest });
         }
+        if let AppendOrigin::Mirror { log_end } = append.origin {
+            return self.append_mirrored(append, log_end, epoch, now);
+        } else if self.settings.mirror == MirrorRole::Active {
+            return Err(AppendError::ReadOnly);
+        }
         let mut assigned = Vec::with_capacity(append.batches.len());
         let mut next = self.log_end;
         for batch in append.batches {
@@ -110,6 +117,34 @@ impl PartitionLog {
             self.write(&assigned, staged, append.frame_bytes, now)?;
         }
         Ok(info)
+    }
+
+    /// Only the leader epoch changes. The source has applied its own limits and producer checks.
+    fn append_mirrored(
+        &mut self,
+        append: &LeaderAppend<'_>,
+        expected: Offset,
+        epoch: LeaderEpoch,
+        now: Now,
+    ) -> Result<AppendInfo, AppendError> {
+        let [batch] = append.batches else {
+            return Err(AppendError::OffsetMismatch { first: expected, end: self.log_end });
+        };
+        self.check_mirrored(&batch.header, expected)?;
+        self.prepare_gaps(append.batches)?;
+        let header = BatchHeader { leader_epoch: epoch, ..batch.header };
+        let assigned =
+            [AssignedBatch { header, head: header.encode(), payload: batch.payload.clone() }];
+        let staged =
+            self.stage_producers(&assigned, AppendOrigin::Replication)?.unwrap_or_default();
+        self.write(&assigned, staged, append.frame_bytes, now)?;
+        Ok(AppendInfo {
+            first_offset: header.base_offset,
+            last_offset: header.last_offset(),
+            log_append_time: append_time(&assigned),
+            duplicate: false,
+            log_start: self.tiered_start(),
+        })
     }
 
     /// Appends batches whose offsets and epochs another replica assigned. They must continue at the log end
@@ -172,6 +207,9 @@ impl PartitionLog {
         let Some(first) = batches.first() else { return Ok(0) };
         self.check_follows(&first.header, self.log_end)?;
         if first.header.base_offset > self.log_end {
+            if first.header.base_offset > self.seals.synced_gap_limit {
+                self.prepare_gaps(batches)?;
+            }
             self.seals.record_gap(first.header.base_offset);
         }
         // End the write at a marker: its index entry needs the last stable offset right after that marker.
@@ -196,9 +234,11 @@ impl PartitionLog {
         Ok(assigned.len())
     }
 
-    /// Rejects overlapping offsets, and gaps unless the topic is compacted.
+    /// Rejects overlapping offsets, and gaps unless the topic is compacted or the batch is mirrored.
     fn check_follows(&self, header: &BatchHeader, next: Offset) -> Result<(), AppendError> {
-        let gap = header.base_offset > next && !self.settings.cleanup.compacts();
+        let gap = header.base_offset > next
+            && !self.settings.cleanup.compacts()
+            && !self.settings.mirror.covers(header.base_offset);
         if header.base_offset < next || gap {
             return Err(AppendError::OffsetMismatch { first: header.base_offset, end: next });
         }
@@ -266,7 +306,19 @@ impl PartitionLog {
                 first_offset: one.header.base_offset,
                 marker: parse_end_marker(&one.header, &one.payload),
             };
-            match self.producers.stage(&mut staged, batch, origin, &self.verifications)? {
+            let mut stage =
+                |origin| self.producers.stage(&mut staged, batch, origin, &self.verifications);
+            let verdict = match stage(origin) {
+                Err(ProducerError::OutOfOrderSequence {
+                    producer_id,
+                    sequence,
+                    expected_after,
+                }) if sequence > expected_after && self.may_skip_sequences(producer_id) => {
+                    stage(AppendOrigin::Coordinator)
+                }
+                verdict => verdict,
+            };
+            match verdict? {
                 Verdict::Append => {}
                 Verdict::Duplicate(known) => return Ok(Err(known)),
             }
@@ -294,6 +346,12 @@ impl PartitionLog {
     ) -> Result<(), AppendError> {
         self.maybe_roll(assigned.iter().map(|batch| &batch.header), total_bytes(assigned), now)?;
         let headers: Vec<BatchHeader> = assigned.iter().map(|batch| batch.header).collect();
+        if headers[0].base_offset > self.log_end {
+            let (dir, end) = (self.dir.clone(), self.log_end);
+            if let Err(error) = self.active_mut().prepare_gap(&dir, end) {
+                tracing::warn!(%error, "cannot index an offset gap; the scrubber will");
+            }
+        }
         let mut parts = Vec::with_capacity(assigned.len() * 2);
         for batch in assigned {
             parts.push(IoSlice::new(&batch.head));

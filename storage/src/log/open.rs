@@ -25,7 +25,7 @@ use crate::partition_metadata;
 use crate::producer_state::{ProducerState, Verifications};
 use crate::seal::{CompactedBounds, Seals};
 use crate::segment::Segment;
-use crate::settings::LogSettings;
+use crate::settings::{LogSettings, MirrorRole};
 
 impl PartitionLog {
     /// Creates the log of a new partition. Nothing is durable before the first flush.
@@ -89,8 +89,9 @@ impl PartitionLog {
         trusts_seals: bool,
     ) -> Result<(Self, RecoveryReport), LogError> {
         let mut report = RecoveryReport::default();
-        let (mut seal_file, seals) =
-            SealFile::load(&folder).map_err(LogError::io("read the seals of", &folder.root))?;
+        let is_mirrored = settings.mirror != MirrorRole::Never;
+        let (mut seal_file, seals) = SealFile::load(&folder, is_mirrored)
+            .map_err(LogError::io("read the seals of", &folder.root))?;
         // A recovery point that was checkpointed before a truncation is too high.
         let recovery_point = seals.truncated_at.map_or(ctx.recovery_point, |cut| {
             seal_file.track_truncation(cut, ctx.recovery_point);
@@ -130,7 +131,8 @@ impl PartitionLog {
         log.durability.raise_max_recovery_point(ctx.recovery_point);
         listing.incomplete.iter().for_each(|base| log.set_damage_marker(*base, true));
         let lowered = OpenContext { recovery_point, ..ctx.clone() };
-        let recovered = log.recover(&lowered, &seals, epochs_lost, &mut report);
+        let recovered =
+            log.recover_with_gaps(|log| log.recover(&lowered, &seals, epochs_lost, &mut report));
         if !listing.incomplete.is_empty() && (recovered.is_err() || !log.is_writable()) {
             return Self::open_dir(log.dir.clone(), log.settings.clone(), ctx, false);
         }

@@ -36,6 +36,7 @@ use crate::producer_state::snapshot::{self, Expiry};
 use crate::seal::{Seal, Seals};
 use crate::segment::scan::{BatchScan, Frame, FrameFault, Gaps, ScanError, find_frame, verify_crc};
 use crate::segment::{Segment, old_format, torn_write};
+use crate::settings::MirrorRole;
 
 /// A tail that recovery truncated, because a crash left it partly written.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -97,6 +98,8 @@ struct DurablePrefix<'a> {
     end: Offset,
     epochs: &'a LeaderEpochCache,
     compacted: Offset,
+    /// A mirror's log has no gap above `compacted`.
+    is_mirrored: bool,
 }
 
 impl DurablePrefix<'_> {
@@ -112,6 +115,9 @@ impl DurablePrefix<'_> {
                 && base > expected
                 && (self.compacted..self.end).contains(&expected) =>
             {
+                FrameFault::OffsetOrder { base, expected }
+            }
+            _ if self.is_mirrored && base > expected.max(self.compacted) => {
                 FrameFault::OffsetOrder { base, expected }
             }
             _ => return Ok(()),
@@ -350,6 +356,7 @@ impl PartitionLog {
             end: ctx.recovery_point,
             epochs: &saved,
             compacted: self.seals.compacted.within,
+            is_mirrored: self.settings.mirror != MirrorRole::Never,
         };
         for index in from..self.segments.len() {
             let segment = &self.segments[index];
@@ -422,6 +429,9 @@ impl PartitionLog {
             _ => segment.frame_at(&dir, position)?.map_or(base, |f| f.header.base_offset),
         };
         segment.rewind(&dir, position, start).map_err(LogError::io("index", &path))?;
+        if durable.is_mirrored && position > 0 {
+            segment.index_next_batch();
+        }
         let mut scan =
             BatchScan::new(Arc::clone(&file), position..size, base).expecting(start, gaps);
         loop {

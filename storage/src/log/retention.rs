@@ -157,7 +157,7 @@ impl PartitionLog {
     }
 
     /// Rewrites the seal file with only the existing segments.
-    fn drop_old_seals(&mut self) {
+    pub(super) fn drop_old_seals(&mut self) {
         let seals = self.segments.iter().filter_map(Segment::seal);
         match self.seals.rewrite(&self.dir, seals) {
             // A failure takes the log offline, which the caller checks.

@@ -25,6 +25,10 @@ pub(super) struct SealFile {
     pub(super) compacted: CompactedBounds,
     /// The bounds that the file is known to cover. `compacted` may be ahead of them.
     compacted_written: CompactedBounds,
+    /// The highest gap limit of a mirror that this process has made durable.
+    pub(super) synced_gap_limit: Offset,
+    /// The file was missing or had an invalid record, so records may be lost.
+    pub(super) was_invalid: bool,
     /// The checksums of the current epoch checkpoint and of its pending replacement.
     pub(super) epoch_crcs: [Option<u32>; 2],
     epochs_from: Option<Offset>,
@@ -50,7 +54,9 @@ const BLOATED_FROM: u64 = 64 << 10;
 impl SealFile {
     /// Reads the file, if it exists, and truncates it at the first invalid record. Otherwise the next append
     /// would overwrite that record and revive the stale records after it.
-    pub(super) fn load(dir: &PartitionDir) -> io::Result<(Self, seal::Seals)> {
+    ///
+    /// With `stays_invalid`, one byte remains until the next append, so that a crash cannot hide the loss.
+    pub(super) fn load(dir: &PartitionDir, stays_invalid: bool) -> io::Result<(Self, seal::Seals)> {
         let path = dir.root.join(SEGMENT_SEALS);
         let found = dir.read_small(&path, BYTES_MAX)?;
         let exists = found.is_some();
@@ -59,13 +65,14 @@ impl SealFile {
         let end = seal::valid_bytes(&bytes);
         if end < bytes.len() {
             let file = dir.fs.open(&path, OpenMode::ReadWrite)?;
-            file.set_len(end as u64)?;
+            file.set_len(end as u64 + u64::from(stays_invalid))?;
             // The truncation must be durable before the next append.
             file.sync_data()?;
         }
         let file = Self {
             exists,
             end: end as u64,
+            was_invalid: end < bytes.len() || end == 0,
             compacted: seals.compacted,
             compacted_written: seals.compacted,
             epoch_crcs: seals.epoch_crcs,
@@ -102,17 +109,28 @@ impl SealFile {
         dir: &PartitionDir,
         bounds: CompactedBounds,
     ) -> io::Result<Option<Arc<dyn File>>> {
-        let all = CompactedBounds {
+        let is_new = self.extended(bounds) != self.compacted_written;
+        is_new.then(|| self.write_bounds(dir, bounds)).transpose()
+    }
+
+    fn extended(&self, bounds: CompactedBounds) -> CompactedBounds {
+        CompactedBounds {
             within: self.compacted.within.max(bounds.within),
             between: self.compacted.between.max(bounds.between),
-        };
-        if all == self.compacted_written {
-            return Ok(None);
         }
+    }
+
+    /// As [`Self::record_compaction`], also if the file has these bounds, which may not be durable.
+    pub(super) fn write_bounds(
+        &mut self,
+        dir: &PartitionDir,
+        bounds: CompactedBounds,
+    ) -> io::Result<Arc<dyn File>> {
+        let all = self.extended(bounds);
         let file = self.append(dir, &seal::encode_compacted(all))?;
         self.compacted = all;
         self.compacted_written = all;
-        Ok(Some(file))
+        Ok(file)
     }
 
     /// Records the checksum of a new epoch checkpoint, which differs from the current one from offset `from`
@@ -171,6 +189,7 @@ impl SealFile {
         let file = (!records.is_empty()).then(|| self.append(dir, &records)).transpose()?;
         self.compacted.truncate(at);
         self.compacted_written.truncate(at);
+        self.synced_gap_limit = self.synced_gap_limit.min(at);
         self.track_truncation(at, recovery_point);
         Ok(file)
     }
@@ -300,7 +319,7 @@ mod tests {
         file.record_gap(Offset(20));
         let bounds = CompactedBounds { within: Offset(10), between: Offset::ZERO };
         assert!(file.record_compaction(&dir, bounds).unwrap().is_some());
-        assert_eq!(SealFile::load(&dir).unwrap().0.compacted.within, Offset(20));
+        assert_eq!(SealFile::load(&dir, false).unwrap().0.compacted.within, Offset(20));
         assert!(file.record_compaction(&dir, bounds).unwrap().is_none(), "written once");
     }
 }

@@ -24,6 +24,7 @@ use crate::settings::CleanupPolicy;
 mod compaction_gaps;
 mod follower;
 mod lookups;
+mod mirror;
 mod missing_segments;
 mod producers;
 mod reopening;

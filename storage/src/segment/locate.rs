@@ -97,6 +97,25 @@ impl Segment {
         }
     }
 
+    /// Finds the last batch, unless it was just appended, so that both sides of a gap after it are indexed.
+    pub(crate) fn prepare_gap(&mut self, dir: &PartitionDir, end: Offset) -> Result<(), LogError> {
+        if self.size == 0 || self.spacing.knows_previous() {
+            return Ok(());
+        }
+        let Some(last) = self.locate(dir, end.plus(-1))? else { return Ok(()) };
+        let indexed = self.indexes.lock().offsets.floor(dir, |_| true);
+        let indexed = indexed.map_err(self.io_error("search", dir))?;
+        if let Some(entry) = OffsetEntry::new(self.base, last.header.last_offset(), last.position) {
+            self.spacing = IndexSpacing::after(entry, indexed == Some(entry));
+        }
+        Ok(())
+    }
+
+    /// For a scan that starts at a batch whose entry it has removed. A gap may precede that batch.
+    pub(crate) const fn index_next_batch(&mut self) {
+        self.spacing = IndexSpacing::DUE;
+    }
+
     /// The last indexed batch whose entry satisfies `before`, an earlier one if its header is damaged, or the
     /// segment's start. Rebuilds the index if that is damaged.
     fn indexed_batch(

@@ -11,6 +11,7 @@ use ottla_protocol::records::BatchHeader;
 use ottla_storage::{LogError, Verification};
 
 use super::{GroupLog, epoch_of};
+use crate::raft::entry_map::continues;
 use crate::raft::journal::EntryPosition;
 use crate::raft::{Batch, CommittedLeaderId, Entry, Payload};
 
@@ -98,16 +99,21 @@ impl GroupLog {
         };
         let headers = self.headers(after.end, count.min(last_batch - after.index), bytes_max)?;
         let (mut found, mut base) = (Vec::with_capacity(headers.len()), after.end);
+        let gap_limit =
+            self.partition.inspect(|log, _| log.gap_limit()).map_err(io::Error::other)?;
         for (index, header) in (first..).zip(headers) {
             let term = if index == landmark.index { landmark.term } else { after.term };
             let end = header.next_offset();
             let end_matches =
                 if index == last_batch { end == landmark.end } else { end < landmark.end };
-            if header.base_offset != base || header.leader_epoch != epoch_of(term) || !end_matches {
+            if !continues(base, header.base_offset, gap_limit)
+                || header.leader_epoch != epoch_of(term)
+                || !end_matches
+            {
                 break;
             }
             let bytes = u32::try_from(header.size()).unwrap_or(u32::MAX);
-            let payload = Payload::Batch(Batch::Stored { base, end, bytes });
+            let payload = Payload::Batch(Batch::Stored { base: header.base_offset, end, bytes });
             let entry = Entry { term: CommittedLeaderId::new(term), index, payload };
             found.push((EntryPosition { index, term, end }, entry));
             base = end;

@@ -243,7 +243,7 @@ impl LogRecovery<'_> {
 
     fn rebuild(&self, scan: Scan) -> Result<Rebuilt, RecoverError> {
         self.parts.partition.inspect(|log, _| {
-            let mut rebuild = EntryMapBuilder::new(&self.records);
+            let mut rebuild = EntryMapBuilder::new(&self.records).with_gap_limit(log.gap_limit());
             if scan == Scan::Recent {
                 rebuild.skip_anchored(&self.records, log.log_end(), |end| term_before(log, end));
             }

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use ottla_protocol::model::{LeaderEpoch, Now, Offset, TopicPartition, Uuid};
-use ottla_protocol::records::{BatchBuilder, Compression};
+use ottla_protocol::records::{BatchBuilder, BatchIter, Compression};
 use ottla_storage::log_dir::{DirStage, PartitionDirName};
 use ottla_storage::{
     AppendError, CleanupPolicy, LogError, LogRead, MinOneBatch, OpenContext, PartitionLog,
@@ -401,7 +401,15 @@ fn append(
         // The log start lies within a batch.
         copy.truncate_fully_and_start_at(first, now)?;
     }
-    copy.append_as_follower(bytes, now)?;
+    // One append goes into one segment, which spans less than 2^31 offsets.
+    let (mut rest, mut len) = (bytes.clone(), 0);
+    for batch in BatchIter::new(bytes).map_while(Result::ok) {
+        if i32::try_from(batch.header().last_offset().since(copy.log_end())).is_err() {
+            copy.append_as_follower(&rest.split_to(std::mem::take(&mut len)), now)?;
+        }
+        len += batch.header().size();
+    }
+    copy.append_as_follower(&rest, now)?;
     Ok(())
 }
 

@@ -1,6 +1,7 @@
 //! Tests replica moves between the directories of a simulated disk, with a crash at every call.
 
 mod groups;
+mod mirror;
 mod remote_state;
 
 use std::path::{Path, PathBuf};
