@@ -28,7 +28,7 @@ use ottla_replication::partition::{Partition, ReplicationMode};
 use ottla_replication::raft::journal::RemovalKind;
 use ottla_replication::raft::{GroupId, ReplicaId};
 use ottla_replication::replicas::{History, NewPartition, OpenError, Replicas};
-use ottla_storage::LogSettings;
+use ottla_storage::{LogSettings, MirrorRole};
 
 use crate::Cluster;
 use crate::coordinators::Coordinator;
@@ -263,7 +263,12 @@ impl TopicLoader {
         NewPartition {
             name: TopicPartition { topic: Arc::clone(&topic.name), partition: index },
             topic_id: topic.id,
-            settings: log_settings(config, &self.config.get().broker),
+            settings: with_mirror(
+                log_settings(config, &self.config.get().broker),
+                &source.image,
+                topic.id,
+                index,
+            ),
             durability: config.durability,
             epoch: image.leader_epoch,
             replication: if replicated { ReplicationMode::Raft } else { ReplicationMode::Single },
@@ -292,7 +297,8 @@ impl TopicLoader {
             }
             let slot = match open {
                 Some(partition) => {
-                    partition.reconfigure(settings.clone(), config.durability, image.leader_epoch);
+                    let settings = with_mirror(settings.clone(), &source.image, topic.id, index);
+                    partition.reconfigure(settings, config.durability, image.leader_epoch);
                     PartitionSlot::Local(partition)
                 }
                 None => recovered.remove(&(topic.id, index)).unwrap_or_else(|| {
@@ -307,7 +313,8 @@ impl TopicLoader {
         }
         let metrics = self.metrics.topic(&topic.name);
         let name = Arc::clone(&topic.name);
-        let entry = TopicEntry::new(name, topic.id, config, slots, metrics);
+        let mut entry = TopicEntry::new(name, topic.id, config, slots, metrics);
+        entry.mirror = source.image.mirrors().topic(topic.id).cloned();
         LoadedTopic { entry, specs, removed }
     }
 
@@ -477,6 +484,30 @@ fn failed_slot(
         tracing::error!(partition = %name, %error, "partition is not served");
     }
     if error.is_transient() { PartitionSlot::Waiting } else { PartitionSlot::Offline }
+}
+
+fn with_mirror(
+    settings: LogSettings,
+    image: &MetadataImage,
+    topic: Uuid,
+    index: PartitionId,
+) -> LogSettings {
+    let Some(state) = image.mirrors().topic(topic).and_then(|state| state.partition(index)) else {
+        return settings;
+    };
+    match state.cutover {
+        Some(at) => {
+            let mirror = MirrorRole::Ended { at, is_failover: state.failover.is_some() };
+            LogSettings { mirror, ..settings }
+        }
+        // The source's log start offset decides what is deleted.
+        None => LogSettings {
+            mirror: MirrorRole::Active,
+            retention_age: None,
+            retention_bytes: None,
+            ..settings
+        },
+    }
 }
 
 /// Converts a topic's config into log settings.

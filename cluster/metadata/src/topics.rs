@@ -9,10 +9,11 @@ use std::sync::Arc;
 
 use ottla_config::TopicConfig;
 use ottla_config::topic::CompressionType;
+use ottla_coordinator::metadata::MirrorTopic;
 use ottla_platform::error::KafkaError;
 use ottla_platform::metrics::TopicMetrics;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::model::{TopicName, Uuid};
+use ottla_protocol::model::{PartitionId, TopicName, Uuid};
 use ottla_protocol::records::validate::{AppendOrigin, KeyRule, TopicCompression};
 use ottla_protocol::records::{Codec, Compression, TimestampType, ValidationRules};
 use ottla_replication::partition::Partition;
@@ -29,6 +30,8 @@ pub struct TopicEntry {
     pub id: Uuid,
     pub config: TopicConfig,
     pub metrics: TopicMetrics,
+    /// Set if the topic is or was mirrored.
+    pub mirror: Option<Arc<MirrorTopic>>,
     partitions: Vec<PartitionSlot>,
     rules: ValidationRules,
     /// The rules for versions that may not use zstd.
@@ -47,7 +50,7 @@ impl TopicEntry {
     ) -> Self {
         let rules = rules(&config, ZSTD_MIN_VERSION);
         let rules_before_zstd = self::rules(&config, ZSTD_MIN_VERSION - 1);
-        Self { name, id, config, metrics, partitions, rules, rules_before_zstd }
+        Self { name, id, config, metrics, mirror: None, partitions, rules, rules_before_zstd }
     }
 
     /// A partition by its index.
@@ -77,6 +80,12 @@ impl TopicEntry {
         self.serving(index).and_then(|partition| {
             if partition.is_leader() { Ok(partition) } else { Err(PartitionUnavailable::NotLeader) }
         })
+    }
+
+    /// Whether only a mirror writes to the partition.
+    #[must_use]
+    pub fn is_read_only(&self, index: i32) -> bool {
+        self.mirror.as_ref().is_some_and(|mirror| mirror.is_read_only(PartitionId(index)))
     }
 
     /// Whether the log of a partition is yet to be opened.

@@ -14,6 +14,7 @@ use super::error::ApplyError;
 use super::image::{
     BrokerImage, ConfigResource, MetadataImage, PartitionImage, RemoteDeletion, TopicImage,
 };
+use super::mirrors::MirrorRecord;
 use super::record::{BrokerRecord, MetadataRecord, PartitionChange};
 
 impl MetadataImage {
@@ -86,6 +87,7 @@ impl MetadataImage {
                 self.apply_remote_deletion(record)?;
             }
             MetadataRecord::PartitionRestored { .. } => self.apply_restore_point(record, delta)?,
+            MetadataRecord::Mirror(record) => self.apply_mirror(record, delta)?,
         }
         self.end = self.end.next();
         delta.records += 1;
@@ -109,6 +111,25 @@ impl MetadataImage {
             }
             _ => {}
         }
+        Ok(())
+    }
+
+    fn apply_mirror(
+        &mut self,
+        record: &MirrorRecord,
+        delta: &mut MetadataDelta,
+    ) -> Result<(), ApplyError> {
+        if let MirrorRecord::Topic { id, state } = record {
+            for (index, partition) in (0..).zip(&mut self.topic_mut(*id)?.partitions) {
+                // A partition without a Raft group takes its epoch from here.
+                if state.partition(PartitionId(index)).is_some() {
+                    partition.leader_epoch = partition.leader_epoch.max(state.first_epoch);
+                    partition.partition_epoch = partition.partition_epoch.max(state.first_epoch.0);
+                }
+                delta.partition_changed(*id, PartitionId(index));
+            }
+        }
+        Arc::make_mut(&mut self.mirrors).apply(record);
         Ok(())
     }
 
@@ -277,6 +298,9 @@ impl MetadataImage {
         if first.is_some_and(|((topic_id, _), _)| *topic_id == id) {
             Arc::make_mut(&mut self.restore_points).retain(|(topic_id, _), _| *topic_id != id);
         }
+        if self.mirrors.topic(id).is_some() {
+            Arc::make_mut(&mut self.mirrors).apply(&MirrorRecord::Retired { id });
+        }
         delta.configs.remove(&configs);
         delta.partitions.remove(&id);
         delta.deleted_topics.push(topic);
@@ -363,6 +387,7 @@ impl MetadataImage {
             MetadataRecord::PartitionRestored { topic_id, partition, at }
         });
         records.extend(restore_points);
+        records.extend(self.mirrors.to_records().map(MetadataRecord::Mirror));
         records.extend(self.security.to_records());
         if self.next_producer_id.0 != 0 {
             records.push(MetadataRecord::ProducerIds { next: self.next_producer_id });

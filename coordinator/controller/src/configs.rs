@@ -16,6 +16,7 @@ use super::config_rules;
 use super::decide::{Command, DecideContext, Decision, Validation};
 use super::error::ControllerError;
 use super::image::{ConfigResource, MetadataImage};
+use super::mirrors::MIRRORED_CONFIGS;
 use super::record::{MetadataRecord, ResourceType};
 use super::schema_validation;
 use super::{features, topic_name};
@@ -255,6 +256,9 @@ fn decide(
     check_eligible_leaders(image, resource, before, after)?;
     let mut records = Vec::new();
     if resource.kind == ResourceType::Topic {
+        if MIRRORED_CONFIGS.iter().any(|key| before.get(*key) != after.get(*key)) {
+            image.check_not_mirrored(&resource.name).map_err(ControllerError::MirrorTopic)?;
+        }
         config_rules::check_tiering_disable(before, after)?;
         schema_validation::check_change(image, before, after)?;
         records.extend(features::require_tiering(image, after)?);
@@ -263,7 +267,7 @@ fn decide(
     Ok(records)
 }
 
-fn current(image: &MetadataImage, resource: &ConfigResource) -> Values {
+pub(super) fn current(image: &MetadataImage, resource: &ConfigResource) -> Values {
     image.configs(resource).map(|map| (**map).clone()).unwrap_or_default()
 }
 
@@ -369,7 +373,11 @@ fn check_eligible_leaders(
     rejection.map_or(Ok(()), |text| Err(ControllerError::InvalidConfig(text.to_owned())))
 }
 
-fn difference(resource: &ConfigResource, before: &Values, after: &Values) -> Vec<MetadataRecord> {
+pub(super) fn difference(
+    resource: &ConfigResource,
+    before: &Values,
+    after: &Values,
+) -> Vec<MetadataRecord> {
     let record = |key: &str, value: Option<&String>| MetadataRecord::Config {
         resource: resource.kind,
         name: resource.name.clone(),

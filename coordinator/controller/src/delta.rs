@@ -59,8 +59,10 @@ impl MetadataDelta {
                 if old.is_some_and(|old| Arc::ptr_eq(old, topic)) {
                     continue;
                 }
+                let has_new_phase = before.mirrors.topic(topic.id) != after.mirrors.topic(topic.id);
                 for (partition, state) in topic.iter() {
-                    if old.and_then(|old| old.partition(partition)) != Some(state) {
+                    if has_new_phase || old.and_then(|old| old.partition(partition)) != Some(state)
+                    {
                         delta.partition_changed(topic.id, partition);
                     }
                 }

@@ -128,6 +128,8 @@ pub enum ControllerError {
     /// An invalid config name or value, with the message of the violated rule.
     #[error("{0}")]
     InvalidConfig(String),
+    #[error("{0}")]
+    MirrorTopic(String),
     /// An invalid config request, with the message of the violated rule.
     #[error("{0}")]
     InvalidRequest(String),
@@ -201,9 +203,10 @@ impl ControllerError {
             Self::PartitionsNotPositive
             | Self::PartitionsUnchanged(_)
             | Self::PartitionsNotIncreased { .. } => ErrorCode::InvalidPartitions,
-            Self::TooManyPartitions | Self::BatchTooLarge | Self::BrokerFull(_) => {
-                ErrorCode::PolicyViolation
-            }
+            Self::TooManyPartitions
+            | Self::BatchTooLarge
+            | Self::BrokerFull(_)
+            | Self::MirrorTopic(_) => ErrorCode::PolicyViolation,
             Self::AssignedTwice(_)
             | Self::AssignmentNotConsecutive
             | Self::NoReplicas

@@ -14,6 +14,7 @@ use ottla_protocol::model::{
     LeaderEpoch, NodeId, Offset, PartitionId, ProducerId, TopicName, TopicPartition, Uuid,
 };
 
+use super::mirrors::MirrorsImage;
 use super::record::{BrokerRecord, Formation, ResourceType};
 use super::restore_point::RestorePoint;
 use super::security::SecurityImage;
@@ -42,6 +43,7 @@ pub struct MetadataImage {
     pub(super) remote_deletions: Arc<BTreeMap<Uuid, RemoteDeletion>>,
     /// The restore points of restored partitions.
     pub(super) restore_points: Arc<BTreeMap<(Uuid, PartitionId), RestorePoint>>,
+    pub(super) mirrors: Arc<MirrorsImage>,
 }
 
 impl fmt::Debug for MetadataImage {
@@ -57,6 +59,7 @@ impl fmt::Debug for MetadataImage {
             .field("security", &self.security)
             .field("remote_deletions", &self.remote_deletions)
             .field("restore_points", &self.restore_points)
+            .field("mirrors", &self.mirrors)
             .finish_non_exhaustive()
     }
 }
@@ -295,7 +298,7 @@ impl MetadataImage {
     pub fn snapshot_len(&self) -> usize {
         let partitions: usize = self.topics().map(|topic| topic.partitions.len() + 1).sum();
         let tiers = self.remote_deletions.len() + self.restore_points.len();
-        let configs = self.configs.len() + self.security.len();
+        let configs = self.configs.len() + self.security.len() + self.mirrors.record_count();
         partitions + tiers + configs + 2 * self.brokers.len() + self.features.len()
     }
 
@@ -444,6 +447,18 @@ impl MetadataImage {
     #[must_use]
     pub fn remote_deletions(&self) -> &BTreeMap<Uuid, RemoteDeletion> {
         &self.remote_deletions
+    }
+
+    #[must_use]
+    pub fn mirrors(&self) -> &MirrorsImage {
+        &self.mirrors
+    }
+
+    /// Refuses a client's change of a topic that must stay like its source.
+    pub(super) fn check_not_mirrored(&self, name: &str) -> Result<(), String> {
+        let state = self.topic(name).and_then(|topic| self.mirrors.topic(topic.id));
+        let bound = state.filter(|state| !state.phase.is_independent());
+        bound.map_or(Ok(()), |state| Err(state.refusal(name)))
     }
 
     /// ACLs, credentials, quotas and delegation tokens.

@@ -34,6 +34,8 @@ mod features;
 mod formations;
 mod identity_records;
 mod image;
+mod mirror_topics;
+mod mirrors;
 mod new_topic;
 mod partitions;
 mod placement;
@@ -96,6 +98,11 @@ pub use image::{
     BrokerImage, ConfigMap, ConfigResource, LOST_DIRECTORY, MetadataImage, NO_LEADER,
     PartitionImage, RemoteDeletion, TopicImage, TopicsVersion, UNASSIGNED_DIRECTORY,
 };
+pub use mirror_topics::{SourceTopic, SyncMirrorTopics, SyncedTopics};
+pub use mirrors::{
+    FailoverLoss, Mirror, MirrorPartition, MirrorPhase, MirrorProblem, MirrorRecord, MirrorState,
+    MirrorTopic, MirroredEntry, MirrorsImage,
+};
 pub use new_topic::NewTopic;
 pub use partitions::{CreatePartitions, CreatePartitionsReply, NewPartitions};
 pub use placement::{PlacementError, UsableBroker, place};
@@ -117,7 +124,10 @@ pub use release::{Release, StoredFormat};
 pub use remote_deletion::CompleteRemoteDeletion;
 pub use restore::{LostPartition, LostTopic, RestoreCluster, RestoreSummary};
 pub use restore_point::{EncodedUploadState, RestorePoint, RestoredEpoch};
-pub use scram::{AlterScramCredentials, AlterScramCredentialsReply, ScramDeletion, ScramUpsertion};
+pub use scram::{
+    AlterScramCredentials, AlterScramCredentialsReply, ImportScramCredential, ScramDeletion,
+    ScramUpsertion,
+};
 pub use security::SecurityImage;
 pub use sessions::{BrokerSessions, Heartbeat, Intent};
 pub use settings::ControllerSettings;

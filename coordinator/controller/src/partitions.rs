@@ -54,7 +54,9 @@ impl Command for CreatePartitions {
             .collect();
         let mut records = Vec::new();
         for topic in self.topics.iter().filter(|topic| !duplicates.contains(&topic.name)) {
-            let result = grow(image, context, topic).and_then(|new| {
+            let allowed =
+                image.check_not_mirrored(&topic.name).map_err(ControllerError::MirrorTopic);
+            let result = allowed.and_then(|()| grow(image, context, topic)).and_then(|new| {
                 if records.len() + new.len() > RECORDS_PER_COMMAND_MAX {
                     return Err(ControllerError::UnexpectedlyLarge);
                 }
@@ -67,7 +69,7 @@ impl Command for CreatePartitions {
     }
 }
 
-fn grow(
+pub(super) fn grow(
     image: &MetadataImage,
     context: &mut DecideContext<'_>,
     request: &NewPartitions,

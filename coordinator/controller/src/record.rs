@@ -17,6 +17,7 @@ use ottla_security::quota::{QuotaEntity, QuotaValue};
 use ottla_security::sasl::scram::{ScramCredential, ScramHash};
 use serde::{Deserialize, Serialize};
 
+use super::mirrors::MirrorRecord;
 use super::release::{RELEASE_FEATURE, Release};
 use super::restore_point::RestorePoint;
 use super::text;
@@ -37,7 +38,9 @@ pub enum MetadataRecord {
     /// Resets the image: the rest of this batch is the complete state. The log before it can be deleted.
     Snapshot,
     /// The cluster id; the first record of every log.
-    Cluster { id: String },
+    Cluster {
+        id: String,
+    },
     /// A new topic without partitions yet.
     Topic {
         #[serde(with = "text::topic")]
@@ -88,7 +91,12 @@ pub enum MetadataRecord {
         id: Uuid,
     },
     /// Sets a dynamic config, or removes it if there is no value.
-    Config { resource: ResourceType, name: String, key: String, value: Option<String> },
+    Config {
+        resource: ResourceType,
+        name: String,
+        key: String,
+        value: Option<String>,
+    },
     /// Registers a broker, which is fenced until a later record unfences it.
     Broker(BrokerRecord),
     /// Sets whether a registered broker is fenced or in controlled shutdown.
@@ -117,21 +125,37 @@ pub enum MetadataRecord {
         next: ProducerId,
     },
     /// The finalized level of a feature; 0 disables it.
-    Feature { name: String, level: i16 },
+    Feature {
+        name: String,
+        level: i16,
+    },
     /// Creates an ACL.
     Acl(Acl),
     /// Deletes an ACL.
     AclRemoved(Acl),
     /// Sets or replaces a user's SCRAM credential for one mechanism.
-    ScramCredential { user: String, mechanism: ScramHash, credential: ScramCredential },
+    ScramCredential {
+        user: String,
+        mechanism: ScramHash,
+        credential: ScramCredential,
+    },
     /// Deletes a user's SCRAM credential for one mechanism.
-    ScramCredentialRemoved { user: String, mechanism: ScramHash },
+    ScramCredentialRemoved {
+        user: String,
+        mechanism: ScramHash,
+    },
     /// Sets a quota, or removes it if there is no value.
-    ClientQuota { entity: QuotaEntity, key: String, value: Option<QuotaValue> },
+    ClientQuota {
+        entity: QuotaEntity,
+        key: String,
+        value: Option<QuotaValue>,
+    },
     /// Creates a delegation token or changes its expiry time.
     DelegationToken(DelegationToken),
     /// Deletes a delegation token.
-    DelegationTokenRemoved { token_id: String },
+    DelegationTokenRemoved {
+        token_id: String,
+    },
     /// A deleted topic's objects have to be deleted from tiered storage.
     #[serde(rename = "tier-left")]
     RemoteDeletionPending {
@@ -156,6 +180,7 @@ pub enum MetadataRecord {
         partition: PartitionId,
         at: RestorePoint,
     },
+    Mirror(MirrorRecord),
 }
 
 /// A delegation token (KIP-48), with the fields of Kafka's `DelegationTokenRecord`. Its HMAC is not stored.
@@ -382,6 +407,7 @@ impl MetadataRecord {
             Self::RemoteDeletionPending { .. }
             | Self::RemoteDeletionCompleted { .. }
             | Self::PartitionRestored { .. } => 4,
+            Self::Mirror(_) => 5,
             Self::Feature { name, level } if name == RELEASE_FEATURE => {
                 Release::from_level(*level).record_version()
             }

@@ -112,8 +112,9 @@ impl Command for RecoverCluster {
                 let number = state.formation_count().saturating_add(EPOCH_GAP + 1);
                 let mut change = PartitionChange::new(topic.id, partition);
                 change.keys = Some(state.replicas.iter().map(|_| context.random.id()).collect());
-                change.formation =
-                    Some(Formation { number, leader, epoch: recovery_epoch(self.number) });
+                let first = image.mirrors().topic(topic.id).map_or(0, |copy| copy.first_epoch.0);
+                let epoch = LeaderEpoch(recovery_epoch(self.number).0.saturating_add(first));
+                change.formation = Some(Formation { number, leader, epoch });
                 change.leader = Some(leader);
                 change.isr = Some(vec![leader]);
                 records.push(MetadataRecord::PartitionChange(change));

@@ -56,12 +56,14 @@ pub enum StoredFormat {
     CompactedRestorePoint,
     /// 0.1.0 cannot parse such a schema.
     ProtobufEdition,
+    /// 0.1.0 cannot read its records, and would take its offset gaps for damage.
+    Mirror,
 }
 
 impl StoredFormat {
     pub(super) const fn since(self) -> Release {
         match self {
-            Self::CompactedRestorePoint | Self::ProtobufEdition => Release::V0_2,
+            Self::CompactedRestorePoint | Self::ProtobufEdition | Self::Mirror => Release::V0_2,
         }
     }
 
@@ -70,6 +72,7 @@ impl StoredFormat {
         match self {
             Self::CompactedRestorePoint => "Restoring a compacted topic",
             Self::ProtobufEdition => "Registering a Protobuf schema with an edition",
+            Self::Mirror => "Creating a mirror",
         }
     }
 }

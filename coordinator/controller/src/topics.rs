@@ -63,7 +63,7 @@ impl Command for CreateTopics {
             } else {
                 names
                     .check(image, &topic.name)
-                    .and_then(|()| create(image, context, &topic, &mut records))
+                    .and_then(|()| create(image, context, &topic, None, &mut records))
             };
             if let Ok(created) = &result {
                 for_balancer.extend(balancer_record(image, context, &topic, created));
@@ -82,6 +82,24 @@ impl Command for CreateTopics {
         reply.topics.extend(rejected);
         Decision { records, reply }.validated(self.validation)
     }
+}
+
+/// Creates one topic, with the given id if that is free.
+pub(super) fn create_with_id(
+    image: &MetadataImage,
+    context: &mut DecideContext<'_>,
+    topic: &NewTopic,
+    id: Option<Uuid>,
+) -> Result<(Uuid, Vec<MetadataRecord>), ControllerError> {
+    let all = std::slice::from_ref(topic);
+    if total_partitions(all, context) > RECORDS_PER_COMMAND_MAX {
+        return Err(ControllerError::TooManyPartitions);
+    }
+    ExistingNames::new(image, all).check(image, &topic.name)?;
+    let mut records = Vec::new();
+    let created = create(image, context, topic, id, &mut records)?;
+    records.extend(balancer_record(image, context, topic, &created));
+    Ok((created.id, records))
 }
 
 /// Tells the balancer to leave a manual assignment alone, or to add replicas once there are enough brokers.
@@ -175,6 +193,7 @@ fn create(
     image: &MetadataImage,
     context: &mut DecideContext<'_>,
     topic: &NewTopic,
+    mut wanted_id: Option<Uuid>,
     records: &mut Vec<MetadataRecord>,
 ) -> Result<CreatedTopic, ControllerError> {
     let configs = checked_configs(image, context, topic)?;
@@ -190,7 +209,7 @@ fn create(
         context.admit(image, &replicas)?;
     }
     let id = loop {
-        let id = context.random.id();
+        let id = wanted_id.take().unwrap_or_else(|| context.random.id());
         if image.topic_name(id).is_none() {
             break id;
         }
