@@ -11,6 +11,7 @@ use std::sync::Arc;
 use ottla_backup::{BackupWriter, Restorer};
 use ottla_broker_balancer::Balancer;
 use ottla_faults::Faults;
+use ottla_mirroring::Mirroring;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, Uuid};
 use ottla_registry_server::Registry;
@@ -82,6 +83,7 @@ pub(crate) struct Services {
     pub commands: Arc<ControllerClient>,
     pub voters: Voters,
     pub(crate) balancer: Arc<Balancer>,
+    pub(crate) mirroring: Arc<Mirroring>,
     pub groups: Arc<GroupService>,
     pub transactions: Arc<TransactionService>,
     pub share_state: Arc<ShareStateService>,

@@ -414,6 +414,7 @@ impl Broker {
         tasks.spawn(movable(Arc::clone(&services.share_partitions).run(stopped.clone())));
         tasks.spawn(movable(layers.markers().run(stopped.clone())));
         tasks.spawn(movable(Arc::clone(&services.balancer).run(stopped.clone())));
+        tasks.spawn(movable(Arc::clone(&services.mirroring).run(stopped.clone())));
         tasks.spawn(layers.token_expiry().run(stopped.clone()));
         if let (Some(tiered), Some(backup)) = (&services.tiered_storage.handles, &services.backup) {
             tiered.tiering.set_purge_queue(Arc::new(layers.deleted_topics(backup)));
@@ -483,6 +484,19 @@ impl Broker {
     #[must_use]
     pub fn schema_registry(&self) -> &Arc<Registry> {
         &self.services.registry
+    }
+
+    #[must_use]
+    pub fn has_mirror(&self, name: &str) -> bool {
+        self.services.metadata.image().mirrors().definitions().contains_key(name)
+    }
+
+    /// Handles a request from within this process, which needs no permission.
+    pub fn handle_mirror_request(
+        &self,
+        request: ottla_mirroring_model::admin::Request,
+    ) -> BoxFuture<'static, ottla_mirroring_model::admin::Response> {
+        Arc::clone(&self.services.mirroring).handle(request)
     }
 
     /// Lets viewers on this machine into the console without a key, where there are no users. Only for
@@ -694,6 +708,7 @@ fn services(
         rejected_batches: RejectedBatches::default(),
         failures: LogLimiter::default(),
         restorer: layers.restorer(),
+        mirroring: Arc::clone(&layers.mirroring),
         balancer: layers.balancer(backup.clone()),
         backup,
         faults,

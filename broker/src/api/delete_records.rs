@@ -165,7 +165,7 @@ fn find_partition(
     let partition = entry.leader_partition(index).map_err(|error| error.code())?;
     // A topic with an empty cleanup policy keeps its records until this API deletes them.
     let policy = entry.config.cleanup_policy;
-    if policy.compact && !policy.delete {
+    if policy.compact && !policy.delete || entry.is_read_only(index) {
         return Err(ErrorCode::PolicyViolation);
     }
     Ok(partition)

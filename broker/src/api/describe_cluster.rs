@@ -9,6 +9,7 @@
 
 mod backup;
 mod balancer;
+mod mirroring;
 
 use std::sync::Arc;
 
@@ -41,6 +42,9 @@ impl ApiHandler for DescribeCluster {
             Some(Ok(request)) => return call_registry(ctx, request),
             Some(Err(refusal)) => return Reply::message(refusal.to_kafka()),
             None => {}
+        }
+        if let Some(reply) = mirroring::respond(ctx, &request) {
+            return reply;
         }
         if let Some((code, message)) = endpoint_error(request.endpoint_type) {
             return Reply::message(

@@ -110,6 +110,11 @@ fn write(
     if !partition.is_leader() || partition.is_suspended() {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
+    if entry.is_read_only(index) {
+        // A transaction that added the partition wrote nothing to it, and its coordinator would retry forever.
+        let is_coordinator = ctx.from_broker.is_some();
+        return Err(if is_coordinator { ErrorCode::None } else { ErrorCode::PolicyViolation });
+    }
     let fields = &marker.fields;
     let coordinator_epoch = fields.coordinator_epoch;
     let (id, epoch) = (ProducerId(fields.producer_id.0), ProducerEpoch(fields.producer_epoch));

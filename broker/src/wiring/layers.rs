@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ottla_backup::{self as backup, Restorer};
 use ottla_broker_balancer::{BackupAge, Balancer, BalancerParts};
+use ottla_mirroring::{Mirroring, MirroringParts};
 use ottla_protocol::model::NodeId;
 use ottla_registry_server::{Registry, RegistryParts};
 use ottla_replication::replicas::Replicas;
@@ -78,6 +79,7 @@ pub(super) struct Layers {
     pub(super) share_partitions: Arc<SharePartitionManager>,
     pub(super) tiered_storage: Arc<TieredStorage>,
     pub(super) registry: Arc<Registry>,
+    pub(super) mirroring: Arc<Mirroring>,
     /// Set if an object store is configured.
     bucket: Option<remote_store::Bucket>,
 }
@@ -172,6 +174,19 @@ impl Layers {
         ));
         let registry =
             base.registry((&metadata, &topics), others, (&leaders, &commands, &requests), access);
+        let mirroring = Mirroring::new(MirroringParts {
+            me: *node_id,
+            metadata: Arc::clone(&metadata),
+            cluster: cluster.clone(),
+            leaders: Arc::clone(&leaders),
+            topics: Arc::clone(&topics),
+            groups: Arc::clone(&groups),
+            requests: Arc::clone(&requests),
+            has_object_store: bucket.is_some(),
+            config: Arc::clone(config),
+            clock: Arc::clone(clock),
+            host: host.clone(),
+        });
         let layers = Self {
             base,
             replicas,
@@ -188,6 +203,7 @@ impl Layers {
             share_partitions,
             tiered_storage,
             registry,
+            mirroring,
             bucket,
         };
         layers.metadata.set_listener(Arc::new(layers.topic_loader()));
@@ -321,6 +337,7 @@ impl Layers {
         let backup_age = writer.map(|writer| -> BackupAge {
             Box::new(move || Duration::from_secs(writer.status().backup_age_seconds))
         });
+        let mirroring = Arc::clone(&self.mirroring);
         Balancer::new(BalancerParts {
             me: self.base.node_id,
             metadata: Arc::clone(&self.metadata),
@@ -331,6 +348,7 @@ impl Layers {
             topics: Arc::clone(&self.topics),
             backup_age,
             backup_age_max: backup::status::BACKUP_AGE_MAX,
+            mirrors: Box::new(move || mirroring.latest()),
             config: Arc::clone(&self.base.config),
             clock: Arc::clone(&self.base.clock),
             host: self.base.host.clone(),

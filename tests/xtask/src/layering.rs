@@ -46,6 +46,9 @@ const TESTKIT: &str = "ottla-testkit";
 const BROKER: &str = "ottla-broker";
 const OFFLINE: &str = "ottla-offline";
 const CLIENT: &str = "ottla-client";
+const CLIENT_SETTINGS: &str = "ottla-client-settings";
+const MIRRORING: &str = "ottla-mirroring";
+const MIRRORING_MODEL: &str = "ottla-mirroring-model";
 const SCHEMA: &str = "ottla-schema";
 const REGISTRY: &str = "ottla-registry";
 const REGISTRY_SERVER: &str = "ottla-registry-server";
@@ -98,6 +101,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         BROKER_BALANCER,
         &[
+            MIRRORING_MODEL,
             PROTOCOL,
             CONFIG,
             STORAGE,
@@ -140,12 +144,27 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             OBJECT_STORE,
             TIERING,
             BACKUP,
+            MIRRORING,
+            MIRRORING_MODEL,
             SCHEMA,
             REGISTRY,
             REGISTRY_SERVER,
         ],
     ),
-    (CONSOLE, &[PROTOCOL, CLIENT, BALANCER, SECURITY, COORDINATOR, PLATFORM, SCHEMA, REGISTRY]),
+    (
+        CONSOLE,
+        &[
+            PROTOCOL,
+            CLIENT,
+            BALANCER,
+            SECURITY,
+            COORDINATOR,
+            PLATFORM,
+            SCHEMA,
+            REGISTRY,
+            MIRRORING_MODEL,
+        ],
+    ),
     (SCHEMA, &[]),
     (REGISTRY, &[SCHEMA]),
     (
@@ -170,6 +189,26 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (FAULTS, &[PROTOCOL, SECURITY, AUTHORIZATION]),
     (OFFLINE, &[PROTOCOL, STORAGE, TIERING_MODEL]),
     (CLIENT, &[PROTOCOL, SECURITY, DIAL]),
+    (CLIENT_SETTINGS, &[CONFIG, SECURITY, PLATFORM, AUTHENTICATION, CLIENT]),
+    (MIRRORING_MODEL, &[PROTOCOL, REGEX, SECURITY, BALANCER, CONTROLLER]),
+    (
+        MIRRORING,
+        &[
+            PROTOCOL,
+            CONFIG,
+            SECURITY,
+            STORAGE,
+            COORDINATOR,
+            REPLICATION,
+            PLATFORM,
+            METADATA,
+            CLUSTER,
+            COORDINATORS,
+            CLIENT,
+            CLIENT_SETTINGS,
+            MIRRORING_MODEL,
+        ],
+    ),
     (TESTKIT, &[PROTOCOL, CONFIG, STORAGE, COORDINATOR, BROKER, FAULTS, CLIENT]),
     (
         "ottla",
@@ -186,6 +225,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             BALANCER,
             BROKER,
             OFFLINE,
+            CLIENT_SETTINGS,
+            MIRRORING_MODEL,
             CLIENT,
             REGEX,
             TESTKIT,
@@ -210,6 +251,7 @@ const PURE: &[&str] = &[
     SHARE,
     SCHEMA,
     REGISTRY,
+    MIRRORING_MODEL,
 ];
 
 /// Packages that provide a runtime, sockets, a clock or randomness. `rand_core`, which ciphers and hashes

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use ottla_coordinator::metadata::{MirrorPhase, MirrorTopic};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_storage::AppendOrigin;
 
@@ -79,6 +80,19 @@ fn find_topic(
     Ok(entry)
 }
 
+/// During a cutover the error is one that clients retry.
+#[cold]
+fn check_mirror(entry: &TopicEntry, mirror: &MirrorTopic, index: i32) -> Result<(), Rejection> {
+    let code = match mirror.phase {
+        MirrorPhase::Mirroring | MirrorPhase::Paused | MirrorPhase::FailingBack => {
+            ErrorCode::PolicyViolation
+        }
+        _ if entry.is_read_only(index) => ErrorCode::NotEnoughReplicas,
+        _ => return Ok(()),
+    };
+    Err(Rejection::new(code, mirror.refusal(&entry.name)))
+}
+
 fn check_partition(
     ctx: &RequestContext,
     wire_topic: &TopicProduceData,
@@ -96,6 +110,9 @@ fn check_partition(
         }
         let partition =
             entry.leader_partition(index).map_err(|error| Rejection::from(error.code()))?;
+        if let Some(mirror) = &entry.mirror {
+            check_mirror(entry, mirror, index)?;
+        }
         let records = records.ok_or_else(|| {
             Rejection::new(ErrorCode::InvalidRecord, "the records field is null".to_owned())
         })?;

@@ -17,6 +17,7 @@ const ORDER: &[&str] = &[
     "schema",
     "tiering",
     "client",
+    "mirroring",
     "broker",
     "testkit",
     "cli",

@@ -1,0 +1,14 @@
+//! The decisions of cluster mirroring, without I/O. `ottla_mirroring` carries them out.
+
+pub mod admin;
+pub mod batches;
+pub mod comparison;
+pub mod cursor;
+pub mod entries;
+pub mod health;
+pub mod operations;
+pub mod patterns;
+pub mod progress;
+pub mod summary;
+pub mod throttle;
+pub mod write_back;

@@ -1,0 +1,329 @@
+//! The controller commands that define a mirror and change its topics' phases.
+//!
+//! Invariant: a command that is repeated changes nothing more, and a refused one changes nothing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_controller::{
+    Command, DecideContext, Decision, DeleteTopics, MetadataImage, MetadataRecord, MirrorPartition,
+    MirrorRecord, MirrorTopic, StoredFormat, TopicImage, TopicToDelete, Validation,
+};
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::model::{Offset, Timestamp, Uuid};
+
+use crate::admin::{
+    Mirror, MirrorState, Operation, Phase, Problem, Refusal, Settings, Throttle, TopicChange,
+};
+use crate::patterns::{self, NameFilter};
+
+pub fn definition<'a>(image: &'a MetadataImage, name: &str) -> Result<&'a Mirror, Refusal> {
+    image.mirrors().definitions().get(name).ok_or_else(|| {
+        let fix = "`ottla mirror status` lists the mirrors";
+        Refusal::new(ErrorCode::ResourceNotFound, format!("there is no mirror {name}"), fix)
+    })
+}
+
+/// The named topics of a mirror, or all, in the order of their names.
+pub fn select<'a>(
+    image: &'a MetadataImage,
+    mirror: &'a str,
+    names: &[String],
+) -> Result<Vec<(&'a TopicImage, &'a Arc<MirrorTopic>)>, Refusal> {
+    definition(image, mirror)?;
+    let all = image.mirrors().topics_of(mirror);
+    let mut all =
+        Vec::from_iter(all.filter_map(|(id, state)| Some((&**image.topic_by_id(id)?, state))));
+    all.retain(|(topic, _)| names.is_empty() || names.iter().any(|name| **name == *topic.name));
+    all.sort_by_key(|(topic, _)| &topic.name);
+    match names.iter().find(|name| all.iter().all(|(topic, _)| ***name != *topic.name)) {
+        None => Ok(all),
+        Some(name) => Err(Refusal::new(
+            ErrorCode::ResourceNotFound,
+            format!("the mirror {mirror} has no topic {name}"),
+            format!("`ottla mirror status {mirror}` lists its topics"),
+        )),
+    }
+}
+
+pub fn check_source(mirror: &Mirror, cluster: &str) -> Result<(), Problem> {
+    let expected = &mirror.source_cluster;
+    if expected == cluster {
+        return Ok(());
+    }
+    let cause = format!("the mirror copies cluster {expected}, but its address leads to {cluster}");
+    Err(Problem::new(cause, "correct bootstrap.servers in the mirror's client file"))
+}
+
+fn definition_record(name: &str, definition: Option<Mirror>) -> MetadataRecord {
+    MetadataRecord::Mirror(MirrorRecord::Definition { name: name.to_owned(), definition })
+}
+
+fn topic_record(id: Uuid, state: MirrorTopic) -> MetadataRecord {
+    MetadataRecord::Mirror(MirrorRecord::Topic { id, state })
+}
+
+/// Creates a mirror or changes its settings.
+#[derive(Clone, Debug)]
+pub struct Define {
+    pub name: String,
+    pub source_cluster: String,
+    pub settings: Settings,
+}
+
+impl Define {
+    pub fn resolve(&self, image: &MetadataImage) -> Result<Mirror, Problem> {
+        if let Err(error) = image.require_format(StoredFormat::Mirror) {
+            return Err(Problem::new(error.to_string(), "see the manual's page on upgrades"));
+        }
+        if self.source_cluster == image.cluster_id() {
+            let fix = "set bootstrap.servers in the client file to a cluster with another id";
+            return Err(Problem::new("the source has this cluster's id", fix));
+        }
+        let old = image.mirrors().definitions().get(&self.name).cloned();
+        let old = old.unwrap_or_else(|| Mirror::of_everything(self.source_cluster.clone()));
+        check_source(&old, &self.source_cluster)?;
+        let new = self.settings.clone();
+        let adds_topics = new.topics.as_ref().is_some_and(|topics| *topics != old.topics);
+        let mirror = Mirror {
+            state: match old.state {
+                MirrorState::CutOver if adds_topics || new.adopt => MirrorState::Active,
+                state => state,
+            },
+            source_cluster: old.source_cluster,
+            topics: new.topics.unwrap_or(old.topics),
+            exclude_topics: new.exclude_topics.unwrap_or(old.exclude_topics),
+            groups: new.groups.unwrap_or(old.groups),
+            exclude_groups: new.exclude_groups.unwrap_or(old.exclude_groups),
+            bytes_per_second: match new.throttle {
+                None => old.bytes_per_second,
+                Some(Throttle::Unlimited) => None,
+                Some(Throttle::BytesPerSecond(0)) => {
+                    return Err(Problem::new("the throttle is 0", "use `ottla mirror pause`"));
+                }
+                Some(Throttle::BytesPerSecond(rate)) => Some(rate),
+            },
+            replication_factor: new.replication_factor.or(old.replication_factor),
+            copies_acls: new.copies_acls.unwrap_or(old.copies_acls),
+            copies_quotas: new.copies_quotas.unwrap_or(old.copies_quotas),
+        };
+        NameFilter::topics(&mirror)?;
+        NameFilter::groups(&mirror)?;
+        Ok(mirror)
+    }
+}
+
+impl Command for Define {
+    type Reply = Result<(), Problem>;
+
+    fn decide(self, image: &MetadataImage, _: &mut DecideContext<'_>) -> Decision<Self::Reply> {
+        match self.resolve(image) {
+            Ok(mirror) if image.mirrors().definitions().get(&self.name) != Some(&mirror) => {
+                Decision {
+                    records: vec![definition_record(&self.name, Some(mirror))],
+                    reply: Ok(()),
+                }
+            }
+            unchanged => Decision::reply_only(unchanged.map(drop)),
+        }
+    }
+}
+
+/// Replaces the state of each topic that still has the one from which the new state was derived.
+#[derive(Clone, Debug, Default)]
+pub struct UpdateTopics(pub Vec<(Uuid, Arc<MirrorTopic>, MirrorTopic)>);
+
+impl Command for UpdateTopics {
+    type Reply = ();
+
+    fn decide(self, image: &MetadataImage, _: &mut DecideContext<'_>) -> Decision<()> {
+        let current =
+            self.0.into_iter().filter(|(id, old, _)| image.mirrors().topic(*id) == Some(old));
+        Decision { records: current.map(|(id, _, new)| topic_record(id, new)).collect(), reply: () }
+    }
+}
+
+/// Starts an operator's operation.
+#[derive(Clone, Debug)]
+pub struct Operate {
+    pub mirror: String,
+    /// Empty for the whole mirror.
+    pub topics: Vec<String>,
+    pub operation: Operation,
+    /// The source's log start offsets, for `skip_deleted`.
+    pub source_starts: BTreeMap<(String, i32), Offset>,
+    pub validation: Validation,
+}
+
+impl Command for Operate {
+    type Reply = Result<Vec<TopicChange>, Refusal>;
+
+    fn decide(
+        self,
+        image: &MetadataImage,
+        context: &mut DecideContext<'_>,
+    ) -> Decision<Self::Reply> {
+        let mut records = Vec::new();
+        match self.apply(image, context, &mut records) {
+            Ok(changes) => Decision { records, reply: Ok(changes) }.validated(self.validation),
+            Err(refusal) => Decision::reply_only(Err(refusal)),
+        }
+    }
+}
+
+/// What an operation does to a topic.
+enum Transition {
+    To(Phase),
+    Delete,
+    /// An operation on the whole mirror leaves the topic out.
+    NotApplicable,
+    Refused(&'static str),
+}
+
+fn transition(operation: Operation, phase: Phase) -> Transition {
+    use Phase::{
+        Detached, FailingBack, FailingOver, Mirroring, Paused, Promoted, Promoting, Reversing,
+        Stopping,
+    };
+    use Transition::{NotApplicable, Refused, To};
+    match (operation, phase) {
+        (Operation::Pause, Mirroring | Paused | Promoting | Stopping) => To(Paused),
+        (Operation::Resume { .. }, Mirroring | Paused | Promoting | Stopping) => To(Mirroring),
+        (Operation::Resume { .. }, Reversing | FailingBack) => To(Reversing),
+        (Operation::Pause, Reversing | FailingBack) => {
+            Refused("`ottla mirror promote` stops a reversal")
+        }
+        (Operation::Promote { .. }, Mirroring) => To(Promoting),
+        (Operation::Promote { .. }, Promoting | Stopping) => To(phase),
+        (Operation::Promote { .. }, Paused) => Refused("run `ottla mirror resume` first"),
+        (Operation::Promote { .. }, FailingOver) => Refused("wait with `ottla mirror failover`"),
+        (Operation::Promote { .. } | Operation::Failover, Promoted | Reversing | FailingBack) => {
+            To(Promoted)
+        }
+        (Operation::Failover, _) => To(FailingOver),
+        (Operation::Reverse { finish }, Promoted | Reversing | FailingBack) => {
+            To(if finish { FailingBack } else { Reversing })
+        }
+        (Operation::Reverse { finish: true }, Mirroring) => To(Mirroring),
+        (Operation::Delete { .. }, Promoted | Reversing | FailingBack) => To(Detached),
+        (Operation::Delete { .. }, FailingOver) => {
+            Refused("wait with `ottla mirror failover`, or delete the topic")
+        }
+        (Operation::Delete { delete_topics: true }, Mirroring | Paused) => Transition::Delete,
+        (Operation::Delete { .. }, Promoting | Stopping) => {
+            Refused("cancel that with `ottla mirror resume`")
+        }
+        (Operation::Delete { .. }, _) => Refused(
+            "keep it with `ottla mirror promote` or `failover` first, or add --delete-topics",
+        ),
+        _ => NotApplicable,
+    }
+}
+
+impl Operate {
+    fn apply(
+        &self,
+        image: &MetadataImage,
+        context: &mut DecideContext<'_>,
+        records: &mut Vec<MetadataRecord>,
+    ) -> Result<Vec<TopicChange>, Refusal> {
+        let old = definition(image, &self.mirror)?;
+        let (mut changes, mut deleted) = (Vec::new(), Vec::new());
+        for (topic, state) in select(image, &self.mirror, &self.topics)? {
+            let (name, from) = (topic.name.to_string(), state.phase);
+            let refuse = |fix| Err(Problem::new(format!("topic {name} is {from}"), fix).into());
+            let to = match transition(self.operation, from) {
+                Transition::NotApplicable if self.topics.is_empty() => continue,
+                Transition::NotApplicable => return refuse("this command does not apply to it"),
+                Transition::Refused(fix) => return refuse(fix),
+                Transition::Delete if state.is_fenced => {
+                    return refuse("wait until the mirror has lifted its fence on the source");
+                }
+                Transition::Delete => {
+                    deleted.push(TopicToDelete::by_id(topic.id));
+                    None
+                }
+                Transition::To(phase) => {
+                    let next = self.next_state(topic, state, phase)?;
+                    records.extend(next.map(|next| topic_record(topic.id, next)));
+                    Some(phase)
+                }
+            };
+            changes.push(TopicChange { topic: name, from, to });
+        }
+        if changes.is_empty() && matches!(self.operation, Operation::Reverse { .. }) {
+            return Err(
+                Problem::new("no topic is promoted", "there is nothing to write back").into()
+            );
+        }
+        let deletion = DeleteTopics { topics: deleted }.decide(image, context);
+        if let Some(error) = deletion.reply.into_iter().find_map(|topic| topic.result.err()) {
+            return Err(Problem::new(
+                error.to_string(),
+                "keep the topics with `ottla mirror failover`",
+            )
+            .into());
+        }
+        records.extend(deletion.records);
+        let new = self.next_definition(old.clone(), &changes);
+        records.extend((new.as_ref() != Some(old)).then(|| definition_record(&self.mirror, new)));
+        Ok(changes)
+    }
+
+    fn next_definition(&self, mut mirror: Mirror, changes: &[TopicChange]) -> Option<Mirror> {
+        let is_whole = self.topics.is_empty();
+        let follows = mirror.state != MirrorState::CutOver
+            || changes
+                .iter()
+                .any(|change| matches!(change.to, Some(Phase::Mirroring | Phase::Paused)));
+        match self.operation {
+            Operation::Delete { .. } if is_whole => return None,
+            Operation::Delete { .. } => {
+                mirror
+                    .exclude_topics
+                    .extend(self.topics.iter().map(|name| patterns::literal(name)));
+            }
+            _ if !is_whole => {}
+            Operation::Pause if follows => mirror.state = MirrorState::Paused,
+            Operation::Resume { .. } if follows => mirror.state = MirrorState::Active,
+            Operation::Reverse { finish: true } => mirror.state = MirrorState::Active,
+            Operation::Promote { .. } | Operation::Failover => mirror.state = MirrorState::CutOver,
+            _ => {}
+        }
+        Some(mirror)
+    }
+
+    /// `None` if nothing changes.
+    fn next_state(
+        &self,
+        topic: &TopicImage,
+        old: &MirrorTopic,
+        phase: Phase,
+    ) -> Result<Option<MirrorTopic>, Problem> {
+        let mut state = MirrorTopic { phase, ..old.clone() };
+        state.is_fenced |= self.operation == Operation::Promote { fence: true };
+        if phase.writes_back() {
+            state.was_reversed = true;
+            let added =
+                MirrorPartition { cutover: Some(Offset::ZERO), ..MirrorPartition::default() };
+            state.partitions.resize(topic.partitions.len(), added);
+        }
+        for (index, partition) in (0..).zip(&mut state.partitions) {
+            if let Some(start) = self.source_starts.get(&(topic.name.to_string(), index)) {
+                partition.start = partition.start.max(*start);
+            }
+            match (&partition.failure, phase) {
+                (Some(Problem { cause, fix }), Phase::Promoting | Phase::Stopping) => {
+                    return Err(Problem::new(
+                        format!("{}-{index} has failed: {cause}", topic.name),
+                        fix,
+                    ));
+                }
+                (None, _) | (_, Phase::Paused) => {}
+                // The failure may come from a comparison, which must then run again.
+                (Some(_), _) => (partition.failure, state.complete_at) = (None, Timestamp(0)),
+            }
+        }
+        Ok((state != *old).then(|| MirrorTopic { generation: old.generation + 1, ..state }))
+    }
+}

@@ -1,0 +1,333 @@
+//! Decides from the leaders' reports and the source's offsets when a topic's phase ends, and derives its lag.
+//!
+//! Invariant: a missing or outdated observation never ends a phase, and never counts as no lag.
+
+use std::time::Duration;
+
+use ottla_controller::{MirrorPartition, MirrorTopic};
+use ottla_protocol::model::{MonoTime, Now, Offset, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use crate::admin::{FailoverLoss, PartitionStatus, Phase, Problem, Verification};
+
+/// How long the source's end offset must stay the same before a cutover.
+const QUIET_TIME: Duration = Duration::from_secs(2);
+/// How long a partition may lack a report, as during an election, before that is a problem.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
+const COMPLETE_AT_INTERVAL_MIN: Duration = Duration::from_secs(60);
+
+/// What a leader knows of its partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    /// Of the topic's state that the leader acts on.
+    pub generation: Option<u64>,
+    pub epoch: i32,
+    pub high_watermark: i64,
+    pub log_end: i64,
+    pub open_producers: Vec<i64>,
+    /// No leader copies anything in this generation.
+    pub is_stopped: bool,
+    /// Both logs passed the checks that the phase requires.
+    pub is_checked: bool,
+    pub last_timestamp: Option<i64>,
+    /// See [`MirrorTopic::complete_at`].
+    pub complete_at: Option<i64>,
+    pub problem: Option<Problem>,
+    pub is_failed: bool,
+    pub verification: Option<Verification>,
+}
+
+/// The latest time at which the original had nothing that the copy lacks now.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Completeness {
+    pub at: Option<Timestamp>,
+    /// An end offset of the original that the copy has yet to reach, and its time.
+    goal: Option<(i64, Timestamp)>,
+}
+
+impl Completeness {
+    pub fn observe(&mut self, copy_end: i64, original_end: i64, now: Timestamp) {
+        if let Some((_, at)) = self.goal.take_if(|(goal, _)| copy_end >= *goal) {
+            self.at = Some(at);
+        }
+        if copy_end >= original_end {
+            self.at = Some(now);
+        } else {
+            self.goal.get_or_insert((original_end, now));
+        }
+    }
+}
+
+/// The source's start and end offset. The error is `None` if the whole source is unavailable.
+pub type SourceOffsets = Result<(i64, i64), Option<Problem>>;
+
+/// The controller's knowledge of one partition.
+#[derive(Clone, Debug, Default)]
+pub struct Observed {
+    pub report: Option<Report>,
+    source: Option<(i64, i64)>,
+    source_problem: Option<Problem>,
+    last_source_end: Option<i64>,
+    /// Since when the source's end offset has been the same, after the generation that began an operation.
+    unchanged: Option<(u64, MonoTime)>,
+    unreported_since: Option<MonoTime>,
+    completeness: Completeness,
+}
+
+impl Observed {
+    /// `now` is a time before the source was asked.
+    pub fn update(
+        &mut self,
+        state: &MirrorTopic,
+        report: Option<Report>,
+        source: SourceOffsets,
+        now: Now,
+    ) {
+        self.unreported_since = report.is_none().then(|| self.unreported_since.unwrap_or(now.mono));
+        (self.report, self.source) = (report, source.as_ref().ok().copied());
+        self.source_problem = source.err().flatten();
+        let Some((_, source_end)) = self.source else { return };
+        let has_moved = self.last_source_end.replace(source_end) != Some(source_end);
+        let is_new = |generation| generation != state.generation && state.phase != Phase::Stopping;
+        if has_moved || self.unchanged.is_none_or(|(generation, _)| is_new(generation)) {
+            self.unchanged = Some((state.generation, now.mono));
+        }
+        match &self.report {
+            Some(own) if state.phase.writes_back() => {
+                self.completeness.observe(source_end, own.high_watermark, now.wall)
+            }
+            Some(own) if !own.is_failed => {
+                self.completeness.observe(own.high_watermark, source_end, now.wall)
+            }
+            _ => {}
+        }
+    }
+
+    /// The offset up to which group offsets may be copied.
+    #[must_use]
+    pub fn offset_limit(&self, state: &MirrorTopic, partition: &MirrorPartition) -> Option<i64> {
+        let own = self.current(state);
+        match state.phase {
+            _ if partition.failure.is_some() => None,
+            Phase::Promoted => partition.cutover.map(Offset::get),
+            phase if phase.writes_back() => {
+                own.filter(|own| own.is_checked).and(self.source).map(|(_, end)| end)
+            }
+            phase if phase.follows_source() => {
+                // The offsets of a recreated topic mean other records.
+                own.filter(|own| own.problem.is_none() && self.source.is_some())
+                    .map(|own| own.high_watermark)
+            }
+            _ => None,
+        }
+    }
+
+    fn current(&self, state: &MirrorTopic) -> Option<&Report> {
+        self.report.as_ref().filter(|report| report.generation == Some(state.generation))
+    }
+
+    fn loss(&self) -> FailoverLoss {
+        FailoverLoss {
+            source_end: self.last_source_end,
+            synced_at: self.completeness.at.map(|at| at.0),
+            aborted_producers: self
+                .report
+                .iter()
+                .flat_map(|own| own.open_producers.clone())
+                .collect(),
+        }
+    }
+
+    /// Why the clusters cannot swap roles yet.
+    fn check_equal(&self, state: &MirrorTopic, now: MonoTime) -> Result<(), &'static str> {
+        let own = self.current(state).ok_or("the leader")?;
+        let (_, source_end) = self.source.ok_or("the source's end offset")?;
+        let is_quiet = self.unchanged.is_some_and(|(_, since)| now.since(since) >= QUIET_TIME);
+        let conditions = [
+            ([own.high_watermark, own.log_end] == [source_end; 2], "the remaining records"),
+            (own.open_producers.is_empty(), "an open transaction"),
+            (own.is_checked, "the comparison with the source"),
+            (is_quiet, "two seconds without a write to the source"),
+        ];
+        conditions.iter().find(|(is_met, _)| !is_met).map_or(Ok(()), |(_, missing)| Err(missing))
+    }
+
+    #[must_use]
+    pub fn status(
+        &self,
+        state: &MirrorTopic,
+        index: i32,
+        partition: &MirrorPartition,
+        now: Now,
+    ) -> PartitionStatus {
+        let own = self.report.as_ref();
+        let (end, source_end) =
+            (own.map(|own| own.high_watermark), self.source.map(|(_, end)| end));
+        let (cutover, is_promoted) =
+            (partition.cutover.map(Offset::get), state.phase == Phase::Promoted);
+        let markers =
+            partition.failover.as_ref().map_or(0, |loss| loss.aborted_producers.len() as i64);
+        let (original, copy) = match cutover {
+            _ if state.phase.writes_back() => (end, source_end),
+            Some(_) if state.was_reversed => (None, None),
+            Some(cutover) => (source_end, Some(cutover - markers)),
+            None => (source_end, end.map(|end| end.max(partition.start.0))),
+        };
+        let current = self.current(state);
+        let is_failed = partition.failure.is_some() || current.is_some_and(|own| own.is_failed);
+        let lag_records = original.zip(copy).map(|(original, copy)| (original - copy).max(0));
+        // Equal end offsets say nothing about logs that may have diverged.
+        let is_unchecked = state.phase.follows_source() && own.is_none_or(|own| !own.is_checked);
+        let lag_records = lag_records.filter(|lag| *lag > 0 || !(is_failed || is_unchecked));
+        let copied_at = own
+            .and_then(|own| own.last_timestamp)
+            .filter(|at| cutover.is_none() && (0..=now.wall.0).contains(at));
+        let since = self.completeness.at.map(|at| at.0).max(copied_at).filter(|_| !is_promoted);
+        let age = since.map(|since| (now.wall.0 - since).max(0).unsigned_abs() / 1_000);
+        let problem = match is_promoted {
+            true => lag_records
+                .filter(|lag| *lag > 0 && partition.failover.is_none())
+                .zip(cutover)
+                .map(|(_, at)| late_writes(at)),
+            false => partition.failure.clone().or_else(|| self.problem(state, now.mono)),
+        };
+        PartitionStatus {
+            partition: index,
+            end,
+            source_start: self.source.map(|(start, _)| start),
+            source_end,
+            lag_records,
+            lag_seconds: if lag_records == Some(0) { Some(0) } else { age },
+            cutover,
+            failover: partition.failover.clone().or_else(|| cutover.is_none().then(|| self.loss())),
+            problem,
+            is_failed,
+            verification: own.and_then(|own| own.verification.clone()),
+        }
+    }
+
+    fn problem(&self, state: &MirrorTopic, now: MonoTime) -> Option<Problem> {
+        if self.unreported_since.is_some_and(|since| now.since(since) >= REPORT_TIMEOUT) {
+            let cause = "the partition has no leader in this cluster that the controller can reach";
+            return Some(Problem::new(cause, "see `ottla cluster health`"));
+        }
+        self.current(state)
+            .and_then(|own| own.problem.clone())
+            .or_else(|| self.source_problem.clone())
+    }
+}
+
+fn late_writes(cutover: i64) -> Problem {
+    Problem::new(
+        format!("the source got records after the promotion, from offset {cutover} on"),
+        "move that producer, and copy its records with `ottla consume` and `ottla produce`; \
+         `ottla mirror delete` ends this check",
+    )
+}
+
+/// The controller's knowledge of one topic.
+#[derive(Debug)]
+pub struct TopicProgress<'a> {
+    pub state: &'a MirrorTopic,
+    pub partitions: &'a [Observed],
+    pub source_partitions: Option<usize>,
+    /// The metadata and group offsets were copied in this generation, up to these offsets.
+    pub synced_limits: Option<&'a [Option<i64>]>,
+    /// `delete.retention.ms`, if the topic is compacted.
+    pub tombstone_retention: Option<Duration>,
+}
+
+impl TopicProgress<'_> {
+    /// The topic's next state, and what its phase waits for.
+    #[must_use]
+    pub fn advance(&self, now: MonoTime) -> (MirrorTopic, Option<String>) {
+        let mut next = self.state.clone();
+        for (partition, observed) in next.partitions.iter_mut().zip(self.partitions) {
+            if let Some(failed) = observed.current(self.state).filter(|own| own.is_failed) {
+                partition.failure.clone_from(&failed.problem);
+            }
+        }
+        next.complete_at = self.complete_at().unwrap_or(next.complete_at);
+        let waiting = match self.state.phase {
+            Phase::Promoting => self.check_equal(now).map(|()| next.phase = Phase::Stopping),
+            Phase::Stopping => self.finish_promotion(&mut next, now),
+            Phase::FailingOver => self.fail_over(&mut next),
+            Phase::FailingBack => {
+                self.check_equal(now).and_then(|()| self.check_synced()).map(|()| {
+                    (next.phase, next.was_reversed) = (Phase::Mirroring, false);
+                    next.partitions.fill(MirrorPartition::default());
+                })
+            }
+            _ => Ok(()),
+        };
+        next.generation += u64::from(next.phase != self.state.phase);
+        (next, waiting.err())
+    }
+
+    /// Written rarely, but before a new leader would take the old value for a reason to compare.
+    fn complete_at(&self) -> Option<Timestamp> {
+        let interval = (self.tombstone_retention? / 8).max(COMPLETE_AT_INTERVAL_MIN);
+        let oldest =
+            self.partitions.iter().map(|one| one.current(self.state)?.complete_at).min()??;
+        Some(Timestamp(oldest)).filter(|oldest| *oldest >= self.state.complete_at.plus(interval))
+    }
+
+    fn check_each(
+        &self,
+        check: impl Fn(&Observed) -> Result<(), &'static str>,
+    ) -> Result<(), String> {
+        let mut all = self.partitions.iter().enumerate();
+        all.try_for_each(|(index, one)| {
+            check(one).map_err(|missing| format!("{missing} (partition {index})"))
+        })
+    }
+
+    fn check_equal(&self, now: MonoTime) -> Result<(), String> {
+        self.check_each(|one| one.check_equal(self.state, now))?;
+        let has_all = self.source_partitions == Some(self.partitions.len());
+        has_all
+            .then_some(())
+            .ok_or_else(|| "the same number of partitions as the source".to_owned())
+    }
+
+    fn check_synced(&self) -> Result<(), String> {
+        let ends = self.partitions.iter().map(|one| one.source.map(|(_, end)| end));
+        let is_synced = self.synced_limits.is_some_and(|limits| ends.eq(limits.iter().copied()));
+        is_synced
+            .then_some(())
+            .ok_or_else(|| "the last copy of group offsets and settings".to_owned())
+    }
+
+    fn finish_promotion(&self, next: &mut MirrorTopic, now: MonoTime) -> Result<(), String> {
+        self.check_each(|one| {
+            one.current(self.state).filter(|own| own.is_stopped).map(drop).ok_or("the leader")
+        })?;
+        self.check_equal(now).inspect_err(|_| next.phase = Phase::Promoting)?;
+        self.check_synced()?;
+        for (partition, observed) in next.partitions.iter_mut().zip(self.partitions) {
+            partition.cutover = observed.source.map(|(_, end)| Offset(end));
+        }
+        next.phase = Phase::Promoted;
+        Ok(())
+    }
+
+    /// The loss is recorded before a leader aborts transactions, because its successor would not know them.
+    fn fail_over(&self, next: &mut MirrorTopic) -> Result<(), String> {
+        for (partition, observed) in next.partitions.iter_mut().zip(self.partitions) {
+            let stopped = observed.current(self.state).filter(|own| own.is_stopped);
+            let Some(own) = stopped.filter(|_| partition.cutover.is_none()) else { continue };
+            partition.failover.get_or_insert_with(|| observed.loss());
+            if own.open_producers.is_empty() && own.high_watermark == own.log_end {
+                partition.cutover = Some(Offset(own.log_end));
+            }
+        }
+        if let Some(index) = next.partitions.iter().position(|one| one.cutover.is_none()) {
+            return Err(format!("the leader (partition {index})"));
+        }
+        next.phase = Phase::Promoted;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

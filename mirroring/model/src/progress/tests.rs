@@ -1,0 +1,102 @@
+//! Tests of the ends of phases, and of the reported lag.
+
+use ottla_protocol::model::{LeaderEpoch, Uuid};
+
+use super::*;
+
+/// One partition whose leader has ten records, observed every two seconds.
+struct Topic {
+    state: MirrorTopic,
+    observed: [Observed; 1],
+    synced: Option<[Option<i64>; 1]>,
+    now: Now,
+}
+
+impl Topic {
+    fn new(phase: Phase) -> Self {
+        let state = MirrorTopic {
+            mirror: "m".to_owned(),
+            source_id: Uuid::nil(),
+            phase,
+            generation: 1,
+            first_epoch: LeaderEpoch(9),
+            complete_at: Timestamp(0),
+            is_fenced: false,
+            was_reversed: false,
+            partitions: vec![MirrorPartition::default()],
+        };
+        let now = Now { wall: Timestamp(0), mono: MonoTime::default() };
+        Self { state, observed: Default::default(), synced: None, now }
+    }
+
+    fn round(&mut self, source_end: Option<i64>, change: fn(&mut Report)) -> Phase {
+        self.now =
+            Now { wall: self.now.wall.plus(QUIET_TIME), mono: self.now.mono.plus(QUIET_TIME) };
+        let mut report = Report {
+            generation: Some(self.state.generation),
+            high_watermark: 10,
+            log_end: 10,
+            is_stopped: true,
+            is_checked: true,
+            ..Report::default()
+        };
+        change(&mut report);
+        let source = source_end.map(|end| (0, end)).ok_or(None);
+        self.observed[0].update(&self.state, Some(report), source, self.now);
+        let progress = TopicProgress {
+            state: &self.state,
+            partitions: &self.observed,
+            source_partitions: Some(1),
+            synced_limits: self.synced.as_ref().map(|limits| &limits[..]),
+            tombstone_retention: None,
+        };
+        self.state = progress.advance(self.now.mono).0;
+        self.state.phase
+    }
+
+    fn status(&self) -> PartitionStatus {
+        self.observed[0].status(&self.state, 0, &self.state.partitions[0], self.now)
+    }
+}
+
+#[test]
+fn a_promotion_needs_every_condition_and_reports_later_writes() {
+    let mut topic = Topic::new(Phase::Promoting);
+    assert_eq!(topic.round(Some(10), |_| {}), Phase::Promoting, "not quiet yet");
+    assert_eq!(topic.round(None, |_| {}), Phase::Promoting);
+    assert_eq!(topic.round(Some(10), |own| own.open_producers = vec![1]), Phase::Promoting);
+    assert_eq!(topic.round(Some(10), |own| own.is_checked = false), Phase::Promoting);
+    assert_eq!(topic.round(Some(10), |own| own.high_watermark = 9), Phase::Promoting);
+    assert_eq!(topic.round(Some(10), |_| {}), Phase::Stopping);
+    topic.synced = Some([Some(9)]);
+    assert_eq!(topic.round(Some(10), |_| {}), Phase::Stopping, "group offsets were cut at 9");
+    topic.synced = Some([Some(10)]);
+    assert_eq!(topic.round(Some(10), |own| own.generation = Some(1)), Phase::Stopping);
+    assert_eq!(topic.round(Some(10), |_| {}), Phase::Promoted);
+    assert_eq!((topic.status().cutover, topic.status().problem), (Some(10), None));
+    topic.round(Some(11), |_| {});
+    assert_eq!(topic.status().problem, Some(late_writes(10)));
+}
+
+#[test]
+fn a_write_after_the_leaders_stopped_restarts_the_promotion() {
+    assert_eq!(Topic::new(Phase::Stopping).round(Some(11), |_| {}), Phase::Promoting);
+}
+
+#[test]
+fn a_failover_needs_no_source_and_keeps_what_it_gave_up() {
+    let mut topic = Topic::new(Phase::Mirroring);
+    topic.round(Some(10), |_| {});
+    topic.round(Some(15), |_| {});
+    topic.round(None, |_| {});
+    assert_eq!((topic.status().lag_records, topic.status().lag_seconds), (None, Some(4)));
+    topic.state.phase = Phase::FailingOver;
+    assert_eq!(topic.round(None, |own| own.open_producers = vec![7]), Phase::FailingOver);
+    assert_eq!(
+        topic.round(None, |own| (own.high_watermark, own.log_end) = (11, 11)),
+        Phase::Promoted
+    );
+    let loss =
+        FailoverLoss { source_end: Some(15), synced_at: Some(2_000), aborted_producers: vec![7] };
+    assert_eq!(topic.status().failover, Some(loss));
+}

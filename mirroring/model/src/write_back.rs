@@ -1,0 +1,150 @@
+//! Plans the requests that give the source a promoted partition's new records, at the same offsets.
+//!
+//! Committed records are produced in order. Every other offset is filled with an abort marker.
+//! Invariant: the source's last batch tells the next sequence number. A marker has it as coordinator epoch.
+
+use bytes::Bytes;
+use ottla_protocol::model::{Offset, ProducerEpoch, ProducerId};
+use ottla_protocol::records::{BatchBuilder, Compression, ControlRecord, increment_sequence};
+
+use crate::batches::{Fetched, RawBatch, WRITE_BACK_IDS};
+
+/// Before compression.
+const BATCH_BYTES: usize = 512 << 10;
+/// The most that a record takes besides its key, value and headers.
+const RECORD_OVERHEAD: usize = 40;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Write {
+    Batch { offset: Offset, bytes: Bytes },
+    Markers { count: i64, producer: ProducerId, coordinator_epoch: i32 },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WriteBack {
+    /// Markers use the next id, so that they leave this one's state alone.
+    producer: ProducerId,
+    sequence: i32,
+    pub next: Offset,
+}
+
+impl WriteBack {
+    #[must_use]
+    pub const fn new(cutover: Offset) -> Self {
+        Self { producer: ProducerId(WRITE_BACK_IDS + 2 * cutover.0), sequence: 0, next: cutover }
+    }
+
+    /// Continues after the source's last batch; `None` if another producer wrote that.
+    #[must_use]
+    pub fn after(self, last: &RawBatch) -> Option<Self> {
+        let sequence = match last.header.producer_id.0.checked_sub(self.producer.0)? {
+            0 => increment_sequence(last.header.last_sequence(), 1),
+            1 => {
+                let records = last.records().ok()?;
+                let record = records.iter().next()?.ok()?;
+                let Ok(ControlRecord::EndTxn(marker)) =
+                    ControlRecord::decode(record.key, record.value)
+                else {
+                    return None;
+                };
+                marker.coordinator_epoch
+            }
+            _ => return None,
+        };
+        Some(Self { sequence, next: last.header.next_offset(), ..self })
+    }
+
+    /// The requests for a local `read_committed` fetch at [`Self::next`].
+    pub fn plan(&mut self, fetched: &Fetched, bytes_max: usize) -> Result<Vec<Write>, String> {
+        let (batches, end) = fetched.committed(self.next)?;
+        let (mut writes, mut open) = (Vec::new(), None::<BatchBuilder>);
+        for batch in batches {
+            let compression =
+                batch.header.attributes.codec().map_or(Compression::NONE, Compression::from);
+            for record in &batch.records()? {
+                let record = record.map_err(|error| error.to_string())?;
+                if record.offset < self.next {
+                    continue;
+                }
+                let len = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len);
+                let headers =
+                    record.headers().flatten().map(|(key, value)| key.len() + len(value) + 10);
+                let size =
+                    RECORD_OVERHEAD + len(record.key) + len(record.value) + headers.sum::<usize>();
+                // Half of the limit leaves space for data that compression makes larger.
+                let continues = open.as_ref().is_some_and(|open| {
+                    record.offset == self.next.plus(open.records_count().into())
+                        && open.size() + size <= BATCH_BYTES.min(bytes_max / 2)
+                });
+                if !continues {
+                    self.close(open.take(), record.offset, &mut writes)?;
+                }
+                let builder = open.get_or_insert_with(|| {
+                    BatchBuilder::new(compression).with_producer(
+                        self.producer,
+                        ProducerEpoch(0),
+                        self.sequence,
+                    )
+                });
+                builder
+                    .push_record(builder.records_count(), &record)
+                    .map_err(|error| error.to_string())?;
+            }
+        }
+        self.close(open, end, &mut writes)?;
+        Ok(writes)
+    }
+
+    /// The requests for offsets that this cluster no longer has.
+    pub fn skip_to(&mut self, log_start: Offset) -> Result<Vec<Write>, String> {
+        let mut writes = Vec::new();
+        self.close(None, log_start, &mut writes).map(|()| writes)
+    }
+
+    /// Finishes a batch, and fills the offsets between it and `next`.
+    fn close(
+        &mut self,
+        open: Option<BatchBuilder>,
+        next: Offset,
+        writes: &mut Vec<Write>,
+    ) -> Result<(), String> {
+        if let Some(builder) = open {
+            let count = builder.records_count();
+            let bytes = builder.build().map_err(|error| error.to_string())?;
+            writes.push(Write::Batch { offset: self.next, bytes });
+            self.sequence = increment_sequence(self.sequence, count);
+            self.next = self.next.plus(count.into());
+        }
+        if next > self.next {
+            let (count, producer) = (next.since(self.next), ProducerId(self.producer.0 + 1));
+            writes.push(Write::Markers { count, producer, coordinator_epoch: self.sequence });
+            self.next = next;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::batches::tests::fetched;
+
+    #[test]
+    fn gaps_become_markers_and_a_new_leader_continues_after_the_last_batch() {
+        let (start, local) = (WriteBack::new(Offset(0)), fetched("0:a=1 1:b=1 5:c=1", 6));
+        let writes = { start }.plan(&local, 1 << 20).unwrap();
+        let [
+            Write::Batch { offset: Offset(0), bytes },
+            Write::Markers { count: 3, coordinator_epoch: 2, .. },
+            Write::Batch { offset: Offset(5), .. },
+        ] = &writes[..]
+        else {
+            panic!("{writes:?}")
+        };
+
+        let source = Fetched { records: bytes.clone(), ..fetched("", 2) };
+        let mut resumed = start.after(&source.batches(Offset(1)).unwrap()[0]).unwrap();
+        assert_eq!(resumed.plan(&local, 1 << 20).unwrap(), writes[1..]);
+        assert_eq!(start.after(&local.batches(Offset(0)).unwrap()[0]), None, "another producer");
+    }
+}

@@ -1,0 +1,73 @@
+//! What all of a node's mirroring tasks share, and how they are started.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_client::Client;
+use ottla_client::metadata::ClusterView;
+use ottla_mirroring_model::admin::Problem;
+use ottla_mirroring_model::operations;
+use ottla_replication::movable::movable;
+use tokio::task::JoinSet;
+
+use crate::parts::MirroringParts;
+use crate::source::{self, Sources};
+
+#[derive(Debug)]
+pub(crate) struct Context {
+    pub(crate) parts: MirroringParts,
+    pub(crate) sources: Sources,
+}
+
+/// A client of a mirror's source, with metadata that has the mirror's cluster id.
+#[derive(Debug)]
+pub(crate) struct SourceView {
+    pub(crate) client: Arc<Client>,
+    pub(crate) cluster: ClusterView,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TopicScope {
+    All,
+    Mirrored,
+}
+
+impl Context {
+    pub(crate) async fn view(
+        &self,
+        mirror: &str,
+        scope: TopicScope,
+    ) -> Result<SourceView, Problem> {
+        let client = self.sources.client(mirror).await?;
+        let image = self.parts.metadata.image();
+        let mut names: Vec<&str> = Vec::new();
+        for (id, _) in image.mirrors().topics_of(mirror) {
+            names.extend(image.topic_name(id).map(|name| &**name));
+        }
+        let cluster = client.metadata((scope == TopicScope::Mirrored).then_some(&names[..])).await;
+        let cluster = cluster.map_err(|error| source::problem(&error))?;
+        if let Some(definition) = image.mirrors().definitions().get(mirror) {
+            operations::check_source(
+                definition,
+                cluster.cluster_id.as_deref().unwrap_or_default(),
+            )?;
+        }
+        Ok(SourceView { client, cluster })
+    }
+}
+
+/// Limits the wait for the source.
+pub(crate) async fn within<T, E: From<Problem>>(
+    limit: Duration,
+    work: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
+    tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
+        let cause = format!("the source did not respond within {} s", limit.as_secs());
+        Err(Problem::new(cause, "check the source cluster and the network to it").into())
+    })
+}
+
+/// Starts a task that ends when the returned set is dropped.
+pub(crate) fn spawn(work: impl Future<Output = ()> + Send + 'static) -> JoinSet<()> {
+    JoinSet::from_iter([movable(work)])
+}

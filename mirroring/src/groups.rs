@@ -1,0 +1,260 @@
+//! Copies group offsets from the source or back to it, and the source's group configs.
+//!
+//! Every call compares both clusters, so it keeps no state and can be cancelled at any point.
+//! Invariant: without a problem, every group was listed, and was copied or is named in a note.
+
+pub(crate) mod configs;
+pub(crate) mod report;
+mod scope;
+pub(crate) mod side;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use ottla_client::Client;
+use ottla_client::groups::{self, Committed, ListedGroup, PendingOffsets};
+use ottla_client::leaders::Responses;
+use ottla_coordinator::metadata::MirroredEntry;
+use ottla_mirroring_model::admin::{Findings, Phase};
+use ottla_mirroring_model::entries::{SourceEntries, follows_source};
+use ottla_mirroring_model::patterns::NameFilter;
+use ottla_protocol::backoff::Backoff;
+use ottla_protocol::error_code::ErrorCode;
+
+use crate::parts::MirroringParts;
+use report::{Access, Report};
+use scope::{Offsets, Scope};
+use side::{Group, Side};
+
+/// Long enough for a coordinator to be elected and to load its groups.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
+/// The offsets of this many groups are in memory at once.
+const GROUPS_PER_STEP: usize = 1_000;
+/// Concurrent commits share their fsyncs.
+const LOCAL_WRITES: usize = 256;
+/// The client has one connection to each broker.
+const SOURCE_WRITES: usize = 8;
+
+/// Copies the offsets of the partitions in `limits`, up to those limits. `refresh` also writes unchanged
+/// offsets, so that they do not expire.
+pub(crate) async fn copy(
+    parts: &MirroringParts,
+    source: &Arc<Client>,
+    mirror: &str,
+    limits: &BTreeMap<(String, i32), i64>,
+    refresh: bool,
+) -> Findings {
+    let (image, mut findings) = (parts.metadata.image(), Findings::default());
+    let filter = match image.mirrors().definitions().get(mirror).map(NameFilter::groups) {
+        Some(Ok(filter)) => filter,
+        Some(Err(problem)) => return problem.into(),
+        None => return findings,
+    };
+    let (forward, back) = Scope::split(&image, mirror, limits);
+    let (there, here) = (Side::Source(source), Side::Local(parts));
+    let mut on_source = BTreeMap::new();
+    for (from, to, scope) in [(there, here, &forward), (here, there, &back)] {
+        if !scope.is_empty() {
+            let (report, done) = Default::default();
+            let on_source = &mut on_source;
+            let transfer = Transfer { from, to, scope, refresh, on_source, report, done };
+            findings.extend(Box::pin(transfer.run(parts, &filter)).await);
+        }
+    }
+    if follows_source(&image, mirror) {
+        let copied = groups_with_configs(&image.mirrors().entries_of(mirror));
+        match configs::read(source, &filter, &on_source, copied).await {
+            Ok((configs, unread)) => {
+                findings.extend(unread);
+                let entries = SourceEntries::GroupConfigs(configs);
+                findings.extend(crate::security::submit(parts, mirror, entries).await);
+            }
+            Err(error) => findings.problems.push(crate::source::problem(&error)),
+        }
+    }
+    findings
+}
+
+fn groups_with_configs(entries: &BTreeSet<MirroredEntry>) -> BTreeSet<String> {
+    let groups = entries.iter().filter_map(|entry| match entry {
+        MirroredEntry::GroupConfig { group, .. } => Some(group.clone()),
+        _ => None,
+    });
+    groups.collect()
+}
+
+/// One copy of all groups in one direction.
+struct Transfer<'a> {
+    from: Side<'a>,
+    to: Side<'a>,
+    scope: &'a Scope,
+    refresh: bool,
+    on_source: &'a mut BTreeMap<String, ListedGroup>,
+    report: Report,
+    /// The groups that a retry skips.
+    done: BTreeSet<String>,
+}
+
+impl Transfer<'_> {
+    const fn writes_back(&self) -> bool {
+        matches!(self.to, Side::Source(_))
+    }
+
+    async fn run(mut self, parts: &MirroringParts, filter: &NameFilter) -> Findings {
+        let (mut deadline, mut backoff) = (None, RETRY_BACKOFF);
+        loop {
+            self.attempt(filter).await;
+            // The first attempt does not count, because it may create `__consumer_offsets`.
+            let now = parts.clock.now().mono;
+            if !self.report.is_retriable
+                || now >= *deadline.get_or_insert_with(|| now.plus(RETRY_TIMEOUT))
+            {
+                return self.report.into();
+            }
+            self.report.clear_problems();
+            parts.sleep(backoff.advance()).await;
+        }
+    }
+
+    async fn attempt(&mut self, filter: &NameFilter) {
+        let (listed, failure) = self.from.list().await;
+        if let Some(error) = failure {
+            self.report.list_failed(self.from, &error);
+        }
+        let mut groups: Vec<Group> = listed.values().map(Group::from).collect();
+        groups.retain(|group| filter.matches(&group.id) && !self.done.contains(&group.id));
+        // For a write-back, the list only saves looking up each coordinator.
+        *self.on_source = if self.writes_back() { self.to.list().await.0 } else { listed };
+        for groups in groups.chunks(GROUPS_PER_STEP) {
+            let origin = self.read_origin(groups).await;
+            self.note_members(&origin).await;
+            let changes = self.compare(groups, &origin).await;
+            self.write(&changes).await;
+        }
+    }
+
+    /// The offsets within the scope, for the groups that have some.
+    async fn read_origin(&mut self, groups: &[Group]) -> BTreeMap<String, Offsets> {
+        let mut fetched = self.from.fetch(groups, PendingOffsets::Await).await;
+        // A running transactional application nearly always has pending offsets. Its last committed ones are
+        // safe to copy, but not final.
+        let mut unstable = groups.to_vec();
+        unstable.retain(|group| {
+            let results = fetched.get(&group.id).into_iter().flatten().flatten();
+            let pending =
+                results.filter(|(_, result)| **result == Err(ErrorCode::UnstableOffsetCommit));
+            let phases: Vec<Phase> = pending.filter_map(|(key, _)| self.scope.phase(key)).collect();
+            !phases.is_empty()
+                && !phases.contains(&Phase::Stopping)
+                && !phases.contains(&Phase::FailingBack)
+        });
+        fetched.extend(self.from.fetch(&unstable, PendingOffsets::Ignore).await);
+        let mut origin = BTreeMap::new();
+        for (group, result) in fetched {
+            match result.and_then(|results| self.within_scope(results)) {
+                Ok(offsets) if offsets.is_empty() => self.done.extend([group]),
+                Ok(offsets) => origin.extend([(group, offsets)]),
+                Err(code) => self.report.failed(self.from, Access::Read, &group, code),
+            }
+        }
+        origin
+    }
+
+    fn within_scope(&self, results: Responses<Committed>) -> Result<Offsets, ErrorCode> {
+        let within = results.into_iter().filter(|(key, _)| self.scope.phase(key).is_some());
+        within.map(|(key, result)| Ok((key, result?))).collect()
+    }
+
+    async fn note_members(&mut self, origin: &BTreeMap<String, Offsets>) {
+        for (id, offsets) in origin {
+            let is_moving = offsets.keys().any(|key| {
+                matches!(
+                    self.scope.phase(key),
+                    Some(Phase::Promoting | Phase::Stopping | Phase::Promoted)
+                )
+            });
+            let Some(listed) = self.on_source.get(id).filter(|_| is_moving) else { continue };
+            let has_members = match listed.state.as_str() {
+                // Kafka lists states since 2.6.
+                "" => groups::describe_at(&self.from, id, "classic", listed.coordinator)
+                    .await
+                    .is_ok_and(|view| view.is_some_and(|view| !view.members.is_empty())),
+                state => !["empty", "dead"].contains(&&*state.to_lowercase()),
+            };
+            if has_members {
+                self.report.note(id, "groups that still have members on the source");
+            }
+        }
+    }
+
+    /// Returns the groups of the destination with the offsets that they need.
+    async fn compare(
+        &mut self,
+        groups: &[Group],
+        origin: &BTreeMap<String, Offsets>,
+    ) -> Vec<(Group, Offsets)> {
+        let (mut targets, mut changes) = (Vec::new(), Vec::new());
+        let mut outage = None;
+        for group in groups {
+            if !origin.contains_key(&group.id) {
+                continue;
+            }
+            let found = match (self.on_source.get(&group.id), outage) {
+                (Some(listed), _) if self.writes_back() => Ok(listed.coordinator),
+                (_, Some(code)) => Err(code),
+                _ => self.to.coordinator(&group.id).await,
+            };
+            match found {
+                Ok(coordinator) => targets.push(Group { coordinator, ..group.clone() }),
+                Err(code) => {
+                    // Each further lookup would wait for its own timeout.
+                    outage = Some(code).filter(|code| *code == ErrorCode::NetworkException);
+                    self.report.failed(self.to, Access::Write, &group.id, code);
+                }
+            }
+        }
+        let mut fetched = self.to.fetch(&targets, PendingOffsets::Ignore).await;
+        for group in targets {
+            let current = fetched.remove(&group.id).unwrap_or(Err(ErrorCode::UnknownServerError));
+            // Share groups do not expire, and a write discards their delivery state.
+            let refresh = self.refresh && !group.is_share;
+            match current.and_then(|results| self.within_scope(results)) {
+                Ok(current) => {
+                    let (offsets, is_ahead) =
+                        self.scope.changes(&origin[&group.id], &current, refresh);
+                    if is_ahead {
+                        let place = self.to.name();
+                        let note =
+                            format!("groups that are further ahead on {place} are not moved back");
+                        self.report.note(&group.id, note);
+                    }
+                    match offsets.is_empty() {
+                        true => self.done.extend([group.id]),
+                        false => changes.push((group, offsets)),
+                    }
+                }
+                Err(code) => self.report.failed(self.to, Access::Read, &group.id, code),
+            }
+        }
+        changes
+    }
+
+    async fn write(&mut self, changes: &[(Group, Offsets)]) {
+        let (to, scope) = (self.to, self.scope);
+        let writes = stream::iter(0..changes.len()).map(|at| async move {
+            let (group, offsets) = &changes[at];
+            (group.id.clone(), to.write(group, offsets, scope).await)
+        });
+        let mut writes =
+            writes.buffer_unordered(if self.writes_back() { SOURCE_WRITES } else { LOCAL_WRITES });
+        while let Some((group, code)) = writes.next().await {
+            match code {
+                ErrorCode::None => self.done.extend([group]),
+                code => self.report.failed(to, Access::Write, &group, code),
+            }
+        }
+    }
+}

@@ -1,0 +1,255 @@
+//! Combines the fetches of many partitions into requests on a few connections to one source broker.
+//!
+//! Partitions that lag have their own connections, so that they do not delay those that are caught up.
+//! Invariant: a response holds a memory permit until every partition has dropped its part.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use ottla_client::Client;
+use ottla_client::connection::Connection;
+use ottla_client::offsets::Isolation;
+use ottla_mirroring_model::admin::Problem;
+use ottla_mirroring_model::batches::Fetched;
+use ottla_mirroring_model::throttle::{Demand, RateLimit};
+use ottla_protocol::model::Offset;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::task::JoinSet;
+
+use crate::context::{Context, spawn};
+use crate::fetch::{self, Limits, Target};
+use crate::source;
+
+const BACKLOG_BYTES: f64 = (4 << 20) as f64;
+const BACKLOG_PARTITIONS: usize = 128;
+/// Responses in memory: for a mirror's backlog, and for the polls of each source broker.
+const RESPONSES: usize = 8;
+/// Each poll names all idle partitions, so polls are rarer where there are many.
+const POLL_SPACING_PER_PARTITION: Duration = Duration::from_micros(100);
+/// How soon a changed throttle applies.
+const THROTTLE_STEP: Duration = Duration::from_millis(200);
+
+/// A mirror's limits on this broker.
+#[derive(Debug)]
+pub(crate) struct Budget {
+    pub(crate) context: Arc<Context>,
+    pub(crate) mirror: String,
+    share: Mutex<Option<f64>>,
+    limit: Mutex<RateLimit>,
+    responses: Arc<Semaphore>,
+}
+
+impl Budget {
+    pub(crate) fn new(context: Arc<Context>, mirror: String) -> Self {
+        let responses = Arc::new(Semaphore::new(RESPONSES));
+        Self { context, mirror, share: Mutex::default(), limit: Mutex::default(), responses }
+    }
+
+    pub(crate) fn exchange(&self, share: Option<f64>) -> Demand {
+        *self.share.lock() = share;
+        self.limit.lock().demand(self.context.parts.clock.now().mono)
+    }
+
+    fn rate(&self) -> Option<f64> {
+        let image = self.context.parts.metadata.image();
+        let rate = image.mirrors().definitions().get(&self.mirror)?.bytes_per_second?;
+        let even = || 1.0 / image.brokers().count().max(1) as f64;
+        Some(rate as f64 * self.share.lock().unwrap_or_else(even))
+    }
+
+    /// Charges `bytes`, and waits until the throttle is overdrawn by no more than `allowance`.
+    pub(crate) async fn throttle(&self, bytes: usize, allowance: Duration) {
+        let parts = &self.context.parts;
+        self.limit.lock().charge(bytes as f64);
+        loop {
+            let delay = self.limit.lock().delay(self.rate(), allowance, parts.clock.now().mono);
+            if delay.is_zero() {
+                return;
+            }
+            parts.sleep(delay.min(THROTTLE_STEP)).await;
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Queue {
+    CaughtUp,
+    Backlog,
+}
+
+/// A partition's part of a response.
+#[derive(Debug)]
+pub(crate) struct Delivery {
+    pub(crate) fetched: Fetched,
+    /// Changes with every new connection, because the source may have restarted.
+    pub(crate) session: u64,
+    pub(crate) response_bytes: usize,
+    _permit: Arc<Option<OwnedSemaphorePermit>>,
+}
+
+type Reply = oneshot::Sender<Result<Delivery, Problem>>;
+
+#[derive(Debug, Default)]
+struct Waiters {
+    queue: Mutex<VecDeque<((Target, Offset), Reply)>>,
+    added: Notify,
+}
+
+#[derive(Debug)]
+struct Shared {
+    budget: Arc<Budget>,
+    client: Arc<Client>,
+    broker: i32,
+    waiters: [Waiters; 2],
+    session: AtomicU64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Pool {
+    shared: Arc<Shared>,
+    _tasks: [JoinSet<()>; 3],
+}
+
+impl Pool {
+    pub(crate) fn new(budget: Arc<Budget>, client: Arc<Client>, broker: i32) -> Self {
+        let (waiters, session) = Default::default();
+        let shared = Arc::new(Shared { budget, client, broker, waiters, session });
+        let queues = [Queue::CaughtUp, Queue::Backlog, Queue::Backlog];
+        Self { _tasks: queues.map(|queue| spawn(Arc::clone(&shared).serve(queue))), shared }
+    }
+
+    pub(crate) fn client(&self) -> &Arc<Client> {
+        &self.shared.client
+    }
+
+    /// A connection outside the pool.
+    pub(crate) async fn open(&self) -> Result<Connection, Problem> {
+        self.shared.open().await
+    }
+
+    pub(crate) async fn fetch(
+        &self,
+        queue: Queue,
+        target: Target,
+        from: Offset,
+    ) -> Result<Delivery, Problem> {
+        let (waiters, (reply, response)) =
+            (&self.shared.waiters[queue as usize], oneshot::channel());
+        waiters.queue.lock().push_back(((target, from), reply));
+        waiters.added.notify_one();
+        response.await.map_err(fetch::local_problem)?
+    }
+}
+
+impl Shared {
+    async fn open(&self) -> Result<Connection, Problem> {
+        let address = self.client.address(self.broker).map_err(|error| source::problem(&error))?;
+        Box::pin(self.client.open(&address)).await.map_err(|error| source::problem(&error))
+    }
+
+    async fn serve(self: Arc<Self>, queue: Queue) {
+        let waiters = &self.waiters[queue as usize];
+        let responses = match queue {
+            Queue::CaughtUp => Arc::new(Semaphore::new(RESPONSES)),
+            Queue::Backlog => Arc::clone(&self.budget.responses),
+        };
+        let (mut connection, mut was_busy) = (None, false);
+        loop {
+            while waiters.queue.lock().is_empty() {
+                waiters.added.notified().await;
+            }
+            match self.connect(connection.take()).await {
+                Ok(open) => {
+                    let permit = Arc::clone(&responses).acquire_owned().await.ok();
+                    was_busy = self.request(connection.insert(open), queue, was_busy, permit).await;
+                }
+                Err(problem) => {
+                    let failed = std::mem::take(&mut *waiters.queue.lock());
+                    failed
+                        .into_iter()
+                        .for_each(|(_, reply)| drop(reply.send(Err(problem.clone()))));
+                }
+            }
+        }
+    }
+
+    async fn connect(&self, last: Option<Connection>) -> Result<Connection, Problem> {
+        let Budget { context, mirror, .. } = &*self.budget;
+        if !Arc::ptr_eq(&context.sources.client(mirror).await?, &self.client) {
+            return Err(Problem::new("the client file has changed", "the mirror reconnects"));
+        }
+        if let Some(open) = last.filter(|open| !open.is_broken()) {
+            return Ok(open);
+        }
+        let open = self.open().await?;
+        self.session.fetch_add(1, Ordering::Relaxed);
+        Ok(open)
+    }
+
+    /// Sends one request, and returns whether the response had records.
+    async fn request(
+        &self,
+        connection: &mut Connection,
+        queue: Queue,
+        was_busy: bool,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> bool {
+        let (budget, waiters) = (&self.budget, &self.waiters[queue as usize]);
+        let is_poll = queue == Queue::CaughtUp;
+        budget.throttle(0, Duration::from_secs(is_poll.into())).await;
+        let full =
+            budget.rate().map_or(BACKLOG_BYTES, |rate| (rate / 3.0).clamp(4_096.0, BACKLOG_BYTES));
+        let (bytes, prepaid, count) =
+            if is_poll { (full / 4.0, 0.0, usize::MAX) } else { (full, full, BACKLOG_PARTITIONS) };
+        let (wanted, replies): (Vec<_>, Vec<_>) = {
+            let mut waiting = waiters.queue.lock();
+            let count = count.min(waiting.len());
+            waiting.drain(..count).filter(|(_, reply)| !reply.is_closed()).unzip()
+        };
+        if wanted.is_empty() {
+            return false;
+        }
+        // A partition that is still appending cannot join a poll, so a long one would delay it.
+        let wait_ms = if is_poll && !was_busy { 250 } else { 20 };
+        let limits = Limits { bytes: bytes as i32, wait_ms, isolation: Isolation::ReadUncommitted };
+        let (session, asked) = (self.session.load(Ordering::Relaxed), wanted.len() as u32);
+        budget.limit.lock().charge(prepaid);
+        let results = fetch::from_source(connection, &wanted, limits).await;
+        let response_bytes = results.iter().flatten().flatten().map(Fetched::complete_bytes).sum();
+        budget.limit.lock().charge(response_bytes as f64 - prepaid);
+        let results = match results {
+            Ok(results) => results,
+            Err(problem) => {
+                replies.into_iter().for_each(|reply| drop(reply.send(Err(problem.clone()))));
+                return false;
+            }
+        };
+        let permit = Arc::new(permit);
+        for ((wanted, reply), fetched) in wanted.into_iter().zip(replies).zip(results).rev() {
+            match fetched.filter(|fetched| is_poll || is_served(fetched, wanted.1)) {
+                Some(fetched) => {
+                    let _permit = Arc::clone(&permit);
+                    drop(reply.send(Ok(Delivery { fetched, session, response_bytes, _permit })));
+                }
+                None => waiters.queue.lock().push_front((wanted, reply)),
+            }
+        }
+        drop(permit);
+        waiters.added.notify_one();
+        if is_poll || response_bytes == 0 {
+            budget.context.parts.sleep(POLL_SPACING_PER_PARTITION * (asked + 20)).await;
+        }
+        response_bytes > 0
+    }
+}
+
+/// False if earlier partitions have filled the response. The partition then keeps its place in the queue.
+fn is_served(fetched: &Fetched, from: Offset) -> bool {
+    fetched.is_unrestricted
+        || fetched.high_watermark <= from
+        || !fetched.error.is_none()
+        || fetched.complete_bytes() > 0
+}

@@ -1,0 +1,195 @@
+//! Executes operators' requests on the active controller. The caller has authorized them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ottla_coordinator::metadata::Validation;
+use ottla_mirroring_model::admin::{
+    MirrorState, Operation, Phase, Plan, PlannedTopic, Problem, Refusal, Request, Response,
+    Settings, TopicChange,
+};
+use ottla_mirroring_model::operations::{self, Define, Operate};
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::model::Offset;
+
+use crate::context::{Context, TopicScope};
+use crate::controller::Controllers;
+use crate::topics::{self, TopicSync};
+use crate::{security, survey};
+
+const TIMEOUT: Duration = Duration::from_secs(25);
+
+pub(crate) async fn execute(
+    context: &Arc<Context>,
+    controllers: &Controllers,
+    request: Request,
+) -> Response {
+    let work = async {
+        if !context.parts.is_controller() || !context.parts.metadata.is_loaded() {
+            return Err(ErrorCode::NotController.into());
+        }
+        match request {
+            Request::Status { mirror, is_fresh } => {
+                status(context, controllers, mirror, is_fresh, None).await
+            }
+            Request::Verify { mirror, topics, id } => {
+                let image = context.parts.metadata.image();
+                let ids = operations::select(&image, &mirror, &topics)?
+                    .iter()
+                    .map(|(topic, _)| topic.id.as_u128())
+                    .collect();
+                status(context, controllers, Some(mirror), true, Some((id, ids))).await
+            }
+            Request::Check { mirror, settings } => define(context, mirror, settings, true).await,
+            Request::Create { mirror, settings, dry_run } => {
+                define(context, mirror, settings, dry_run).await
+            }
+            Request::Change { mirror, topics, operation, dry_run } => {
+                let (source_starts, validation) =
+                    (BTreeMap::new(), Validation::from_validate_only(dry_run));
+                change(context, Operate { mirror, topics, operation, source_starts, validation })
+                    .await
+            }
+        }
+    };
+    let result = tokio::time::timeout(TIMEOUT, Box::pin(work)).await;
+    result
+        .unwrap_or_else(|_| Err(ErrorCode::RequestTimedOut.into()))
+        .unwrap_or_else(Response::Refused)
+}
+
+async fn status(
+    context: &Arc<Context>,
+    controllers: &Controllers,
+    mirror: Option<String>,
+    is_fresh: bool,
+    verify: Option<(u64, Vec<u128>)>,
+) -> Result<Response, Refusal> {
+    let mut all = controllers.reconcile(context);
+    if let Some(name) = &mirror {
+        operations::definition(&context.parts.metadata.image(), name)?;
+        all.retain(|one| one.name == *name);
+    }
+    if is_fresh {
+        join_all(Vec::from_iter(all.iter().map(|one| one.refresh(verify.clone())))).await;
+    }
+    if !context.parts.is_controller() || mirror.is_some() && all.is_empty() {
+        return Err(ErrorCode::NotController.into());
+    }
+    Ok(Response::Status(
+        all.iter().filter_map(|one| one.latest()).map(Arc::unwrap_or_clone).collect(),
+    ))
+}
+
+async fn define(
+    context: &Context,
+    name: String,
+    settings: Settings,
+    is_preview: bool,
+) -> Result<Response, Refusal> {
+    let (parts, mirror, adopt) = (&context.parts, name.as_str(), settings.adopt);
+    let view = &context.view(mirror, TopicScope::All).await?;
+    let source_cluster = view.cluster.cluster_id.clone().unwrap_or_default();
+    let command = Define { name: name.clone(), source_cluster, settings };
+    let definition = &command.resolve(&parts.metadata.image())?;
+    if !is_preview {
+        parts.metadata.submit(command).await??;
+    }
+    let sync = TopicSync { parts, view, mirror, definition, adopt, is_preview };
+    let findings = Box::pin(sync.run()).await.map_or_else(Into::into, |(findings, _)| findings);
+    let selected = sync.selected()?;
+    let bounds = topics::bounds(view, &selected).await;
+    let planned = selected.iter().map(|topic| {
+        let each = topic
+            .partitions
+            .iter()
+            .map(|one| bounds.get(&(topic.name.clone(), one.index))?.as_ref().ok());
+        let records = each.map(|found| found.map(|(start, end)| end - start)).sum();
+        PlannedTopic {
+            name: topic.name.clone(),
+            partitions: topic.partitions.len(),
+            records,
+            bytes: None,
+        }
+    });
+    let mut plan = Box::new(Plan {
+        definition: definition.clone(),
+        topics: planned.collect(),
+        groups: None,
+        acls: None,
+        quotas: None,
+        missing_users: None,
+        findings,
+    });
+    Box::pin(survey::complete(parts, &view.client, &mut plan)).await;
+    Ok(Response::Plan(plan))
+}
+
+async fn change(context: &Context, mut command: Operate) -> Result<Response, Refusal> {
+    let metadata = &context.parts.metadata;
+    let preview =
+        metadata.submit(Operate { validation: Validation::Only, ..command.clone() }).await??;
+    match command.operation {
+        Operation::Promote { fence } => {
+            Box::pin(prepare_promotion(context, &command, &preview, fence)).await?
+        }
+        Operation::Resume { skip_deleted: true } => {
+            let view = context.view(&command.mirror, TopicScope::Mirrored).await?;
+            let image = metadata.image();
+            let all = operations::select(&image, &command.mirror, &command.topics)?;
+            let found =
+                Vec::from_iter(all.iter().filter_map(|(topic, own)| {
+                    topics::find(&view, &topic.name, own.source_id).ok()
+                }));
+            for (partition, bounds) in topics::bounds(&view, &found).await {
+                command.source_starts.insert(partition, Offset(bounds?.0));
+            }
+        }
+        _ => {}
+    }
+    let fences = command.operation == Operation::Promote { fence: true }
+        && command.validation == Validation::AndApply;
+    let mirror = command.mirror.clone();
+    let changes = metadata.submit(command).await??;
+    // The others are fenced during their promotion.
+    let promoted = changes.iter().filter(|change| fences && change.to == Some(Phase::Promoted));
+    let promoted = Vec::from_iter(promoted.map(|change| change.topic.clone()));
+    if !promoted.is_empty() {
+        security::set_fence(&context.sources.client(&mirror).await?, &promoted, true).await?;
+    }
+    Ok(Response::Changed(changes))
+}
+
+/// A promotion of the whole mirror must not leave out a topic that is new, or that cannot be copied.
+async fn prepare_promotion(
+    context: &Context,
+    command: &Operate,
+    changes: &[TopicChange],
+    fence: bool,
+) -> Result<(), Refusal> {
+    let (parts, mirror, image) =
+        (&context.parts, command.mirror.as_str(), context.parts.metadata.image());
+    let definition = operations::definition(&image, mirror)?;
+    let is_new = changes.is_empty() || changes.iter().any(|change| change.from == Phase::Mirroring);
+    if !is_new && !fence {
+        return Ok(());
+    }
+    let view = &context.view(mirror, TopicScope::All).await.map_err(|Problem { cause, fix }| {
+        Problem::new(cause, format!("{fix}; if the source is lost, use `ottla mirror failover`"))
+    })?;
+    if command.topics.is_empty() && definition.state == MirrorState::Active {
+        let is_preview = command.validation == Validation::Only;
+        let (findings, _) =
+            TopicSync { parts, view, mirror, definition, adopt: false, is_preview }.run().await?;
+        findings.problems.into_iter().next().map_or(Ok(()), Err)?;
+    }
+    if fence {
+        let image = parts.metadata.image();
+        let topics = operations::select(&image, mirror, &command.topics)?;
+        let names = Vec::from_iter(topics.iter().map(|(topic, _)| topic.name.to_string()));
+        security::check_fence(&view.client, &names).await?;
+    }
+    Ok(())
+}

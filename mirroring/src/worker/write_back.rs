@@ -1,0 +1,198 @@
+//! Writes a promoted partition's new records back to the source, one request at a time.
+//!
+//! Invariant: after an unknown outcome nothing is sent again before the source's log end is known.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::write_txn_markers_request::{
+    WritableTxnMarker, WritableTxnMarkerTopic,
+};
+use kafka_protocol::messages::{ProduceRequest, TopicName, WriteTxnMarkersRequest};
+use ottla_client::offsets::{Isolation, LATEST};
+use ottla_mirroring_model::admin::{Phase, Problem, Verdict};
+use ottla_mirroring_model::cursor::{Stop, source_error};
+use ottla_mirroring_model::write_back::{Write, WriteBack};
+use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::model::{Offset, ProducerId};
+
+use super::Worker;
+use super::verify::{SourceReader, unreadable};
+use crate::fetch::{Limits, local_problem};
+use crate::link::Located;
+use crate::source;
+
+const IDLE_BACKOFF: Duration = Duration::from_millis(100);
+/// Time for a request of an earlier attempt to arrive. The source does not recognize a repeated marker.
+const START_DELAY: Duration = Duration::from_secs(1);
+const MARKERS_PER_REQUEST: i64 = 1_000;
+
+fn diverged(cause: impl std::fmt::Display) -> Stop {
+    Stop::Fail(Problem::new(
+        format!("cannot write back with the same offsets: {cause}"),
+        "end the reversal with `ottla mirror promote`, and copy the topic with `ottla consume` and `ottla produce`",
+    ))
+}
+
+impl Worker {
+    pub(super) async fn write_back(
+        &self,
+        cutover: Offset,
+        phase: Phase,
+    ) -> Result<Infallible, Stop> {
+        self.wait_for(|state| !state.is_fenced).await;
+        self.parts().sleep(START_DELAY).await;
+        let source = self.locate().await?;
+        let mut position = self.find_position(&source, cutover).await?;
+        let is_final = phase == Phase::FailingBack;
+        self.report.lock().is_checked = !is_final;
+        loop {
+            let marks = self.partition.watermarks();
+            if position.next < marks.last_stable {
+                self.report.lock().is_checked = !is_final;
+                self.write_some(&source, &mut position).await?;
+            } else if position.next == marks.log_end && !self.report.lock().is_checked {
+                match Box::pin(self.compare(cutover..position.next, |_, _| {})).await? {
+                    Verdict::Same => self.report.lock().is_checked = true,
+                    Verdict::Differs(cause) | Verdict::Unknown(cause) => {
+                        return Err(diverged(cause));
+                    }
+                }
+            } else {
+                self.parts().sleep(IDLE_BACKOFF).await;
+            }
+            self.clear_problem();
+        }
+    }
+
+    async fn find_position(&self, source: &Located, cutover: Offset) -> Result<WriteBack, Stop> {
+        let _permit = self.link.local_reads.acquire().await;
+        let mut reader = SourceReader::new(source);
+        let end = source.offset(LATEST, Isolation::ReadUncommitted).await?;
+        if reader.peek(end.next()).await?.error != ErrorCode::OffsetOutOfRange {
+            return Err(
+                Problem::new("the source has writes in progress", "stop its producers").into()
+            );
+        }
+        if end < cutover {
+            let cause = format!("the source ends at offset {end}, before the cutover at {cutover}");
+            return Err(Problem::new(
+                cause,
+                "after a failover, wait until it has aborted its open transactions",
+            )
+            .into());
+        }
+        let start = WriteBack::new(cutover);
+        if end == cutover {
+            return Ok(start);
+        }
+        let batches = reader.peek(end.plus(-1)).await?.batches(end.plus(-1)).map_err(unreadable)?;
+        let last = batches
+            .first()
+            .ok_or_else(|| unreadable("the source does not return its last batch"))?;
+        start.after(last).ok_or_else(|| {
+            diverged(format!("the source has other records between offsets {cutover} and {end}"))
+        })
+    }
+
+    async fn write_some(&self, source: &Located, position: &mut WriteBack) -> Result<(), Stop> {
+        let _permit = self.link.local_reads.acquire().await;
+        let fetched = self.read_local(position.next, Limits::COMMITTED).await?;
+        let writes = if fetched.error == ErrorCode::OffsetOutOfRange {
+            // This cluster has deleted the records, as Kafka Streams does in its repartition topics.
+            let (from, to) = (position.next, self.partition.watermarks().log_start);
+            tracing::warn!(partition = %self.partition.name(), %from, %to, "deleted records are not written back");
+            position.skip_to(to)
+        } else {
+            let (mut next, bytes_max) =
+                (*position, self.current().entry.config.max_message_bytes.to_usize());
+            let planned =
+                self.parts().host.run_blocking(move || (next.plan(&fetched, bytes_max), next));
+            let writes;
+            (writes, *position) = planned.await.map_err(local_problem)?;
+            writes
+        };
+        for write in writes.map_err(unreadable)? {
+            match write {
+                Write::Batch { offset, bytes } => {
+                    self.link.budget.throttle(bytes.len(), Duration::ZERO).await;
+                    self.confirm_leadership().await?;
+                    let written = produce(source, bytes).await?;
+                    if written != offset {
+                        return Err(diverged(format!(
+                            "the source stored offset {offset} at {written}"
+                        )));
+                    }
+                }
+                Write::Markers { mut count, producer, coordinator_epoch } => {
+                    while count > 0 {
+                        self.confirm_leadership().await?;
+                        write_markers(
+                            source,
+                            count.min(MARKERS_PER_REQUEST),
+                            producer,
+                            coordinator_epoch,
+                        )
+                        .await?;
+                        count -= MARKERS_PER_REQUEST;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn produce(source: &Located, batch: Bytes) -> Result<Offset, Problem> {
+    let Located { target, pool } = source;
+    let partition =
+        PartitionProduceData::default().with_index(target.partition).with_records(Some(batch));
+    let topic = TopicProduceData::default()
+        .with_name(TopicName(target.topic.clone()))
+        .with_partition_data(vec![partition]);
+    let request =
+        ProduceRequest::default().with_acks(-1).with_timeout_ms(8_000).with_topic_data(vec![topic]);
+    let response = pool.client().send_to(target.leader, |_| request.clone()).await;
+    let response = response.map_err(|error| source::problem(&error))?;
+    let result = response.responses.first().and_then(|topic| topic.partition_responses.first());
+    let result = result.ok_or_else(|| source_error(ErrorCode::UnknownServerError))?;
+    check(result.error_code).map(|()| Offset(result.base_offset))
+}
+
+async fn write_markers(
+    source: &Located,
+    count: i64,
+    producer: ProducerId,
+    coordinator_epoch: i32,
+) -> Result<(), Problem> {
+    let Located { target, pool } = source;
+    let before = source.offset(LATEST, Isolation::ReadUncommitted).await?;
+    let topic = WritableTxnMarkerTopic::default()
+        .with_name(TopicName(target.topic.clone()))
+        .with_partition_indexes(vec![target.partition]);
+    let marker = WritableTxnMarker::default()
+        .with_producer_id(producer.0.into())
+        .with_coordinator_epoch(coordinator_epoch)
+        .with_topics(vec![topic]);
+    let request = WriteTxnMarkersRequest::default().with_markers(vec![marker; count as usize]);
+    let response = pool.client().send_to(target.leader, |_| request.clone()).await;
+    for topic in response
+        .map_err(|error| source::problem(&error))?
+        .markers
+        .iter()
+        .flat_map(|one| &one.topics)
+    {
+        topic.partitions.iter().try_for_each(|partition| check(partition.error_code))?;
+    }
+    // Kafka returns one result for all markers of a producer.
+    let written = source.offset(LATEST, Isolation::ReadUncommitted).await?.since(before);
+    let cause = format!("the source stored {written} of {count} markers");
+    (written == count).then_some(()).ok_or_else(|| Problem::new(cause, "check the source cluster"))
+}
+
+fn check(code: i16) -> Result<(), Problem> {
+    let code = ErrorCode::from_code(code);
+    code.is_none().then_some(()).ok_or_else(|| source_error(code))
+}
