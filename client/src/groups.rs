@@ -25,6 +25,7 @@ use crate::coordinators::query_all;
 use crate::error::ClientError;
 use crate::group_view::is_described;
 pub use crate::group_view::{GroupMemberView, GroupView, PartitionCodes, TaskView};
+use crate::leaders::Responses;
 use crate::metadata::{by_topic, partitions_of};
 use crate::offsets::Partition;
 use crate::rebalance::{classic_blockers, consumer_blockers};
@@ -263,19 +264,21 @@ pub type GroupOffsets = (String, Result<BTreeMap<Partition, Committed>, ErrorCod
 /// Reads one group's offsets. Version 8 of OffsetFetch has the same fields as earlier ones, in other types.
 macro_rules! group_offsets {
     ($group:expr) => {{
-        let (mut offsets, mut code) = (BTreeMap::new(), $group.error_code);
+        let mut offsets = Responses::new();
         for topic in $group.topics {
             for found in topic.partitions {
-                code = if code == 0 { found.error_code } else { code };
                 let (offset, epoch) = (found.committed_offset, found.committed_leader_epoch);
-                if offset >= 0 {
-                    let metadata = found.metadata.unwrap_or_default().to_string();
-                    let partition = (topic.name.to_string(), found.partition_index);
-                    offsets.insert(partition, Committed { offset, epoch, metadata });
-                }
+                let metadata = found.metadata.unwrap_or_default().to_string();
+                let result = match ErrorCode::from_code(found.error_code) {
+                    ErrorCode::None if offset < 0 => continue,
+                    ErrorCode::None => Ok(Committed { offset, epoch, metadata }),
+                    code => Err(code),
+                };
+                offsets.insert((topic.name.to_string(), found.partition_index), result);
             }
         }
-        if code == 0 { Ok(offsets) } else { Err(ErrorCode::from_code(code)) }
+        let code = ErrorCode::from_code($group.error_code);
+        if code.is_none() { Ok(offsets) } else { Err(code) }
     }};
 }
 
@@ -286,6 +289,20 @@ pub async fn committed_at<T: Transport>(
     coordinator: i32,
     pending: PendingOffsets,
 ) -> Result<Vec<GroupOffsets>, T::Error> {
+    let groups = committed_by_partition_at(client, groups, coordinator, pending).await?;
+    let all = |offsets: Responses<Committed>| {
+        offsets.into_iter().map(|(partition, result)| Ok((partition, result?))).collect()
+    };
+    Ok(groups.into_iter().map(|(group, offsets)| (group, offsets.and_then(all))).collect())
+}
+
+/// Like [`committed_at`], but one partition's error does not hide the other offsets.
+pub async fn committed_by_partition_at<T: Transport>(
+    client: &T,
+    groups: &[&str],
+    coordinator: i32,
+    pending: PendingOffsets,
+) -> Result<Vec<(String, Result<Responses<Committed>, ErrorCode>)>, T::Error> {
     let Some(&first) = groups.first() else { return Ok(Vec::new()) };
     let build = |version| {
         let request = OffsetFetchRequest::default()

@@ -134,28 +134,35 @@ pub async fn alter_offsets(
     offsets: &BTreeMap<Partition, i64>,
 ) -> Result<PartitionCodes, ClientError> {
     let key = CoordinatorKey::Group(group);
-    let send = async |node| {
-        let build = |_| {
-            use AlterShareGroupOffsetsRequestTopic as Topic;
-            let entries = offsets.iter().map(|((topic, index), offset)| {
-                let entry = AlterShareGroupOffsetsRequestPartition::default();
-                (topic, entry.with_partition_index(*index).with_start_offset(*offset))
-            });
-            AlterShareGroupOffsetsRequest::default()
-                .with_group_id(GroupId(text(group)))
-                .with_topics(by_topic(entries, Topic::with_topic_name, Topic::with_partitions))
-        };
-        let response = client.send_to::<AlterShareGroupOffsetsRequest>(node, build).await?;
-        check("group", group, response.error_code)?;
-        let results = response.responses.into_iter().flat_map(|topic| {
-            let name = topic.topic_name.0.to_string();
-            topic.partitions.into_iter().map(move |result| {
-                ((name.clone(), result.partition_index), ErrorCode::from_code(result.error_code))
-            })
-        });
-        Ok(results.collect())
-    };
+    let send = async |node| alter_offsets_at(client, group, node, offsets).await;
     client.with_coordinator(key, send).await
+}
+
+pub async fn alter_offsets_at<T: Transport>(
+    client: &T,
+    group: &str,
+    coordinator: i32,
+    offsets: &BTreeMap<Partition, i64>,
+) -> Result<PartitionCodes, T::Error> {
+    let build = |_| {
+        use AlterShareGroupOffsetsRequestTopic as Topic;
+        let entries = offsets.iter().map(|((topic, index), offset)| {
+            let entry = AlterShareGroupOffsetsRequestPartition::default();
+            (topic, entry.with_partition_index(*index).with_start_offset(*offset))
+        });
+        AlterShareGroupOffsetsRequest::default()
+            .with_group_id(GroupId(text(group)))
+            .with_topics(by_topic(entries, Topic::with_topic_name, Topic::with_partitions))
+    };
+    let response = client.send(Route::Broker(coordinator), build).await?;
+    check("group", group, response.error_code)?;
+    let results = response.responses.into_iter().flat_map(|topic| {
+        let name = topic.topic_name.0.to_string();
+        topic.partitions.into_iter().map(move |result| {
+            ((name.clone(), result.partition_index), ErrorCode::from_code(result.error_code))
+        })
+    });
+    Ok(results.collect())
 }
 
 /// Deletes an empty share group's offsets for whole topics, and returns each topic's error code.

@@ -7,6 +7,9 @@ use std::time::Duration;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::Request;
 
+/// A wrong throttle time must not stop a connection for days. The broker enforces a longer one itself.
+const THROTTLE_MAX: Duration = Duration::from_secs(60);
+
 /// A request whose response may carry a throttle time.
 pub trait Throttled: Request {
     /// How long the client must wait before it sends another request on the same connection.
@@ -14,7 +17,7 @@ pub trait Throttled: Request {
 }
 
 fn span(millis: i32) -> Duration {
-    Duration::from_millis(u64::try_from(millis).unwrap_or(0))
+    Duration::from_millis(u64::try_from(millis).unwrap_or(0)).min(THROTTLE_MAX)
 }
 
 macro_rules! throttled {
@@ -53,6 +56,7 @@ throttled! {
     DescribeClientQuotasRequest,
     DescribeClusterRequest,
     DescribeConfigsRequest,
+    DescribeDelegationTokenRequest,
     DescribeGroupsRequest,
     DescribeLogDirsRequest,
     DescribeProducersRequest,
@@ -67,6 +71,7 @@ throttled! {
     InitProducerIdRequest,
     JoinGroupRequest,
     LeaveGroupRequest,
+    ListConfigResourcesRequest,
     ListGroupsRequest,
     ListOffsetsRequest,
     ListPartitionReassignmentsRequest,

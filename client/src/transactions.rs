@@ -145,38 +145,39 @@ pub async fn describe_producers(
     partitions: &[Partition],
 ) -> Result<PartitionResults<Vec<ActiveProducer>>, ClientError> {
     let queries = partitions.iter().map(|partition| (partition.clone(), ())).collect();
-    leaders::query_leaders(
-        client,
-        &queries,
-        |LeaderQueries::<()> { leader, partitions: requested, .. }| async move {
-            let entries = requested.keys().map(|(topic, index)| (topic, *index));
-            let topics =
-                by_topic(entries, TopicRequest::with_name, TopicRequest::with_partition_indexes);
-            let request = DescribeProducersRequest::default().with_topics(topics);
-            let response =
-                client.send_to::<DescribeProducersRequest>(leader, |_| request.clone()).await?;
-            let mut results = Responses::new();
-            for topic in response.topics {
-                for found in topic.partitions {
-                    let partition = (topic.name.0.to_string(), found.partition_index);
-                    let code = ErrorCode::from_code(found.error_code);
-                    let producers =
-                        found.active_producers.into_iter().map(|state| ActiveProducer {
-                            producer: state.producer_id.0,
-                            epoch: state.producer_epoch,
-                            last_sequence: state.last_sequence,
-                            last_timestamp: state.last_timestamp,
-                            coordinator_epoch: state.coordinator_epoch,
-                            txn_start_offset: state.current_txn_start_offset,
-                        });
-                    let result = if code.is_none() { Ok(producers.collect()) } else { Err(code) };
-                    results.insert(partition, result);
-                }
-            }
-            Ok(results)
-        },
-    )
-    .await
+    let send = |LeaderQueries::<()> { leader, partitions, .. }| {
+        describe_producers_at(client, leader, partitions.into_keys().collect())
+    };
+    leaders::query_leaders(client, &queries, send).await
+}
+
+pub async fn describe_producers_at<T: Transport>(
+    client: &T,
+    leader: i32,
+    partitions: Vec<Partition>,
+) -> Result<Responses<Vec<ActiveProducer>>, T::Error> {
+    let entries = partitions.iter().map(|(topic, index)| (topic, *index));
+    let topics = by_topic(entries, TopicRequest::with_name, TopicRequest::with_partition_indexes);
+    let request = DescribeProducersRequest::default().with_topics(topics);
+    let response = client.send(Route::Broker(leader), |_| request.clone()).await?;
+    let mut results = Responses::new();
+    for topic in response.topics {
+        for found in topic.partitions {
+            let partition = (topic.name.0.to_string(), found.partition_index);
+            let code = ErrorCode::from_code(found.error_code);
+            let producers = found.active_producers.into_iter().map(|state| ActiveProducer {
+                producer: state.producer_id.0,
+                epoch: state.producer_epoch,
+                last_sequence: state.last_sequence,
+                last_timestamp: state.last_timestamp,
+                coordinator_epoch: state.coordinator_epoch,
+                txn_start_offset: state.current_txn_start_offset,
+            });
+            let result = if code.is_none() { Ok(producers.collect()) } else { Err(code) };
+            results.insert(partition, result);
+        }
+    }
+    Ok(results)
 }
 
 /// Aborts any open transaction of a transactional id, and fences its producer.

@@ -18,6 +18,7 @@ mod heartbeat_interval;
 mod join;
 mod kind;
 mod members;
+mod mirrored;
 mod model;
 mod offsets;
 mod oversized;
@@ -44,6 +45,7 @@ pub use consumer::{
     ResolvedRegex, TargetEpoch, TopicIdPartition, by_topic, matching_topics,
 };
 pub use effects::{Action, Effects};
+pub use mirrored::may_copy_offset;
 pub use offsets::CommittedOffset;
 pub use rebalance_counters::RebalanceCounters;
 pub use record::{GroupValue, MemberValue, OffsetValue, RecordError};

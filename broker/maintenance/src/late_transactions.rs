@@ -8,6 +8,7 @@ use std::time::Duration;
 use ottla_broker_metadata::topics::Topics;
 use ottla_protocol::model::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use ottla_replication::partition::Partition;
+use ottla_storage::MirrorRole;
 
 use crate::Maintenance;
 
@@ -42,7 +43,9 @@ pub fn all(
     partitions.filter(|partition| partition.is_leader()).filter_map(move |partition| {
         let oldest = partition.try_inspect(|log, _| {
             let (id, entry) = log.producers().oldest_open()?;
-            let is_late = now.millis_since(entry.last_timestamp) > limit;
+            // A mirror's source ends its own transactions, and a copy that lags has old timestamps.
+            let is_local = log.settings().mirror != MirrorRole::Active;
+            let is_late = is_local && now.millis_since(entry.last_timestamp) > limit;
             is_late.then_some((id, entry.epoch, entry.txn_first?, entry.last_timestamp))
         });
         let (producer_id, epoch, first_offset, last_write) = oldest.ok().flatten()?;

@@ -3,7 +3,7 @@
 //! Behaviour: see `coordinator::group`. Unknown partitions get UNKNOWN_TOPIC_OR_PARTITION and unknown topic
 //! ids (v10, KIP-848) UNKNOWN_TOPIC_ID; the other offsets are committed. Up to v4 a client can set the
 //! retention time. The empty group id is valid here. Offsets from a broker that restores a lost cluster are
-//! accepted without checking topics or members.
+//! accepted without checking topics or members, and the coordinator checks those of a mirror.
 //! Differences from Apache Kafka: a member of a group that no longer exists gets UNKNOWN_MEMBER_ID and
 //! rejoins, where Kafka's GROUP_ID_NOT_FOUND is fatal.
 
@@ -21,7 +21,7 @@ use ottla_coordinator::group::{
     TopicOutcome,
 };
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::extensions::RESTORE_OFFSETS;
+use ottla_protocol::extensions::{MIRROR_OFFSETS, RESTORE_OFFSETS};
 use ottla_protocol::messages::OffsetCommitRequest as WireRequest;
 use ottla_protocol::model::Uuid;
 
@@ -46,9 +46,10 @@ impl ApiHandler for OffsetCommit {
     fn handle(ctx: &RequestContext, mut request: WireRequest) -> Reply<OffsetCommitResponse> {
         let mut response = CommitResults::new(ctx.version >= IDS_FROM);
         let mut topics = Vec::with_capacity(request.topics.len());
-        // A broker commits offsets only to restore a lost cluster, before the topics exist.
-        let is_restore = ctx.may_use(&RESTORE_OFFSETS);
-        if is_restore {
+        let generations = mirror_generations(ctx, &request);
+        // Otherwise a broker commits offsets only to restore a lost cluster, before the topics exist.
+        let is_restore = generations.is_none() && ctx.may_use(&RESTORE_OFFSETS);
+        if is_restore || generations.is_some() {
             topics.extend(std::mem::take(&mut request.topics).iter().map(unchecked_topic));
         }
         for topic in std::mem::take(&mut request.topics) {
@@ -72,9 +73,10 @@ impl ApiHandler for OffsetCommit {
         let requested: Vec<RequestedTopic> =
             request.topics.iter().map(RequestedTopic::new).collect();
         let group_id = Arc::clone(&request.group_id);
-        let pending = ctx.services.groups.submit(&group_id, ctx.now, |token| match is_restore {
-            true => Input::RestoreOffsets(token, request),
-            false => Input::CommitOffsets(token, request),
+        let pending = ctx.services.groups.submit(&group_id, ctx.now, |token| match generations {
+            Some(generations) => Input::MirrorOffsets(token, request, generations),
+            None if is_restore => Input::RestoreOffsets(token, request),
+            None => Input::CommitOffsets(token, request),
         });
         wire::coordinator_reply(pending, move |result| {
             match result {
@@ -89,7 +91,14 @@ impl ApiHandler for OffsetCommit {
     }
 }
 
-/// Converts a topic that does not exist yet.
+/// `None` unless a mirror sent the request.
+fn mirror_generations(ctx: &RequestContext, request: &WireRequest) -> Option<Vec<u64>> {
+    let field = request.unknown_tagged_fields.get(&MIRROR_OFFSETS.tag())?;
+    let generations = field.as_chunks().0.iter().copied().map(u64::from_be_bytes);
+    ctx.may_use(&MIRROR_OFFSETS).then(|| generations.collect())
+}
+
+/// Converts a topic that may not exist yet.
 fn unchecked_topic(topic: &OffsetCommitRequestTopic) -> CommitTopic {
     let partition = |entry: &OffsetCommitRequestPartition| CommitPartition {
         partition: entry.partition_index,

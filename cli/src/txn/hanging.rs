@@ -1,14 +1,17 @@
 //! `ottla txn hanging`: finds open transactions that no coordinator will complete.
 //!
 //! It only detects them; `ottla txn abort` ends them.
-//! Invariant: a transaction that a coordinator still tracks is not hanging, however old it is.
+//! Invariant: a transaction that a coordinator still tracks is not hanging, however old it is. Neither is one
+//! that a mirror copied, because its coordinator is on the source.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::Args;
+use ottla_client::Client;
 use ottla_client::offsets::Partition;
 use ottla_client::transactions::{self, ActiveProducer, TransactionView};
+use ottla_mirroring_model::admin::{Request, Response};
 use serde::Serialize;
 
 use super::find_transaction;
@@ -16,7 +19,10 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::output::{CellKind, Column, Report};
 use crate::values::parsers;
-use crate::{rows, select};
+use crate::{mirror, rows, select};
+
+/// The command must also work without a controller.
+const MIRRORS_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) const COLUMNS: &[Column] = &[
     Column::text("TOPIC", "topic"),
@@ -102,7 +108,8 @@ pub(super) async fn run(context: &Context, args: &HangingArgs) -> Result<Report,
             transactional_id: owner.map(|view| view.id.clone()),
         })
     });
-    let items: Vec<Item> = hanging.collect();
+    let mut items: Vec<Item> = hanging.collect();
+    let doubt = remove_mirrored(&client, &mut items).await;
     let mut report = Report::table("txn hanging", COLUMNS, rows::from_items(&items));
     report.condition_failed = !items.is_empty();
     if let Some(first) = items.first() {
@@ -112,7 +119,33 @@ pub(super) async fn run(context: &Context, args: &HangingArgs) -> Result<Report,
             first.topic, first.partition
         ));
     }
+    report.notes.extend(doubt);
     Ok(report.with_errors(failures))
+}
+
+/// Removes the transactions in read-only mirror partitions. Returns a note if those are unknown.
+async fn remove_mirrored(client: &Client, items: &mut Vec<Item>) -> Option<String> {
+    if items.is_empty() {
+        return None;
+    }
+    let request = Request::Status { mirror: None, is_fresh: false };
+    let mirrors = match tokio::time::timeout(MIRRORS_TIMEOUT, mirror::call(client, &request)).await
+    {
+        Ok(Ok(Response::Status(mirrors))) => mirrors,
+        Ok(Err(failure)) if failure.code == "UNSUPPORTED" => return None,
+        _ => {
+            let note = "cannot list the mirrors; a transaction in a read-only mirror topic belongs to \
+                        its source";
+            return Some(note.to_owned());
+        }
+    };
+    let mut read_only = BTreeSet::new();
+    for topic in mirrors.iter().flat_map(|mirror| &mirror.topics) {
+        let copied = topic.partitions.iter().filter(|status| status.cutover.is_none());
+        read_only.extend(copied.map(|status| (topic.name.clone(), status.partition)));
+    }
+    items.retain(|item| !read_only.contains(&(item.topic.clone(), item.partition)));
+    None
 }
 
 /// Maps "not found" to `None`, because the id may have expired since it was listed. Other errors are

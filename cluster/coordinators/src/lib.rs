@@ -12,6 +12,7 @@
 //! This crate controls when a shard is loaded, which inputs it gets and when its replies are sent. It
 //! contains no coordinator logic (see `ottla-coordinator`) and does not parse client requests.
 
+pub mod group_client;
 pub mod groups;
 pub mod runtime;
 pub mod share_partitions;

@@ -10,7 +10,8 @@
 //! | consumer protocol | its commit and the end of the last membership are older than the retention |
 //! | any other | never |
 //!
-//! Offsets with an explicit expiry time (OffsetCommit v2-4) use that instead.
+//! Offsets with an explicit expiry time (OffsetCommit v2-4) use that instead. Those that a mirror copied may
+//! be kept longer: see [`LastCopies`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +22,7 @@ use super::classic::{ClassicGroup, GroupState};
 use super::events;
 pub(crate) use super::kind::RetentionStart;
 use super::kind::Subscribed;
+use super::mirrored::LastCopies;
 use super::offsets::Offsets;
 use super::record::OffsetValue;
 use crate::shard::ShardRecord;
@@ -32,6 +34,7 @@ pub(crate) struct GroupRetention<'a> {
     /// `None` if the offsets cannot expire now.
     pub(crate) since: Option<RetentionStart>,
     pub(crate) subscribed: Subscribed<'a>,
+    pub(crate) copies: &'a LastCopies,
 }
 
 /// Removes the expired offsets of a group. True when none is left.
@@ -53,6 +56,7 @@ pub(crate) fn expire_offsets(
         for (partition, offset) in partitions {
             let expires = !subscribed
                 && is_expired(&offset.value, since, now, retention)
+                && !group.copies.keeps(topic, &offset.value, retention)
                 && !offsets.has_pending(group.id, topic, *partition);
             if expires {
                 expired.push((Arc::clone(topic), *partition));

@@ -50,6 +50,9 @@ pub enum Input {
     /// Restores offsets from a lost cluster's backup, regardless of the group's members. Existing offsets are
     /// kept. The reply is that of a commit.
     RestoreOffsets(ReplyToken, OffsetCommitRequest),
+    /// Copies offsets from a mirror's source, with the sender's generation of each mirror topic. The reply is
+    /// that of a commit.
+    MirrorOffsets(ReplyToken, OffsetCommitRequest, Vec<u64>),
     FetchOffsets(ReplyToken, FetchOffsetsRequest),
     DeleteOffsets(ReplyToken, DeleteOffsetsRequest),
     ListGroups(ReplyToken, ListGroupsRequest),

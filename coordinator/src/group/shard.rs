@@ -16,6 +16,7 @@ use super::effects::{Action, Effects};
 use super::events;
 use super::expiry::{GroupRetention, expire_offsets};
 use super::kind::{Group, GroupKind, Groups, Subscribed};
+use super::mirrored::{self, LastCopies};
 use super::offsets::{CommittedOffset, Offsets};
 use super::oversized::OversizedGroups;
 use super::queries::describe_missing;
@@ -27,7 +28,7 @@ use super::reply::{
 };
 use super::request::{
     DeleteOffsetsRequest, DeletedTopic, Event, FetchOffsetsRequest, HeartbeatRequest, Input,
-    JoinRequest, LeaveRequest, OffsetCommitRequest, SyncRequest,
+    JoinRequest, LeaveRequest, ListGroupsRequest, OffsetCommitRequest, SyncRequest,
 };
 use super::settings::GroupSettings;
 use super::share::{ShareChange, ShareGroup};
@@ -166,19 +167,18 @@ impl Shard for GroupShard {
             Input::RestoreOffsets(token, request) => {
                 self.on_restore(now, token, request, &mut effects);
             }
+            Input::MirrorOffsets(token, request, generations) => {
+                let result = self.on_mirror(now, request, &generations, &mut effects);
+                effects.reply(token, Reply::CommitOffsets(result));
+            }
             Input::FetchOffsets(token, request) => {
-                let result = self.on_fetch(&request);
-                effects.reply(token, Reply::FetchOffsets(result));
+                effects.reply(token, Reply::FetchOffsets(self.on_fetch(&request)));
             }
             Input::DeleteOffsets(token, request) => {
                 let result = self.on_delete_offsets(&request, &mut effects);
                 effects.reply(token, Reply::DeleteOffsets(result));
             }
-            Input::ListGroups(token, request) => {
-                let all = self.groups.iter().map(|(_, group)| group.listed());
-                let listed = all.filter(|group| request.matches(group)).collect();
-                effects.reply(token, Reply::ListGroups(listed));
-            }
+            Input::ListGroups(token, request) => effects.reply(token, self.list(&request)),
             Input::DescribeGroups(token, ids) => {
                 let described = ids.into_iter().map(|id| self.describe_classic(id)).collect();
                 effects.reply(token, Reply::DescribeGroups(described));
@@ -257,6 +257,11 @@ impl GroupShard {
             self.settings.update(settings);
         }
         input
+    }
+
+    fn list(&self, request: &ListGroupsRequest) -> Reply {
+        let all = self.groups.iter().map(|(_, group)| group.listed());
+        Reply::ListGroups(all.filter(|group| request.matches(group)).collect())
     }
 
     fn describe_classic(&self, id: Arc<str>) -> DescribedGroup {
@@ -473,6 +478,20 @@ impl GroupShard {
         effects.reply(token, Reply::CommitOffsets(Ok(outcomes)));
     }
 
+    fn on_mirror(
+        &mut self,
+        now: Now,
+        mut request: OffsetCommitRequest,
+        generations: &[u64],
+        effects: &mut Effects,
+    ) -> Result<Vec<super::reply::TopicOutcome>, GroupError> {
+        if self.groups.any(&request.group_id).is_some_and(|group| group.member_count() > 0) {
+            return Err(GroupError::NonEmptyGroup);
+        }
+        mirrored::retain_allowed(&mut request, generations, &self.image, &self.offsets)?;
+        self.on_commit(now, &request, effects)
+    }
+
     fn on_transactional_commit(
         &mut self,
         now: Now,
@@ -583,12 +602,14 @@ impl GroupShard {
 
     fn expire(&mut self, now: Now, effects: &mut Effects) {
         let retention = self.settings.offsets_retention;
+        let copies = LastCopies::find(&self.image, &self.offsets);
         let mut expired = Vec::new();
         for (id, group) in self.groups.iter() {
             let owner = GroupRetention {
                 id,
                 since: group.retention_since(),
                 subscribed: group.subscribed(),
+                copies: &copies,
             };
             let (offsets, records) = (&mut self.offsets, &mut effects.records);
             let none_left = expire_offsets(&owner, offsets, now.wall, retention, records);

@@ -48,6 +48,7 @@ fn time(state: &State, method: &str, path: &str) -> Result<(Duration, Duration)>
         batch_bytes_max: 1 << 20,
         edition_refusal: None,
         unclean_elections: 0,
+        failover_offset: None,
         earlier_losses: 0,
         authorizer: &|_| true,
     };

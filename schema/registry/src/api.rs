@@ -10,7 +10,7 @@ use self::call::{Call, Reply};
 use crate::error::{ApiResult, ErrorCode};
 use crate::http::Response;
 use crate::permission::{Access, Permission};
-use crate::record::Record;
+use crate::record::{Losses, Record};
 use crate::request::{Request, RequestKind, Route};
 use crate::state::State;
 
@@ -35,6 +35,8 @@ pub struct Environment<'a> {
     pub batch_bytes_max: usize,
     /// How many unclean elections `_schemas` has had, including cluster recoveries.
     pub unclean_elections: u32,
+    /// Where a mirror's failover ended the copy of `_schemas`. The source may have assigned more ids.
+    pub failover_offset: Option<i64>,
     /// How many restores and other losses came before this `_schemas` topic. No context assigns the ids
     /// that they skip, because it may have existed before them.
     pub earlier_losses: u32,
@@ -91,7 +93,10 @@ pub fn handle(state: &State, request: &Request, environment: &Environment<'_>) -
         request,
         subject: &subject,
         access: Access(environment.authorizer),
-        unclean_elections: environment.unclean_elections,
+        losses: Losses {
+            unclean_elections: environment.unclean_elections,
+            failover_offset: environment.failover_offset,
+        },
         earlier_losses: environment.earlier_losses,
         edition_refusal: environment.edition_refusal,
     };

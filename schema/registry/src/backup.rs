@@ -22,7 +22,7 @@ impl State {
             .filter_map(move |name| {
                 let id = self.highest_id(name).saturating_add(gap);
                 // A restore creates a new topic, which has had no unclean election.
-                (id > 0).then(|| Record::highest_id(name, id, 0))
+                (id > 0).then(|| Record::highest_id(name, id, Default::default()))
             });
         let contexts = self.named_contexts().filter(|(_, context)| context.declared);
         let mut versions: Vec<_> =

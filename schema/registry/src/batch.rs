@@ -58,7 +58,7 @@ impl<'a> Batch<'a> {
         let highest_ids = self.contexts.iter().filter_map(|name| {
             let context =
                 after.context(name).filter(|context| !context.highest_id_survives_compaction())?;
-            Some(Record::highest_id(name, context.highest_id, context.unclean_elections))
+            Some(Record::highest_id(name, context.highest_id, context.losses))
         });
         highest_ids.chain(self.records).collect()
     }

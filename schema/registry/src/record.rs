@@ -116,6 +116,15 @@ impl Key {
 
 const TENANT: &str = "default";
 const UNCLEAN_ELECTIONS: &str = "uncleanElections";
+const FAILOVER_OFFSET: &str = "failoverOffset";
+
+/// The events that may have lost the newest schemas of `_schemas`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Losses {
+    pub(crate) unclean_elections: u32,
+    /// An offset instead of a count, because a copied log has the records of other clusters' failovers.
+    pub(crate) failover_offset: Option<i64>,
+}
 
 fn encode(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("every map in a record has string keys")
@@ -158,23 +167,30 @@ impl Record {
         Self::new(&Key::DeleteSubject(subject.to_owned()), json!({"version": last_version}))
     }
 
-    pub(crate) fn highest_id(context: &str, id: i32, unclean_elections: u32) -> Self {
+    pub(crate) fn highest_id(context: &str, id: i32, losses: Losses) -> Self {
+        let Losses { unclean_elections, failover_offset } = losses;
         let mut metadata = json!({"properties": {"id": id.to_string()}});
         if unclean_elections > 0 {
             metadata["properties"][UNCLEAN_ELECTIONS] = json!(unclean_elections.to_string());
+        }
+        if let Some(offset) = failover_offset {
+            metadata["properties"][FAILOVER_OFFSET] = json!(offset.to_string());
         }
         let value = json!({"compatibilityLevel": Level::default(), "defaultMetadata": metadata});
         Self::new(&Key::HighestId(context.to_owned()), value)
     }
 }
 
-/// Returns the id, and the number of unclean elections whose gaps it includes.
-pub(crate) fn parse_highest_id(value: &[u8]) -> Result<(i32, u32), RecordError> {
+/// Returns the id, and the losses whose gaps it includes.
+pub(crate) fn parse_highest_id(value: &[u8]) -> Result<(i32, Losses), RecordError> {
     let metadata: Metadata = parse_member(value, "defaultMetadata")?;
     let id = metadata.properties.get("id").and_then(|id| id.parse::<i32>().ok());
     let elections =
         metadata.properties.get(UNCLEAN_ELECTIONS).and_then(|count| count.parse::<u32>().ok());
-    Ok((id.ok_or(RecordError::Unknown("id"))?, elections.unwrap_or(0)))
+    let failover_offset =
+        metadata.properties.get(FAILOVER_OFFSET).and_then(|text| text.parse().ok());
+    let losses = Losses { unclean_elections: elections.unwrap_or(0), failover_offset };
+    Ok((id.ok_or(RecordError::Unknown("id"))?, losses))
 }
 
 pub(crate) fn parse_member<T: serde::de::DeserializeOwned>(

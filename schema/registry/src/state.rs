@@ -8,7 +8,7 @@ use rpds::{RedBlackTreeMapSync as Map, RedBlackTreeSetSync as Set};
 use crate::config::{Config, Mode};
 use crate::content::{Content, Guid, Version, VersionKey};
 use crate::limits::id_gap;
-use crate::record::Key;
+use crate::record::{Key, Losses};
 use crate::subject::{self, DEFAULT_CONTEXT, GLOBAL_SCOPE};
 
 mod apply;
@@ -46,8 +46,8 @@ pub(crate) struct Context {
     pub(crate) highest_id: i32,
     /// The id in the context's highest-id record.
     recorded_id: i32,
-    /// The number of unclean elections of `_schemas` for which the context has skipped ids.
-    pub(crate) unclean_elections: u32,
+    /// The losses for which the context has skipped ids.
+    pub(crate) losses: Losses,
     /// Whether the log has a CONTEXT record for it.
     pub(crate) declared: bool,
 }
@@ -177,12 +177,14 @@ impl State {
         self.context(context).map_or(0, |context| context.highest_id)
     }
 
-    /// How many ids the next new schema skips, because unclean elections may have lost their schemas.
+    /// How many ids the next new schema skips, because their schemas may have been lost.
     /// Each election counts, since a later one may have lost the record of an earlier gap.
-    pub(crate) fn pending_id_gap(&self, context: &str, unclean_elections: u32) -> i32 {
-        let handled = self.context(context).map_or(0, |context| context.unclean_elections);
+    pub(crate) fn pending_id_gap(&self, context: &str, losses: Losses) -> i32 {
+        let handled = self.context(context).map(|context| context.losses).unwrap_or_default();
         // The recorded number is the higher one in a log that was copied from another cluster.
-        id_gap(unclean_elections.abs_diff(handled))
+        let elections = losses.unclean_elections.abs_diff(handled.unclean_elections);
+        let failover = losses.failover_offset.filter(|at| Some(*at) != handled.failover_offset);
+        id_gap(elections.saturating_add(failover.is_some().into()))
     }
 
     /// Where a read looks: in `subject` and then, if it is unqualified, under that name in each context.

@@ -24,6 +24,12 @@ pub enum RegistryError {
     Store(String),
     #[error("the schema registry already has other schemas: restore into an empty cluster")]
     NotEmpty,
+    /// Has the mirror's name.
+    #[error(
+        "the schema registry is read-only, because _schemas belongs to the mirror {0}: change \
+         schemas on the source cluster, or run `ottla mirror promote {0}`"
+    )]
+    ReadOnly(String),
 }
 
 impl RegistryError {
@@ -47,6 +53,7 @@ impl RegistryError {
         match self {
             Self::Unavailable(_) => ErrorCode::NoLeader,
             Self::Uncertain(_) => ErrorCode::Timeout,
+            Self::ReadOnly(_) => ErrorCode::NotPermitted,
             Self::Disabled | Self::Store(_) | Self::NotEmpty => ErrorCode::Store,
         }
     }

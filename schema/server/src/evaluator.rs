@@ -12,7 +12,7 @@ use crate::blocking::BlockingPool;
 use crate::error::RegistryError;
 use crate::message::{Caller, RestResponse};
 use crate::parts::RegistryParts;
-use crate::unchecked;
+use crate::{topic, unchecked};
 
 /// Room for the headers of a batch and of its records.
 const BATCH_OVERHEAD: usize = 4 << 10;
@@ -91,6 +91,7 @@ fn evaluate(parts: &RegistryParts, state: &State, caller: &Caller, request: &Req
         cluster_id: image.cluster_id(),
         batch_bytes_max: limit.saturating_sub(BATCH_OVERHEAD),
         unclean_elections: image.unclean_schema_elections(),
+        failover_offset: topic::failover_offset(&image),
         earlier_losses: image.earlier_schema_losses(),
         edition_refusal: edition_refusal.as_deref(),
         authorizer: &authorizer,

@@ -9,9 +9,11 @@ use bytes::Bytes;
 use ottla_protocol::model::{LeaderEpoch, Now, Offset};
 use ottla_protocol::records::{BatchBuilder, BatchHeader, Compression, HEADER, NewRecord};
 use ottla_registry::Record;
-use ottla_replication::partition::{Isolation, Outcome, Partition, ReadPlan, SubmittedBatch};
+use ottla_replication::partition::{
+    Isolation, Outcome, Partition, PartitionError, ReadPlan, SubmittedBatch,
+};
 use ottla_replication::wait::{Countdown, Waiting, Watch};
-use ottla_storage::{AppendOrigin, LeaderBatch, MinOneBatch};
+use ottla_storage::{AppendError, AppendOrigin, LeaderBatch, MinOneBatch};
 
 use crate::error::RegistryError;
 use crate::message::{Chunk, LogId};
@@ -109,6 +111,10 @@ impl LeaderLog {
         Waiting(finished).await;
         match submitted?.outcome() {
             Outcome::Committed(_) => Ok(()),
+            // The metadata that the writer checked is older or newer than the log's settings.
+            Outcome::Rejected(PartitionError::Append(error @ AppendError::ReadOnly)) => {
+                Err(RegistryError::unavailable(error))
+            }
             Outcome::Rejected(error) if self.partition.leads_in_epoch(self.epoch) => {
                 Err(RegistryError::store(error))
             }

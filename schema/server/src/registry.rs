@@ -102,11 +102,13 @@ impl Registry {
     }
 
     /// Whether Kafka clients must not change this topic. One that the registry cannot use stays open, so
-    /// that it can be repaired or deleted.
+    /// that it can be repaired or deleted. A read-only copy has its mirror's protection instead.
     #[must_use]
     #[inline]
     pub fn protects(&self, topic: &str) -> bool {
-        topic == TOPIC && self.owns_topic()
+        topic == TOPIC
+            && self.owns_topic()
+            && topic::check_writable(&self.parts.metadata.image()).is_ok()
     }
 
     #[cold]
@@ -223,7 +225,8 @@ impl Registry {
             None => Some(RegistryError::unavailable("reading _schemas timed out")),
         };
         // Without the topic the answer is 404: the first schema may come while a consumer runs.
-        if self.parts.topics.by_name(TOPIC).is_some() && !self.owns_topic() {
+        let is_copy = topic::mirror(&self.parts.metadata.image()).is_some();
+        if self.parts.topics.by_name(TOPIC).is_some() && !self.owns_topic() && !is_copy {
             return Err(failure
                 .filter(|error| matches!(error, RegistryError::Unavailable(_)))
                 .unwrap_or(RegistryError::Disabled));

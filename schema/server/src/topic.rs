@@ -10,7 +10,9 @@ use ottla_broker_cluster::command::TopicSpec;
 use ottla_broker_metadata::topics::TopicEntry;
 use ottla_config::BrokerConfig;
 use ottla_config::schema_registry::Takeover;
-use ottla_coordinator::metadata::SCHEMA_REGISTRY_FEATURE;
+use ottla_coordinator::metadata::{
+    MetadataImage, MirrorPhase, MirrorTopic, SCHEMA_REGISTRY_FEATURE,
+};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, PartitionId};
 use ottla_registry::TOPIC;
@@ -59,6 +61,25 @@ pub(crate) fn takeover(parts: &RegistryParts) -> Option<Takeover> {
         .chain(local_feature_level(&parts.config.get().broker))
         .max()?;
     Some(if level >= LEVEL_START { Takeover::Start } else { Takeover::FirstWrite })
+}
+
+/// `None` if no mirror ever copied the topic.
+pub(crate) fn mirror(image: &MetadataImage) -> Option<&Arc<MirrorTopic>> {
+    image.mirrors().topic(image.topic(TOPIC)?.id)
+}
+
+/// Refuses changes while the registry of a mirror's source assigns the ids, or is about to.
+pub(crate) fn check_writable(image: &MetadataImage) -> Result<(), RegistryError> {
+    let read_only = mirror(image).filter(|state| {
+        state.is_read_only(PartitionId(0)) || state.phase == MirrorPhase::FailingBack
+    });
+    read_only.map_or(Ok(()), |state| Err(RegistryError::ReadOnly(state.mirror.clone())))
+}
+
+/// The offset at which a failover gave up the source's newer schemas.
+pub(crate) fn failover_offset(image: &MetadataImage) -> Option<i64> {
+    let state = mirror(image)?.partition(PartitionId(0))?;
+    state.cutover.filter(|_| state.failover.is_some()).map(|offset| offset.0)
 }
 
 /// The topic, with settings that the registry can use.

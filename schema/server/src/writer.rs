@@ -20,6 +20,7 @@ use crate::follower::Follower;
 use crate::leader_log::{EXPANDED_BYTES_MAX, LeaderLog, READ_BYTES};
 use crate::message::{self, Caller, LogId, RestResponse};
 use crate::parts::RegistryParts;
+use crate::topic;
 
 /// A restore writes batches of about this size, well below the topic's limit.
 const RESTORE_BATCH_BYTES: usize = 512 << 10;
@@ -104,6 +105,8 @@ impl Writer {
             // depend on that image.
             self.parts.metadata.await_pending_image().await;
         }
+        // Before the end is read, because a mirror appends until its cutover.
+        topic::check_writable(&self.parts.metadata.image())?;
         let end = log.committed_end().await?;
         let snapshot = self.follower.catch_up().await?;
         if snapshot.next != end || (end > 0 && snapshot.log != log.topic.log) {

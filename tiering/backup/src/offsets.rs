@@ -8,30 +8,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
-use kafka_protocol::messages::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use kafka_protocol::messages::{
-    FindCoordinatorRequest, GroupId, OffsetCommitRequest as KafkaOffsetCommitRequest, TopicName,
-};
-use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::messages::OffsetCommitRequest;
 use ottla_broker_cluster::broker_client::BrokerClient;
 use ottla_broker_cluster::leaders::Leaders;
-use ottla_broker_coordinators::groups::{GroupService, OFFSETS_TOPIC};
+use ottla_broker_coordinators::group_client::{GroupClient, add_offset, commit_request};
+use ottla_broker_coordinators::groups::GroupService;
 use ottla_broker_metadata::service::MetadataService;
 use ottla_platform::clock::Clock;
-use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::messages::OffsetCommitRequest;
 use ottla_protocol::model::{MonoTime, NodeId};
 
 use crate::error::RestoreError;
 use crate::node_backup::{OffsetKey, SavedOffset};
 
-/// The FindCoordinator version, which takes a list of groups.
-const FIND_VERSION: i16 = 4;
-/// The last OffsetCommit version that identifies topics by name.
-const COMMIT_VERSION: i16 = 9;
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 /// A coordinator may first have to be elected and load its log.
 const GROUP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -80,7 +68,7 @@ impl OffsetRestorer {
     ) -> Result<(), (String, bool)> {
         let deadline = self.clock.now().mono.plus(GROUP_TIMEOUT);
         loop {
-            match self.try_commit(group, request).await {
+            match self.try_commit(request).await {
                 Ok(()) => return Ok(()),
                 Err((cause, true)) if self.clock.now().mono < deadline => {
                     tracing::debug!(
@@ -95,40 +83,18 @@ impl OffsetRestorer {
         }
     }
 
-    /// The broker that leads the group's partition.
-    fn coordinator(&self, group: &str) -> Option<NodeId> {
-        let (topic, groups) =
-            (self.metadata.image().topic(OFFSETS_TOPIC)?.id, self.groups.runtime());
-        match self.leaders.current(topic, groups.partition_of(group)) {
-            Some(view) => view.leader,
-            // There are no other brokers.
-            None => groups.serves(group).then_some(self.me),
-        }
-    }
-
     async fn back_off(&self) {
         let until: MonoTime = self.clock.now().mono.plus(RETRY_BACKOFF);
         self.clock.sleep_until(until).await;
     }
 
     /// An error includes whether it is retriable.
-    async fn try_commit(
-        &self,
-        group: &str,
-        request: &OffsetCommitRequest,
-    ) -> Result<(), (String, bool)> {
-        let Some(node) = self.coordinator(group) else {
-            // FindCoordinator triggers the creation of `__consumer_offsets`.
-            let keys = vec![StrBytes::from_string(group.to_owned())];
-            let find = FindCoordinatorRequest::default().with_coordinator_keys(keys);
-            let found = self.requests.send(self.me, FIND_VERSION, &find, REQUEST_TIMEOUT).await;
-            found.map_err(|error| (error.to_string(), error.may_retry()))?;
-            return Err((ErrorCode::CoordinatorNotAvailable.message().to_owned(), true));
-        };
-        let response = self.requests.send(node, COMMIT_VERSION, request, REQUEST_TIMEOUT).await;
-        let response = response.map_err(|error| (error.to_string(), error.may_retry()))?;
-        let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-        partitions.map(|partition| partition.error_code).try_for_each(check_error_code)
+    async fn try_commit(&self, request: &OffsetCommitRequest) -> Result<(), (String, bool)> {
+        let Self { me, requests, metadata, leaders, groups, .. } = self;
+        let client = GroupClient { me: *me, requests, metadata, leaders, groups };
+        let code = client.commit(request).await;
+        let code = code.map_err(|error| (error.to_string(), error.may_retry()))?;
+        if code.is_none() { Ok(()) } else { Err((code.message().to_owned(), code.retriable())) }
     }
 }
 
@@ -146,38 +112,19 @@ fn permanent_failures(
     Ok(rejected.into_iter().map(|(group, cause, _)| (group, cause)).collect())
 }
 
-fn check_error_code(code: i16) -> Result<(), (String, bool)> {
-    let code = ErrorCode::from_code(code);
-    if code.is_none() { Ok(()) } else { Err((code.message().to_owned(), code.retriable())) }
-}
-
 /// One request for each group.
 fn requests(offsets: BTreeMap<OffsetKey, SavedOffset>) -> Vec<OffsetCommitRequest> {
-    let mut requests: Vec<KafkaOffsetCommitRequest> = Vec::new();
+    let mut requests: Vec<OffsetCommitRequest> = Vec::new();
     for (key, committed) in offsets {
         let OffsetKey { group, topic, partition } = key;
         if requests.last().is_none_or(|last| *last.group_id.0 != *group) {
-            let request = KafkaOffsetCommitRequest::default()
-                .with_group_id(GroupId(StrBytes::from_string(group)))
-                .with_generation_id_or_member_epoch(-1);
-            requests.push(request);
+            requests.push(commit_request(&group));
         }
         let Some(request) = requests.last_mut() else { continue };
-        if request.topics.last().is_none_or(|last| *last.name.0 != *topic) {
-            let name = TopicName(StrBytes::from_string(topic));
-            request.topics.push(OffsetCommitRequestTopic::default().with_name(name));
-        }
-        let Some(topic) = request.topics.last_mut() else { continue };
-        let metadata = StrBytes::from_string(committed.metadata);
-        topic.partitions.push(
-            OffsetCommitRequestPartition::default()
-                .with_partition_index(partition.0)
-                .with_committed_offset(committed.offset.0)
-                .with_committed_leader_epoch(committed.epoch.0)
-                .with_committed_metadata(Some(metadata)),
-        );
+        let value = (committed.offset.0, committed.epoch.0, committed.metadata.as_str());
+        add_offset(request, (&topic, partition.0), value);
     }
-    requests.into_iter().map(OffsetCommitRequest).collect()
+    requests
 }
 
 #[cfg(test)]

@@ -49,6 +49,7 @@ impl MockRegistry {
             batch_bytes_max: 1 << 20,
             edition_refusal: None,
             unclean_elections: 0,
+            failover_offset: None,
             earlier_losses: 0,
             authorizer: &authorizer,
         };

@@ -5,6 +5,7 @@ mod consumers;
 mod fixture;
 mod joining;
 mod migration;
+mod mirrored;
 mod offsets;
 mod random_consumers;
 mod random_shares;

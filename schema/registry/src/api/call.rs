@@ -8,7 +8,7 @@ use crate::content::Version;
 use crate::error::{ApiError, ApiResult, ErrorCode};
 use crate::http::Response;
 use crate::permission::{Access, Operation};
-use crate::record::Record;
+use crate::record::{Losses, Record};
 use crate::request::{Request, Selector};
 use crate::state::State;
 use crate::subject;
@@ -20,7 +20,7 @@ pub(super) struct Call<'a> {
     /// The scope that the request acts on, after resolving an alias.
     pub(super) subject: &'a str,
     pub(super) access: Access<'a>,
-    pub(super) unclean_elections: u32,
+    pub(super) losses: Losses,
     pub(super) earlier_losses: u32,
     pub(super) edition_refusal: Option<&'a str>,
 }

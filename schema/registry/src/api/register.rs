@@ -117,7 +117,7 @@ fn next_version(
             problems.join(" ")
         )));
     }
-    let gap = state.pending_id_gap(call.context(), call.unclean_elections);
+    let gap = state.pending_id_gap(call.context(), call.losses);
     let highest = state.highest_id(call.context()).max(id_gap(call.earlier_losses));
     let id = state
         .id_of(call.context(), &new.content)
@@ -158,8 +158,8 @@ fn store(call: &Call<'_>, mode: Mode, version: &Version) -> ApiResult<Reply> {
         batch.push(Record::context(context));
     }
     let is_new_id = mode != Mode::Import && version.id > call.state.highest_id(context);
-    if is_new_id && call.state.pending_id_gap(context, call.unclean_elections) > 0 {
-        batch.push(Record::highest_id(context, version.id, call.unclean_elections));
+    if is_new_id && call.state.pending_id_gap(context, call.losses) > 0 {
+        batch.push(Record::highest_id(context, version.id, call.losses));
     }
     // A soft-deleted schema that is registered again moves to the new number.
     for old in call.state.versions(call.subject).filter(|old| old.deleted && old.id == version.id) {

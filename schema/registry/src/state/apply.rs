@@ -52,9 +52,9 @@ impl State {
             }
             Key::Context(name) => entry(&mut self.contexts, name).declared = true,
             Key::HighestId(context) => {
-                let (id, elections) = record::parse_highest_id(value)?;
+                let (id, losses) = record::parse_highest_id(value)?;
                 let context = self.reserve_id(context, id);
-                (context.recorded_id, context.unclean_elections) = (id, elections);
+                (context.recorded_id, context.losses) = (id, losses);
             }
             Key::DeleteSubject(subject) => {
                 let last: i32 = record::parse_member(value, "version")?;

@@ -109,6 +109,20 @@ fn each_unclean_election_leaves_one_gap_in_every_context() {
 }
 
 #[test]
+fn each_failover_of_a_copied_log_leaves_one_gap() {
+    let mut server = Server::load([version("s", 1, &with(schema(1), "id", 7))]);
+    server.failover_offset = Some(1);
+    assert_eq!(server.register("t", &schema(2))["id"], 10_008);
+    server.compact();
+    assert_eq!(server.register("t", &schema(3))["id"], 10_009);
+    // Other clusters copy this log: one is promoted, and the next fails over.
+    server.failover_offset = None;
+    assert_eq!(server.register("t", &schema(4))["id"], 10_010);
+    server.failover_offset = Some(5);
+    assert_eq!(server.register("t", &schema(5))["id"], 20_011);
+}
+
+#[test]
 fn a_context_that_the_backup_lacks_skips_ids_too() {
     let backup = Server::load([version("s", 1, &with(schema(1), "id", 7))]);
     let restored = Server::load(backup.state.restore_records(10_000));

@@ -16,6 +16,7 @@ pub(crate) struct Server {
     /// `None` allows everything.
     pub(crate) authorizer: Option<fn(Permission<'_>) -> bool>,
     pub(crate) unclean_elections: u32,
+    pub(crate) failover_offset: Option<i64>,
     pub(crate) earlier_losses: u32,
     /// Of the last request.
     pub(crate) audit: Option<Audit>,
@@ -47,6 +48,7 @@ impl Server {
         let loaded = Self::load(newest.cloned().collect::<Vec<_>>().into_iter().rev());
         *self = Self {
             unclean_elections: self.unclean_elections,
+            failover_offset: self.failover_offset,
             earlier_losses: self.earlier_losses,
             ..loaded
         };
@@ -70,6 +72,7 @@ impl Server {
             batch_bytes_max: 1 << 20,
             edition_refusal: None,
             unclean_elections: self.unclean_elections,
+            failover_offset: self.failover_offset,
             earlier_losses: self.earlier_losses,
             authorizer,
         };

@@ -1,0 +1,93 @@
+//! The rules for offsets that a mirror copies from its source: what they may replace, and when they expire.
+//!
+//! A copied commit has one of the source's leader epochs, which tells it from a local commit.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_protocol::model::{LeaderEpoch, Timestamp};
+
+use super::offsets::Offsets;
+use super::record::OffsetValue;
+use super::reply::GroupError;
+use super::request::OffsetCommitRequest;
+use crate::metadata::{MetadataImage, MirrorPhase, MirrorTopic};
+
+const fn is_copied(epoch: i32, first_epoch: LeaderEpoch) -> bool {
+    0 <= epoch && epoch < first_epoch.0
+}
+
+/// Whether the source's `offset` may replace this cluster's `current` offset and leader epoch.
+#[must_use]
+pub fn may_copy_offset(topic: &MirrorTopic, current: Option<(i64, i32)>, offset: i64) -> bool {
+    let Some((current, epoch)) = current else { return topic.phase.follows_source() };
+    let (is_copied, is_forward) = (is_copied(epoch, topic.first_epoch), offset > current);
+    match topic.phase {
+        MirrorPhase::Promoted => is_copied && is_forward,
+        phase => phase.follows_source() && (is_copied || is_forward),
+    }
+}
+
+/// Removes the offsets that must not be copied. `generations` has the sender's generation of each topic.
+pub(super) fn retain_allowed(
+    request: &mut OffsetCommitRequest,
+    generations: &[u64],
+    image: &MetadataImage,
+    offsets: &Offsets,
+) -> Result<(), GroupError> {
+    if generations.len() != request.topics.len() {
+        return Err(GroupError::InvalidRequest);
+    }
+    for (topic, generation) in request.topics.iter_mut().zip(generations) {
+        let id = image.topic(&topic.topic).map(|known| known.id).unwrap_or_default();
+        let state = image.mirrors().topic(id).filter(|state| state.generation >= *generation);
+        // This broker's metadata is behind the sender's.
+        let state = state.ok_or(GroupError::CoordinatorLoadInProgress)?;
+        let is_late = *generation < state.generation;
+        topic.topic_id = id;
+        topic.partitions.retain(|entry| {
+            let current = offsets.get(&request.group_id, &topic.topic, entry.partition);
+            let current = current.map(|found| (found.value.offset, found.value.leader_epoch));
+            let is_rewind = current.is_some_and(|(offset, _)| entry.offset < offset);
+            may_copy_offset(state, current, entry.offset) && !(is_late && is_rewind)
+        });
+    }
+    Ok(())
+}
+
+/// Each mirror topic's first epoch, and the time of its newest copied commit in a shard.
+///
+/// A copied commit ages only while others are copied. So it outlasts any outage of the source, but expires if
+/// the source no longer has its group.
+#[derive(Debug, Default)]
+pub(crate) struct LastCopies(BTreeMap<Arc<str>, (LeaderEpoch, Timestamp)>);
+
+impl LastCopies {
+    pub(super) fn find(image: &MetadataImage, offsets: &Offsets) -> Self {
+        let mut found = Self::default();
+        if image.mirrors().definitions().is_empty() {
+            return found;
+        }
+        for (name, partitions) in offsets.groups().flat_map(|(_, topics)| topics) {
+            let state = image.topic(name).and_then(|topic| image.mirrors().topic(topic.id));
+            let Some(state) = state.filter(|state| state.phase != MirrorPhase::Detached) else {
+                continue;
+            };
+            let values = partitions.values().map(|offset| &offset.value);
+            let copied = values.filter(|value| is_copied(value.leader_epoch, state.first_epoch));
+            if let Some(time) = copied.map(|value| value.commit_timestamp).max() {
+                let last = found.0.entry(Arc::clone(name)).or_insert((state.first_epoch, time));
+                last.1 = last.1.max(time);
+            }
+        }
+        found
+    }
+
+    pub(super) fn keeps(&self, topic: &str, value: &OffsetValue, retention: Duration) -> bool {
+        self.0.get(topic).is_some_and(|(first_epoch, last)| {
+            let age = last.millis_since(value.commit_timestamp).unsigned_abs();
+            is_copied(value.leader_epoch, *first_epoch) && Duration::from_millis(age) < retention
+        })
+    }
+}
