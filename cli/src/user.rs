@@ -1,7 +1,10 @@
-//! `ottla user`: lists, sets and deletes SCRAM credentials.
+//! `ottla user`: lists, sets, deletes and imports SCRAM credentials.
 //!
 //! The only password that is ever printed is a newly generated one.
 //! Invariant: the password is hashed here, and the cluster never sees it.
+
+mod import;
+mod metadata_log;
 
 use std::io::{BufRead as _, BufReader, IsTerminal as _};
 use std::path::{Path, PathBuf};
@@ -36,6 +39,8 @@ pub(crate) enum UserCommand {
     Set(SetArgs),
     /// Delete users with all their passwords
     Delete(DeleteArgs),
+    /// Copy the users of a Kafka or Ottla cluster from its files; their passwords keep working
+    Import(import::ImportArgs),
 }
 
 #[derive(Args, Debug)]
@@ -102,11 +107,12 @@ impl UserCommand {
             Self::List => "user list",
             Self::Set(_) => "user set",
             Self::Delete(_) => "user delete",
+            Self::Import(_) => import::NAME,
         }
     }
 
     pub(crate) const fn columns(&self) -> &'static [Column] {
-        COLUMNS
+        if matches!(self, Self::Import(_)) { import::COLUMNS } else { COLUMNS }
     }
 
     pub(crate) async fn run(&self, context: &Context) -> Result<Report, Failure> {
@@ -115,6 +121,7 @@ impl UserCommand {
             Self::List => Ok(Report::table(self.name(), COLUMNS, list_credentials(&client).await?)),
             Self::Set(args) => set(&client, args).await,
             Self::Delete(args) => delete(context, &client, args).await,
+            Self::Import(args) => import::run(context, &client, args).await,
         }
     }
 }

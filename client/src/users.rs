@@ -1,4 +1,4 @@
-//! Describes, sets and deletes SCRAM credentials.
+//! Describes, sets, imports and deletes SCRAM credentials.
 //!
 //! Invariant: a password is hashed here, and is never part of a request.
 
@@ -12,7 +12,8 @@ use kafka_protocol::messages::{
     AlterUserScramCredentialsRequest as AlterRequest,
     AlterUserScramCredentialsResponse as AlterResponse, DescribeUserScramCredentialsRequest,
 };
-use ottla_security::sasl::scram::{SALT_LEN, ScramHash};
+use ottla_protocol::extensions::SCRAM_IMPORT;
+use ottla_security::sasl::scram::{SALT_LEN, ScramCredential, ScramHash};
 use ring::rand::{SecureRandom as _, SystemRandom};
 
 use crate::admin::is_not_controller;
@@ -44,6 +45,20 @@ impl CredentialChange {
             .with_salted_password(hash.salted_password(password, &salt, count).into())
             .with_salt(salt.to_vec().into());
         Some(Self(AlterRequest::default().with_upsertions(vec![upsertion])))
+    }
+
+    /// Stores another cluster's credential. A broker without [`SCRAM_IMPORT`] responds with
+    /// UNSUPPORTED_SASL_MECHANISM.
+    pub fn import(user: &str, hash: ScramHash, credential: &ScramCredential) -> Self {
+        let ScramCredential { salt, stored_key, server_key, iterations } = credential;
+        let upsertion = ScramCredentialUpsertion::default()
+            .with_name(text(user))
+            .with_mechanism(0)
+            .with_iterations(*iterations)
+            .with_salt(salt.clone().into());
+        let keys = [&hash.id().to_be_bytes()[..], stored_key, server_key].concat();
+        let request = AlterRequest::default().with_upsertions(vec![upsertion]);
+        Self(request.with_unknown_tagged_field(SCRAM_IMPORT.tag(), keys.into()))
     }
 
     pub fn delete(user: &str, hash: ScramHash) -> Self {

@@ -90,6 +90,12 @@ extensions! {
     BALANCER_QUERY: DescribeCluster, Tag(0x6f62), DescribeCluster, Service;
     /// Any other request for the balancer, such as a drain, a scrub or a compaction, as JSON.
     BALANCER_COMMAND: DescribeCluster, Tag(BALANCER_QUERY.tag()), AlterCluster, Service;
+    /// The status of mirrors, as JSON.
+    MIRROR_QUERY: DescribeCluster, Tag(0x6f6d), DescribeCluster, Service;
+    /// Any other request about a mirror, as JSON.
+    MIRROR_COMMAND: DescribeCluster, Tag(MIRROR_QUERY.tag()), AlterCluster, Service;
+    /// A call between the controller and the leaders of mirror topics, as JSON.
+    MIRROR_CALL: DescribeCluster, Tag(0x6f6e), Broker, Local;
     /// A REST call of the schema registry: an int32 length, a JSON header of that length, and the body.
     SCHEMA_REGISTRY: DescribeCluster, Tag(0x6f72), Registry, Service;
     /// The state of the broker's backup, as JSON. The request must set `IncludeClusterAuthorizedOperations`.
@@ -100,6 +106,8 @@ extensions! {
     RESTORE: UpdateFeatures, Tag(0x6f74), AlterCluster, Controller;
     /// Commits a restored group's offsets before its topics exist.
     RESTORE_OFFSETS: OffsetCommit, PeerLink, Broker, Local;
+    /// Commits offsets that a mirror copied. The field has each topic's mirror generation, as int64.
+    MIRROR_OFFSETS: OffsetCommit, Tag(10_120), Broker, Local;
     /// Per tiered partition, on its leader, as int64: local start offset, first offset not uploaded, remote
     /// segments, remote bytes, bytes to upload.
     TIERED_STATUS: DescribeLogDirs, ResponseTag(10_000), DescribeCluster, Local;
@@ -117,6 +125,9 @@ extensions! {
     DAMAGED_LOGS: DescribeLogDirs, Tag(10_111), DescribeCluster, Local;
     /// `allow.everyone.if.no.acl.found` as one byte, then `super.users` as text.
     AUTHORIZER_SETTINGS: DescribeAcls, Tag(10_102), DescribeCluster, Local;
+    /// Imports the request's only upsertion: one byte for the mechanism, the stored key, and the server key.
+    /// The upsertion names mechanism 0, so that a broker without this extension refuses it.
+    SCRAM_IMPORT: AlterUserScramCredentials, Tag(10_130), AlterCluster, Controller;
     /// Per member, one byte: whether the rebalance waits for it.
     BLOCKS_REBALANCE: DescribeGroups, Tag(10_110), DescribeGroup, Local;
     /// Per partition, as int64: locked records, waiting records, highest delivery count, dead letters,

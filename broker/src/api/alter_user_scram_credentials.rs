@@ -2,7 +2,7 @@
 //!
 //! Behaviour: sets and deletes users' passwords, which clients send salted and hashed (KIP-554). The response
 //! has one result per user.
-//! Differences from Apache Kafka: results are sorted by user name.
+//! Differences from Apache Kafka: results are sorted by user name, and `SCRAM_IMPORT` carries stored keys.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,11 @@ use kafka_protocol::messages::alter_user_scram_credentials_response::AlterUserSc
 use kafka_protocol::messages::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
 };
-use ottla_coordinator::metadata::{AlterScramCredentials, ScramDeletion, ScramUpsertion};
+use ottla_coordinator::metadata::{
+    AlterScramCredentials, ImportScramCredential, ScramDeletion, ScramUpsertion,
+};
+use ottla_protocol::extensions::SCRAM_IMPORT;
+use ottla_security::sasl::scram::ScramCredential;
 
 use super::handler::{ApiHandler, Reply, RequestContext, Route};
 use super::wire;
@@ -29,6 +33,7 @@ impl ApiHandler for AlterUserScramCredentials {
         request: AlterUserScramCredentialsRequest,
     ) -> Reply<AlterUserScramCredentialsResponse> {
         let controller = ctx.controller();
+        let import = import(&request);
         let deletions = request
             .deletions
             .iter()
@@ -54,7 +59,11 @@ impl ApiHandler for AlterUserScramCredentials {
                     .with_error_code(code)
                     .with_error_message(message)
             };
-            let results = match controller.submit(command).await {
+            let decided = match import {
+                Some(import) => controller.submit(import).await,
+                None => controller.submit(command).await,
+            };
+            let results = match decided {
                 Ok(reply) => reply
                     .into_iter()
                     .map(|(user, item)| result(&user, wire::outcome(item)))
@@ -64,4 +73,20 @@ impl ApiHandler for AlterUserScramCredentials {
             AlterUserScramCredentialsResponse::default().with_results(results)
         })
     }
+}
+
+/// A malformed import is handled as an ordinary request, and refused for its mechanism.
+fn import(request: &AlterUserScramCredentialsRequest) -> Option<ImportScramCredential> {
+    let ([item], []) = (&*request.upsertions, &*request.deletions) else { return None };
+    let field = request.unknown_tagged_fields.get(&SCRAM_IMPORT.tag())?;
+    let (mechanism, keys) = field.split_first().filter(|_| item.mechanism == 0)?;
+    let (stored_key, server_key) = keys.split_at(keys.len() / 2);
+    let credential = ScramCredential {
+        salt: item.salt.to_vec(),
+        stored_key: stored_key.to_vec(),
+        server_key: server_key.to_vec(),
+        iterations: item.iterations,
+    };
+    let (user, mechanism) = (item.name.to_string(), mechanism.cast_signed());
+    Some(ImportScramCredential { user, mechanism, credential })
 }

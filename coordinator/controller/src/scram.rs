@@ -109,12 +109,7 @@ fn record_result(
 impl ScramUpsertion {
     fn decide(self) -> Result<MetadataRecord, ControllerError> {
         let mechanism = check(&self.user, self.mechanism)?;
-        if self.iterations < ITERATIONS_MIN {
-            return Err(ControllerError::UnacceptableCredential("Too few iterations"));
-        }
-        if self.iterations > ITERATIONS_MAX {
-            return Err(ControllerError::UnacceptableCredential("Too many iterations"));
-        }
+        check_iterations(self.iterations)?;
         if self.salted_password.is_empty() {
             return Err(ControllerError::UnacceptableCredential("Password must not be empty"));
         }
@@ -123,6 +118,50 @@ impl ScramUpsertion {
             ScramCredential::from_salted_password(mechanism, salted, salt, self.iterations);
         Ok(MetadataRecord::ScramCredential { user: self.user, mechanism, credential })
     }
+}
+
+/// Sets a credential that another cluster has derived from the password.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ImportScramCredential {
+    pub user: String,
+    pub mechanism: i8,
+    pub credential: ScramCredential,
+}
+
+impl Command for ImportScramCredential {
+    type Reply = AlterScramCredentialsReply;
+
+    fn decide(self, _: &MetadataImage, _: &mut DecideContext<'_>) -> Decision<Self::Reply> {
+        let (user, mut records) = (self.user.clone(), Vec::new());
+        let result = self.into_record().map(|record| records.push(record));
+        Decision { records, reply: BTreeMap::from([(user, result)]) }
+    }
+}
+
+impl ImportScramCredential {
+    fn into_record(self) -> Result<MetadataRecord, ControllerError> {
+        let Self { user, mechanism, credential } = self;
+        let mechanism = check(&user, mechanism)?;
+        check_iterations(credential.iterations)?;
+        let key_len = match mechanism {
+            ScramHash::Sha256 => 32,
+            ScramHash::Sha512 => 64,
+        };
+        if credential.stored_key.len() != key_len || credential.server_key.len() != key_len {
+            return Err(ControllerError::UnacceptableCredential("Wrong key length"));
+        }
+        Ok(MetadataRecord::ScramCredential { user, mechanism, credential })
+    }
+}
+
+fn check_iterations(iterations: i32) -> Result<(), ControllerError> {
+    if iterations < ITERATIONS_MIN {
+        return Err(ControllerError::UnacceptableCredential("Too few iterations"));
+    }
+    if iterations > ITERATIONS_MAX {
+        return Err(ControllerError::UnacceptableCredential("Too many iterations"));
+    }
+    Ok(())
 }
 
 fn check(user: &str, mechanism: i8) -> Result<ScramHash, ControllerError> {
@@ -203,6 +242,18 @@ mod tests {
             );
         }
         assert_eq!(cluster.image.security().credentials().count(), 0);
+    }
+
+    #[test]
+    fn an_import_needs_keys_of_its_mechanism_and_enough_iterations() {
+        let (mut cluster, hash) = (Cluster::new(1), ScramHash::Sha256);
+        for (mechanism, iterations, stored) in [(2, 4096, 0), (1, 4095, 0), (1, 4096, 1)] {
+            let credential = ScramCredential::from_salted_password(hash, b"x", vec![1], iterations);
+            let user = "ann".to_owned();
+            let reply = cluster.run(ImportScramCredential { user, mechanism, credential });
+            assert_eq!(reply["ann"].is_ok(), stored == 1);
+            assert_eq!(cluster.image.security().credentials().count(), stored);
+        }
     }
 
     #[test]
