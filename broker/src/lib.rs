@@ -42,6 +42,7 @@ use ottla_broker_maintenance as maintenance;
 use ottla_broker_metadata as metadata;
 use ottla_net as net;
 use ottla_platform as platform;
+pub use ottla_platform::memory::machine_limits;
 pub use ottla_platform::stream::{ByteStream, Stream};
 pub use ottla_platform::{clock, host, http_server, live_config};
 pub use ottla_replication::workers::runtime;

@@ -22,6 +22,7 @@ use crate::doctor::DoctorArgs;
 use crate::failure::Failure;
 use crate::group::GroupCommand;
 use crate::log::LogCommand;
+use crate::mirror::MirrorCommand;
 use crate::output::{Column, Format, Report};
 use crate::partition::PartitionCommand;
 use crate::produce::ProduceArgs;
@@ -184,10 +185,14 @@ pub(crate) enum Command {
     /// Brokers: list, may-stop, maintain, drain, resume, remove, apis
     #[command(subcommand, alias = "brokers")]
     Broker(BrokerCommand),
+    /// Copies of other clusters: check, create, status, verify, pause, resume, promote, failover, reverse,
+    /// delete
+    #[command(subcommand, alias = "mirrors")]
+    Mirror(MirrorCommand),
     /// Logs on disk, without a broker: dump, stat, verify, find, export
     #[command(subcommand, alias = "logs")]
     Log(LogCommand),
-    /// SCRAM users: list, set, delete
+    /// SCRAM users: list, set, delete, import
     #[command(subcommand, alias = "users")]
     User(UserCommand),
     /// ACLs: list, grant, revoke, check
@@ -232,6 +237,7 @@ impl Command {
             Self::Cluster(command) => command.name(),
             Self::Partition(command) => command.name(),
             Self::Broker(command) => command.name(),
+            Self::Mirror(command) => command.name(),
             Self::Log(command) => command.name(),
             Self::User(command) => command.name(),
             Self::Acl(command) => command.name(),
@@ -257,6 +263,7 @@ impl Command {
             Self::Cluster(command) => command.columns(),
             Self::Partition(command) => command.columns(),
             Self::Broker(command) => command.columns(),
+            Self::Mirror(command) => command.columns(),
             Self::Log(command) => command.columns(),
             Self::User(command) => command.columns(),
             Self::Acl(command) => command.columns(),
@@ -285,6 +292,7 @@ impl Command {
             Self::Cluster(command) => command.run(context).await,
             Self::Partition(command) => command.run(context).await,
             Self::Broker(command) => command.run(context).await,
+            Self::Mirror(command) => command.run(context).await,
             Self::Log(command) => command.run(context),
             Self::User(command) => command.run(context).await,
             Self::Acl(command) => command.run(context).await,
@@ -316,6 +324,7 @@ pub(crate) fn is_read_only(name: &str) -> bool {
         "producers",
         "hanging",
         "resolve",
+        "status",
     ]
     .contains(&verb)
 }

@@ -12,6 +12,7 @@ use clap::{Args, ValueEnum};
 use ottla_client::{Client, groups, transactions};
 use ottla_config::catalog;
 use ottla_config::key::Scope;
+use ottla_mirroring_model::admin::{Request, Response};
 
 use crate::escape::bash_quote;
 use crate::exit::Exit;
@@ -143,6 +144,13 @@ async fn fetch_names(kind: NameKind, settings: &Settings) -> Result<Vec<String>,
             transactions::list(&client, &[]).await?.into_iter().map(|txn| txn.id).collect()
         }
         NameKind::Subjects => Registry::of(client).get::<Vec<String>>("/subjects").await?,
+        NameKind::Mirrors => {
+            let request = Request::Status { mirror: None, is_fresh: false };
+            match crate::mirror::call(&client, &request).await? {
+                Response::Status(mirrors) => mirrors.into_iter().map(|one| one.name).collect(),
+                _ => Vec::new(),
+            }
+        }
         NameKind::Keys | NameKind::Settings => Vec::new(),
     })
 }

@@ -25,6 +25,7 @@ mod group;
 mod help;
 mod kafka_tools;
 mod log;
+mod mirror;
 mod offset_bounds;
 mod output;
 mod partition;
@@ -146,9 +147,16 @@ fn run(cli: &Cli, context: &Context) -> Exit {
         let (format, style) = (context.format, context.style);
         let is_document = matches!(format, Format::Json | Format::Yaml);
         let prints_report = is_document && cli.global.watch.is_none() && !is_stream(name);
+        let fix = match &cli.command {
+            Command::Mirror(command) => command.continuation(),
+            _ => None,
+        };
         let on_interrupt = move || {
             if prints_report {
-                print(&Report::failed(name, Failure::interrupted()).render(format, style));
+                let failure = Failure { fix, ..Failure::interrupted() };
+                print(&Report::failed(name, failure).render(format, style));
+            } else if let Some(fix) = fix {
+                writeln!(std::io::stderr(), "\n{}", output::escape_line(&fix)).ok();
             }
         };
         if let Err(error) = signals::exit_on_ctrl_c(output_lock.clone(), on_interrupt) {

@@ -6,7 +6,7 @@
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
-use crate::units;
+use crate::{output, units};
 
 const INITIAL_DELAY: Duration = Duration::from_secs(1);
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
@@ -31,6 +31,9 @@ pub(crate) struct Progress {
     now: Instant,
     last_shown: Option<Instant>,
     terminal: bool,
+    shows_time_left: bool,
+    /// The last text of [`Self::explain`], and when it was printed.
+    explained: Option<(String, Instant)>,
 }
 
 impl Progress {
@@ -46,6 +49,13 @@ impl Progress {
         progress
     }
 
+    /// Progress through offsets, for work that the cluster does and the caller polls.
+    pub(crate) fn with_time_left(verb: &'static str) -> Self {
+        let mut progress = Self::of_items(verb, 0, "offsets");
+        progress.shows_time_left = true;
+        progress
+    }
+
     fn started_at(verb: &'static str, total: Option<u64>, started: Instant) -> Self {
         Self {
             verb,
@@ -57,11 +67,38 @@ impl Progress {
             now: started,
             last_shown: None,
             terminal: std::io::stderr().is_terminal(),
+            shows_time_left: false,
+            explained: None,
         }
     }
 
     pub(crate) fn add(&mut self, records: u64, bytes: u64) {
         self.add_at((records, bytes), Instant::now(), &mut std::io::stderr());
+    }
+
+    pub(crate) fn set(&mut self, done: u64, total: u64) {
+        (self.records, self.total) = (done, Some(total));
+        self.add(0, 0);
+    }
+
+    /// Prints what the work waits for above the bar, if that has changed.
+    pub(crate) fn explain(&mut self, text: String) {
+        let is_due = match &self.explained {
+            Some((last, at)) => *last != text && at.elapsed() >= LOG_INTERVAL,
+            None => self.started.elapsed() >= INITIAL_DELAY,
+        };
+        if is_due && !text.is_empty() {
+            let clear = if self.terminal { CLEAR_LINE } else { "" };
+            writeln!(std::io::stderr(), "{clear}{}", output::escape_multiline(&text)).ok();
+            self.explained = Some((text, Instant::now()));
+        }
+    }
+
+    /// At the average rate so far.
+    fn time_left(&self) -> Option<Duration> {
+        let left = self.total?.checked_sub(self.records).filter(|left| *left > 0)?;
+        let seconds = self.now.duration_since(self.started).as_secs_f64();
+        Duration::try_from_secs_f64((seconds * left as f64 / self.records as f64).ceil()).ok()
     }
 
     fn add_at(&mut self, (records, bytes): (u64, u64), now: Instant, out: &mut impl Write) {
@@ -112,7 +149,11 @@ impl Progress {
 
     fn text(&self) -> String {
         if let Some((total, unit)) = self.total.zip(self.unit) {
-            return format!("{} {} of {total} {unit}", self.verb, self.records);
+            // The time comes first, because a narrow terminal cuts off the end.
+            let left = self.time_left().filter(|_| self.shows_time_left);
+            let left = left.map(|left| format!("{} left, ", units::duration(left)));
+            let left = left.unwrap_or_default();
+            return format!("{left}{} {} of {total} {unit}", self.verb, self.records);
         }
         let seconds = self.now.duration_since(self.started).as_secs_f64().max(0.001);
         let bytes = |bytes: u64| units::bytes(i64::try_from(bytes).unwrap_or(i64::MAX));
@@ -231,6 +272,15 @@ mod tests {
         progress.add_now(12, 0);
         assert!(progress.line().starts_with(&format!("[{}] 100%", "#".repeat(30))));
         assert!(!after(Duration::ZERO, Some(0)).line().contains('['));
+    }
+
+    #[test]
+    fn the_time_left_needs_a_rate() {
+        let mut progress = Progress::with_time_left("copied");
+        (progress.total, progress.now) = (Some(4), progress.now + Duration::from_secs(10));
+        assert_eq!(progress.text(), "copied 0 of 4 offsets");
+        progress.add_now(1, 0);
+        assert_eq!(progress.text(), "30s left, copied 1 of 4 offsets");
     }
 
     #[test]

@@ -7,6 +7,7 @@
 pub(crate) mod check;
 pub(crate) mod config;
 mod dev_cluster;
+mod dev_mirror;
 mod footprint;
 mod logging;
 mod ready;
@@ -27,6 +28,7 @@ use ottla_testkit::StartedBroker;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use config::ServerConfig;
+use dev_mirror::DevMirror;
 use ready::ReadyMessage;
 
 /// The options of `ottla dev`. With `--brokers 3`, it runs a cluster of three brokers in this process.
@@ -50,6 +52,12 @@ pub(crate) struct DevArgs {
     /// Enable the test control API, whose URL is in the ready line
     #[arg(long)]
     control: bool,
+    /// Copy this Kafka or Ottla cluster with a mirror named `source`, which only reads from it
+    #[arg(long, value_name = "HOST:PORT", conflicts_with = "control")]
+    mirror: Option<String>,
+    /// TLS and SASL settings for --mirror, in a Java .properties file
+    #[arg(long, value_name = "FILE", requires = "mirror")]
+    mirror_config: Option<PathBuf>,
     #[command(flatten)]
     common: CommonArgs,
 }
@@ -112,13 +120,18 @@ pub(crate) fn dev(
         logging::start(args.common.log.as_deref(), "warn").map_err(|failure| vec![failure])?;
     let brokers =
         brokers.map(dev_cluster::parse_count).transpose().map_err(|failure| vec![failure])?;
-    let configured =
+    let mut configured =
         ServerConfig { log_filter: Some(log_filter), ..config::dev(args, environment())? };
+    let prepare =
+        |address| DevMirror::prepare(address, args.mirror_config.as_deref(), &mut configured);
+    let mirror =
+        args.mirror.as_deref().map(prepare).transpose().map_err(|failure| vec![failure])?;
     let all = match brokers {
         None => vec![configured],
         Some(brokers) => dev_cluster::broker_configs(&configured, args, brokers)?,
     };
-    serve_until_stopped(all, &args.common, Mode::Dev { control: args.control }, start_time)
+    let mode = Mode::Dev { control: args.control };
+    serve_until_stopped(all, &args.common, mode, mirror.as_ref(), start_time)
 }
 
 /// Runs `ottla serve` until shutdown.
@@ -127,7 +140,7 @@ pub(crate) fn serve(args: &ServeArgs, start_time: Instant) -> Result<Exit, Vec<F
         logging::start(args.common.log.as_deref(), "info").map_err(|failure| vec![failure])?;
     let configured =
         ServerConfig { log_filter: Some(log_filter), ..config::serve(args, environment())? };
-    serve_until_stopped(vec![configured], &args.common, Mode::Serve, start_time)
+    serve_until_stopped(vec![configured], &args.common, Mode::Serve, None, start_time)
 }
 
 /// The environment variables. Those that are not valid UTF-8 are ignored.
@@ -154,6 +167,7 @@ fn serve_until_stopped(
     configured: Vec<ServerConfig>,
     common: &CommonArgs,
     mode: Mode,
+    mirror: Option<&DevMirror>,
     start_time: Instant,
 ) -> Result<Exit, Vec<Failure>> {
     log_notes(&configured, mode);
@@ -168,23 +182,20 @@ fn serve_until_stopped(
         if mode == (Mode::Dev { control: true }) {
             return test_control::run(&configured, common, shutdown, start_time).await;
         }
-        // Start the brokers concurrently, because they wait for each other to form a cluster. A signal, or
-        // the failure of one broker, cancels the wait.
-        let starting =
-            try_join_all(configured.iter().map(|config| Broker::start(broker_options(config))));
         let started = tokio::select! {
-            started = starting => started,
+            started = start_brokers(&configured, mirror) => started,
             reason = shutdown.wait() => {
                 tracing::info!(%reason, "stopped before the broker was ready");
                 return Ok(Exit::Ok);
             }
         };
-        let mut brokers = started.map_err(|error| vec![start_failure(&error)])?;
+        let mut brokers = started.map_err(|failure| vec![failure])?;
         if mode != Mode::Serve {
             brokers.iter().for_each(Broker::allow_local_console_access);
         }
         let infos: Vec<StartedBroker> = brokers.iter().map(StartedBroker::from_broker).collect();
-        let ready = ReadyMessage::new(&infos, &configured, mode, start_time.elapsed());
+        let mut ready = ReadyMessage::new(&infos, &configured, mode, start_time.elapsed());
+        ready.mirror = mirror.map(|mirror| mirror.address.clone());
         ready.print(common.print);
         ready::notify_service_manager();
         footprint::release_startup_pages();
@@ -209,6 +220,23 @@ fn serve_until_stopped(
         };
         failure.map_or(Ok(exit), Err)
     })
+}
+
+/// Starts the brokers concurrently, because they wait for each other to form a cluster. The failure of one
+/// cancels the wait.
+async fn start_brokers(
+    configured: &[ServerConfig],
+    mirror: Option<&DevMirror>,
+) -> Result<Vec<Broker>, Failure> {
+    let starting = configured.iter().map(|config| Broker::start(broker_options(config)));
+    let brokers = try_join_all(starting).await.map_err(|error| start_failure(&error))?;
+    if let (Some(mirror), [broker, ..], [config, ..]) = (mirror, &*brokers, configured)
+        && let Err(failure) = mirror.create_if_absent(broker, config).await
+    {
+        join_all(brokers.into_iter().map(Broker::shutdown)).await;
+        return Err(failure);
+    }
+    Ok(brokers)
 }
 
 fn broker_options(configured: &ServerConfig) -> BrokerOptions {

@@ -18,6 +18,7 @@ pub(super) enum NameKind {
     Groups,
     Transactions,
     Subjects,
+    Mirrors,
     /// Topic config keys.
     Keys,
     /// Topic config keys followed by `=`.
@@ -124,6 +125,7 @@ fn complete_value(path: &[&str], arg: &Arg, prefix: &str) -> Completion {
 fn name_kind(path: &[&str], id: &str) -> Option<NameKind> {
     match (path, id) {
         (["topic", "create"] | ["bench", ..] | ["log", ..], _) => None,
+        (["mirror", ..], "mirror") => Some(NameKind::Mirrors),
         (["topic", ..], "names") | (_, "topic" | "topics") => Some(NameKind::Topics),
         (["topic", "set"], "settings") => Some(NameKind::Settings),
         (["topic", "unset"] | ["config", ..], "keys" | "key") => Some(NameKind::Keys),
@@ -188,6 +190,8 @@ mod tests {
             ("ottla txn producers ", Some(NameKind::Topics)),
             ("ottla schema show ", Some(NameKind::Subjects)),
             ("ottla schema register s ", None),
+            ("ottla mirror promote ", Some(NameKind::Mirrors)),
+            ("ottla mirror promote old ", Some(NameKind::Topics)),
             ("ottla log dump ", None),
             ("ottla topic list --command-config ", None),
         ] {

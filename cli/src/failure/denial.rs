@@ -92,8 +92,10 @@ fn cluster_operation(command: &str) -> &'static str {
     match command.split_once(' ').unwrap_or((command, "")) {
         ("config" | "quota", "set" | "unset") => "alter-configs",
         ("config" | "quota", _) => "describe-configs",
+        ("mirror", "status") => "describe",
         ("acl", "grant" | "revoke")
-        | ("user", "set" | "delete")
+        | ("mirror", _)
+        | ("user", "set" | "delete" | "import")
         | ("broker", "drain" | "maintain" | "resume" | "remove")
         | ("topic", "compact")
         | ("partition", "accept-loss")

@@ -36,6 +36,9 @@ pub(super) struct ReadyMessage {
     /// The URL of the test control API, including its key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) control: Option<String>,
+    /// The address of the cluster that `dev --mirror` copies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) mirror: Option<String>,
     pid: u32,
     cluster_id: String,
     node_id: i32,
@@ -108,6 +111,7 @@ impl ReadyMessage {
                 .filter_map(|broker| broker.schema_registry.clone())
                 .collect(),
             control: None,
+            mirror: None,
             pid: std::process::id(),
             cluster_id: broker.cluster_id.clone(),
             node_id: broker.node_id,
@@ -174,8 +178,12 @@ impl ReadyMessage {
         }
         text.push_str(&format!("  data     {data}\n"));
         text.push_str(&format!("  cluster  {}, node {}\n", self.cluster_id, self.node_id));
-        if self.mode == "dev" {
-            let option = &self.options;
+        let option = &self.options;
+        if let Some(source) = &self.mirror {
+            text.push_str(&format!(
+                "  mirror   source, a copy of {source}\n\n  ottla mirror status --wait{option}\n"
+            ));
+        } else if self.mode == "dev" {
             text.push_str(&format!(
                 "\n  seq 3 | ottla produce hello{option}\n  ottla consume hello -e{option}\n"
             ));

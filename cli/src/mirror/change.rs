@@ -1,0 +1,221 @@
+//! `ottla mirror pause`, `resume`, `promote`, `failover`, `reverse` and `delete`: previews an operation,
+//! starts it, and waits for its end.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_client::Client;
+use ottla_mirroring_model::admin::{
+    MirrorStatus, Operation, Phase, Request, Response, TopicChange, TopicStatus,
+};
+use ottla_protocol::error_code::ErrorCode;
+use serde_json::json;
+
+use super::requests::{self, Selection};
+use super::wait::Waiter;
+use super::{losses, problems};
+use crate::context::{ConfirmArgs, Confirmation, Context};
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::output::{Column, Report};
+use crate::units;
+
+pub(super) const COLUMNS: &[Column] =
+    &[Column::text("TOPIC", "topic"), Column::text("FROM", "from"), Column::text("TO", "to")];
+
+pub(super) struct Change<'a> {
+    pub(super) command: &'static str,
+    pub(super) context: &'a Context,
+    pub(super) client: &'a Client,
+    pub(super) selection: &'a Selection,
+    pub(super) operation: Operation,
+}
+
+impl Change<'_> {
+    pub(super) async fn run(&self, danger: ConfirmArgs, waits: bool) -> Result<Report, Failure> {
+        // With several topics, the refusal for one has also kept the others.
+        let deletes_one =
+            matches!(self.operation, Operation::Delete { .. }) && self.selection.topics.len() <= 1;
+        match self.apply(danger, waits).await {
+            Err(absent) if deletes_one && absent.code == ErrorCode::ResourceNotFound.name() => {
+                let report = Report { dry_run: danger.dry_run, ..self.table(&[]) };
+                Ok(report.note(format!("nothing to delete: {}", absent.message)))
+            }
+            result => result,
+        }
+    }
+
+    async fn apply(&self, danger: ConfirmArgs, waits: bool) -> Result<Report, Failure> {
+        let mut skipped = Vec::new();
+        let skips = self.operation == Operation::Resume { skip_deleted: true };
+        let prompt = self.prompt();
+        // A failover with --yes must not wait for a preview that asks the source.
+        if danger.dry_run || skips || (prompt.is_some() && !danger.yes) {
+            let changes = self.send(true).await?;
+            let mut preview = self.report(&changes, true).await?;
+            if skips {
+                skipped = losses::of_skipping(&self.status(&changes, true).await?);
+                preview.notes.clone_from(&skipped);
+            }
+            let answer = self.context.confirm(preview, danger, prompt.unwrap_or_default());
+            if let Confirmation::Stop(report) = answer {
+                return Ok(*report);
+            }
+        }
+        let changes = self.send(false).await?;
+        if waits {
+            return self.wait(changes).await;
+        }
+        let report = self.report(&changes, false).await?;
+        Ok(skipped.into_iter().chain(self.started_note()).fold(report, Report::note))
+    }
+
+    /// The question before an operation that gives up records.
+    const fn prompt(&self) -> Option<&'static str> {
+        match self.operation {
+            Operation::Failover => Some("Fail over, and give up what is not copied"),
+            Operation::Resume { skip_deleted: true } => {
+                Some("Skip the records that the source deleted")
+            }
+            Operation::Delete { delete_topics: true } => {
+                Some("Delete the topics that are not promoted")
+            }
+            _ => None,
+        }
+    }
+
+    async fn send(&self, dry_run: bool) -> Result<Vec<TopicChange>, Failure> {
+        let (mirror, topics) = (self.selection.mirror.clone(), self.selection.topics.clone());
+        let request = Request::Change { mirror, topics, operation: self.operation, dry_run };
+        match requests::call(self.client, &request).await? {
+            Response::Changed(changes) => Ok(changes),
+            _ => Err(requests::bad_response()),
+        }
+    }
+
+    /// The status of the topics that the operation covers.
+    async fn status(
+        &self,
+        changes: &[TopicChange],
+        is_fresh: bool,
+    ) -> Result<MirrorStatus, Failure> {
+        let request = Request::Status { mirror: Some(self.selection.mirror.clone()), is_fresh };
+        let mut status = requests::status(self.client, &request).await?;
+        let covered: BTreeSet<_> = changes.iter().map(|change| &change.topic).collect();
+        status.topics.retain(|topic| covered.contains(&topic.name));
+        Ok(status)
+    }
+
+    async fn report(&self, changes: &[TopicChange], is_fresh: bool) -> Result<Report, Failure> {
+        Ok(match self.operation {
+            Operation::Failover => losses::of_failover(&self.status(changes, is_fresh).await?),
+            _ => self.table(changes),
+        })
+    }
+
+    fn table(&self, changes: &[TopicChange]) -> Report {
+        let rows = changes.iter().map(|TopicChange { topic, from, to }| {
+            let to = to.map_or_else(|| json!("deleted"), |phase| json!(phase));
+            json!({"topic": topic, "from": from, "to": to})
+        });
+        Report::table(self.command, COLUMNS, rows.collect())
+    }
+
+    async fn wait(&self, mut changes: Vec<TopicChange>) -> Result<Report, Failure> {
+        let mut waiter = Waiter::new(self.context, "copied");
+        let is_failover = self.operation == Operation::Failover;
+        let (status, errors) = loop {
+            // A failover must not wait for the source.
+            let status = self.status(&changes, !is_failover).await?;
+            let mut pending = status.clone();
+            pending.topics.retain(|topic| !self.is_done(&waiter, topic));
+            let errors = if is_failover { Vec::new() } else { self.obstacles(&pending) };
+            if pending.topics.is_empty() || !errors.is_empty() {
+                break (status, errors);
+            }
+            waiter.pause_copying(&[status]).await?;
+        };
+        let phases: BTreeMap<_, _> =
+            status.topics.iter().map(|one| (&one.name, one.phase)).collect();
+        let mut unseen = Vec::new();
+        for change in &mut changes {
+            match phases.get(&change.topic) {
+                Some(phase) => change.to = Some(*phase),
+                None => unseen.push(change.topic.clone()),
+            }
+        }
+        let report = if is_failover { losses::of_failover(&status) } else { self.table(&changes) };
+        let mut report = report.with_errors(errors);
+        if !unseen.is_empty() {
+            let message =
+                "the result is unknown: the topic was deleted, or you may not describe it";
+            report.errors.push(Failure::item(
+                problems::some_names(&unseen),
+                "UNKNOWN_RESULT",
+                message,
+            ));
+        }
+        if !report.errors.is_empty() {
+            return Ok(report);
+        }
+        if !is_failover {
+            report.notes.extend(problems::of_status(&status).iter().map(problems::warning));
+        }
+        Ok(report.note(self.finished_note(changes.len())))
+    }
+
+    fn is_done(&self, waiter: &Waiter, topic: &TopicStatus) -> bool {
+        let mut partitions = topic.partitions.iter();
+        match self.operation {
+            Operation::Reverse { finish: true } => topic.phase == Phase::Mirroring,
+            Operation::Reverse { finish: false } => {
+                topic.phase.writes_back()
+                    && partitions.all(|one| waiter.has_reached_first_end(topic, one))
+            }
+            _ => topic.phase.is_independent(),
+        }
+    }
+
+    /// Why the unfinished topics will not finish by themselves.
+    fn obstacles(&self, pending: &MirrorStatus) -> Vec<Failure> {
+        if problems::partitions(pending).any(|(_, one)| one.is_failed) {
+            let failures = problems::of_status(pending).into_iter();
+            return failures.map(|one| Failure { exit: Exit::ItemFailed, ..one }).collect();
+        }
+        let cancelled = pending.topics.iter().filter(|topic| match self.operation {
+            Operation::Reverse { finish: true } => topic.phase != Phase::FailingBack,
+            Operation::Reverse { finish: false } => !topic.phase.writes_back(),
+            _ => !matches!(topic.phase, Phase::Promoting | Phase::Stopping),
+        });
+        let failure = |topic: &TopicStatus| {
+            let message = format!("another command intervened, and the topic is {}", topic.phase);
+            Failure::item(&topic.name, "CANCELLED", message)
+        };
+        cancelled.map(failure).collect()
+    }
+
+    fn started_note(&self) -> Option<String> {
+        let Selection { mirror, topics } = self.selection;
+        match self.operation {
+            Operation::Pause | Operation::Resume { .. } => None,
+            Operation::Delete { .. } => {
+                topics.is_empty().then(|| format!("deleted mirror {mirror}"))
+            }
+            _ => Some(format!("started; `ottla mirror status {mirror} --wait` waits for the end")),
+        }
+    }
+
+    fn finished_note(&self, topics: usize) -> String {
+        let topics = units::count(topics, "topic");
+        match self.operation {
+            Operation::Reverse { finish: true } => {
+                format!("moved {topics} back; restart the clients with the source's address")
+            }
+            Operation::Reverse { finish: false } => format!(
+                "the source has caught up with {topics}, and keeps following; to move back, stop the \
+                 clients and run `ottla mirror reverse {} --finish`",
+                self.selection
+            ),
+            _ => format!("promoted {topics}; start the clients with this cluster's address"),
+        }
+    }
+}
