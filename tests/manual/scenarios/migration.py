@@ -1,8 +1,8 @@
-"""Migrating from a real Apache Kafka."""
+"""Migrating from a real Apache Kafka, and mirroring another Ottla."""
 import json
 
 import fixtures as f
-from machines import Machine, add_host
+from machines import Machine, add_host, eventually
 from scenario import Page, scenario
 
 KAFKA = """process.roles=broker,controller
@@ -13,6 +13,7 @@ controller.quorum.bootstrap.servers=kafka:9093
 log.dirs=/var/lib/kafka/data
 offsets.topic.replication.factor=1
 offsets.topic.num.partitions=1"""
+SCRAM = "sasl.enabled.mechanisms=SCRAM-SHA-512"
 
 
 def records(node: Machine) -> list[str]:
@@ -21,7 +22,7 @@ def records(node: Machine) -> list[str]:
 
 def start_kafka(page: Page) -> Machine:
     kafka = page.machine("kafka")
-    kafka.configure(KAFKA, f.AUTHORIZER)
+    kafka.configure(KAFKA, f.AUTHORIZER, "metadata.log.max.snapshot.interval.ms=3000")
     kafka.start("kafka-storage format --standalone -t MkU3OEVBNTcwNTJENDM2Qg -c server.properties; kafka-server-start server.properties")
     f.wait_for_brokers(kafka, 1)
     return kafka
@@ -52,6 +53,30 @@ def group_offsets(page: Page) -> None:
     assert node.run(look_up.replace("--offset 40", "--offset 50").removeprefix("export ") + '; printf %s "$NEXT"') == ""
 
 
+def migrate_with_a_mirror(page: Page, kafka: Machine) -> None:
+    node = page.node
+    kafka.run("echo ann-secret | ottla user set ann; echo x | ottla user set bob")
+    eventually(lambda: len(kafka.items("user list")), 2)
+    kafka.run("ottla user delete bob --yes")
+    f.create_group(kafka)
+    node.configure(page.properties("Migrating from Kafka", 1), file="/etc/ottla/old.properties")
+    page.paste("Migrating from Kafka")
+    page.paste("Users, ACLs")
+    page.paste("Migrating from Kafka", 1)
+    page.inline("mirror delete")
+    assert f.committed(node) == [4, 4, 4]
+    assert node.column("user list", "user") == ["ann"]
+    login = "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=SCRAM-SHA-512 -X sasl.username=ann -X sasl.password=ann-secret"
+    assert f.orders(node, f"-b ottla:9094 {login}") == f.ORDERS
+
+    def users_in(suffix: str) -> list[str]:
+        node.run(f"mkdir -p {suffix}; cp /var/lib/kafka/data/__cluster_metadata-0/{{partition.metadata,*.{suffix}}} {suffix}")
+        return node.column(f"user import {suffix} --dry-run", "user")
+
+    assert users_in("log") == ["ann"]
+    eventually(lambda: users_in("checkpoint"), ["ann"])
+
+
 @scenario("migrating")
 def from_kafka(page: Page) -> None:
     kafka = start_kafka(page)
@@ -62,9 +87,22 @@ def from_kafka(page: Page) -> None:
 
     add_host(node.address, "ottla")
     node.configure(KAFKA.replace("kafka:", "ottla:"))
-    page.paste("Migrating from Kafka")
-    node.configure("log.dirs=/var/lib/ottla")
+    node.start(page.block("Try it").take("dev"))
+    node.broker.runs_until(lambda: "bootstrap" in node.broker.stdout)
+    node.run("ottla mirror status --wait")
+    assert records(node) == original
+    page.inline("failover source")
+    f.fill_orders(node)
+    node.broker.stop()
+
+    page.paste("Reuse Kafka's")
+    node.configure("log.dirs=/var/lib/ottla", f.AUTHORIZER, SCRAM, page.properties("Migrating from Kafka"))
+    node.configure("listeners=PLAINTEXT://:9092,CONTROLLER://:9093,SASL_PLAINTEXT://:9094")
     node.serve(page.span("serve"))
+    migrate_with_a_mirror(page, kafka)
+    assert records(node) == original
+    node.run("ottla topic delete orders --yes")
+
     assert "User:ann" in page.inline("kafka-acls")
     assert "producer_byte_rate" in page.inline("kafka-configs")
     page.paste("From a running Kafka: a one-time")
@@ -82,3 +120,37 @@ def from_kafka(page: Page) -> None:
     page.paste("From the disk")
     assert records(node) == original
     assert len(page.inline("data/orders-0").splitlines()) == 50
+
+
+@scenario("mirroring")
+def standby(page: Page) -> None:
+    settings = ("log.dirs=/var/lib/ottla", f.AUTHORIZER, page.properties("migrating#Migrating from Kafka"))
+    node, source = f.single(page, *settings), page.machine("kafka")
+    source.configure(*settings, SCRAM, "listeners=SASL_PLAINTEXT://:9092,PLAINTEXT://:9094")
+    source.serve()
+    source.run("export OTTLA_BOOTSTRAP_SERVERS=kafka:9094; echo mirror-secret | ottla user set mirror")
+    f.create_orders(source)
+    f.create_group(source)
+    node.configure(page.properties("The client file"), file="/etc/ottla/old.properties")
+    page.node = source
+    page.paste("Permissions")
+    page.node = node
+    page.paste("Select")
+    node.run("ottla mirror promote old")
+    assert (records(node), f.committed(node)) == (records(source), [4, 4, 4])
+
+    f.fill_orders(node)
+    node.run("ottla group seek app --topic orders --to end --yes")
+    source.run("ottla acl grant mirror write orders; ottla acl grant mirror read group:app")
+    page.paste("Go back")
+    assert (records(source), f.committed(source)) == (records(node), [100, 100, 100])
+
+    source.kill()
+    page.paste("Fail over")
+    f.fill_orders(node)
+    page.paste("Delete a mirror")
+    source.serve()
+    source.configure("bootstrap.servers=node1:9092", file="/etc/ottla/new.properties")
+    page.node = source
+    page.paste("Fail over", 1)
+    assert f.orders(source) == sorted(f.ORDERS * 3)
