@@ -121,7 +121,7 @@ impl Step {
 
 pub(crate) async fn run(context: &Context, args: &DoctorArgs) -> Result<Report, Failure> {
     let options = context.settings.client_options()?;
-    let security = security::client_security(&context.settings)?;
+    let security = security::client_security(&context.settings).await?;
     let security = security.as_ref();
     let mut steps = Vec::new();
     let mut reached = None;

@@ -1,10 +1,9 @@
 //! Resolves client settings. The precedence is flags, `-X`, environment, `--command-config`, defaults.
 //!
-//! This module lists the known keys with their Java and librdkafka names, tracks each value's origin, and
-//! rejects invalid settings. It does not connect.
+//! This module tracks each value's origin and rejects invalid settings. It does not connect. The keys are
+//! listed in `ottla_client_settings`.
 //! Invariant: an unknown key is never silently dropped.
 
-mod dialects;
 pub(crate) mod records;
 pub(crate) mod security;
 
@@ -13,112 +12,20 @@ use std::path::Path;
 use std::time::Duration;
 
 use ottla_client::ClientOptions;
+pub(crate) use ottla_client_settings::SYSTEM_LOOKUP;
+use ottla_client_settings::dialects::{self, Ignored};
+use ottla_client_settings::keys::{KEYS, is_secret, known_key};
+use ottla_client_settings::{parse_bootstrap, tls};
 use ottla_config::key::Scope;
 use ottla_config::properties::{self, Property};
-use ottla_config::providers::{self, Lookup, Providers};
+use ottla_config::providers::{self, Providers};
 use ottla_config::secret::key_part;
 use ottla_config::{catalog, encoding};
 
-use self::dialects::Ignored;
 use crate::failure::Failure;
 use crate::{suggest, units};
 
 const DEFAULT_BOOTSTRAP: &str = "localhost:9092";
-
-/// Gives config providers access to the environment and files of this process.
-pub(crate) const SYSTEM_LOOKUP: Lookup = Lookup {
-    variable: |name| std::env::var(name).ok(),
-    read: |path| std::fs::read(path).map_err(|error| error.to_string()),
-    real_path: |path| std::fs::canonicalize(path).map_err(|error| error.to_string()),
-};
-
-/// A client setting: its Java name, aliases and help text.
-struct Key {
-    name: &'static str,
-    aliases: &'static [&'static str],
-    doc: &'static str,
-}
-
-const fn key(name: &'static str, aliases: &'static [&'static str], doc: &'static str) -> Key {
-    Key { name, aliases, doc }
-}
-
-/// Keys with an effect.
-const KEYS: &[Key] = &[
-    key("bootstrap.servers", &["metadata.broker.list"], "bootstrap brokers, host:port,..."),
-    key("client.id", &[], "the client's name in broker logs and quotas"),
-    key(
-        "security.protocol",
-        &[],
-        "the listener's protocol: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL",
-    ),
-    key("sasl.mechanism", &["sasl.mechanisms"], "SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, OAUTHBEARER"),
-    key("sasl.username", &[], "the SASL user name"),
-    key("sasl.password", &[], "the SASL password, or the token for OAUTHBEARER"),
-    key("sasl.jaas.config", &[], "user name and password in Java's JAAS syntax"),
-    key(
-        "ssl.truststore.location",
-        &[],
-        "trust store with CA certificates; by default the system's",
-    ),
-    key("ssl.truststore.password", &[], "password of the trust store"),
-    key("ssl.truststore.type", &[], "JKS, PKCS12 or PEM"),
-    key("ssl.ca.location", &[], "CA certificates as a PEM file"),
-    key("ssl.truststore.certificates", &["ssl.ca.pem"], "CA certificates as inline PEM"),
-    key("ssl.keystore.location", &[], "key store with the client's certificate and key"),
-    key("ssl.keystore.password", &[], "password of the key store"),
-    key("ssl.keystore.type", &[], "JKS, PKCS12 or PEM"),
-    key("ssl.key.password", &[], "password of the private key, if it differs"),
-    key("ssl.certificate.location", &[], "the client's certificate as a PEM file"),
-    key("ssl.key.location", &[], "the client's private key as a PEM file"),
-    key(
-        "ssl.keystore.certificate.chain",
-        &["ssl.certificate.pem"],
-        "the client's certificate chain as inline PEM",
-    ),
-    key("ssl.keystore.key", &["ssl.key.pem"], "the client's private key as inline PEM"),
-    key("ssl.endpoint.identification.algorithm", &[], "empty: disable host name verification"),
-    key("ssl.enabled.protocols", &[], "TLS versions to offer: TLSv1.2, TLSv1.3"),
-    key("ssl.cipher.suites", &[], "cipher suites to offer, by Java's names"),
-    key("request.timeout.ms", &["socket.timeout.ms"], "timeout of one request"),
-    key("default.api.timeout.ms", &[], "timeout of an operation, including retries"),
-    key("delivery.timeout.ms", &["message.timeout.ms"], "how long produce and consume retry"),
-    key(
-        "metadata.max.age.ms",
-        &["topic.metadata.refresh.interval.ms"],
-        "how often producers and group members check for new partitions",
-    ),
-    key("socket.connection.setup.timeout.ms", &[], "timeout of one connection attempt"),
-    key("acks", &["request.required.acks"], "produce: 0, 1 or all"),
-    key("compression.type", &["compression.codec"], "produce: none, gzip, snappy, lz4, zstd"),
-    key("batch.size", &[], "produce: batch size in bytes, before compression"),
-    key("max.request.size", &["message.max.bytes"], "produce: maximum request size in bytes"),
-    key("buffer.memory", &[], "produce: maximum bytes of buffered batches"),
-    key("transactional.id", &[], "produce: as --transactional-id"),
-    key(
-        "transaction.timeout.ms",
-        &[],
-        "produce: time until the cluster aborts an open transaction",
-    ),
-    key("enable.idempotence", &[], "produce: prevent duplicates from retries (needs acks=all)"),
-    key("fetch.max.bytes", &[], "consume: maximum bytes per fetch response"),
-    key(
-        "max.partition.fetch.bytes",
-        &["fetch.message.max.bytes"],
-        "consume: maximum bytes per partition",
-    ),
-    key("fetch.min.bytes", &[], "consume: minimum bytes that a fetch waits for"),
-    key("fetch.max.wait.ms", &["fetch.wait.max.ms"], "consume: maximum time that a fetch waits"),
-    key("isolation.level", &[], "consume: read_uncommitted or read_committed"),
-    key("auto.offset.reset", &[], "consume: earliest, latest or none"),
-    key("group.id", &[], "consume: the group to join"),
-    key("group.instance.id", &[], "consume: a static member's name"),
-    key("session.timeout.ms", &[], "consume: time until a member without heartbeats is removed"),
-    key("heartbeat.interval.ms", &[], "consume: how often a member sends heartbeats"),
-    key("max.poll.interval.ms", &[], "consume: how long a rebalance waits for members"),
-    key("auto.commit.interval.ms", &[], "consume: how often a group member commits"),
-    key("enable.auto.commit", &["auto.commit.enable"], "consume: whether a group member commits"),
-];
 
 /// Where a value came from.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -215,13 +122,7 @@ impl Settings {
             settings.values.insert("request.timeout.ms", (millis, Origin::Flag));
         }
         settings.resolve_placeholders()?;
-        settings.warnings.extend(security::ca_warnings(&settings));
-        let suites = settings.get("ssl.cipher.suites").unwrap_or_default();
-        if !suites.is_empty() && (!suites.starts_with("TLS_") || suites.contains(':')) {
-            settings.values.remove("ssl.cipher.suites");
-            let warning = "ssl.cipher.suites has no effect: write Java's names, not OpenSSL's";
-            settings.warnings.push(warning.to_owned());
-        }
+        settings.warnings.extend(tls::warnings(&settings));
         Ok(settings)
     }
 
@@ -368,16 +269,7 @@ impl Settings {
 
     pub(crate) fn client_options(&self) -> Result<ClientOptions, Failure> {
         let list = self.get("bootstrap.servers").unwrap_or(DEFAULT_BOOTSTRAP);
-        let bootstrap: Result<Vec<String>, Failure> = list
-            .split([',', ' '])
-            .map(str::trim)
-            .filter(|entry| !entry.is_empty())
-            .map(parse_address)
-            .collect();
-        let bootstrap = bootstrap?;
-        if bootstrap.is_empty() {
-            return Err(Failure::usage("the list of bootstrap servers is empty"));
-        }
+        let bootstrap = parse_bootstrap(list)?;
         let request_timeout = self.millis("request.timeout.ms", 30_000)?;
         let api_timeout = match (self.timeout, self.get("default.api.timeout.ms")) {
             (Some(timeout), _) => timeout,
@@ -396,21 +288,11 @@ impl Settings {
             connect_timeout: self
                 .millis("socket.connection.setup.timeout.ms", 10_000)?
                 .min(api_timeout),
+            dialer: None,
             handshake: security::connector(self)?,
             on_slow_connect: None,
         })
     }
-}
-
-fn is_secret(name: &str) -> bool {
-    name.ends_with("password") || matches!(name, "sasl.jaas.config" | "ssl.keystore.key")
-}
-
-/// Java's name of a known key.
-fn known_key(name: &str) -> Option<&'static str> {
-    let find = |name: &str| KEYS.iter().find(|key| key.name == name || key.aliases.contains(&name));
-    // kcat writes librdkafka's topic properties with this prefix.
-    find(name).or_else(|| find(name.strip_prefix("topic.")?)).map(|key| key.name)
 }
 
 fn unknown_option(name: &str) -> Failure {
@@ -439,23 +321,6 @@ const PROGRAM_VARIABLE: &str = "OTTLA_PROGRAM";
 pub(crate) fn is_client_only(variable: &str) -> bool {
     let is_unknown = |key| catalog::lookup(Scope::Broker, key).is_none();
     variable == PROGRAM_VARIABLE || environment_key(variable).is_some_and(is_unknown)
-}
-
-/// Parses `host`, `host:port` or `[::1]:port`, and adds the default port if it is missing.
-fn parse_address(text: &str) -> Result<String, Failure> {
-    let plain = text.split_once("://").map_or(text, |(_, rest)| rest);
-    let invalid = || Failure::usage(format!("\"{text}\" is not a valid address: write HOST:PORT"));
-    let (host, port) = match plain.rsplit_once(':') {
-        Some((host, port)) if !host.is_empty() && !port.contains(']') => (host, port),
-        Some(("", _)) => return Err(invalid()),
-        _ => (plain, "9092"),
-    };
-    let port: u16 = port.parse().map_err(|_| invalid())?;
-    let bare_ipv6 = host.contains(':') && !host.starts_with('[');
-    if bare_ipv6 || host.contains(char::is_whitespace) {
-        return Err(invalid());
-    }
-    Ok(format!("{host}:{port}"))
 }
 
 /// The table that `ottla help settings` prints.
@@ -576,22 +441,6 @@ mod tests {
             "sasl.password=${env:UNDECLARED}",
         ] {
             assert_eq!(resolve(&[option], &[]).expect(option).warnings.len(), 1, "{option}");
-        }
-    }
-
-    #[test]
-    fn addresses_are_completed() {
-        for (text, expected) in [
-            ("host", Some("host:9092")),
-            ("host:1", Some("host:1")),
-            ("[::1]:9093", Some("[::1]:9093")),
-            ("[::1]", Some("[::1]:9092")),
-            ("PLAINTEXT://host:5", Some("host:5")),
-            ("host:port", None),
-            ("::1", None),
-            (":9092", None),
-        ] {
-            assert_eq!(parse_address(text).ok().as_deref(), expected, "{text}");
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The cache opens no connections. Invariant: its lock is never held across an await.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -75,12 +75,10 @@ impl BrokerCache {
     /// addresses move to the end, with the oldest failure first.
     pub(crate) fn candidates(&self, bootstrap: &[String]) -> Vec<String> {
         let state = self.state();
-        let mut candidates: Vec<String> = Vec::new();
-        for address in bootstrap.iter().chain(state.brokers.values()) {
-            if !candidates.contains(address) {
-                candidates.push(address.clone());
-            }
-        }
+        let mut seen = BTreeSet::new();
+        let all = bootstrap.iter().chain(state.brokers.values());
+        let mut candidates: Vec<String> =
+            all.filter(|address| seen.insert(*address)).cloned().collect();
         let failure = |address: &String| state.failed.iter().position(|failed| failed == address);
         candidates.sort_by_key(failure);
         candidates

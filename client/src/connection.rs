@@ -5,28 +5,28 @@
 //!
 //! Invariants: a connection whose request was interrupted (by an error, a timeout or a dropped future) is
 //! broken and never reused. A throttled connection sends nothing until the throttle time has passed.
+//! The guard checks every response before it is decoded.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kafka_protocol::messages::{
-    ApiKey, ApiVersionsRequest, ApiVersionsResponse, RequestHeader, ResponseHeader,
-};
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, StrBytes};
+use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse, RequestHeader};
+use kafka_protocol::protocol::{Encodable, HeaderVersion, Message, Request, StrBytes};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::guard;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::error::{ClientError, ConnectFailure, span};
-use crate::handshake::{Diagnosis, Handshake, Transport};
+use crate::handshake::{Diagnosis, Handshake, Session, Socket};
 use crate::{ClientOptions, Throttled};
 
 /// The largest response that is read. Fetch responses are bounded by the requested size.
 pub const MAX_RESPONSE_BYTES: usize = 512 << 20;
+/// A response up to this size gets its whole buffer at once. Pages that no data reaches cost no memory.
+const RESERVED_BYTES_MAX: usize = 32 << 20;
 /// When an attempt to connect is reported as slow. Longer than the wait for a broker that is not needed.
 const SLOW_CONNECT_AFTER: Duration = Duration::from_secs(3);
 /// The first bytes of a TLS alert.
@@ -42,13 +42,15 @@ pub struct Versions {
 /// An open connection with known API versions.
 #[derive(Debug)]
 pub struct Connection {
-    stream: Transport,
+    stream: Socket,
     address: String,
     client_id: StrBytes,
     next_correlation: i32,
     api_versions: ApiVersionsResponse,
     versions: BTreeMap<i16, Versions>,
     is_broken: bool,
+    /// Shortly before the SASL session expires.
+    replace_at: Option<Instant>,
     /// The end of the throttle time from the last response.
     throttled_until: Option<Instant>,
     handshake: Option<Arc<dyn Handshake>>,
@@ -75,41 +77,17 @@ impl Connection {
 
     async fn connect(address: &str, options: &ClientOptions) -> Result<Self, ClientError> {
         let time_limit = options.connect_timeout;
-        let stream = timeout(time_limit, connect_tcp(address)).await.unwrap_or_else(|_| {
-            Err(unreachable(address, format!("no response within {}", span(time_limit)), None))
-        })?;
-        // A failure to switch Nagle's algorithm off costs latency only.
-        stream.set_nodelay(true).ok();
-        let stream = match &options.handshake {
-            None => Transport::Plain(stream),
-            Some(handshake) => {
-                let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-                let host = host.trim_start_matches('[').trim_end_matches(']');
-                let secured = timeout(time_limit, handshake.perform(host, stream)).await;
-                let secured = secured.map_err(|_| {
-                    let cause =
-                        format!("did not complete the handshake within {}", span(time_limit));
-                    unreachable(address, cause, None)
-                })?;
-                let secured = secured.map_err(|error| {
-                    let (cause, hint) = explain(Some(handshake), &error);
-                    if error.kind() == std::io::ErrorKind::PermissionDenied {
-                        let address = address.to_owned();
-                        let attempt = ConnectFailure {
-                            address,
-                            cause,
-                            hint,
-                            is_login_rejected: true,
-                            broker: None,
-                        };
-                        return ClientError::Unreachable(vec![attempt]);
-                    }
-                    let cause = format!("handshake failed: {cause}");
-                    unreachable(address, cause, hint)
-                })?;
-                Transport::Secured(secured)
-            }
-        };
+        let mut stream =
+            timeout(time_limit, dial(address, options)).await.unwrap_or_else(|_| {
+                Err(unreachable(address, format!("no response within {}", span(time_limit)), None))
+            })?;
+        let mut replace_at = None;
+        if let Some(handshake) = &options.handshake {
+            let session = open_session(handshake, address, stream, time_limit).await?;
+            stream = Socket::Custom(session.stream);
+            // The margin lets a request that is sent just before this time arrive within the session.
+            replace_at = session.lifetime.and_then(|all| Instant::now().checked_add(all - all / 5));
+        }
         let mut connection = Self {
             stream,
             address: address.to_owned(),
@@ -118,6 +96,7 @@ impl Connection {
             api_versions: ApiVersionsResponse::default(),
             versions: BTreeMap::new(),
             is_broken: false,
+            replace_at,
             throttled_until: None,
             handshake: options.handshake.clone(),
             has_served: false,
@@ -131,8 +110,10 @@ impl Connection {
         &self.address
     }
 
+    /// Whether the next request needs a new connection: one was interrupted, or the session expires soon.
     pub fn is_broken(&self) -> bool {
-        self.is_broken
+        let is_due = |at| Instant::now() >= at || self.throttled_until >= Some(at);
+        self.is_broken || self.replace_at.is_some_and(is_due)
     }
 
     /// The broker's ApiVersions response.
@@ -174,8 +155,8 @@ impl Connection {
     ) -> Result<R::Response, ClientError> {
         let frame = self.frame(version, request)?;
         let header_version = R::Response::header_version(version);
-        let mut body = self.round_trip((R::KEY, header_version), frame, time_limit).await?;
-        let response = R::Response::decode(&mut body, version)
+        let body = self.round_trip((R::KEY, header_version), frame, time_limit).await?;
+        let response = guard::decode_response::<R>(body, version)
             .map_err(|error| self.malformed(R::KEY, &error))?;
         (self.is_broken, self.has_served) = (false, true);
         let throttle = R::throttle(&response);
@@ -190,6 +171,12 @@ impl Connection {
         frame: Bytes,
         time_limit: Duration,
     ) -> Result<Bytes, ClientError> {
+        // Callers that share a connection may have queued behind the interrupted request.
+        if self.is_broken {
+            let (address, api) = (self.address.clone(), api_name(key));
+            let cause = "an earlier request got no response".to_owned();
+            return Err(ClientError::Closed { address, api, cause, hint: None });
+        }
         self.wait_for_throttle().await;
         self.is_broken = true;
         let mut response = match timeout(time_limit, self.exchange(&frame)).await {
@@ -201,9 +188,9 @@ impl Connection {
                 });
             }
         };
-        let header = ResponseHeader::decode(&mut response, header_version)
+        let correlation_id = guard::take_response_header(&mut response, header_version)
             .map_err(|error| self.malformed(key, &error))?;
-        if header.correlation_id != self.next_correlation {
+        if correlation_id != self.next_correlation {
             return Err(self.malformed(key, &"the correlation id does not match"));
         }
         Ok(response)
@@ -249,7 +236,7 @@ impl Connection {
 
     /// Returns the bare socket, for a caller that uses blocking I/O and keeps many requests in flight.
     pub fn into_std(self) -> std::io::Result<std::net::TcpStream> {
-        let Transport::Plain(stream) = self.stream else {
+        let Socket::Tcp(stream) = self.stream else {
             let reason = "this command supports only plaintext connections";
             return Err(std::io::Error::new(std::io::ErrorKind::Unsupported, reason));
         };
@@ -268,7 +255,7 @@ impl Connection {
             let text = String::from_utf8_lossy(&prefix).into_owned();
             return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, text));
         }
-        let mut response = BytesMut::with_capacity(length.min(1 << 20));
+        let mut response = BytesMut::with_capacity(length.min(RESERVED_BYTES_MAX));
         let mut rest = (&mut self.stream).take(length as u64);
         while response.len() < length {
             if rest.read_buf(&mut response).await? == 0 {
@@ -328,10 +315,10 @@ impl Connection {
         let is_unsupported = response.len() >= 2
             && i16::from_be_bytes([response[0], response[1]])
                 == ErrorCode::UnsupportedVersion.code();
-        ApiVersionsResponse::decode(&mut response, if is_unsupported { 0 } else { version })
-            .map_err(|error| {
-                self.not_kafka(&format!("cannot decode its ApiVersions response: {error}"))
-            })
+        let version = if is_unsupported { 0 } else { version };
+        guard::decode_response::<ApiVersionsRequest>(response, version).map_err(|error| {
+            self.not_kafka(&format!("cannot decode its ApiVersions response: {error}"))
+        })
     }
 
     fn not_kafka(&self, cause: &str) -> ClientError {
@@ -419,13 +406,42 @@ pub fn encode_frame<R: Request>(
     Ok(frame.freeze())
 }
 
-async fn connect_tcp(address: &str) -> Result<TcpStream, ClientError> {
+async fn dial(address: &str, options: &ClientOptions) -> Result<Socket, ClientError> {
+    let failed = |error| unreachable(address, cause_text(&error), None);
+    if let Some(dialer) = &options.dialer {
+        return dialer.dial(address).await.map_err(failed);
+    }
     let resolved = tokio::net::lookup_host(address)
         .await
         .map_err(|error| unreachable(address, format!("cannot be resolved ({error})"), None))?;
-    ottla_dial::connect_any(resolved.collect())
-        .await
-        .map_err(|error| unreachable(address, cause_text(&error), None))
+    let stream = ottla_dial::connect_any(resolved.collect()).await.map_err(failed)?;
+    // A failure to switch Nagle's algorithm off costs latency only.
+    stream.set_nodelay(true).ok();
+    Ok(Socket::Tcp(stream))
+}
+
+async fn open_session(
+    handshake: &Arc<dyn Handshake>,
+    address: &str,
+    socket: Socket,
+    time_limit: Duration,
+) -> Result<Session, ClientError> {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    let opened = timeout(time_limit, handshake.open_session(host, socket)).await.map_err(|_| {
+        let cause = format!("did not complete the handshake within {}", span(time_limit));
+        unreachable(address, cause, None)
+    })?;
+    opened.map_err(|error| {
+        let (cause, hint) = explain(Some(handshake), &error);
+        if error.kind() != std::io::ErrorKind::PermissionDenied {
+            return unreachable(address, format!("handshake failed: {cause}"), hint);
+        }
+        let address = address.to_owned();
+        let attempt =
+            ConnectFailure { address, cause, hint, is_login_rejected: true, broker: None };
+        ClientError::Unreachable(vec![attempt])
+    })
 }
 
 /// Describes a connection failure without the operating system's error number.
@@ -469,13 +485,4 @@ fn max_supported_version<R: Request>() -> i16 {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::api_name;
-
-    #[test]
-    fn every_api_of_kafka_has_its_name() {
-        assert_eq!(api_name(0), "Produce");
-        assert_eq!(api_name(93), "StreamsGroupTopologyDescriptionUpdate");
-        assert_eq!(api_name(9_999), "API 9999");
-    }
-}
+mod tests;

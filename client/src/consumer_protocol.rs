@@ -6,6 +6,9 @@ use bytes::{Buf as _, Bytes};
 
 use crate::metadata::Partition;
 
+/// Kafka's limit. Each partition of an assignment gets a copy of the name.
+const TOPIC_NAME_BYTES_MAX: usize = 249;
+
 /// Decodes a classic member's subscription: a version, then topic names.
 pub(crate) fn decode_subscription(mut bytes: Bytes) -> Option<Vec<String>> {
     bytes.try_get_i16().ok()?;
@@ -24,7 +27,7 @@ pub(crate) fn decode_assignment(mut bytes: Bytes) -> Option<Vec<Partition>> {
     bytes.try_get_i16().ok()?;
     let mut partitions = Vec::new();
     for _ in 0..bytes.try_get_i32().ok()? {
-        let name = decode_string(&mut bytes)?;
+        let name = decode_string(&mut bytes).filter(|name| name.len() <= TOPIC_NAME_BYTES_MAX)?;
         for _ in 0..bytes.try_get_i32().ok()? {
             partitions.push((name.clone(), bytes.try_get_i32().ok()?));
         }

@@ -1,6 +1,6 @@
-//! The hook for the TLS and SASL handshake, which runs between connecting and the first request.
+//! The hooks for connecting, and for the TLS and SASL handshake before the first request.
 //!
-//! The caller implements [`Handshake`], and `Transport` is the resulting stream. This module implements no
+//! The caller implements [`Handshake`], and `Socket` is the resulting stream. This module implements no
 //! security mechanism, and leaves explaining a failed handshake to the caller too.
 
 use std::fmt;
@@ -8,7 +8,9 @@ use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -21,6 +23,20 @@ impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin + fmt::Debug> AsyncStream f
 pub type HandshakeFuture<'a> =
     Pin<Box<dyn Future<Output = io::Result<Box<dyn AsyncStream>>> + Send + 'a>>;
 
+/// Opens connections in place of the operating system.
+pub trait Dial: Send + Sync + fmt::Debug {
+    /// Connects to `host:port`.
+    fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Socket>>;
+}
+
+/// A stream that is ready for requests.
+#[derive(Debug)]
+pub struct Session {
+    pub stream: Box<dyn AsyncStream>,
+    /// The time after which the broker accepts no more requests (KIP-368).
+    pub lifetime: Option<Duration>,
+}
+
 /// The cause of a failure, and a hint on how to fix it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnosis {
@@ -32,6 +48,18 @@ pub struct Diagnosis {
 pub trait Handshake: Send + Sync + fmt::Debug {
     /// Performs the handshake on an open socket, and returns a stream that is ready for requests.
     fn perform<'a>(&'a self, host: &'a str, stream: TcpStream) -> HandshakeFuture<'a>;
+
+    /// Like [`Self::perform`]. Override it to support a [`Dial`], or sessions that expire.
+    fn open_session<'a>(
+        &'a self,
+        host: &'a str,
+        socket: Socket,
+    ) -> BoxFuture<'a, io::Result<Session>> {
+        Box::pin(async move {
+            let Socket::Tcp(stream) = socket else { return Err(io::ErrorKind::Unsupported.into()) };
+            Ok(Session { stream: self.perform(host, stream).await?, lifetime: None })
+        })
+    }
 
     /// Explains an error from the handshake or from the resulting connection. Returns `None` if the error
     /// needs no explanation.
@@ -47,47 +75,47 @@ pub trait Handshake: Send + Sync + fmt::Debug {
 
 /// An open connection to a broker.
 #[derive(Debug)]
-pub(crate) enum Transport {
-    Plain(TcpStream),
-    Secured(Box<dyn AsyncStream>),
+pub enum Socket {
+    Tcp(TcpStream),
+    Custom(Box<dyn AsyncStream>),
 }
 
-impl AsyncRead for Transport {
+impl AsyncRead for Socket {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_read(cx, buf),
-            Self::Secured(stream) => Pin::new(stream).poll_read(cx, buf),
+            Self::Tcp(stream) => Pin::new(stream).poll_read(cx, buf),
+            Self::Custom(stream) => Pin::new(stream).poll_read(cx, buf),
         }
     }
 }
 
-impl AsyncWrite for Transport {
+impl AsyncWrite for Socket {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_write(cx, buf),
-            Self::Secured(stream) => Pin::new(stream).poll_write(cx, buf),
+            Self::Tcp(stream) => Pin::new(stream).poll_write(cx, buf),
+            Self::Custom(stream) => Pin::new(stream).poll_write(cx, buf),
         }
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_flush(cx),
-            Self::Secured(stream) => Pin::new(stream).poll_flush(cx),
+            Self::Tcp(stream) => Pin::new(stream).poll_flush(cx),
+            Self::Custom(stream) => Pin::new(stream).poll_flush(cx),
         }
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
-            Self::Secured(stream) => Pin::new(stream).poll_shutdown(cx),
+            Self::Tcp(stream) => Pin::new(stream).poll_shutdown(cx),
+            Self::Custom(stream) => Pin::new(stream).poll_shutdown(cx),
         }
     }
 }

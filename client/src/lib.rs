@@ -1,4 +1,4 @@
-//! A Kafka client for tools: connections to the brokers of one cluster, with retries.
+//! A Kafka client for tools and mirrors: connections to the brokers of one cluster, with retries.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), ottla_client::error::ClientError> {
@@ -74,7 +74,7 @@ use backoff::Deadline;
 use broker_cache::BrokerCache;
 use connection::Connection;
 use error::ClientError;
-use handshake::Handshake;
+use handshake::{Dial, Handshake};
 use metadata::ClusterView;
 use outage::{Outage, RetryTracker};
 pub use throttle::Throttled;
@@ -97,6 +97,8 @@ pub struct ClientOptions {
     pub delivery_timeout: Duration,
     /// How long one attempt to connect may take.
     pub connect_timeout: Duration,
+    /// `None` uses the sockets of the operating system.
+    pub dialer: Option<Arc<dyn Dial>>,
     /// The TLS and SASL handshake that the listeners require; `None` for plaintext.
     pub handshake: Option<Arc<dyn Handshake>>,
     /// Called with a message for the user when an attempt to connect is slow. The attempt continues.
@@ -113,6 +115,7 @@ impl ClientOptions {
             request_timeout: Duration::from_secs(30),
             delivery_timeout: Duration::from_secs(120),
             connect_timeout: Duration::from_secs(10),
+            dialer: None,
             handshake: None,
             on_slow_connect: None,
         }
@@ -320,6 +323,7 @@ impl Client {
                 let (address, shared) = self.any_connection().await?;
                 let timeout = deadline.remaining().min(self.options.request_timeout);
                 let result = tokio::select! {
+                    biased;
                     result = call(&shared, &build, timeout) => result,
                     lost = quorum::wait_for_majority_loss(self) => Err(lost),
                 };
@@ -333,7 +337,10 @@ impl Client {
                     suspect_closes += u32::from(error.hint().is_some());
                     let may_be_transient = matches!(error, ClientError::Closed { .. })
                         && suspect_closes < SUSPECT_CLOSES_MAX;
-                    if !(is_known || may_be_transient) || !deadline.pause().await {
+                    // More retries would make a revoked password look like a timeout.
+                    let is_locked_out = error.code() == ErrorCode::SaslAuthenticationFailed.name()
+                        && suspect_closes >= SUSPECT_CLOSES_MAX;
+                    if is_locked_out || !(is_known || may_be_transient) || !deadline.pause().await {
                         return Err(error);
                     }
                 }

@@ -22,6 +22,7 @@ use crate::error::ConfigError;
 use crate::key::Scope;
 use crate::layers::{ConfigLayers, Values};
 use crate::listener::{Listener, Listeners};
+use crate::mirror::MirrorConfig;
 use crate::quorum::QuorumConfig;
 use crate::schema_registry::RegistryConfig;
 use crate::secret::RedactedValues;
@@ -44,6 +45,7 @@ pub struct BrokerConfig {
     pub http: Option<HttpListener>,
     pub console: ConsoleConfig,
     pub balance: BalanceConfig,
+    pub mirror: MirrorConfig,
     /// Set if this broker has a schema registry listener.
     pub schema_registry: Option<RegistryConfig>,
     pub fetch: FetchConfig,
@@ -271,6 +273,7 @@ impl BrokerConfig {
             http: HttpListener::parse("ottla.http.listener", &typed.text("ottla.http.listener")?)?,
             console: ConsoleConfig::from_typed(typed)?,
             balance: BalanceConfig::from_typed(typed)?,
+            mirror: MirrorConfig::from_typed(typed)?,
             fetch: FetchConfig {
                 bytes_max: typed.bytes("fetch.max.bytes")?,
                 session_slots_max: typed.count("max.incremental.fetch.session.cache.slots")?,

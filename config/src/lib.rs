@@ -33,6 +33,7 @@ pub mod key;
 pub mod layers;
 pub mod listener;
 pub mod loader;
+pub mod mirror;
 pub mod properties;
 pub mod providers;
 pub mod quorum;

@@ -1,4 +1,4 @@
-//! The guard: checks the lengths and counts of a request body before it is decoded.
+//! The guard: checks the lengths and counts of a request or response before it is decoded.
 //!
 //! The check verifies that every count and length fits the remaining bytes, and estimates the memory of the
 //! decoded request. It does not allocate or interpret fields.
@@ -10,6 +10,8 @@
 //! invalid UTF-8 pass the guard and fail to decode; [`repair_utf8()`] repairs them. Like Kafka, the guard
 //! accepts trailing bytes, and tags that repeat or are out of order.
 
+#[rustfmt::skip]
+mod response_shapes;
 pub mod sample;
 mod shape;
 mod utf8;
@@ -20,10 +22,15 @@ mod walk;
 #[cfg(test)]
 mod tests;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
+use kafka_protocol::protocol::{Decodable as _, Request};
 
 pub use self::shape::Request as RequestShape;
 use self::walk::Walker;
+
+/// A decoded response may take this many times its size, within [`RESPONSE_MEMORY`].
+const RESPONSE_MEMORY_RATIO: usize = 32;
+const RESPONSE_MEMORY: (usize, usize) = (4 << 20, 1 << 30);
 
 /// The size of a request body, on the wire and in memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -63,6 +70,8 @@ pub enum GuardError {
     Tag { at: usize, tag: u32 },
     #[error("the body has more than {max} unknown tagged fields")]
     Tags { max: usize },
+    #[error("decoding it would take {bytes} bytes of memory")]
+    Memory { bytes: usize },
 }
 
 /// The shape of a request, or `None` for an unknown API key.
@@ -95,6 +104,42 @@ pub fn check(api_key: i16, version: i16, body: &[u8]) -> Result<BodyCost, GuardE
         body_bytes: walk.position(),
         trailing_bytes: body.len() - walk.position(),
     })
+}
+
+/// Removes the header from a response, and returns its correlation id.
+///
+/// # Errors
+/// The header is malformed.
+pub fn take_response_header(response: &mut Bytes, header_version: i16) -> Result<i32, GuardError> {
+    let correlation_id = response.try_get_i32().map_err(|_| GuardError::Truncated { at: 0 })?;
+    if header_version >= 1 {
+        response.advance(check_tags(response)?);
+    }
+    Ok(correlation_id)
+}
+
+/// Checks and decodes the body of a response to `R`.
+///
+/// # Errors
+/// The body is malformed, or would take far more memory than its size.
+pub fn decode_response<R: Request>(mut body: Bytes, version: i16) -> anyhow::Result<R::Response> {
+    check_response(R::KEY, version, &body)?;
+    R::Response::decode(&mut body, version)
+}
+
+fn response_shape(api_key: i16) -> Option<&'static RequestShape> {
+    response_shapes::RESPONSES.iter().find(|response| response.key == api_key)
+}
+
+fn check_response(api_key: i16, version: i16, body: &[u8]) -> Result<(), GuardError> {
+    let response = response_shape(api_key).ok_or(GuardError::UnknownApi(api_key))?;
+    let mut walk = Walker::new(body, version, response.is_flexible(version)).of_response();
+    walk.structure(response.body)?;
+    let (bytes, (min, max)) = (walk.decoded_bytes(), RESPONSE_MEMORY);
+    if bytes > body.len().saturating_mul(RESPONSE_MEMORY_RATIO).clamp(min, max) {
+        return Err(GuardError::Memory { bytes });
+    }
+    Ok(())
 }
 
 /// Copies a body that failed to decode, substituting replacement characters for invalid UTF-8 in its strings,

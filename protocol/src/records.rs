@@ -1,7 +1,7 @@
 //! Record batches of magic 2 (KIP-98): headers, records, compression, building and validation.
 //!
-//! Keys and values are read without copying. This module does not choose offsets, and does not read batches
-//! of magic 0 or 1, which Kafka 4 rejects too (KIP-724).
+//! Keys and values are read without copying. This module does not choose offsets. Only [`legacy`] reads
+//! magic 0 and 1, which Kafka 4 rejects from producers too (KIP-724).
 //! Invariant: every length is checked against the remaining bytes before it is used.
 
 pub mod attributes;
@@ -13,6 +13,7 @@ pub mod control;
 mod cursor;
 pub mod decompress;
 pub mod header;
+pub mod legacy;
 pub mod record;
 pub mod validate;
 

@@ -9,10 +9,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_protocol::model::Offset;
-use ottla_protocol::records::{Batch, BatchError, BatchHeader};
+use ottla_protocol::records::{Batch, BatchError, BatchHeader, legacy};
 
-use super::old_formats::convert;
-use super::{Finding, FindingKind, OfflineError};
+use super::{Finding, FindingKind, MAX_DECOMPRESSED_BYTES, OfflineError};
 use ottla_storage::file_name::{SegmentFileName, parse_aside_file_name};
 use ottla_storage::fs::{File, FileSystem, OpenMode};
 use ottla_storage::segment::old_format::message_at;
@@ -166,7 +165,7 @@ impl SegmentScanner {
         self.scan =
             BatchScan::new(Arc::clone(&self.file), position + stored_bytes..self.len, self.base)
                 .expecting(next, Gaps::Allowed);
-        let converted = convert(&message).and_then(|bytes| {
+        let converted = legacy::convert(&message.bytes, MAX_DECOMPRESSED_BYTES).and_then(|bytes| {
             let header = BatchHeader::parse(&bytes).map_err(|error| error.to_string())?;
             Ok((header, bytes))
         });

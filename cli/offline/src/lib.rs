@@ -13,7 +13,6 @@ pub mod dump;
 mod indexes;
 pub mod internal_topics;
 pub mod object_fs;
-mod old_formats;
 mod paths;
 pub mod records;
 pub mod stat;

@@ -112,6 +112,14 @@ pub(super) const KEYS: &[ConfigKey] = &[
          it are rejected. -1 derives the limit from the broker's memory and `vm.max_map_count`, \
          up to 200000.",
     ),
+    broker("ottla.mirror.config.dir", String).default("").used(
+        "Directory with a client file `NAME.properties` for each mirror, which has the address \
+         and credentials of its source. Every node needs the files, and reloads them when they \
+         change.",
+    ),
+    broker("ottla.mirror.sync.interval.ms", Int).default("5000").at_least(10).cluster_wide().used(
+        "How often a mirror copies new topics, configs, group offsets and ACLs from its source.",
+    ),
     broker("ottla.published.port", Int).default("0").between(0, 65_535).used(
         "In a container, the host port that is mapped to the first listener. With \
          `advertised.listeners=auto` it is advertised to clients on the host. 0 uses the \

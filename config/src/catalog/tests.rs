@@ -62,7 +62,7 @@ fn key_names_are_kafkas_plus_ottlas() {
             .collect();
         assert_eq!(here, kafka, "{scope:?}");
     }
-    assert_eq!(keys(Scope::Broker).count(), 381 + 37 + group_defaults::KEYS.len());
+    assert_eq!(keys(Scope::Broker).count(), 381 + 39 + group_defaults::KEYS.len());
     assert_eq!(keys(Scope::Topic).count(), 38 + 2 + schema_validation::KEYS.len());
 }
 

@@ -3,14 +3,15 @@
 //! Also derives a broker's client credentials from its listener settings. The caller opens the connection.
 
 use std::io;
+use std::time::Duration;
 
-use bytes::{Buf as _, Bytes};
+use bytes::Bytes;
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
-use kafka_protocol::protocol::{Decodable, HeaderVersion, Request, StrBytes};
+use kafka_protocol::protocol::{HeaderVersion as _, Request, StrBytes};
 use ottla_config::security::{ListenerSecurity, PeerConfig, SaslConfig};
 use ottla_platform::stream::Stream;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::frame;
+use ottla_protocol::{frame, guard};
 use ottla_security::sasl::Mechanism;
 use ottla_security::sasl::client::{ClientError, Login, LoginExchange};
 use parking_lot::Mutex;
@@ -93,12 +94,25 @@ impl ClientSecurity {
     ///
     /// # Errors
     /// Either side rejects the other. The error gives the reason.
-    pub async fn handshake(&self, host: &str, mut stream: Stream) -> io::Result<Stream> {
+    pub async fn handshake(&self, host: &str, stream: Stream) -> io::Result<Stream> {
+        Ok(self.open_session(host, stream).await?.0)
+    }
+
+    /// Like [`Self::handshake`], and also returns the lifetime of a session that expires (KIP-368).
+    ///
+    /// # Errors
+    /// Either side rejects the other.
+    pub async fn open_session(
+        &self,
+        host: &str,
+        mut stream: Stream,
+    ) -> io::Result<(Stream, Option<Duration>)> {
         if let Some(tls) = &self.tls {
             stream = tls.connect(host, stream).await?;
         }
-        self.log_in(&mut stream).await?;
-        Ok(stream)
+        let Some(login) = &self.login else { return Ok((stream, None)) };
+        let lifetime = authenticate(login, &mut stream, self.tls.is_some()).await?;
+        Ok((stream, lifetime))
     }
 
     /// Runs the SASL exchange, which follows TLS.
@@ -108,7 +122,7 @@ impl ClientSecurity {
     /// a fix.
     pub async fn log_in(&self, stream: &mut Stream) -> io::Result<()> {
         match &self.login {
-            Some(login) => authenticate(login, stream, self.tls.is_some()).await,
+            Some(login) => authenticate(login, stream, self.tls.is_some()).await.map(drop),
             None => Ok(()),
         }
     }
@@ -139,7 +153,12 @@ fn login(listener: &str, sasl: &SaslConfig, wanted: &str) -> Result<Login, SaslS
     }
 }
 
-async fn authenticate(login: &Login, stream: &mut Stream, is_encrypted: bool) -> io::Result<()> {
+/// Returns the lifetime of a session that expires.
+async fn authenticate(
+    login: &Login,
+    stream: &mut Stream,
+    is_encrypted: bool,
+) -> io::Result<Option<Duration>> {
     let mechanism = StrBytes::from_static_str(login.mechanism.name());
     let handshake = SaslHandshakeRequest::default().with_mechanism(mechanism);
     let response = send_request(stream, 1, &handshake).await?;
@@ -161,7 +180,8 @@ async fn authenticate(login: &Login, stream: &mut Stream, is_encrypted: bool) ->
     let (mut exchange, mut message) = LoginExchange::begin(login, nonce);
     loop {
         let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
-        let response = send_request(stream, 2, &request).await?;
+        // The oldest version with the session lifetime, so that Kafka 2.2 understands it.
+        let response = send_request(stream, 1, &request).await?;
         if response.error_code != 0 {
             let code = ErrorCode::from_code(response.error_code);
             let reason = response.error_message.as_deref().unwrap_or_else(|| code.message());
@@ -170,7 +190,10 @@ async fn authenticate(login: &Login, stream: &mut Stream, is_encrypted: bool) ->
         }
         match exchange.step(&response.auth_bytes) {
             Ok(Some(next)) => message = next,
-            Ok(None) => return Ok(()),
+            Ok(None) => {
+                let millis = u64::try_from(response.session_lifetime_ms).unwrap_or(0);
+                return Ok((millis > 0).then(|| Duration::from_millis(millis)));
+            }
             Err(error @ ClientError::Token) if login.mechanism == Mechanism::OAuthBearer => {
                 let reason = error.to_string();
                 let problem = SecurityProblem::authentication_failed(login.mechanism, &reason);
@@ -192,10 +215,7 @@ async fn send_request<R: Request>(
     stream: &mut Stream,
     version: i16,
     request: &R,
-) -> io::Result<R::Response>
-where
-    R::Response: Decodable + HeaderVersion,
-{
+) -> io::Result<R::Response> {
     let frame = frame::encode_request(version, 0, Some("ottla"), request);
     stream.write_all(&frame.map_err(io::Error::other)?).await?;
     stream.flush().await?;
@@ -206,10 +226,7 @@ where
     let mut response = vec![0; size as usize];
     stream.read_exact(&mut response).await?;
     let mut response = Bytes::from(response);
-    let header = if R::Response::header_version(version) >= 1 { 5 } else { 4 };
-    if response.len() < header {
-        return Err(io::ErrorKind::UnexpectedEof.into());
-    }
-    response.advance(header);
-    R::Response::decode(&mut response, version).map_err(io::Error::other)
+    guard::take_response_header(&mut response, R::Response::header_version(version))
+        .map_err(io::Error::other)?;
+    guard::decode_response::<R>(response, version).map_err(io::Error::other)
 }

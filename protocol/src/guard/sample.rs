@@ -1,9 +1,9 @@
-//! Generates valid random request bodies from the guard's table, for tests and fuzzing.
+//! Generates valid random message bodies from the guard's table, for tests and fuzzing.
 //!
 //! The bodies cover every field of every version. Other crates' tests use them too, but a broker never does.
 //! Invariant: every body passes the guard and depends only on the numbers drawn from `random`.
 
-use super::shape::{Field, Kind, Struct};
+use super::shape::{Field, Kind, Request, Struct};
 
 /// An array is empty, or a nullable field is null, once in this many times.
 const EMPTY_ONE_IN: u64 = 4;
@@ -11,7 +11,16 @@ const EMPTY_ONE_IN: u64 = 4;
 /// A valid random body, or `None` for an unknown API key or version.
 #[must_use]
 pub fn body(api_key: i16, version: i16, random: &mut dyn FnMut() -> u64) -> Option<Vec<u8>> {
-    let request = super::shape(api_key)?;
+    sample(super::shape(api_key)?, version, random)
+}
+
+/// Like [`body`], for the response.
+#[must_use]
+pub fn response(api_key: i16, version: i16, random: &mut dyn FnMut() -> u64) -> Option<Vec<u8>> {
+    sample(super::response_shape(api_key)?, version, random)
+}
+
+fn sample(request: &Request, version: i16, random: &mut dyn FnMut() -> u64) -> Option<Vec<u8>> {
     if version < request.from || version > request.to {
         return None;
     }

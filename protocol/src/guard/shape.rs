@@ -6,7 +6,7 @@
 /// The upper bound of an open-ended version range.
 pub(super) const M: i16 = i16::MAX;
 
-/// The shape of a request: API key, name, defined versions and body.
+/// The shape of a request or its response: API key, name, defined versions and body.
 #[derive(Debug)]
 pub struct Request {
     pub(super) key: i16,

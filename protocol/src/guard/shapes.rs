@@ -2,7 +2,7 @@
 //!
 //! Owns: facts of Kafka's message definitions. Never: edited by hand; it is written by
 //! `cargo xtask shapes`, and the hash is checked. Invariant: sorted by API key.
-//! Hash of what follows: 37ccf348e0b2aead.
+//! Hash of what follows: ab86a8fe86b98868.
 
 use super::shape::{A, B1, B2, B4, B8, B16, BYTES, M, S, STR};
 use super::shape::{Request, Struct, f, n, r, s, t, u};
@@ -566,7 +566,7 @@ const STREAMS_GROUP_TOPOLOGY_DESCRIPTION_UPDATE: Struct = s(168, &[
 ]);
 const UNREGISTER_CONTROLLER: Struct = s(32, &[f(0, M, B4)]);
 
-/// Every request that has versions, in the order of the keys.
+/// The requests, in the order of the keys.
 pub(super) const REQUESTS: &[Request] = &[
     r(0, "Produce", 3, 13, 9, &PRODUCE),
     r(1, "Fetch", 4, 18, 12, &FETCH),

@@ -37,7 +37,7 @@ fn assert_elements_not_empty(shape: &Struct, version: i16, flexible: bool, path:
 
 #[test]
 fn a_count_is_bounded_by_the_bytes_left() {
-    for request in requests() {
+    for request in requests().iter().chain(response_shapes::RESPONSES) {
         for version in request.from..=request.to {
             let flexible = request.is_flexible(version);
             assert_elements_not_empty(request.body, version, flexible, request.name);
@@ -155,4 +155,22 @@ fn invalid_utf8_is_repaired_if_the_result_fits() {
         None,
         "the repaired string would exceed the length limit"
     );
+}
+
+#[test]
+fn a_response_cannot_take_far_more_memory_than_its_size() {
+    let huge = GuardError::TooLong { at: 0, len: 0x7fff_ffff, left: 0 };
+    assert_eq!(check_response(3, 0, &[0x7f, 0xff, 0xff, 0xff]), Err(huge));
+    // ListGroups v3 with 16,383 groups, each with two empty strings and an empty unknown tag.
+    let groups = [1, 1, 1, 9, 0].repeat(16_383);
+    let body = [&[0; 6][..], &[0x80, 0x80, 1], &groups, &[0]].concat();
+    assert!(matches!(check_response(16, 3, &body), Err(GuardError::Memory { .. })));
+}
+
+#[test]
+fn a_tagged_field_of_a_response_has_its_declared_size() {
+    // ApiVersions v3: an error code, no APIs, the throttle time, and the boolean with tag 3.
+    let body = |size| [0, 0, 1, 0, 0, 0, 0, 1, 3, size, 1, 0];
+    assert_eq!(check_response(18, 3, &body(1)), Ok(()));
+    assert_eq!(check_response(18, 3, &body(2)), Err(GuardError::Tag { at: 8, tag: 3 }));
 }

@@ -1,4 +1,4 @@
-//! Walks a request body according to its shape: reads each length and skips the data.
+//! Walks a message body according to its shape: reads each length and skips the data.
 //!
 //! The walk does not allocate, and recurses only as deep as the shape. Invariant: the position never passes
 //! the end of the body.
@@ -38,6 +38,7 @@ pub(super) struct Walker<'a, T = ()> {
     position: usize,
     version: i16,
     flexible: bool,
+    is_response: bool,
     unknown_tags: usize,
     memory: usize,
 }
@@ -53,6 +54,11 @@ impl<'a> Walker<'a> {
     pub(super) const fn new(bytes: &'a [u8], version: i16, flexible: bool) -> Self {
         Self::with_visitor((), bytes, version, flexible)
     }
+
+    /// A response may have long strings and a tag on every element. The caller limits its memory.
+    pub(super) const fn of_response(self) -> Self {
+        Self { is_response: true, ..self }
+    }
 }
 
 impl<'a, T: StringVisitor> Walker<'a, T> {
@@ -62,7 +68,16 @@ impl<'a, T: StringVisitor> Walker<'a, T> {
         version: i16,
         flexible: bool,
     ) -> Self {
-        Self { bytes, visitor, position: 0, version, flexible, unknown_tags: 0, memory: 0 }
+        Self {
+            bytes,
+            visitor,
+            position: 0,
+            version,
+            flexible,
+            is_response: false,
+            unknown_tags: 0,
+            memory: 0,
+        }
     }
 
     pub(super) const fn position(&self) -> usize {
@@ -98,12 +113,19 @@ impl<'a, T: StringVisitor> Walker<'a, T> {
             let known = shape.fields.iter().find(|f| f.tag >= 0 && f.tag as u32 == tag);
             match known {
                 // Like Kafka and kafka-protocol, read a known field by its type and ignore the declared size.
-                Some(field) if field.has(self.version) => self.field(field)?,
+                Some(field) if field.has(self.version) => {
+                    let end = self.position + size as usize;
+                    self.field(field)?;
+                    // A decoder that does not know the tag yet would continue at unchecked bytes.
+                    if self.is_response && self.position != end {
+                        return Err(GuardError::Tag { at, tag });
+                    }
+                }
                 Some(_) => return Err(GuardError::Tag { at, tag }),
                 None => {
                     self.skip(size as usize)?;
                     self.unknown_tags += 1;
-                    if self.unknown_tags > UNKNOWN_TAGS_MAX {
+                    if self.unknown_tags > UNKNOWN_TAGS_MAX && !self.is_response {
                         return Err(GuardError::Tags { max: UNKNOWN_TAGS_MAX });
                     }
                 }
@@ -137,8 +159,9 @@ impl<'a, T: StringVisitor> Walker<'a, T> {
                     Kind::Text if !self.flexible => self.short_length()?,
                     _ => self.length()?,
                 };
+                let is_limited = matches!(kind, Kind::Text) && !self.is_response;
                 match length {
-                    Length::Of(len) if len > STRING_BYTES_MAX && matches!(kind, Kind::Text) => {
+                    Length::Of(len) if len > STRING_BYTES_MAX && is_limited => {
                         Err(GuardError::LongText { at, len, max: STRING_BYTES_MAX })
                     }
                     Length::Of(len) => {

@@ -34,7 +34,7 @@ const USAGE: &str = "cargo xtask TASK, where TASK is one of
   tables            write their tables and chart from tests/evidence; --check compares only
   config-reference  write config/reference.md; --check compares only
   package [KIND…]   archive, deb, wheel and npm of a release build; --help tells more
-  shapes            write protocol/src/guard/shapes.rs; see its module";
+  shapes            write the tables in protocol/src/guard; see its module";
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();

@@ -1,4 +1,4 @@
-//! Generates `protocol/src/guard/shapes.rs`, the table of request layouts that the guard uses.
+//! Generates the tables of request and response layouts that the guard uses.
 //!
 //! The input is Kafka's JSON message definitions, which are kept outside this repository. The guard decides
 //! how a layout is checked. The file's header has a hash of the rest, so a manual edit is detected without
@@ -14,7 +14,15 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail, ensure};
 use serde::Deserialize;
 
-const TARGET: &str = "protocol/src/guard/shapes.rs";
+/// Each kind of message, and the file of its table.
+const TARGETS: [(&str, &str); 2] = [
+    ("Request", "protocol/src/guard/shapes.rs"),
+    ("Response", "protocol/src/guard/response_shapes.rs"),
+];
+
+/// The APIs that only Kafka's own nodes call. No client reads their responses.
+const BETWEEN_NODES: [i16; 17] =
+    [52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 73, 82, 83, 84, 85, 86, 87];
 
 /// The end of an open version range.
 const UNBOUNDED: i16 = i16::MAX;
@@ -74,19 +82,26 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
             other => bail!("unknown argument {other}; shapes takes --definitions DIR and --check"),
         }
     }
-    let expected = definitions.as_deref().map(generate).transpose()?;
+    for (kind, target) in TARGETS {
+        let expected = definitions.as_deref().map(|dir| generate(dir, kind)).transpose()?;
+        write_or_check(target, expected, check)?;
+    }
+    Ok(())
+}
+
+fn write_or_check(target: &str, expected: Option<String>, check: bool) -> Result<()> {
     if check {
-        let found = std::fs::read_to_string(TARGET).with_context(|| format!("reading {TARGET}"))?;
+        let found = std::fs::read_to_string(target).with_context(|| format!("reading {target}"))?;
         verify_hash(&found)?;
         ensure!(
             expected.is_none_or(|expected| expected == found),
-            "{TARGET} is stale; run `cargo xtask shapes --definitions DIR`"
+            "{target} is stale; run `cargo xtask shapes --definitions DIR`"
         );
         return Ok(());
     }
     let expected = expected
         .context("pass the directory of Kafka's message definitions with --definitions DIR")?;
-    std::fs::write(TARGET, expected).with_context(|| format!("writing {TARGET}"))
+    std::fs::write(target, expected).with_context(|| format!("writing {target}"))
 }
 
 /// Checks that the table is as it was generated.
@@ -95,7 +110,7 @@ pub(crate) fn verify_hash(text: &str) -> Result<()> {
     let stated = head.lines().find_map(|line| line.strip_prefix("//! Hash of what follows: "));
     ensure!(
         stated == Some(format!("{:016x}.", hash(body)).as_str()),
-        "{TARGET} was edited by hand; change the generator (tests/xtask/src/shapes.rs) instead"
+        "a table of shapes was edited by hand; change the generator (tests/xtask/src/shapes.rs) instead"
     );
     Ok(())
 }
@@ -107,28 +122,30 @@ fn hash(text: &str) -> u64 {
     })
 }
 
-fn generate(definitions: &Path) -> Result<String> {
-    let mut requests = BTreeMap::new();
+fn generate(definitions: &Path, kind: &str) -> Result<String> {
+    let mut messages = BTreeMap::new();
     let dir = definitions.join("wire");
     let entries = std::fs::read_dir(&dir).with_context(|| format!("{}", dir.display()))?;
     for entry in entries {
         let path = entry?.path();
-        if !path.to_string_lossy().ends_with("Request.json") {
+        if !path.to_string_lossy().ends_with(&format!("{kind}.json")) {
             continue;
         }
         let text = std::fs::read_to_string(&path)?;
         let definition = parse(&text).with_context(|| format!("{}", path.display()))?;
-        if definition.kind == "request" && definition.valid_versions != "none" {
-            let key = definition.api_key.context("a request definition has no API key")?;
-            requests.insert(key, definition);
+        if definition.kind == kind.to_lowercase() && definition.valid_versions != "none" {
+            let key = definition.api_key.context("a definition has no API key")?;
+            if kind == "Request" || !BETWEEN_NODES.contains(&key) {
+                messages.insert(key, definition);
+            }
         }
     }
-    ensure!(!requests.is_empty(), "{} has no requests", dir.display());
+    ensure!(!messages.is_empty(), "{} has no messages", dir.display());
     let mut printer = Printer::default();
-    for (key, definition) in &requests {
-        printer.request(*key, definition)?;
+    for (key, definition) in &messages {
+        printer.message(*key, definition)?;
     }
-    Ok(printer.finish())
+    Ok(printer.finish(kind))
 }
 
 /// The definitions are JSON with comments on lines of their own.
@@ -152,15 +169,15 @@ fn range(text: &str) -> Result<Option<(i16, i16)>> {
 #[derive(Default)]
 struct Printer {
     structs: String,
-    requests: String,
+    messages: String,
 }
 
 /// The fields of each struct, by name.
 type Structs<'a> = BTreeMap<&'a str, &'a [Field]>;
 
 impl Printer {
-    fn request(&mut self, key: i16, definition: &Definition) -> Result<()> {
-        let name = definition.name.trim_end_matches("Request");
+    fn message(&mut self, key: i16, definition: &Definition) -> Result<()> {
+        let name = definition.name.trim_end_matches("Request").trim_end_matches("Response");
         let (from, to) = range(&definition.valid_versions)?.context("valid versions")?;
         let flexible = range(&definition.flexible_versions)?.map_or(UNBOUNDED, |(from, _)| from);
         let structs: Structs<'_> =
@@ -169,7 +186,7 @@ impl Printer {
         let root = constant(name, "");
         self.structure(&root, name, &definition.fields, &structs, &mut done)?;
         writeln!(
-            self.requests,
+            self.messages,
             "    r({key}, \"{name}\", {from}, {to}, {}, &{root}),",
             version(flexible)
         )?;
@@ -243,17 +260,19 @@ impl Printer {
         Ok(memory)
     }
 
-    fn finish(self) -> String {
+    fn finish(self, kind: &str) -> String {
+        let (kind, table) = (kind.to_lowercase(), kind.to_uppercase());
+        let nullable_tag = if self.structs.contains("u(") { ", u" } else { "" };
         let body = format!(
             "use super::shape::{{A, B1, B2, B4, B8, B16, BYTES, M, S, STR}};\n\
-             use super::shape::{{Request, Struct, f, n, r, s, t, u}};\n\
+             use super::shape::{{Request, Struct, f, n, r, s, t{nullable_tag}}};\n\
              \n{}\n\
-             /// Every request that has versions, in the order of the keys.\n\
-             pub(super) const REQUESTS: &[Request] = &[\n{}];\n",
-            self.structs, self.requests
+             /// The {kind}s, in the order of the keys.\n\
+             pub(super) const {table}S: &[Request] = &[\n{}];\n",
+            self.structs, self.messages
         );
         format!(
-            "//! The shape of every request by version, for the guard to walk.\n\
+            "//! The shape of every {kind} by version, for the guard to walk.\n\
              //!\n\
              //! Owns: facts of Kafka's message definitions. Never: edited by hand; it is written by\n\
              //! `cargo xtask shapes`, and the hash is checked. Invariant: sorted by API key.\n\
@@ -315,7 +334,7 @@ mod tests {
 
     #[test]
     fn an_edited_table_is_found() {
-        let text = Printer::default().finish();
+        let text = Printer::default().finish("Request");
         verify_hash(&text).unwrap();
         verify_hash(&text.replace("order", "other")).unwrap_err();
     }
@@ -323,6 +342,8 @@ mod tests {
     #[test]
     fn the_table_of_this_repository_was_not_edited() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        verify_hash(&std::fs::read_to_string(root.join(TARGET)).unwrap()).unwrap();
+        for (_, target) in TARGETS {
+            verify_hash(&std::fs::read_to_string(root.join(target)).unwrap()).unwrap();
+        }
     }
 }

@@ -1,9 +1,9 @@
 //! Compatibility with the client settings of Java's clients and librdkafka.
 //!
 //! It decides which settings are ignored silently, and normalizes values that the two libraries spell
-//! differently. The settings that have an effect are in the parent module.
+//! differently. The settings that have an effect are in `keys`.
 //! Invariant: a setting that changes the records, their partitions or the security of a connection is not in
-//! [`TUNING_KEYS`], so ignoring it gives a warning.
+//! `TUNING_KEYS`, so ignoring it gives a warning.
 
 /// Settings that only tune a library. A name that ends with a dot is a prefix.
 const TUNING_KEYS: &[&str] = &[
@@ -64,19 +64,22 @@ const TUNING_KEYS: &[&str] = &[
     "topic.metadata.refresh.sparse",
 ];
 
+const OAUTH_LIMIT: &str =
+    "ottla fetches OAuth tokens only with client credentials; pass any other in sasl.password";
+
 /// How to treat a documented setting that has no effect here.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Ignored {
+pub enum Ignored {
     /// The value asks for what Ottla does anyway.
     Silently,
-    /// One of the [`TUNING_KEYS`]. Only `ottla bench` warns, because its results would depend on it.
+    /// One of the `TUNING_KEYS`. Only `ottla bench` warns, because its results would depend on it.
     AsTuning,
     /// With a warning that gives this reason.
     WithWarning(&'static str),
 }
 
 /// `None` for a name that neither library documents.
-pub(super) fn ignored(name: &str, value: &str) -> Option<Ignored> {
+pub fn ignored(name: &str, value: &str) -> Option<Ignored> {
     let unless = |same: bool, reason| {
         Some(if same { Ignored::Silently } else { Ignored::WithWarning(reason) })
     };
@@ -101,8 +104,12 @@ pub(super) fn ignored(name: &str, value: &str) -> Option<Ignored> {
         ),
         "ssl.protocol" => unless(matches!(value, "TLS" | "TLSv1.3"), "use ssl.enabled.protocols"),
         "ssl.crl.location" => unless(value.is_empty(), "revocation lists are not checked"),
+        "sasl.oauthbearer.method" => unless(value.eq_ignore_ascii_case("oidc"), OAUTH_LIMIT),
+        "sasl.login.callback.handler.class" => {
+            unless(class == "OAuthBearerLoginCallbackHandler", OAUTH_LIMIT)
+        }
         _ if name.starts_with("sasl.oauthbearer.") || name.starts_with("sasl.login.") => {
-            unless(false, "ottla does not fetch OAuth tokens; pass one in sasl.password")
+            unless(false, OAUTH_LIMIT)
         }
         _ => {
             let matches =
@@ -113,7 +120,7 @@ pub(super) fn ignored(name: &str, value: &str) -> Option<Ignored> {
 }
 
 /// Java ignores the case; librdkafka also takes `t`, `f`, `1` and `0`.
-pub(super) fn parse_bool(text: &str) -> Option<bool> {
+pub fn parse_bool(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "t" | "1" => Some(true),
         "false" | "f" | "0" => Some(false),
@@ -122,7 +129,7 @@ pub(super) fn parse_bool(text: &str) -> Option<bool> {
 }
 
 /// The value of a known key in the form that the commands expect; `None` if it means "not set".
-pub(super) fn normalized(key: &str, value: &str) -> Option<String> {
+pub fn normalized(key: &str, value: &str) -> Option<String> {
     /// About 24 days: the longest time that either library takes.
     const FOREVER: &str = "2147483647";
     let value = value.trim();
@@ -130,7 +137,9 @@ pub(super) fn normalized(key: &str, value: &str) -> Option<String> {
         || matches!(key, "group.id" | "group.instance.id" | "transactional.id");
     match (key, value) {
         (_, "") if is_optional => None,
-        ("ssl.ca.location", "probe") | ("compression.type", "inherit") => None,
+        ("ssl.ca.location" | "https.ca.location", "probe") | ("compression.type", "inherit") => {
+            None
+        }
         ("delivery.timeout.ms", "0") | ("metadata.max.age.ms", "-1") => Some(FOREVER.to_owned()),
         ("acks" | "auto.offset.reset" | "compression.type" | "isolation.level", _) => {
             Some(value.to_ascii_lowercase())

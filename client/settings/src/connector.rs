@@ -1,0 +1,107 @@
+//! The client's handshake for each `security.protocol`. `ottla_authentication` implements the protocols.
+
+use std::io;
+
+use futures_util::future::BoxFuture;
+use ottla_authentication::tls::TlsClient;
+use ottla_authentication::{ClientSecurity, SecurityProblem, Stream};
+use ottla_client::handshake::{Diagnosis, Handshake, HandshakeFuture, Session, Socket};
+use ottla_platform::host::Host;
+use tokio::net::TcpStream;
+
+use crate::sasl::Credentials;
+use crate::tls::tls_client;
+use crate::values::{SettingsError, Values};
+
+/// TLS, SASL or both.
+#[derive(Debug)]
+pub struct Connector {
+    tls: Option<TlsClient>,
+    credentials: Option<Credentials>,
+    /// Errors omit the user name, which may be an API key, and the reason, which may quote the login.
+    hides_login: bool,
+}
+
+impl Connector {
+    /// For a command, whose errors go to the owner of the credentials. `None` for PLAINTEXT.
+    pub fn for_tool(settings: &dyn Values) -> Result<Option<Self>, SettingsError> {
+        let connector = Self::for_broker(settings, Host::System)?;
+        Ok(connector.map(|connector| Self { hides_login: false, ..connector }))
+    }
+
+    /// For a broker, whose errors are logged and shown to others. `None` for PLAINTEXT.
+    pub fn for_broker(settings: &dyn Values, host: Host) -> Result<Option<Self>, SettingsError> {
+        let protocol = settings.get("security.protocol").unwrap_or("PLAINTEXT").to_uppercase();
+        let (tls, sasl) = match protocol.as_str() {
+            "PLAINTEXT" => return Ok(None),
+            "SSL" => (true, false),
+            "SASL_PLAINTEXT" => (false, true),
+            "SASL_SSL" => (true, true),
+            other => {
+                let message = format!("security.protocol={other}: there is no such protocol");
+                return Err(
+                    SettingsError::new(message).fix("PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")
+                );
+            }
+        };
+        Ok(Some(Self {
+            tls: tls.then(|| tls_client(settings)).transpose()?,
+            credentials: sasl.then(|| Credentials::new(settings, host)).transpose()?,
+            hides_login: true,
+        }))
+    }
+
+    /// The TLS settings and the login for a new connection. Fetches an OAuth token if one is due.
+    pub async fn security(&self) -> Result<ClientSecurity, SecurityProblem> {
+        let login = match &self.credentials {
+            Some(credentials) => Some(credentials.login().await?),
+            None => None,
+        };
+        Ok(ClientSecurity { tls: self.tls.clone(), login })
+    }
+}
+
+impl Handshake for Connector {
+    fn perform<'a>(&'a self, host: &'a str, stream: TcpStream) -> HandshakeFuture<'a> {
+        Box::pin(async move { Ok(self.open_session(host, Socket::Tcp(stream)).await?.stream) })
+    }
+
+    fn open_session<'a>(
+        &'a self,
+        host: &'a str,
+        socket: Socket,
+    ) -> BoxFuture<'a, io::Result<Session>> {
+        let stream = match socket {
+            Socket::Tcp(stream) => Stream::Tcp(stream),
+            Socket::Custom(stream) => Stream::Custom(Box::new(stream)),
+        };
+        Box::pin(async move {
+            let security = self.security().await.map_err(io::Error::other)?;
+            let opened = security.open_session(host, stream).await;
+            if let (Err(_), Some(Credentials::Fetched { tokens, .. })) =
+                (&opened, &self.credentials)
+            {
+                tokens.renew_early().await;
+            }
+            opened.map(|(stream, lifetime)| Session { stream: Box::new(stream), lifetime })
+        })
+    }
+
+    fn explain(&self, error: &io::Error) -> Option<Diagnosis> {
+        let SecurityProblem { cause, hint } = SecurityProblem::from_io_error(error)?;
+        let cause = match &self.credentials {
+            _ if error.kind() != io::ErrorKind::PermissionDenied => cause,
+            _ if self.hides_login => "authentication failed".to_owned(),
+            Some(Credentials::Fixed(login)) if !login.user.is_empty() => {
+                let reason = cause.strip_prefix("Authentication failed: ").unwrap_or(&cause);
+                format!("authentication failed for user {}: {reason}", login.user)
+            }
+            _ => cause,
+        };
+        Some(Diagnosis { cause, hint })
+    }
+
+    fn is_tls_only(&self) -> bool {
+        self.credentials.is_none()
+    }
+}

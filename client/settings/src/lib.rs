@@ -1,0 +1,15 @@
+//! Client settings in the dialects of Java and librdkafka, and the TLS and SASL logins that they select.
+//!
+//! The CLI and a broker's mirrors share this crate. Each collects the values from its own sources.
+//! Invariant: no error and no `Debug` output contains the value of a secret key.
+
+mod connector;
+pub mod dialects;
+pub mod keys;
+mod oauth;
+mod sasl;
+pub mod tls;
+mod values;
+
+pub use connector::Connector;
+pub use values::{SYSTEM_LOOKUP, SettingsError, Values, parse_bootstrap};
