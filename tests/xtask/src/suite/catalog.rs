@@ -235,6 +235,16 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/compat/streams", Broker::Debug),
     },
     Step {
+        name: "short-mirroring",
+        about: "a mirror of Apache Kafka: the copy, a failover and a failback",
+        suite: Suite::Slow,
+        tools: &[PYTHON, JDK, MAVEN, OPENSSL],
+        action: Action::Script(
+            "tests/mirroring/run --default dev,records:3,failover:1,reverse:1 --binary",
+            Broker::Debug,
+        ),
+    },
+    Step {
         name: "logins",
         about: "OAuth and delegation tokens",
         suite: Suite::Slow,
@@ -363,6 +373,13 @@ pub(super) const STEPS: &[Step] = &[
         suite: Suite::ByHand,
         tools: &[PYTHON, JDK, MAVEN, KCAT, OPENSSL],
         action: Action::Script("tests/compat/plugin", Broker::Debug),
+    },
+    Step {
+        name: "mirroring",
+        about: "all cases of mirroring Apache Kafka; takes case names",
+        suite: Suite::ByHand,
+        tools: &[PYTHON, JDK, MAVEN, NPM, OPENSSL],
+        action: Action::Script("tests/mirroring/run --binary", Broker::Release),
     },
     Step {
         name: "packages",
