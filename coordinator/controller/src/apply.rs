@@ -56,8 +56,7 @@ impl MetadataImage {
                 delta.brokers.insert(*id);
             }
             MetadataRecord::BrokerDirectories { id, directories } => {
-                let broker = self.broker_mut(*id)?;
-                broker.registration.directories.clone_from(directories);
+                self.broker_mut(*id)?.registration.directories.clone_from(directories);
                 delta.brokers.insert(*id);
             }
             MetadataRecord::BrokerRemoved { id } => {

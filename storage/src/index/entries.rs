@@ -69,12 +69,15 @@ fn read_block<E: IndexEntry>(
 /// Reads an index forwards, without the log's lock.
 #[derive(Clone, Debug)]
 pub(crate) struct EntryCursor<E> {
-    file: Arc<dyn File>,
+    /// `None` if nothing is written.
+    file: Option<Arc<dyn File>>,
     written: u64,
     checksums: Vec<u32>,
     next_block: u64,
     /// The rest of the current block, last entry first.
     entries: Vec<E>,
+    /// The entries that were not written yet, last entry first.
+    pending: Vec<E>,
 }
 
 impl<E: IndexEntry> EntryCursor<E> {
@@ -82,11 +85,19 @@ impl<E: IndexEntry> EntryCursor<E> {
     pub(crate) fn seek(&mut self, before: impl Fn(&E) -> bool) -> Option<E> {
         loop {
             while self.entries.pop_if(|entry| before(entry)).is_some() {}
-            if !self.entries.is_empty() || self.next_block * block_entries::<E>() >= self.written {
+            if !self.entries.is_empty() {
                 return self.entries.last().copied();
             }
-            let block =
-                read_block::<E>(&*self.file, self.next_block, self.written, Some(&self.checksums));
+            if self.next_block * block_entries::<E>() >= self.written {
+                while self.pending.pop_if(|entry| before(entry)).is_some() {}
+                return self.pending.last().copied();
+            }
+            let block = read_block::<E>(
+                self.file.as_deref()?,
+                self.next_block,
+                self.written,
+                Some(&self.checksums),
+            );
             self.entries
                 .extend(block.unwrap_or_default().chunks_exact(E::WIDTH).rev().map(E::decode));
             self.next_block += 1;
@@ -233,16 +244,18 @@ impl<E: IndexEntry> IndexFile<E> {
         Ok(bytes)
     }
 
-    /// The written entries from the first that does not satisfy `before`. `None` if they cannot be verified.
+    /// The entries from the first that does not satisfy `before`. `None` if they cannot be verified.
     pub(crate) fn cursor(
         &self,
         dir: &PartitionDir,
         before: impl Fn(&E) -> bool,
     ) -> Option<EntryCursor<E>> {
-        let checksums = self.checksums.clone().filter(|all| !all.is_empty())?;
+        let checksums = self.checksums.clone()?;
         let next_block = self.partition_point(dir, before).ok()? / block_entries::<E>();
-        let (file, written) = (self.file(dir).ok()?, self.written);
-        Some(EntryCursor { file, written, checksums, next_block, entries: Vec::new() })
+        let written = self.written;
+        let file = (written > 0).then(|| self.file(dir)).transpose().ok()?;
+        let pending = self.pending.chunks_exact(E::WIDTH).rev().map(E::decode).collect();
+        Some(EntryCursor { file, written, checksums, next_block, entries: Vec::new(), pending })
     }
 
     /// All entries from index `from` on.

@@ -17,9 +17,6 @@ pub(crate) struct IndexSpacing {
 }
 
 impl IndexSpacing {
-    /// Gives the next batch an entry.
-    pub(crate) const DUE: Self = Self { since_entry: u64::MAX, previous: None };
-
     /// Continues after a batch that an earlier instance followed.
     pub(crate) const fn after(previous: OffsetEntry, is_indexed: bool) -> Self {
         Self { since_entry: 0, previous: Some((previous, is_indexed)) }

@@ -198,6 +198,10 @@ impl PartitionLog {
         segment: &Segment,
         position: u64,
     ) -> Option<EntryCursor<OffsetEntry>> {
+        if segment.base() < self.gap_limit() && self.is_writable() && !segment.damage.is_set() {
+            // A mirror's active segment has gaps too. This rebuilds its index after a crash or a truncation.
+            segment.max_timestamp(&self.dir).ok()?;
+        }
         let mut indexes =
             (segment.base() < self.seals.compacted.within).then(|| segment.indexes())?;
         indexes.check(&self.dir).ok().filter(|()| indexes.trust == Trust::Trusted)?;

@@ -429,9 +429,6 @@ impl PartitionLog {
             _ => segment.frame_at(&dir, position)?.map_or(base, |f| f.header.base_offset),
         };
         segment.rewind(&dir, position, start).map_err(LogError::io("index", &path))?;
-        if durable.is_mirrored && position > 0 {
-            segment.index_next_batch();
-        }
         let mut scan =
             BatchScan::new(Arc::clone(&file), position..size, base).expecting(start, gaps);
         loop {

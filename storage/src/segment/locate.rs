@@ -111,11 +111,6 @@ impl Segment {
         Ok(())
     }
 
-    /// For a scan that starts at a batch whose entry it has removed. A gap may precede that batch.
-    pub(crate) const fn index_next_batch(&mut self) {
-        self.spacing = IndexSpacing::DUE;
-    }
-
     /// The last indexed batch whose entry satisfies `before`, an earlier one if its header is damaged, or the
     /// segment's start. Rebuilds the index if that is damaged.
     fn indexed_batch(
