@@ -136,6 +136,7 @@ impl Host for LocalBroker {
             node_id: self.services.node_id,
             version: env!("CARGO_PKG_VERSION"),
             cluster_id: self.services.metadata.image().cluster_id().to_owned(),
+            has_mirrors: !self.services.metadata.image().mirrors().definitions().is_empty(),
         }
     }
 

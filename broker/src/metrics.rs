@@ -13,6 +13,7 @@ mod coordinators;
 mod exposition;
 mod integrity;
 mod lag;
+mod mirrors;
 mod partitions;
 mod process;
 mod quorum;
@@ -70,6 +71,7 @@ impl Scraper {
         tiered_storage::encode(&mut out, services);
         schema_registry::encode(&mut out, services);
         backup::encode(&mut out, services);
+        mirrors::encode(&mut out, &services.mirroring.latest());
         if let Some(report) = services.balancer.latest_report() {
             balancing::encode(&mut out, &report);
         }

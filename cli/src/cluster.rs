@@ -257,6 +257,12 @@ async fn health(context: &Context, args: HealthArgs) -> Result<Report, Failure> 
     {
         let risks = || async { Some(balancer::report(&client).await.ok()??.risks) };
         Box::pin(elections::drop_resolved(&mut cluster.risks, risks)).await;
+        // If an unknown lag has ceased to be a failure, it is known by now.
+        if cluster.mirrors.iter().any(|one| one.lag_records.is_none())
+            && let Ok(Some(later)) = Box::pin(balancer::report(&client)).await
+        {
+            cluster.mirrors = later.mirrors;
+        }
     }
     Ok(health_report::build(found, cluster.as_ref(), args, context.style))
 }

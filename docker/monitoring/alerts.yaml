@@ -122,7 +122,7 @@ groups:
         labels: {severity: ticket}
         annotations: {summary: "The certificate of listener {{ $labels.listener }} on {{ $labels.instance }} has expired or will within 14 days: replace the file at ssl.keystore.location"}
       - alert: OttlaClusterAtRisk
-        expr: max by (kind) (ottla_cluster_risks{severity="warning", kind=~"one_replica|two_replicas|min_insync_replicas|rack_majority|few_voters|voter_rack_majority|missing_rack|disk_filling|scrub_overdue|lists_only_itself|records_set_aside"}) > 0
+        expr: max by (kind) (ottla_cluster_risks{severity="warning", kind=~"one_replica|two_replicas|min_insync_replicas|rack_majority|few_voters|voter_rack_majority|missing_rack|disk_filling|scrub_overdue|lists_only_itself|records_set_aside|mirror_paused"}) > 0
         for: 1h
         labels: {severity: ticket}
         annotations: {summary: "The cluster has the risk {{ $labels.kind }}: `ottla cluster health` shows the fix"}
@@ -141,3 +141,22 @@ groups:
         for: 4h
         labels: {severity: ticket}
         annotations: {summary: "Broker {{ $labels.broker }} is still in maintenance, so balancing waits: end it with `ottla broker resume`"}
+      - alert: OttlaMirrorPartitionFailed
+        expr: max by (mirror, topic, partition, cause, fix) (ottla_mirror_partition_failed) > 0
+        labels: {severity: page}
+        annotations: {summary: "Mirror {{ $labels.mirror }} has stopped copying {{ $labels.topic }}-{{ $labels.partition }}: {{ $labels.cause }}; {{ $labels.fix }}"}
+      - alert: OttlaMirrorUnhealthy
+        expr: max(ottla_cluster_risks{kind=~"mirror_error|mirror_lag_unknown"}) > 0
+        for: 5m
+        labels: {severity: page}
+        annotations: {summary: "A mirror has errors, or its lag is unknown: `ottla mirror status` shows the cause and the fix"}
+      - alert: OttlaMirrorNearRetention
+        expr: max(ottla_cluster_risks{kind="mirror_near_retention"}) > 0
+        for: 1m
+        labels: {severity: page}
+        annotations: {summary: "A mirror's source may soon delete records of {{ $value }} partitions before they are copied: raise its retention, and see `ottla cluster health`"}
+      - alert: OttlaMirrorLagging
+        expr: max by (mirror) (ottla_mirror_lag_seconds) >= 300
+        for: 15m
+        labels: {severity: ticket}
+        annotations: {summary: "Mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind: see `ottla mirror status {{ $labels.mirror }}`"}

@@ -21,6 +21,7 @@ from health_flows import HEALTH_FLOWS
 from labels import LabelledProducer, label
 from lag_flows import LAG_FLOWS
 from many import commit_for
+from mirror_flows import MIRROR_FLOWS
 from record_flows import RECORD_FLOWS
 from schema_flows import SCHEMA_FLOWS
 from sign_in_flows import SIGN_IN_FLOWS
@@ -642,5 +643,5 @@ def every_page(stage: Stage) -> None:
 
 FLOWS: list[Callable[[Stage], None]] = [
     first_ten_seconds, records, odd_records, stuck_consumer, standstill, transactions, users, access, read_only, strangers, prefix, over_tls, cluster, follower, many_groups, seven_tabs, every_page,
-    *HEALTH_FLOWS, *LAG_FLOWS, *RECORD_FLOWS, *SCHEMA_FLOWS, *SIGN_IN_FLOWS,
+    *HEALTH_FLOWS, *LAG_FLOWS, *MIRROR_FLOWS, *RECORD_FLOWS, *SCHEMA_FLOWS, *SIGN_IN_FLOWS,
 ]

@@ -232,6 +232,23 @@ def registry(release: Release) -> None:
         assert call(f"/schemas/ids/{schema}")["schema"] == '"string"'
 
 
+def mirror(release: Release) -> None:
+    source = Release(release.kubelet, release.chart, "mirror-source")
+    source.upgrade(replicas=1, tls={"enabled": True})
+    value = payload.value(TOPIC, 0, 0).decode()
+    source.ottla(f"topic create {TOPIC}:1")
+    assert source.pod(0).execute(["sh", "-c", f'echo "$0" | ottla produce {TOPIC}', value]).returncode == 0
+    release.upgrade(replicas=1)
+    release.refuses("mirroring.existingSecret is missing", mirroring={"existingSecret": "sources"})
+    client = source.client | {"security.protocol": "SSL", "ssl.truststore.type": "PEM", "ssl.truststore.location": "/etc/ottla/secrets/mirrors/old-ca.pem"}
+    release.create_secret("sources", {"old.properties": "\n".join(map("=".join, client.items())), "old-ca.pem": source.secrets()["ottla-tls"]["ca.crt"]})
+    release.upgrade(mirroring={"existingSecret": "sources"})
+    release.ottla("mirror create old")
+    release.ottla("mirror status old --wait")
+    assert value in release.ottla(f"consume {TOPIC} -o start -n 1")
+    source.uninstall()
+
+
 def zones(release: Release) -> None:
     label = "topology.kubernetes.io/zone"
     # If this node counted, its empty zone would allow only one broker in each of the others.
@@ -289,4 +306,4 @@ def lost_majority(release: Release) -> None:
     assert value in release.ottla(f"consume {TOPIC} -o start -n 1")
 
 
-SCENARIOS = {one.__name__.replace("_", "-"): one for one in (lifecycle, growth, secured, existing_secrets, values, registry, zones, lost_majority)}
+SCENARIOS = {one.__name__.replace("_", "-"): one for one in (lifecycle, growth, secured, existing_secrets, values, registry, mirror, zones, lost_majority)}

@@ -86,6 +86,18 @@ def stopping_a_broker_restarts_no_other(chart: Chart) -> None:
     chart.refuses("the highest id is 2", stoppedBrokers=[3])
 
 
+def the_mirrors_secret_is_mounted_where_the_brokers_look(chart: Chart) -> None:
+    mirroring, path = {"existingSecret": "sources"}, "/etc/ottla/secrets/mirrors"
+    objects = chart.render(mirroring=mirroring)
+    assert f"ottla.mirror.config.dir={path}" in objects["ConfigMap/ottla"]["data"]["server.properties"].splitlines()
+    for name in ("StatefulSet/ottla", "Job/ottla-prepare"):
+        pod = objects[name]["spec"]["template"]["spec"]
+        assert {"name": "mirrors", "mountPath": path, "readOnly": True} in pod["containers"][0]["volumeMounts"]
+        assert [one["secret"]["secretName"] for one in pod["volumes"] if one["name"] == "mirrors"] == ["sources"]
+    assert "ottla.mirror" not in chart.render(mirroring=None)["ConfigMap/ottla"]["data"]["server.properties"]
+    chart.refuses("which the chart derives", mirroring=mirroring, config={"ottla.mirror.config.dir": "/mnt"})
+
+
 def values_of_older_charts_get_the_defaults(chart: Chart) -> None:
     """`helm upgrade --reuse-values` does not read the new values.yaml. A null removes a default in the same way."""
     older = chart.render(zones={"enabled": True, "spread": None}, external=EXTERNAL | {"trafficPolicy": None}, prepare=None, stoppedBrokers=None)
@@ -95,7 +107,7 @@ def values_of_older_charts_get_the_defaults(chart: Chart) -> None:
 CHECKS = [
     zone_spread_skips_tainted_nodes_and_can_be_relaxed, source_ranges_need_a_load_balancer, external_services_can_keep_client_addresses,
     node_ports_can_have_an_ipv6_address, large_numbers_are_exact_or_refused, the_job_has_its_own_identity,
-    stopping_a_broker_restarts_no_other, values_of_older_charts_get_the_defaults,
+    stopping_a_broker_restarts_no_other, the_mirrors_secret_is_mounted_where_the_brokers_look, values_of_older_charts_get_the_defaults,
 ]
 
 

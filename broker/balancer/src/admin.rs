@@ -13,6 +13,8 @@ use ottla_broker_cluster::unclean_election::{self, PartitionRef};
 use ottla_coordinator::metadata::{
     AdminState, ControllerError, PartitionImage, Release, SetAdminState, UnpinPartitions,
 };
+use ottla_mirroring_model::admin::MirrorStatus;
+use ottla_mirroring_model::health as mirror_health;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, PartitionId};
 use ottla_replication::raft::GroupId;
@@ -78,7 +80,11 @@ fn require_broker(snapshot: &Snapshot, id: BrokerId) -> Result<(), Failure> {
     Err(ControllerError::BrokerIdNotRegistered(NodeId(id)).into())
 }
 
-fn report(snapshot: &Snapshot, visible: &VisibleTopics) -> Response {
+fn report(snapshot: &Snapshot, mirrors: &[Arc<MirrorStatus>], visible: &VisibleTopics) -> Response {
+    let only = match visible {
+        VisibleTopics::All => None,
+        VisibleTopics::Only(topics) => Some(topics),
+    };
     let Snapshot { cluster, settings, now, .. } = snapshot;
     let mut blockers = ottla_balancer::plan(cluster, settings, *now).blockers;
     let visible = |topic: &str| visible.contains(topic);
@@ -90,6 +96,7 @@ fn report(snapshot: &Snapshot, visible: &VisibleTopics) -> Response {
     for broker in &mut report.brokers {
         broker.joining = snapshot.joining.contains(&broker.id);
     }
+    mirror_health::extend_report(&mut report, &snapshot.image, mirrors, only);
     Response::Report(report)
 }
 
@@ -197,9 +204,11 @@ impl Balancer {
         visible: VisibleTopics,
     ) -> Result<Response, Failure> {
         match request {
-            Request::Report => Ok(self
-                .observe(Purpose::Planning, move |snapshot| report(&snapshot, &visible))
-                .await?),
+            Request::Report => {
+                let mirrors = (self.parts.mirrors)();
+                let build = move |snapshot: Snapshot| report(&snapshot, &mirrors, &visible);
+                Ok(self.observe(Purpose::Planning, build).await?)
+            }
             Request::MayStop { broker } => {
                 self.observe(Purpose::Stopping, move |snapshot| {
                     may_stop(&snapshot, broker, &visible)

@@ -33,6 +33,7 @@ use ottla_broker_cluster::leaders::Leaders;
 use ottla_broker_cluster::voters::Voters;
 use ottla_broker_metadata::service::MetadataService;
 use ottla_broker_metadata::topics::Topics;
+use ottla_mirroring_model::admin::MirrorStatus;
 use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
 use ottla_platform::live_config::LiveConfig;
@@ -51,6 +52,9 @@ const CLOCK_OFFSET: Duration = Duration::from_secs(10 * 365 * 86_400);
 /// Returns the age of this broker's part of the backup.
 pub type BackupAge = Box<dyn Fn() -> Duration + Send + Sync>;
 
+/// Returns the latest status of each mirror that this node knows, without I/O.
+pub type MirrorStatuses = Box<dyn Fn() -> Vec<Arc<MirrorStatus>> + Send + Sync>;
+
 /// Constructor arguments of [`Balancer`].
 pub struct BalancerParts {
     pub me: NodeId,
@@ -65,6 +69,7 @@ pub struct BalancerParts {
     pub backup_age: Option<BackupAge>,
     /// The age from which a backup is stale.
     pub backup_age_max: Duration,
+    pub mirrors: MirrorStatuses,
     pub config: Arc<LiveConfig>,
     pub clock: Clock,
     pub host: Host,

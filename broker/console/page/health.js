@@ -22,7 +22,9 @@ export function useHealth() {
 /** @param {Risk} risk */
 const kindOf = ({ severity }) => (severity === 'error' ? 'bad' : severity === 'info' ? 'idle' : 'warn');
 /** @param {string} text */
-const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+export const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+/** Shows the parts in backticks as code. @param {string} text */
+export const withCode = (text) => text.split('`').map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
 /** @param {number | null} ms */
 const timeLeft = (ms) => (ms ? ` (about ${span(ms)} left)` : '');
 
@@ -40,6 +42,7 @@ export function headline({ report, problem }) {
   if (report === undefined) return ['idle', 'Checking…'];
   const [worst] = report?.risks ?? [];
   if (!report || !worst || worst.severity === 'info') return ['good', 'Ready'];
+  if (worst.severity === 'error' && worst.kind.startsWith('mirror_')) return ['bad', `${capitalized(worst.subject)} is unhealthy`];
   if (worst.severity === 'error') return ['bad', `${capitalized(worst.subject)}: ${worst.message}`];
   return ['warn', `Ready, with ${count(report.risks.length, 'risk')}`];
 }
@@ -50,11 +53,14 @@ export function HealthLink({ report }) {
   return parts.length > 0 && html`<a href=${to(['brokers'])}>See ${parts.join(' and ')}</a>`;
 }
 
+/** @param {{risk: Risk}} props */
+export const RiskItem = ({ risk }) => html`<li>
+  <${State} kind=${kindOf(risk)}>${capitalized(risk.subject)}: ${risk.message}</${State}>
+  ${risk.advice && html`<p>${withCode(capitalized(risk.advice))}.</p>`}${risk.command && html`<${Command} text=${risk.command} />`}</li>`;
+
 /** @param {{report: Report}} props */
 export const Risks = ({ report }) => html`<section aria-label="Risks"><h2>Risks</h2>
-  ${report.risks.length ? html`<ul class="why">${report.risks.map((risk) => html`<li>
-    <${State} kind=${kindOf(risk)}>${capitalized(risk.subject)}: ${risk.message}</${State}>
-    ${risk.advice && html`<p>${capitalized(risk.advice)}.</p>`}${risk.command && html`<${Command} text=${risk.command} />`}</li>`)}</ul>`
+  ${report.risks.length ? html`<ul class="why">${report.risks.map((risk) => html`<${RiskItem} risk=${risk} />`)}</ul>`
     : html`<p><${State} kind="good">None found</${State}></p>`}</section>`;
 
 /** @param {{move: Move}} props */

@@ -14,6 +14,7 @@ import { Groups } from './groups.js';
 import { Group } from './group.js';
 import { Transactions } from './transactions.js';
 import { Brokers } from './brokers.js';
+import { Mirrors } from './mirrors.js';
 import { Access } from './access.js';
 
 const PAGES = [
@@ -23,6 +24,7 @@ const PAGES = [
   { path: 'groups', name: 'Groups', key: 'g', page: Groups, one: Group },
   { path: 'transactions', name: 'Transactions', key: 'x', page: Transactions },
   { path: 'brokers', name: 'Brokers', key: 'b', page: Brokers, one: BrokerSettings },
+  { path: 'mirrors', name: 'Mirrors', key: 'm', page: Mirrors },
   { path: 'access', name: 'Access', key: 'a', page: Access },
 ];
 
@@ -115,10 +117,11 @@ function App() {
     look();
   };
   const Page = name && page?.one ? page.one : page?.page;
+  const listed = PAGES.filter(({ path }) => path !== 'mirrors' || session.has_mirrors || path === first);
   return html`
     <header class="top">
       <a class="brand" href=${to([])}>Ottla</a>
-      <nav aria-label="Pages">${PAGES.map(({ path, name: title }) => html`
+      <nav aria-label="Pages">${listed.map(({ path, name: title }) => html`
         <a href=${to([path].filter(Boolean))} aria-current=${path === first ? 'page' : undefined}>${title}</a>`)}</nav>
       <span class="who">${!session.may_change && html`<span class="tag">read only</span>`}
         ${session.user && html`<span>${session.user.replace(/^User:/, '')}</span> <button type="button" class="quiet" onClick=${leave}>Sign out</button>`}

@@ -2,6 +2,7 @@
 import { useState } from './vendor/hooks.js';
 import { ask, useAnswer } from './ask.js';
 import { focused, html, State, to, Trouble } from './view.js';
+import { MirrorMark } from './mirrors.js';
 import { GroupRows } from './overview.js';
 import { PartitionChanges } from './partition-changes.js';
 import { Records } from './records.js';
@@ -85,6 +86,7 @@ export function Topic({ name, place, session }) {
   };
   return html`<div class="bar"><h1>${name}</h1>
       ${of && html`<span class="dim">${count(of.records, 'record')}${of.bytes == null ? '' : `, ${bytes(of.bytes)}`}${of.rate ? `, ${short(of.rate)} records/s` : ''}</span>`}
+      ${session.has_mirrors && html`<${MirrorMark} name=${name} />`}
       ${unavailable > 0 && html`<${State} kind="warn">not counting ${count(unavailable, 'unavailable partition')}</${State}>`}</div>
     <${Trouble} problem=${problem} />${!of && problem?.code === 'NOT_FOUND' && html`<p><a href=${to(['topics'], { find: name })}>Look for it among the topics</a></p>`}
     ${of && html`<nav class="tabs" aria-label=${name}>${tabs.map(([id, title]) => html`<a href=${to(['topics', name], id === 'records' ? {} : { tab: id })} aria-current=${id === tab ? 'page' : undefined}>${title}</a>`)}</nav>

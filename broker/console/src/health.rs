@@ -13,7 +13,7 @@ use crate::context::QueryContext;
 use crate::error::{ConsoleError, check};
 
 /// A page's other live queries wait for this one, so it does not wait long for a controller that hangs.
-const TIMEOUT: Duration = Duration::from_secs(4);
+pub(crate) const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// `report` is null for a viewer who may not describe the cluster.
 pub(crate) async fn show(context: &QueryContext) -> Result<Value, ConsoleError> {
@@ -23,7 +23,7 @@ pub(crate) async fn show(context: &QueryContext) -> Result<Value, ConsoleError> 
     let response = tokio::select! {
         biased;
         response = admin::call_balancer(&context.user, body.into()) => response?,
-        () = clock.sleep_until(clock.now().mono.plus(TIMEOUT)) => {
+        () = clock.sleep_until(clock.now().mono.plus(CONTROLLER_TIMEOUT)) => {
             return Err(ConsoleError::unavailable("the controller's health report timed out"));
         }
     };

@@ -83,6 +83,7 @@ pub struct HostInfo {
     pub node_id: NodeId,
     pub version: &'static str,
     pub cluster_id: String,
+    pub has_mirrors: bool,
 }
 
 /// Whether the console may make changes, and how users reach it.

@@ -43,6 +43,7 @@ mod host;
 mod live;
 mod members;
 mod merge;
+mod mirrors;
 #[cfg(test)]
 mod mock;
 mod offsets;

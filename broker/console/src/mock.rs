@@ -114,7 +114,7 @@ impl Host for MockHost {
 
     fn info(&self, _: SocketAddr) -> HostInfo {
         let (bootstrap, cluster_id) = (Vec::new(), String::new());
-        HostInfo { bootstrap, node_id: NodeId(1), version: "", cluster_id }
+        HostInfo { bootstrap, node_id: NodeId(1), version: "", cluster_id, has_mirrors: false }
     }
 
     fn settings(&self) -> ConsoleSettings {

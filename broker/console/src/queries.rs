@@ -15,8 +15,8 @@ use crate::context::QueryContext;
 use crate::error::ConsoleError;
 use crate::response_cache::QueryResult;
 use crate::{
-    access, acls, brokers, configs, encoder, groups, health, overview, partitions, position,
-    produce, quotas, records, reset, subjects, topics, transactions, users,
+    access, acls, brokers, configs, encoder, groups, health, mirrors, overview, partitions,
+    position, produce, quotas, records, reset, subjects, topics, transactions, users,
 };
 
 /// Queries for the current state. Their response is cached until the next cluster sample, and a page can
@@ -32,6 +32,8 @@ const LIVE_QUERIES: &[&str] = &[
     "group-history",
     "transactions",
     "brokers",
+    "mirrors",
+    "mirror-topic",
     "access",
 ];
 
@@ -71,6 +73,8 @@ async fn dispatch(context: &QueryContext, name: &str, body: &str) -> Result<Valu
         "reset" => reset::plan(context, parse_args(body)?).await,
         "transactions" => transactions::list(context).await,
         "brokers" => brokers::list(context).await,
+        "mirrors" => mirrors::list(context, parse_args(body)?).await,
+        "mirror-topic" => mirrors::topic(context, parse_args(body)?).await,
         "access" => access::list(context).await,
         "may" => access::check_access(context, parse_args(body)?).await,
         _ => Err(ConsoleError::not_found(format!("unknown query: {name}"))),

@@ -347,6 +347,7 @@ impl Console {
             "node": info.node_id.0,
             "version": info.version,
             "cluster": info.cluster_id,
+            "has_mirrors": info.has_mirrors,
         });
         json_response(StatusCode::OK, &response)
     }

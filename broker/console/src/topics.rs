@@ -33,7 +33,7 @@ pub(crate) struct ListArgs {
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct TopicArgs {
-    name: String,
+    pub(crate) name: String,
 }
 
 #[derive(Debug, Deserialize)]

@@ -4,7 +4,8 @@
 //! do not. Unless it is unhealthy, the last line of stdout is "healthy", which scripts look for.
 
 use clap::Args;
-use ottla_balancer::{Report as ClusterReport, Risk, RiskKind, Severity};
+use ottla_balancer::{MirrorReport, Report as ClusterReport, Risk, RiskKind, Severity};
+use ottla_mirroring_model::summary::Lag;
 use serde_json::{Value, json};
 
 use super::{FINDING_COLUMNS, Finding, finding_order};
@@ -96,6 +97,7 @@ pub(super) fn build(
     let notes: Vec<String> = found
         .extract_if(.., |one| one.severity == "info")
         .map(|one| format!("risk: {}: {}", one.subject, one.finding))
+        .chain(cluster.iter().flat_map(|cluster| &cluster.mirrors).map(mirror_lag))
         .chain(cluster.and_then(last_scrub))
         .chain(cluster.and_then(unfinalized_upgrade))
         .chain(remarks.into_iter().map(|one| format!("note: {}", one.finding)))
@@ -114,6 +116,11 @@ pub(super) fn build(
     let table = verdict.into_iter().chain(rows::from_items(&found)).collect();
     let report = Report::table("cluster health", FINDING_COLUMNS, table);
     Report { items: vec![item], text: Some(text), notes, condition_failed, ..report }
+}
+
+fn mirror_lag(mirror: &MirrorReport) -> String {
+    let lag = Lag { records: mirror.lag_records, seconds: mirror.lag_seconds };
+    format!("mirror {}: lag {lag}", mirror.name)
 }
 
 /// Not a risk, because scripts wait for the strict check between the nodes of an upgrade.

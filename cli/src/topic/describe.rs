@@ -2,6 +2,7 @@
 //! configs. Read-only.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use ottla_client::Client;
@@ -9,13 +10,17 @@ use ottla_client::admin::{self, TieredPartitionStatus};
 use ottla_client::configs::{self, Resource};
 use ottla_client::metadata::TopicView;
 use ottla_client::offsets::{self, DetailedOffsetResults, EARLIEST, Isolation, LATEST, Partition};
+use ottla_mirroring_model::admin::{Request, Response};
 use ottla_protocol::model::kafka_uuid_text;
 use serde::Serialize;
 
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output::{CellKind, Column, Report};
-use crate::{rows, select};
+use crate::{mirror, rows, select};
+
+/// The mirrors' status comes from the controller, and the command must also work without one.
+const MIRROR_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) const SUMMARY_COLUMNS: &[Column] = &[
     Column::text("NAME", "name"),
@@ -47,6 +52,14 @@ const TIER_COLUMNS: &[Column] = &[
     Column::new("LAG", "tier.lag", CellKind::Bytes),
     Column::number("LOCAL START", "tier.local_start"),
     Column::new("LOCAL SIZE", "size", CellKind::Bytes),
+];
+
+const MIRROR_COLUMNS: &[Column] = &[
+    Column::text("NAME", "name"),
+    Column::text("STATE", "state"),
+    Column::number("LAG", "lag_records"),
+    Column::number("SECONDS", "lag_seconds"),
+    Column::text("PROBLEM", "problem"),
 ];
 
 const CONFIG_COLUMNS: &[Column] = &[
@@ -86,6 +99,18 @@ struct Item {
     partitions: Vec<PartitionItem>,
     /// Settings that are not the broker's default.
     configs: Vec<ConfigItem>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mirror: Option<MirrorItem>,
+}
+
+#[derive(Serialize, Debug)]
+struct MirrorItem {
+    name: String,
+    state: String,
+    lag_records: Option<i64>,
+    lag_seconds: Option<u64>,
+    /// That of the first partition that has one.
+    problem: Option<String>,
 }
 
 #[derive(Serialize, Debug)]
@@ -165,7 +190,28 @@ pub(super) async fn run(context: &Context, args: &DescribeArgs) -> Result<Report
         };
         items.push(item(topic, &details, configs));
     }
+    Box::pin(add_mirrors(&client, &mut items)).await;
     Ok(report(&items, &args.section).with_errors(failures))
+}
+
+/// Adds nothing with Kafka, or for a user who may not describe the cluster.
+async fn add_mirrors(client: &Client, items: &mut [Item]) {
+    let request = Request::Status { mirror: None, is_fresh: false };
+    let response = tokio::time::timeout(MIRROR_TIMEOUT, mirror::call(client, &request)).await;
+    let Ok(Ok(Response::Status(mirrors))) = response else { return };
+    for item in items {
+        item.mirror = mirrors.iter().find_map(|mirror| {
+            let topic = mirror.dependent_topics().find(|topic| topic.name == item.name)?;
+            let problem = topic.partitions.iter().find_map(|one| one.problem.as_ref());
+            Some(MirrorItem {
+                name: mirror.name.clone(),
+                state: topic.phase.to_string(),
+                lag_records: topic.lag().records,
+                lag_seconds: topic.lag().seconds,
+                problem: problem.map(|problem| problem.cause.clone()),
+            })
+        });
+    }
 }
 
 async fn non_default_configs(client: &Client, topic: &str) -> Result<Vec<ConfigItem>, Failure> {
@@ -225,6 +271,7 @@ fn item(topic: &TopicView, details: &PartitionDetails, configs: Vec<ConfigItem>)
         size: partitions.iter().map(|p| p.size).sum(),
         partitions,
         configs,
+        mirror: None,
     }
 }
 
@@ -246,6 +293,10 @@ fn report(items: &[Item], sections: &[Section]) -> Report {
         }));
         // Each title names the topic, to tell the tables of several topics apart.
         let title = |part: &str| format!("{} of {}", part, item.name);
+        if let Some(mirror) = item.mirror.as_ref().filter(|_| wants(Section::Summary)) {
+            report =
+                report.with_view(title("Mirror"), MIRROR_COLUMNS, vec![rows::from_item(mirror)]);
+        }
         if wants(Section::Partitions) {
             report = report.with_view(
                 title("Partitions"),

@@ -48,5 +48,5 @@ pub use preview::preview;
 pub use quorum::{Availability, Quorum, Voter, VoterProblem};
 pub use reason::{Reason, ReasonKind};
 pub use removal::{RemovalError, check_removal};
-pub use report::{BrokerReport, MoveReport, Report, Risk, RiskKind, Severity};
+pub use report::{BrokerReport, MirrorReport, MoveReport, Report, Risk, RiskKind, Severity};
 pub use settings::{MOVE_RATE_MIN, Mode, Settings};

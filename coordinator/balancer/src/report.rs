@@ -37,6 +37,18 @@ pub struct Report {
     /// The damaged ranges of visible topics.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub damage: Vec<crate::integrity::DamagedRange>,
+    /// The mirrors that still copy.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub mirrors: Vec<MirrorReport>,
+}
+
+/// A mirror's lag, which is `None` where it is unknown.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MirrorReport {
+    pub name: String,
+    pub lag_records: Option<i64>,
+    pub lag_seconds: Option<u64>,
 }
 
 /// One broker's state and load.
@@ -137,6 +149,12 @@ risk_kinds! {
     MoveStalled = "move_stalled",
     BalancingBlocked = "balancing_blocked",
     BalancingOff = "balancing_off",
+    MirrorFailed = "mirror_failed",
+    MirrorError = "mirror_error",
+    MirrorLagUnknown = "mirror_lag_unknown",
+    MirrorNearRetention = "mirror_near_retention",
+    MirrorLagging = "mirror_lagging",
+    MirrorPaused = "mirror_paused",
 }
 
 /// A risk and its fix. Each kind lists ten topics; one more entry sums up the others and the hidden ones.
@@ -164,14 +182,17 @@ pub struct Risk {
 
 impl Risk {
     /// Whether it makes the cluster unhealthy: a partition lacks a replica, refuses clients, or has lost
-    /// records without an operator's consent.
+    /// records without an operator's consent; or a mirror is not known to work.
     #[must_use]
     pub fn is_failure(&self) -> bool {
         match self.kind {
             RiskKind::Offline
             | RiskKind::WritesRefused
             | RiskKind::DamagedRecords
-            | RiskKind::UnderReplicated => true,
+            | RiskKind::UnderReplicated
+            | RiskKind::MirrorFailed
+            | RiskKind::MirrorError
+            | RiskKind::MirrorLagUnknown => true,
             RiskKind::RecordsSetAside => self.severity == Severity::Error,
             _ => false,
         }

@@ -87,9 +87,9 @@ impl Checks<'_> {
     fn risks(&self) -> Vec<Risk> {
         let unknown = self.check(
             RiskKind::MirrorLagUnknown,
-            "no current report",
+            "progress is unknown",
             "check that the partitions have leaders that reach the source",
-            |topic, one| topic.is_copying() && one.has_unknown_lag(),
+            |topic, one| topic.is_copying() && one.lag_records.is_none(),
         );
         let retention = self.check(
             RiskKind::MirrorNearRetention,
@@ -103,7 +103,7 @@ impl Checks<'_> {
         );
         let lagging = self.check(
             RiskKind::MirrorLagging,
-            "the copy is far behind",
+            "the copy is behind",
             "if the lag does not fall, check the throttle and the link to the source",
             |topic, one| topic.is_copying() && one.has_long_lag(),
         );
@@ -259,11 +259,13 @@ mod tests {
     fn problems_and_unknown_lag_fail_and_the_other_risks_warn() {
         let unknown = PartitionStatus::default;
         let retried = PartitionStatus { is_failed: false, ..failed(0, "timeout") };
+        let waiting = PartitionStatus { lag_seconds: None, ..copied(1_000, 1_000, 0) };
         for (phase, partition, expected) in [
             (Phase::Mirroring, copied(9_000, 9_000, 0), vec![]),
             (Phase::Mirroring, failed(0, "truncated"), vec![(MirrorFailed, true)]),
             (Phase::Promoted, retried, vec![(MirrorError, true)]),
             (Phase::Mirroring, unknown(), vec![(MirrorLagUnknown, true)]),
+            (Phase::Mirroring, waiting, vec![(MirrorLagging, false)]),
             (Phase::Reversing, unknown(), vec![(MirrorLagUnknown, true)]),
             (Phase::Promoted, unknown(), vec![]),
             (Phase::Paused, unknown(), vec![(MirrorPaused, false)]),

@@ -48,9 +48,10 @@ impl PartitionStatus {
         self.lag_records.is_none() || self.lag_seconds.is_none()
     }
 
+    /// A partition that waits for its first batch lags by an unknown time, which may be long.
     #[must_use]
     pub fn has_long_lag(&self) -> bool {
-        self.lag_seconds >= Some(LONG_LAG_SECONDS)
+        self.lag_seconds.map_or(self.lag_records > Some(0), |seconds| seconds >= LONG_LAG_SECONDS)
     }
 }
 

@@ -99,6 +99,11 @@ tieredStorage:
   # A Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID.
   existingSecret: ""
 
+mirroring:
+  # A Secret with each source's client file as NAME.properties, and the key stores that those name.
+  # It is mounted at /etc/ottla/secrets/mirrors.
+  existingSecret: ""
+
 # Serves the schema registry on port 8081.
 schemaRegistry:
   enabled: false

@@ -84,6 +84,8 @@ fn every_risk_is_found_and_has_its_fix() {
     let add = "serve -c server.properties --set node.id=4 --set broker.rack=RACK";
     check(BalancingBlocked, add, |one| one.brokers[1].state = BrokerState::Leaving);
     check(BalancingOff, enable, |_| ());
+    // `ottla_mirroring_model::health` finds and tests these.
+    kinds.extend(RiskKind::ALL.iter().filter(|kind| kind.name().starts_with("mirror_")));
     assert_eq!(kinds, RiskKind::ALL);
 }
 

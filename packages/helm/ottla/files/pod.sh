@@ -144,6 +144,9 @@ check_settings() {
     for entry in $CHART_REQUIRED_KEYS; do
         grep -qs . "$secrets/${entry#*:}" || fail "the Secret ${entry%%:*} is missing, or its key ${entry##*/} is missing or empty"
     done
+    if [[ -d $secrets/mirrors ]]; then
+        grep -qs . "$secrets"/mirrors/*.properties || fail "the Secret in mirroring.existingSecret is missing, or has no key NAME.properties"
+    fi
     settings_of 0
     write_accounts admin
     # Generated Secrets do not exist before the installation, so temporary ones take their place.

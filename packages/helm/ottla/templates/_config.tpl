@@ -47,6 +47,9 @@ super.users=User:admin{{ range .Values.auth.superUsers }};User:{{ . }}{{ end }}
 remote.log.storage.system.enable=true
 ottla.remote.store={{ include "ottla.propertyValue" . }}
 {{- end }}
+{{- if (.Values.mirroring).existingSecret }}
+ottla.mirror.config.dir=/etc/ottla/secrets/mirrors
+{{- end }}
 {{- if .Values.schemaRegistry.enabled }}
 ottla.schema.registry.listener={{ if .Values.tls.enabled }}https://{{ end }}0.0.0.0:8081
 {{- end }}

@@ -69,6 +69,9 @@ tls: {existing: {{ quote .Values.tls.existingSecret }}, keys: [tls.crt, tls.key,
 {{- if .Values.auth.enabled }}
 users: {existing: {{ quote .Values.auth.existingSecret }}, keys: {{ include "ottla.users" . | splitList " " | toJson }}}
 {{- end }}
+{{- with (.Values.mirroring).existingSecret }}
+mirrors: {existing: {{ quote . }}, keys: []}
+{{- end }}
 {{- end }}
 
 {{- define "ottla.volumeMounts" -}}

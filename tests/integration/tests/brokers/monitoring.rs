@@ -5,11 +5,14 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use kafka_protocol::messages::DescribeClusterRequest;
+use ottla_client::{Client, ClientOptions};
 use ottla_differential::batch::Batch;
 use ottla_harness::{TestCluster, TopicBuilder};
 use ottla_integration::group::{self, Member};
 use ottla_integration::http::{get, metric_value};
 use ottla_integration::wait_until;
+use ottla_mirroring_model::admin::{Request, Response, Settings, TAG};
 use serde_json::json;
 
 use crate::security::key_store_path;
@@ -56,6 +59,49 @@ async fn start_with_tls(key_store: &Path) -> TestCluster {
         .start()
         .await
         .unwrap()
+}
+
+/// The series of a mirror with a topic that it copies, and one that the source has recreated.
+async fn mirror_series() -> BTreeSet<String> {
+    let source = TestCluster::builder().topic_with("kept", |topic| topic);
+    let source = source.topic_with("recreated", |topic| topic).start().await.unwrap();
+    source.produce("recreated", 0, &[(b"k", b"v")]).await.unwrap();
+    let dir = tempfile::TempDir::new().unwrap();
+    let file = format!("bootstrap.servers={}", source.address_of(1));
+    std::fs::write(dir.path().join("old.properties"), file).unwrap();
+    let cluster = TestCluster::builder()
+        .config("ottla.mirror.config.dir", dir.path().to_str().unwrap())
+        .config("ottla.mirror.sync.interval.ms", "200")
+        .config("ottla.http.listener", "127.0.0.1:0")
+        .start()
+        .await
+        .unwrap();
+    let create =
+        Request::Create { mirror: "old".into(), settings: Settings::default(), dry_run: false };
+    let request = DescribeClusterRequest::default()
+        .with_unknown_tagged_field(TAG, serde_json::to_vec(&create).unwrap().into());
+    let client = Client::connect(ClientOptions::to([cluster.address_of(1)])).await.unwrap();
+    let response = client.send_any(|_| request.clone()).await.unwrap();
+    let response: Response = serde_json::from_slice(&response.unknown_tagged_fields[&TAG]).unwrap();
+    assert!(matches!(response, Response::Plan(_)), "{response:?}");
+    let wait_for = |series: &str| {
+        let scrape = || get(cluster.http_address_of(1).unwrap(), "/metrics");
+        wait_until(series, || scrape().contains(series).then_some(()));
+    };
+    wait_for(r#"ottla_mirror_lag_records{mirror="old",topic="recreated",partition="0"} 0"#);
+    let copying = exported_series(&cluster);
+
+    let delete = json!({"TopicNames": ["recreated"], "TimeoutMs": 10_000});
+    let _deleted = ottla_integration::assert_served(source.address_of(1), 20, 4, &delete);
+    let topic = json!({
+        "Name": "recreated", "NumPartitions": 1, "ReplicationFactor": 1, "Assignments": [], "Configs": [],
+    });
+    let create = json!({"Topics": [topic], "timeoutMs": 10_000, "validateOnly": false});
+    let _created = ottla_integration::assert_served(source.address_of(1), 19, 4, &create);
+    wait_for(
+        r#"ottla_mirror_partition_failed{mirror="old",topic="recreated",partition="0",cause="#,
+    );
+    &copying | &exported_series(&cluster)
 }
 
 #[tokio::test]
@@ -111,6 +157,7 @@ async fn every_series_in_dashboards_and_alerts_is_exported() {
         .flat_map(|file| names(&std::fs::read_to_string(folder.join(file)).unwrap()))
         .collect();
     assert!(wanted.len() > 30, "{wanted:?}");
+    let wanted = &wanted - &Box::pin(mirror_series()).await;
     let with_tls = start_with_tls(&key_store_path("plain.pem")).await;
     let missing = |wanted: &BTreeSet<String>| -> Vec<String> {
         let exported = &exported_series(&cluster) | &exported_series(&with_tls);
