@@ -12,6 +12,8 @@ mod disasters;
 mod doctor;
 mod group_consumers;
 mod kafka_tools;
+mod mirror_sources;
+mod mirrors;
 mod offline;
 mod operations;
 mod records;
