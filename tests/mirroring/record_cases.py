@@ -136,13 +136,15 @@ def dev(run: Run, kafka: Kafka) -> None:
 
 def copy_over_slow_link(run: Run, kafka: Kafka, is_tiered: bool) -> None:
     partitions, throttle = 1000, 2_000_000
-    tiering = {"remote.storage.enable": "true", "local.retention.ms": HOUR, "segment.ms": HOUR} if is_tiered else {}
+    tiering = {"remote.storage.enable": "true", "segment.ms": HOUR} if is_tiered else {}
     topic, producer = kafka.create(run.name("wide"), partitions, tiering), kafka.producer({"batch.size": 16_384, "enable.idempotence": True})
     for count, timestamp in ((60, hours_ago(2)), (1, hours_ago(0))):
         for index in range(partitions):
             producer.enqueue(topic, [os.urandom(1000) for _ in range(count)], index, timestamp=timestamp)
         producer.finish()
     if is_tiered:
+        # Any earlier, and Kafka would roll a segment for each old batch.
+        kafka.configure(topic, {"local.retention.ms": HOUR})
         becomes(lambda: len(list(kafka.nodes[0].directory.glob(f"data/{topic}-*/{0:020}.log"))), 0, "Kafka to delete its uploaded segments", 5 * TIMEOUT)
     expected = kafka.batches(topic)
     count, size = sum(kafka.ends(topic)), sum(batch.size for log in expected for batch in log)

@@ -74,7 +74,8 @@ class Kafka(Client):
             file = node.directory / "server.properties"
             file.write_text(properties({**common, **own, "process.roles": ",".join(listeners), "listeners": ",".join(listeners.values()), **(settings or {})}))
             storage = java(libs, "256m", "ERROR", "kafka.tools.StorageTool", "format", f"--cluster-id={cluster}", "-c", str(file))
-            subprocess.run(storage, check=True, stdout=subprocess.DEVNULL, timeout=3 * TIMEOUT)
+            formatted = subprocess.run(storage, check=False, capture_output=True, timeout=3 * TIMEOUT)
+            assert formatted.returncode == 0, formatted
             node.template = java(libs, "1g", "INFO", "kafka.Kafka", str(file), measured=measured)
             stack.callback(node.stop, 0)
             node.start()

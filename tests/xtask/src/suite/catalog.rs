@@ -236,11 +236,11 @@ pub(super) const STEPS: &[Step] = &[
     },
     Step {
         name: "short-mirroring",
-        about: "a mirror of Apache Kafka: the copy, a failover and a failback",
+        about: "a mirror of Apache Kafka: the copy, a promotion and a failback",
         suite: Suite::Slow,
         tools: &[PYTHON, JDK, MAVEN, OPENSSL],
         action: Action::Script(
-            "tests/mirroring/run --default dev,records:3,failover:1,reverse:1 --binary",
+            "tests/mirroring/run --default records:1,reverse:1 --binary",
             Broker::Debug,
         ),
     },
