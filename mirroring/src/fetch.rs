@@ -34,13 +34,17 @@ pub(crate) struct Target {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub(crate) bytes: i32,
+    /// One partition gets at most `bytes / parts`.
+    pub(crate) parts: i32,
     pub(crate) wait_ms: i32,
     pub(crate) isolation: Isolation,
 }
 
 impl Limits {
     pub(crate) const COMMITTED: Self =
-        Self { bytes: 1 << 20, wait_ms: 200, isolation: Isolation::ReadCommitted };
+        Self { bytes: 1 << 20, parts: 1, wait_ms: 200, isolation: Isolation::ReadCommitted };
+    pub(crate) const ONE_BATCH: Self =
+        Self { bytes: 1, isolation: Isolation::ReadUncommitted, ..Self::COMMITTED };
 }
 
 /// Keeps the order, because the broker fills its response from the first partition on.
@@ -50,7 +54,7 @@ fn request(wanted: &[(Target, Offset)], limits: Limits) -> FetchRequest {
             .with_partition(target.partition)
             .with_current_leader_epoch(target.epoch)
             .with_fetch_offset(offset.0)
-            .with_partition_max_bytes(limits.bytes)
+            .with_partition_max_bytes(limits.bytes / limits.parts)
     };
     let topics = wanted.chunk_by(|left, right| left.0.topic == right.0.topic).map(|run| {
         FetchTopic::default()

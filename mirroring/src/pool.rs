@@ -90,11 +90,30 @@ pub(crate) struct Delivery {
     _permit: Arc<Option<OwnedSemaphorePermit>>,
 }
 
+/// Where to fetch. The pool chooses, because the session may change while a partition waits.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Position {
+    pub(crate) session: Option<u64>,
+    pub(crate) next: Offset,
+    /// In any other session.
+    pub(crate) recheck: Offset,
+    /// The partition has spent its last turn on a recheck.
+    pub(crate) keeps_turn: bool,
+}
+
+/// What a connection's last response suggests for its next request.
+#[derive(Debug, Default)]
+struct Tuning {
+    was_busy: bool,
+    /// Kafka counts a read from tiered storage as the partition's whole limit, however little it returns.
+    splits_bytes: bool,
+}
+
 type Reply = oneshot::Sender<Result<Delivery, Problem>>;
 
 #[derive(Debug, Default)]
 struct Waiters {
-    queue: Mutex<VecDeque<((Target, Offset), Reply)>>,
+    queue: Mutex<VecDeque<(Target, Position, Reply)>>,
     added: Notify,
 }
 
@@ -134,11 +153,12 @@ impl Pool {
         &self,
         queue: Queue,
         target: Target,
-        from: Offset,
+        from: Position,
     ) -> Result<Delivery, Problem> {
         let (waiters, (reply, response)) =
             (&self.shared.waiters[queue as usize], oneshot::channel());
-        waiters.queue.lock().push_back(((target, from), reply));
+        let push = if from.keeps_turn { VecDeque::push_front } else { VecDeque::push_back };
+        push(&mut *waiters.queue.lock(), (target, from, reply));
         waiters.added.notify_one();
         response.await.map_err(fetch::local_problem)?
     }
@@ -156,22 +176,21 @@ impl Shared {
             Queue::CaughtUp => Arc::new(Semaphore::new(RESPONSES)),
             Queue::Backlog => Arc::clone(&self.budget.responses),
         };
-        let (mut connection, mut was_busy) = (None, false);
+        // A later start would make every partition recheck.
+        let (mut connection, mut tuning) = (self.connect(None).await.ok(), Tuning::default());
         loop {
             while waiters.queue.lock().is_empty() {
                 waiters.added.notified().await;
             }
+            // Before connecting, because a SASL session may end during this wait.
+            let allowance = Duration::from_secs((queue == Queue::CaughtUp).into());
+            self.budget.throttle(0, allowance).await;
             match self.connect(connection.take()).await {
                 Ok(open) => {
                     let permit = Arc::clone(&responses).acquire_owned().await.ok();
-                    was_busy = self.request(connection.insert(open), queue, was_busy, permit).await;
+                    self.request(connection.insert(open), queue, &mut tuning, permit).await;
                 }
-                Err(problem) => {
-                    let failed = std::mem::take(&mut *waiters.queue.lock());
-                    failed
-                        .into_iter()
-                        .for_each(|(_, reply)| drop(reply.send(Err(problem.clone()))));
-                }
+                Err(problem) => fail(std::mem::take(&mut *waiters.queue.lock()), &problem),
             }
         }
     }
@@ -189,61 +208,84 @@ impl Shared {
         Ok(open)
     }
 
-    /// Sends one request, and returns whether the response had records.
+    fn limits(&self, queue: Queue, tuning: &Tuning) -> Limits {
+        let full = self
+            .budget
+            .rate()
+            .map_or(BACKLOG_BYTES, |rate| (rate / 3.0).clamp(4_096.0, BACKLOG_BYTES))
+            as i32;
+        let (bytes, wait_ms, parts) = match queue {
+            // A partition that is still appending cannot join a poll, so a long one would delay it.
+            Queue::CaughtUp => (full / 4, if tuning.was_busy { 20 } else { 250 }, 1),
+            Queue::Backlog => (full, 20, if tuning.splits_bytes { 16 } else { 1 }),
+        };
+        Limits { bytes, parts, wait_ms, isolation: Isolation::ReadUncommitted }
+    }
+
     async fn request(
         &self,
         connection: &mut Connection,
         queue: Queue,
-        was_busy: bool,
+        tuning: &mut Tuning,
         permit: Option<OwnedSemaphorePermit>,
-    ) -> bool {
+    ) {
         let (budget, waiters) = (&self.budget, &self.waiters[queue as usize]);
-        let is_poll = queue == Queue::CaughtUp;
-        budget.throttle(0, Duration::from_secs(is_poll.into())).await;
-        let full =
-            budget.rate().map_or(BACKLOG_BYTES, |rate| (rate / 3.0).clamp(4_096.0, BACKLOG_BYTES));
-        let (bytes, prepaid, count) =
-            if is_poll { (full / 4.0, 0.0, usize::MAX) } else { (full, full, BACKLOG_PARTITIONS) };
-        let (wanted, replies): (Vec<_>, Vec<_>) = {
+        let (is_poll, limits) = (queue == Queue::CaughtUp, self.limits(queue, tuning));
+        let (prepaid, count) =
+            if is_poll { (0.0, usize::MAX) } else { (limits.bytes.into(), BACKLOG_PARTITIONS) };
+        let taken: Vec<_> = {
             let mut waiting = waiters.queue.lock();
             let count = count.min(waiting.len());
-            waiting.drain(..count).filter(|(_, reply)| !reply.is_closed()).unzip()
+            waiting.drain(..count).filter(|(.., reply)| !reply.is_closed()).collect()
         };
-        if wanted.is_empty() {
-            return false;
+        if taken.is_empty() {
+            return;
         }
-        // A partition that is still appending cannot join a poll, so a long one would delay it.
-        let wait_ms = if is_poll && !was_busy { 250 } else { 20 };
-        let limits = Limits { bytes: bytes as i32, wait_ms, isolation: Isolation::ReadUncommitted };
-        let (session, asked) = (self.session.load(Ordering::Relaxed), wanted.len() as u32);
+        let session = self.session.load(Ordering::Relaxed);
+        let offset =
+            |from: &Position| if from.session == Some(session) { from.next } else { from.recheck };
+        let wanted =
+            Vec::from_iter(taken.iter().map(|(target, from, _)| (target.clone(), offset(from))));
         budget.limit.lock().charge(prepaid);
         let results = fetch::from_source(connection, &wanted, limits).await;
         let response_bytes = results.iter().flatten().flatten().map(Fetched::complete_bytes).sum();
         budget.limit.lock().charge(response_bytes as f64 - prepaid);
         let results = match results {
             Ok(results) => results,
-            Err(problem) => {
-                replies.into_iter().for_each(|reply| drop(reply.send(Err(problem.clone()))));
-                return false;
-            }
+            Err(problem) => return fail(taken, &problem),
         };
-        let permit = Arc::new(permit);
-        for ((wanted, reply), fetched) in wanted.into_iter().zip(replies).zip(results).rev() {
-            match fetched.filter(|fetched| is_poll || is_served(fetched, wanted.1)) {
+        let (permit, mut served) = (Arc::new(permit), 0);
+        for ((target, from, reply), fetched) in taken.into_iter().zip(results).rev() {
+            match fetched.filter(|fetched| is_poll || is_served(fetched, offset(&from))) {
                 Some(fetched) => {
                     let _permit = Arc::clone(&permit);
                     drop(reply.send(Ok(Delivery { fetched, session, response_bytes, _permit })));
+                    served += 1;
                 }
-                None => waiters.queue.lock().push_front((wanted, reply)),
+                None => waiters.queue.lock().push_front((target, from, reply)),
             }
         }
         drop(permit);
         waiters.added.notify_one();
-        if is_poll || response_bytes == 0 {
-            budget.context.parts.sleep(POLL_SPACING_PER_PARTITION * (asked + 20)).await;
+        tuning.was_busy = response_bytes > 0;
+        tuning.splits_bytes = served < wanted.len()
+            && if tuning.splits_bytes {
+                served > 1
+            } else {
+                (response_bytes as f64) < prepaid / 4.0
+            };
+        if is_poll || !tuning.was_busy {
+            budget
+                .context
+                .parts
+                .sleep(POLL_SPACING_PER_PARTITION * (wanted.len() as u32 + 20))
+                .await;
         }
-        response_bytes > 0
     }
+}
+
+fn fail(waiters: impl IntoIterator<Item = (Target, Position, Reply)>, problem: &Problem) {
+    waiters.into_iter().for_each(|(.., reply)| drop(reply.send(Err(problem.clone()))));
 }
 
 /// False if earlier partitions have filled the response. The partition then keeps its place in the queue.

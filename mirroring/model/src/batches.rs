@@ -87,10 +87,10 @@ impl RawBatch {
         let batch = Batch::parse(&self.bytes).map_err(|error| error.to_string())?;
         batch.records(DECOMPRESSED_BYTES_MAX).map_err(|error| error.to_string())
     }
+}
 
-    pub(crate) const fn is_written_back(&self) -> bool {
-        self.header.producer_id.0 >= WRITE_BACK_IDS
-    }
+pub(crate) const fn is_written_back(header: &BatchHeader) -> bool {
+    header.producer_id.0 >= WRITE_BACK_IDS
 }
 
 impl Fetched {

@@ -11,7 +11,7 @@ use ottla_protocol::model::{Offset, Timestamp};
 use ottla_protocol::records::TimestampType;
 
 use crate::admin::Verdict;
-use crate::batches::Fetched;
+use crate::batches::{Fetched, is_written_back};
 
 /// About 200 MB.
 const UNMATCHED_MAX: usize = 5_000_000;
@@ -97,7 +97,7 @@ impl Comparison {
         let from = reader.next;
         let (batches, next) = fetched.committed(from)?;
         for batch in batches {
-            let is_restamped = batch.is_written_back()
+            let is_restamped = is_written_back(&batch.header)
                 && batch.header.attributes.timestamp_type() == TimestampType::LogAppendTime;
             for record in &batch.records()? {
                 let record = record.map_err(|error| error.to_string())?;

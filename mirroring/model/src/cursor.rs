@@ -10,7 +10,7 @@ use ottla_protocol::model::{MonoTime, Now, Offset, ProducerEpoch, ProducerId};
 use ottla_protocol::records::BatchHeader;
 
 use crate::admin::Problem;
-use crate::batches::{Fetched, OFFSET_MAX, RawBatch};
+use crate::batches::{Fetched, OFFSET_MAX, RawBatch, is_written_back};
 
 /// How long a response must repeat before it counts: a new or deposed leader gives the same for a moment.
 const CONFIRM_AFTER: Duration = Duration::from_secs(10);
@@ -18,7 +18,12 @@ const CONFIRM_AFTER: Duration = Duration::from_secs(10);
 const STALL_AFTER: Duration = Duration::from_secs(60);
 
 pub const NEW_COPY: &str = "delete the topic in this cluster to copy it again, or keep this copy \
-    with `ottla mirror failover`";
+    with `ottla mirror failover NAME TOPIC`";
+
+pub(crate) const DELETED_TOPIC: &str = "if the source's topic was deleted, delete this copy, or \
+    keep it with `ottla mirror failover NAME TOPIC`";
+pub const END_REVERSAL: &str = "end the reversal with `ottla mirror promote NAME TOPIC`, and \
+    copy the topic with `ottla consume` and `ottla produce`";
 
 /// Why a partition is not being copied.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,9 +50,10 @@ pub fn source_error(code: ErrorCode) -> Problem {
         ErrorCode::ClusterAuthorizationFailed => {
             "on the source, allow the mirror's user ClusterAction on the cluster"
         }
-        ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId => {
-            "if the source's topic was deleted, delete this copy, or keep it with `ottla mirror \
-             failover`"
+        ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId => DELETED_TOPIC,
+        ErrorCode::MessageTooLarge => "raise max.message.bytes of the source's topic",
+        ErrorCode::InvalidTopicException => {
+            "if the source's schema registry protects the topic, turn it off during the reversal"
         }
         _ => "check the source cluster; the mirror retries",
     };
@@ -123,6 +129,12 @@ impl Cursor {
     pub fn position(&self) -> Offset {
         let next = self.log.end.max(self.start);
         self.batch_to_compare().map_or(next, |last| last.last_offset())
+    }
+
+    /// The position after [`Self::recheck`].
+    #[must_use]
+    pub fn recheck_position(&self) -> Offset {
+        Self::new(self.log.clone(), self.start).position()
     }
 
     /// Handles the response to a fetch at [`Self::position`].
@@ -213,7 +225,7 @@ impl Cursor {
             return Err(Stop::Fail(Problem::new(
                 format!("the source deleted offsets {next} to {last} before they were copied"),
                 "raise the source's retention or the throttle, then continue without them with \
-                 `ottla mirror resume --skip-deleted`",
+                 `ottla mirror resume NAME TOPIC --skip-deleted`",
             )));
         }
         if source_start > self.position() {
@@ -281,7 +293,7 @@ fn is_same_batch(own: &BatchHeader, theirs: &RawBatch) -> bool {
     let has_same_content =
         own.crc == theirs.header.crc || is_rewritten(own) || is_rewritten(&theirs.header);
     own.next_offset() == theirs.header.next_offset()
-        && (theirs.is_written_back()
+        && (is_written_back(own) != is_written_back(&theirs.header)
             || identity(own) == identity(&theirs.header) && has_same_content)
 }
 

@@ -2,7 +2,6 @@
 
 use std::convert::Infallible;
 
-use ottla_client::offsets::Isolation;
 use ottla_mirroring_model::admin::{Problem, Verdict};
 use ottla_mirroring_model::cursor::{Cursor, LocalLog, NEW_COPY, Stop};
 use ottla_mirroring_model::progress::Completeness;
@@ -12,7 +11,8 @@ use ottla_protocol::model::{Offset, Timestamp};
 use super::append::InFlight;
 use super::{Assignment, RETRY_BACKOFF, Worker, open_transactions};
 use crate::fetch::{Limits, local_problem};
-use crate::pool::Queue;
+use crate::link::Located;
+use crate::pool::{Delivery, Position, Queue};
 
 /// What outlasts a retry or a new phase.
 #[derive(Debug, Default)]
@@ -37,6 +37,13 @@ impl TombstoneCheck {
     }
 }
 
+struct Reader {
+    source: Located,
+    queue: Queue,
+    session: Option<u64>,
+    keeps_turn: bool,
+}
+
 impl Worker {
     pub(super) async fn copy(
         &self,
@@ -44,7 +51,12 @@ impl Worker {
         in_flight: &mut InFlight,
         CopyState { cursor, tombstones }: &mut CopyState,
     ) -> Result<Infallible, Stop> {
-        let mut source = self.locate().await?;
+        let mut reader = Reader {
+            source: self.locate().await?,
+            queue: Queue::Backlog,
+            session: None,
+            keeps_turn: false,
+        };
         let known = cursor
             .take()
             .filter(|(from, old)| *from == start && old.end() == self.partition.log_end());
@@ -52,22 +64,12 @@ impl Worker {
             Some(known) => known,
             None => (start, self.new_cursor(start, tombstones).await?),
         });
-        cursor.recheck();
-        let (mut queue, mut session, mut log_start) = (Queue::Backlog, None, Offset::ZERO);
-        let first_end = cursor.end();
+        let (first_end, mut log_start) = (cursor.end(), Offset::ZERO);
         loop {
             let asked = self.parts().clock.now().wall;
-            let fetch = source.pool.fetch(queue, source.target.clone(), cursor.position());
-            let (mut delivery, ()) = futures_util::try_join!(fetch, in_flight.wait())?;
-            if session.replace(delivery.session) != Some(delivery.session) && cursor.is_checked() {
-                drop(delivery);
-                (source, queue) = (self.locate().await?, Queue::Backlog);
-                cursor.recheck();
-                continue;
-            }
-            if delivery.fetched.error == ErrorCode::OffsetOutOfRange {
-                delivery.fetched.log_start = source.log_start().await?;
-            }
+            let commit = async { Ok(in_flight.wait().await?) };
+            let (delivery, ()) = futures_util::try_join!(self.fetch(&mut reader, cursor), commit)?;
+            let was_checked = cursor.is_checked();
             let (source_start, source_end) =
                 (delivery.fetched.log_start, delivery.fetched.high_watermark);
             let (topic, now, before) = (self.current(), self.parts().clock.now(), cursor.end());
@@ -78,10 +80,13 @@ impl Worker {
             )?;
             tombstones.needs_comparison |= step.needs_comparison
                 || step.has_removals && before > start && tombstones.is_overdue(&topic, now.wall);
-            self.report.lock().is_checked &= cursor.is_checked() && !tombstones.needs_comparison;
+            self.report.lock().is_checked &= source_end >= before && !tombstones.needs_comparison;
             *in_flight = self.append(before, &step.batches, Some(delivery))?;
             let last_timestamp = step.batches.last().map(|last| last.header.max_timestamp.0);
             drop(step);
+            let is_caught_up = cursor.is_checked() && cursor.end() >= source_end;
+            reader.queue = if is_caught_up { Queue::CaughtUp } else { Queue::Backlog };
+            reader.keeps_turn = !was_checked && cursor.is_checked() && cursor.end() == before;
             if !cursor.is_checked() {
                 self.parts().sleep(RETRY_BACKOFF).await;
                 continue;
@@ -90,15 +95,14 @@ impl Worker {
                 in_flight.wait().await?;
                 log_start = self.delete_below(source_start.min(cursor.end())).await?;
             }
-            queue = if cursor.end() < source_end { Queue::Backlog } else { Queue::CaughtUp };
-            if queue == Queue::CaughtUp && tombstones.needs_comparison {
+            if is_caught_up && tombstones.needs_comparison {
                 in_flight.wait().await?;
                 Box::pin(self.check_compaction()).await?;
                 tombstones.needs_comparison = false;
             }
             tombstones.completeness.observe(cursor.end().0, source_end.0, asked);
             // Only a commit, or nothing left to commit, shows that an earlier problem is over.
-            if last_timestamp.is_none() && queue == Queue::CaughtUp || before > first_end {
+            if last_timestamp.is_none() && is_caught_up || before > first_end {
                 self.clear_problem();
             }
             let mut report = self.report.lock();
@@ -107,6 +111,29 @@ impl Worker {
                 tombstones.completeness.at.filter(|_| report.is_checked).map(|at| at.0);
             report.last_timestamp = last_timestamp.or(report.last_timestamp);
         }
+    }
+
+    /// Returns the response for the cursor's position, which a new session moves back to the last batch.
+    async fn fetch(&self, reader: &mut Reader, cursor: &mut Cursor) -> Result<Delivery, Stop> {
+        let Reader { ref source, queue, session, keeps_turn } = *reader;
+        let from = Position {
+            session,
+            next: cursor.position(),
+            recheck: cursor.recheck_position(),
+            keeps_turn,
+        };
+        let mut delivery = source.pool.fetch(queue, source.target.clone(), from).await?;
+        if reader.session.replace(delivery.session) != Some(delivery.session) {
+            cursor.recheck();
+            // Without a topic id in the request, only the metadata shows that another cluster has answered.
+            if session.is_some() {
+                self.locate().await?;
+            }
+        }
+        if delivery.fetched.error == ErrorCode::OffsetOutOfRange {
+            delivery.fetched.log_start = source.log_start().await?;
+        }
+        Ok(delivery)
     }
 
     async fn new_cursor(
@@ -120,12 +147,12 @@ impl Worker {
         if marks.log_start < log.end {
             // Bounds the memory if many partitions start at once.
             let _permit = self.link.local_reads.acquire().await;
-            let (from, limits) = (
-                log.end.plus(-1),
-                Limits { bytes: 1, wait_ms: 500, isolation: Isolation::ReadUncommitted },
-            );
-            let batches =
-                self.read_local(from, limits).await?.batches(from).map_err(local_problem)?;
+            let from = log.end.plus(-1);
+            let batches = self
+                .read_local(from, Limits::ONE_BATCH)
+                .await?
+                .batches(from)
+                .map_err(local_problem)?;
             log.last = Some(
                 batches
                     .first()

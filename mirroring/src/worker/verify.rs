@@ -48,8 +48,7 @@ impl<'a> SourceReader<'a> {
 
     /// Fetches at most one batch, committed or not.
     pub(super) async fn peek(&mut self, at: Offset) -> Result<Fetched, Problem> {
-        self.fetch(at, Limits { bytes: 1, wait_ms: 100, isolation: Isolation::ReadUncommitted })
-            .await
+        self.fetch(at, Limits::ONE_BATCH).await
     }
 }
 
