@@ -159,7 +159,12 @@ impl MirrorCommand {
         };
         let cancel = cancel.map_or_else(
             || "it cannot be cancelled".to_owned(),
-            |verb| format!("`ottla mirror {verb} {selection}` cancels it"),
+            |verb| {
+                // Without names, `promote` would also take the topics that are still mirrored.
+                let names =
+                    if verb == "promote" && selection.topics.is_empty() { " TOPIC..." } else { "" };
+                format!("`ottla mirror {verb} {selection}{names}` cancels it")
+            },
         );
         Some(format!(
             "the cluster continues a {work} that has started: repeat the command to wait for it; {cancel}"

@@ -12,6 +12,7 @@ use futures_util::future::join_all;
 use ottla_coordinator::metadata::{MetadataImage, MirrorTopic, TopicImage};
 use ottla_mirroring_model::admin::{MirrorState, MirrorStatus, Phase, Problem, TopicStatus};
 use ottla_mirroring_model::cursor::Stop;
+use ottla_mirroring_model::entries::name_some;
 use ottla_mirroring_model::operations::{self, UpdateTopics};
 use ottla_mirroring_model::progress::{Observed, Report, SourceOffsets, TopicProgress};
 use ottla_mirroring_model::throttle;
@@ -207,16 +208,31 @@ impl Controller {
     }
 
     async fn observe_source(&self) -> Result<(SourceView, Bounds), Problem> {
-        // A failover does not wait again for a source that is known to be unavailable.
-        let is_failover = self.has_phase(|phase| phase == Phase::FailingOver)
-            && !self.has_phase(|phase| !matches!(phase, Phase::FailingOver | Phase::Promoted));
-        if let Some(problem) = self.state.lock().source_problem.clone().filter(|_| is_failover) {
-            return Err(problem);
+        let observe = async {
+            let view =
+                within(SOURCE_TIMEOUT, self.context.view(&self.name, TopicScope::Mirrored)).await?;
+            let bounds = topics::bounds(&view, &Vec::from_iter(&view.cluster.topics)).await;
+            Ok((view, bounds))
+        };
+        let failover = async {
+            loop {
+                self.context.parts.sleep(INTERVAL / 2).await;
+                if self.has_phase(|phase| phase == Phase::FailingOver)
+                    && !self
+                        .has_phase(|phase| !matches!(phase, Phase::FailingOver | Phase::Promoted))
+                {
+                    return Problem::new(
+                        "the source does not respond",
+                        "the failover does not need it",
+                    );
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            observed = observe => observed,
+            problem = failover => Err(problem),
         }
-        let view =
-            within(SOURCE_TIMEOUT, self.context.view(&self.name, TopicScope::Mirrored)).await?;
-        let bounds = topics::bounds(&view, &Vec::from_iter(&view.cluster.topics)).await;
-        Ok((view, bounds))
     }
 
     /// The current metadata with the last round's observations; `None` if the mirror is deleted.
@@ -247,6 +263,14 @@ impl Controller {
         if let Some(problem) = &state.source_problem {
             findings.problems = vec![problem.clone()];
         }
+        let fenced = image
+            .mirrors()
+            .topics_of(&self.name)
+            .filter(|(_, own)| own.is_fenced && own.phase == Phase::Promoted);
+        let fenced = name_some(fenced.filter_map(|(id, _)| image.topic_name(id)));
+        findings.notes.extend((!fenced.is_empty()).then(|| {
+            format!("the source's ACLs deny writes to {fenced}, also once the mirror is deleted")
+        }));
         let definition = operations::definition(&image, &self.name).ok()?.clone();
         // The source may be shut down after a cutover.
         if definition.state == MirrorState::CutOver

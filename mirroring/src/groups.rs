@@ -227,8 +227,10 @@ impl Transfer<'_> {
                         self.scope.changes(&origin[&group.id], &current, refresh);
                     if is_ahead {
                         let place = self.to.name();
-                        let note =
-                            format!("groups that are further ahead on {place} are not moved back");
+                        let note = format!(
+                            "groups that are further ahead on {place} are not moved back; `ottla group \
+                             seek` can do that"
+                        );
                         self.report.note(&group.id, note);
                     }
                     match offsets.is_empty() {

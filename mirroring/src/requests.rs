@@ -5,19 +5,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kafka_protocol::messages::DescribeClusterRequest;
 use ottla_coordinator::metadata::Validation;
 use ottla_mirroring_model::admin::{
-    MirrorState, Operation, Phase, Plan, PlannedTopic, Problem, Refusal, Request, Response,
-    Settings, TopicChange,
+    Findings, Mirror, MirrorState, Operation, Phase, Plan, PlannedTopic, Problem, Refusal, Request,
+    Response, Settings, TAG, TopicChange,
 };
+use ottla_mirroring_model::entries::AdoptEntries;
 use ottla_mirroring_model::operations::{self, Define, Operate};
+use ottla_mirroring_model::patterns::NameFilter;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::Offset;
 
-use crate::context::{Context, TopicScope};
+use crate::context::{Context, SourceView, TopicScope};
 use crate::controller::Controllers;
 use crate::topics::{self, TopicSync};
-use crate::{security, survey};
+use crate::{calls, security, survey};
 
 const TIMEOUT: Duration = Duration::from_secs(25);
 
@@ -94,11 +97,18 @@ async fn define(
     let source_cluster = view.cluster.cluster_id.clone().unwrap_or_default();
     let command = Define { name: name.clone(), source_cluster, settings };
     let definition = &command.resolve(&parts.metadata.image())?;
+    if adopt {
+        check_not_circular(view, parts.metadata.image().cluster_id(), definition).await?;
+    }
     if !is_preview {
         parts.metadata.submit(command).await??;
     }
     let sync = TopicSync { parts, view, mirror, definition, adopt, is_preview };
-    let findings = Box::pin(sync.run()).await.map_or_else(Into::into, |(findings, _)| findings);
+    let mut findings: Findings =
+        Box::pin(sync.run()).await.map_or_else(Into::into, |(findings, _)| findings);
+    if adopt {
+        findings.notes.extend(Box::pin(adopt_entries(&sync)).await?);
+    }
     let selected = sync.selected()?;
     let bounds = topics::bounds(view, &selected).await;
     let planned = selected.iter().map(|topic| {
@@ -125,6 +135,48 @@ async fn define(
     });
     Box::pin(survey::complete(parts, &view.client, &mut plan)).await;
     Ok(Response::Plan(plan))
+}
+
+/// The survey reports entries that cannot be read.
+async fn adopt_entries(sync: &TopicSync<'_>) -> Result<Option<String>, ErrorCode> {
+    let (source, unread) = (&sync.view.client, &mut Findings::default());
+    let acls = security::read_acls(sync.parts, source, unread).await;
+    let quotas = security::read_quotas(source, unread).await;
+    let command = AdoptEntries {
+        mirror: sync.mirror.to_owned(),
+        acls: acls.filter(|_| sync.definition.copies_acls).map(|all| all.into_iter().collect()),
+        quotas: quotas.filter(|_| sync.definition.copies_quotas).unwrap_or_default(),
+        validation: Validation::from_validate_only(sync.is_preview),
+    };
+    sync.parts.metadata.submit(command).await
+}
+
+/// Two clusters that mirror a topic from each other would both refuse its writes.
+async fn check_not_circular(
+    view: &SourceView,
+    cluster: &str,
+    definition: &Mirror,
+) -> Result<(), Problem> {
+    let query = calls::encode(&Request::Status { mirror: None, is_fresh: false });
+    let request = DescribeClusterRequest::default().with_unknown_tagged_field(TAG, query);
+    let response = view.client.send_any(|_| request.clone()).await.ok();
+    let field = response.and_then(|mut response| response.unknown_tagged_fields.remove(&TAG));
+    // Kafka ignores the field.
+    let Ok(Response::Status(mirrors)) = serde_json::from_slice(&field.unwrap_or_default()) else {
+        return Ok(());
+    };
+    let filter = NameFilter::topics(definition)?;
+    let mut copies = mirrors
+        .iter()
+        .filter(|one| one.definition.source_cluster == cluster)
+        .flat_map(|one| &one.topics);
+    match copies.find(|topic| !topic.phase.is_independent() && filter.matches(&topic.name)) {
+        None => Ok(()),
+        Some(topic) => Err(Problem::new(
+            format!("the source still mirrors topic {:?} from this cluster", topic.name),
+            "run `ottla mirror promote` or `failover` there first",
+        )),
+    }
 }
 
 async fn change(context: &Context, mut command: Operate) -> Result<Response, Refusal> {

@@ -196,7 +196,8 @@ pub(crate) async fn check_fence(source: &Arc<Client>, topics: &[String]) -> Resu
              consumers and the mirror",
             name_some(open)
         ),
-        "add ACLs on the source that allow them Read and DescribeConfigs, or promote without --fence",
+        "add ACLs on the source that allow them Read and DescribeConfigs, \
+         or promote without --fence",
     ))
 }
 

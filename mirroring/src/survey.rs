@@ -100,8 +100,8 @@ impl Survey<'_> {
         let refusal = probe.err().as_ref().and_then(error_code);
         let mut findings = Findings::default();
         if refusal != Some(ErrorCode::SecurityDisabled) {
-            let note = "topics and groups that the mirror's principal may not describe are invisible, \
-                        and are not copied";
+            let note = "topics and groups that the mirror's principal may not describe are \
+                        invisible, and are not copied";
             findings.notes.push(note.to_owned());
         }
         if refusal == Some(ErrorCode::ClusterAuthorizationFailed) {

@@ -14,6 +14,7 @@ use ottla_coordinator::metadata::{MetadataImage, SourceTopic, SyncMirrorTopics, 
 use ottla_mirroring_model::admin::{Findings, Mirror, MirrorState, Problem};
 use ottla_mirroring_model::batches::OFFSET_MAX;
 use ottla_mirroring_model::cursor::{NEW_COPY, Stop, source_error};
+use ottla_mirroring_model::entries::name_some;
 use ottla_mirroring_model::patterns::NameFilter;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::extensions::BALANCER_QUERY;
@@ -129,6 +130,43 @@ impl<'a> TopicSync<'a> {
             .collect())
     }
 
+    /// What the source has gained, or this cluster has deleted, since the mirror stopped adding topics.
+    pub(crate) fn missing(&self) -> Result<Option<Problem>, Problem> {
+        let (image, mirror) = (self.parts.metadata.image(), self.mirror);
+        let own = self.own_topics(&image);
+        let lacks = |topic: &TopicView| match own.get(&topic.name) {
+            None if self.definition.state != MirrorState::Active => Some(topic.name.clone()),
+            Some(false) if image.topic(&topic.name)?.partitions.len() < topic.partitions.len() => {
+                Some(format!("new partitions of {}", topic.name))
+            }
+            _ => None,
+        };
+        let missing = name_some(self.selected()?.into_iter().filter_map(lacks));
+        Ok((!missing.is_empty()).then(|| {
+            Problem::new(
+                format!("the mirror adds nothing now, and lacks {missing}"),
+                format!(
+                    "run `ottla mirror resume {mirror}`, and promote again; `ottla mirror delete \
+                     {mirror} TOPIC` leaves out a topic that is promoted"
+                ),
+            )
+        }))
+    }
+
+    /// What a failback leaves behind.
+    pub(crate) fn not_written_back(&self) -> Vec<String> {
+        let image = self.parts.metadata.image();
+        let local = image.topics().filter(|topic| {
+            image.mirrors().topic(topic.id).is_none() && !topic_name::is_internal(&topic.name)
+        });
+        let local = Vec::from_iter(local.map(|topic| topic.name.to_string()));
+        let settings = "configs, ACLs and quotas are not written back, and the source's apply here \
+                        again after --finish: repeat any changes there first";
+        let topics =
+            format!("topics that were created here are not written back: {}", name_some(&local));
+        std::iter::once(settings.to_owned()).chain((!local.is_empty()).then_some(topics)).collect()
+    }
+
     /// Also returns the topics that could not be created or updated.
     pub(crate) async fn run(&self) -> Result<(Findings, BTreeSet<String>), Problem> {
         let own = self.own_topics(&self.parts.metadata.image());
@@ -137,15 +175,11 @@ impl<'a> TopicSync<'a> {
             findings.notes.push("no topic of the source matches the mirror's patterns".to_owned());
         }
         let adds = self.definition.state == MirrorState::Active;
-        let new =
-            selected.iter().map(|topic| topic.name.clone()).filter(|name| !own.contains_key(name));
-        let left_out = Vec::from_iter(new.filter(|_| !adds));
-        if !left_out.is_empty() {
-            findings
-                .notes
-                .push(format!("the mirror adds no topics now, and lacks {}", list(&left_out)));
-        }
-        selected.retain(|topic| own.get(&topic.name).copied().unwrap_or(adds));
+        let filter = NameFilter::topics(self.definition)?;
+        selected.retain(|topic| {
+            own.get(&topic.name).copied().unwrap_or(adds)
+                || self.adopt && filter.matches(&topic.name)
+        });
         let (mut failed, mut omitted) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
         let mut topics = self.describe(&selected, &mut failed).await?;
         while !topics.is_empty() {
@@ -166,8 +200,9 @@ impl<'a> TopicSync<'a> {
                 .for_each(|(topic, key)| omitted.entry(key).or_default().push(topic));
             topics = synced.remaining;
         }
-        let notes =
-            omitted.iter().map(|(key, topics)| format!("{key} is not copied for {}", list(topics)));
+        let notes = omitted
+            .iter()
+            .map(|(key, topics)| format!("{key} is not copied for {}", name_some(topics)));
         findings.notes.extend(notes);
         let (names, problems) = failed.into_iter().unzip();
         Ok((Findings { problems, ..findings }, names))
@@ -266,13 +301,4 @@ async fn is_ottla(view: &SourceView) -> bool {
     let request = |_| DescribeClusterRequest::default().with_unknown_tagged_field(tag, "?".into());
     let response = view.client.send_any(request).await;
     response.ok().is_none_or(|response| response.unknown_tagged_fields.contains_key(&tag))
-}
-
-fn list(topics: &[String]) -> String {
-    match topics.split_at_checked(5) {
-        Some((first, rest)) if !rest.is_empty() => {
-            format!("{} and {} more topics", first.join(", "), rest.len())
-        }
-        _ => topics.join(", "),
-    }
 }

@@ -136,8 +136,7 @@ impl Worker {
                 Ok(()) => return,
                 Err(Stop::Retry(problem)) => self.record_problem(problem),
                 Err(Stop::Fail(problem)) => {
-                    let Problem { cause, fix } = &problem;
-                    tracing::error!(partition = %self.partition.name(), cause, fix, "mirroring has stopped");
+                    tracing::error!(partition = %self.partition.name(), cause = problem.cause, "mirroring has stopped");
                     let mut report = self.report.lock();
                     (report.problem, report.is_failed, report.is_checked) =
                         (Some(problem), true, false);
@@ -171,7 +170,7 @@ impl Worker {
         let (mut report, partition) = (self.report.lock(), self.partition.name());
         tracing::debug!(%partition, cause = problem.cause, "mirroring is retried");
         if is_lasting && report.problem.is_none() {
-            tracing::warn!(%partition, cause = problem.cause, fix = problem.fix, "mirroring is interrupted");
+            tracing::warn!(%partition, cause = problem.cause, "mirroring is interrupted");
         }
         (report.problem, report.is_checked) = (is_lasting.then_some(problem), false);
     }

@@ -177,6 +177,10 @@ fn coordinator(
     }
     let brokers = endpoints.brokers_for(&ctx.connection, &image);
     let found = brokers.into_iter().find(|broker| broker.id == leader);
+    if ctx.from_broker.is_some() {
+        // A peer link is no client listener. A mirror or a restore asks only to create the topic.
+        return found.ok_or(unavailable);
+    }
     found.ok_or_else(|| failed("the coordinator is fenced, or lacks the client's listener"))
 }
 

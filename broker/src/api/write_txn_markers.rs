@@ -111,7 +111,7 @@ fn write(
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     if entry.is_read_only(index) {
-        // A transaction that added the partition wrote nothing to it, and its coordinator would retry forever.
+        // The transaction wrote nothing here, and its coordinator would retry forever.
         let is_coordinator = ctx.from_broker.is_some();
         return Err(if is_coordinator { ErrorCode::None } else { ErrorCode::PolicyViolation });
     }

@@ -45,7 +45,7 @@ impl Change<'_> {
     }
 
     async fn apply(&self, danger: ConfirmArgs, waits: bool) -> Result<Report, Failure> {
-        let mut skipped = Vec::new();
+        let mut notes = Vec::new();
         let skips = self.operation == Operation::Resume { skip_deleted: true };
         let prompt = self.prompt();
         // A failover with --yes must not wait for a preview that asks the source.
@@ -53,20 +53,24 @@ impl Change<'_> {
             let changes = self.send(true).await?;
             let mut preview = self.report(&changes, true).await?;
             if skips {
-                skipped = losses::of_skipping(&self.status(&changes, true).await?);
-                preview.notes.clone_from(&skipped);
+                notes = losses::of_skipping(&self.status(&changes, true).await?);
+                preview.notes.clone_from(&notes);
             }
             let answer = self.context.confirm(preview, danger, prompt.unwrap_or_default());
             if let Confirmation::Stop(report) = answer {
                 return Ok(*report);
             }
         }
+        if matches!(self.operation, Operation::Delete { .. }) {
+            // The last chance to see them, such as that of a fence.
+            notes.extend(problems::notes(&self.status(&[], false).await?.findings));
+        }
         let changes = self.send(false).await?;
         if waits {
             return self.wait(changes).await;
         }
         let report = self.report(&changes, false).await?;
-        Ok(skipped.into_iter().chain(self.started_note()).fold(report, Report::note))
+        Ok(notes.into_iter().chain(self.started_note()).fold(report, Report::note))
     }
 
     /// The question before an operation that gives up records.
@@ -108,6 +112,10 @@ impl Change<'_> {
     async fn report(&self, changes: &[TopicChange], is_fresh: bool) -> Result<Report, Failure> {
         Ok(match self.operation {
             Operation::Failover => losses::of_failover(&self.status(changes, is_fresh).await?),
+            Operation::Promote { .. } | Operation::Reverse { .. } => {
+                let status = self.status(changes, false).await?;
+                problems::notes(&status.findings).fold(self.table(changes), Report::note)
+            }
             _ => self.table(changes),
         })
     }
@@ -123,9 +131,12 @@ impl Change<'_> {
     async fn wait(&self, mut changes: Vec<TopicChange>) -> Result<Report, Failure> {
         let mut waiter = Waiter::new(self.context, "copied");
         let is_failover = self.operation == Operation::Failover;
+        // A note about groups whose offsets differ ends with the cutover.
+        let mut notes = BTreeSet::new();
         let (status, errors) = loop {
             // A failover must not wait for the source.
             let status = self.status(&changes, !is_failover).await?;
+            notes.extend(problems::notes(&status.findings));
             let mut pending = status.clone();
             pending.topics.retain(|topic| !self.is_done(&waiter, topic));
             let errors = if is_failover { Vec::new() } else { self.obstacles(&pending) };
@@ -158,6 +169,7 @@ impl Change<'_> {
             return Ok(report);
         }
         if !is_failover {
+            report.notes.extend(notes);
             report.notes.extend(problems::of_status(&status).iter().map(problems::warning));
         }
         Ok(report.note(self.finished_note(changes.len())))
@@ -208,7 +220,9 @@ impl Change<'_> {
         let topics = units::count(topics, "topic");
         match self.operation {
             Operation::Reverse { finish: true } => {
-                format!("moved {topics} back; restart the clients with the source's address")
+                format!(
+                    "the source takes the writes for {topics}; restart the clients with its address"
+                )
             }
             Operation::Reverse { finish: false } => format!(
                 "the source has caught up with {topics}, and keeps following; to move back, stop the \

@@ -42,6 +42,8 @@ pub(super) async fn run(
             partition.verification.take_if(|earlier| earlier.id != id);
         }
         if problems::partitions(&status).all(|(_, one)| verdict(one).is_some()) {
+            // They may name topics that are not copied at all.
+            status.findings.problems.retain(|_| topics.is_empty());
             return Ok(report(&status));
         }
         let (mut left, mut silent) = (0_i64, Vec::new());
@@ -99,6 +101,7 @@ fn report(mirror: &MirrorStatus) -> Report {
             Some(("NOT_VERIFIED", Problem::new(cause, fix)))
         }
     });
+    failures.extend(problems::of_findings(&mirror.name, &mirror.findings));
     if mirror.topics.is_empty() {
         let message = "the mirror has no topic that you may describe";
         failures.push(Failure::new("NOT_VERIFIED", message, Exit::ConditionNotMet));

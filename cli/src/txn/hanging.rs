@@ -134,8 +134,8 @@ async fn remove_mirrored(client: &Client, items: &mut Vec<Item>) -> Option<Strin
         Ok(Ok(Response::Status(mirrors))) => mirrors,
         Ok(Err(failure)) if failure.code == "UNSUPPORTED" => return None,
         _ => {
-            let note = "cannot list the mirrors; a transaction in a read-only mirror topic belongs to \
-                        its source";
+            let note = "cannot list the mirrors; a transaction in a read-only mirror topic \
+                        belongs to its source";
             return Some(note.to_owned());
         }
     };

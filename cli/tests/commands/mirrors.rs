@@ -108,6 +108,31 @@ fn a_source_with_late_records_is_not_reversed() {
 }
 
 #[test]
+fn a_primary_and_its_standby_swap_roles_twice() {
+    let dir = tempfile::tempdir().unwrap();
+    let first = builder().config("ottla.mirror.config.dir", dir.path().to_str().unwrap());
+    let first = first.topic("orders", 1).start_blocking().unwrap();
+    let second = target(&first, dir.path());
+    let (old, new) = (first.bootstrap(), second.bootstrap());
+    std::fs::write(dir.path().join("new.properties"), format!("bootstrap.servers={new}")).unwrap();
+    append(&first);
+    expect(old, "quota set --user ann produce=1111", 0, "");
+    expect(new, "mirror create old", 0, "orders");
+    expect(old, "mirror create new --adopt --yes", 1, "still mirrors");
+    expect(new, "mirror promote old", 0, "promoted");
+
+    append(&second);
+    expect(new, "quota set --user ann produce=777", 0, "");
+    expect(old, "mirror create new --adopt --yes", 0, "orders");
+    expect(old, "mirror promote new", 0, "promoted");
+    expect(old, "quota list", 0, "777");
+
+    append(&first);
+    expect(new, "mirror create old --adopt --yes", 0, "orders");
+    expect(new, "mirror status --wait --partitions", 0, "mirroring\t6\t6\t0");
+}
+
+#[test]
 fn records_are_given_up_only_with_consent() {
     let (source, dir) = (source(), tempfile::tempdir().unwrap());
     let target = target(&source, dir.path());

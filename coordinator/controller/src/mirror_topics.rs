@@ -105,6 +105,7 @@ impl SyncMirrorTopics {
         let known = topic.and_then(|topic| image.mirrors().topic(topic.id));
         let own =
             known.filter(|one| one.mirror == self.mirror && one.phase != MirrorPhase::Detached);
+        let own = own.filter(|own| !(source.adopt && own.phase.is_independent()));
         let records = match (topic, own) {
             (Some(topic), Some(own))
                 if own.phase.follows_source()
@@ -122,6 +123,7 @@ impl SyncMirrorTopics {
             {
                 let mut state = self.new_state(source);
                 state.generation = known.map_or(0, |before| before.generation + 1);
+                state.is_fenced = known.is_some_and(|before| before.is_fenced);
                 // Its records may be of any age, and are not given up for the source's log start offset.
                 state.complete_at = Timestamp(0);
                 state.partitions = vec![MirrorPartition::default(); topic.partitions.len()];

@@ -1,7 +1,7 @@
 //! Decides which ACLs, quotas and group configs a mirror creates, changes and deletes.
 //!
 //! The controller's own commands validate each entry.
-//! Invariant: a mirror changes or deletes only the entries that it created.
+//! Invariant: a mirror changes or deletes only the entries that it created or adopted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -71,6 +71,60 @@ impl Command for CopyEntries {
         }
         let reply = (!changes.is_full()).then(|| changes.findings(&self.source));
         Decision { records: changes.records, reply }
+    }
+}
+
+/// Makes the ACLs and quotas that both clusters have follow the source, as if the mirror had created them.
+#[derive(Clone, Debug)]
+pub struct AdoptEntries {
+    pub mirror: String,
+    /// `None` if they are not copied.
+    pub acls: Option<BTreeSet<Acl>>,
+    pub quotas: Quotas,
+    pub validation: Validation,
+}
+
+impl Command for AdoptEntries {
+    /// Names the ACLs that only this cluster has. They stay, because its administrators may need them.
+    type Reply = Option<String>;
+
+    fn decide(self, image: &MetadataImage, _: &mut DecideContext<'_>) -> Decision<Self::Reply> {
+        let (here, owned) = (image.security().acls(), image.mirrors().entries_of(&self.mirror));
+        let acls = self
+            .acls
+            .iter()
+            .flatten()
+            .filter(|acl| here.contains(acl))
+            .cloned()
+            .map(MirroredEntry::Acl);
+        let quotas = self.quotas.iter().flat_map(|(entity, values)| {
+            values
+                .keys()
+                .map(|key| MirroredEntry::Quota { entity: entity.clone(), key: key.clone() })
+        });
+        let exists = image.mirrors().definitions().contains_key(&self.mirror);
+        let records =
+            acls.chain(quotas).filter(|entry| exists && !owned.contains(entry)).map(|entry| {
+                MetadataRecord::Mirror(MirrorRecord::Entry {
+                    mirror: self.mirror.clone(),
+                    entry,
+                    is_copied: true,
+                })
+            });
+        let local = here.iter().filter(|acl| {
+            self.acls.as_ref().is_some_and(|source| !source.contains(acl))
+                && !owned.contains(&MirroredEntry::Acl((*acl).clone()))
+        });
+        let names = BTreeSet::from_iter(
+            local.map(|acl| format!("{} on {} {}", acl.principal, acl.resource, acl.name)),
+        );
+        let note = (!names.is_empty()).then(|| {
+            format!(
+                "ACLs that the source lacks stay here; delete any that it has revoked: {}",
+                name_some(names)
+            )
+        });
+        Decision { records: records.collect(), reply: note }.validated(self.validation)
     }
 }
 

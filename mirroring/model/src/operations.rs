@@ -285,7 +285,7 @@ impl Operate {
             }
             _ if !is_whole => {}
             Operation::Pause if follows => mirror.state = MirrorState::Paused,
-            Operation::Resume { .. } if follows => mirror.state = MirrorState::Active,
+            Operation::Resume { .. } => mirror.state = MirrorState::Active,
             Operation::Reverse { finish: true } => mirror.state = MirrorState::Active,
             Operation::Promote { .. } | Operation::Failover => mirror.state = MirrorState::CutOver,
             _ => {}

@@ -9,6 +9,7 @@ use ottla_protocol::model::{MonoTime, Now, Offset, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::admin::{FailoverLoss, PartitionStatus, Phase, Problem, Verification};
+use crate::cursor::{DELETED_TOPIC, END_REVERSAL, NEW_COPY};
 
 /// How long the source's end offset must stay the same before a cutover.
 const QUIET_TIME: Duration = Duration::from_secs(2);
@@ -72,6 +73,10 @@ pub struct Observed {
     unchanged: Option<(u64, MonoTime)>,
     unreported_since: Option<MonoTime>,
     completeness: Completeness,
+    /// The source is ahead of a partition that is or was written back.
+    is_source_ahead: bool,
+    /// Where the source ended after a reversal was stopped.
+    reversal_end: Option<i64>,
 }
 
 impl Observed {
@@ -87,11 +92,19 @@ impl Observed {
         (self.report, self.source) = (report, source.as_ref().ok().copied());
         self.source_problem = source.err().flatten();
         let Some((_, source_end)) = self.source else { return };
+        // The previous end offset, because this one was read after the report.
+        let end = self.report.as_ref().map(|own| own.high_watermark);
+        self.is_source_ahead = state.was_reversed && end.is_some() && self.last_source_end > end;
         let has_moved = self.last_source_end.replace(source_end) != Some(source_end);
         let is_new = |generation| generation != state.generation && state.phase != Phase::Stopping;
         if has_moved || self.unchanged.is_none_or(|(generation, _)| is_new(generation)) {
             self.unchanged = Some((state.generation, now.mono));
         }
+        let settled = end
+            .map(|end| end.min(source_end))
+            .filter(|_| self.is_quiet(now.mono) || self.is_source_ahead);
+        self.reversal_end =
+            self.reversal_end.or(settled).filter(|_| state.phase == Phase::Promoted);
         match &self.report {
             Some(own) if state.phase.writes_back() => {
                 self.completeness.observe(source_end, own.high_watermark, now.wall)
@@ -126,6 +139,10 @@ impl Observed {
         self.report.as_ref().filter(|report| report.generation == Some(state.generation))
     }
 
+    fn is_quiet(&self, now: MonoTime) -> bool {
+        self.unchanged.is_some_and(|(_, since)| now.since(since) >= QUIET_TIME)
+    }
+
     fn loss(&self) -> FailoverLoss {
         FailoverLoss {
             source_end: self.last_source_end,
@@ -142,12 +159,15 @@ impl Observed {
     fn check_equal(&self, state: &MirrorTopic, now: MonoTime) -> Result<(), &'static str> {
         let own = self.current(state).ok_or("the leader")?;
         let (_, source_end) = self.source.ok_or("the source's end offset")?;
-        let is_quiet = self.unchanged.is_some_and(|(_, since)| now.since(since) >= QUIET_TIME);
         let conditions = [
+            (
+                own.open_producers.is_empty() || !state.phase.writes_back(),
+                "an open transaction here",
+            ),
             ([own.high_watermark, own.log_end] == [source_end; 2], "the remaining records"),
             (own.open_producers.is_empty(), "an open transaction"),
             (own.is_checked, "the comparison with the source"),
-            (is_quiet, "two seconds without a write to the source"),
+            (self.is_quiet(now), "two seconds without a write to the source"),
         ];
         conditions.iter().find(|(is_met, _)| !is_met).map_or(Ok(()), |(_, missing)| Err(missing))
     }
@@ -169,7 +189,7 @@ impl Observed {
             partition.failover.as_ref().map_or(0, |loss| loss.aborted_producers.len() as i64);
         let (original, copy) = match cutover {
             _ if state.phase.writes_back() => (end, source_end),
-            Some(_) if state.was_reversed => (None, None),
+            Some(_) if state.was_reversed => (source_end, self.reversal_end),
             Some(cutover) => (source_end, Some(cutover - markers)),
             None => (source_end, end.map(|end| end.max(partition.start.0))),
         };
@@ -177,7 +197,9 @@ impl Observed {
         let is_failed = partition.failure.is_some() || current.is_some_and(|own| own.is_failed);
         let lag_records = original.zip(copy).map(|(original, copy)| (original - copy).max(0));
         // Equal end offsets say nothing about logs that may have diverged.
-        let is_unchecked = state.phase.follows_source() && own.is_none_or(|own| !own.is_checked);
+        let is_copying = state.phase.follows_source() || state.phase.writes_back();
+        let is_unchecked =
+            is_copying && (self.is_source_ahead || current.is_none_or(|own| !own.is_checked));
         let lag_records = lag_records.filter(|lag| *lag > 0 || !(is_failed || is_unchecked));
         let copied_at = own
             .and_then(|own| own.last_timestamp)
@@ -187,9 +209,13 @@ impl Observed {
         let problem = match is_promoted {
             true => lag_records
                 .filter(|lag| *lag > 0 && partition.failover.is_none())
-                .zip(cutover)
+                .zip(copy)
                 .map(|(_, at)| late_writes(at)),
-            false => partition.failure.clone().or_else(|| self.problem(state, now.mono)),
+            false => partition
+                .failure
+                .clone()
+                .or_else(|| self.problem(state, now.mono))
+                .map(|found| with_safe_fix(found, state.phase)),
         };
         PartitionStatus {
             partition: index,
@@ -211,9 +237,20 @@ impl Observed {
             let cause = "the partition has no leader in this cluster that the controller can reach";
             return Some(Problem::new(cause, "see `ottla cluster health`"));
         }
+        if self.is_source_ahead && state.phase.writes_back() {
+            return Some(Problem::new("the source has records of another producer", END_REVERSAL));
+        }
         self.current(state)
             .and_then(|own| own.problem.clone())
             .or_else(|| self.source_problem.clone())
+    }
+}
+
+/// During a reversal this cluster has the only copy of the new records, so no fix may delete it.
+fn with_safe_fix(problem: Problem, phase: Phase) -> Problem {
+    match phase.writes_back() && [NEW_COPY, DELETED_TOPIC].contains(&problem.fix.as_str()) {
+        true => Problem::new(problem.cause, END_REVERSAL),
+        false => problem,
     }
 }
 

@@ -98,6 +98,17 @@ impl Controller {
             self.sync_fence(view, &topics).await.err().map(Findings::from).unwrap_or_default();
         let sync = TopicSync { parts, view, mirror, definition, adopt: false, is_preview: false };
         let (mut findings, failed) = Box::pin(sync.run()).await?;
+        if topics.iter().any(|(_, state)| state.phase.writes_back()) {
+            findings.notes.extend(sync.not_written_back());
+        }
+        if let Some(missing) = sync.missing()? {
+            let is_promoting =
+                self.has_phase(|phase| matches!(phase, Phase::Promoting | Phase::Stopping));
+            match is_promoting && definition.state == MirrorState::CutOver {
+                true => shared.problems.push(missing),
+                false => findings.notes.push(missing.cause),
+            }
+        }
         let is_waiting_for_topics = topics.is_empty() && definition.state == MirrorState::Active;
         if is_waiting_for_topics || topics.iter().any(|(_, state)| state.phase.follows_source()) {
             shared.extend(Box::pin(security::copy(parts, &view.client, mirror)).await);

@@ -115,6 +115,7 @@ mod tests {
             first_epoch: LeaderEpoch(100),
             complete_at: Timestamp(0),
             is_fenced: false,
+            was_reversed: false,
             partitions: Vec::new(),
         });
         let key = || ("t".to_owned(), 0);

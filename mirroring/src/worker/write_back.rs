@@ -13,7 +13,7 @@ use kafka_protocol::messages::write_txn_markers_request::{
 use kafka_protocol::messages::{ProduceRequest, TopicName, WriteTxnMarkersRequest};
 use ottla_client::offsets::{Isolation, LATEST};
 use ottla_mirroring_model::admin::{Phase, Problem, Verdict};
-use ottla_mirroring_model::cursor::{Stop, source_error};
+use ottla_mirroring_model::cursor::{END_REVERSAL, Stop, source_error};
 use ottla_mirroring_model::write_back::{Write, WriteBack};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{Offset, ProducerId};
@@ -27,12 +27,14 @@ use crate::source;
 const IDLE_BACKOFF: Duration = Duration::from_millis(100);
 /// Time for a request of an earlier attempt to arrive. The source does not recognize a repeated marker.
 const START_DELAY: Duration = Duration::from_secs(1);
+/// Enough to reach a record before the last markers.
+const OFFSETS_COMPARED: i64 = 100;
 const MARKERS_PER_REQUEST: i64 = 1_000;
 
 fn diverged(cause: impl std::fmt::Display) -> Stop {
     Stop::Fail(Problem::new(
         format!("cannot write back with the same offsets: {cause}"),
-        "end the reversal with `ottla mirror promote`, and copy the topic with `ottla consume` and `ottla produce`",
+        END_REVERSAL,
     ))
 }
 
@@ -54,7 +56,10 @@ impl Worker {
                 self.report.lock().is_checked = !is_final;
                 self.write_some(&source, &mut position).await?;
             } else if position.next == marks.log_end && !self.report.lock().is_checked {
-                match Box::pin(self.compare(cutover..position.next, |_, _| {})).await? {
+                // A tombstone that has expired here leaves an older record alive on the source.
+                let compacts = self.current().entry.config.cleanup_policy.compact;
+                let from = if compacts { Offset::ZERO } else { cutover };
+                match Box::pin(self.compare(from..position.next, |_, _| {})).await? {
                     Verdict::Same => self.report.lock().is_checked = true,
                     Verdict::Differs(cause) | Verdict::Unknown(cause) => {
                         return Err(diverged(cause));
@@ -84,6 +89,14 @@ impl Worker {
             )
             .into());
         }
+        let others = || diverged(format!("the source has other records before offset {end}"));
+        // Another producer there, or an unclean election here, may have changed either log.
+        let last_records = end.plus(-OFFSETS_COMPARED)..end;
+        if end > self.partition.high_watermark()
+            || Box::pin(self.compare(last_records, |_, _| {})).await? != Verdict::Same
+        {
+            return Err(others());
+        }
         let start = WriteBack::new(cutover);
         if end == cutover {
             return Ok(start);
@@ -92,9 +105,7 @@ impl Worker {
         let last = batches
             .first()
             .ok_or_else(|| unreadable("the source does not return its last batch"))?;
-        start.after(last).ok_or_else(|| {
-            diverged(format!("the source has other records between offsets {cutover} and {end}"))
-        })
+        start.after(last).ok_or_else(others)
     }
 
     async fn write_some(&self, source: &Located, position: &mut WriteBack) -> Result<(), Stop> {

@@ -74,6 +74,7 @@ fn the_fence_of_a_detached_topic_is_not_copied() {
         first_epoch: LeaderEpoch(100),
         complete_at: Timestamp(0),
         is_fenced: true,
+        was_reversed: false,
         partitions: Vec::new(),
     };
     let records = [

@@ -100,3 +100,19 @@ fn a_failover_needs_no_source_and_keeps_what_it_gave_up() {
         FailoverLoss { source_end: Some(15), synced_at: Some(2_000), aborted_producers: vec![7] };
     assert_eq!(topic.status().failover, Some(loss));
 }
+
+#[test]
+fn another_producer_on_the_source_shows_during_and_after_a_reversal() {
+    let mut topic = Topic::new(Phase::Reversing);
+    (topic.state.was_reversed, topic.state.partitions[0].cutover) = (true, Some(Offset(4)));
+    topic.round(Some(12), |_| {});
+    assert_eq!(topic.status().problem, None, "the report may be older than the offset");
+    topic.round(Some(12), |_| {});
+    assert_eq!(
+        (topic.status().lag_records, &*topic.status().problem.unwrap().fix),
+        (None, END_REVERSAL)
+    );
+    topic.state.phase = Phase::Promoted;
+    topic.round(Some(12), |_| {});
+    assert_eq!(topic.status().problem, Some(late_writes(10)));
+}

@@ -36,6 +36,7 @@ fn image(phase: MirrorPhase, generation: u64) -> Arc<MetadataImage> {
         first_epoch: LeaderEpoch(100),
         complete_at: Timestamp(0),
         is_fenced: false,
+        was_reversed: false,
         partitions: Vec::new(),
     };
     let records = [
