@@ -158,7 +158,7 @@ impl Pool {
         let (waiters, (reply, response)) =
             (&self.shared.waiters[queue as usize], oneshot::channel());
         let push = if from.keeps_turn { VecDeque::push_front } else { VecDeque::push_back };
-        push(&mut *waiters.queue.lock(), (target, from, reply));
+        push(&mut waiters.queue.lock(), (target, from, reply));
         waiters.added.notify_one();
         response.await.map_err(fetch::local_problem)?
     }

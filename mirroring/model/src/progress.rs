@@ -206,6 +206,7 @@ impl Observed {
             .filter(|at| cutover.is_none() && (0..=now.wall.0).contains(at));
         let since = self.completeness.at.map(|at| at.0).max(copied_at).filter(|_| !is_promoted);
         let age = since.map(|since| (now.wall.0 - since).max(0).unsigned_abs() / 1_000);
+        let age = age.filter(|age| *age > 0 || lag_records.is_some());
         let problem = match is_promoted {
             true => lag_records
                 .filter(|lag| *lag > 0 && partition.failover.is_none())

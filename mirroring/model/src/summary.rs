@@ -51,7 +51,8 @@ impl PartitionStatus {
     /// A partition that waits for its first batch lags by an unknown time, which may be long.
     #[must_use]
     pub fn has_long_lag(&self) -> bool {
-        self.lag_seconds.map_or(self.lag_records > Some(0), |seconds| seconds >= LONG_LAG_SECONDS)
+        self.lag_seconds
+            .map_or_else(|| self.lag_records > Some(0), |seconds| seconds >= LONG_LAG_SECONDS)
     }
 }
 

@@ -86,3 +86,13 @@ fn an_existing_topic_becomes_a_copy_only_on_request() {
     let (_, state) = cluster.image.mirrors().topics_of("m").next().unwrap();
     assert_eq!(Vec::from_iter(state.partitions.iter().map(|one| one.start.0)), [0, 5]);
 }
+
+/// The file has records that a running cluster wrote.
+#[test]
+fn stored_mirror_records_keep_their_format() {
+    let lines = include_str!("format-5.jsonl").lines();
+    assert_eq!(lines.clone().count(), 5);
+    for line in lines {
+        assert_eq!(MetadataRecord::decode(line.as_bytes()).unwrap().encode().unwrap(), line);
+    }
+}

@@ -135,7 +135,9 @@ fn the_gap_limit_is_rebuilt_after_damage_to_the_seals() {
             let disk = intact.fork(call);
             match byte {
                 Some(byte) => disk.flip_bit(&seals, 8 * byte).unwrap(),
-                None => disk.remove_file(&seals).and(disk.sync_dir(Path::new(DIR))).unwrap(),
+                None => {
+                    disk.remove_file(&seals).and_then(|()| disk.sync_dir(Path::new(DIR))).unwrap()
+                }
             }
             disk.power_off_at(disk.calls() + call);
             let has_started = recover(&disk, Offset(504)).is_some();
