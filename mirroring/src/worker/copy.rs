@@ -91,9 +91,11 @@ impl Worker {
                 self.parts().sleep(RETRY_BACKOFF).await;
                 continue;
             }
-            if source_start.min(cursor.end()) > log_start {
+            // A crash can move the source's log start back, below the offsets that were left out.
+            let new_start = source_start.max(start).min(cursor.end());
+            if new_start > log_start {
                 in_flight.wait().await?;
-                log_start = self.delete_below(source_start.min(cursor.end())).await?;
+                log_start = self.delete_below(new_start).await?;
             }
             if is_caught_up && tombstones.needs_comparison {
                 in_flight.wait().await?;

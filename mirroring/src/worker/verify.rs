@@ -110,9 +110,7 @@ impl Worker {
         let stable = source.offset(LATEST, Isolation::ReadCommitted).await?;
         let end = wanted.end.min(marks.last_stable).min(stable).max(start);
         let compacts = topic.entry.config.cleanup_policy.compact;
-        let was_compacted =
-            self.partition.try_inspect(|log, _| log.was_compacted()).map_err(local_problem)?;
-        let mut comparison = Comparison::new(start..end, compacts || was_compacted);
+        let mut comparison = Comparison::new(start..end, compacts);
         let (mut reader, mut empty) = (SourceReader::new(&source), 0);
         loop {
             let next = comparison.next_fetch();
