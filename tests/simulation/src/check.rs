@@ -53,6 +53,19 @@ pub struct Counts {
     pub taken: usize,
     /// How often a local log was seen to have deleted uploaded segments.
     pub evicted: usize,
+    pub mirror: MirrorCounts,
+}
+
+/// What the topics of a mirror went through.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct MirrorCounts {
+    pub gaps: usize,
+    pub promotions: usize,
+    pub cancellations: usize,
+    pub failovers: usize,
+    /// Open transactions that failovers aborted.
+    pub aborts: usize,
+    pub failbacks: usize,
 }
 
 /// The checker's result.

@@ -270,8 +270,20 @@ fn plant_bug(name: &str) -> bool {
 }
 
 /// The counters that are summed over all seeds.
-const COUNTERS: [&str; 6] =
-    ["faults=", "crashes=", "shipped=", "acknowledged=", "taken=", "evicted="];
+const COUNTERS: [&str; 12] = [
+    "faults=",
+    "crashes=",
+    "shipped=",
+    "acknowledged=",
+    "taken=",
+    "evicted=",
+    "gaps=",
+    "promotions=",
+    "cancellations=",
+    "failovers=",
+    "aborts=",
+    "failbacks=",
+];
 
 /// Runs each seed in a separate process, and prints each failure with the command that replays it.
 fn soak(scenario: &str, (first, seeds): (u64, u64), options: &Options) -> ExitCode {
@@ -315,7 +327,7 @@ fn soak(scenario: &str, (first, seeds): (u64, u64), options: &Options) -> ExitCo
             });
         }
     });
-    let Ok((runs, failed, [faults, crashes, shipped, acknowledged, taken, evicted])) =
+    let Ok((runs, failed, [faults, crashes, shipped, acknowledged, taken, evicted, mirror @ ..])) =
         sums.into_inner()
     else {
         return ExitCode::FAILURE;
@@ -324,6 +336,12 @@ fn soak(scenario: &str, (first, seeds): (u64, u64), options: &Options) -> ExitCo
         "{scenario}: {runs} seeds, {failed} failed; {faults} faults, {crashes} crashes, {shipped} logs \
          shipped, {acknowledged} values acknowledged, {taken} given to workers, {evicted} evictions"
     );
+    if let [gaps @ (1..), promotions, cancellations, failovers, aborts, failbacks] = mirror {
+        println!(
+            "mirrors: {gaps} offset gaps, {promotions} promotions, {cancellations} cancelled, \
+             {failovers} failovers, {aborts} transactions aborted, {failbacks} failbacks"
+        );
+    }
     if failed == 0 && runs == seeds { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 

@@ -12,7 +12,7 @@ mod tiered_storage;
 
 use std::fmt;
 
-use crate::check::{self, Counts, Violation};
+use crate::check::{self, Counts, MirrorCounts, Violation};
 use crate::history::{History, fnv1a};
 
 /// The options of a run.
@@ -93,6 +93,16 @@ impl fmt::Display for Outcome {
             counts.taken,
             counts.evicted,
             self.violations.len()
+        )?;
+        if counts.mirror == MirrorCounts::default() {
+            return Ok(());
+        }
+        let MirrorCounts { gaps, promotions, cancellations, failovers, aborts, failbacks } =
+            counts.mirror;
+        write!(
+            f,
+            " gaps={gaps} promotions={promotions} cancellations={cancellations} \
+             failovers={failovers} aborts={aborts} failbacks={failbacks}"
         )
     }
 }

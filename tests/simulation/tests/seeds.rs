@@ -46,13 +46,15 @@ mod short {
 
 #[test]
 fn random_actions_and_faults_keep_safety_progress_and_true_health() {
-    assert_seeds_pass("random", 4, 40);
+    let summary = assert_seeds_pass("random", 4, 40);
+    assert!(summary.contains(" offset gaps"), "no mirror was checked: {summary}");
+    assert!(!summary.contains(" 0 promotions"), "no promotion was checked: {summary}");
 }
 
 #[test]
 fn one_seed_gives_one_trace() {
     let runs =
-        [("single", "11"), ("cluster", "3"), ("random", "2"), ("repeats", "1"), ("absences", "2")];
+        [("single", "11"), ("cluster", "3"), ("random", "11"), ("repeats", "1"), ("absences", "2")];
     let runs = runs.into_iter().chain([("queues", "1"), ("tiers", "1")]);
     for (scenario, seed) in runs {
         let [first, second] = [0, 1].map(|_| text(&simulation(&["run", scenario, seed])));

@@ -19,6 +19,7 @@ mod ledger;
 mod machine;
 mod maintenance;
 mod metadata_loss;
+mod mirroring;
 mod moves;
 mod operator;
 mod setup;
@@ -31,10 +32,12 @@ use std::time::Duration;
 
 use tokio::task::spawn_local;
 
+use self::mirroring::source;
 use self::setup::{Event, Setup};
 use self::world::{CLIENTS, World, now, sleep, wait_until};
 use super::brokers::{build_sim, step};
 use super::{Outcome, RunOptions, RunStats};
+use crate::client::with_timeout;
 use crate::clock;
 use crate::random::Random;
 use crate::workload::Workload;
@@ -49,12 +52,20 @@ const RUN_TIMEOUT: u64 = 900_000;
 #[must_use]
 pub fn run(plan: &RunOptions) -> (Outcome, String) {
     let mut random = Random::new(plan.seed);
-    let setup = Setup::draw(&mut random);
+    let mut setup = Setup::draw(&mut random);
+    // A run with a mirror takes twice as long.
+    if plan.seed % 8 == 3 {
+        setup.add_mirror(&mut random);
+    }
     let world = Rc::new(World::new(setup, plan.history.clone(), random));
     let mut sim = build_sim(plan, Duration::from_millis(TICK));
     for machine in &world.machines {
         let (world, id) = (Rc::clone(&world), machine.id);
         sim.host(Workload::host(id), move || machine::serve(Rc::clone(&world), id));
+    }
+    if world.mirror.is_some() {
+        let world = Rc::clone(&world);
+        sim.host(source::HOST, move || source::serve(Rc::clone(&world)));
     }
     let shared = Rc::clone(&world);
     sim.client(CLIENTS, async move {
@@ -73,6 +84,11 @@ pub fn run(plan: &RunOptions) -> (Outcome, String) {
         }
     }
     world.note("the run ends");
+    if world.mirror.is_some()
+        && let Err(error) = std::fs::remove_dir_all(source::config_dir())
+    {
+        world.fail("run", format!("removing the mirror's client file failed: {error}"));
+    }
     stats.violations.splice(..0, world.violations.take());
     for machine in &world.machines {
         stats.faults += machine.faults.get();
@@ -88,6 +104,10 @@ pub fn run(plan: &RunOptions) -> (Outcome, String) {
 async fn run_phases(world: &Rc<World>) {
     if !start(world).await {
         return world.fail("progress-start", "the cluster does not work before the first fault");
+    }
+    let timeout = Duration::from_millis(START_TIMEOUT);
+    if let Err(error) = with_timeout(timeout, mirroring::start(world)).await {
+        return world.fail("progress-start", format!("the mirror does not start: {error}"));
     }
     for _ in 0..world.setup.rounds {
         burst(world).await;
@@ -107,6 +127,7 @@ async fn run_phases(world: &Rc<World>) {
         if world.one_in(3) && metadata_loss::run(world).await.is_some() && recover(world).await {
             clients::check_final_state(world).await;
         }
+        mirroring::final_state::check(world).await;
     }
     admin::report(world).await;
     admin::refresh_view(world).await;
@@ -150,6 +171,7 @@ async fn burst(world: &Rc<World>) {
     for _ in 0..=world.below(world.setup.burst_events_max) {
         let gap_max = if world.one_in(8) { 2_000 } else { world.setup.gap_max };
         sleep(world.below(gap_max)).await;
+        mirroring::actions::draw(world);
         let Some(event) = world.pick(&world.setup.events) else { return };
         let world = Rc::clone(world);
         world.events_running.update(|count| count + 1);

@@ -36,6 +36,14 @@ pub(super) struct View {
     pub partitions: Vec<PartitionView>,
 }
 
+impl View {
+    pub(super) fn find(&self, target: Target<'_>) -> Option<&PartitionView> {
+        self.partitions
+            .iter()
+            .find(|one| one.topic == target.topic && one.index == target.partition)
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct PartitionView {
     /// Such as `t0-1`.
@@ -196,7 +204,9 @@ pub(super) async fn elect(
             let last_value = if is_over { world.next_value() } else { u64::MAX };
             partition.ledger.borrow_mut().accept_loss(message, last_value);
         }
-        if partition.is_none_or(|one| one.spec.kind == TopicKind::Transactional) {
+        if let Some(topic) = world.mirror_topic(&view.topic) {
+            topic.accept_loss(is_over);
+        } else if partition.is_none_or(|one| one.spec.kind == TopicKind::Transactional) {
             world.transactions_damaged.set(true);
         }
     }

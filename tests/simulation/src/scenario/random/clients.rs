@@ -10,7 +10,7 @@ use std::time::Duration;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::model::{ProducerEpoch, ProducerId};
 
-use super::admin::{self, check_code};
+use super::admin::{self, View, check_code};
 use super::faults::{self, FaultKind};
 use super::ledger::Transaction;
 use super::setup::TopicKind;
@@ -38,21 +38,28 @@ struct Client {
 }
 
 /// Makes up an id, because a probe must not depend on the controller, which allocates them.
-fn new_producer(world: &World) -> Producer {
+pub(super) fn new_producer(world: &World) -> Producer {
     let id = (1 << 40) + world.next_value().cast_signed();
     Producer { id: ProducerId(id), epoch: ProducerEpoch(0) }
 }
 
-/// Follows the leaders that brokers name, from a random broker to one that names itself.
 pub(super) async fn connect_to_leader(
     world: &World,
     partition: &Partition,
+) -> io::Result<Connection> {
+    follow_leaders(world, |view| Some(partition.find_in(view)?.leader)).await
+}
+
+/// Follows the leaders that brokers name, from a random broker to one that names itself.
+pub(super) async fn follow_leaders(
+    world: &World,
+    leader_in: impl Fn(&View) -> Option<i32>,
 ) -> io::Result<Connection> {
     let mut node = world.pick(&world.reachable()).ok_or(ErrorKind::HostUnreachable)?;
     for _ in 0..3 {
         let mut connection = admin::connect_to(node).await?;
         let view = admin::view(&mut connection).await?;
-        let leader = partition.find_in(&view).ok_or(ErrorKind::NotFound)?.leader;
+        let leader = leader_in(&view).ok_or(ErrorKind::NotFound)?;
         if leader == node {
             connection.request_timeout = Some(REQUEST_TIMEOUT);
             return Ok(connection);

@@ -11,6 +11,7 @@ use ottla_storage::fs::{FileSystem as _, OpenMode, SimFileSystem};
 
 use super::admin::PartitionView;
 use super::machine::Machine;
+use super::mirroring;
 use super::setup::TopicKind;
 use super::topics::Partition;
 use super::world::World;
@@ -59,7 +60,8 @@ pub(super) fn files(world: &World, machine: &Machine, folder: &str) -> Vec<(Path
 /// The offset and value of each record of one replica.
 pub(super) fn records(world: &World, machine: &Machine, target: Target<'_>) -> Vec<(i64, u64)> {
     let mut specs = world.setup.topics.iter();
-    let has_gaps = specs.any(|one| one.name == target.topic && one.kind == TopicKind::Compacted);
+    let has_gaps = specs.any(|one| one.name == target.topic && one.kind == TopicKind::Compacted)
+        || world.mirror_topic(target.topic).is_some();
     let (mut all, mut end) = (Vec::new(), None);
     let is_log = |path: &Path| path.extension().is_some_and(|extension| extension == "log");
     let folder = format!("{}-{}", target.topic, target.partition);
@@ -92,7 +94,10 @@ pub(super) fn track(world: &World, victim: &Machine, loss: Loss, destroy: impl F
         false => partition.ledger.borrow().values(),
     });
     let held: Vec<_> = held.collect();
-    destroy();
+    match loss {
+        Loss::Disk => track_mirror(world, destroy),
+        Loss::Unsynced => destroy(),
+    }
     for (partition, mut gone) in partitions.iter().zip(held) {
         for machine in std::iter::once(victim).chain(&world.machines) {
             if !gone.is_empty() {
@@ -102,6 +107,22 @@ pub(super) fn track(world: &World, victim: &Machine, loss: Loss, destroy: impl F
         if !gone.is_empty() {
             world.note(format!("{} records of {} have no copy left", gone.len(), partition.name));
             partition.ledger.borrow_mut().excuse(&gone);
+        }
+    }
+}
+
+/// Runs `destroy`, and tells the mirror topics that have lost the last copy of a record.
+fn track_mirror(world: &World, destroy: impl FnOnce()) {
+    let stored = |topic: &mirroring::Topic| -> BTreeSet<(i64, u64)> {
+        let of = |target| world.machines.iter().flat_map(move |one| records(world, one, target));
+        topic.targets().into_iter().flat_map(of).collect()
+    };
+    let held: Vec<_> = world.mirror_topics().iter().map(stored).collect();
+    destroy();
+    for (topic, held) in world.mirror_topics().iter().zip(held) {
+        if !held.is_subset(&stored(topic)) {
+            world.note(format!("records of {} have no copy left", topic.name));
+            topic.accept_loss(true);
         }
     }
 }

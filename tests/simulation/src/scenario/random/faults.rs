@@ -49,6 +49,10 @@ pub(super) enum FaultKind {
     BitRot,
     ObjectStore,
     ClockJump,
+    /// The mirror's source is cut off from the victim, or at level 2 from all brokers. At level 0 the
+    /// messages arrive when the fault ends.
+    CutSource,
+    SourcePowerLoss,
 }
 
 impl FaultKind {
@@ -143,7 +147,10 @@ impl fmt::Display for ActiveFault {
         write!(f, "{:?} n{}", self.kind, self.node)?;
         match self.kind {
             kind if kind.has_peer() => write!(f, " n{}", self.peer),
-            FaultKind::FullDisk | FaultKind::SlowSyncs | FaultKind::SlowLinks => {
+            FaultKind::FullDisk
+            | FaultKind::SlowSyncs
+            | FaultKind::SlowLinks
+            | FaultKind::CutSource => {
                 write!(f, " level {}", self.level)
             }
             _ => Ok(()),

@@ -13,6 +13,7 @@ use super::TICK;
 use super::copies::{self, Loss};
 use super::faults::{self, ActiveFault, FaultKind};
 use super::machine::{Machine, Process};
+use super::mirroring::source;
 use super::world::{CLIENTS, World, now};
 use crate::disk::SyncLatency;
 use crate::firewall::Rule;
@@ -44,6 +45,7 @@ pub(super) fn step(world: &World, sim: &mut Sim<'_>) {
     for fault in begun.iter().chain(&ended) {
         set_up_disk(world, world.machine(fault.node));
         set_up_links(world, sim);
+        set_up_source(world, sim);
     }
     if world.faults.borrow().iter().any(|fault| fault.kind == FaultKind::ObjectStore)
         && !world.quiet.get()
@@ -218,6 +220,25 @@ fn set_up_disk(world: &World, machine: &Machine) {
             }
             FaultKind::OutOfFiles => disk.run_out_of_files(),
             _ => {}
+        }
+    }
+}
+
+/// A broker that is cut off from the others still reaches the source, so a deposed leader goes on copying.
+fn set_up_source(world: &World, sim: &mut Sim<'_>) {
+    let (Some(mirror), faults) = (&world.mirror, world.faults.borrow()) else { return };
+    mirror.source.set_down(sim, faults.iter().any(|one| one.kind == FaultKind::SourcePowerLoss));
+    for machine in &world.machines {
+        let host = &*Workload::host(machine.id);
+        let cut_level = faults.iter().filter_map(|one| match one.kind {
+            FaultKind::Pause if one.node == machine.id => Some(0),
+            FaultKind::CutSource if one.node == machine.id || one.level == 2 => Some(one.level),
+            _ => None,
+        });
+        match cut_level.max() {
+            None => sim.release(host, source::HOST),
+            Some(0) => sim.hold(host, source::HOST),
+            Some(_) => sim.partition(host, source::HOST),
         }
     }
 }

@@ -13,6 +13,7 @@ use ottla_config::loader::{self, Sources};
 
 use super::TICK;
 use super::faults::FaultKind;
+use super::mirroring::source;
 use super::setup::Setup;
 use super::world::{World, now, sleep};
 use crate::clock::{HostClock, WallSkew};
@@ -170,6 +171,9 @@ fn options(world: &World, machine: &Machine) -> Result<BrokerOptions, Box<dyn Er
         settings.extend(TIERED_SETTINGS.split_whitespace().map(str::to_owned));
         let skips_uploaded = machine.seed.is_multiple_of(2);
         settings.push(format!("follower.fetch.last.tiered.offset.enable={skips_uploaded}"));
+    }
+    if world.mirror.is_some() {
+        settings.push(format!("ottla.mirror.config.dir={}", source::config_dir().display()));
     }
     if setup.racks > 0 {
         settings.push(format!("broker.rack=r{}", id % setup.racks));

@@ -8,6 +8,7 @@ use std::fmt;
 
 use super::actions::Action;
 use super::faults::FaultKind;
+use super::mirroring::actions::MirrorAction;
 use crate::random::Random;
 
 /// With an internal topic, may-stop can still name every topic.
@@ -63,6 +64,8 @@ pub(super) struct Setup {
     pub focus_percent: u64,
     /// Each event appears as often as its weight says.
     pub events: Vec<Event>,
+    /// Weighted like the events. Empty in a run without a mirror.
+    pub mirror_actions: Vec<MirrorAction>,
 }
 
 fn one_of<T: Copy>(random: &mut Random, values: &[T]) -> T {
@@ -94,6 +97,22 @@ impl Setup {
             lasting_percent: one_of(random, &[5, 20, 50]),
             focus_percent: one_of(random, &[0, 60, 90]),
             events: draw_events(random),
+            mirror_actions: Vec::new(),
+        }
+    }
+
+    /// The mirror's topics take the place of all initial ones but the first.
+    pub(super) fn add_mirror(&mut self, random: &mut Random) {
+        self.initial_topics = 1;
+        // These make replicas recover, truncate and copy their logs.
+        let faults = [FaultKind::PowerLoss, FaultKind::Isolate].map(Event::Fault);
+        let events = faults.into_iter().chain([Event::Action(Action::Move)]);
+        self.events.extend(events.cycle().take(3 + self.events.len() / 4));
+        while self.mirror_actions.is_empty() {
+            for (action, frequency) in MirrorAction::ALL {
+                let weight = frequency * one_of(random, &[0, 1, 2]);
+                self.mirror_actions.extend((0..weight).map(|_| action));
+            }
         }
     }
 

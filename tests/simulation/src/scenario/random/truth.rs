@@ -20,8 +20,11 @@ pub(super) const DETECTION_MILLIS: u64 = 10_000;
 /// The time for a client to find that a partition has recovered: a request timeout and a few retries.
 const CLIENT_RETRY_MILLIS: u64 = 4_000;
 
+/// A mirror has its own checks, and its risks must not hide an unreported outage.
 pub(super) fn is_failure(risk: &Risk) -> bool {
-    risk.is_failure() || risk.severity == Severity::Error || risk.kind.name() == "voter_unavailable"
+    let kind = risk.kind.name();
+    !kind.starts_with("mirror")
+        && (risk.is_failure() || risk.severity == Severity::Error || kind == "voter_unavailable")
 }
 
 pub(super) fn is_healthy(report: &Report) -> bool {

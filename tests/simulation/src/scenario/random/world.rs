@@ -12,6 +12,7 @@ use super::admin::{PartitionView, View};
 use super::corruption::Corruption;
 use super::faults::{ActiveFault, FaultKind};
 use super::machine::{Machine, Process};
+use super::mirroring::{self, Mirror};
 use super::setup::Setup;
 use super::topics::{Partition, Topic};
 use crate::check::{Counts, Violation};
@@ -33,6 +34,7 @@ pub(super) struct World {
     pub machines: Vec<Machine>,
     pub bucket: Bucket,
     pub topics: Vec<Topic>,
+    pub mirror: Option<Mirror>,
     pub faults: RefCell<Vec<ActiveFault>>,
     /// Metadata replicas whose disks were destroyed.
     pub destroyed_voters: RefCell<Vec<Voter>>,
@@ -85,6 +87,7 @@ impl World {
             machines: ids.map(|id| Machine::new(id, &setup, &mut random)).collect(),
             bucket: Bucket::new(&mut random),
             topics: setup.topics.iter().map(|_| Topic::default()).collect(),
+            mirror: (!setup.mirror_actions.is_empty()).then(|| Mirror::new(&mut random)),
             balancer_may_move: Cell::new(setup.balance != "off"),
             setup,
             history,
@@ -206,6 +209,14 @@ impl World {
 
     pub(super) fn partition(&self, view: &PartitionView) -> Option<Rc<Partition>> {
         self.partitions().into_iter().find(|one| one.name == view.name)
+    }
+
+    pub(super) fn mirror_topics(&self) -> &[mirroring::Topic] {
+        self.mirror.as_ref().map_or(&[], |mirror| &mirror.topics)
+    }
+
+    pub(super) fn mirror_topic(&self, name: &str) -> Option<&mirroring::Topic> {
+        self.mirror_topics().iter().find(|topic| topic.name == name)
     }
 
     pub(super) fn describe_faults(&self) -> String {
