@@ -32,6 +32,8 @@ fn every_suggested_command_parses() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let sources = ["coordinator/balancer/src", "broker/balancer/src", "docker/monitoring"];
     let text = sources.map(|source| read_all(&root.join(source))).concat();
+    // Alert rules have doubled braces.
+    let text = text.replace("{{", "{").replace("}}", "}");
     let fixes = commands(&text, '"');
     assert!(fixes.len() >= 10, "{fixes:?}");
     for command in fixes {

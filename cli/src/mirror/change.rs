@@ -61,9 +61,11 @@ impl Change<'_> {
                 return Ok(*report);
             }
         }
-        if matches!(self.operation, Operation::Delete { .. }) {
+        if matches!(self.operation, Operation::Delete { .. })
+            && let Ok(status) = self.status(&[], false).await
+        {
             // The last chance to see them, such as that of a fence.
-            notes.extend(problems::notes(&self.status(&[], false).await?.findings));
+            notes.extend(problems::notes(&status.findings));
         }
         let changes = self.send(false).await?;
         if waits {
