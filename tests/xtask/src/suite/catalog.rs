@@ -214,13 +214,6 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/differential/run", Broker::StartCommand),
     },
     Step {
-        name: "avro-oracle",
-        about: "random Avro schemas and payloads, compared with Apache Avro's Java library",
-        suite: Suite::Slow,
-        tools: &[PYTHON, JDK, MAVEN],
-        action: Action::Script("tests/schemas/avro-oracle", Broker::None),
-    },
-    Step {
         name: "racks",
         about: "consumers that read from the replica in their rack",
         suite: Suite::Slow,
@@ -287,13 +280,6 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/image/run", Broker::Debug),
     },
     Step {
-        name: "kubernetes",
-        about: "the Helm chart on a real control plane: install, scale, upgrade, evict",
-        suite: Suite::Slow,
-        tools: &[PYTHON, MICROMAMBA, IP, OPENSSL, ROOT],
-        action: Action::Script("tests/kubernetes/run --only lifecycle", Broker::Debug),
-    },
-    Step {
         name: "manual",
         about: "the manual's sh blocks, files and inline commands; takes page names",
         suite: Suite::Slow,
@@ -338,6 +324,20 @@ pub(super) const STEPS: &[Step] = &[
         suite: Suite::ByHand,
         tools: &[],
         action: Action::Check(rustdoc),
+    },
+    Step {
+        name: "avro-oracle",
+        about: "random Avro schemas and payloads, compared with Apache Avro's Java library",
+        suite: Suite::ByHand,
+        tools: &[PYTHON, JDK, MAVEN],
+        action: Action::Script("tests/schemas/avro-oracle", Broker::None),
+    },
+    Step {
+        name: "kubernetes",
+        about: "the Helm chart on a real control plane: install, scale, upgrade, evict",
+        suite: Suite::ByHand,
+        tools: &[PYTHON, MICROMAMBA, IP, OPENSSL, ROOT],
+        action: Action::Script("tests/kubernetes/run --only lifecycle", Broker::Debug),
     },
     Step {
         name: "advisories",
