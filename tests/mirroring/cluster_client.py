@@ -17,6 +17,17 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 Settings = Mapping[str, object]
 
 
+def committed_offsets(consumer: rdkafka.Consumer, topic: str) -> list[TopicPartition] | None:
+    """None while a new Kafka creates and loads its offsets topic."""
+    error = rdkafka.KafkaError
+    try:
+        return consumer.committed([TopicPartition(topic, 0)], TIMEOUT)
+    except rdkafka.KafkaException as failure:
+        if failure.args[0].code() in (error.NOT_COORDINATOR, error.COORDINATOR_LOAD_IN_PROGRESS, error.COORDINATOR_NOT_AVAILABLE):
+            return None
+        raise
+
+
 class Record(NamedTuple):
     partition: int
     offset: int
@@ -100,12 +111,12 @@ class Client:
 
     def commit(self, group: str, topic: str, offset: int) -> None:
         with contextlib.closing(rdkafka.Consumer({**self.settings, "group.id": group})) as consumer:
-            consumer.committed([TopicPartition(topic, 0)], TIMEOUT)
+            until("the coordinator", lambda: committed_offsets(consumer, topic))
             same(consumer.commit(offsets=[TopicPartition(topic, 0, offset)], asynchronous=False)[0].error, None, "the commit's error")
 
     def committed(self, group: str, topic: str) -> int:
         with contextlib.closing(rdkafka.Consumer({**self.settings, "group.id": group})) as consumer:
-            return consumer.committed([TopicPartition(topic, 0)], TIMEOUT)[0].offset
+            return until("the coordinator", lambda: committed_offsets(consumer, topic))[0].offset
 
     def members(self, group: str) -> list[Any]:
         return result(self.admin.describe_consumer_groups([group])).members

@@ -103,12 +103,14 @@ pub fn wait_until<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
 /// # Panics
 /// All attempts fail.
 pub async fn start_with_retries(cluster: &mut TestCluster, node: i32) {
-    for _ in 0..10 {
+    for _ in 1..10 {
         if cluster.start_node(node).await.is_ok() {
             return;
         }
     }
-    panic!("node {node} does not start");
+    if let Err(error) = cluster.start_node(node).await {
+        panic!("node {node} does not start: {error}");
+    }
 }
 
 /// Prints the brokers' logs if `OTTLA_LOG` is set.
