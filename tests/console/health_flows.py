@@ -16,7 +16,7 @@ def cluster_health(stage: Stage) -> None:
     expect(page.get_by_role("heading", name=re.compile(r"Ready, with \d+ risk"))).to_be_visible()
     page.get_by_role("link", name=re.compile(r"See \d+ risk")).click()
     risk = page.get_by_role("region", name="Risks").get_by_role("listitem").filter(has_text="fragile: 1 partition with one replica")
-    fix = shlex.split(risk.locator("code").inner_text())[1:]
+    fix = shlex.split(risk.locator("code").last.inner_text())[1:]
 
     traffic = page.get_by_role("img", name=re.compile(r"Broker 1, In: [1-9]"))
 
