@@ -12,6 +12,7 @@ EXCUSES = [
     ("kubernetes", "helm upgrade --install", KUBERNETES),
     ("kubernetes", "helm upgrade ottla", KUBERNETES),
     ("kubernetes", "kubectl get secret", KUBERNETES),
+    ("kubernetes", "kubectl create secret generic sources", KUBERNETES),
     ("kubernetes", "ottla cluster secret", KUBERNETES),
     ("kubernetes", "kubectl patch pvc", KUBERNETES),
     ("kubernetes", "kubectl delete pvc data", KUBERNETES),
