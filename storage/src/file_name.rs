@@ -76,6 +76,8 @@ pub const PARTITION_METADATA: &str = "partition.metadata";
 pub const META_PROPERTIES_FILE: &str = "meta.properties";
 /// An Ottla-specific file with the index checksums of sealed segments. Kafka ignores it.
 pub const SEGMENT_SEALS: &str = "segment-seals";
+/// The offsets next to the gaps in a mirror's last segment. Kafka ignores this file.
+pub const GAP_OFFSETS: &str = "gap-offsets";
 /// Holds the partition's remote state for tiered storage.
 pub const REMOTE_STATE_FILE: &str = "remote-mark";
 /// Marks a log that arrived by snapshot transfer. The receiver chooses the content.

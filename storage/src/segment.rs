@@ -23,6 +23,7 @@ use crate::index::{AbortedTxn, IndexSpacing};
 use crate::seal::{MaxTimestamp, Seal};
 
 mod damage;
+pub(crate) mod gap_offsets;
 mod indexes;
 mod locate;
 pub mod old_format;
@@ -59,6 +60,7 @@ pub(crate) struct Segment {
     /// When the first batch was appended; `None` where an earlier process appended it.
     first_append: Option<MonoTime>,
     spacing: IndexSpacing,
+    pub(crate) gap_offsets: gap_offsets::GapOffsets,
     seal: Option<Seal>,
     indexes: Mutex<Indexes>,
     pub(crate) damage: SharedDamage,
@@ -106,6 +108,7 @@ impl Segment {
             created: now,
             first_append: None,
             spacing: IndexSpacing::default(),
+            gap_offsets: gap_offsets::GapOffsets::default(),
             seal: None,
             indexes: Mutex::new(Indexes::new(dir, base, lengths)),
             damage: SharedDamage::default(),
@@ -346,9 +349,9 @@ impl Segment {
         self.size = self.size.max(size);
     }
 
-    /// Whether the offset or time index is full.
+    /// Whether the offset index, the time index or the gap offsets are full.
     pub(crate) fn index_full(&mut self, index_bytes_max: u32) -> bool {
-        self.indexes.get_mut().is_full(index_bytes_max)
+        self.indexes.get_mut().is_full(index_bytes_max) || self.gap_offsets.is_full()
     }
 
     /// Writes the indexes at their exact length, as Kafka does when it rolls or closes a segment.

@@ -22,8 +22,8 @@ impl IndexSpacing {
         Self { since_entry: 0, previous: Some((previous, is_indexed)) }
     }
 
-    pub(crate) const fn knows_previous(&self) -> bool {
-        self.previous.is_some()
+    pub(crate) fn previous_position(&self) -> Option<u64> {
+        self.previous.map(|(entry, _)| entry.position.into())
     }
 
     /// The entries to add for the next batch.

@@ -346,11 +346,10 @@ impl PartitionLog {
     ) -> Result<(), AppendError> {
         self.maybe_roll(assigned.iter().map(|batch| &batch.header), total_bytes(assigned), now)?;
         let headers: Vec<BatchHeader> = assigned.iter().map(|batch| batch.header).collect();
-        if headers[0].base_offset > self.log_end {
-            let (dir, end) = (self.dir.clone(), self.log_end);
-            if let Err(error) = self.active_mut().prepare_gap(&dir, end) {
-                tracing::warn!(%error, "cannot index an offset gap; the scrubber will");
-            }
+        if headers[0].base_offset > self.log_end
+            && let Err(error) = self.index_gap(&headers[0])
+        {
+            tracing::warn!(%error, "cannot index an offset gap; the scrubber will");
         }
         let mut parts = Vec::with_capacity(assigned.len() * 2);
         for batch in assigned {

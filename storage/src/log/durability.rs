@@ -10,7 +10,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use ottla_protocol::model::{Now, Offset};
 
@@ -42,6 +42,7 @@ pub(super) struct Durability {
     max_recovery_point: Offset,
     /// Files besides the active segment's `.log` with unsynced bytes.
     dirty_files: Vec<Arc<dyn File>>,
+    gap_file: Option<Weak<dyn File>>,
     dirty_dirs: Vec<PathBuf>,
     in_flight: Option<FlushJob>,
     /// The log was truncated to this offset during the running job, so the job covers nothing beyond it.
@@ -55,6 +56,7 @@ impl Durability {
             flushed,
             max_recovery_point: flushed,
             dirty_files: Vec::new(),
+            gap_file: None,
             dirty_dirs: Vec::new(),
             in_flight: None,
             in_flight_bound: Offset(i64::MAX),
@@ -89,6 +91,23 @@ impl Durability {
 
     pub(super) fn add_file(&mut self, file: Arc<dyn File>) {
         self.dirty_files.push(file);
+    }
+
+    /// The handle of the gap offsets that the next flush syncs. There is one, however many gaps it covers.
+    pub(super) fn gap_file(
+        &mut self,
+        open: impl FnOnce() -> std::io::Result<Arc<dyn File>>,
+    ) -> std::io::Result<Arc<dyn File>> {
+        let known = self.gap_file.as_ref().and_then(Weak::upgrade);
+        if let Some(file) =
+            known.filter(|known| self.dirty_files.iter().any(|file| Arc::ptr_eq(file, known)))
+        {
+            return Ok(file);
+        }
+        let file = open()?;
+        self.gap_file = Some(Arc::downgrade(&file));
+        self.add_file(Arc::clone(&file));
+        Ok(file)
     }
 
     pub(super) fn add_dir(&mut self, dir: PathBuf) {

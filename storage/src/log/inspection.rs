@@ -17,6 +17,7 @@ use crate::fs::OpenMode;
 use crate::leader_epoch::LeaderEpochCache;
 use crate::producer_state::TxnOutcome;
 use crate::seal::{Seal, Seals};
+use crate::segment::gap_offsets::GapOffsets;
 use crate::segment::scan::Gaps;
 use crate::segment::{BatchBoundary, Expected, Segment, SegmentReader, SharedDamage};
 
@@ -362,7 +363,12 @@ impl PartitionLog {
         let gaps = if base < self.seals.compacted.within { Gaps::Allowed } else { Gaps::Rejected };
         let gap_at_end = if next.is_some() { gaps } else { Gaps::Allowed };
         let epochs = self.checkpointed_epochs(&seals).unwrap_or_else(|| self.epochs.clone());
-        Ok(Expected { base, end, gaps, gap_at_end, epochs })
+        let gap_offsets = if base == segment.base() {
+            segment.gap_offsets.clone()
+        } else {
+            GapOffsets::default()
+        };
+        Ok(Expected { base, end, gaps, gap_at_end, epochs, gap_offsets })
     }
 
     fn checkpointed_epochs(&self, seals: &Seals) -> Option<LeaderEpochCache> {

@@ -3,14 +3,21 @@
 //! Invariant: the gap limit is durable before a batch that follows a gap is written. So a gap above the limit
 //! is corruption, as in any other log.
 
+use std::io::IoSlice;
+
 use ottla_protocol::model::{Offset, ProducerId};
 use ottla_protocol::records::BatchHeader;
 
 use super::append::is_disk_full;
 use super::{LeaderBatch, PartitionLog};
 use crate::error::{AppendError, LogError};
+use crate::file_name::GAP_OFFSETS;
+use crate::fs::OpenMode;
 use crate::seal::CompactedBounds;
+use crate::segment::gap_offsets::{ENTRY_BYTES, GapOffsets};
 use crate::settings::MirrorRole;
+
+const GAP_OFFSETS_BYTES_MAX: u64 = 4 << 20;
 
 impl PartitionLog {
     /// No batch that starts above this offset follows a gap.
@@ -66,12 +73,58 @@ impl PartitionLog {
         Ok(())
     }
 
+    /// Records both sides of the gap before `next`. The flush of that batch makes the record durable.
+    pub(super) fn index_gap(&mut self, next: &BatchHeader) -> Result<(), LogError> {
+        let (dir, end) = (self.dir.clone(), self.log_end);
+        self.active_mut().prepare_gap(&dir, end)?;
+        if self.settings.mirror == MirrorRole::Never {
+            return Ok(());
+        }
+        let is_first = self.active_mut().gap_offsets.is_empty();
+        if is_first {
+            self.segments
+                .iter_mut()
+                .for_each(|segment| segment.gap_offsets = GapOffsets::default());
+            self.durability.add_dir(dir.root.to_path_buf());
+        }
+        let (entries, path) =
+            (self.active_mut().add_gap_offsets(&dir, end, next)?, dir.root.join(GAP_OFFSETS));
+        let mut write = || {
+            let file = self.durability.gap_file(|| dir.fs.open(&path, OpenMode::Create))?;
+            if is_first {
+                file.set_len(0)?;
+            }
+            file.write_all_at(
+                &[IoSlice::new(&entries)],
+                file.len()?.next_multiple_of(ENTRY_BYTES as u64),
+            )
+        };
+        write().map_err(LogError::io("write", &path))
+    }
+
+    /// A closed segment with a seal may have been compacted since, and its index is verified instead.
+    fn load_gap_offsets(&mut self) {
+        let Ok(Some(file)) =
+            self.dir.read_small(&self.dir.root.join(GAP_OFFSETS), GAP_OFFSETS_BYTES_MAX)
+        else {
+            return;
+        };
+        for (age, segment) in self.segments.iter_mut().rev().take(2).enumerate() {
+            if age == 0 || segment.seal().is_none() {
+                segment.gap_offsets = GapOffsets::parse(segment.base(), &file);
+            }
+        }
+    }
+
     /// Runs recovery. If the gap limit was lost with the seal file, the log's end becomes the new one.
     pub(super) fn recover_with_gaps(
         &mut self,
         recover: impl FnOnce(&mut Self) -> Result<(), LogError>,
     ) -> Result<(), LogError> {
         const NO_LIMIT: Offset = Offset(i64::MAX);
+        if self.settings.mirror != MirrorRole::Never {
+            self.load_gap_offsets();
+        }
         // A truncation lowers the limit before it removes the batches above it.
         let is_lost = self.seals.was_invalid || self.truncated_at().is_some();
         if is_lost && self.settings.mirror != MirrorRole::Never && self.size_bytes() > 0 {

@@ -189,7 +189,9 @@ impl PartitionLog {
             || end.offset <= self.seals.compacted.between
             || self.may_accept_loss();
         let gap_at_end = if may_end_early { Gaps::Allowed } else { gaps };
-        Expected { base, end, gaps, gap_at_end, epochs: self.epochs.covering(base, end.offset) }
+        let (epochs, gap_offsets) =
+            (self.epochs.covering(base, end.offset), segment.gap_offsets.clone());
+        Expected { base, end, gaps, gap_at_end, epochs, gap_offsets }
     }
 
     /// The offset index from `position` on, if the segment was compacted and the index is intact.

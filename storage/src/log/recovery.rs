@@ -436,6 +436,12 @@ impl PartitionLog {
             let next = scan.advance().and_then(|frame| match frame {
                 Some(frame) => durable
                     .check(&frame, expected)
+                    .and_then(|()| {
+                        let checked =
+                            segment.gap_offsets.check(base, frame.position, &frame.header);
+                        checked
+                            .map_err(|fault| ScanError::Fault { position: frame.position, fault })
+                    })
                     .and_then(|()| verify_crc(&*file, &frame))
                     .map(|()| Some(frame)),
                 None => Ok(None),

@@ -3,6 +3,7 @@
 //! Searches use only indexes and batch headers. They never read records or change the log file.
 
 use ottla_protocol::model::{Offset, Timestamp};
+use ottla_protocol::records::BatchHeader;
 
 use super::scan::{BatchScan, Frame, Gaps, ScanError};
 use super::{BatchBoundary, Indexes, Segment, Trust};
@@ -99,7 +100,7 @@ impl Segment {
 
     /// Finds the last batch, unless it was just appended, so that both sides of a gap after it are indexed.
     pub(crate) fn prepare_gap(&mut self, dir: &PartitionDir, end: Offset) -> Result<(), LogError> {
-        if self.size == 0 || self.spacing.knows_previous() {
+        if self.size == 0 || self.spacing.previous_position().is_some() {
             return Ok(());
         }
         let Some(last) = self.locate(dir, end.plus(-1))? else { return Ok(()) };
@@ -109,6 +110,24 @@ impl Segment {
             self.spacing = IndexSpacing::after(entry, indexed == Some(entry));
         }
         Ok(())
+    }
+
+    /// Adds the last batch, which ends at `end`, and the next one to the gap offsets. Returns the new entries.
+    pub(crate) fn add_gap_offsets(
+        &mut self,
+        dir: &PartitionDir,
+        end: Offset,
+        next: &BatchHeader,
+    ) -> Result<Vec<u8>, LogError> {
+        let mut entries = Vec::new();
+        if let Some(position) = self.spacing.previous_position()
+            && let Some(Frame { mut header, .. }) = self.frame_at(dir, position)?
+        {
+            header.base_offset = end.plus(-1 - i64::from(header.last_offset_delta));
+            self.gap_offsets.add(self.base, position, &header, &mut entries);
+        }
+        self.gap_offsets.add(self.base, self.size, next, &mut entries);
+        Ok(entries)
     }
 
     /// The last indexed batch whose entry satisfies `before`, an earlier one if its header is damaged, or the
@@ -304,9 +323,9 @@ impl Segment {
         let mut spacing = IndexSpacing::default();
         let mut scan = self.scan(dir, 0)?;
         while let Some(frame) = self.next_frame(&mut scan, dir)? {
-            indexes.update_timestamps(self.base, frame.position, &frame.header);
-            for entry in spacing.entries(self.base, frame.position, &frame.header, REBUILD_INTERVAL)
-            {
+            let header = self.gap_offsets.corrected(self.base, frame.position, frame.header);
+            indexes.update_timestamps(self.base, frame.position, &header);
+            for entry in spacing.entries(self.base, frame.position, &header, REBUILD_INTERVAL) {
                 // On a full disk the entries stay in memory, and reads go on.
                 if let Err(error) = indexes.push(dir, self.base, entry) {
                     tracing::debug!(%error, "cannot write rebuilt index entries yet");

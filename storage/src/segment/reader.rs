@@ -4,7 +4,7 @@
 //! |---|---|
 //! | length, magic byte, attributes, records | Kafka's CRC, and the header's own limits |
 //! | leader epoch | the log's leader epochs |
-//! | base offset | the batches before and after it; next to a compaction gap, the offset index |
+//! | base offset | the batches before and after it; next to a gap, the offset index or [`GapOffsets`] |
 //!
 //! A reader needs no lock, and stays valid if its segment is deleted.
 
@@ -15,6 +15,7 @@ use ottla_protocol::model::Offset;
 use ottla_protocol::records::{Batch, BatchHeader, HEADER};
 
 use super::damage::SharedDamage;
+use super::gap_offsets::GapOffsets;
 use super::scan::{
     Frame, FrameFault, Gaps, ScanError, check_header, check_order, find_frame, verify_crc,
 };
@@ -53,6 +54,7 @@ pub(crate) struct Expected {
     pub(crate) gaps: Gaps,
     pub(crate) gap_at_end: Gaps,
     pub(crate) epochs: LeaderEpochCache,
+    pub(crate) gap_offsets: GapOffsets,
 }
 
 impl Expected {
@@ -60,6 +62,7 @@ impl Expected {
     pub(crate) fn check(&self, head: &[u8], at: BatchBoundary) -> Result<BatchHeader, FrameFault> {
         let header = check_header(head, self.end.position.saturating_sub(at.position), self.base)?;
         check_order(header, at.offset, self.gaps)?;
+        self.gap_offsets.check(self.base, at.position, &header)?;
         if header.next_offset() > self.end.offset {
             return Err(FrameFault::OffsetRange(header.base_offset));
         }
@@ -116,7 +119,14 @@ impl SegmentReader {
     #[must_use]
     pub fn of_file(file: Arc<dyn File>, base: Offset, end: BatchBoundary) -> Self {
         let (gaps, epochs) = (Gaps::Allowed, LeaderEpochCache::default());
-        let expected = Expected { base, end, gaps, gap_at_end: gaps, epochs };
+        let expected = Expected {
+            base,
+            end,
+            gaps,
+            gap_at_end: gaps,
+            epochs,
+            gap_offsets: GapOffsets::default(),
+        };
         Self::new(file, PartitionDir::unnamed(), SharedDamage::default(), expected)
     }
 

@@ -201,6 +201,62 @@ fn a_damaged_base_offset_is_found_on_both_sides_of_the_gap_limit() {
     }
 }
 
+#[test]
+fn a_batch_that_moved_into_a_gap_is_found_although_the_index_is_rebuilt() {
+    // Crashes with these recovery points, and a truncation.
+    for recovery_point in [Some(0), Some(504), None] {
+        for (offset, base) in
+            [(3, 2), (3, 0), (4, 5), (8, 5), (8, 12), (17, 16), (20, 84), (500, 244)]
+        {
+            let fixture =
+                Fixture::new(LogSettings { index_interval_bytes: 0, ..one_segment().settings });
+            let mut log = fixture.create();
+            copy_all(&mut log, &OFFSETS);
+            log.close_clean(now(0)).unwrap();
+            set_base_offset(&fixture, offset, base);
+            let open = || match recovery_point.map(Offset) {
+                Some(recovery_point) => {
+                    let unsynced_damage = UnsyncedDamage::Report;
+                    fixture
+                        .open(&OpenContext { recovery_point, unsynced_damage, ..fixture.context() })
+                        .0
+                }
+                None => {
+                    let mut log = fixture.open_clean();
+                    let _may_find_the_damage = log.truncate_to(Offset(503), now(0));
+                    log
+                }
+            };
+            let log = open();
+            let known = log.known_damage().first().map(|damage| damage.from);
+            let found = known.or_else(|| log.first_damage(Offset::ZERO).unwrap());
+            let case = format!("{offset} at {base}, recovery point {recovery_point:?}");
+            assert!(found.is_some_and(|from| from <= Offset(offset)), "{case}: {found:?}");
+            drop(log);
+            set_base_offset(&fixture, offset, offset);
+            assert_eq!(
+                stored(&fixture.open(&fixture.context()).0, 0)[..11],
+                OFFSETS[..11],
+                "{case}"
+            );
+        }
+    }
+}
+
+#[test]
+fn damage_to_the_gap_offsets_does_no_harm() {
+    let intact = disk(1);
+    let mut log = recover(&intact, Offset::ZERO).unwrap();
+    copy_all(&mut log, &OFFSETS[..3]);
+    log.flush_now().unwrap();
+    for bit in 0..3 * 16 * 8 {
+        let disk = intact.fork(bit);
+        disk.crash();
+        disk.flip_bit(&Fixture::path(crate::file_name::GAP_OFFSETS), bit).unwrap();
+        assert_eq!(stored(&recover(&disk, Offset(9)).unwrap(), 0), OFFSETS[..3], "bit {bit}");
+    }
+}
+
 /// Neither the index nor a next batch contradicts it.
 #[test]
 fn recovery_finds_a_last_batch_that_moved_above_the_gap_limit() {
