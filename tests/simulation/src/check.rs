@@ -41,6 +41,15 @@ impl fmt::Display for Violation {
     }
 }
 
+/// Fails the check if something was found.
+pub(crate) fn forbid<T: fmt::Debug>(
+    check: &'static str,
+    what: &str,
+    found: Option<T>,
+) -> Result<(), Violation> {
+    found.map_or(Ok(()), |found| Err(Violation { check, message: format!("{what}: {found:?}") }))
+}
+
 /// How much was checked. A check without input proves nothing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Counts {
@@ -53,6 +62,8 @@ pub struct Counts {
     pub taken: usize,
     /// How often a local log was seen to have deleted uploaded segments.
     pub evicted: usize,
+    /// The rows of Iceberg tables that were compared with their topics.
+    pub table_rows: usize,
     pub mirror: MirrorCounts,
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use ottla_broker::clock::{Sleep, TimeSource};
 use ottla_protocol::model::{MonoTime, Now, Timestamp};
+use tokio::sync::watch;
 
 thread_local! {
     static ELAPSED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
@@ -73,6 +74,37 @@ impl TimeSource for HostClock {
         // Caps the deadline at about a century, because tokio's clock cannot represent every duration.
         let span = deadline.since_start().min(Duration::from_secs(3_000_000_000));
         Box::pin(tokio::time::sleep_until(self.start + span))
+    }
+}
+
+/// Holds back a host's timers, as in a stopped process. Clones share the state.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Timers(watch::Sender<bool>);
+
+impl Timers {
+    pub(crate) fn set_paused(&self, is_paused: bool) {
+        self.0.send_replace(is_paused);
+    }
+}
+
+/// A clock whose sleeps do not end while its timers are paused.
+#[derive(Debug)]
+pub(crate) struct PausableClock {
+    pub clock: HostClock,
+    pub timers: Timers,
+}
+
+impl TimeSource for PausableClock {
+    fn now(&self) -> Now {
+        self.clock.now()
+    }
+
+    fn sleep_until(&self, deadline: MonoTime) -> Sleep {
+        let (sleep, mut paused) = (self.clock.sleep_until(deadline), self.timers.0.subscribe());
+        Box::pin(async move {
+            sleep.await;
+            let _resumed = paused.wait_for(|is_paused| !*is_paused).await;
+        })
     }
 }
 

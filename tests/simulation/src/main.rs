@@ -43,6 +43,7 @@ usage: ottla-simulation run  <scenario> <seed> [options]
        ottla-simulation soak <scenario> <first seed> <seeds> [--jobs N] [options]
        ottla-simulation check <history.jsonl>
 scenarios: random, which draws everything from the seed and ignores --millis;
+           commits, whose seeds 0 to 540 each interrupt an Iceberg table at another step;
            single, holes, rot; cluster, decay, restarts,
            elections, repeats, absences, gone, spares, balancing,
            copies, handovers, ends, markers; queue, queues;
@@ -67,6 +68,8 @@ const HANG_LIMIT: Duration = Duration::from_secs(1_800);
 
 /// The scenario that has no fixed configuration.
 const RANDOM: &str = "random";
+/// The scenario whose seed only chooses the fault.
+const COMMITS: &str = "commits";
 
 /// The parsed command line.
 #[derive(Clone, Debug, Default)]
@@ -183,7 +186,7 @@ fn scenario_config(scenario: &str) -> Option<ScenarioConfig> {
 
 fn run(scenario: &str, seed: u64, options: &Options) -> ExitCode {
     let config = scenario_config(scenario);
-    if config.is_none() && scenario != RANDOM {
+    if config.is_none() && scenario != RANDOM && scenario != COMMITS {
         return usage();
     }
     if let Ok(filter) = std::env::var("OTTLA_SIM_LOG") {
@@ -201,12 +204,14 @@ fn run(scenario: &str, seed: u64, options: &Options) -> ExitCode {
         return ExitCode::from(2);
     }
     clock::capture_panics();
+    let (case, seed) = (seed, if scenario == COMMITS { 1 } else { seed });
     mad_turmoil::rand::set_rng(rand::rngs::StdRng::seed_from_u64(seed));
     let clocks = mad_turmoil::time::SimClocksGuard::init();
     let history = if options.print_events { History::printing() } else { History::default() };
     let plan = RunOptions { seed, millis: options.millis.unwrap_or(12_000), history };
     let (outcome, details) = match config {
         Some(config) => (brokers::run(&plan, config), String::new()),
+        None if scenario == COMMITS => random::run_commits(&plan, case),
         None => random::run(&plan),
     };
     drop(clocks);
@@ -270,13 +275,14 @@ fn plant_bug(name: &str) -> bool {
 }
 
 /// The counters that are summed over all seeds.
-const COUNTERS: [&str; 12] = [
+const COUNTERS: [&str; 13] = [
     "faults=",
     "crashes=",
     "shipped=",
     "acknowledged=",
     "taken=",
     "evicted=",
+    "rows=",
     "gaps=",
     "promotions=",
     "cancellations=",
@@ -327,8 +333,11 @@ fn soak(scenario: &str, (first, seeds): (u64, u64), options: &Options) -> ExitCo
             });
         }
     });
-    let Ok((runs, failed, [faults, crashes, shipped, acknowledged, taken, evicted, mirror @ ..])) =
-        sums.into_inner()
+    let Ok((
+        runs,
+        failed,
+        [faults, crashes, shipped, acknowledged, taken, evicted, rows, mirror @ ..],
+    )) = sums.into_inner()
     else {
         return ExitCode::FAILURE;
     };
@@ -341,6 +350,9 @@ fn soak(scenario: &str, (first, seeds): (u64, u64), options: &Options) -> ExitCo
             "mirrors: {gaps} offset gaps, {promotions} promotions, {cancellations} cancelled, \
              {failovers} failovers, {aborts} transactions aborted, {failbacks} failbacks"
         );
+    }
+    if rows > 0 {
+        println!("tables: {rows} rows compared");
     }
     if failed == 0 && runs == seeds { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -65,6 +65,12 @@ impl Bucket {
         client
     }
 
+    /// The client that the broker got at its last start.
+    #[must_use]
+    pub fn current_client(&self, node: i32) -> Option<Arc<MemoryStore>> {
+        self.0.state.lock().clients.get(&node).cloned()
+    }
+
     /// The bucket's contents.
     #[must_use]
     pub fn contents(&self) -> &MemoryStore {
@@ -97,9 +103,14 @@ impl Bucket {
         }
     }
 
+    /// Replaces the faults of all clients.
+    pub fn set_faults(&self, faults: Faults) {
+        self.0.state.lock().set(faults);
+    }
+
     /// Removes all faults.
     pub fn heal(&self) {
-        self.0.state.lock().set(Faults::default());
+        self.set_faults(Faults::default());
     }
 }
 

@@ -94,6 +94,9 @@ impl fmt::Display for Outcome {
             counts.evicted,
             self.violations.len()
         )?;
+        if counts.table_rows > 0 {
+            write!(f, " rows={}", counts.table_rows)?;
+        }
         if counts.mirror == MirrorCounts::default() {
             return Ok(());
         }

@@ -23,6 +23,7 @@ mod mirroring;
 mod moves;
 mod operator;
 mod setup;
+mod tables;
 mod topics;
 mod truth;
 mod world;
@@ -56,7 +57,27 @@ pub fn run(plan: &RunOptions) -> (Outcome, String) {
     // A run with a mirror takes twice as long.
     if plan.seed % 8 == 3 {
         setup.add_mirror(&mut random);
+    } else if plan.seed % 16 == 7 {
+        setup.add_tables(&mut random);
     }
+    simulate(plan, setup, random, None)
+}
+
+/// Runs one case of the scenario `commits`, which has this scenario's hosts, clients and checks.
+#[must_use]
+pub fn run_commits(plan: &RunOptions, case: u64) -> (Outcome, String) {
+    let mut random = Random::new(plan.seed);
+    let setup = Setup::for_commits(&mut random);
+    let (outcome, details) = simulate(plan, setup, random, Some(case));
+    (Outcome { seed: case, ..outcome }, details)
+}
+
+fn simulate(
+    plan: &RunOptions,
+    setup: Setup,
+    random: Random,
+    commit_case: Option<u64>,
+) -> (Outcome, String) {
     let world = Rc::new(World::new(setup, plan.history.clone(), random));
     let mut sim = build_sim(plan, Duration::from_millis(TICK));
     for machine in &world.machines {
@@ -69,7 +90,7 @@ pub fn run(plan: &RunOptions) -> (Outcome, String) {
     }
     let shared = Rc::clone(&world);
     sim.client(CLIENTS, async move {
-        run_phases(&shared).await;
+        run_phases(&shared, commit_case).await;
         shared.done.set(true);
         Ok(())
     });
@@ -101,7 +122,7 @@ pub fn run(plan: &RunOptions) -> (Outcome, String) {
     (outcome, world.describe())
 }
 
-async fn run_phases(world: &Rc<World>) {
+async fn run_phases(world: &Rc<World>, commit_case: Option<u64>) {
     if !start(world).await {
         return world.fail("progress-start", "the cluster does not work before the first fault");
     }
@@ -109,9 +130,14 @@ async fn run_phases(world: &Rc<World>) {
     if let Err(error) = with_timeout(timeout, mirroring::start(world)).await {
         return world.fail("progress-start", format!("the mirror does not start: {error}"));
     }
+    tables::start(world).await;
+    if let Some(case) = commit_case {
+        return tables::commits::run(world, case).await;
+    }
     for _ in 0..world.setup.rounds {
         burst(world).await;
         truth::quiet_period(world).await;
+        tables::checks::check_health(world).await;
     }
     // Without a quiet period, the operator starts in the middle of elections and moves.
     if world.one_in(2) {
@@ -128,6 +154,7 @@ async fn run_phases(world: &Rc<World>) {
             clients::check_final_state(world).await;
         }
         mirroring::final_state::check(world).await;
+        tables::checks::check_final_state(world).await;
     }
     admin::report(world).await;
     admin::refresh_view(world).await;

@@ -13,7 +13,7 @@ use ottla_protocol::ErrorCode;
 use super::admin::{self, Election, PartitionView, TIMEOUT};
 use super::faults::{self, FaultKind};
 use super::world::{ADDED_BROKERS_MAX, World};
-use super::{clients, maintenance, moves, topics, truth};
+use super::{clients, maintenance, moves, tables, topics, truth};
 use crate::churn::voters;
 use crate::client::text;
 
@@ -44,6 +44,9 @@ pub(super) enum Action {
     StopIfAllowed,
     Compact,
     FinalizeUpgrade,
+    /// Only runs with tables draw these two.
+    SwitchTable,
+    RepartitionTable,
 }
 
 impl Action {
@@ -129,6 +132,8 @@ async fn try_run(world: &Rc<World>, action: Action) -> io::Result<()> {
         }
         Action::Compact => maintenance::compact(world).await?,
         Action::FinalizeUpgrade => maintenance::finalize_upgrade(world).await?,
+        Action::SwitchTable => tables::switch(world).await?,
+        Action::RepartitionTable => tables::repartition(world).await?,
         Action::StopIfAllowed => {
             let broker = world.pick_broker();
             if truth::ask_may_stop(world, broker).await.is_some() {

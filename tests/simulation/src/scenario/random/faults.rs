@@ -53,6 +53,11 @@ pub(super) enum FaultKind {
     /// messages arrive when the fault ends.
     CutSource,
     SourcePowerLoss,
+    StoreOutage,
+    StoreLosesResponses,
+    StoreCorruptsReads,
+    /// The victim's requests to the store wait until the fault ends.
+    StorePause,
 }
 
 impl FaultKind {
@@ -85,6 +90,14 @@ impl FaultKind {
         (Self::ObjectStore, 2),
         (Self::ClockJump, 1),
     ];
+
+    /// Only runs with tables draw these.
+    pub(super) const OF_STORE: [Self; 4] =
+        [Self::StoreOutage, Self::StoreLosesResponses, Self::StoreCorruptsReads, Self::StorePause];
+
+    pub(super) fn affects_store(self) -> bool {
+        Self::OF_STORE.contains(&self)
+    }
 
     pub(super) const fn destroys(self) -> bool {
         matches!(self, Self::ReplaceDisks | Self::ReplaceSecondDisk | Self::LoseBroker)

@@ -9,12 +9,12 @@ use ottla_storage::fs::FileSystem as _;
 use ottla_storage::fs::sim::{DiskError, FaultRates, Op, OpMatcher};
 use turmoil::Sim;
 
-use super::TICK;
 use super::copies::{self, Loss};
 use super::faults::{self, ActiveFault, FaultKind};
 use super::machine::{Machine, Process};
 use super::mirroring::source;
 use super::world::{CLIENTS, World, now};
+use super::{TICK, tables};
 use crate::disk::SyncLatency;
 use crate::firewall::Rule;
 use crate::workload::Workload;
@@ -46,6 +46,9 @@ pub(super) fn step(world: &World, sim: &mut Sim<'_>) {
         set_up_disk(world, world.machine(fault.node));
         set_up_links(world, sim);
         set_up_source(world, sim);
+        if fault.kind.affects_store() {
+            tables::set_up_store(world);
+        }
     }
     if world.faults.borrow().iter().any(|fault| fault.kind == FaultKind::ObjectStore)
         && !world.quiet.get()

@@ -106,13 +106,46 @@ impl Ledger {
     }
 
     fn is_excused(&self, value: u64, offset: i64) -> bool {
+        self.is_trimmed(offset) || self.may_be_lost(value, offset)
+    }
+
+    pub(super) const fn is_trimmed(&self, offset: i64) -> bool {
         offset < self.trimmed_before
-            || self.records.get(&value).is_none_or(|record| record.has_no_copy)
+    }
+
+    pub(super) const fn is_compacted(&self) -> bool {
+        self.is_compacted
+    }
+
+    pub(super) fn is_uncommitted(&self, value: u64) -> bool {
+        self.records
+            .get(&value)
+            .is_some_and(|record| record.transaction == Transaction::Uncommitted)
+    }
+
+    /// The offset and value of each record that is known to have been committed.
+    pub(super) fn committed(&self) -> Vec<(i64, u64)> {
+        let mut all = Vec::new();
+        for (value, record) in &self.records {
+            if matches!(record.transaction, Transaction::None | Transaction::Committed) {
+                all.extend(record.offsets.keys().map(|offset| (*offset, *value)));
+            }
+        }
+        all
+    }
+
+    /// Whether a fault or an unclean election may have lost any record.
+    pub(super) fn has_loss(&self) -> bool {
+        !self.accepted_losses.is_empty() || self.records.values().any(|record| record.has_no_copy)
+    }
+
+    pub(super) fn may_be_lost(&self, value: u64, offset: i64) -> bool {
+        self.records.get(&value).is_none_or(|record| record.has_no_copy)
             || self.accepted_losses.iter().any(|(from, last)| offset >= *from && value <= *last)
     }
 
     /// Whether compaction may have removed the record. The later record is checked in its turn.
-    fn is_superseded(&self, value: u64, offset: i64) -> bool {
+    pub(super) fn is_superseded(&self, value: u64, offset: i64) -> bool {
         let is_later = |(other, record): (&u64, &Record)| {
             key_of(*other) == key_of(value) && record.offsets.keys().any(|at| *at > offset)
         };

@@ -7,6 +7,7 @@ use std::error::Error;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use ottla_broker::clock::TimeSource;
 use ottla_broker::host::Host;
 use ottla_broker::{Broker, BrokerOptions, Storage};
 use ottla_config::loader::{self, Sources};
@@ -15,8 +16,9 @@ use super::TICK;
 use super::faults::FaultKind;
 use super::mirroring::source;
 use super::setup::Setup;
+use super::tables::SNAPSHOT_RETENTION;
 use super::world::{World, now, sleep};
-use crate::clock::{HostClock, WallSkew};
+use crate::clock::{HostClock, PausableClock, Timers, WallSkew};
 use crate::disk::{HostDisk, UnsyncedBlocks};
 use crate::firewall::Firewall;
 use crate::network::TurmoilNetwork;
@@ -55,6 +57,8 @@ pub(super) struct Machine {
     pub id: i32,
     pub disk: HostDisk,
     pub skew: WallSkew,
+    /// Has an effect only in a run with tables.
+    pub timers: Timers,
     pub firewall: Firewall,
     pub joined: Cell<bool>,
     pub process: Cell<Process>,
@@ -83,6 +87,7 @@ impl Machine {
             id,
             disk,
             skew: WallSkew::default(),
+            timers: Timers::default(),
             firewall: Firewall::default(),
             joined: Cell::new(id <= setup.brokers),
             process: Cell::new(Process::Down),
@@ -114,7 +119,7 @@ pub(super) async fn serve(world: Rc<World>, id: i32) -> turmoil::Result {
 
 async fn run_broker(world: &World, machine: &Machine, options: BrokerOptions) {
     let id = machine.id;
-    let started = match world.setup.has_tiered_storage() {
+    let started = match world.setup.has_tiered_storage() || world.setup.has_tables() {
         true => Broker::start_with_store(options, world.bucket.client(id)).await,
         false => Broker::start(options).await,
     };
@@ -175,6 +180,10 @@ fn options(world: &World, machine: &Machine) -> Result<BrokerOptions, Box<dyn Er
     if world.mirror.is_some() {
         settings.push(format!("ottla.mirror.config.dir={}", source::config_dir().display()));
     }
+    if setup.has_tables() {
+        settings.push("ottla.iceberg.store=s3://simulated".to_owned());
+        settings.push(format!("ottla.iceberg.snapshot.retention.ms={SNAPSHOT_RETENTION}"));
+    }
     if setup.racks > 0 {
         settings.push(format!("broker.rack=r{}", id % setup.racks));
     }
@@ -187,11 +196,16 @@ fn options(world: &World, machine: &Machine) -> Result<BrokerOptions, Box<dyn Er
     } else {
         TurmoilNetwork::default()
     };
+    let clock = HostClock::new(machine.skew.clone());
+    let clock: Arc<dyn TimeSource> = match setup.has_tables() {
+        true => Arc::new(PausableClock { clock, timers: machine.timers.clone() }),
+        false => Arc::new(clock),
+    };
     Ok(BrokerOptions {
         config: loader::load(&Sources { settings, ..Sources::default() })?.layers(),
         storage: Storage::Custom(Arc::new(machine.disk.clone())),
         seed: Some(seed),
-        clock: Some(Arc::new(HostClock::new(machine.skew.clone()))),
+        clock: Some(clock),
         host: Host::Simulated(Arc::new(network)),
         log_filter: None,
     })

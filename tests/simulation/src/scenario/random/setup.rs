@@ -66,6 +66,8 @@ pub(super) struct Setup {
     pub events: Vec<Event>,
     /// Weighted like the events. Empty in a run without a mirror.
     pub mirror_actions: Vec<MirrorAction>,
+    /// `ottla.iceberg.lag.ms`, in a run with tables.
+    pub table_lag: Option<u64>,
 }
 
 fn one_of<T: Copy>(random: &mut Random, values: &[T]) -> T {
@@ -98,6 +100,7 @@ impl Setup {
             focus_percent: one_of(random, &[0, 60, 90]),
             events: draw_events(random),
             mirror_actions: Vec::new(),
+            table_lag: None,
         }
     }
 
@@ -114,6 +117,50 @@ impl Setup {
                 self.mirror_actions.extend((0..weight).map(|_| action));
             }
         }
+    }
+
+    pub(super) fn add_tables(&mut self, random: &mut Random) {
+        self.table_lag = Some(one_of(random, &[2_000, 4_000]));
+        // That fault tears objects, and a commit relies on an atomic write.
+        self.events.retain(|event| *event != Event::Fault(FaultKind::ObjectStore));
+        let actions = [Action::SwitchTable, Action::RepartitionTable, Action::Move, Action::Trim];
+        let faults = FaultKind::OF_STORE.into_iter().chain([FaultKind::Kill, FaultKind::PowerLoss]);
+        let scale = 1 + self.events.len() / 20;
+        for event in actions.into_iter().map(Event::Action).chain(faults.map(Event::Fault)) {
+            let weight = scale * one_of(random, &[0_usize, 1, 1, 2]);
+            self.events.extend((0..weight).map(|_| event));
+        }
+    }
+
+    /// Three brokers, no events, and one table whose topic is written only by probes.
+    pub(super) fn for_commits(random: &mut Random) -> Self {
+        let topic = TopicSpec {
+            name: "t0".to_owned(),
+            kind: TopicKind::Plain,
+            partitions: 2,
+            replicas: 3,
+            min_isr: 2,
+            page_cache: false,
+            segment_bytes: 1 << 20,
+            pause_max: None,
+        };
+        Self {
+            brokers: 3,
+            voters: 3,
+            racks: 0,
+            balance: "off",
+            lag_millis: 2_000,
+            replays: false,
+            topics: vec![topic],
+            initial_topics: 1,
+            events: Vec::new(),
+            table_lag: Some(500),
+            ..Self::draw(random)
+        }
+    }
+
+    pub(super) const fn has_tables(&self) -> bool {
+        self.table_lag.is_some()
     }
 
     pub(super) fn has_fault(&self, matches: impl Fn(FaultKind) -> bool) -> bool {

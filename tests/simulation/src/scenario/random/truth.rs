@@ -20,10 +20,15 @@ pub(super) const DETECTION_MILLIS: u64 = 10_000;
 /// The time for a client to find that a partition has recovered: a request timeout and a few retries.
 const CLIENT_RETRY_MILLIS: u64 = 4_000;
 
-/// A mirror has its own checks, and its risks must not hide an unreported outage.
+pub(super) fn is_about_table(risk: &Risk) -> bool {
+    risk.kind.name().starts_with("table")
+}
+
+/// A mirror or a table has its own checks, and its risks must not hide an unreported outage.
 pub(super) fn is_failure(risk: &Risk) -> bool {
     let kind = risk.kind.name();
     !kind.starts_with("mirror")
+        && !is_about_table(risk)
         && (risk.is_failure() || risk.severity == Severity::Error || kind == "voter_unavailable")
 }
 
@@ -32,7 +37,10 @@ pub(super) fn is_healthy(report: &Report) -> bool {
 }
 
 fn has_error_for(report: &Report, topic: &str) -> bool {
-    let errors = report.risks.iter().filter(|risk| risk.severity == Severity::Error);
+    let errors = report
+        .risks
+        .iter()
+        .filter(|risk| risk.severity == Severity::Error && !is_about_table(risk));
     errors.flat_map(|risk| risk.topic.iter().chain(&risk.other_topics)).any(|name| name == topic)
 }
 

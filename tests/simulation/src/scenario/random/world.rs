@@ -14,6 +14,7 @@ use super::faults::{ActiveFault, FaultKind};
 use super::machine::{Machine, Process};
 use super::mirroring::{self, Mirror};
 use super::setup::Setup;
+use super::tables::reader::Reader;
 use super::topics::{Partition, Topic};
 use crate::check::{Counts, Violation};
 use crate::churn::voters::Voter;
@@ -35,6 +36,7 @@ pub(super) struct World {
     pub bucket: Bucket,
     pub topics: Vec<Topic>,
     pub mirror: Option<Mirror>,
+    pub table_reader: RefCell<Reader>,
     pub faults: RefCell<Vec<ActiveFault>>,
     /// Metadata replicas whose disks were destroyed.
     pub destroyed_voters: RefCell<Vec<Voter>>,
@@ -92,6 +94,7 @@ impl World {
             setup,
             history,
             random: RefCell::new(random),
+            table_reader: RefCell::default(),
             faults: RefCell::default(),
             destroyed_voters: RefCell::default(),
             corruptions: RefCell::default(),

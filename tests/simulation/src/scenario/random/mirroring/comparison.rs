@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::Partition;
-use crate::check::Violation;
+use crate::check::{Violation, forbid};
 use crate::history::key_of;
 use crate::transactions::TransactionResult;
 
@@ -69,14 +69,6 @@ pub(super) struct Comparison<'a> {
     pub is_compacted: bool,
     pub was_reversed: bool,
     pub had_loss: bool,
-}
-
-fn forbid<T: std::fmt::Debug>(
-    check: &'static str,
-    what: &str,
-    found: Option<T>,
-) -> Result<(), Violation> {
-    found.map_or(Ok(()), |found| Err(Violation { check, message: format!("{what}: {found:?}") }))
 }
 
 impl Comparison<'_> {
