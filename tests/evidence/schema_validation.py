@@ -50,13 +50,15 @@ def sized(data: bytes) -> bytes:
     return varint(len(data)) + data
 
 
-def batch(records: list[tuple[bytes, bytes]], codec: str) -> bytes:
+def batch(records: list[tuple[bytes, bytes]], codec: str, ages_ms: list[int] | None = None) -> bytes:
+    ages = ages_ms or [0] * len(records)
+    oldest = max(ages)
     data = b"".join(
-        sized(b"\0\0" + varint(index) + sized(key) + sized(value) + b"\0")
+        sized(b"\0" + varint(oldest - ages[index]) + varint(index) + sized(key) + sized(value) + b"\0")
         for index, (key, value) in enumerate(records)
     )
     now, count = int(time.time() * 1000), len(records)
-    body = struct.pack(">hiqqqhii", codec == "gzip", count - 1, now, now, -1, -1, -1, count)
+    body = struct.pack(">hiqqqhii", codec == "gzip", count - 1, now - oldest, now - min(ages), -1, -1, -1, count)
     body += gzip.compress(data) if codec == "gzip" else data
     crc = 0xFFFFFFFF
     for byte in body:
@@ -81,9 +83,12 @@ def produce(broker: kit.Ottla, topic: str, records: bytes, times: int) -> None:
                 link.sendall(frame)
 
 
-def cli(broker: kit.Ottla, *words: str) -> None:
+def cli(broker: kit.Ottla, *words: str) -> bytes:
     environment = {"OTTLA_BOOTSTRAP_SERVERS": broker.bootstrap}
-    subprocess.run([broker.command[0], *words], env=environment, check=True, capture_output=True)
+    done = subprocess.run([broker.command[0], *words], env=environment, check=False, capture_output=True)
+    if done.returncode:
+        sys.exit(f"ottla {' '.join(words)}: {done.stderr.decode()}")
+    return done.stdout
 
 
 def schema_id(port: int, path: str, body: dict[str, str] | None = None) -> int:
