@@ -28,6 +28,7 @@ mod metrics;
 mod quotas;
 mod services;
 mod startup;
+mod tables;
 mod tiered_storage;
 mod wiring;
 

@@ -48,6 +48,7 @@ use crate::platform::metrics::Metrics;
 use crate::platform::random::RandomSource;
 use crate::platform::stop::StopSignal;
 use crate::quotas::ClientQuotas;
+use crate::tables::Tables;
 use crate::tiered_storage::TieredStorage;
 
 /// An API as ApiVersions reports it.
@@ -84,6 +85,7 @@ pub(crate) struct Services {
     pub voters: Voters,
     pub(crate) balancer: Arc<Balancer>,
     pub(crate) mirroring: Arc<Mirroring>,
+    pub(crate) tables: Tables,
     pub groups: Arc<GroupService>,
     pub transactions: Arc<TransactionService>,
     pub share_state: Arc<ShareStateService>,

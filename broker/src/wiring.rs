@@ -14,6 +14,7 @@ mod listeners;
 mod peer_auth;
 mod preflight;
 mod remote_store;
+mod tables;
 
 use std::io;
 use std::net::SocketAddr;
@@ -41,7 +42,7 @@ use tokio::task::JoinSet;
 use self::bootstrap::{join, open_logs, registration};
 use self::layers::{BaseLayer, Layers};
 use self::listeners::{
-    advertised, bind_all, bind_http, bind_registry, endpoints, gateways, is_for_peers,
+    advertised, bind_all, bind_http, bind_services, endpoints, gateways, is_for_peers,
     local_peer_address,
 };
 use self::preflight::Preflight;
@@ -81,6 +82,7 @@ use crate::platform::stop::StopTrigger;
 use crate::quotas::{self, ClientQuotas};
 use crate::services::Services;
 use crate::startup::StartupProgress;
+use crate::tables::Tables;
 use crate::{api, console, http};
 
 /// How long connections may take to finish their accepted requests at shutdown.
@@ -155,6 +157,8 @@ pub enum StartError {
     TieredStorageDisabled(String),
     #[error("ottla.remote.store: {0}")]
     RemoteStore(#[from] StoreError),
+    #[error("ottla.iceberg.store: {0}")]
+    TableStore(StoreError),
     #[error(
         "cannot create the tiered storage cache directory {}: {error}; set ottla.remote.cache.dir", .folder.display()
     )]
@@ -172,6 +176,8 @@ pub struct Broker {
     http: Option<SocketAddr>,
     /// The address of the schema registry's listener.
     registry: Option<SocketAddr>,
+    /// The address of the Iceberg catalog's listener.
+    catalog: Option<SocketAddr>,
     /// Set if the console is enabled.
     console: Option<Arc<ottla_console::Console>>,
     stop: StopTrigger,
@@ -258,14 +264,13 @@ impl Broker {
     ) -> Result<Self, StartError> {
         let clock = options.clock.unwrap_or_else(SystemClock::shared);
         let random = Arc::new(RandomSource::seeded(options.seed.unwrap_or_else(random_seed)));
-        let node_id = NodeId(configuration.broker.node.node_id);
-        let host = options.host;
+        let (node_id, host) = (NodeId(configuration.broker.node.node_id), options.host);
         let host_env = HostEnv { clock: Arc::clone(&clock), host: host.clone() };
-        let Preflight { access, tier } =
+        let Preflight { access, tier, table_store } =
             Preflight::run(&configuration.broker, &host_env, (&fs, &dirs), store)?;
         let listeners = bind_all(&host, &configuration.broker).await?;
         let http_port = bind_http(&host, &configuration.broker).await?;
-        let registry_port = bind_registry(&host, &configuration.broker).await?;
+        let [registry_port, catalog_port] = bind_services(&host, &configuration.broker).await?;
         let gateways = gateways(&host, &configuration.broker, &listeners);
         let ((stop, stopping), mut tasks) = (StopTrigger::new(), JoinSet::new());
         let startup = StartupProgress::new("its log directories");
@@ -312,12 +317,13 @@ impl Broker {
         let base = BaseLayer { node_id, config, host, clock, random, metrics, stopping };
         let cluster = member.as_ref().map(|member| Arc::clone(&member.cluster));
         let layers = Layers::new(base, (replicas, metadata), cluster, tier, &access);
-        let services = services(&layers, (endpoints, access), faults, options.log_filter);
+        let tables = tables::create(&layers, table_store);
+        let services = services(&layers, (endpoints, access), tables, faults, options.log_filter);
         let (joined, early) = join(&layers, &services, member, broker, &mut tasks).await;
         let broker = Self::new(services, addresses, http, stop, tasks);
         ports.extend(listeners);
         let broker = broker.serve_if_joined(joined, early, layers, ports).await?;
-        Ok(broker.with_registry(registry_port).with_console(&startup))
+        Ok(broker.with_registry(registry_port).with_tables(catalog_port).with_console(&startup))
     }
 
     fn new(
@@ -328,7 +334,18 @@ impl Broker {
         tasks: JoinSet<()>,
     ) -> Self {
         let (registry, console, halted, membership) = (None, None, watch::channel(None).1, None);
-        Self { services, addresses, http, registry, console, stop, tasks, halted, membership }
+        Self {
+            services,
+            addresses,
+            http,
+            registry,
+            catalog: None,
+            console,
+            stop,
+            tasks,
+            halted,
+            membership,
+        }
     }
 
     /// Starts the schema registry. A broker without its listener takes part too, if another broker has one.
@@ -426,7 +443,7 @@ impl Broker {
             let parts = layers.audit_parts(&services.connections);
             tasks.spawn(writer.run(parts, stopped.clone()));
         }
-        maintenance::spawn(tasks, layers.maintenance());
+        maintenance::spawn(tasks, layers.maintenance(services.tables.clone()));
         let (halt, halted) = watch::channel(None);
         let directories = Arc::new(layers.replica_directories());
         tasks.spawn(layers.log_dir_moves(&directories).run(stopped.clone()));
@@ -542,6 +559,7 @@ impl Broker {
     pub async fn run_maintenance_ahead(&self, topic: &str, by: Duration) -> bool {
         let services = &self.services;
         let upkeep = Maintenance {
+            tables: Box::new(services.tables.clone()),
             replicas: Arc::clone(&services.replicas),
             topics: Arc::clone(&services.topics),
             config: Arc::clone(&services.config),
@@ -664,6 +682,7 @@ fn storage(storage: &Storage, config: &BrokerConfig) -> (Arc<dyn FileSystem>, Ve
 fn services(
     layers: &Layers,
     (endpoints, access): (Endpoints, AccessControl),
+    tables: Tables,
     faults: Option<Arc<Faults>>,
     log_filter: Option<Arc<dyn LogFilter>>,
 ) -> Arc<Services> {
@@ -709,7 +728,8 @@ fn services(
         failures: LogLimiter::default(),
         restorer: layers.restorer(),
         mirroring: Arc::clone(&layers.mirroring),
-        balancer: layers.balancer(backup.clone()),
+        balancer: layers.balancer(backup.clone(), tables.clone()),
+        tables,
         backup,
         faults,
         log_filter,

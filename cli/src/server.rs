@@ -8,6 +8,7 @@ pub(crate) mod check;
 pub(crate) mod config;
 mod dev_cluster;
 mod dev_mirror;
+mod dev_tables;
 mod footprint;
 mod logging;
 mod ready;
@@ -49,6 +50,12 @@ pub(crate) struct DevArgs {
     /// Turn the schema registry off, to run another one
     #[arg(long, conflicts_with = "schema_registry_port")]
     no_schema_registry: bool,
+    /// The Iceberg catalog's port; by default 8181 if it is free, and any free port with --port 0
+    #[arg(long, value_name = "PORT")]
+    iceberg_catalog_port: Option<u16>,
+    /// Turn the Iceberg catalog off
+    #[arg(long, conflicts_with = "iceberg_catalog_port")]
+    no_iceberg_catalog: bool,
     /// Enable the test control API, whose URL is in the ready line
     #[arg(long)]
     control: bool,

@@ -19,6 +19,7 @@ pub use self::parallelism::Parallelism;
 use crate::balance::BalanceConfig;
 use crate::console::ConsoleConfig;
 use crate::error::ConfigError;
+use crate::iceberg::IcebergConfig;
 use crate::key::Scope;
 use crate::layers::{ConfigLayers, Values};
 use crate::listener::{Listener, Listeners};
@@ -57,6 +58,7 @@ pub struct BrokerConfig {
     pub transactions: TransactionsConfig,
     pub security: SecurityConfig,
     pub remote: RemoteConfig,
+    pub iceberg: IcebergConfig,
     effective: EffectiveValues,
 }
 
@@ -266,6 +268,7 @@ impl BrokerConfig {
         let security = SecurityConfig::from_typed(typed, &listeners.listeners)?;
         let config = Self {
             node,
+            iceberg: IcebergConfig::from_typed(typed, &listeners, &security)?,
             schema_registry: RegistryConfig::from_typed(typed, &listeners, &security)?,
             security,
             connections: ConnectionsConfig::from_typed(typed, &listeners.listeners)?,

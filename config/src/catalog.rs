@@ -18,6 +18,8 @@ mod dynamic_only;
 mod group;
 mod group_coordinator;
 mod group_defaults;
+mod iceberg_catalog;
+mod iceberg_tables;
 mod listeners;
 mod log;
 mod node;
@@ -61,10 +63,13 @@ const AREAS: &[(&str, &[ConfigKey])] = &[
     ("Transactions", transactions::KEYS),
     ("Quotas and metrics", quotas::KEYS),
     ("Tiered storage", tiered_storage::KEYS),
+    ("Iceberg tables", iceberg_tables::BROKER_KEYS),
+    ("Iceberg catalogs", iceberg_catalog::KEYS),
     ("Security", security::KEYS),
     ("SASL", sasl::KEYS),
     ("Topic keys", topic::KEYS),
     ("Topic keys for schema validation", schema_validation::KEYS),
+    ("Topic keys for Iceberg tables", iceberg_tables::TOPIC_KEYS),
     ("Group keys", group::KEYS),
     ("Client metrics keys", client_metrics::KEYS),
 ];

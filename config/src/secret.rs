@@ -60,8 +60,8 @@ pub fn is_sensitive(name: &str) -> bool {
 pub fn redacted(name: &str, text: &str) -> String {
     match name {
         // Startup rejects a password here, but only if tiered storage is enabled.
-        "ottla.remote.store" if has_user_info(text) => HIDDEN.to_owned(),
-        _ if name.ends_with(".url") => redacted_url(text),
+        "ottla.remote.store" | "ottla.iceberg.store" if has_user_info(text) => HIDDEN.to_owned(),
+        _ if name.ends_with(".url") || name.ends_with(".uri") => redacted_url(text),
         _ => text.to_owned(),
     }
 }

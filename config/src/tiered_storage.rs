@@ -176,6 +176,21 @@ impl StoreConfig {
         Ok(store)
     }
 
+    /// A store that one key describes, with credentials from the environment. `None` if the key is empty.
+    pub(crate) fn from_key(typed: TypedValues<'_>, key: &str) -> Result<Option<Self>, ConfigError> {
+        let address = typed.text(key)?;
+        if address.is_empty() {
+            return Ok(None);
+        }
+        check_scheme(key, &address)?;
+        if has_user_info(&address) {
+            let reason = "the address and endpoint must not contain a password: set the cloud \
+                          provider's environment variables";
+            return Err(ConfigError::invalid(key, "[hidden]", reason));
+        }
+        Ok(Some(Self { address, prefix: String::new(), credentials: Vec::new(), encryption: None }))
+    }
+
     /// From `ottla.remote.store`, or else from the plugin's keys.
     fn from_address_or_plugin(typed: TypedValues<'_>) -> Result<Self, ConfigError> {
         let address = typed.text(STORE)?;
@@ -188,18 +203,22 @@ impl StoreConfig {
                 ))
             });
         }
-        let has_location =
-            |scheme: &&str| address.len() > scheme.len() && address.starts_with(*scheme);
-        if !SCHEMES.iter().any(has_location) {
-            // Show only the scheme, because the address may contain a secret.
-            let given_scheme = address.split_once("://").map_or("", |(scheme, _)| scheme);
-            let reason = "an address is s3://BUCKET, gs://BUCKET, az://CONTAINER or file:///DIR, with \
-                          /PREFIX and ?region=… where they are needed";
-            return Err(ConfigError::invalid(STORE, format!("{given_scheme}…"), reason));
-        }
+        check_scheme(STORE, &address)?;
         let (prefix, credentials) = (plugin::prefix(typed), plugin::credentials(typed)?);
         Ok(Self { address, prefix, credentials, encryption: plugin::encryption(typed)? })
     }
+}
+
+fn check_scheme(key: &str, address: &str) -> Result<(), ConfigError> {
+    let has_location = |scheme: &&str| address.len() > scheme.len() && address.starts_with(*scheme);
+    if !SCHEMES.iter().any(has_location) {
+        // Show only the scheme, because the address may contain a secret.
+        let given_scheme = address.split_once("://").map_or("", |(scheme, _)| scheme);
+        let reason = "an address is s3://BUCKET, gs://BUCKET, az://CONTAINER or file:///DIR, with \
+                      /PREFIX and ?region=… where they are needed";
+        return Err(ConfigError::invalid(key, format!("{given_scheme}…"), reason));
+    }
+    Ok(())
 }
 
 impl RateConfig {

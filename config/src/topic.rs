@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use crate::catalog::{self, broker_default_of_topic_key, synonyms};
 use crate::error::ConfigError;
+use crate::iceberg::TableConfig;
 use crate::key::{Scope, Visibility};
 use crate::layers::Values;
 use crate::typed::{TypedValues, millis_limit};
@@ -163,6 +164,7 @@ impl TopicConfig {
                  max.compaction.lag.ms ({max})"
             )));
         }
+        TableConfig::check(typed)?;
         tiered_storage::check(typed, TypedValues::new(Scope::Broker, broker_values))
     }
 }

@@ -23,6 +23,8 @@ pub struct MemoryBudgets {
     pub tail_cache: u64,
     /// Compaction's key map.
     pub compaction_keys: usize,
+    /// Converting and merging for Iceberg tables, if there are any.
+    pub tables: usize,
 }
 
 impl MemoryBudgets {
@@ -42,6 +44,7 @@ impl MemoryBudgets {
             requests: bytes(share(512 * MIB, 4)),
             tail_cache: share(64 * MIB, 16),
             compaction_keys: bytes(share(1 << 40, 8)),
+            tables: bytes(share(256 * MIB, 8).max(64 * MIB)),
         }
     }
 }

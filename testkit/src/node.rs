@@ -9,6 +9,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use ottla_broker::{Broker, BrokerOptions, StartError};
+use ottla_config::http_service::{ICEBERG_CATALOG, SCHEMA_REGISTRY};
 use ottla_faults::Faults;
 use tokio::sync::{mpsc as async_mpsc, oneshot, watch};
 
@@ -23,6 +24,8 @@ pub struct StartedBroker {
     pub console: Option<String>,
     /// The URL of the schema registry.
     pub schema_registry: Option<String>,
+    /// The URL of the Iceberg catalog.
+    pub iceberg_catalog: Option<String>,
     /// Every listener with its address.
     pub listeners: Vec<(String, String)>,
 }
@@ -93,6 +96,7 @@ impl StartedBroker {
             http: broker.http_address().map(|address| address.to_string()),
             console: broker.console_link(),
             schema_registry: broker.schema_registry_url(),
+            iceberg_catalog: broker.iceberg_catalog_url(),
             listeners: listeners.map(|(name, at)| (name.to_string(), at.to_string())).collect(),
         }
     }
@@ -182,13 +186,17 @@ impl Node {
             let scheme = configured.split_once("://").map(|(scheme, _)| format!("{scheme}://"));
             *configured = scheme.unwrap_or_default() + address;
         }
-        if let Some((_, port)) =
-            self.started.schema_registry.as_ref().and_then(|url| url.rsplit_once(':'))
-            && let Some(configured) = values.get_mut("ottla.schema.registry.listener")
-            && let Some((host, _)) = configured.rsplit_once(':')
-        {
-            *configured = format!("{host}:{port}");
-            values.remove("ottla.schema.registry.port.fallback");
+        for (service, url) in [
+            (SCHEMA_REGISTRY, &self.started.schema_registry),
+            (ICEBERG_CATALOG, &self.started.iceberg_catalog),
+        ] {
+            if let Some((_, port)) = url.as_ref().and_then(|url| url.rsplit_once(':'))
+                && let Some(configured) = values.get_mut(&service.key("listener"))
+                && let Some((host, _)) = configured.rsplit_once(':')
+            {
+                *configured = format!("{host}:{port}");
+                values.remove(&service.key("port.fallback"));
+            }
         }
         options.seed = options.seed.map(|seed| seed.wrapping_add(1));
         options

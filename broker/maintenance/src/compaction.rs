@@ -6,7 +6,6 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use ottla_broker_metadata::topics::Topics;
 use ottla_platform::memory::MemoryBudgets;
 use ottla_protocol::model::{MonoTime, Now, TopicPartition};
 use ottla_storage::cleaner::range::CompactionSettings;
@@ -16,7 +15,7 @@ use crate::Maintenance;
 
 /// Serves operators' requests. Once the backoff is over, it also cleans log after log until none is due.
 pub(super) fn run(context: &Maintenance, is_backoff_over: bool) {
-    let settings = |name: &TopicPartition| settings_of(&context.topics, name);
+    let settings = |name: &TopicPartition| settings_of(context, name);
     clean(context, |memory, budget| {
         context.replicas.compact_requested(settings, memory, context.clock.now(), budget);
         is_backoff_over
@@ -24,15 +23,15 @@ pub(super) fn run(context: &Maintenance, is_backoff_over: bool) {
     });
 }
 
-/// Cleans the selected logs as if the time were `then`, ignoring the minimum dirty ratio.
+/// Cleans the selected logs as if the time were `then`, ignoring the minimum dirty ratio and tables.
 pub(super) fn run_for(
     context: &Maintenance,
     then: Now,
     is_selected: impl Fn(&TopicPartition) -> bool,
 ) {
     let settings = |name: &TopicPartition| {
-        let settings = is_selected(name).then(|| settings_of(&context.topics, name)).flatten()?;
-        Some(CompactionSettings { dirty_ratio_min: 0.0, ..settings })
+        let settings = is_selected(name).then(|| settings_of(context, name)).flatten()?;
+        Some(CompactionSettings { dirty_ratio_min: 0.0, table_offset: None, ..settings })
     };
     clean(context, |memory, budget| context.replicas.compact_one(settings, memory, then, budget));
 }
@@ -73,14 +72,15 @@ fn clean(context: &Maintenance, step: impl Fn(OffsetMapOptions, &mut dyn CleanTh
     }
 }
 
-fn settings_of(topics: &Topics, name: &TopicPartition) -> Option<CompactionSettings> {
-    let topic = topics.by_name(&name.topic)?;
+fn settings_of(context: &Maintenance, name: &TopicPartition) -> Option<CompactionSettings> {
+    let topic = context.topics.by_name(&name.topic)?;
     let config = &topic.config;
-    config.cleanup_policy.compact.then_some(CompactionSettings {
+    config.cleanup_policy.compact.then(|| CompactionSettings {
         dirty_ratio_min: config.min_cleanable_dirty_ratio,
         lag_min: config.min_compaction_lag,
         lag_max: config.max_compaction_lag,
         delete_retention: config.delete_retention,
+        table_offset: context.tables.compaction_limit(topic.id, name.partition),
     })
 }
 

@@ -12,10 +12,13 @@ use crate::{Maintenance, compaction};
 const ATTEMPTS_MAX: usize = 200;
 /// The delay after each attempt.
 const RETRY_INTERVAL: Duration = Duration::from_millis(5);
+/// How often the topic's table is checked, for ten seconds in total.
+const TABLE_CHECKS_MAX: usize = 2_000;
 
 /// Runs the maintenance that would be due after `by`. Returns false if this broker has no such topic. Blocks.
 pub fn fast_forward(context: &Maintenance, topic: &str, by: Duration) -> bool {
     let Some(found) = context.topics.by_name(topic) else { return false };
+    await_table(context, topic);
     let now = context.clock.now();
     let then = Now { mono: now.mono.plus(by), wall: now.wall.plus(by) };
     let compacts = found.config.cleanup_policy.compact;
@@ -61,4 +64,25 @@ pub fn fast_forward(context: &Maintenance, topic: &str, by: Duration) -> bool {
         }
     }
     true
+}
+
+/// The topic's Iceberg table would have caught up in the skipped time. A late one is not waited for, as in
+/// production.
+fn await_table(context: &Maintenance, topic: &str) {
+    let Some(found) = context.topics.by_name(topic) else { return };
+    let mut checks = 0..TABLE_CHECKS_MAX;
+    for (_, partition) in found.partitions() {
+        let Ok(marks) = partition.inspect(|_, marks| marks) else { continue };
+        let limit = || context.tables.compaction_limit(found.id, partition.name().partition);
+        while limit().is_some_and(|offset| offset.max(marks.log_start) < marks.last_stable) {
+            if checks.next().is_none() || context.stopping.is_triggered() {
+                tracing::warn!(
+                    topic,
+                    "the Iceberg table is behind and may miss records: lower ottla.iceberg.lag.ms"
+                );
+                return;
+            }
+            std::thread::sleep(RETRY_INTERVAL);
+        }
+    }
 }

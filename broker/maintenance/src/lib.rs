@@ -17,6 +17,7 @@ use ottla_platform::host::Host;
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::random::RandomSource;
 use ottla_platform::stop::StopSignal;
+use ottla_protocol::model::{Offset, PartitionId, Uuid};
 use ottla_replication::movable::movable;
 use ottla_replication::replicas::{Replicas, StallMonitor};
 use tokio::task::JoinSet;
@@ -41,11 +42,18 @@ const LATE_TRANSACTION_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// killed repeatedly would have more to recover each time.
 const FIRST_CHECKPOINT_DELAY: Duration = Duration::from_secs(5);
 
+/// Tells how far Iceberg tables have read their topics.
+pub trait TableOffsets: std::fmt::Debug + Send + Sync {
+    /// The offset at which log compaction has to wait.
+    fn compaction_limit(&self, topic: Uuid, partition: PartitionId) -> Option<Offset>;
+}
+
 /// The logs to maintain, and the handles that the tasks need.
 #[derive(Debug)]
 pub struct Maintenance {
     pub replicas: Arc<Replicas>,
     pub topics: Arc<Topics>,
+    pub tables: Box<dyn TableOffsets>,
     pub config: Arc<LiveConfig>,
     pub host: Host,
     pub clock: Clock,

@@ -166,6 +166,7 @@ pub(super) fn registration(
             .into_iter()
             .chain(limits.to_features())
             .chain(ottla_registry_server::registration_feature(config))
+            .chain([super::tables::support(config).to_feature()])
             .collect(),
         directories: replicas.directory_ids(),
     }

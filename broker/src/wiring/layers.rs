@@ -46,6 +46,7 @@ use crate::platform::log_limiter::LogLimiter;
 use crate::platform::metrics::Metrics;
 use crate::platform::random::RandomSource;
 use crate::platform::stop::StopSignal;
+use crate::tables::Tables;
 use crate::tiered_storage::{DeletedTieredTopics, TieredStorage, TieringHandles};
 
 /// The config and platform services that all layers share.
@@ -182,7 +183,7 @@ impl Layers {
             topics: Arc::clone(&topics),
             groups: Arc::clone(&groups),
             requests: Arc::clone(&requests),
-            has_object_store: bucket.is_some(),
+            has_object_store: bucket.is_some() || broker.iceberg.may_share_store(),
             config: Arc::clone(config),
             clock: Arc::clone(clock),
             host: host.clone(),
@@ -333,7 +334,11 @@ impl Layers {
         }))
     }
 
-    pub(super) fn balancer(&self, writer: Option<Arc<backup::BackupWriter>>) -> Arc<Balancer> {
+    pub(super) fn balancer(
+        &self,
+        writer: Option<Arc<backup::BackupWriter>>,
+        tables: Tables,
+    ) -> Arc<Balancer> {
         let backup_age = writer.map(|writer| -> BackupAge {
             Box::new(move || Duration::from_secs(writer.status().backup_age_seconds))
         });
@@ -349,6 +354,7 @@ impl Layers {
             backup_age,
             backup_age_max: backup::status::BACKUP_AGE_MAX,
             mirrors: Box::new(move || mirroring.latest()),
+            tables: Box::new(move || tables.statuses()),
             config: Arc::clone(&self.base.config),
             clock: Arc::clone(&self.base.clock),
             host: self.base.host.clone(),
@@ -397,8 +403,9 @@ impl Layers {
         }
     }
 
-    pub(super) fn maintenance(&self) -> Maintenance {
+    pub(super) fn maintenance(&self, tables: Tables) -> Maintenance {
         Maintenance {
+            tables: Box::new(tables),
             replicas: Arc::clone(&self.replicas),
             topics: Arc::clone(&self.topics),
             config: Arc::clone(&self.base.config),

@@ -9,8 +9,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket}
 use std::path::Path;
 use std::sync::Arc;
 
+use ottla_config::http_service::ICEBERG_CATALOG;
 use ottla_config::listener::{AdvertisedListeners, Listener, ListenerRole, SecurityProtocol};
-use ottla_config::schema_registry::RegistryConfig;
+use ottla_config::service_listener::ServiceListener;
 use ottla_config::{BrokerConfig, ByteSize};
 use ottla_coordinator::metadata::Endpoint;
 use ottla_protocol::model::NodeId;
@@ -104,11 +105,11 @@ pub(super) fn check_addresses(
         host: &http.host,
         port: http.port,
     });
-    let registry = config.schema_registry.as_ref().map(|registry| {
-        let target = BindTarget::for_registry(registry);
-        if registry.port_fallback { BindTarget { port: 0, ..target } } else { target }
+    let services = service_listeners(config).into_iter().flatten().map(|service| {
+        let target = BindTarget::for_service(service);
+        if service.port_fallback { BindTarget { port: 0, ..target } } else { target }
     });
-    for target in http.into_iter().chain(registry) {
+    for target in http.into_iter().chain(services) {
         let address = local(target)?;
         let overlaps =
             |ip: IpAddr| ip == address.ip() || ip.is_unspecified() || address.ip().is_unspecified();
@@ -134,19 +135,34 @@ pub(super) async fn bind_http(
     bound.map(Some).map_err(|error| target.bind_error(error))
 }
 
-/// Binds the schema registry's port, if this broker has one.
-pub(super) async fn bind_registry(
+/// The listeners of the schema registry and the Iceberg catalog.
+pub(super) fn service_listeners(config: &BrokerConfig) -> [Option<&ServiceListener>; 2] {
+    [config.schema_registry.as_deref(), config.iceberg.listener.as_ref()]
+}
+
+/// Binds the [`service_listeners`] that this broker has.
+pub(super) async fn bind_services(
     host: &Host,
     config: &BrokerConfig,
+) -> Result<[Option<BoundListener>; 2], StartError> {
+    let [registry, catalog] = service_listeners(config);
+    Ok([bind_service(host, registry).await?, bind_service(host, catalog).await?])
+}
+
+async fn bind_service(
+    host: &Host,
+    service: Option<&ServiceListener>,
 ) -> Result<Option<BoundListener>, StartError> {
-    let Some(registry) = &config.schema_registry else { return Ok(None) };
-    let mut target = BindTarget::for_registry(registry);
-    if registry.port_fallback && has_wildcard_listener(target.port) {
+    let Some(service) = service else { return Ok(None) };
+    let mut target = BindTarget::for_service(service);
+    if service.port_fallback && has_wildcard_listener(target.port) {
         target.port = 0;
     }
     loop {
-        match sockets::bind(host, REGISTRY, target.addresses()?, SocketOptions::default()).await {
-            Err(_) if registry.port_fallback && target.port != 0 => target.port = 0,
+        match sockets::bind(host, target.listener, target.addresses()?, SocketOptions::default())
+            .await
+        {
+            Err(_) if service.port_fallback && target.port != 0 => target.port = 0,
             bound => return bound.map(Some).map_err(|error| target.bind_error(error)),
         }
     }
@@ -170,6 +186,7 @@ fn has_wildcard_listener(port: u16) -> bool {
 const HTTP: &str = "HTTP";
 /// The name of the schema registry's port in error messages.
 const REGISTRY: &str = "the schema registry's address";
+const CATALOG: &str = "the Iceberg catalog's address";
 
 /// A listener's name and configured address, for binding and error messages.
 #[derive(Clone, Copy, Debug)]
@@ -185,9 +202,10 @@ impl<'a> BindTarget<'a> {
         Self { listener: &listener.name, host, port: listener.port }
     }
 
-    fn for_registry(registry: &'a RegistryConfig) -> Self {
-        let (host, port) = (registry.listener.host.as_str(), registry.listener.port);
-        Self { listener: REGISTRY, host: if host.is_empty() { "0.0.0.0" } else { host }, port }
+    fn for_service(service: &'a ServiceListener) -> Self {
+        let (host, port) = (service.listener.host.as_str(), service.listener.port);
+        let listener = if service.service == ICEBERG_CATALOG { CATALOG } else { REGISTRY };
+        Self { listener, host: if host.is_empty() { "0.0.0.0" } else { host }, port }
     }
 
     /// The addresses to bind. The wildcard and `localhost` bind both IPv4 and IPv6, because many clients try
@@ -227,6 +245,10 @@ impl<'a> BindTarget<'a> {
                 io::ErrorKind::AddrInUse if self.listener == REGISTRY => {
                     "Another process or listener uses this port: choose a different one with \
                      ottla.schema.registry.listener or --schema-registry-port"
+                }
+                io::ErrorKind::AddrInUse if self.listener == CATALOG => {
+                    "Another process or listener uses this port: choose a different one with \
+                     ottla.iceberg.catalog.listener or --iceberg-catalog-port"
                 }
                 io::ErrorKind::AddrInUse => {
                     "Another process uses this port: choose a different one with --port or \

@@ -17,9 +17,9 @@ use ottla_storage::checkpoint::MetaProperties;
 use ottla_storage::fs::FileSystem;
 use ottla_storage::log_dir::{LogDirError, is_blank};
 
-use super::listeners::check_addresses;
+use super::listeners::{check_addresses, service_listeners};
 use super::peer_auth::PeerAuthSetup;
-use super::{BrokerOptions, StartError, remote_store, storage};
+use super::{BrokerOptions, StartError, remote_store, storage, tables};
 use crate::access_control::{AccessControl, AccessError};
 use crate::audit;
 use crate::cluster::identity::IdentityFile;
@@ -31,6 +31,7 @@ use crate::platform::live_config::Configuration;
 pub(super) struct Preflight {
     pub(super) access: AccessControl,
     pub(super) tier: Option<remote_store::StoreSetup>,
+    pub(super) table_store: Option<tables::StoreWithUri>,
 }
 
 impl Preflight {
@@ -41,14 +42,14 @@ impl Preflight {
         store: Option<Arc<dyn ObjectStore>>,
     ) -> Result<Self, StartError> {
         let access = AccessControl::new(config, host_env)?;
-        let registry = config.schema_registry.as_ref();
-        if let Some(warning) = registry.and_then(|registry| registry.warning(&config.security)) {
-            tracing::warn!("ottla.schema.registry.listener: {warning}");
+        for listener in service_listeners(config).into_iter().flatten() {
+            if let Some(warning) = listener.warning(&config.security) {
+                tracing::warn!("{}: {warning}", listener.service.key("listener"));
+            }
         }
-        Ok(Self {
-            access,
-            tier: remote_store::StoreSetup::from_config(config, host_env, disk, store)?,
-        })
+        let tier = remote_store::StoreSetup::from_config(config, host_env, disk, store.clone())?;
+        let table_store = tables::open_store(config, host_env, tier.as_ref(), store)?;
+        Ok(Self { access, tier, table_store })
     }
 }
 
@@ -80,6 +81,9 @@ fn check_in_runtime(options: BrokerOptions) -> Result<(), StartError> {
     if let Some(store) = &config.remote.store {
         // Startup only warns of this, because a broker must serve without its store.
         ottla_object_store::check_trust(&store.address)?;
+    }
+    if let Some(store) = &config.iceberg.store {
+        ottla_object_store::check_trust(&store.address).map_err(StartError::TableStore)?;
     }
     let ports = check_addresses(&config)?;
     check_directories(&*fs, &dirs, NodeId(config.node.node_id)).map_err(OpenError::Directory)?;

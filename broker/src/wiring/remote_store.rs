@@ -89,6 +89,10 @@ impl StoreSetup {
         }))
     }
 
+    pub(super) fn leased(&self) -> Arc<dyn ObjectStore> {
+        Arc::clone(&self.bucket.leased) as _
+    }
+
     /// Creates the remote reader.
     ///
     /// # Errors

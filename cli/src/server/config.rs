@@ -10,9 +10,10 @@ use std::sync::Arc;
 
 use ottla_broker::LogFilter;
 use ottla_config::ConfigLayers;
+use ottla_config::http_service::{HttpService, ICEBERG_CATALOG, SCHEMA_REGISTRY};
 use ottla_config::loader::{self, EnvironmentKind, LoadedConfig, Origin, SourceFile, Sources};
-use ottla_config::schema_registry;
 
+use super::dev_tables::{self, TemporaryTables};
 use super::{DevArgs, ServeArgs};
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -37,6 +38,8 @@ const DEV_DEFAULTS: &[(&str, &str)] = &[
 
 /// The port where clients expect a schema registry.
 const REGISTRY_PORT: u16 = 8081;
+/// The usual port of an Iceberg REST catalog.
+const CATALOG_PORT: u16 = 8181;
 
 /// A validated server configuration.
 #[derive(Clone, Debug)]
@@ -50,6 +53,8 @@ pub(super) struct ServerConfig {
     /// Reserves the controller's port until the broker binds it.
     #[expect(dead_code, reason = "only held to keep the socket open")]
     pub(super) port_reservation: Option<Arc<OwnedFd>>,
+    #[expect(dead_code, reason = "only held to remove the directory at exit")]
+    pub(super) temporary_tables: Option<Arc<TemporaryTables>>,
 }
 
 impl ServerConfig {
@@ -81,36 +86,53 @@ pub(super) fn dev(
     if args.port == 0 {
         default("ottla.http.listener", "127.0.0.1:0".to_owned());
     }
-    configure_registry(args, &mut loaded);
     let has_log_dirs =
         loaded.origins.contains_key("log.dirs") || loaded.origins.contains_key("log.dir");
     if let Some(directory) = &args.data {
         loaded.values.insert("log.dirs".to_owned(), directory_text(directory)?);
     }
     let in_memory = args.data.is_none() && !has_log_dirs;
+    let temporary_tables = dev_tables::configure_store(&mut loaded).map(Arc::new);
+    configure_services(args, &mut loaded);
     let client_config = args.file.as_deref().map(|file| file.with_file_name("client.properties"));
     let client_config = client_config.filter(|file| file.exists());
-    Ok(ServerConfig { client_config, ..server_config(loaded, in_memory) })
+    Ok(ServerConfig { client_config, temporary_tables, ..server_config(loaded, in_memory) })
 }
 
-/// Applies the registry's flags, or its defaults if the user has set no listener.
-fn configure_registry(args: &DevArgs, loaded: &mut LoadedConfig) {
-    let configured = loaded.values.get(schema_registry::LISTENER).cloned();
-    let listener = match (args.schema_registry_port, configured) {
-        _ if args.no_schema_registry => String::new(),
+fn configure_services(args: &DevArgs, loaded: &mut LoadedConfig) {
+    let usual = |port| if args.port == 0 { 0 } else { port };
+    let (port, is_off) = (args.schema_registry_port, args.no_schema_registry);
+    configure_listener(loaded, SCHEMA_REGISTRY, usual(REGISTRY_PORT), port, is_off);
+    let (port, is_off) = (args.iceberg_catalog_port, args.no_iceberg_catalog);
+    if port.is_some() || is_off || dev_tables::can_serve_catalog(loaded) {
+        configure_listener(loaded, ICEBERG_CATALOG, usual(CATALOG_PORT), port, is_off);
+    }
+}
+
+/// Applies a service's flags, or its default if the user has set no listener.
+fn configure_listener(
+    loaded: &mut LoadedConfig,
+    service: HttpService,
+    default_port: u16,
+    port: Option<u16>,
+    is_off: bool,
+) {
+    let configured = loaded.values.get(&service.key("listener")).cloned();
+    let listener = match (port, configured) {
+        _ if is_off => String::new(),
         (Some(port), configured) => {
             let address = configured.as_deref().and_then(|address| address.rsplit_once(':'));
             format!("{}:{port}", address.map_or("localhost", |(host, _)| host))
         }
         (None, Some(configured)) => configured,
-        (None, None) if args.port == 0 => "localhost:0".to_owned(),
+        (None, None) if default_port == 0 => "localhost:0".to_owned(),
         (None, None) => {
-            let fallback = loaded.values.entry("ottla.schema.registry.port.fallback".to_owned());
+            let fallback = loaded.values.entry(service.key("port.fallback"));
             fallback.or_insert_with(|| "true".to_owned());
-            format!("localhost:{REGISTRY_PORT}")
+            format!("localhost:{default_port}")
         }
     };
-    loaded.values.insert(schema_registry::LISTENER.to_owned(), listener);
+    loaded.values.insert(service.key("listener"), listener);
 }
 
 pub(super) fn serve(
@@ -158,6 +180,7 @@ fn server_config(mut loaded: LoadedConfig, in_memory: bool) -> ServerConfig {
         log_filter: None,
         client_config: None,
         port_reservation: None,
+        temporary_tables: None,
     }
 }
 
@@ -215,6 +238,8 @@ fn with_port(listeners: &str, port: u16) -> Result<String, Failure> {
 
 #[cfg(test)]
 mod tests {
+    use ottla_config::{iceberg, schema_registry};
+
     use super::*;
     use crate::server::CommonArgs;
 
@@ -264,6 +289,39 @@ mod tests {
     }
 
     #[test]
+    #[cfg(feature = "iceberg")]
+    fn tables_need_no_setup_and_follow_the_users_settings() {
+        let check = |data, settings: &[&str], store, has_catalog| {
+            let config = dev_with(Some(data), 0, settings);
+            assert_eq!(config.value(iceberg::STORE), store);
+            let tables = config.loaded.broker_config().expect("valid").iceberg;
+            assert_eq!(tables.listener.is_some(), has_catalog);
+        };
+        check("/x", &[], Some("file:///x/tables"), true);
+        check("/x", &["ottla.iceberg.store=file:///y"], Some("file:///y"), true);
+        check("/x", &["ottla.iceberg.store="], Some(""), false);
+        check("/x", &["ottla.iceberg.rest.uri=http://localhost"], Some("file:///x/tables"), false);
+        check(
+            "/x",
+            &["remote.log.storage.system.enable=true", "ottla.remote.store=file:///y"],
+            None,
+            true,
+        );
+        check("/x?", &[], None, false);
+    }
+
+    #[test]
+    #[cfg(feature = "iceberg")]
+    fn the_temporary_directory_is_not_created_at_startup_and_is_removed_at_exit() {
+        let config = dev_with(None, 0, &[]);
+        let path =
+            PathBuf::from(&config.value(iceberg::STORE).expect("a store")["file://".len()..]);
+        std::fs::create_dir(&path).expect("a new directory");
+        drop(config);
+        assert!(!path.exists());
+    }
+
+    #[test]
     fn client_settings_in_the_environment_are_accepted() {
         let args = DevArgs::default();
         let start = |variable: &str| dev(&args, vec![(variable.to_owned(), "1000".to_owned())]);
@@ -275,7 +333,7 @@ mod tests {
 
     #[test]
     fn application_environment_variables_are_ignored() {
-        let args = DevArgs::default();
+        let args = DevArgs { data: Some("/x".into()), ..DevArgs::default() };
         let variables = [
             ("KAFKA_BROKER_URL", "localhost:9092"),
             ("KAFKA_SESSION_TIMEOUT_MS", "10000"),

@@ -80,10 +80,12 @@ pub(super) fn broker_configs(
         }
         if id > 1 {
             values.insert("ottla.http.listener".to_owned(), String::new());
-            if let Some(registry) = values.get_mut("ottla.schema.registry.listener")
-                && let Some((host, _)) = registry.rsplit_once(':')
-            {
-                *registry = format!("{host}:0");
+            for key in ["ottla.schema.registry.listener", "ottla.iceberg.catalog.listener"] {
+                if let Some(listener) = values.get_mut(key)
+                    && let Some((host, _)) = listener.rsplit_once(':')
+                {
+                    *listener = format!("{host}:0");
+                }
             }
             configured.notes.clear();
         }

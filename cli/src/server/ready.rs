@@ -33,6 +33,9 @@ pub(super) struct ReadyMessage {
     /// The registry URL of every broker, for tests that stop brokers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     schema_registries: Vec<String>,
+    /// The URL of the first broker's Iceberg catalog.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    iceberg_catalog: Option<String>,
     /// The URL of the test control API, including its key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) control: Option<String>,
@@ -110,6 +113,7 @@ impl ReadyMessage {
                 .iter()
                 .filter_map(|broker| broker.schema_registry.clone())
                 .collect(),
+            iceberg_catalog: broker.iceberg_catalog.clone(),
             control: None,
             mirror: None,
             pid: std::process::id(),
@@ -166,6 +170,9 @@ impl ReadyMessage {
         }
         if let Some(registry) = &self.schema_registry {
             text.push_str(&format!("  schemas  {registry}\n"));
+        }
+        if let Some(catalog) = &self.iceberg_catalog {
+            text.push_str(&format!("  iceberg  {catalog}\n"));
         }
         if let Some(console) = &self.console {
             text.push_str(&format!("  console  {console}\n"));

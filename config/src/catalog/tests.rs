@@ -62,8 +62,17 @@ fn key_names_are_kafkas_plus_ottlas() {
             .collect();
         assert_eq!(here, kafka, "{scope:?}");
     }
-    assert_eq!(keys(Scope::Broker).count(), 381 + 39 + group_defaults::KEYS.len());
-    assert_eq!(keys(Scope::Topic).count(), 38 + 2 + schema_validation::KEYS.len());
+    assert_eq!(
+        keys(Scope::Broker).count(),
+        381 + 39
+            + group_defaults::KEYS.len()
+            + iceberg_tables::BROKER_KEYS.len()
+            + iceberg_catalog::KEYS.len()
+    );
+    assert_eq!(
+        keys(Scope::Topic).count(),
+        38 + 2 + schema_validation::KEYS.len() + iceberg_tables::TOPIC_KEYS.len()
+    );
 }
 
 #[test]

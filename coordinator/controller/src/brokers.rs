@@ -17,7 +17,7 @@ use super::features::{self, SUPPORTED_FEATURES, TIERING_FEATURE};
 use super::identity_records::{self, BACKUP_DEFAULT, INCARNATION};
 use super::image::{BrokerImage, ConfigResource, MetadataImage};
 use super::record::{BrokerRecord, Endpoint, MetadataRecord, PartitionChange, ResourceType};
-use super::{schema_validation, upgrade};
+use super::{topic_features, upgrade};
 
 /// KIP-1066; `*` keeps new replicas off a broker.
 pub(super) const CORDONED: &str = "cordoned.log.dirs";
@@ -96,7 +96,7 @@ impl Command for RegisterBroker {
         if let Err(error) = features::check_broker_support(image, &self.features) {
             return Decision::reply_only(Err(error));
         }
-        if let Err(error) = schema_validation::check_registration(image, &self.features) {
+        if let Err(error) = topic_features::check_registration(image, &self.features) {
             return Decision::reply_only(Err(error));
         }
         let epoch = image.end().0;
@@ -107,6 +107,7 @@ impl Command for RegisterBroker {
             name == TIERING_FEATURE
                 || name == features::SCHEMA_REGISTRY_FEATURE
                 || name == features::SCHEMA_VALIDATION_FEATURE
+                || name == features::ICEBERG_FEATURE
                 || is_limit(name)
         });
         let features = kafka_features.chain(own).collect();

@@ -18,7 +18,7 @@ use super::error::ControllerError;
 use super::image::{ConfigResource, MetadataImage};
 use super::mirrors::MIRRORED_CONFIGS;
 use super::record::{MetadataRecord, ResourceType};
-use super::schema_validation;
+use super::topic_features::{self, TableNames};
 use super::{features, topic_name};
 
 /// Changes single keys (IncrementalAlterConfigs).
@@ -82,8 +82,9 @@ impl Command for IncrementalAlterConfigs {
     ) -> Decision<AlterConfigsReply> {
         let resources =
             self.resources.into_iter().map(|entry| (entry.target, entry.changes)).collect();
+        let mut tables = TableNames::default();
         decide_each(resources, self.receiver, |resource, changes| {
-            alter_incremental(image, context, resource, changes)
+            alter_incremental(image, context, resource, changes, &mut tables)
         })
         .validated(self.validation)
     }
@@ -104,8 +105,9 @@ impl Command for AlterConfigs {
             .into_iter()
             .map(|entry| (entry.target, entry.values.into_iter().map(set).collect()))
             .collect();
+        let mut tables = TableNames::default();
         decide_each(resources, self.receiver, |resource, changes| {
-            alter_all(image, context, resource, changes)
+            alter_all(image, context, resource, changes, &mut tables)
         })
         .validated(self.validation)
     }
@@ -211,6 +213,7 @@ fn alter_incremental(
     context: &DecideContext<'_>,
     resource: &ConfigResource,
     changes: &[ConfigChange],
+    tables: &mut TableNames,
 ) -> Result<Vec<MetadataRecord>, ControllerError> {
     let before = current(image, resource);
     let mut after = before.clone();
@@ -226,7 +229,7 @@ fn alter_incremental(
         .filter(|change| after.contains_key(&change.key))
         .map(|change| change.key.as_str())
         .collect();
-    decide(image, context, resource, (&before, &after), &named)
+    decide(image, context, resource, (&before, &after), &named, tables)
 }
 
 fn alter_all(
@@ -234,6 +237,7 @@ fn alter_all(
     context: &DecideContext<'_>,
     resource: &ConfigResource,
     changes: &[ConfigChange],
+    tables: &mut TableNames,
 ) -> Result<Vec<MetadataRecord>, ControllerError> {
     let before = current(image, resource);
     let after: Values = changes
@@ -241,7 +245,7 @@ fn alter_all(
         .filter_map(|change| Some((change.key.clone(), change.value.clone()?)))
         .collect();
     let named: Vec<&str> = changes.iter().map(|change| change.key.as_str()).collect();
-    decide(image, context, resource, (&before, &after), &named)
+    decide(image, context, resource, (&before, &after), &named, tables)
 }
 
 /// Validates a resource's new values and returns the records that set them.
@@ -251,6 +255,7 @@ fn decide(
     resource: &ConfigResource,
     (before, after): (&Values, &Values),
     named: &[&str],
+    tables: &mut TableNames,
 ) -> Result<Vec<MetadataRecord>, ControllerError> {
     check(image, context, resource, after, named)?;
     check_eligible_leaders(image, resource, before, after)?;
@@ -260,8 +265,10 @@ fn decide(
             image.check_not_mirrored(&resource.name).map_err(ControllerError::MirrorTopic)?;
         }
         config_rules::check_tiering_disable(before, after)?;
-        schema_validation::check_change(image, before, after)?;
+        topic_features::check_change(image, &resource.name, before, after)?;
         records.extend(features::require_tiering(image, after)?);
+        tables.check(image, &resource.name, after)?;
+        tables.reserve(&resource.name, after);
     }
     records.extend(difference(resource, before, after));
     Ok(records)

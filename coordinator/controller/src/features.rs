@@ -68,6 +68,32 @@ pub const SCHEMA_REGISTRY_FEATURE: &str = "ottla.schema.registry";
 /// In the registration of a broker that knows the topic keys of schema validation. It is never finalized.
 pub(super) const SCHEMA_VALIDATION_FEATURE: &str = "ottla.schema.validation";
 
+/// In the registration of a broker that knows the topic keys of Iceberg tables. It is never finalized.
+pub(super) const ICEBERG_FEATURE: &str = "ottla.iceberg";
+
+/// Whether a broker can write Iceberg tables, as the level of a feature in its registration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TableSupport {
+    NotBuilt = 1,
+    NoStore = 2,
+    /// Segments are encrypted, and the operator has not allowed unencrypted tables.
+    NeedsEncryption = 3,
+    Ready = 4,
+}
+
+impl TableSupport {
+    #[must_use]
+    pub fn to_feature(self) -> (String, (i16, i16)) {
+        (ICEBERG_FEATURE.to_owned(), (0, self as i16))
+    }
+
+    pub(super) fn from_features(features: &BTreeMap<String, (i16, i16)>) -> Self {
+        let level = features.get(ICEBERG_FEATURE).map_or(0, |(_, max)| *max);
+        let descending = [Self::Ready, Self::NeedsEncryption, Self::NoStore];
+        descending.into_iter().find(|support| level >= *support as i16).unwrap_or(Self::NotBuilt)
+    }
+}
+
 /// The level of [`TIERING_FEATURE`] once a topic uses tiered storage. It is permanent, because the logs then
 /// refer to tiered storage.
 const TIERING_IN_USE: i16 = 1;

@@ -50,7 +50,6 @@ mod remote_deletion;
 mod restore;
 mod restore_point;
 mod schema_losses;
-mod schema_validation;
 mod scram;
 mod security;
 mod sessions;
@@ -60,6 +59,7 @@ mod store_identity;
 mod testing;
 mod text;
 mod topic_deletion;
+mod topic_features;
 pub mod topic_name;
 mod topics;
 mod upgrade;
@@ -91,7 +91,7 @@ pub use error::{ApplyError, ControllerError};
 pub use features::{
     FeatureUpdate, GROUP_VERSION, METADATA_VERSION, SCHEMA_REGISTRY_FEATURE, SHARE_VERSION,
     STREAMS_VERSION, SUPPORTED_FEATURES, SupportedFeature, TIERING_FEATURE, TRANSACTION_VERSION,
-    UpdateFeatures, UpdateFeaturesReply, UpgradeType, ottla_features,
+    TableSupport, UpdateFeatures, UpdateFeaturesReply, UpgradeType, ottla_features,
 };
 pub use formations::{Election, ElectionLoss, StartFormation};
 pub use image::{
@@ -101,7 +101,7 @@ pub use image::{
 pub use mirror_topics::{SourceTopic, SyncMirrorTopics, SyncedTopics};
 pub use mirrors::{
     FailoverLoss, Mirror, MirrorPartition, MirrorPhase, MirrorProblem, MirrorRecord, MirrorState,
-    MirrorTopic, MirroredEntry, MirrorsImage,
+    MirrorTopic, MirroredEntry, MirrorsImage, SkippedOffsets,
 };
 pub use new_topic::NewTopic;
 pub use partitions::{CreatePartitions, CreatePartitionsReply, NewPartitions};

@@ -23,7 +23,7 @@ use super::record::{MetadataRecord, ResourceType};
 use super::release::StoredFormat;
 use super::restore_point::RestorePoint;
 use super::schema_losses;
-use super::schema_validation;
+use super::topic_features::{self, TableNames};
 use super::topic_name;
 
 /// Restores a lost cluster's metadata.
@@ -84,13 +84,15 @@ impl Command for RestoreCluster {
         if let Some(error) = self.topics.iter().find_map(|topic| topic_conflict(image, topic)) {
             return Decision::reply_only(Err(error));
         }
+        let mut tables = TableNames::default();
         let check = |topic: &LostTopic| {
+            tables.check(image, &topic.name, &topic.configs)?;
             let mut points = topic.partitions.iter().flat_map(|one| &one.restore_point);
             if points.any(|point| point.compacted_version().is_some()) {
                 image.require_format(StoredFormat::CompactedRestorePoint)?;
             }
             // The registry may still be off: topics keep their settings, and take records once it is on.
-            schema_validation::check_support(image, &topic.configs)
+            topic_features::check_support(image, &topic.configs)
         };
         if let Err(error) = self.topics.iter().try_for_each(check) {
             return Decision::reply_only(Err(error));

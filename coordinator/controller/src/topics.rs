@@ -16,7 +16,7 @@ use super::error::ControllerError;
 use super::image::MetadataImage;
 use super::new_topic::NewTopic;
 use super::record::{MetadataRecord, ResourceType};
-use super::schema_validation;
+use super::topic_features::{self, TableNames};
 use super::{features, topic_name};
 
 /// Creates topics, for a CreateTopics request or for the broker itself.
@@ -57,13 +57,14 @@ impl Command for CreateTopics {
         let mut reply = CreateTopicsReply::default();
         let too_many = total_partitions(&unique, context) > RECORDS_PER_COMMAND_MAX;
         let names = ExistingNames::new(image, &unique);
+        let mut tables = TableNames::default();
         for topic in unique {
             let result = if too_many {
                 Err(ControllerError::TooManyPartitions)
             } else {
                 names
                     .check(image, &topic.name)
-                    .and_then(|()| create(image, context, &topic, None, &mut records))
+                    .and_then(|()| create(image, context, &topic, None, &mut tables, &mut records))
             };
             if let Ok(created) = &result {
                 for_balancer.extend(balancer_record(image, context, &topic, created));
@@ -97,7 +98,7 @@ pub(super) fn create_with_id(
     }
     ExistingNames::new(image, all).check(image, &topic.name)?;
     let mut records = Vec::new();
-    let created = create(image, context, topic, id, &mut records)?;
+    let created = create(image, context, topic, id, &mut TableNames::default(), &mut records)?;
     records.extend(balancer_record(image, context, topic, &created));
     Ok((created.id, records))
 }
@@ -194,10 +195,12 @@ fn create(
     context: &mut DecideContext<'_>,
     topic: &NewTopic,
     mut wanted_id: Option<Uuid>,
+    tables: &mut TableNames,
     records: &mut Vec<MetadataRecord>,
 ) -> Result<CreatedTopic, ControllerError> {
     let configs = checked_configs(image, context, topic)?;
-    schema_validation::check_new_topic(image, &configs)?;
+    topic_features::check_new_topic(image, &topic.name, &configs)?;
+    tables.check(image, &topic.name, &configs)?;
     let tier = features::require_tiering(image, &configs)?;
     let replicas = if topic.assignments.is_empty() {
         place_replicas(image, context, topic)?
@@ -223,6 +226,7 @@ fn create(
             .map_or(0, |nodes| i16::try_from(nodes.len()).unwrap_or(i16::MAX)),
         configs: effective,
     };
+    tables.reserve(&topic.name, &configs);
     records.extend(tier);
     records.push(MetadataRecord::Topic { name: topic.name.as_str().into(), id });
     for (key, value) in configs {

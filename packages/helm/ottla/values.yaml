@@ -108,6 +108,10 @@ mirroring:
 schemaRegistry:
   enabled: false
 
+# Serves the Iceberg catalog on port 8181. It needs tiered storage or ottla.iceberg.store.
+icebergCatalog:
+  enabled: false
+
 monitoring:
   # A PodMonitor and a PrometheusRule; both need the Prometheus Operator.
   podMonitor: false

@@ -17,6 +17,8 @@ pub struct CompactionSettings {
     pub lag_max: Option<Duration>,
     /// `delete.retention.ms`: how long readers have to see a tombstone.
     pub delete_retention: Duration,
+    /// The first offset that the topic's Iceberg table has yet to read. Cleaning stops there.
+    pub table_offset: Option<Offset>,
 }
 
 impl Default for CompactionSettings {
@@ -27,6 +29,7 @@ impl Default for CompactionSettings {
             lag_min: Duration::ZERO,
             lag_max: None,
             delete_retention: Duration::from_secs(24 * 60 * 60),
+            table_offset: None,
         }
     }
 }
@@ -95,6 +98,7 @@ impl CleanableRange {
             .last_stable
             .min(input.active_base)
             .min(young.unwrap_or(input.active_base))
+            .min(settings.table_offset.unwrap_or(input.active_base))
             .max(first_dirty);
         let bytes = |from: Offset, to: Offset| -> u64 {
             let within = input.closed.iter().filter(|s| s.base >= from && s.base < to);
@@ -158,6 +162,7 @@ mod tests {
         lag_min: Duration::ZERO,
         lag_max: None,
         delete_retention: Duration::from_secs(60),
+        table_offset: None,
     };
 
     fn closed() -> [ClosedSegmentInfo; 3] {
@@ -204,6 +209,15 @@ mod tests {
         let lag = CompactionSettings { lag_min: Duration::from_millis(8500), ..SETTINGS };
         let range = CleanableRange::compute(input(&closed, None), &lag);
         assert_eq!(range.first_uncleanable, Offset(100), "its newest record is 8,001 ms old");
+    }
+
+    #[test]
+    fn cleaning_waits_for_the_table() {
+        let (closed, held) =
+            (closed(), CompactionSettings { table_offset: Some(Offset(50)), ..SETTINGS });
+        let range = |cleaned| CleanableRange::compute(input(&closed, cleaned), &held);
+        assert_eq!(range(None).first_uncleanable, Offset(50));
+        assert!(!range(Some(50)).is_due(&held) && !range(Some(100)).is_due(&held));
     }
 
     #[test]

@@ -73,6 +73,13 @@ impl TestCluster {
         self.0.schema_registry_url()
     }
 
+    /// The URL of the Iceberg catalog, which needs the cargo feature `iceberg`, `ottla.iceberg.store` and
+    /// `ottla.iceberg.catalog.listener`. Restarts keep it.
+    #[must_use]
+    pub fn iceberg_catalog_url(&self) -> Option<&str> {
+        self.0.iceberg_catalog_url()
+    }
+
     /// The temporary directory of a cluster on disk.
     #[must_use]
     pub fn data_dir(&self) -> Option<&Path> {

@@ -174,6 +174,19 @@ impl TestCluster {
         self.node(node).started.schema_registry.as_deref()
     }
 
+    /// The URL of the Iceberg catalog, which needs the cargo feature `iceberg`, `ottla.iceberg.store` and
+    /// `ottla.iceberg.catalog.listener`. Restarts keep it.
+    #[must_use]
+    pub fn iceberg_catalog_url(&self) -> Option<&str> {
+        self.iceberg_catalog_url_of(1)
+    }
+
+    /// The URL of the given broker's Iceberg catalog.
+    #[must_use]
+    pub fn iceberg_catalog_url_of(&self, node: i32) -> Option<&str> {
+        self.node(node).started.iceberg_catalog.as_deref()
+    }
+
     /// The temporary directory of a cluster on disk. With several brokers, each has a subdirectory in it.
     #[must_use]
     pub fn data_dir(&self) -> Option<&Path> {

@@ -49,6 +49,9 @@ const CLIENT: &str = "ottla-client";
 const CLIENT_SETTINGS: &str = "ottla-client-settings";
 const MIRRORING: &str = "ottla-mirroring";
 const MIRRORING_MODEL: &str = "ottla-mirroring-model";
+const ICEBERG: &str = "ottla-iceberg";
+const ICEBERG_FILES: &str = "ottla-iceberg-files";
+const ICEBERG_MODEL: &str = "ottla-iceberg-model";
 const SCHEMA: &str = "ottla-schema";
 const REGISTRY: &str = "ottla-registry";
 const REGISTRY_SERVER: &str = "ottla-registry-server";
@@ -102,6 +105,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         BROKER_BALANCER,
         &[
             MIRRORING_MODEL,
+            ICEBERG_MODEL,
             PROTOCOL,
             CONFIG,
             STORAGE,
@@ -144,8 +148,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             OBJECT_STORE,
             TIERING,
             BACKUP,
+            ICEBERG,
             MIRRORING,
             MIRRORING_MODEL,
+            ICEBERG_MODEL,
             SCHEMA,
             REGISTRY,
             REGISTRY_SERVER,
@@ -163,6 +169,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             SCHEMA,
             REGISTRY,
             MIRRORING_MODEL,
+            ICEBERG_MODEL,
         ],
     ),
     (SCHEMA, &[]),
@@ -209,6 +216,31 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             MIRRORING_MODEL,
         ],
     ),
+    (ICEBERG_MODEL, &[PROTOCOL, CONFIG, BALANCER, SCHEMA]),
+    (ICEBERG_FILES, &[PROTOCOL, CONFIG, SCHEMA, ICEBERG_MODEL]),
+    (
+        ICEBERG,
+        &[
+            PROTOCOL,
+            CONFIG,
+            SECURITY,
+            STORAGE,
+            COORDINATOR,
+            REPLICATION,
+            PLATFORM,
+            AUTHENTICATION,
+            METADATA,
+            CLUSTER,
+            SCHEMA,
+            REGISTRY,
+            REGISTRY_SERVER,
+            OBJECT_STORE,
+            TIERING,
+            CLIENT_SETTINGS,
+            ICEBERG_MODEL,
+            ICEBERG_FILES,
+        ],
+    ),
     (TESTKIT, &[PROTOCOL, CONFIG, STORAGE, COORDINATOR, BROKER, FAULTS, CLIENT]),
     (
         "ottla",
@@ -227,6 +259,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             OFFLINE,
             CLIENT_SETTINGS,
             MIRRORING_MODEL,
+            ICEBERG_MODEL,
             CLIENT,
             REGEX,
             TESTKIT,
@@ -252,6 +285,7 @@ const PURE: &[&str] = &[
     SCHEMA,
     REGISTRY,
     MIRRORING_MODEL,
+    ICEBERG_MODEL,
 ];
 
 /// Packages that provide a runtime, sockets, a clock or randomness. `rand_core`, which ciphers and hashes

@@ -271,6 +271,29 @@ impl ObjectStore for CloudStore {
         self.delete(name).await
     }
 
+    async fn list_incomplete(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
+        let full = format!("{}{prefix}", self.prefix);
+        let keys = match &self.backend {
+            Backend::S3(bucket, transport) => {
+                let listed = incomplete_uploads::list(bucket, transport, &full).await;
+                match listed.map_err(self.error_mapper(prefix)) {
+                    Err(error) if error.is_rejected() => Vec::new(),
+                    listed => listed?,
+                }
+            }
+            Backend::Directory(root, host) => {
+                let root = root.clone();
+                let found =
+                    host.run_blocking(move || directory::list_unfinished(&root, &full)).await;
+                let found = found.map_err(std::io::Error::other).flatten();
+                found.map_err(|error| map_io_error(&error, &self.location))?
+            }
+            Backend::Paginated(_) => Vec::new(),
+        };
+        let names = keys.iter().filter_map(|key| key.strip_prefix(&self.prefix));
+        Ok(names.filter(|name| name.starts_with(prefix)).map(str::to_owned).collect())
+    }
+
     async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Vec<ObjectInfo>, StoreError> {
         let full = format!("{}{prefix}", self.prefix);
         let after = after.map(|after| format!("{}{after}", self.prefix));

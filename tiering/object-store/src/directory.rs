@@ -14,13 +14,22 @@ use crate::{LIST_PAGE_MAX, ObjectInfo};
 /// Objects whose names begin with `prefix` and come after `after`, sorted as those of a bucket are.
 pub(crate) fn list(root: &Path, prefix: &str, after: Option<&str>) -> io::Result<Vec<ObjectInfo>> {
     let mut found = Vec::new();
-    walk(root, "", &ListFilter { prefix, after: after.unwrap_or_default() }, &mut found)?;
+    let filter = ListFilter { prefix, after: after.unwrap_or_default(), wants_unfinished: false };
+    walk(root, "", &filter, &mut found)?;
     Ok(found)
+}
+
+/// The names of the objects under `prefix` that have a temporary file.
+pub(crate) fn list_unfinished(root: &Path, prefix: &str) -> io::Result<Vec<String>> {
+    let mut found = Vec::new();
+    walk(root, "", &ListFilter { prefix, after: "", wants_unfinished: true }, &mut found)?;
+    Ok(found.iter().filter_map(|file| Some(file.name.rsplit_once('#')?.0.to_owned())).collect())
 }
 
 struct ListFilter<'a> {
     prefix: &'a str,
     after: &'a str,
+    wants_unfinished: bool,
 }
 
 impl ListFilter<'_> {
@@ -62,7 +71,7 @@ fn walk(
             if filter.may_match_in(&name) {
                 walk(&entry.path(), &name, filter, found)?;
             }
-        } else if filter.matches(&name) && !is_unfinished(&name) {
+        } else if filter.matches(&name) && is_unfinished(&name) == filter.wants_unfinished {
             found.extend(object_info(name, &entry)?);
         }
     }
@@ -131,6 +140,8 @@ mod tests {
         assert_eq!(list("a/b/2", None), ["a/b/2"]);
         assert_eq!(list("", Some("a/")), names[2..]);
         assert_eq!(list("c", None), Vec::<String>::new());
+        assert_eq!(list_unfinished(root.path(), "a/").unwrap(), ["a/b/2"]);
+        assert!(list_unfinished(root.path(), "a-b/").unwrap().is_empty());
         remove_unfinished(root.path(), "a/b/2").unwrap();
         assert!(!root.path().join("a/b/2#1").exists() && root.path().join("a/b/2").exists());
     }

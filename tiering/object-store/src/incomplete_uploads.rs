@@ -1,6 +1,6 @@
-//! Finds and aborts the incomplete S3 multipart uploads of one object, which `object_store` cannot list.
+//! Finds and aborts incomplete S3 multipart uploads, which `object_store` cannot list.
 //!
-//! Uploads of other objects are never touched.
+//! An abort never touches the uploads of other objects.
 
 use std::time::Duration;
 
@@ -17,7 +17,8 @@ use crate::http::HttpTransport;
 const SIGNED_URL_TTL: Duration = Duration::from_secs(60);
 
 pub(crate) async fn abort(bucket: &AmazonS3, transport: &HttpTransport, path: &Path) -> Result<()> {
-    for id in list_uploads(bucket, transport, path).await? {
+    let response = list_uploads(bucket, transport, path.as_ref()).await?;
+    for id in parse_upload_ids(&response, path.as_ref()) {
         match bucket.abort_multipart(path, &id).await {
             // Another client aborted the upload first.
             Ok(()) | Err(Error::NotFound { .. }) => {}
@@ -27,13 +28,22 @@ pub(crate) async fn abort(bucket: &AmazonS3, transport: &HttpTransport, path: &P
     Ok(())
 }
 
+/// The keys of the first page of uploads under a prefix.
+pub(crate) async fn list(
+    bucket: &AmazonS3,
+    transport: &HttpTransport,
+    prefix: &str,
+) -> Result<Vec<String>> {
+    let response = list_uploads(bucket, transport, prefix).await?;
+    Ok(response.split("<Upload>").skip(1).filter_map(|upload| between(upload, "Key")).collect())
+}
+
 async fn list_uploads(
     bucket: &AmazonS3,
     transport: &HttpTransport,
-    path: &Path,
-) -> Result<Vec<String>> {
-    let options =
-        SignedUrlOptions::default().with_query([("uploads", ""), ("prefix", path.as_ref())]);
+    prefix: &str,
+) -> Result<String> {
+    let options = SignedUrlOptions::default().with_query([("uploads", ""), ("prefix", prefix)]);
     let url =
         bucket.signed_url_opts(Method::GET, &Path::default(), SIGNED_URL_TTL, &options).await?;
     let request = Request::get(url.as_str()).body(HttpRequestBody::empty());
@@ -47,19 +57,20 @@ async fn list_uploads(
         Err(error) => Err(error),
     };
     let body = body.map_err(|error| Error::Generic { store: "S3", source: Box::new(error) })?;
-    Ok(parse_upload_ids(&String::from_utf8_lossy(&body), path.as_ref()))
+    Ok(String::from_utf8_lossy(&body).into_owned())
 }
 
 /// The upload ids in a response that belong to exactly this object. Its name has no character that XML
 /// escapes.
 fn parse_upload_ids(response: &str, name: &str) -> Vec<String> {
-    let between = |text: &str, tag: &str| {
-        let (_, rest) = text.split_once(&format!("<{tag}>"))?;
-        Some(rest.split_once(&format!("</{tag}>"))?.0.to_owned())
-    };
     let uploads = response.split("<Upload>").skip(1);
     let matching = uploads.filter(|upload| between(upload, "Key").is_some_and(|key| key == name));
     matching.filter_map(|upload| between(upload, "UploadId")).collect()
+}
+
+fn between(text: &str, tag: &str) -> Option<String> {
+    let (_, rest) = text.split_once(&format!("<{tag}>"))?;
+    Some(rest.split_once(&format!("</{tag}>"))?.0.to_owned())
 }
 
 #[cfg(test)]

@@ -214,6 +214,10 @@ impl ObjectStore for LeasedStore {
         self.run_leased(self.store.abort_and_delete(name)).await
     }
 
+    async fn list_incomplete(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
+        self.store.list_incomplete(prefix).await
+    }
+
     async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Vec<ObjectInfo>, StoreError> {
         let found = self.store.list(prefix, after).await?;
         if self.is_directory && found.is_empty() {

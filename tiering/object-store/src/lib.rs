@@ -32,7 +32,7 @@ mod open;
 pub use error::{StoreError, StoreErrorKind};
 pub use key_ring::{KeyRing, NewKey};
 pub use lease::{LEASE_DURATION, LeasedStore, check_marker};
-pub use open::{StoreOptions, check_trust, open};
+pub use open::{StoreOptions, check_trust, open, uri_prefix};
 
 /// The largest object that [`ObjectStore::get_small`] returns.
 pub const SMALL_BYTES_MAX: u64 = 32 << 20;
@@ -96,6 +96,11 @@ pub trait ObjectStore: Debug + Send + Sync {
     async fn delete(&self, name: &str) -> Result<(), StoreError>;
     /// Deletes an object and aborts its incomplete uploads, which are invisible but cost money.
     async fn abort_and_delete(&self, name: &str) -> Result<(), StoreError>;
+    /// The object names of at most [`LIST_PAGE_MAX`] incomplete uploads under `prefix`, including running
+    /// ones. Empty if the store cannot list them, or denies it.
+    async fn list_incomplete(&self, _prefix: &str) -> Result<Vec<String>, StoreError> {
+        Ok(Vec::new())
+    }
     /// Lists at most [`LIST_PAGE_MAX`] objects whose names begin with `prefix` and sort after `after`, in
     /// name order. An object whose name equals the prefix may be omitted.
     async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Vec<ObjectInfo>, StoreError>;

@@ -472,6 +472,14 @@ impl ObjectStore for MemoryStore {
         self.finish_request().await
     }
 
+    async fn list_incomplete(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
+        self.begin_request(|client| client.request_counts.lists += 1).await?;
+        let mut names: Vec<String> = self.bucket.lock().uploads.values().cloned().collect();
+        names.retain(|name| name.starts_with(prefix));
+        names.truncate(LIST_PAGE_MAX);
+        self.finish_request().await.map(|()| names)
+    }
+
     async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Vec<ObjectInfo>, StoreError> {
         self.begin_request(|client| client.request_counts.lists += 1).await?;
         let now = self.clock.now().mono;

@@ -98,6 +98,33 @@ pub fn open(
     Ok(Arc::new(store?))
 }
 
+/// The text before an object's name in the URI by which other programs read it.
+///
+/// # Errors
+/// The address is invalid, or Azure's account is unknown.
+pub fn uri_prefix(options: StoreOptions<'_>) -> Result<String, StoreError> {
+    let Address { location, prefix, account, .. } = Address::parse(options.address)?;
+    let bucket = location.bucket.trim_end_matches('/');
+    let root = match location.provider {
+        Provider::S3 => format!("s3://{bucket}"),
+        Provider::Google => format!("gs://{bucket}"),
+        Provider::Directory => format!("file://{bucket}"),
+        Provider::Azure => {
+            let is_account = |name: &str| matches!(name.parse(), Ok(AzureConfigKey::AccountName));
+            let configured = options.credentials.iter().find(|(name, _)| is_account(name));
+            let account = account
+                .or_else(|| configured.map(|(_, name)| name.expose().to_owned()))
+                .or_else(|| env_var("AZURE_STORAGE_ACCOUNT_NAME"));
+            let account = account.ok_or_else(|| {
+                let hint = "write the address as az://CONTAINER?account=NAME";
+                StoreError::new(StoreErrorKind::InvalidConfig, "the account is missing", hint)
+            })?;
+            format!("abfss://{bucket}@{account}.dfs.core.windows.net")
+        }
+    };
+    Ok(format!("{root}/{prefix}{}", options.prefix))
+}
+
 fn is_remote_plaintext(endpoint: &str) -> bool {
     let is_loopback = |host: &str| {
         let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
@@ -302,6 +329,19 @@ impl StoreBuilder<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_uri_has_both_prefixes_and_no_options() {
+        for (address, expected) in [
+            ("s3://b/p?region=r", "s3://b/p/x-"),
+            ("gs://b", "gs://b/x-"),
+            ("az://c/p/?account=a", "abfss://c@a.dfs.core.windows.net/p/x-"),
+            ("file:///srv/", "file:///srv/x-"),
+        ] {
+            let options = StoreOptions { prefix: "x-", ..StoreOptions::new(address) };
+            assert_eq!(uri_prefix(options).unwrap(), expected);
+        }
+    }
 
     #[test]
     fn only_a_whole_loopback_host_is_local() {

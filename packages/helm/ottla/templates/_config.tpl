@@ -53,6 +53,9 @@ ottla.mirror.config.dir=/etc/ottla/secrets/mirrors
 {{- if .Values.schemaRegistry.enabled }}
 ottla.schema.registry.listener={{ if .Values.tls.enabled }}https://{{ end }}0.0.0.0:8081
 {{- end }}
+{{- if .Values.icebergCatalog.enabled }}
+ottla.iceberg.catalog.listener={{ if .Values.tls.enabled }}https://{{ end }}0.0.0.0:8181
+{{- end }}
 {{- end }}
 
 {{- define "ottla.serverProperties" -}}

@@ -70,6 +70,9 @@ spec:
             {{- if .Values.schemaRegistry.enabled }}
             - {name: registry, containerPort: 8081}
             {{- end }}
+            {{- if .Values.icebergCatalog.enabled }}
+            - {name: catalog, containerPort: 8181}
+            {{- end }}
           # /livez answers during log recovery too, so there is no startup probe.
           livenessProbe:
             httpGet: {path: /livez, port: http}

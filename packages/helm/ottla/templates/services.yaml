@@ -11,6 +11,9 @@ spec:
     {{- if .Values.schemaRegistry.enabled }}
     - {name: registry, port: 8081, targetPort: registry}
     {{- end }}
+    {{- if .Values.icebergCatalog.enabled }}
+    - {name: catalog, port: 8181, targetPort: catalog}
+    {{- end }}
 ---
 apiVersion: v1
 kind: Service

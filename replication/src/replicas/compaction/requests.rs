@@ -157,6 +157,9 @@ impl Replicas {
         if marks.last_stable < end {
             return Ok(Err("an open transaction"));
         }
+        if settings.table_offset.is_some_and(|offset| offset.max(marks.log_start) < end) {
+            return Ok(Err("the topic's Iceberg table to catch up"));
+        }
         let flushed = partition
             .maintain(|log, _| {
                 if log.active_base() < end {

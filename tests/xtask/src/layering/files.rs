@@ -41,6 +41,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "endpoints",
             "loggers",
             "quotas",
+            "tables",
             "tiered_storage",
             "services",
             "client_session",

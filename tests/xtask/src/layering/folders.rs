@@ -18,6 +18,7 @@ const ORDER: &[&str] = &[
     "tiering",
     "client",
     "mirroring",
+    "iceberg",
     "broker",
     "testkit",
     "cli",

@@ -12,6 +12,7 @@ const BELOW_BROKER: &[&str] = &[
     "coordinator/",
     "replication/",
     "tiering/model/",
+    "iceberg/model/",
     "schema/src/",
     "schema/registry/src/",
 ];

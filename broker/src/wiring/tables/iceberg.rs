@@ -1,0 +1,79 @@
+//! Connects `ottla_iceberg` to the broker. No other file needs the cargo feature `iceberg`.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use ottla_config::ByteSize;
+use ottla_iceberg::{Iceberg, IcebergParts, TableStore, server};
+use ottla_iceberg_model::status::TableStatus;
+use ottla_protocol::model::{Offset, PartitionId, Uuid};
+
+use super::StoreWithUri;
+use crate::access_control::AccessControl;
+use crate::audit::DecisionLogger;
+use crate::platform::memory::MemoryBudgets;
+use crate::platform::sockets::BoundListener;
+use crate::platform::stop::StopSignal;
+use crate::tables::{TableService, Tables};
+use crate::wiring::layers::Layers;
+
+pub(in crate::wiring) fn create(layers: &Layers, store: Option<StoreWithUri>) -> Tables {
+    let base = &layers.base;
+    let memory = base.config.get().broker.iceberg.memory;
+    let iceberg = Iceberg::new(IcebergParts {
+        me: base.node_id,
+        metadata: Arc::clone(&layers.metadata),
+        leaders: Arc::clone(&layers.leaders),
+        topics: Arc::clone(&layers.topics),
+        requests: Arc::clone(&layers.requests),
+        registry: Arc::clone(&layers.registry),
+        store: store.map(|(store, uri_prefix)| TableStore { store, uri_prefix }),
+        remote: layers.tiered_storage.handles.as_ref().map(|handles| handles.reader.clone()),
+        memory_bytes: memory.map_or_else(|| MemoryBudgets::detect().tables, ByteSize::to_usize),
+        config: Arc::clone(&base.config),
+        clock: Arc::clone(&base.clock),
+        host: base.host.clone(),
+        random: Arc::clone(&base.random),
+        stopping: base.stopping.clone(),
+    });
+    Tables::new(Some(Arc::new(IcebergService(iceberg))))
+}
+
+#[derive(Debug)]
+struct IcebergService(Arc<Iceberg>);
+
+impl TableService for IcebergService {
+    fn run(&self, stopping: StopSignal) -> BoxFuture<'static, ()> {
+        Arc::clone(&self.0).run(stopping)
+    }
+
+    fn serve_catalog(
+        &self,
+        listener: BoundListener,
+        access: &AccessControl,
+    ) -> BoxFuture<'static, ()> {
+        let access = server::Access {
+            authenticators: access.authenticators(),
+            authorizer: access.authorizer().cloned(),
+            audit: Arc::new(DecisionLogger(access.audit_log().cloned())),
+        };
+        server::serve(listener, Arc::clone(&self.0), access)
+    }
+
+    fn statuses(&self) -> BoxFuture<'static, Vec<TableStatus>> {
+        Arc::clone(&self.0).statuses()
+    }
+
+    fn latest(&self) -> Vec<TableStatus> {
+        self.0.latest()
+    }
+
+    fn serve(&self, call: Bytes) -> BoxFuture<'static, Bytes> {
+        Arc::clone(&self.0).serve(call)
+    }
+
+    fn compaction_limit(&self, topic: Uuid, partition: PartitionId) -> Option<Offset> {
+        self.0.compaction_limit(topic, partition)
+    }
+}
