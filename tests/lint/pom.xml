@@ -25,6 +25,14 @@
       <artifactItem><groupId>org.springframework.boot</groupId><artifactId>spring-boot-autoconfigure</artifactId><version>4.2.0</version></artifactItem>
       <artifactItem><groupId>org.springframework.boot</groupId><artifactId>spring-boot-kafka</artifactId><version>4.2.0</version></artifactItem>
       <artifactItem><groupId>org.springframework.boot</groupId><artifactId>spring-boot-test</artifactId><version>4.2.0</version></artifactItem>
+      <artifactItem><groupId>org.apache.iceberg</groupId><artifactId>iceberg-api</artifactId><version>1.12.0</version></artifactItem>
+      <artifactItem><groupId>org.apache.iceberg</groupId><artifactId>iceberg-core</artifactId><version>1.12.0</version></artifactItem>
+      <artifactItem><groupId>org.apache.iceberg</groupId><artifactId>iceberg-core</artifactId><version>1.12.0</version><classifier>tests</classifier></artifactItem>
+      <artifactItem><groupId>org.eclipse.jetty.ee10</groupId><artifactId>jetty-ee10-servlet</artifactId><version>12.1.12</version></artifactItem>
+      <artifactItem><groupId>org.eclipse.jetty</groupId><artifactId>jetty-server</artifactId><version>12.1.12</version></artifactItem>
+      <artifactItem><groupId>org.eclipse.jetty</groupId><artifactId>jetty-util</artifactId><version>12.1.12</version></artifactItem>
+      <artifactItem><groupId>jakarta.servlet</groupId><artifactId>jakarta.servlet-api</artifactId><version>6.0.0</version></artifactItem>
+      <artifactItem><groupId>org.apache.hadoop</groupId><artifactId>hadoop-client-api</artifactId><version>3.4.3</version></artifactItem>
     </artifactItems></configuration>
   </plugin></plugins></build>
 </project>

@@ -238,6 +238,13 @@ pub(super) const STEPS: &[Step] = &[
         ),
     },
     Step {
+        name: "short-iceberg",
+        about: "Iceberg tables, read by PyIceberg and DuckDB",
+        suite: Suite::Slow,
+        tools: &[PYTHON],
+        action: Action::Script("tests/iceberg/run --default quick --binary", Broker::Debug),
+    },
+    Step {
         name: "logins",
         about: "OAuth and delegation tokens",
         suite: Suite::Slow,
@@ -380,6 +387,20 @@ pub(super) const STEPS: &[Step] = &[
         suite: Suite::ByHand,
         tools: &[PYTHON, JDK, MAVEN, NPM, OPENSSL],
         action: Action::Script("tests/mirroring/run --binary", Broker::Release),
+    },
+    Step {
+        name: "iceberg",
+        about: "Iceberg tables with faults, S3 and an external catalog; takes case names",
+        suite: Suite::ByHand,
+        tools: &[PYTHON, JDK, MAVEN],
+        action: Action::Script("tests/iceberg/run --binary", Broker::Debug),
+    },
+    Step {
+        name: "iceberg-engines",
+        about: "Iceberg tables, read by Polars, ClickHouse, Spark and Trino",
+        suite: Suite::ByHand,
+        tools: &[PYTHON, JDK, MAVEN],
+        action: Action::Script("tests/iceberg/run --default engines --binary", Broker::Debug),
     },
     Step {
         name: "packages",

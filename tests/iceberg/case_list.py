@@ -1,0 +1,68 @@
+"""The list of cases, and the command line that runs them."""
+
+import argparse
+import contextlib
+import logging
+import shutil
+import signal
+import tempfile
+import time
+import traceback
+from collections.abc import Callable
+from pathlib import Path
+
+import catalog_cases
+import column_cases
+import engine_cases
+import failure_cases
+import kit
+import table_cases
+from checks import same
+from fixture import Run
+
+Case = Callable[[Run], None]
+QUICK = [table_cases.dev, table_cases.records, column_cases.avro_types, column_cases.evolution, column_cases.bad_json, catalog_cases.secured]
+STANDARD = [
+    *QUICK, table_cases.records_s3, column_cases.protobuf_types, column_cases.json_schema_types, column_cases.json_types, column_cases.row_groups,
+    table_cases.wrong_settings, table_cases.mirrored, table_cases.compacted, table_cases.partitioning, table_cases.retention, table_cases.topic_changes,
+    table_cases.maintenance, table_cases.backfill, failure_cases.kills, failure_cases.store_outage, failure_cases.registry_outage,
+    failure_cases.unclean_election, failure_cases.restore, catalog_cases.external_token, catalog_cases.external_oauth,
+]
+ENGINES = [engine_cases.polars, engine_cases.clickhouse, engine_cases.spark, engine_cases.trino]
+CASES = {case.__name__.replace("_", "-"): case for case in STANDARD + ENGINES}
+GROUPS = {"quick": QUICK, "standard": STANDARD, "engines": ENGINES}
+
+
+def passes(case: Case, binary: Path, folder: Path) -> bool:
+    began, failure = time.monotonic(), ""
+    folder.mkdir()
+    try:
+        with contextlib.ExitStack() as stack:
+            case(Run(stack, binary, folder, 1))
+        logs = [log for pattern in ("*.log", "*/data.log", "*/data/*.log") for log in folder.glob(pattern)]
+        same([log for log in logs if b"panicked" in log.read_bytes()], [], "logs with a panic")
+    # The shared modules exit when a broker does not start.
+    except (Exception, SystemExit):
+        failure = f"\n{traceback.format_exc()}logs: {folder}"
+    print(f"{'FAIL' if failure else 'ok  '} {folder.name} ({time.monotonic() - began:.1f} s){failure}", flush=True)
+    return not failure
+
+
+def main(description: str) -> int:
+    listing = "\n".join(f"  {name:18} {case.__doc__}" for name, case in CASES.items())
+    parser = argparse.ArgumentParser(description=description, epilog=f"cases:\n{listing}", formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--binary", type=Path, default=kit.default_binary())
+    parser.add_argument("--default", default="standard", choices=GROUPS, help="the group to run if no case is named")
+    parser.add_argument("cases", nargs="*", metavar="CASE")
+    options = parser.parse_args()
+    if unknown := set(options.cases).difference(CASES, GROUPS):
+        parser.error(f"no such case: {', '.join(sorted(unknown))}")
+    chosen = {case for name in options.cases or [options.default] for case in GROUPS.get(name) or [CASES[name]]}
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    root = Path(tempfile.mkdtemp(prefix="ottla-iceberg-"))
+    logging.basicConfig(filename=root / "clients.log", format="%(asctime)s %(message)s")
+    results = [passes(case, options.binary.resolve(), root / name) for name, case in CASES.items() if case in chosen]
+    print(f"{results.count(True)} passed, {results.count(False)} failed")
+    if all(results):
+        shutil.rmtree(root)
+    return 0 if all(results) else 1

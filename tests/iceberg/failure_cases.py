@@ -1,0 +1,165 @@
+"""Cases in which brokers, the store or the registry fail."""
+
+import os
+import shutil
+import signal
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import wire
+from checks import becomes, same, until
+from cluster_client import numbered
+from comparisons import consumed, gaps, has_rows, matches_topic, wait_until_tidy
+from deployment import SHORT_SNAPSHOTS, Cluster, Store, table_config
+from fixture import Run
+from readers import PyIceberg
+from samples import avro_encoder
+from table_cases import TIERED
+
+
+def interrupt(cluster: Cluster, topic: str, victim: int, how: signal.Signals) -> None:
+    """Stops a broker when a round has uploaded a file, and brings it back after the others have committed without it."""
+    data = cluster.store.path(cluster.load(topic).location()) / "data"
+    files = set(data.glob("*"))
+    until("an upload", lambda: set(data.glob("*")) - files)
+    cluster.nodes[victim].process.send_signal(how)
+    cluster.cli.bootstrap = cluster.nodes[(victim + 1) % 3].bootstrap
+
+    def rows() -> int:
+        status = cluster.describe(topic)
+        assert status["coordinator"] != victim and status["contents"], status
+        return status["contents"]["rows"]
+
+    before = until("a coordinator", rows)
+    until(f"a commit after {how.name} of broker {victim}", lambda: rows() > before)
+    if how == signal.SIGSTOP:
+        cluster.nodes[victim].process.send_signal(signal.SIGCONT)
+    else:
+        cluster.nodes[victim].process.wait()
+        cluster.revive(victim)
+
+
+def kills(run: Run) -> None:
+    """Coordinators and writers are killed, paused and moved under load. Each offset appears once, and no orphan remains."""
+    cluster, is_done = Cluster(run, Store(run, is_s3=True), SHORT_SNAPSHOTS, brokers=3), threading.Event()
+    topic, producer = cluster.create_table("orders", partitions=3), cluster.producer({"enable.idempotence": True})
+    cluster.wait_for_rows(topic, 0)
+
+    def produce() -> int:
+        count = 0
+        while not is_done.wait(0.05):
+            producer.enqueue(topic, [b"%d" % count], count % 3)
+            count += 1
+        producer.finish()
+        return count
+
+    def spread_leaders() -> list[int]:
+        cluster.cli.attempt("partition", "elect", topic, "--yes")
+        partitions = cluster.partitions(topic)
+        assert all(len(partition.isr) == 3 and partition.leader == partition.replicas[0] for partition in partitions), partitions
+        return [partition.leader for partition in partitions]
+
+    with ThreadPoolExecutor() as pool:
+        load = pool.submit(produce)
+        try:
+            for how, partition in ((signal.SIGKILL, 0), (signal.SIGSTOP, 0), (signal.SIGKILL, 1), (signal.SIGSTOP, 2)):
+                interrupt(cluster, topic, until("the preferred leaders", spread_leaders)[partition], how)
+            cluster.cli("partition", "move", f"{topic}:0", "--to", until("the preferred leaders", spread_leaders)[1], "--wait")
+        finally:
+            is_done.set()
+    cluster.wait_for_rows(topic, load.result())
+    wait_until_tidy(cluster, topic)
+    matches_topic(cluster, topic, load.result())
+
+
+def store_outage(run: Run) -> None:
+    """Producers continue without the store. The table reports the outage, catches up, and reports what was deleted meanwhile."""
+    cluster = Cluster(run, Store(run, is_s3=True))
+    topic, producer = cluster.create_table("orders"), cluster.producer({"retries": 0, "message.timeout.ms": 5000})
+    producer.send(topic, numbered("before", 10))
+    before = matches_topic(cluster, topic, 10)
+    cluster.store.server.kill()
+
+    def is_reported() -> bool:
+        producer.send(topic, numbered("during", 10))
+        status = cluster.describe(topic)
+        return bool(status["problems"] and status["lag_records"])
+
+    until("a problem and a lag", is_reported)
+    until("a finding of `cluster health`", lambda: "iceberg" in cluster.cli.attempt("cluster", "health").stdout.lower())
+    cluster.kill(0)
+    cluster.revive(0)
+    cluster.send(topic, numbered("restarted", 10))
+    cluster.trim(topic, 15)
+    cluster.store.server.start()
+    contents = has_rows(cluster, topic, before + consumed(cluster, topic))
+    same((gaps(contents), contents["missed_offsets"]), ([("deleted", 10, 15)], 5), "gaps and missed offsets")
+
+
+def registry_outage(run: Run) -> None:
+    """While the registry is unavailable, a table waits instead of writing valid records as errors."""
+    cluster = Cluster(run, brokers=3)
+    encode, topic = avro_encoder(cluster, "orders-value", id="long"), cluster.create("orders", config=table_config("schema"), replicas=[0])
+    cluster.cli("partition", "move", "_schemas", "--to", 2, "--wait")
+    cluster.kill(2)
+    # A restart makes the writer forget the schemas.
+    cluster.kill(0)
+    cluster.revive(0)
+    cluster.send(topic, [encode({"id": number}) for number in range(10)])
+    until("a problem", lambda: "schema" in str(cluster.describe(topic)["problems"]))
+    cluster.send(topic, [encode({"id": 10})])
+    cluster.revive(2)
+    same(cluster.wait_for_rows(topic, 11)["error_rows"], 0, "rows with an error")
+    same([row["id"] for row in PyIceberg(cluster).scan(topic)], list(range(11)), "the ids")
+
+
+def unclean_election(run: Run) -> None:
+    """A table keeps the rows that an unclean election loses, gets the new records with their offsets, and reports both."""
+    cluster = Cluster(run, brokers=3)
+    topic = cluster.create("orders", config=table_config(), replicas=[0, 1])
+    cluster.send(topic, numbered("kept", 10))
+    matches_topic(cluster, topic, 10)
+    # A commit needs both replicas, so one can be behind only if its disk goes back to an earlier state.
+    cluster.kill(1)
+    earlier = shutil.copytree(cluster.data / "1", run.folder / "earlier")
+    cluster.revive(1)
+    cluster.producer({"enable.idempotence": True}).send(topic, numbered("lost", 10))
+    before = matches_topic(cluster, topic, 20)
+    cluster.kill(0)
+    cluster.kill(1)
+    shutil.rmtree(cluster.data / "1")
+    earlier.rename(cluster.data / "1")
+    cluster.revive(1)
+
+    def elect() -> list[int]:
+        cluster.cli.attempt("partition", "elect", topic, "--unclean", "--yes")
+        return wire.offsets(cluster.bootstrap, topic)
+
+    becomes(elect, [10], "the end offset after the election")
+    cluster.send(topic, numbered("new", 15))
+    same(gaps(has_rows(cluster, topic, before + consumed(cluster, topic)[10:])), [("truncated", 10, 20)], "gaps")
+    same(len({(row["_kafka_epoch"], row["_kafka_offset"]) for row in PyIceberg(cluster).scan(topic)}), 35, "distinct epochs and offsets")
+
+
+def restore(run: Run) -> None:
+    """A cluster that is restored from the store continues the table, and does not count the skipped offsets as lost."""
+    store = Store(run)
+    lost = Cluster(run, store, store.tiering(), name="lost")
+    topic = lost.create_table("orders", config=TIERED)
+    lost.send(topic, [value.ljust(10_000) for value in numbered("tiered", 250)])
+    becomes(lambda: len(list(lost.data.glob(f"{topic}-0/*.log"))), 1, "the local segments")
+    lost.cli("cluster", "backup")
+    lost.send(topic, numbered("local", 10))
+    before = matches_topic(lost, topic, 260)
+    lost.kill(0)
+    # A restore waits until the lost cluster has been silent for long.
+    for heartbeat in store.root.glob("ottla/cluster/*/alive"):
+        os.utime(heartbeat, (time.time() - 3600,) * 2)
+    cluster = Cluster(run, store, store.tiering())
+    cluster.cli("cluster", "restore", "--yes")
+    cluster.send(topic, numbered("restored", 10))
+    after = consumed(cluster, topic)[-10:]
+    contents = has_rows(cluster, topic, before + after)
+    same(contents["missed_offsets"], 0, "missed offsets")
+    same([(cause, end) for cause, _, end in gaps(contents)][-1:], [("restore", after[0].offset)], "the last gap")
