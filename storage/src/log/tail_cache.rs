@@ -5,7 +5,7 @@
 //! batches gets one slice instead of 200. The cache does not interpret offsets or access files.
 //!
 //! Invariants: the cached batches are a contiguous suffix of the log. The budget is charged at least the
-//! pinned memory.
+//! pinned memory, except for the evicted part of a log's oldest chunk.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -84,6 +84,7 @@ struct Tail {
     first_chunk: u64,
     /// The chunk being filled; its number follows those of `chunks`.
     open: BytesMut,
+    /// The batches' charges, and the free space of `open`.
     charged: u64,
     listed: bool,
 }
@@ -189,13 +190,13 @@ impl Tail {
         let size = batch.head.len() + batch.payload.len();
         let copied = size < COPY_BELOW || size.saturating_mul(PINNED_PER_BYTE) < batch.pinned;
         let (charge, body) = if copied {
-            (size, self.copy(batch, size))
+            (size as u32, self.copy(batch, size))
         } else {
             let head = Bytes::copy_from_slice(batch.head);
-            (batch.pinned.max(size), Body::Shared { head, payload: batch.payload.clone() })
+            let charge = u32::try_from(batch.pinned.max(size)).unwrap_or(u32::MAX);
+            self.charged += u64::from(charge);
+            (charge, Body::Shared { head, payload: batch.payload.clone() })
         };
-        let charge = u32::try_from(charge).unwrap_or(u32::MAX);
-        self.charged += u64::from(charge);
         self.batches.push_back(CachedBatch {
             base: batch.header.base_offset,
             last: batch.header.last_offset(),
@@ -208,9 +209,14 @@ impl Tail {
     fn copy(&mut self, batch: &AppendedBatch<'_>, size: usize) -> Body {
         if self.open.capacity() - self.open.len() < size {
             self.freeze();
+            // The unused rest of the chunk lives as long as its batches.
+            if let Some(last) = self.batches.back_mut() {
+                last.charge = last.charge.saturating_add(self.open.capacity() as u32);
+            }
             // Chunk size grows with the cached bytes, so an idle log uses little memory.
             let grown = (self.charged as usize).clamp(CHUNK_MIN, CHUNK_MAX);
             self.open = BytesMut::with_capacity(grown.max(size));
+            self.charged += self.open.capacity() as u64;
         }
         let start = self.open.len();
         self.open.extend_from_slice(batch.head);
@@ -239,7 +245,7 @@ impl Tail {
             }
         }
         if self.batches.is_empty() {
-            self.open = BytesMut::new();
+            (self.open, self.charged) = (BytesMut::new(), 0);
         }
     }
 

@@ -499,6 +499,19 @@ fn a_failed_sync_stops_appends_and_keeps_flushed_data_readable() {
 }
 
 #[test]
+fn the_tail_cache_is_charged_for_whole_chunks() {
+    let fixture = Fixture {
+        resources: LogResources::new(64, 1 << 20),
+        ..Fixture::new(LogSettings::default())
+    };
+    let mut log = fixture.create();
+    for (size, used) in [(1_100, 2_048), (100, 2_048), (1_100, 4_096), (1_100, 8_192)] {
+        append(&mut log, batch(0, &[&vec![b'a'; size]]));
+        assert_eq!(fixture.resources.tail().used(), used);
+    }
+}
+
+#[test]
 fn the_tail_cache_is_bounded() {
     let fixture = Fixture {
         resources: LogResources::new(64, 64 * 1024),
