@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::error::{ClientError, ConnectFailure, span};
 use crate::handshake::{Diagnosis, Handshake, Session, Socket};
+use crate::response_buffers::{LARGE_BYTES_MIN, ResponseBuffers};
 use crate::{ClientOptions, Throttled};
 
 /// The largest response that is read. Fetch responses are bounded by the requested size.
@@ -56,6 +57,7 @@ pub struct Connection {
     handshake: Option<Arc<dyn Handshake>>,
     /// Whether the broker has responded to a request other than ApiVersions.
     has_served: bool,
+    buffers: Option<ResponseBuffers>,
 }
 
 impl Connection {
@@ -100,9 +102,16 @@ impl Connection {
             throttled_until: None,
             handshake: options.handshake.clone(),
             has_served: false,
+            buffers: None,
         };
         connection.negotiate_versions(time_limit).await?;
         Ok(connection)
+    }
+
+    /// Reads large responses into these buffers.
+    #[must_use]
+    pub fn with_buffers(self, buffers: ResponseBuffers) -> Self {
+        Self { buffers: Some(buffers), ..self }
     }
 
     /// The address with which the connection was opened.
@@ -254,6 +263,11 @@ impl Connection {
         if !(4..=MAX_RESPONSE_BYTES).contains(&length) {
             let text = String::from_utf8_lossy(&prefix).into_owned();
             return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, text));
+        }
+        if let Some(buffers) = self.buffers.as_ref().filter(|_| length >= LARGE_BYTES_MIN) {
+            let mut response = buffers.acquire(length)?;
+            self.stream.read_exact(response.as_mut()).await?;
+            return Ok(Bytes::from_owner(response));
         }
         let mut response = BytesMut::with_capacity(length.min(RESERVED_BYTES_MAX));
         let mut rest = (&mut self.stream).take(length as u64);

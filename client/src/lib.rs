@@ -52,6 +52,7 @@ pub mod quotas;
 pub mod rebalance;
 pub mod records;
 pub mod replicas;
+pub mod response_buffers;
 mod sequencer;
 pub mod share_groups;
 mod streams_groups;
