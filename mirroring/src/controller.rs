@@ -15,7 +15,7 @@ use ottla_mirroring_model::cursor::Stop;
 use ottla_mirroring_model::entries::name_some;
 use ottla_mirroring_model::operations::{self, UpdateTopics};
 use ottla_mirroring_model::progress::{Observed, Report, SourceOffsets, TopicProgress};
-use ottla_mirroring_model::throttle;
+use ottla_mirroring_model::{throttle, write_back};
 use ottla_protocol::model::{MonoTime, Uuid};
 use parking_lot::Mutex;
 use tokio::sync::Mutex as AsyncMutex;
@@ -263,6 +263,7 @@ impl Controller {
         if let Some(problem) = &state.source_problem {
             findings.problems = vec![problem.clone()];
         }
+        findings.notes.extend(topics.iter().filter_map(write_back::skipped_note));
         let fenced = image
             .mirrors()
             .topics_of(&self.name)

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use ottla_client::Client;
-use ottla_client::groups::{self, Committed, ListedGroup, PendingOffsets};
+use ottla_client::groups::{self, ListedGroup, PendingOffsets};
 use ottla_client::leaders::Responses;
 use ottla_coordinator::metadata::MirroredEntry;
 use ottla_mirroring_model::admin::{Findings, Phase};
@@ -25,7 +25,7 @@ use ottla_protocol::error_code::ErrorCode;
 
 use crate::parts::MirroringParts;
 use report::{Access, Report};
-use scope::{Offsets, Scope};
+use scope::{Offsets, Position, Positions, Scope};
 use side::{Group, Side};
 
 /// Long enough for a coordinator to be elected and to load its groups.
@@ -137,7 +137,7 @@ impl Transfer<'_> {
     }
 
     /// The offsets within the scope, for the groups that have some.
-    async fn read_origin(&mut self, groups: &[Group]) -> BTreeMap<String, Offsets> {
+    async fn read_origin(&mut self, groups: &[Group]) -> BTreeMap<String, Positions> {
         let mut fetched = self.from.fetch(groups, PendingOffsets::Await).await;
         // A running transactional application nearly always has pending offsets. Its last committed ones are
         // safe to copy, but not final.
@@ -163,12 +163,12 @@ impl Transfer<'_> {
         origin
     }
 
-    fn within_scope(&self, results: Responses<Committed>) -> Result<Offsets, ErrorCode> {
+    fn within_scope(&self, results: Responses<Position>) -> Result<Positions, ErrorCode> {
         let within = results.into_iter().filter(|(key, _)| self.scope.phase(key).is_some());
         within.map(|(key, result)| Ok((key, result?))).collect()
     }
 
-    async fn note_members(&mut self, origin: &BTreeMap<String, Offsets>) {
+    async fn note_members(&mut self, origin: &BTreeMap<String, Positions>) {
         for (id, offsets) in origin {
             let is_moving = offsets.keys().any(|key| {
                 matches!(
@@ -194,7 +194,7 @@ impl Transfer<'_> {
     async fn compare(
         &mut self,
         groups: &[Group],
-        origin: &BTreeMap<String, Offsets>,
+        origin: &BTreeMap<String, Positions>,
     ) -> Vec<(Group, Offsets)> {
         let (mut targets, mut changes) = (Vec::new(), Vec::new());
         let mut outage = None;
@@ -223,6 +223,8 @@ impl Transfer<'_> {
             let refresh = self.refresh && !group.is_share;
             match current.and_then(|results| self.within_scope(results)) {
                 Ok(current) => {
+                    let repeated = self.scope.redeliveries(&origin[&group.id], &current);
+                    self.report.note_redeliveries(&group.id, &repeated);
                     let (offsets, is_ahead) =
                         self.scope.changes(&origin[&group.id], &current, refresh);
                     if is_ahead {

@@ -73,8 +73,10 @@ impl Workers {
     }
 
     pub(crate) fn poll(&self, poll: &Poll) -> Polled {
-        let demand =
-            self.links.lock().get(&poll.mirror).map(|link| link.budget.exchange(poll.share));
+        let demand = self.links.lock().get(&poll.mirror).map(|link| {
+            link.budget.buffers.release_if_idle();
+            link.budget.exchange(poll.share)
+        });
         let workers = Vec::from_iter(
             self.running.lock().iter().map(|(key, (worker, _))| (*key, Arc::clone(worker))),
         );

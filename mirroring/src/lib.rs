@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   requests ──> controller ──calls──> leader ──> worker ──> link ──> pool ──> source
-//!                    └──> topics, groups, security ───────────────────────────────┘
+//!                    └──> topic_sync, groups, security ───────────────────────────┘
 //! ```
 //!
 //! `ottla_mirroring_model` makes the decisions. Without a mirror, one task waits for the metadata to change.
@@ -20,6 +20,7 @@ mod requests;
 mod security;
 mod source;
 mod survey;
+mod topic_sync;
 mod topics;
 mod worker;
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use ottla_client::Client;
 use ottla_client::connection::Connection;
 use ottla_client::offsets::Isolation;
+use ottla_client::response_buffers::ResponseBuffers;
 use ottla_mirroring_model::admin::Problem;
 use ottla_mirroring_model::batches::Fetched;
 use ottla_mirroring_model::throttle::{Demand, RateLimit};
@@ -40,12 +41,14 @@ pub(crate) struct Budget {
     share: Mutex<Option<f64>>,
     limit: Mutex<RateLimit>,
     responses: Arc<Semaphore>,
+    pub(crate) buffers: ResponseBuffers,
 }
 
 impl Budget {
     pub(crate) fn new(context: Arc<Context>, mirror: String) -> Self {
         let responses = Arc::new(Semaphore::new(RESPONSES));
-        Self { context, mirror, share: Mutex::default(), limit: Mutex::default(), responses }
+        let (share, limit, buffers) = Default::default();
+        Self { context, mirror, share, limit, responses, buffers }
     }
 
     pub(crate) fn exchange(&self, share: Option<f64>) -> Demand {
@@ -86,7 +89,7 @@ pub(crate) struct Delivery {
     pub(crate) fetched: Fetched,
     /// Changes with every new connection, because the source may have restarted.
     pub(crate) session: u64,
-    pub(crate) response_bytes: usize,
+    pub(crate) queue: Queue,
     _permit: Arc<Option<OwnedSemaphorePermit>>,
 }
 
@@ -167,7 +170,8 @@ impl Pool {
 impl Shared {
     async fn open(&self) -> Result<Connection, Problem> {
         let address = self.client.address(self.broker).map_err(|error| source::problem(&error))?;
-        Box::pin(self.client.open(&address)).await.map_err(|error| source::problem(&error))
+        let open = Box::pin(self.client.open(&address)).await;
+        Ok(open.map_err(|error| source::problem(&error))?.with_buffers(self.budget.buffers.clone()))
     }
 
     async fn serve(self: Arc<Self>, queue: Queue) {
@@ -248,7 +252,8 @@ impl Shared {
             Vec::from_iter(taken.iter().map(|(target, from, _)| (target.clone(), offset(from))));
         budget.limit.lock().charge(prepaid);
         let results = fetch::from_source(connection, &wanted, limits).await;
-        let response_bytes = results.iter().flatten().flatten().map(Fetched::complete_bytes).sum();
+        let response_bytes: usize =
+            results.iter().flatten().flatten().map(Fetched::complete_bytes).sum();
         budget.limit.lock().charge(response_bytes as f64 - prepaid);
         let results = match results {
             Ok(results) => results,
@@ -259,7 +264,7 @@ impl Shared {
             match fetched.filter(|fetched| is_poll || is_served(fetched, offset(&from))) {
                 Some(fetched) => {
                     let _permit = Arc::clone(&permit);
-                    drop(reply.send(Ok(Delivery { fetched, session, response_bytes, _permit })));
+                    drop(reply.send(Ok(Delivery { fetched, session, queue, _permit })));
                     served += 1;
                 }
                 None => waiters.queue.lock().push_front((target, from, reply)),

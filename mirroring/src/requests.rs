@@ -8,19 +8,18 @@ use futures_util::future::join_all;
 use kafka_protocol::messages::DescribeClusterRequest;
 use ottla_coordinator::metadata::Validation;
 use ottla_mirroring_model::admin::{
-    Findings, Mirror, MirrorState, Operation, Phase, Plan, PlannedTopic, Problem, Refusal, Request,
-    Response, Settings, TAG, TopicChange,
+    Findings, MirrorState, MirrorStatus, Operation, Phase, Plan, PlannedTopic, Problem, Refusal,
+    Request, Response, Settings, TAG, TopicChange,
 };
 use ottla_mirroring_model::entries::AdoptEntries;
 use ottla_mirroring_model::operations::{self, Define, Operate};
-use ottla_mirroring_model::patterns::NameFilter;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::Offset;
 
 use crate::context::{Context, SourceView, TopicScope};
 use crate::controller::Controllers;
-use crate::topics::{self, TopicSync};
-use crate::{calls, security, survey};
+use crate::topic_sync::TopicSync;
+use crate::{calls, security, survey, topics};
 
 const TIMEOUT: Duration = Duration::from_secs(25);
 
@@ -98,7 +97,8 @@ async fn define(
     let command = Define { name: name.clone(), source_cluster, settings };
     let definition = &command.resolve(&parts.metadata.image())?;
     if adopt {
-        check_not_circular(view, parts.metadata.image().cluster_id(), definition).await?;
+        let theirs = mirrors_of_source(view).await;
+        operations::check_not_circular(definition, parts.metadata.image().cluster_id(), &theirs)?;
     }
     if !is_preview {
         parts.metadata.submit(command).await??;
@@ -151,31 +151,15 @@ async fn adopt_entries(sync: &TopicSync<'_>) -> Result<Option<String>, ErrorCode
     sync.parts.metadata.submit(command).await
 }
 
-/// Two clusters that mirror a topic from each other would both refuse its writes.
-async fn check_not_circular(
-    view: &SourceView,
-    cluster: &str,
-    definition: &Mirror,
-) -> Result<(), Problem> {
+async fn mirrors_of_source(view: &SourceView) -> Vec<MirrorStatus> {
     let query = calls::encode(&Request::Status { mirror: None, is_fresh: false });
     let request = DescribeClusterRequest::default().with_unknown_tagged_field(TAG, query);
     let response = view.client.send_any(|_| request.clone()).await.ok();
     let field = response.and_then(|mut response| response.unknown_tagged_fields.remove(&TAG));
-    // Kafka ignores the field.
-    let Ok(Response::Status(mirrors)) = serde_json::from_slice(&field.unwrap_or_default()) else {
-        return Ok(());
-    };
-    let filter = NameFilter::topics(definition)?;
-    let mut copies = mirrors
-        .iter()
-        .filter(|one| one.definition.source_cluster == cluster)
-        .flat_map(|one| &one.topics);
-    match copies.find(|topic| !topic.phase.is_independent() && filter.matches(&topic.name)) {
-        None => Ok(()),
-        Some(topic) => Err(Problem::new(
-            format!("the source still mirrors topic {:?} from this cluster", topic.name),
-            "run `ottla mirror promote` or `failover` there first",
-        )),
+    match serde_json::from_slice(&field.unwrap_or_default()) {
+        Ok(Response::Status(mirrors)) => mirrors,
+        // Kafka ignores the field.
+        _ => Vec::new(),
     }
 }
 
@@ -228,9 +212,14 @@ async fn prepare_promotion(
     if !is_new && !fence {
         return Ok(());
     }
-    let view = &context.view(mirror, TopicScope::All).await.map_err(|Problem { cause, fix }| {
-        Problem::new(cause, format!("{fix}; if the source is lost, use `ottla mirror failover`"))
-    })?;
+    let view = &context.view(mirror, TopicScope::All).await.map_err(
+        |Problem { cause, fix, .. }| {
+            Problem::new(
+                cause,
+                format!("{fix}; if the source is lost, use `ottla mirror failover`"),
+            )
+        },
+    )?;
     if command.topics.is_empty() && definition.state == MirrorState::Active {
         let is_preview = command.validation == Validation::Only;
         let (findings, _) =

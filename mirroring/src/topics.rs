@@ -1,32 +1,21 @@
-//! Reads the source's topics, their offsets and configs, and has the controller create or update the copies.
+//! Finds topics and partitions in the source's metadata, and reads their start and end offsets.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use kafka_protocol::messages::describe_configs_response::DescribeConfigsResult;
-use kafka_protocol::messages::{DescribeClusterRequest, DescribeConfigsRequest};
-use ottla_client::configs::Resource;
 use ottla_client::metadata::{Partition, PartitionView, TopicView};
 use ottla_client::offsets::{self, Isolation, OffsetAt};
-use ottla_coordinator::metadata::{MetadataImage, SourceTopic, SyncMirrorTopics, topic_name};
-use ottla_mirroring_model::admin::{Findings, Mirror, MirrorState, Problem};
+use ottla_mirroring_model::admin::Problem;
 use ottla_mirroring_model::batches::OFFSET_MAX;
-use ottla_mirroring_model::cursor::{NEW_COPY, Stop, source_error};
-use ottla_mirroring_model::entries::name_some;
-use ottla_mirroring_model::patterns::NameFilter;
+use ottla_mirroring_model::cursor::{Stop, needs_new_copy, source_error};
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::extensions::BALANCER_QUERY;
-use ottla_protocol::model::{LeaderEpoch, Offset, Uuid};
+use ottla_protocol::model::Uuid;
 
 use crate::context::{SourceView, within};
-use crate::parts::MirroringParts;
-use crate::{source, survey};
+use crate::source;
 
 pub(crate) const SOURCE_TIMEOUT: Duration = Duration::from_secs(5);
-const DYNAMIC_TOPIC_CONFIG: i8 = 1;
-const SCHEMAS_TOPIC: &str = "_schemas";
 
 /// The start and end offset of each partition that has a leader.
 pub(crate) type Bounds = BTreeMap<Partition, Result<(i64, i64), Problem>>;
@@ -40,10 +29,7 @@ pub(crate) fn find<'a>(view: &'a SourceView, name: &str, id: Uuid) -> Result<&'a
         return Err(source_error(topic.error).into());
     }
     if topic.id != id && !id.is_nil() {
-        return Err(Stop::Fail(Problem::new(
-            "the source's topic was deleted and recreated",
-            NEW_COPY,
-        )));
+        return Err(Stop::Fail(needs_new_copy("the source's topic was deleted and recreated")));
     }
     Ok(topic)
 }
@@ -96,209 +82,4 @@ async fn bounds_at(view: &SourceView, leader: i32, partitions: Vec<Partition>) -
     };
     let pair = |partition: &Partition| Ok((get(partition, 0)?, get(partition, 1)?));
     partitions.iter().map(|partition| (partition.clone(), pair(partition))).collect()
-}
-
-/// One comparison of the source's topics with this cluster's.
-#[derive(Debug)]
-pub(crate) struct TopicSync<'a> {
-    pub(crate) parts: &'a MirroringParts,
-    /// With all topics.
-    pub(crate) view: &'a SourceView,
-    pub(crate) mirror: &'a str,
-    pub(crate) definition: &'a Mirror,
-    pub(crate) adopt: bool,
-    pub(crate) is_preview: bool,
-}
-
-impl<'a> TopicSync<'a> {
-    fn own_topics(&self, image: &MetadataImage) -> BTreeMap<String, bool> {
-        let own = image.mirrors().topics_of(self.mirror);
-        own.filter_map(|(id, state)| {
-            Some((image.topic_name(id)?.to_string(), state.phase.follows_source()))
-        })
-        .collect()
-    }
-
-    /// The topics that match the patterns, and those that the mirror has already.
-    pub(crate) fn selected(&self) -> Result<Vec<&'a TopicView>, Problem> {
-        let (filter, own) =
-            (NameFilter::topics(self.definition)?, self.own_topics(&self.parts.metadata.image()));
-        let all = self.view.cluster.topics.iter();
-        let users = all.filter(|topic| !topic.internal && !topic_name::is_internal(&topic.name));
-        Ok(users
-            .filter(|topic| own.contains_key(&topic.name) || filter.matches(&topic.name))
-            .collect())
-    }
-
-    /// What the source has gained, or this cluster has deleted, since the mirror stopped adding topics.
-    pub(crate) fn missing(&self) -> Result<Option<Problem>, Problem> {
-        let (image, mirror) = (self.parts.metadata.image(), self.mirror);
-        let own = self.own_topics(&image);
-        let lacks = |topic: &TopicView| match own.get(&topic.name) {
-            None if self.definition.state != MirrorState::Active => Some(topic.name.clone()),
-            Some(false) if image.topic(&topic.name)?.partitions.len() < topic.partitions.len() => {
-                Some(format!("new partitions of {}", topic.name))
-            }
-            _ => None,
-        };
-        let missing = name_some(self.selected()?.into_iter().filter_map(lacks));
-        Ok((!missing.is_empty()).then(|| {
-            Problem::new(
-                format!("the mirror adds nothing now, and lacks {missing}"),
-                format!(
-                    "run `ottla mirror resume {mirror}`, and promote again; `ottla mirror delete \
-                     {mirror} TOPIC` leaves out a topic that is promoted"
-                ),
-            )
-        }))
-    }
-
-    /// What a failback leaves behind.
-    pub(crate) fn not_written_back(&self) -> Vec<String> {
-        let image = self.parts.metadata.image();
-        let local = image.topics().filter(|topic| {
-            image.mirrors().topic(topic.id).is_none() && !topic_name::is_internal(&topic.name)
-        });
-        let local = Vec::from_iter(local.map(|topic| topic.name.to_string()));
-        let settings = "configs, ACLs and quotas are not written back, and the source's apply here \
-                        again after --finish: repeat any changes there first";
-        let topics =
-            format!("topics that were created here are not written back: {}", name_some(&local));
-        std::iter::once(settings.to_owned()).chain((!local.is_empty()).then_some(topics)).collect()
-    }
-
-    /// Also returns the topics that could not be created or updated.
-    pub(crate) async fn run(&self) -> Result<(Findings, BTreeSet<String>), Problem> {
-        let own = self.own_topics(&self.parts.metadata.image());
-        let (mut selected, mut findings) = (self.selected()?, Findings::default());
-        if selected.is_empty() {
-            findings.notes.push("no topic of the source matches the mirror's patterns".to_owned());
-        }
-        let adds = self.definition.state == MirrorState::Active;
-        let filter = NameFilter::topics(self.definition)?;
-        selected.retain(|topic| {
-            own.get(&topic.name).copied().unwrap_or(adds)
-                || self.adopt && filter.matches(&topic.name)
-        });
-        let (mut failed, mut omitted) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
-        let mut topics = self.describe(&selected, &mut failed).await?;
-        while !topics.is_empty() {
-            let preview = self.is_preview.then(|| self.definition.clone());
-            let (mirror, now) = (self.mirror.to_owned(), self.parts.clock.now().wall);
-            let synced =
-                self.parts.metadata.submit(SyncMirrorTopics { mirror, preview, topics, now }).await;
-            let synced = synced.map_err(|code| {
-                Problem::new(
-                    format!("cannot create topics: {}", code.message()),
-                    "see `ottla cluster health`",
-                )
-            })?;
-            failed.extend(synced.failed);
-            synced
-                .omitted
-                .into_iter()
-                .for_each(|(topic, key)| omitted.entry(key).or_default().push(topic));
-            topics = synced.remaining;
-        }
-        let notes = omitted
-            .iter()
-            .map(|(key, topics)| format!("{key} is not copied for {}", name_some(topics)));
-        findings.notes.extend(notes);
-        let (names, problems) = failed.into_iter().unzip();
-        Ok((Findings { problems, ..findings }, names))
-    }
-
-    async fn describe(
-        &self,
-        topics: &[&TopicView],
-        failed: &mut Vec<(String, Problem)>,
-    ) -> Result<Vec<SourceTopic>, Problem> {
-        let image = self.parts.metadata.image();
-        let existing =
-            |topic: &TopicView| image.topic(&topic.name).map_or(0, |own| own.partitions.len());
-        let mut growing = topics.to_vec();
-        growing.retain(|topic| topic.partitions.len() > existing(topic));
-        let bounds = bounds(self.view, &growing).await;
-        // Ottla also backs up topics that are not tiered.
-        let may_share_backup =
-            self.parts.has_object_store && !growing.is_empty() && is_ottla(self.view).await;
-        let mut configs = BTreeMap::new();
-        for chunk in topics.chunks(500) {
-            let resources = chunk.iter().map(|topic| {
-                DescribeConfigsResource::default()
-                    .with_resource_type(Resource::Topic(String::new()).code())
-                    .with_resource_name(ottla_client::text(&topic.name))
-                    .with_configuration_keys(None)
-            });
-            let request = DescribeConfigsRequest::default().with_resources(resources.collect());
-            let response = self.view.client.send_any(|_| request.clone()).await;
-            let results = response.map_err(|error| source::problem(&error))?.results;
-            configs.extend(results.into_iter().map(|one| (one.resource_name.to_string(), one)));
-        }
-        let (mut described, mut ids) = (Vec::new(), BTreeSet::new());
-        for topic in topics {
-            // A topic that the source lists twice would be created twice.
-            let config =
-                configs.remove(&topic.name).filter(|_| topic.id.is_nil() || ids.insert(topic.id));
-            match self.source_topic(topic, existing(topic), &bounds, config) {
-                Ok(mut found) => {
-                    found.adopt |=
-                        topic.name == SCHEMAS_TOPIC && survey::is_registry_empty(self.parts).await;
-                    found.may_share_objects |= may_share_backup;
-                    described.push(found);
-                }
-                Err(Problem { cause, fix }) => {
-                    let cause = format!("cannot describe topic {}: {cause}", topic.name);
-                    failed.push((topic.name.clone(), Problem { cause, fix }));
-                }
-            }
-        }
-        Ok(described)
-    }
-
-    fn source_topic(
-        &self,
-        topic: &TopicView,
-        existing: usize,
-        bounds: &Bounds,
-        config: Option<DescribeConfigsResult>,
-    ) -> Result<SourceTopic, Problem> {
-        let config = config.ok_or_else(|| source_error(ErrorCode::UnknownServerError))?;
-        let codes = [topic.error, ErrorCode::from_code(config.error_code)];
-        if let Some(code) = codes.into_iter().find(|code| !code.is_none()) {
-            return Err(source_error(code));
-        }
-        let start = |(position, index)| match bounds.get(&(topic.name.clone(), index)) {
-            _ if position < existing => Ok(Offset::ZERO),
-            Some(found) => found.clone().map(|(start, _)| Offset(start)),
-            None => Err(source_error(ErrorCode::LeaderNotAvailable)),
-        };
-        let entries = || config.configs.iter();
-        let values = entries()
-            .filter_map(|one| Some((one.name.to_string(), one.value.as_ref()?.to_string())));
-        let configs = BTreeMap::from_iter(values);
-        let may_have_objects =
-            configs.get("remote.storage.enable").is_some_and(|value| value == "true");
-        let overrides = entries().filter(|one| one.config_source == DYNAMIC_TOPIC_CONFIG);
-        Ok(SourceTopic {
-            name: topic.name.clone(),
-            id: topic.id,
-            epoch: LeaderEpoch(
-                topic.partitions.iter().map(|one| one.leader_epoch).max().unwrap_or(0),
-            ),
-            starts: (0..topic.partitions.len()).zip(0..).map(start).collect::<Result<_, _>>()?,
-            configs,
-            overrides: overrides.map(|one| one.name.to_string()).collect(),
-            may_share_objects: may_have_objects && self.parts.has_object_store,
-            adopt: self.adopt,
-        })
-    }
-}
-
-/// Every release responds to the balancer's tag, if only to refuse it. In doubt the answer is yes.
-async fn is_ottla(view: &SourceView) -> bool {
-    let tag = BALANCER_QUERY.tag();
-    let request = |_| DescribeClusterRequest::default().with_unknown_tagged_field(tag, "?".into());
-    let response = view.client.send_any(request).await;
-    response.ok().is_none_or(|response| response.unknown_tagged_fields.contains_key(&tag))
 }

@@ -101,6 +101,7 @@ impl Worker {
                 let mut report = self.report.lock();
                 (report.generation, report.is_stopped, report.is_failed) =
                     (Some(state.generation), false, false);
+                report.skipping = None;
                 report.is_checked &= state.phase == Phase::Stopping;
             }
             let work = async {

@@ -5,7 +5,6 @@ import contextlib
 import json
 import logging
 import os
-import re
 import shutil
 import signal
 import statistics
@@ -20,7 +19,7 @@ from typing import NamedTuple
 
 import kit
 from checks import TIMEOUT, becomes, same, until
-from destination import Ottla, steady_rate
+from destination import Ottla, memory_mib, steady_rate
 from environment import CACHE
 from fixture import Run
 from source import Kafka, properties
@@ -51,10 +50,6 @@ def report(name: str, figures: Figures) -> Figures:
     rounded = {key: round(value, 3) for key, value in figures.items()}
     print(name, rounded, file=sys.stderr)
     return rounded
-
-
-def memory_mib(ottla: Ottla, field: str) -> float:
-    return int(re.findall(rf"{field}:\s+(\d+)", Path(f"/proc/{ottla.nodes[0].pid}/status").read_text())[0]) / 1024
 
 
 def measure(ottla: Ottla, topic: str, records: int, *other_pids: int) -> Figures:

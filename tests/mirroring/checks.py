@@ -18,6 +18,11 @@ def same(got: T, expected: T, what: str) -> bool:
     raise AssertionError(f"{what}: {got!s:.1000}, expected {expected!s:.1000}")
 
 
+def contains(text: str, part: str) -> bool:
+    assert part in text, f"{part!r} is not in: {text:.1500}"
+    return True
+
+
 def until(what: str, condition: Callable[[], T | None], seconds: float = TIMEOUT) -> T:
     """The condition's first true value. A failed assertion or connection counts as false."""
     began = time.monotonic()

@@ -7,7 +7,7 @@ import programs
 import wire
 from checks import TIMEOUT, becomes, same, until
 from cluster_client import Client, Producer, numbered
-from confluent_kafka import ElectionType, ShareConsumer, TopicPartition
+from confluent_kafka import ElectionType, TopicPartition
 from destination import NAME, Cli, caught_up, identical
 from environment import TESTS
 from fixture import Program, Run
@@ -217,32 +217,3 @@ def streams(run: Run, kafka: Kafka) -> None:
     caught_up(kafka, ottla, counts)
     same(ottla.records(counts), kafka.records(counts), "the counts on both clusters")
     same(ottla.failures(), {}, "failed partitions")
-
-
-def share_group(run: Run, kafka: Kafka) -> None:
-    """A share group moves to Ottla and back, with its config. No record is lost, and only the last one on Kafka is delivered again."""
-    topic, group = kafka.create(run.name("jobs")), run.name("workers")
-    kafka.configure(group, {"share.auto.offset.reset": "earliest"}, "group")
-    ottla, jobs = run.mirror(kafka), numbered("job", 70)
-
-    def work(cluster: Client, first: int, may_repeat: int = 0) -> None:
-        """Ten jobs are waiting, ten arrive one by one, and ten are left for the other cluster."""
-        got: list[bytes] = []
-        with ShareConsumer({**cluster.settings, "group.id": group}) as member:
-            member.subscribe([topic])
-            for job in jobs[first + 10:first + 20]:
-                cluster.send(topic, [job])
-                until("the job", lambda job=job: got.extend(record.value() for record in member.poll(0.5)) or job in got)
-                same([error for error in member.commit_sync(TIMEOUT).values() if error], [], "the errors of the acknowledgements")
-        assert got in (jobs[first:first + 20], jobs[first - may_repeat:first + 20]), f"the jobs from {first} on: {got}"
-        cluster.send(topic, jobs[first + 20:first + 30])
-
-    kafka.send(topic, jobs[:10])
-    work(kafka, 0)
-    ottla.mirror("promote")
-    same(ottla.config(group, "share.auto.offset.reset", "group"), "earliest", "the group's config")
-    ottla.mirror("reverse")
-    # Kafka reports the start offset that the group had before its last acknowledgement.
-    work(ottla, 20, may_repeat=1)
-    ottla.mirror("reverse", "--finish")
-    work(kafka, 40)

@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import re
 import signal
 import statistics
 import subprocess
@@ -23,11 +24,12 @@ class Cli:
     def __init__(self, binary: Path, bootstrap: str, log: Path) -> None:
         self.binary, self.bootstrap, self.log = binary, bootstrap, log
 
-    def command(self, *words: object) -> list[str]:
-        return [str(word) for word in (self.binary, *words, "-b", self.bootstrap, "--format", "json")]
+    def command(self, *words: object, output: str = "json") -> list[str]:
+        return [str(word) for word in (self.binary, *words, "-b", self.bootstrap, "--format", output)]
 
-    def attempt(self, *words: object) -> subprocess.CompletedProcess[str]:
-        done = subprocess.run(self.command(*words), stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=2 * TIMEOUT, check=False)
+    def attempt(self, *words: object, output: str = "json") -> subprocess.CompletedProcess[str]:
+        done = subprocess.run(self.command(*words, output=output), stdin=subprocess.DEVNULL, capture_output=True, text=True,
+                              timeout=2 * TIMEOUT, check=False)
         with self.log.open("a") as log:
             print(time.strftime("%T"), *words, f"-> {done.returncode}\n{done.stdout}{done.stderr}", file=log)
         return done
@@ -71,6 +73,12 @@ class Ottla(Client):
     def mirror(self, verb: str, *words: object, codes: tuple[int, ...] = (0,)) -> Any:
         return self.cli("mirror", verb, NAME, *words, codes=codes)
 
+    def notes(self, verb: str, *words: object, codes: tuple[int, ...] = (0,)) -> str:
+        """The notes and errors of a command, as a person sees them."""
+        done = self.cli.attempt("mirror", verb, NAME, *words, output="table")
+        assert done.returncode in codes, done
+        return done.stderr
+
     def status(self) -> dict[tuple[str, int], Any]:
         """The fields of each partition and its topic."""
         (mirror,) = self.mirror("status", codes=(0, CONDITION_NOT_MET))["items"]
@@ -93,6 +101,10 @@ def identical(source: Client, copy: Client, *topics: str) -> None:
         for index, (got, expected) in enumerate(zip(copy.batches(topic), source.batches(topic), strict=True)):
             same(got, expected, f"the batches of {topic}-{index}")
         same(copy.records(topic), source.records(topic), f"the committed records of {topic}")
+
+
+def memory_mib(ottla: Ottla, field: str) -> float:
+    return int(re.findall(rf"{field}:\s+(\d+)", Path(f"/proc/{ottla.nodes[0].pid}/status").read_text())[0]) / 1024
 
 
 def steady_rate(copy: Client, topic: str, records: int, seconds: float) -> float:

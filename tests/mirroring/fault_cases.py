@@ -1,4 +1,4 @@
-"""Cases in which brokers fail, or the source changes its history."""
+"""Cases in which brokers fail, or a cluster changes its history."""
 
 import re
 import signal
@@ -6,7 +6,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import wire
-from checks import becomes, same, until
+from checks import TIMEOUT, becomes, contains, same, until
 from cluster_client import Client, numbered
 from destination import CONDITION_NOT_MET, NAME, Ottla, identical
 from fixture import Run
@@ -188,3 +188,75 @@ def compaction(run: Run, kafka: Kafka) -> None:
     becomes(lambda: ottla.ends(topic), kafka.ends(topic), "the new copy")
     same(keys(ottla), {b"kept", b"other", b"new"}, "the keys")
     ottla.mirror("verify")
+
+
+def missing_topic(run: Run, kafka: Kafka) -> None:
+    """A promotion does not finish while the source has lost a topic, or has gained one. Both fixes work."""
+    topic, gone = (kafka.create(run.name(name)) for name in ("orders", "gone"))
+    kafka.send(gone, [b"kept"])
+    unfinished = kafka.transactional(run.name("open"))
+    unfinished.begin_transaction()
+    unfinished.send(topic, [b"open"])
+    ottla = run.mirror(kafka)
+    identical(kafka, ottla, topic, gone)
+    kafka.delete(gone)
+    ottla.mirror("promote", "--no-wait")
+    late = kafka.create(run.name("late"))
+    kafka.send(late, [b"late"])
+    unfinished.commit_transaction(TIMEOUT)
+    until("the last step", lambda: "last copy" in (ottla.status()[topic, 0]["waiting_for"] or ""))
+    notes = ottla.notes("promote", "--timeout", "5s", codes=(CONDITION_NOT_MET,))
+    for part in (f"lacks {late}", "mirror resume", f"{gone}-0", "mirror failover"):
+        contains(notes, part)
+    same([key for key, row in ottla.status().items() if row["cutover"] is not None], [], "the promoted partitions")
+    ottla.mirror("failover", gone, "--yes")
+    ottla.mirror("resume")
+    ottla.mirror("promote")
+    same([ottla.values(name) for name in (topic, gone, late)], [[b"open"], [b"kept"], [b"late"]], "the records")
+    # Now this cluster has the only copy, so the fix must not be to delete it.
+    ottla.mirror("reverse", gone, "--no-wait")
+    contains(until("the problem", lambda: ottla.status()[gone, 0]["problem"])["fix"], "end the reversal")
+
+
+def deleted_here(run: Run, kafka: Kafka) -> None:
+    """A reversal leaves out records that Ottla has deleted, and says so, also after a restart and the failback."""
+    topic, values = kafka.create(run.name("orders")), numbered("order", 20)
+    kafka.send(topic, values[:5])
+    ottla = run.mirror(kafka)
+    ottla.mirror("promote")
+    ottla.send(topic, values[5:])
+    ottla.trim(topic, 12)
+    note = f"{topic}-0 (7 of the offsets 5 to 11)"
+    contains(ottla.notes("reverse"), note)
+    ottla.stop(signal.SIGKILL)
+    ottla.start()
+    same(ottla.ends(topic), [20], "the end offsets after the restart")
+    contains(ottla.notes("reverse", "--finish"), note)
+    contains(ottla.notes("status"), note)
+    same(ottla.status()[topic, 0]["not_written_back"], {"first": 5, "last": 11, "count": 7}, "the skipped offsets")
+    expected = [(offset, value) for offset, value in enumerate(values) if not 5 <= offset <= 11]
+    same([(record.offset, record.value) for record in kafka.records(topic)], expected, "the records on Kafka")
+
+
+def expired_tombstone(run: Run, kafka: Kafka) -> None:
+    """A tombstone expires on Ottla before it is written back. The failback is refused, because the key would return."""
+    topic = kafka.create(run.name("accounts"), 1, {"cleanup.policy": "compact"})
+    kafka.send(topic, [b"deleted"])
+    # The start of a reversal compares only the last offsets.
+    kafka.send(topic, numbered("kept", 200))
+    ottla = run.mirror(kafka, settings={"log.cleaner.backoff.ms": 200})
+    ottla.mirror("promote")
+    ottla.configure(topic, {"segment.ms": 100, "min.cleanable.dirty.ratio": 0, "delete.retention.ms": 100})
+    producer = ottla.producer()
+    producer.produce(topic, None, b"deleted", 0)
+
+    def is_removed() -> bool:
+        producer.send(topic, [b"new"])
+        return b"deleted" not in {record.key for record in ottla.records(topic)}
+
+    until("Ottla to remove the tombstone", is_removed)
+    notes = ottla.notes("reverse", "--finish", codes=(1,))
+    for part in ("only the source has the record at offset 0", "end the reversal"):
+        contains(notes, part)
+    ottla.mirror("promote")
+    assert is_removed(), "the key has returned"

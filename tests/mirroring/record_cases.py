@@ -10,7 +10,7 @@ import programs
 import wire
 from checks import TIMEOUT, becomes, same, until
 from cluster_client import Client, numbered
-from destination import NAME, Cli, Ottla, caught_up, identical, steady_rate
+from destination import NAME, Cli, Ottla, caught_up, identical, memory_mib, steady_rate
 from environment import TESTS
 from fixture import Run
 from source import Kafka
@@ -177,3 +177,20 @@ def tiered_source(run: Run) -> None:
         "rlmm.config.remote.log.metadata.topic.replication.factor": 1, "rlmm.config.remote.log.metadata.topic.num.partitions": 1,
     }
     copy_over_slow_link(run, Kafka(run.stack, run.folder / "kafka", settings=settings), is_tiered=True)
+
+
+def backlog(run: Run, kafka: Kafka) -> None:
+    """A backlog of 400 MB needs no more memory than the responses in flight."""
+    topic, producer = kafka.create(run.name("large"), 20), kafka.producer({"batch.size": 1 << 17})
+    ottla = run.mirror(kafka)
+    identical(kafka, ottla, topic)
+    ottla.mirror("pause")
+    for partition in range(20):
+        producer.send(topic, [bytes(20_000)] * 1000, partition)
+    before = memory_mib(ottla, "VmHWM")
+    ottla.mirror("resume")
+    becomes(lambda: ottla.ends(topic), [1000] * 20, "the copy")
+    growth = memory_mib(ottla, "VmHWM") - before
+    assert growth < 80, f"the peak grew by {growth:.0f} MiB"
+    ottla.mirror("verify")
+    kafka.delete(topic)

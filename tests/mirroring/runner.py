@@ -17,6 +17,7 @@ import fault_cases
 import kit
 import metadata_cases
 import record_cases
+import share_cases
 from checks import same
 from fixture import Run
 from source import Kafka
@@ -36,6 +37,7 @@ class Case(NamedTuple):
 CASES = [
     Case(record_cases.dev, replicas=(1,)),
     Case(record_cases.records),
+    Case(record_cases.backlog, replicas=(1,)),
     Case(record_cases.moves, replicas=(3,)),
     Case(record_cases.gap_clients),
     Case(cutover_cases.promote),
@@ -45,11 +47,15 @@ CASES = [
     Case(fault_cases.recreated),
     Case(fault_cases.retention),
     Case(fault_cases.compaction),
+    Case(fault_cases.missing_topic, replicas=(1,)),
+    Case(fault_cases.deleted_here),
+    Case(fault_cases.expired_tombstone, replicas=(1,)),
     Case(metadata_cases.metadata),
     Case(metadata_cases.users, replicas=(1,)),
     Case(metadata_cases.schemas),
     Case(metadata_cases.fence),
-    Case(cutover_cases.share_group),
+    Case(share_cases.share_group),
+    Case(share_cases.share_backlog, replicas=(1,)),
     # The application's id is fixed, so it runs once on a Kafka.
     Case(cutover_cases.streams, replicas=(3,)),
     Case(cutover_cases.consumers, brokers=2),

@@ -206,6 +206,18 @@ pub struct MirrorPartition {
     /// Why copying has stopped until an operator acts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<MirrorProblem>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub not_written_back: Option<SkippedOffsets>,
+}
+
+/// The offsets that reversals left out, because this cluster had deleted their records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SkippedOffsets {
+    pub first: i64,
+    pub last: i64,
+    /// Other offsets between the two were written back.
+    pub count: i64,
 }
 
 /// What a failover gave up in one partition.
@@ -226,11 +238,14 @@ pub struct FailoverLoss {
 pub struct MirrorProblem {
     pub cause: String,
     pub fix: String,
+    /// The fix suggests deleting this cluster's topic.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fix_deletes_copy: bool,
 }
 
 impl MirrorProblem {
     pub fn new(cause: impl Into<String>, fix: impl Into<String>) -> Self {
-        Self { cause: cause.into(), fix: fix.into() }
+        Self { cause: cause.into(), fix: fix.into(), fix_deletes_copy: false }
     }
 }
 

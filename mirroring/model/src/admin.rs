@@ -5,6 +5,7 @@
 
 pub use ottla_controller::{
     FailoverLoss, Mirror, MirrorPhase as Phase, MirrorProblem as Problem, MirrorState,
+    SkippedOffsets,
 };
 use ottla_protocol::error_code::ErrorCode;
 use serde::{Deserialize, Serialize};
@@ -201,6 +202,8 @@ pub struct PartitionStatus {
     pub cutover: Option<i64>,
     /// What a failover gave up, or would give up now.
     pub failover: Option<FailoverLoss>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub not_written_back: Option<SkippedOffsets>,
     pub problem: Option<Problem>,
     /// Copying has stopped until an operator acts. Other problems are retried.
     pub is_failed: bool,

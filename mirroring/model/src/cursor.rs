@@ -17,10 +17,10 @@ const CONFIRM_AFTER: Duration = Duration::from_secs(10);
 /// Tiered storage gives empty responses while it downloads.
 const STALL_AFTER: Duration = Duration::from_secs(60);
 
-pub const NEW_COPY: &str = "delete the topic in this cluster to copy it again, or keep this copy \
+const NEW_COPY: &str = "delete the topic in this cluster to copy it again, or keep this copy \
     with `ottla mirror failover NAME TOPIC`";
 
-pub(crate) const DELETED_TOPIC: &str = "if the source's topic was deleted, delete this copy, or \
+const DELETED_TOPIC: &str = "if the source's topic was deleted, delete this copy, or \
     keep it with `ottla mirror failover NAME TOPIC`";
 pub const END_REVERSAL: &str = "end the reversal with `ottla mirror promote NAME TOPIC`, and \
     copy the topic with `ottla consume` and `ottla produce`";
@@ -39,9 +39,15 @@ impl From<Problem> for Stop {
     }
 }
 
+/// The copy cannot continue from what the source has now.
+pub fn needs_new_copy(cause: impl Into<String>) -> Problem {
+    Problem { fix_deletes_copy: true, ..Problem::new(cause, NEW_COPY) }
+}
+
 /// The source's error for one partition.
 #[must_use]
 pub fn source_error(code: ErrorCode) -> Problem {
+    let cause = format!("the source responds with {}", code.name());
     let fix = match code {
         ErrorCode::TopicAuthorizationFailed => {
             "on the source, allow the mirror's user Read, Describe and DescribeConfigs on the \
@@ -50,14 +56,16 @@ pub fn source_error(code: ErrorCode) -> Problem {
         ErrorCode::ClusterAuthorizationFailed => {
             "on the source, allow the mirror's user ClusterAction on the cluster"
         }
-        ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId => DELETED_TOPIC,
+        ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId => {
+            return Problem { fix_deletes_copy: true, ..Problem::new(cause, DELETED_TOPIC) };
+        }
         ErrorCode::MessageTooLarge => "raise max.message.bytes of the source's topic",
         ErrorCode::InvalidTopicException => {
             "if the source's schema registry protects the topic, turn it off during the reversal"
         }
         _ => "check the source cluster; the mirror retries",
     };
-    Problem::new(format!("the source responds with {}", code.name()), fix)
+    Problem::new(cause, fix)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -181,7 +189,7 @@ impl Cursor {
                 "the source has other records at offset {position} than this copy: it has lost \
                  records, as in an unclean election, or its topic was recreated"
             );
-            return Err(Stop::Fail(Problem::new(cause, NEW_COPY)));
+            return Err(Stop::Fail(needs_new_copy(cause)));
         }
         // No checksum covers a base offset, so a batch after a gap waits for the one that confirms it.
         if let [.., before, last] = &batches[..]
@@ -236,7 +244,7 @@ impl Cursor {
             "the source's log ends before offset {next}, which this copy has reached: it was \
              truncated, as in an unclean election"
         );
-        let problem = Problem::new(cause, NEW_COPY);
+        let problem = needs_new_copy(cause);
         let is_confirmed = now.since(*self.out_of_range_since.get_or_insert(now)) >= CONFIRM_AFTER;
         Err(if is_confirmed { Stop::Fail(problem) } else { Stop::Retry(problem) })
     }

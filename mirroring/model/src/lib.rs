@@ -9,6 +9,8 @@ pub mod health;
 pub mod operations;
 pub mod patterns;
 pub mod progress;
+pub mod share_groups;
 pub mod summary;
 pub mod throttle;
+pub mod tombstones;
 pub mod write_back;

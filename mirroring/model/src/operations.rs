@@ -13,7 +13,8 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{Offset, Timestamp, Uuid};
 
 use crate::admin::{
-    Mirror, MirrorState, Operation, Phase, Problem, Refusal, Settings, Throttle, TopicChange,
+    Mirror, MirrorState, MirrorStatus, Operation, Phase, Problem, Refusal, Settings, Throttle,
+    TopicChange,
 };
 use crate::patterns::{self, NameFilter};
 
@@ -53,6 +54,26 @@ pub fn check_source(mirror: &Mirror, cluster: &str) -> Result<(), Problem> {
     }
     let cause = format!("the mirror copies cluster {expected}, but its address leads to {cluster}");
     Err(Problem::new(cause, "correct bootstrap.servers in the mirror's client file"))
+}
+
+/// Two clusters that mirror a topic from each other would both refuse its writes. `mirrors` are the source's.
+pub fn check_not_circular(
+    definition: &Mirror,
+    cluster: &str,
+    mirrors: &[MirrorStatus],
+) -> Result<(), Problem> {
+    let filter = NameFilter::topics(definition)?;
+    let mut copies = mirrors
+        .iter()
+        .filter(|one| one.definition.source_cluster == cluster)
+        .flat_map(|one| &one.topics);
+    match copies.find(|topic| !topic.phase.is_independent() && filter.matches(&topic.name)) {
+        None => Ok(()),
+        Some(topic) => Err(Problem::new(
+            format!("the source still mirrors topic {:?} from this cluster", topic.name),
+            "run `ottla mirror promote` or `failover` there first",
+        )),
+    }
 }
 
 fn definition_record(name: &str, definition: Option<Mirror>) -> MetadataRecord {
@@ -313,7 +334,7 @@ impl Operate {
                 partition.start = partition.start.max(*start);
             }
             match (&partition.failure, phase) {
-                (Some(Problem { cause, fix }), Phase::Promoting | Phase::Stopping) => {
+                (Some(Problem { cause, fix, .. }), Phase::Promoting | Phase::Stopping) => {
                     return Err(Problem::new(
                         format!("{}-{index} has failed: {cause}", topic.name),
                         fix,
@@ -325,5 +346,34 @@ impl Operate {
             }
         }
         Ok((state != *old).then(|| MirrorTopic { generation: old.generation + 1, ..state }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::{Findings, TopicStatus};
+
+    #[test]
+    fn a_topic_that_the_source_still_copies_from_here_is_circular() {
+        let own = Mirror { topics: vec!["orders".into()], ..Mirror::of_everything("there".into()) };
+        for (source, name, phase, is_circular) in [
+            ("here", "orders", Phase::Mirroring, true),
+            ("here", "orders", Phase::Reversing, true),
+            ("here", "orders", Phase::Promoted, false),
+            ("here", "other", Phase::Mirroring, false),
+            ("third", "orders", Phase::Mirroring, false),
+        ] {
+            let topic =
+                TopicStatus { name: name.into(), phase, waiting_for: None, partitions: Vec::new() };
+            let theirs = MirrorStatus {
+                name: "old".into(),
+                definition: Mirror::of_everything(source.into()),
+                topics: vec![topic],
+                findings: Findings::default(),
+            };
+            let checked = check_not_circular(&own, "here", &[theirs]);
+            assert_eq!(checked.is_err(), is_circular, "{source} {name} {phase}");
+        }
     }
 }

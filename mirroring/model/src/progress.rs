@@ -2,6 +2,7 @@
 //!
 //! Invariant: a missing or outdated observation never ends a phase, and never counts as no lag.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use ottla_controller::{MirrorPartition, MirrorTopic};
@@ -9,7 +10,8 @@ use ottla_protocol::model::{MonoTime, Now, Offset, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::admin::{FailoverLoss, PartitionStatus, Phase, Problem, Verification};
-use crate::cursor::{DELETED_TOPIC, END_REVERSAL, NEW_COPY};
+use crate::cursor::END_REVERSAL;
+use crate::write_back::add_skipped;
 
 /// How long the source's end offset must stay the same before a cutover.
 const QUIET_TIME: Duration = Duration::from_secs(2);
@@ -33,6 +35,8 @@ pub struct Report {
     pub last_timestamp: Option<i64>,
     /// See [`MirrorTopic::complete_at`].
     pub complete_at: Option<i64>,
+    /// Deleted offsets that a reversal leaves out, once the metadata has them.
+    pub skipping: Option<Range<i64>>,
     pub problem: Option<Problem>,
     pub is_failed: bool,
     pub verification: Option<Verification>,
@@ -127,9 +131,10 @@ impl Observed {
                 own.filter(|own| own.is_checked).and(self.source).map(|(_, end)| end)
             }
             phase if phase.follows_source() => {
-                // The offsets of a recreated topic mean other records.
-                own.filter(|own| own.problem.is_none() && self.source.is_some())
+                // The offsets of a recreated or truncated topic mean other records.
+                own.filter(|own| own.problem.is_none())
                     .map(|own| own.high_watermark)
+                    .filter(|limit| self.source.is_some_and(|(_, end)| *limit <= end))
             }
             _ => None,
         }
@@ -227,6 +232,7 @@ impl Observed {
             lag_seconds: if lag_records == Some(0) { Some(0) } else { age },
             cutover,
             failover: partition.failover.clone().or_else(|| cutover.is_none().then(|| self.loss())),
+            not_written_back: partition.not_written_back,
             problem,
             is_failed,
             verification: own.and_then(|own| own.verification.clone()),
@@ -249,9 +255,9 @@ impl Observed {
 
 /// During a reversal this cluster has the only copy of the new records, so no fix may delete it.
 fn with_safe_fix(problem: Problem, phase: Phase) -> Problem {
-    match phase.writes_back() && [NEW_COPY, DELETED_TOPIC].contains(&problem.fix.as_str()) {
+    match phase.writes_back() && problem.fix_deletes_copy {
         true => Problem::new(problem.cause, END_REVERSAL),
-        false => problem,
+        false => Problem::new(problem.cause, problem.fix),
     }
 }
 
@@ -281,8 +287,12 @@ impl TopicProgress<'_> {
     pub fn advance(&self, now: MonoTime) -> (MirrorTopic, Option<String>) {
         let mut next = self.state.clone();
         for (partition, observed) in next.partitions.iter_mut().zip(self.partitions) {
-            if let Some(failed) = observed.current(self.state).filter(|own| own.is_failed) {
-                partition.failure.clone_from(&failed.problem);
+            let Some(own) = observed.current(self.state) else { continue };
+            if own.is_failed {
+                partition.failure.clone_from(&own.problem);
+            }
+            if let Some(offsets) = &own.skipping {
+                partition.not_written_back = add_skipped(partition.not_written_back, offsets);
             }
         }
         next.complete_at = self.complete_at().unwrap_or(next.complete_at);
@@ -293,7 +303,10 @@ impl TopicProgress<'_> {
             Phase::FailingBack => {
                 self.check_equal(now).and_then(|()| self.check_synced()).map(|()| {
                     (next.phase, next.was_reversed) = (Phase::Mirroring, false);
-                    next.partitions.fill(MirrorPartition::default());
+                    for partition in &mut next.partitions {
+                        let not_written_back = partition.not_written_back;
+                        *partition = MirrorPartition { not_written_back, ..Default::default() };
+                    }
                 })
             }
             _ => Ok(()),

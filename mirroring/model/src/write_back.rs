@@ -3,11 +3,15 @@
 //! Committed records are produced in order. Every other offset is filled with an abort marker.
 //! Invariant: the source's last batch tells the next sequence number. A marker has it as coordinator epoch.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use ottla_protocol::model::{Offset, ProducerEpoch, ProducerId};
 use ottla_protocol::records::{BatchBuilder, Compression, ControlRecord, increment_sequence};
 
+use crate::admin::{SkippedOffsets, TopicStatus};
 use crate::batches::{Fetched, RawBatch, WRITE_BACK_IDS};
+use crate::entries::name_some;
 
 /// Before compression.
 const BATCH_BYTES: usize = 512 << 10;
@@ -122,6 +126,34 @@ impl WriteBack {
         }
         Ok(())
     }
+}
+
+/// Offsets that a retry or a new leader reports again count once.
+#[must_use]
+pub fn add_skipped(known: Option<SkippedOffsets>, offsets: &Range<i64>) -> Option<SkippedOffsets> {
+    if offsets.is_empty() {
+        return known;
+    }
+    let (first, last, count) = (offsets.start, offsets.end - 1, offsets.end - offsets.start);
+    let Some(known) = known else { return Some(SkippedOffsets { first, last, count }) };
+    let overlap = (last.min(known.last) - first.max(known.first) + 1).max(0);
+    Some(SkippedOffsets {
+        first: first.min(known.first),
+        last: last.max(known.last),
+        count: known.count + count - overlap,
+    })
+}
+
+/// One note for each topic, so that repartition topics cannot hide another one.
+#[must_use]
+pub fn skipped_note(topic: &TopicStatus) -> Option<String> {
+    let partitions = name_some(topic.partitions.iter().filter_map(|one| {
+        let SkippedOffsets { first, last, count } = one.not_written_back?;
+        Some(format!("{}-{} ({count} of the offsets {first} to {last})", topic.name, one.partition))
+    }));
+    (!partitions.is_empty()).then(|| {
+        format!("the source lacks records that were deleted here before they were written back: {partitions}")
+    })
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use ottla_protocol::model::Uuid;
 
 use super::{Controller, INTERVAL, SHORT_INTERVAL};
 use crate::context::{SourceView, TopicScope};
-use crate::topics::TopicSync;
+use crate::topic_sync::TopicSync;
 use crate::{groups, security};
 
 /// Unchanged group offsets are committed again, so that they do not expire.
@@ -55,7 +55,7 @@ impl Controller {
                 .unwrap_or_else(|problem| Synced { findings: problem.into(), ..Synced::default() });
             let before = std::mem::replace(&mut *self.synced.lock(), Arc::new(synced));
             let problems = self.synced.lock().findings.problems.clone();
-            for Problem { cause, fix } in
+            for Problem { cause, fix, .. } in
                 problems.iter().filter(|one| !before.findings.problems.contains(one))
             {
                 tracing::warn!(

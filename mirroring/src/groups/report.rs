@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_client::error::ClientError;
 use ottla_mirroring_model::admin::{Findings, Problem};
 use ottla_mirroring_model::entries::name_some;
+use ottla_mirroring_model::share_groups::Redelivery;
 use ottla_protocol::error_code::ErrorCode;
 
 use super::side::Side;
@@ -26,6 +27,27 @@ pub(crate) struct Report {
 impl Report {
     pub(super) fn note(&mut self, group: &str, text: impl Into<String>) {
         self.notes.entry(text.into()).or_default().insert(group.to_owned());
+    }
+
+    pub(super) fn note_redeliveries(&mut self, group: &str, partitions: &[Redelivery]) {
+        let (mut here, mut on_source) = (0_i64, 0_i64);
+        for partition in partitions {
+            match *partition {
+                Redelivery::Here(count) => here = here.saturating_add(count),
+                Redelivery::OnSource(count) => on_source = on_source.saturating_add(count),
+                Redelivery::Unknown => self.note(
+                    group,
+                    "share groups may get acknowledged records again; the source does not report \
+                     how many",
+                ),
+            }
+        }
+        for (count, place) in [(here, "this cluster"), (on_source, "the source")] {
+            if count > 0 {
+                let text = format!("share groups get acknowledged records again on {place}");
+                self.note(&format!("{group} ({count})"), text);
+            }
+        }
     }
 
     pub(super) fn clear_problems(&mut self) {

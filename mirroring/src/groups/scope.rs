@@ -9,8 +9,34 @@ use ottla_client::groups::Committed;
 use ottla_client::offsets::Partition;
 use ottla_coordinator::group::may_copy_offset;
 use ottla_coordinator::metadata::{MetadataImage, MirrorPhase, MirrorTopic};
+use ottla_mirroring_model::share_groups::{self, Redelivery, ShareProgress};
 
 pub(super) type Offsets = BTreeMap<Partition, Committed>;
+pub(super) type Positions = BTreeMap<Partition, Position>;
+
+/// Where a group is in one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Position {
+    Consumer(Committed),
+    Share(ShareProgress),
+}
+
+impl Position {
+    /// A share group's start offset looks like a commit without an epoch.
+    fn committed(&self) -> Committed {
+        match self {
+            Self::Consumer(committed) => committed.clone(),
+            Self::Share(share) => Committed::at(share.start),
+        }
+    }
+
+    const fn share(&self) -> Option<ShareProgress> {
+        match self {
+            Self::Consumer(_) => None,
+            Self::Share(share) => Some(*share),
+        }
+    }
+}
 
 /// The partitions whose offsets are copied in one direction.
 #[derive(Debug, Default)]
@@ -55,20 +81,34 @@ impl Scope {
         self.limits.get(partition).and_then(|_| self.topic(&partition.0)).map(|state| state.phase)
     }
 
+    /// For the partitions in which a share group gets acknowledged records again.
+    pub(super) fn redeliveries(&self, origin: &Positions, current: &Positions) -> Vec<Redelivery> {
+        let each = origin.iter().filter_map(|(key, position)| {
+            let (origin, current) = (position.share()?, current.get(key).and_then(Position::share));
+            share_groups::redelivery(self.phase(key)?, origin, current, *self.limits.get(key)?)
+        });
+        each.collect()
+    }
+
     /// The offsets to write, and whether the destination keeps one that is ahead of the origin's.
     pub(super) fn changes(
         &self,
-        origin: &Offsets,
-        current: &Offsets,
+        origin: &Positions,
+        current: &Positions,
         refresh: bool,
     ) -> (Offsets, bool) {
         let (mut changes, mut is_ahead) = (Offsets::new(), false);
-        for (partition, value) in origin {
+        for (partition, position) in origin {
             let (Some(state), Some(limit)) = (self.topic(&partition.0), self.limits.get(partition))
             else {
                 continue;
             };
-            let (offset, current) = (value.offset.min(*limit), current.get(partition));
+            let (mut value, current) =
+                (position.committed(), current.get(partition).map(Position::committed));
+            if let Some(share) = position.share() {
+                value.offset = share.start_of_copy(*limit, current.as_ref().map(|old| old.offset));
+            }
+            let (offset, current) = (value.offset.min(*limit), current.as_ref());
             let (epoch, is_allowed) = if state.phase.writes_back() {
                 let is_due =
                     |old: &Committed| old.offset < offset || refresh && old.offset == offset;
@@ -78,8 +118,7 @@ impl Scope {
                 (epoch, may_copy_offset(state, current.map(|old| (old.offset, old.epoch)), offset))
             };
             // Metadata may describe records after its offset, and would be wrong for a lower one.
-            let metadata =
-                if offset == value.offset { value.metadata.clone() } else { String::new() };
+            let metadata = if offset == value.offset { value.metadata } else { String::new() };
             let new = Committed { offset, epoch, metadata };
             if !is_allowed {
                 is_ahead |= state.phase != MirrorPhase::Promoted
@@ -121,7 +160,8 @@ mod tests {
         let key = || ("t".to_owned(), 0);
         let scope = Scope { topics: [(key().0, state)].into(), limits: [(key(), 50)].into() };
         let offsets = |(offset, epoch)| {
-            Offsets::from([(key(), Committed { epoch, ..Committed::at(offset) })])
+            let committed = Committed { epoch, ..Committed::at(offset) };
+            Positions::from([(key(), Position::Consumer(committed))])
         };
         let current = current.map(offsets).unwrap_or_default();
         let (changes, is_ahead) = scope.changes(&offsets(origin), &current, refresh);

@@ -8,15 +8,16 @@ use ottla_broker_cluster::broker_client::BrokerRequestError;
 use ottla_broker_coordinators::group_client::{GroupClient, add_offset, commit_request};
 use ottla_broker_coordinators::groups::OFFSETS_TOPIC;
 use ottla_client::error::ClientError;
-use ottla_client::groups::{self, Committed, Committer, ListedGroup, PendingOffsets};
+use ottla_client::groups::{self, Committer, ListedGroup, PendingOffsets};
 use ottla_client::leaders::Responses;
 use ottla_client::transport::{Route, Transport};
 use ottla_client::{Client, CoordinatorKey, Throttled, share_groups};
+use ottla_mirroring_model::share_groups::ShareProgress;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::extensions::MIRROR_OFFSETS;
 use ottla_protocol::model::NodeId;
 
-use super::scope::{Offsets, Scope};
+use super::scope::{Offsets, Position, Scope};
 use crate::parts::MirroringParts;
 use crate::security::error_code;
 
@@ -44,8 +45,8 @@ impl From<&ListedGroup> for Group {
     }
 }
 
-/// By group. A share group's start offsets look like commits without an epoch.
-pub(crate) type Fetched = BTreeMap<String, Result<Responses<Committed>, ErrorCode>>;
+/// By group.
+pub(crate) type Fetched = BTreeMap<String, Result<Responses<Position>, ErrorCode>>;
 
 impl Transport for Side<'_> {
     type Error = ClientError;
@@ -166,9 +167,9 @@ impl Side<'_> {
                 let batch = &ids[at..ids.len().min(at + GROUPS_PER_REQUEST)];
                 let response = match is_share {
                     true => {
-                        self.fetch_share(id, node).await.map(|one| vec![((*id).to_owned(), one)])
+                        self.fetch_share(id, node).await.map(|one| [((*id).to_owned(), one)].into())
                     }
-                    false => groups::committed_by_partition_at(&self, batch, node, pending).await,
+                    false => self.fetch_commits(batch, node, pending).await,
                 };
                 failure = response.map(|groups| received.extend(groups)).map_err(code).err();
             }
@@ -178,12 +179,23 @@ impl Side<'_> {
         fetched
     }
 
+    async fn fetch_commits(
+        self,
+        ids: &[&str],
+        node: i32,
+        pending: PendingOffsets,
+    ) -> Result<Fetched, ClientError> {
+        let found = groups::committed_by_partition_at(&self, ids, node, pending).await?;
+        let convert = |all| positions(all, Position::Consumer);
+        Ok(found.into_iter().map(|(group, result)| (group, result.map(convert))).collect())
+    }
+
     /// The outer error concerns the broker, and the inner one this group.
     async fn fetch_share(
         self,
         group: &str,
         node: i32,
-    ) -> Result<Result<Responses<Committed>, ErrorCode>, ClientError> {
+    ) -> Result<Result<Responses<Position>, ErrorCode>, ClientError> {
         let found = match share_groups::describe_offsets_at(&self, group, node).await {
             Ok(found) => found.ok_or(ErrorCode::NotCoordinator),
             Err(ClientError::Rejected { code, .. }) if code != ErrorCode::NetworkException => {
@@ -191,8 +203,10 @@ impl Side<'_> {
             }
             Err(error) => return Err(error),
         };
-        let start = |offset: share_groups::ShareOffset| Committed::at(offset.start);
-        Ok(found.map(|all| all.into_iter().map(|(key, result)| (key, result.map(start))).collect()))
+        let convert = |share_groups::ShareOffset { start, lag, .. }| {
+            Position::Share(ShareProgress { start, lag })
+        };
+        Ok(found.map(|all| positions(all, convert)))
     }
 
     /// Returns the first error code. Each coordinator refuses a group that has members.
@@ -211,6 +225,10 @@ impl Side<'_> {
             offsets.keys().map(of).find(|code| !code.is_none()).unwrap_or(ErrorCode::None)
         })
     }
+}
+
+fn positions<T>(all: Responses<T>, convert: fn(T) -> Position) -> Responses<Position> {
+    all.into_iter().map(|(key, result)| (key, result.map(convert))).collect()
 }
 
 async fn commit_copy(

@@ -211,7 +211,7 @@ impl ClientFile {
     }
 
     /// Tells where the settings of a failed connection are.
-    pub(super) fn annotate(&self, Problem { cause, fix }: Problem) -> Problem {
+    pub(super) fn annotate(&self, Problem { cause, fix, .. }: Problem) -> Problem {
         let warning = self.first_warning();
         Problem::new(cause, format!("{fix}; the settings are in {}{warning}", self.location))
     }

@@ -5,20 +5,31 @@ use std::sync::Arc;
 use ottla_mirroring_model::admin::Problem;
 use ottla_mirroring_model::batches::RawBatch;
 use ottla_protocol::model::Offset;
-use ottla_replication::partition::{Outcome, Submission, SubmittedBatch};
+use ottla_replication::partition::{Outcome, Partition, Submission, SubmittedBatch};
 use ottla_replication::wait::{Countdown, Waiting};
 use ottla_storage::{AppendError, AppendOrigin, LeaderBatch};
 
 use super::Worker;
 use crate::fetch::local_problem;
-use crate::pool::Delivery;
+use crate::pool::{Delivery, Queue};
 
 /// Batches that are not committed yet, and the response whose memory they use.
 #[derive(Debug, Default)]
 pub(super) struct InFlight {
     commits: Option<Arc<Countdown>>,
     submissions: Vec<Arc<Submission>>,
+    _backlog: Option<CachedBacklog>,
     _delivery: Option<Delivery>,
+}
+
+/// Clears the tail cache when dropped. It has a backlog only for the followers, in the response's own buffer.
+#[derive(Debug)]
+struct CachedBacklog(Arc<Partition>);
+
+impl Drop for CachedBacklog {
+    fn drop(&mut self) {
+        drop(self.0.try_inspect(|log, _| log.clear_tail_cache()));
+    }
 }
 
 impl InFlight {
@@ -65,7 +76,10 @@ impl Worker {
         let records = batches.iter().map(|one| u64::from(one.header.records_count.unsigned_abs()));
         self.current().entry.metrics.count_appended(records.sum(), bytes);
         let (commits, now) = (Countdown::held(), self.parts().clock.now());
-        let frame_bytes = delivery.as_ref().map_or(0, |delivery| delivery.response_bytes);
+        let is_backlog = delivery.as_ref().is_some_and(|one| one.queue == Queue::Backlog);
+        let backlog = is_backlog.then(|| CachedBacklog(Arc::clone(&self.partition)));
+        // The tail cache must copy the batches that it keeps, or they would keep the response alive.
+        let frame_bytes = if is_backlog { 0 } else { usize::MAX };
         let submit = |batch: LeaderBatch| {
             let origin = AppendOrigin::Mirror { log_end };
             log_end = batch.header.next_offset();
@@ -78,7 +92,7 @@ impl Worker {
         };
         let submissions = batches.into_iter().map(submit).collect();
         commits.done();
-        Ok(InFlight { commits: Some(commits), submissions, _delivery: delivery })
+        Ok(InFlight { commits: Some(commits), submissions, _backlog: backlog, _delivery: delivery })
     }
 
     pub(super) async fn delete_below(&self, start: Offset) -> Result<Offset, Problem> {

@@ -3,13 +3,13 @@
 use std::convert::Infallible;
 
 use ottla_mirroring_model::admin::{Problem, Verdict};
-use ottla_mirroring_model::cursor::{Cursor, LocalLog, NEW_COPY, Stop};
-use ottla_mirroring_model::progress::Completeness;
+use ottla_mirroring_model::cursor::{Cursor, LocalLog, Stop, needs_new_copy};
+use ottla_mirroring_model::tombstones::TombstoneCheck;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::model::{Offset, Timestamp};
+use ottla_protocol::model::Offset;
 
 use super::append::InFlight;
-use super::{Assignment, RETRY_BACKOFF, Worker, open_transactions};
+use super::{RETRY_BACKOFF, Worker, open_transactions};
 use crate::fetch::{Limits, local_problem};
 use crate::link::Located;
 use crate::pool::{Delivery, Position, Queue};
@@ -20,21 +20,6 @@ pub(super) struct CopyState {
     /// Set until an append fails, because it measures how long a response has repeated.
     cursor: Option<(Offset, Cursor)>,
     tombstones: TombstoneCheck,
-}
-
-/// Tracks whether the source's compaction may have removed tombstones or markers before they were copied.
-#[derive(Debug, Default)]
-struct TombstoneCheck {
-    completeness: Completeness,
-    needs_comparison: bool,
-}
-
-impl TombstoneCheck {
-    /// Half of the retention leaves a margin for the clocks.
-    fn is_overdue(&self, topic: &Assignment, now: Timestamp) -> bool {
-        let complete_at = self.completeness.at.unwrap_or(topic.state.complete_at);
-        complete_at.plus(topic.entry.config.delete_retention / 2) <= now
-    }
 }
 
 struct Reader {
@@ -78,8 +63,10 @@ impl Worker {
                 topic.entry.config.cleanup_policy.compact,
                 now,
             )?;
-            tombstones.needs_comparison |= step.needs_comparison
-                || step.has_removals && before > start && tombstones.is_overdue(&topic, now.wall);
+            tombstones.needs_comparison |= step.needs_comparison;
+            if step.has_removals && before > start {
+                self.on_compaction(tombstones);
+            }
             self.report.lock().is_checked &= source_end >= before && !tombstones.needs_comparison;
             *in_flight = self.append(before, &step.batches, Some(delivery))?;
             let last_timestamp = step.batches.last().map(|last| last.header.max_timestamp.0);
@@ -109,8 +96,7 @@ impl Worker {
             }
             let mut report = self.report.lock();
             report.is_checked = !tombstones.needs_comparison;
-            report.complete_at =
-                tombstones.completeness.at.filter(|_| report.is_checked).map(|at| at.0);
+            report.complete_at = tombstones.complete_at().map(|at| at.0);
             report.last_timestamp = last_timestamp.or(report.last_timestamp);
         }
     }
@@ -162,11 +148,16 @@ impl Worker {
                     .header,
             );
             // An earlier leader may have left a comparison undone.
-            let topic = self.current();
-            tombstones.needs_comparison |= topic.entry.config.cleanup_policy.compact
-                && tombstones.is_overdue(&topic, self.parts().clock.now().wall);
+            if self.current().entry.config.cleanup_policy.compact {
+                self.on_compaction(tombstones);
+            }
         }
         Ok(Cursor::new(log, start))
+    }
+
+    fn on_compaction(&self, tombstones: &mut TombstoneCheck) {
+        let (topic, now) = (self.current(), self.parts().clock.now().wall);
+        tombstones.on_compaction(topic.state.complete_at, topic.entry.config.delete_retention, now);
     }
 
     async fn check_compaction(&self) -> Result<(), Stop> {
@@ -180,6 +171,6 @@ impl Worker {
         let cause = format!(
             "the source's compaction has overtaken the mirror, so deleted keys or aborted records may remain here: {found}"
         );
-        Err(Stop::Fail(Problem::new(cause, NEW_COPY)))
+        Err(Stop::Fail(needs_new_copy(cause)))
     }
 }

@@ -3,6 +3,7 @@
 //! Invariant: after an unknown outcome nothing is sent again before the source's log end is known.
 
 use std::convert::Infallible;
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,7 +15,7 @@ use kafka_protocol::messages::{ProduceRequest, TopicName, WriteTxnMarkersRequest
 use ottla_client::offsets::{Isolation, LATEST};
 use ottla_mirroring_model::admin::{Phase, Problem, Verdict};
 use ottla_mirroring_model::cursor::{END_REVERSAL, Stop, source_error};
-use ottla_mirroring_model::write_back::{Write, WriteBack};
+use ottla_mirroring_model::write_back::{Write, WriteBack, add_skipped};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{Offset, ProducerId};
 
@@ -108,12 +109,24 @@ impl Worker {
         start.after(last).ok_or_else(others)
     }
 
+    /// Waits for the metadata, because no later leader could tell these offsets from aborted ones.
+    async fn record_skip(&self, offsets: Range<i64>) {
+        self.report.lock().skipping = Some(offsets.clone());
+        self.wait_for(|state| {
+            let known = self.own(state).not_written_back;
+            add_skipped(known, &offsets) == known
+        })
+        .await;
+    }
+
     async fn write_some(&self, source: &Located, position: &mut WriteBack) -> Result<(), Stop> {
-        let _permit = self.link.local_reads.acquire().await;
+        let permit = self.link.local_reads.acquire().await;
         let fetched = self.read_local(position.next, Limits::COMMITTED).await?;
         let writes = if fetched.error == ErrorCode::OffsetOutOfRange {
             // This cluster has deleted the records, as Kafka Streams does in its repartition topics.
             let (from, to) = (position.next, self.partition.watermarks().log_start);
+            drop(permit);
+            self.record_skip(from.0..to.0).await;
             tracing::warn!(partition = %self.partition.name(), %from, %to, "deleted records are not written back");
             position.skip_to(to)
         } else {

@@ -1,8 +1,11 @@
 //! Tests of the ends of phases, and of the reported lag.
 
+use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{LeaderEpoch, Uuid};
 
 use super::*;
+use crate::admin::SkippedOffsets;
+use crate::cursor::{needs_new_copy, source_error};
 
 /// One partition whose leader has ten records, observed every two seconds.
 struct Topic {
@@ -115,4 +118,38 @@ fn another_producer_on_the_source_shows_during_and_after_a_reversal() {
     topic.state.phase = Phase::Promoted;
     topic.round(Some(12), |_| {});
     assert_eq!(topic.status().problem, Some(late_writes(10)));
+}
+
+#[test]
+fn skipped_offsets_count_once_and_outlast_the_failback() {
+    let mut topic = Topic::new(Phase::FailingBack);
+    topic.round(Some(2), |own| own.skipping = Some(2..4));
+    topic.round(Some(3), |own| own.skipping = Some(3..5));
+    topic.round(Some(8), |own| own.skipping = Some(8..10));
+    topic.round(Some(10), |own| own.skipping = Some(8..10));
+    topic.synced = Some([Some(10)]);
+    assert_eq!(topic.round(Some(10), |_| {}), Phase::Mirroring);
+    assert_eq!(
+        topic.status().not_written_back,
+        Some(SkippedOffsets { first: 2, last: 9, count: 5 })
+    );
+}
+
+#[test]
+fn no_fix_deletes_the_only_copy_during_a_reversal() {
+    for problem in [needs_new_copy("recreated"), source_error(ErrorCode::UnknownTopicId)] {
+        assert_eq!(with_safe_fix(problem.clone(), Phase::Mirroring).fix, problem.fix);
+        assert_eq!(with_safe_fix(problem, Phase::Reversing).fix, END_REVERSAL);
+    }
+    let other = source_error(ErrorCode::MessageTooLarge);
+    assert_eq!(with_safe_fix(other.clone(), Phase::Reversing), other);
+}
+
+#[test]
+fn group_offsets_are_not_copied_from_a_truncated_source() {
+    let mut topic = Topic::new(Phase::Mirroring);
+    for (source_end, limit) in [(12, Some(10)), (9, None)] {
+        topic.round(Some(source_end), |_| {});
+        assert_eq!(topic.observed[0].offset_limit(&topic.state, &topic.state.partitions[0]), limit);
+    }
 }
