@@ -18,11 +18,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_authorization::{Audit, AuditEvent};
 use ottla_config::audit::AuditConfig;
-use ottla_config::security::REGISTRY;
 use ottla_protocol::model::NodeId;
 use ottla_registry_server::{AuditSink, Caller};
 use ottla_security::Principal;
-use ottla_security::acl::AccessRequest;
+use ottla_security::acl::{AccessDecision, AccessRequest};
 use tokio::sync::mpsc;
 
 use self::line::LineBuilder;
@@ -128,10 +127,14 @@ impl Audit for DecisionLogger {
 }
 
 impl AuditSink for DecisionLogger {
-    fn record_login(&self, address: IpAddr, result: Result<&Principal, String>) {
+    fn record_login(&self, address: IpAddr, listener: &str, result: Result<&Principal, String>) {
         if let Some(audit_log) = &self.0 {
-            audit_log.record_login(address, REGISTRY, result);
+            audit_log.record_login(address, listener, result);
         }
+    }
+
+    fn record_access(&self, query: AccessRequest<'_>, verdict: AccessDecision<'_>) {
+        self.record(&AuditEvent { query, verdict });
     }
 
     fn record_request(&self, caller: &Caller, event: &ottla_registry::Audit) {

@@ -1,4 +1,4 @@
-//! Parses the address of an HTTP listener: the one for metrics and the console, or the schema registry's.
+//! Parses the address of an HTTP listener: the one for metrics and the console, or a service's.
 
 use crate::error::ConfigError;
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use crate::audit::AuditConfig;
 use crate::error::ConfigError;
+use crate::http_service;
 use crate::listener::{Listener, ListenerRole, SecurityProtocol};
 use crate::secret::Secret;
 use crate::typed::{TypedValues, millis_limit};
@@ -22,7 +23,7 @@ const PEM: &str = "PEM";
 /// The listener name of the HTTP port, for per-listener overrides and lookups.
 pub const HTTP: &str = "HTTP";
 /// The listener name of the schema registry, likewise.
-pub const REGISTRY: &str = "REGISTRY";
+pub const REGISTRY: &str = http_service::SCHEMA_REGISTRY.listener_name;
 /// The key that names the file with the cluster secret, with which brokers authenticate each other.
 const CLUSTER_SECRET: &str = "ottla.cluster.secret.file";
 const SECRET_REQUIRED: &str = "ottla.cluster.secret.required";
@@ -209,14 +210,18 @@ impl SecurityConfig {
         {
             by_listener.push((HTTP.to_owned(), ListenerSecurity::for_http(typed, HTTP)?));
         }
-        if typed.text("ottla.schema.registry.listener")?.starts_with("https://") {
-            if listeners.iter().any(|listener| listener.name == REGISTRY) {
+        for service in http_service::ALL {
+            if !typed.text(&service.key("listener"))?.starts_with("https://") {
+                continue;
+            }
+            let name = service.listener_name;
+            if listeners.iter().any(|listener| listener.name == name) {
                 return reject(format!(
-                    "the schema registry's TLS uses the listener name {REGISTRY}: \
-                     rename it in listeners"
+                    "the {}'s TLS uses the listener name {name}: rename it in listeners",
+                    service.name
                 ));
             }
-            by_listener.push((REGISTRY.to_owned(), ListenerSecurity::for_http(typed, REGISTRY)?));
+            by_listener.push((name.to_owned(), ListenerSecurity::for_http(typed, name)?));
         }
         Ok(Self {
             listeners: by_listener,

@@ -12,4 +12,5 @@ pub mod tls;
 mod values;
 
 pub use connector::Connector;
+pub use oauth::TokenSource;
 pub use values::{SYSTEM_LOOKUP, SettingsError, Values, parse_bootstrap};

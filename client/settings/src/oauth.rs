@@ -52,8 +52,9 @@ const ERROR_CODES: [&str; 6] = [
 /// A token and its lifetime, or the reason why there is none.
 type Fetched = Result<(Secret, Duration), String>;
 
+/// One client's tokens from one endpoint.
 #[derive(Debug)]
-pub(crate) struct TokenSource {
+pub struct TokenSource {
     host: Host,
     server: Endpoint,
     url: Secret,
@@ -125,26 +126,47 @@ impl TokenSource {
         let server = uri.as_ref().and_then(Endpoint::from_uri).ok_or_else(|| {
             SettingsError::new(format!("{URL} must be an HTTP or HTTPS URL without a password"))
         })?;
-        let encode =
-            |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
         let login = match settings.get("sasl.oauthbearer.header.urlencode").and_then(parse_bool) {
             Some(true) => format!("{}:{}", encode(id), encode(secret)),
             _ => format!("{id}:{secret}"),
         };
-        let scope = value(SCOPE, "scope").filter(|scope| !scope.is_empty());
-        let scope = scope.map(|scope| format!("&scope={}", encode(scope))).unwrap_or_default();
-        Ok(Self {
+        let tls = server.is_https.then(|| tls_client(&EndpointTls(settings, jaas))).transpose()?;
+        Ok(Self::for_client(
             host,
-            tls: server.is_https.then(|| tls_client(&EndpointTls(settings, jaas))).transpose()?,
+            server,
+            tls,
+            url,
+            &login,
+            value(SCOPE, "scope").unwrap_or_default(),
+        ))
+    }
+
+    /// `login` is `ID:SECRET`. An empty scope is not sent.
+    #[must_use]
+    pub fn for_client(
+        host: Host,
+        server: Endpoint,
+        tls: Option<TlsClient>,
+        url: &str,
+        login: &str,
+        scope: &str,
+    ) -> Self {
+        let scope =
+            if scope.is_empty() { String::new() } else { format!("&scope={}", encode(scope)) };
+        Self {
+            host,
+            tls,
             server,
             url: Secret::new(url),
             authorization: Secret::new(format!("Basic {}", BASE64.encode(login))),
             form: format!("grant_type=client_credentials{scope}").into(),
             cache: Mutex::default(),
-        })
+        }
     }
 
-    pub(crate) async fn current(&self) -> Result<Secret, SecurityProblem> {
+    /// # Errors
+    /// The endpoint fails, and no earlier token is still valid.
+    pub async fn current(&self) -> Result<Secret, SecurityProblem> {
         let mut cache = self.cache.lock().await;
         let token = match cache.clone() {
             Some(cached) if Instant::now() < cached.renew_at => cached.token,
@@ -167,6 +189,11 @@ impl TokenSource {
         }
     }
 
+    /// Forgets a token that a server has rejected, unless it was already replaced.
+    pub async fn discard(&self, rejected: &Secret) {
+        self.cache.lock().await.take_if(|cached| cached.token.as_ref() == Ok(rejected));
+    }
+
     async fn fetch(&self) -> Fetched {
         let request = Request::post(self.url.expose())
             .header(AUTHORIZATION, self.authorization.expose())
@@ -182,6 +209,10 @@ impl TokenSource {
         let body = connection.read_body(body, RESPONSE_BYTES_MAX).await;
         parse_response(head.status, &body.map_err(|error| error.to_string())?)
     }
+}
+
+fn encode(text: &str) -> String {
+    form_urlencoded::byte_serialize(text.as_bytes()).collect()
 }
 
 fn parse_response(status: StatusCode, body: &[u8]) -> Fetched {

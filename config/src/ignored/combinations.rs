@@ -110,8 +110,14 @@ fn is_https(values: &Values) -> bool {
     values.get("ottla.http.listener").is_some_and(|url| url.starts_with("https://"))
 }
 
-fn is_registry_https(values: &Values) -> bool {
-    values.get("ottla.schema.registry.listener").is_some_and(|url| url.starts_with("https://"))
+/// The listener names of the HTTP services that use TLS.
+fn https_services(values: &Values) -> impl Iterator<Item = &'static str> {
+    crate::http_service::ALL.into_iter().filter_map(|service| {
+        values
+            .get(&service.key("listener"))?
+            .starts_with("https://")
+            .then_some(service.listener_name)
+    })
 }
 
 /// The encryption and authentication keys that are set but that no listener uses, each with the reason.
@@ -121,7 +127,11 @@ fn unused_protections(listeners: &Listeners, values: &Values) -> Vec<(&'static s
     let uses_tls = listeners.listeners.iter().any(has_tls);
     let uses_sasl = listeners.listeners.iter().any(has_sasl);
     let mut found = Vec::new();
-    if is_set(values, KEY_STORE) && !uses_tls && !is_https(values) && !is_registry_https(values) {
+    if is_set(values, KEY_STORE)
+        && !uses_tls
+        && !is_https(values)
+        && https_services(values).next().is_none()
+    {
         found.push((KEY_STORE, "no listener uses SSL or SASL_SSL, so nothing is encrypted."));
     }
     if is_set(values, MECHANISMS) && !uses_sasl {
@@ -185,7 +195,7 @@ fn unused_override(
             key.name
         ));
     }
-    if written == "registry" && is_registry_https(values) && is_tls {
+    if https_services(values).any(|name| name.eq_ignore_ascii_case(written)) && is_tls {
         return None;
     }
     if written == "http" && is_https(values) && is_tls {

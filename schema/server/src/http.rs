@@ -1,4 +1,4 @@
-//! The registry's HTTP listener: accepts connections, limits their number and drains them at shutdown.
+//! The HTTP listener of the registry and of the Iceberg catalog: accepts, limits and drains connections.
 //!
 //! Invariant: idle or unauthenticated connections cannot keep a new client out. At the limit, the least
 //! recently used connection is closed.
@@ -7,21 +7,25 @@ mod body;
 mod browser;
 mod connection;
 mod login;
+mod parts;
+mod rest_api;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ottla_authentication::Authenticator;
+use ottla_config::http_service::HttpService;
 use ottla_platform::sockets::BoundListener;
 use ottla_storage::fs::os::DescriptorBudget;
 use tokio::task::{AbortHandle, Id, JoinSet};
 
 use self::body::BodyBudget;
 use self::browser::BrowserPolicy;
+pub use self::connection::{Client, Responding, Service};
 use self::connection::{Connection, Server};
 use self::login::Logins;
+pub use self::parts::ListenerParts;
 use crate::registry::Registry;
 
 /// The delay after a failed accept, which usually means a lack of file descriptors.
@@ -29,7 +33,7 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 /// How long requests may take to finish at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Serves until the broker stops. `authenticators` are the broker's, by listener name.
+/// Serves the registry until the broker stops. `authenticators` are the broker's, by listener name.
 pub async fn serve(
     listener: BoundListener,
     registry: Arc<Registry>,
@@ -37,10 +41,27 @@ pub async fn serve(
 ) {
     let parts = &registry.parts;
     let Some(config) = parts.config.get().broker.schema_registry.clone() else { return };
+    let parts = ListenerParts {
+        settings: config.http,
+        authenticators,
+        audit: Arc::clone(&parts.audit),
+        config: Arc::clone(&parts.config),
+        metadata: Arc::clone(&parts.metadata),
+        clock: Arc::clone(&parts.clock),
+        stopping: parts.stopping.clone(),
+    };
+    listen(listener, parts, registry).await;
+}
+
+/// Serves until the broker stops.
+pub async fn listen(listener: BoundListener, parts: ListenerParts, service: Arc<dyn Service>) {
+    let parts = Arc::new(parts);
+    let config = &parts.settings;
     let server = Arc::new(Server {
-        registry: Arc::clone(&registry),
-        logins: Logins::new(parts, &config, authenticators),
-        browsers: BrowserPolicy::new(&config, listener.address.ip()),
+        parts: Arc::clone(&parts),
+        service,
+        logins: Logins::new(&parts),
+        browsers: BrowserPolicy::new(config, listener.address.ip()),
         budget: BodyBudget::default(),
     });
     // Logs and Kafka clients need file descriptors too.
@@ -49,7 +70,7 @@ pub async fn serve(
     let (mut tasks, mut stopping) = (JoinSet::new(), parts.stopping.clone());
     let mut open: HashMap<Id, (Arc<Connection>, AbortHandle)> = HashMap::new();
     loop {
-        registry.connections.store(open.len(), Ordering::Relaxed);
+        server.service.record_connections(open.len());
         let accepted = tokio::select! {
             biased;
             () = stopping.stopped() => break,
@@ -62,14 +83,14 @@ pub async fn serve(
         match accepted {
             Ok(incoming) => {
                 if open.len() >= connections_max as usize {
-                    evict(&mut open);
+                    evict(&mut open, config.service);
                 }
                 let connection = Arc::new(Connection::new(&server, incoming.peer));
                 let task = tasks.spawn(Arc::clone(&connection).serve(incoming.stream));
                 open.insert(task.id(), (connection, task));
             }
             Err(error) => {
-                tracing::warn!(%error, "accept failed on the schema registry's port");
+                tracing::warn!(%error, "accept failed on the {}'s port", config.service.name);
                 let _stopped = stopping.pause(&parts.clock, ACCEPT_BACKOFF).await;
             }
         }
@@ -78,14 +99,14 @@ pub async fn serve(
     let drained = async { while tasks.join_next().await.is_some() {} };
     let _timed_out = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
     tasks.shutdown().await;
-    registry.connections.store(0, Ordering::Relaxed);
+    server.service.record_connections(0);
 }
 
-fn evict(open: &mut HashMap<Id, (Arc<Connection>, AbortHandle)>) {
+fn evict(open: &mut HashMap<Id, (Arc<Connection>, AbortHandle)>, service: HttpService) {
     let oldest = open.iter().min_by_key(|(_, (connection, _))| connection.eviction_rank());
     let oldest = oldest.map(|(id, _)| *id);
     if let Some((_, task)) = oldest.and_then(|id| open.remove(&id)) {
-        tracing::debug!("closed a connection at ottla.schema.registry.max.connections");
+        tracing::debug!("closed a connection at {}", service.key("max.connections"));
         task.abort();
     }
 }

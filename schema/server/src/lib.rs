@@ -29,7 +29,7 @@ mod writer;
 pub use cache::Parsed;
 pub use error::RegistryError;
 pub use follower::Snapshot;
-pub use message::{Caller, RestRequest, RestResponse};
+pub use message::{Caller, Refusal, RestRequest, RestResponse};
 pub use parts::{AuditSink, RegistryParts};
 pub use registry::Registry;
 pub use topic::registration_feature;

@@ -121,7 +121,7 @@ impl RestRequest {
 
     pub(crate) fn route(&self) -> Result<Request, RestResponse> {
         if self.body.len() > limits::BODY_BYTES {
-            return Err(RestResponse::body_too_large());
+            return Err(Refusal::body_too_large(limits::BODY_BYTES).into());
         }
         let (path, query) = self.target.split_once('?').unwrap_or((self.target.as_str(), ""));
         let (content_type, accept) = (self.content_type.as_deref(), self.accept.as_deref());
@@ -153,10 +153,34 @@ impl RestResponse {
     pub(crate) fn error(code: ErrorCode, message: impl Display) -> Self {
         ApiError::new(code, message).response().into()
     }
+}
 
-    pub(crate) fn body_too_large() -> Self {
-        let message = format!("the request body exceeds the limit of {} bytes", limits::BODY_BYTES);
-        Self::error(ErrorCode::BodyTooLarge, message)
+/// Why a request does not reach its handler. Each HTTP service has its own JSON for it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    code: ErrorCode,
+    pub message: String,
+}
+
+impl Refusal {
+    pub(crate) fn new(code: ErrorCode, message: impl Display) -> Self {
+        Self { code, message: message.to_string() }
+    }
+
+    pub(crate) fn body_too_large(bytes_max: usize) -> Self {
+        let message = format!("the request body exceeds the limit of {bytes_max} bytes");
+        Self::new(ErrorCode::BodyTooLarge, message)
+    }
+
+    #[must_use]
+    pub fn status(&self) -> u16 {
+        self.code.status()
+    }
+}
+
+impl From<Refusal> for RestResponse {
+    fn from(Refusal { code, message }: Refusal) -> Self {
+        Self::error(code, message)
     }
 }
 

@@ -21,7 +21,7 @@ use ottla_protocol::model::NodeId;
 use ottla_registry::Audit;
 use ottla_replication::peer::{Fault, PeerError};
 use ottla_security::Principal;
-use ottla_security::acl::Authorizer;
+use ottla_security::acl::{AccessDecision, AccessRequest, Authorizer};
 use serde::de::DeserializeOwned;
 
 use crate::error::RegistryError;
@@ -33,7 +33,9 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Receives the events for the audit log.
 pub trait AuditSink: Send + Sync + fmt::Debug {
-    fn record_login(&self, address: IpAddr, result: Result<&Principal, String>);
+    fn record_login(&self, address: IpAddr, listener: &str, result: Result<&Principal, String>);
+    /// A decision by the ACLs, logged like that for a Kafka request.
+    fn record_access(&self, query: AccessRequest<'_>, verdict: AccessDecision<'_>);
     /// A change, a failed change or a denied request.
     fn record_request(&self, caller: &Caller, event: &Audit);
 }
@@ -65,11 +67,7 @@ impl RegistryParts {
         timeout: Duration,
         work: impl Future<Output = T>,
     ) -> Option<T> {
-        tokio::select! {
-            biased;
-            done = Box::pin(work) => Some(done),
-            () = self.clock.sleep_until(self.clock.now().mono.plus(timeout)) => None,
-        }
+        within(&self.clock, timeout, Box::pin(work)).await
     }
 
     /// Repeats an attempt while the registry is unavailable. At the timeout, returns the last cause.
@@ -114,6 +112,19 @@ impl RegistryParts {
                 RegistryError::Uncertain(format!("broker {node} sent a malformed reply"))
             })?;
         Ok((result?, payload))
+    }
+}
+
+/// Returns `None` at the timeout.
+pub(crate) async fn within<T>(
+    clock: &Clock,
+    timeout: Duration,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    tokio::select! {
+        biased;
+        done = work => Some(done),
+        () = clock.sleep_until(clock.now().mono.plus(timeout)) => None,
     }
 }
 

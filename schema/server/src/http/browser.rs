@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use hyper::HeaderMap;
 use hyper::header::{HOST, HeaderName, ORIGIN, USER_AGENT};
-use ottla_config::schema_registry::RegistryConfig;
+use ottla_config::service_listener::ServiceListener;
 
 /// Suffixes under which no public name can be registered.
 const PRIVATE_SUFFIXES: [&str; 5] = [".localhost", ".local", ".localdomain", ".internal", ".svc"];
@@ -25,11 +25,12 @@ enum HostCheck {
 #[derive(Debug)]
 pub(super) struct BrowserPolicy {
     allowed_hosts: Vec<String>,
+    allowed_hosts_key: String,
     host_check: HostCheck,
 }
 
 impl BrowserPolicy {
-    pub(super) fn new(config: &RegistryConfig, bound: IpAddr) -> Self {
+    pub(super) fn new(config: &ServiceListener, bound: IpAddr) -> Self {
         let host_check = if config.is_tls || config.requires_login {
             HostCheck::Never
         } else if bound.is_loopback() {
@@ -37,7 +38,11 @@ impl BrowserPolicy {
         } else {
             HostCheck::Browsers
         };
-        Self { allowed_hosts: config.allowed_hosts.clone(), host_check }
+        Self {
+            allowed_hosts: config.allowed_hosts.clone(),
+            allowed_hosts_key: config.service.key("allowed.hosts"),
+            host_check,
+        }
     }
 
     /// The error is the message for the client.
@@ -67,7 +72,8 @@ impl BrowserPolicy {
         }
         Err(format!(
             "the {header} header names {host}, so a web page may have sent this request. To allow \
-             it, add that name to ottla.schema.registry.allowed.hosts"
+             it, add that name to {}",
+            self.allowed_hosts_key
         ))
     }
 }
@@ -93,7 +99,11 @@ mod tests {
     use super::*;
 
     fn passes(host_check: HostCheck, headers: &[(HeaderName, &str)]) -> bool {
-        let policy = BrowserPolicy { allowed_hosts: vec!["UI.example".to_owned()], host_check };
+        let policy = BrowserPolicy {
+            allowed_hosts: vec!["UI.example".to_owned()],
+            allowed_hosts_key: String::new(),
+            host_check,
+        };
         let headers = headers.iter().map(|(name, text)| (name.clone(), text.parse().unwrap()));
         policy.check(&headers.collect::<HeaderMap>()).is_ok()
     }

@@ -1,18 +1,15 @@
-//! Serves one HTTP connection of the registry.
-//!
-//! Invariant: a request's body is read only after its sender is authenticated.
+//! Serves one HTTP connection, and gives its [`Service`] the means to authenticate and limit a request.
 
+use std::fmt;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::header::{
-    ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE,
-    X_CONTENT_TYPE_OPTIONS,
-};
+use hyper::header::{HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
 use hyper::{Request, Response, StatusCode};
 use ottla_platform::http_server::{self, HeadLimits};
 use ottla_platform::stream::Stream;
@@ -24,8 +21,9 @@ use parking_lot::Mutex;
 use super::body::BodyBudget;
 use super::browser::BrowserPolicy;
 use super::login::Logins;
-use crate::message::{Caller, RestRequest, RestResponse};
-use crate::registry::{Registry, UNROUTED};
+use super::parts::ListenerParts;
+use crate::message::{Caller, Refusal};
+use crate::parts::within;
 
 /// How long a connection may be without a complete request head. Longer than clients and load balancers
 /// keep an idle connection, so that they close it first.
@@ -33,12 +31,23 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a login, and then a request's body, may take.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 const HEAD_BYTES_MAX: usize = 32 << 10;
-/// A header, because some clients reject unknown fields in the body.
-const UNCHECKED: &str = "ottla-unchecked";
+
+pub type Responding<'a> = Pin<Box<dyn Future<Output = Response<Bytes>> + Send + 'a>>;
+
+/// The API behind a listener.
+pub trait Service: Send + Sync {
+    /// The request has passed the browser checks. The service must authenticate the client.
+    fn respond<'a>(&'a self, client: Client<'a>, request: Request<Incoming>) -> Responding<'a>;
+
+    fn refuse(&self, refusal: Refusal) -> Response<Bytes>;
+
+    fn record_connections(&self, _open: usize) {}
+}
 
 /// State shared by all connections.
 pub(super) struct Server {
-    pub(super) registry: Arc<Registry>,
+    pub(super) parts: Arc<ListenerParts>,
+    pub(super) service: Arc<dyn Service>,
     pub(super) logins: Logins,
     pub(super) browsers: BrowserPolicy,
     pub(super) budget: BodyBudget,
@@ -52,7 +61,7 @@ pub(super) struct Connection {
 
 impl Connection {
     pub(super) fn new(server: &Arc<Server>, peer: SocketAddr) -> Self {
-        let eviction_rank = Mutex::new(server.registry.parts.clock.now().mono);
+        let eviction_rank = Mutex::new(server.parts.clock.now().mono);
         Self { server: Arc::clone(server), peer, eviction_rank }
     }
 
@@ -63,7 +72,7 @@ impl Connection {
     }
 
     pub(super) async fn serve(self: Arc<Self>, stream: Stream) {
-        let (parts, peer) = (Arc::clone(&self.server.registry.parts), self.peer);
+        let (parts, peer) = (Arc::clone(&self.server.parts), self.peer);
         let handshake = Box::pin(self.server.logins.handshake(stream, peer.ip())).await;
         let Some((stream, certificate)) = handshake else { return };
         let limits = HeadLimits { timeout: Some(IDLE_TIMEOUT), bytes_max: Some(HEAD_BYTES_MAX) };
@@ -71,7 +80,7 @@ impl Connection {
         let (clock, mut stopping) = (Arc::clone(&parts.clock), parts.stopping.clone());
         let result = http_server::serve(stream, clock, limits, stopping.stopped(), respond).await;
         if let Err(error) = result {
-            tracing::debug!(%peer, %error, "schema registry connection ended");
+            tracing::debug!(%peer, %error, "{} connection ended", parts.settings.service.name);
         }
     }
 
@@ -80,74 +89,90 @@ impl Connection {
         request: Request<Incoming>,
         certificate: Option<Principal>,
     ) -> Response<Full<Bytes>> {
-        let Server { registry, budget, .. } = &*self.server;
-        let response = match self.receive(request, certificate).await {
-            Ok((caller, request)) => budget.hold(registry.execute(&caller, request).await),
-            Err(refusal) => registry.count_response(UNROUTED, refusal),
+        let Server { parts, service, browsers, .. } = &*self.server;
+        let client = Client { connection: self, certificate: certificate.as_ref() };
+        let mut response = match browsers.check(request.headers()) {
+            Ok(()) => service.respond(client, request).await,
+            Err(reason) => service.refuse(Refusal::new(ErrorCode::Forbidden, reason)),
         };
-        to_http(response)
-    }
-
-    async fn receive(
-        &self,
-        request: Request<Incoming>,
-        certificate: Option<Principal>,
-    ) -> Result<(Caller, RestRequest), RestResponse> {
-        let Server { registry, logins, browsers, budget } = &*self.server;
-        let ((head, body), parts, address) =
-            (request.into_parts(), &registry.parts, self.peer.ip());
-        browsers
-            .check(&head.headers)
-            .map_err(|reason| RestResponse::error(ErrorCode::Forbidden, reason))?;
-        let authorization = head.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes);
-        let login = logins.authenticate(address, authorization, certificate.as_ref());
-        let Some(login) = parts.within(READ_TIMEOUT, login).await else {
-            let message = "too many failed logins for this user or address: retry later";
-            return Err(RestResponse::error(ErrorCode::TooManyRequests, message));
-        };
-        let principal =
-            login.map_err(|reason| RestResponse::error(ErrorCode::Unauthorized, reason))?;
-        *self.eviction_rank.lock() = parts.clock.now().mono.plus(READ_TIMEOUT);
-        let Some(body) = parts.within(READ_TIMEOUT, budget.read(body)).await else {
-            return Err(RestResponse::error(
-                ErrorCode::BadRequest,
-                "the request body did not arrive in time",
-            ));
-        };
-        let header = |name: HeaderName| {
-            head.headers
-                .get(name)
-                .map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
-        };
-        let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
-        let request = RestRequest {
-            content_type: header(CONTENT_TYPE),
-            accept: header(ACCEPT),
-            ..RestRequest::new(head.method.as_str(), target, body?)
-        };
-        Ok((Caller { principal, address }, request))
+        let (status, headers) = (response.status(), response.headers_mut());
+        headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+        if status == StatusCode::UNAUTHORIZED
+            && let Ok(challenge) =
+                format!("Basic realm=\"{}\"", parts.settings.service.name).parse()
+        {
+            headers.insert(WWW_AUTHENTICATE, challenge);
+        } else if status == StatusCode::TOO_MANY_REQUESTS {
+            headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
+        }
+        response.map(Full::new)
     }
 }
 
-fn to_http(
-    RestResponse { status, content_type, unchecked, body }: RestResponse,
-) -> Response<Full<Bytes>> {
-    let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let mut response = Response::new(Full::new(body));
-    *response.status_mut() = status;
-    let headers = response.headers_mut();
-    if let Ok(content_type) = HeaderValue::from_str(&content_type) {
-        headers.insert(CONTENT_TYPE, content_type);
+/// The sender of a request.
+#[derive(Clone, Copy)]
+pub struct Client<'a> {
+    connection: &'a Connection,
+    certificate: Option<&'a Principal>,
+}
+
+impl fmt::Debug for Client<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Client").field(&self.connection.peer).finish()
     }
-    for rule in unchecked.iter().filter_map(|rule| HeaderValue::from_str(rule).ok()) {
-        headers.append(UNCHECKED, rule);
+}
+
+impl Client<'_> {
+    /// Checks the value of an `Authorization` header, or else uses the client's certificate.
+    ///
+    /// # Errors
+    /// The credentials are wrong or missing, or too many logins have failed.
+    pub async fn authenticate(self, authorization: Option<&[u8]>) -> Result<Caller, Refusal> {
+        let Server { parts, logins, .. } = &*self.connection.server;
+        let address = self.connection.peer.ip();
+        let login = Box::pin(logins.authenticate(address, authorization, self.certificate));
+        let Some(login) = within(&parts.clock, READ_TIMEOUT, login).await else {
+            let message = "too many failed logins for this user or address: retry later";
+            return Err(Refusal::new(ErrorCode::TooManyRequests, message));
+        };
+        let principal = login.map_err(|reason| Refusal::new(ErrorCode::Unauthorized, reason))?;
+        *self.connection.eviction_rank.lock() = parts.clock.now().mono.plus(READ_TIMEOUT);
+        Ok(Caller { principal, address })
     }
-    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    if status == StatusCode::UNAUTHORIZED {
-        headers
-            .insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"schema registry\""));
-    } else if status == StatusCode::TOO_MANY_REQUESTS {
-        headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
+
+    /// A broker without SASL ignores credentials.
+    #[must_use]
+    pub fn are_credentials_checked(self) -> bool {
+        self.connection.server.parts.settings.sasl_listener.is_some()
     }
-    response
+
+    /// Audits credentials that the service itself has rejected.
+    #[must_use]
+    pub fn reject(self, reason: &str) -> Refusal {
+        let (parts, address) = (&self.connection.server.parts, self.connection.peer.ip());
+        parts.audit.record_login(
+            address,
+            parts.settings.service.listener_name,
+            Err(reason.to_owned()),
+        );
+        Refusal::new(ErrorCode::Unauthorized, reason)
+    }
+
+    /// # Errors
+    /// The body is too long, too slow or incomplete.
+    pub async fn read_body(self, body: Incoming, bytes_max: usize) -> Result<Bytes, Refusal> {
+        let Server { parts, budget, .. } = &*self.connection.server;
+        let body = within(&parts.clock, READ_TIMEOUT, budget.read(body, bytes_max)).await;
+        body.ok_or_else(|| {
+            Refusal::new(ErrorCode::BadRequest, "the request body did not arrive in time")
+        })?
+    }
+
+    /// Charges a response's body to the listener's memory until the client has read it.
+    ///
+    /// # Errors
+    /// Other large bodies use that memory.
+    pub fn hold(self, body: Bytes) -> Result<Bytes, Refusal> {
+        self.connection.server.budget.hold(body)
+    }
 }

@@ -13,8 +13,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use ottla_authentication::{ApiVersionsFn, AuthError, AuthSession, Authenticator, Stream};
-use ottla_config::schema_registry::RegistryConfig;
-use ottla_config::security::{ListenerSecurity, REGISTRY};
+use ottla_config::http_service::HttpService;
+use ottla_config::security::ListenerSecurity;
 use ottla_platform::keyed_lock::KeyedLock;
 use ottla_platform::live_config::Configuration;
 use ottla_platform::log_limiter::LogLimiter;
@@ -25,7 +25,7 @@ use ottla_security::sasl::scram::{ScramCredential, ScramHash};
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 
-use crate::parts::RegistryParts;
+use super::parts::ListenerParts;
 
 const CACHE_TTL: Duration = Duration::from_secs(60);
 /// How long the result of a check decides the queue for the same credentials.
@@ -52,9 +52,8 @@ struct LastCheck {
 }
 
 pub(super) struct Logins {
-    parts: Arc<RegistryParts>,
-    config: RegistryConfig,
-    authenticators: BTreeMap<String, Arc<Authenticator>>,
+    parts: Arc<ListenerParts>,
+    service: HttpService,
     cache: Mutex<BTreeMap<LoginKey, CachedLogin>>,
     in_progress: KeyedLock<LoginKey>,
     delay: LoginDelay,
@@ -63,16 +62,11 @@ pub(super) struct Logins {
 }
 
 impl Logins {
-    pub(super) fn new(
-        parts: &Arc<RegistryParts>,
-        config: &RegistryConfig,
-        authenticators: BTreeMap<String, Arc<Authenticator>>,
-    ) -> Self {
+    pub(super) fn new(parts: &Arc<ListenerParts>) -> Self {
         let (cache, in_progress, delay, last_checks, failed_handshakes) = Default::default();
         Self {
             parts: Arc::clone(parts),
-            config: config.clone(),
-            authenticators,
+            service: parts.settings.service,
             cache,
             in_progress,
             delay,
@@ -86,7 +80,7 @@ impl Logins {
         config: &'a Configuration,
         name: &str,
     ) -> Option<(&'a Arc<Authenticator>, &'a ListenerSecurity)> {
-        self.authenticators.get(name).zip(config.broker.security.listener(name))
+        self.parts.authenticators.get(name).zip(config.broker.security.listener(name))
     }
 
     /// Runs the TLS handshake, if there is one. Returns the stream and the client certificate's principal.
@@ -95,11 +89,11 @@ impl Logins {
         stream: Stream,
         address: IpAddr,
     ) -> Option<(Stream, Option<Principal>)> {
-        if !self.config.is_tls {
+        if !self.parts.settings.is_tls {
             return Some((stream, None));
         }
         let config = self.parts.config.get();
-        let (authenticator, security) = self.listener(&config, REGISTRY)?;
+        let (authenticator, security) = self.listener(&config, self.service.listener_name)?;
         let versions = |_: Bytes| Err("this port speaks HTTP".to_owned());
         let context = (&self.parts.clock, &versions as ApiVersionsFn<'_>);
         let result = authenticator.authenticate(security, Duration::ZERO, stream, context).await;
@@ -108,20 +102,24 @@ impl Logins {
         if principal == Principal::anonymous() {
             return Some((client.stream, None));
         }
-        self.parts.audit.record_login(address, Ok(&principal));
+        self.parts.audit.record_login(address, self.service.listener_name, Ok(&principal));
         Some((client.stream, Some(principal)))
     }
 
     fn record_refusal(&self, address: IpAddr, error: &AuthError) {
-        tracing::debug!(%address, %error, "schema registry connection refused");
+        tracing::debug!(%address, %error, "{} connection refused", self.service.name);
         // A TCP health check closes its connection without a handshake.
         if matches!(error, AuthError::Tls(cause) if cause.kind() == std::io::ErrorKind::InvalidData)
         {
-            self.parts.audit.record_login(address, Err(error.to_string()));
+            self.parts.audit.record_login(
+                address,
+                self.service.listener_name,
+                Err(error.to_string()),
+            );
             if let Some(suppressed) =
                 self.failed_handshakes.record(address, self.parts.clock.now().mono)
             {
-                tracing::warn!(peer = %address, reason = %error, suppressed, "schema registry login failed");
+                tracing::warn!(peer = %address, reason = %error, suppressed, "{} login failed", self.service.name);
             }
         }
     }
@@ -134,17 +132,20 @@ impl Logins {
         authorization: Option<&[u8]>,
         certificate: Option<&Principal>,
     ) -> Result<Principal, String> {
-        let message = match (authorization, &self.config.sasl_listener, certificate) {
+        let message = match (authorization, &self.parts.settings.sasl_listener, certificate) {
             (Some(header), Some(listener), _) => {
                 return self.log_in(address, header, listener).await;
             }
             (_, _, Some(principal)) => return Ok(principal.clone()),
-            _ if !self.config.requires_login => return Ok(Principal::anonymous()),
-            (_, Some(_), None) => "send a Kafka user's name and password (Basic) or token (Bearer)",
-            (_, None, None) => {
-                "send a client certificate; the broker needs an https:// registry listener and \
-                 listener.name.registry.ssl.client.auth=required"
+            _ if !self.parts.settings.requires_login => return Ok(Principal::anonymous()),
+            (_, Some(_), None) => {
+                "send a Kafka user's name and password (Basic) or token (Bearer)".to_owned()
             }
+            (_, None, None) => format!(
+                "send a client certificate; the broker needs an https:// {name} listener and \
+                 listener.name.{name}.ssl.client.auth=required",
+                name = self.service.listener_name.to_lowercase()
+            ),
         };
         Err(format!("authentication is required: {message}"))
     }
@@ -180,10 +181,10 @@ impl Logins {
             let account = authenticator.describe_account(security, &user);
             let reason =
                 account.map_or_else(|| cause.clone(), |account| format!("{cause} ({account})"));
-            tracing::warn!(peer = %address, %reason, "schema registry login failed");
+            tracing::warn!(peer = %address, %reason, "{} login failed", self.service.name);
             reason
         });
-        self.parts.audit.record_login(address, outcome);
+        self.parts.audit.record_login(address, self.service.listener_name, outcome);
         let check = LastCheck { was_accepted: result.is_ok(), at: self.parts.clock.now().mono };
         self.record_check(key.clone(), check);
         let session = result?;

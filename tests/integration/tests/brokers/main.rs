@@ -13,6 +13,7 @@ mod compatibility;
 mod consumer_groups;
 mod delegation_tokens;
 mod http;
+mod iceberg_catalog;
 mod limits;
 mod log_dirs;
 mod metadata_log;

@@ -1,0 +1,172 @@
+//! An external Iceberg REST catalog.
+//!
+//! Invariant: only a table with the topic's id is written.
+
+mod client;
+mod requests;
+#[cfg(test)]
+mod tests;
+
+use async_trait::async_trait;
+use ottla_authentication::HostEnv;
+use ottla_config::iceberg::RestCatalogConfig;
+use ottla_iceberg_model::metadata::{
+    CLUSTER_ID_PROPERTY, Change, TOPIC_ID_PROPERTY, TOPIC_PROPERTY, TableMetadata,
+};
+use ottla_iceberg_model::names::TableId;
+use ottla_iceberg_model::status::Problem;
+use serde::Deserialize as _;
+use serde_json::{Value, json};
+
+use self::client::RestClient;
+use super::{Catalog, Version, conflict};
+
+#[derive(Debug)]
+pub(crate) struct RestCatalog {
+    client: RestClient,
+    /// Like a table's name, it needs no escaping in a URL.
+    namespace: String,
+}
+
+impl RestCatalog {
+    pub(crate) fn new(config: &RestCatalogConfig, namespace: &str, host_env: HostEnv) -> Self {
+        Self { client: RestClient::new(config.clone(), host_env), namespace: namespace.to_owned() }
+    }
+
+    fn path(&self, table: &str) -> String {
+        format!("namespaces/{}/tables/{table}", self.namespace)
+    }
+
+    async fn load(&self, name: &str) -> Result<Option<Value>, Problem> {
+        let reply = self.client.get(&self.path(name)).await?;
+        (reply.status != 404).then(|| reply.success("load the table")).transpose()
+    }
+
+    /// A coordinator that has missed its topic's deletion must not take the name back from the new topic.
+    async fn require_not_renamed(&self, table: &TableId) -> Result<(), Problem> {
+        let name = former_name(&table.name, &table.topic_id);
+        let reply = self.client.get(&self.path(&name)).await?;
+        if matches!(reply.status, 403 | 404)
+            || !belongs_to(&reply.success("load the table")?, table)
+        {
+            return Ok(());
+        }
+        Err(Problem::new(
+            format!("the table was renamed to {name}, because its topic was recreated"),
+            format!("if this persists, set ottla.iceberg.table.name={name}"),
+        ))
+    }
+
+    async fn rename(&self, from: &str, to: &str) -> Result<(), Problem> {
+        let identifier = |name: &str| json!({"namespace": [self.namespace], "name": name});
+        let body = json!({"source": identifier(from), "destination": identifier(to)});
+        let reply = self.client.post("tables/rename", &body).await?;
+        reply.success(&format!("rename the deleted topic's table {from} to {to}"))?;
+        tracing::info!(from, to, "renamed the Iceberg table of a deleted topic");
+        Ok(())
+    }
+
+    async fn create_namespace(&self) -> Result<(), Problem> {
+        // The broker may have the right to create tables, but not namespaces.
+        if self.client.get(&format!("namespaces/{}", self.namespace)).await?.status == 404 {
+            let body = json!({"namespace": [self.namespace], "properties": {}});
+            let reply = self.client.post("namespaces", &body).await?;
+            if reply.status != 409 {
+                reply.success(&format!("create the namespace {}", self.namespace))?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn create(&self, name: &str, empty: &TableMetadata) -> Result<Value, Problem> {
+        let path = format!("namespaces/{}/tables", self.namespace);
+        let mut reply =
+            self.client.post(&path, &requests::create(name, empty, Some(&empty.location))).await?;
+        // Some catalogs choose every location themselves, and they have no common error for that.
+        if matches!(reply.status, 400 | 403 | 406 | 422) {
+            reply = self.client.post(&path, &requests::create(name, empty, None)).await?;
+        }
+        if reply.status == 409
+            && let Some(found) = self.load(name).await?
+        {
+            return Ok(found);
+        }
+        reply.success("create the table")
+    }
+
+    fn name_in_use(&self, table: &TableId) -> Problem {
+        Problem::new(
+            format!(
+                "the catalog's table {}.{} belongs to another topic, cluster or program",
+                self.namespace, table.name
+            ),
+            "set another ottla.iceberg.table.name, or rename that table",
+        )
+    }
+
+    fn version(&self, table: &TableId, response: &Value) -> Result<Version, Problem> {
+        let metadata = TableMetadata::deserialize(&response["metadata"]).map_err(|error| {
+            Problem::unusable_table(format!("the catalog sent invalid table metadata: {error}"))
+        })?;
+        belongs_to(response, table)
+            .then_some(Version { metadata, number: 0 })
+            .ok_or_else(|| self.name_in_use(table))
+    }
+}
+
+#[async_trait]
+impl Catalog for RestCatalog {
+    async fn open(&self, table: &TableId, empty: TableMetadata) -> Result<Version, Problem> {
+        self.client.configure().await?;
+        let new_name = match self.load(&table.name).await? {
+            Some(found) if belongs_to(&found, table) => return self.version(table, &found),
+            Some(found) => {
+                let id = deleted_topic_id(&found, &empty).ok_or_else(|| self.name_in_use(table))?;
+                Some(former_name(&table.name, id))
+            }
+            None => None,
+        };
+        self.require_not_renamed(table).await?;
+        match new_name {
+            Some(new_name) => self.rename(&table.name, &new_name).await?,
+            None => self.create_namespace().await?,
+        }
+        self.version(table, &self.create(&table.name, &empty).await?)
+    }
+
+    async fn commit(
+        &self,
+        table: &TableId,
+        base: &Version,
+        change: Change,
+    ) -> Result<Version, Problem> {
+        let mut body = requests::commit(&base.metadata, change);
+        body["identifier"] = json!({"namespace": [self.namespace], "name": table.name});
+        let reply = self.client.post(&self.path(&table.name), &body).await?;
+        if reply.status == 409 {
+            return Err(conflict());
+        }
+        self.version(table, &reply.success("commit to the table")?)
+    }
+}
+
+fn property<'a>(response: &'a Value, name: &str) -> Option<&'a str> {
+    response["metadata"]["properties"][name].as_str()
+}
+
+fn belongs_to(response: &Value, table: &TableId) -> bool {
+    property(response, TOPIC_ID_PROPERTY) == Some(table.topic_id.as_str())
+}
+
+/// The topic id of a table that this cluster wrote for an earlier topic of the same name.
+fn deleted_topic_id<'a>(response: &'a Value, ours: &TableMetadata) -> Option<&'a str> {
+    let is_same =
+        |name: &str| property(response, name) == ours.properties.get(name).map(String::as_str);
+    property(response, TOPIC_ID_PROPERTY)
+        .filter(|_| is_same(TOPIC_PROPERTY) && is_same(CLUSTER_ID_PROPERTY))
+}
+
+/// The name of a table after its topic was recreated.
+fn former_name(name: &str, topic_id: &str) -> String {
+    format!("{name}_{topic_id:.8}")
+}

@@ -1,0 +1,151 @@
+//! Finds the tables that a client may read, and their current metadata in the store.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use ottla_iceberg_model::metadata::TableMetadata;
+use ottla_iceberg_model::names::TableId;
+use ottla_iceberg_model::status::Problem;
+use ottla_platform::log_limiter::LogLimiter;
+use ottla_registry_server::{AuditSink, Caller};
+use ottla_replication::workers::computing;
+use ottla_security::acl::{AccessRequest, Authorizer, Operation, ResourceKind};
+use tokio::sync::Semaphore;
+
+use super::response::CatalogError;
+use crate::catalog::builtin;
+use crate::context::Context;
+use crate::objects::{CONCURRENCY, Objects};
+
+/// Includes the wait for a permit. It is below the timeouts of query engines.
+const STORE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a request waits for the first version of a new table.
+const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
+const CREATION_POLL: Duration = Duration::from_millis(200);
+/// Parsing longer metadata would delay the thread's other tasks.
+const INLINE_BYTES_MAX: usize = 64 << 10;
+
+pub(super) struct Tables {
+    context: Arc<Context>,
+    authorizer: Option<Arc<Authorizer>>,
+    audit: Arc<dyn AuditSink>,
+    permits: Semaphore,
+    failures: LogLimiter<()>,
+}
+
+impl Tables {
+    pub(super) fn new(
+        context: &Arc<Context>,
+        authorizer: Option<Arc<Authorizer>>,
+        audit: Arc<dyn AuditSink>,
+    ) -> Self {
+        let (permits, failures) = (Semaphore::new(CONCURRENCY), LogLimiter::default());
+        Self { context: Arc::clone(context), authorizer, audit, permits, failures }
+    }
+
+    pub(super) async fn list(&self, caller: &Caller) -> Result<BTreeSet<String>, CatalogError> {
+        let (objects, configured) = (self.objects()?, self.context.tables());
+        let mut tables: BTreeMap<String, TableId> =
+            configured.iter().map(|table| (table.id.name.clone(), table.id.clone())).collect();
+        let mut others = self.request(builtin::table_names(objects)).await?;
+        others.retain(|name| !tables.contains_key(name));
+        for names in others.chunks(CONCURRENCY) {
+            let lookups: Vec<_> =
+                names.iter().map(|name| self.request(builtin::find(objects, name))).collect();
+            let found = try_join_all(lookups).await?;
+            tables.extend(found.into_iter().flatten().map(|table| (table.name.clone(), table)));
+        }
+        tables.retain(|_, table| self.may_read(caller, table, None));
+        Ok(tables.into_keys().collect())
+    }
+
+    /// The URI and the JSON of a table's metadata.
+    pub(super) async fn load(
+        &self,
+        caller: &Caller,
+        name: &str,
+    ) -> Result<(String, Bytes), CatalogError> {
+        let (objects, tables) = (self.objects()?, self.context.tables());
+        let may_read = |table: &TableId| self.may_read(caller, table, Some(&*self.audit));
+        let configured = tables.iter().find(|table| table.id.name == name);
+        let (uri, json) = match configured {
+            Some(table) if may_read(&table.id) => self.await_current(&table.id).await?,
+            _ => {
+                // A hidden table is looked up too, so that an outage does not tell it from a missing one.
+                let stored = self.request(builtin::find(objects, name)).await?;
+                let table = stored.filter(|table| configured.is_none() && may_read(table));
+                let table = table.ok_or(CatalogError::NoTable)?;
+                self.request(builtin::current(objects, &table))
+                    .await?
+                    .ok_or(CatalogError::NoTable)?
+            }
+        };
+        let verify = || TableMetadata::decode(&json).map(drop);
+        let verified = if json.len() > INLINE_BYTES_MAX { computing(verify) } else { verify() };
+        verified.map_err(|cause| {
+            CatalogError::Damaged(format!(
+                "{uri} is damaged: {cause}; restore or delete that object"
+            ))
+        })?;
+        Ok((uri, json))
+    }
+
+    async fn await_current(&self, table: &TableId) -> Result<(String, Bytes), CatalogError> {
+        let (objects, parts) = (self.objects()?, &self.context.parts);
+        let deadline = parts.clock.mono().plus(CREATION_TIMEOUT);
+        while parts.clock.mono() < deadline {
+            if let Some(current) = self.request(builtin::current(objects, table)).await? {
+                return Ok(current);
+            }
+            parts.sleep(CREATION_POLL).await;
+        }
+        Err(CatalogError::Unavailable("the table has not been created yet"))
+    }
+
+    fn may_read(&self, caller: &Caller, table: &TableId, audit: Option<&dyn AuditSink>) -> bool {
+        let Some(authorizer) = &self.authorizer else { return true };
+        let (image, host) =
+            (self.context.parts.metadata.image(), caller.address.to_canonical().to_string());
+        let query = AccessRequest {
+            principal: &caller.principal,
+            host: &host,
+            operation: Operation::Read,
+            resource: ResourceKind::Topic,
+            name: &table.topic,
+        };
+        let verdict = authorizer.authorize(image.security().acls(), query);
+        if let Some(audit) = audit {
+            audit.record_access(query, verdict);
+        }
+        verdict.allowed
+    }
+
+    fn objects(&self) -> Result<&Objects, CatalogError> {
+        Ok(&self.context.warehouse().map_err(|problem| self.unavailable(&problem))?.objects)
+    }
+
+    async fn request<T>(
+        &self,
+        request: impl Future<Output = Result<T, Problem>>,
+    ) -> Result<T, CatalogError> {
+        let limited = async {
+            let _permit = self.permits.acquire().await;
+            request.await
+        };
+        let result = self.context.parts.within(STORE_TIMEOUT, limited).await;
+        let timed_out =
+            || Err(Problem::new("a request timed out", "check the store and the network to it"));
+        result.unwrap_or_else(timed_out).map_err(|problem| self.unavailable(&problem))
+    }
+
+    /// The cause is only logged: it may name the store's account, or a hidden table.
+    fn unavailable(&self, problem: &Problem) -> CatalogError {
+        if let Some(suppressed) = self.failures.record((), self.context.parts.clock.mono()) {
+            tracing::warn!(%problem, suppressed, "the Iceberg catalog cannot read the store");
+        }
+        CatalogError::Unavailable("the broker cannot read the store for tables")
+    }
+}

@@ -1,0 +1,25 @@
+//! The settings and the broker's services that an HTTP listener needs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_authentication::Authenticator;
+use ottla_broker_metadata::service::MetadataService;
+use ottla_config::service_listener::ServiceListener;
+use ottla_platform::clock::Clock;
+use ottla_platform::live_config::LiveConfig;
+use ottla_platform::stop::StopSignal;
+
+use crate::parts::AuditSink;
+
+#[derive(Debug)]
+pub struct ListenerParts {
+    pub settings: ServiceListener,
+    /// The broker's, by listener name.
+    pub authenticators: BTreeMap<String, Arc<Authenticator>>,
+    pub audit: Arc<dyn AuditSink>,
+    pub config: Arc<LiveConfig>,
+    pub metadata: Arc<MetadataService>,
+    pub clock: Clock,
+    pub stopping: StopSignal,
+}
