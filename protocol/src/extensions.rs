@@ -96,6 +96,11 @@ extensions! {
     MIRROR_COMMAND: DescribeCluster, Tag(MIRROR_QUERY.tag()), AlterCluster, Service;
     /// A call between the controller and the leaders of mirror topics, as JSON.
     MIRROR_CALL: DescribeCluster, Tag(0x6f6e), Broker, Local;
+    /// The status of the Iceberg tables whose topics the client may describe, as JSON. The request's field is
+    /// empty, or one topic's name.
+    TABLE_STATUS: DescribeCluster, Tag(0x6f69), DescribeCluster, Service;
+    /// A call between a table's coordinator and the leaders of its topic, as JSON.
+    TABLE_CALL: DescribeCluster, Tag(0x6f6a), Broker, Local;
     /// A REST call of the schema registry: an int32 length, a JSON header of that length, and the body.
     SCHEMA_REGISTRY: DescribeCluster, Tag(0x6f72), Registry, Service;
     /// The state of the broker's backup, as JSON. The request must set `IncludeClusterAuthorizedOperations`.

@@ -1,0 +1,96 @@
+//! Changes of schemas, of the mode, and by other engines.
+
+use ottla_config::iceberg::Mode;
+use ottla_iceberg_files::convert::Converter;
+use serde_json::{Value, json};
+
+use crate::table::{Table, field, record, rows};
+
+#[test]
+fn avro_columns_are_added_widened_and_renamed_once() {
+    let mut table = Table::new(Mode::Schema);
+    let old = table
+        .avro(json!([field("n", "int"), field("price", "float")]), json!({"n": 1, "price": 0.5}));
+    let fields =
+        json!([{"name": "count", "aliases": ["n"], "type": "long"}, field("price", "string")]);
+    let new = table.avro(fields, json!({"count": 2, "price": "x"}));
+    table.convert(&[&old]);
+    let id = table.id("n");
+    for _ in 0..2 {
+        assert_eq!(table.convert(&[&new]), json!([{"count": 2, "price_string": "x"}]));
+        assert_eq!(table.convert(&[&old]), json!([{"count": 1, "price": 0.5}]));
+    }
+    assert_eq!(table.describe(), "count long, price float, price_string string");
+    assert_eq!((table.id("count"), table.changes), (id, 2));
+}
+
+#[test]
+fn protobuf_numbers_identify_fields_within_a_message() {
+    for order in [[0, 1], [1, 0]] {
+        let mut table = Table::new(Mode::Schema);
+        let values = [
+            table.protobuf("message M { int32 a = 1; }", json!({"a": 1})),
+            table.protobuf("message M { int32 b = 1; int32 a = 2; }", json!({"b": 2, "a": 3})),
+            table.protobuf("message Other { int32 c = 1; }", json!({"c": 4})),
+        ];
+        for index in order {
+            table.convert(&values[index..=index]);
+        }
+        assert_eq!(table.convert(&values), json!([{"b": 1}, {"b": 2, "a": 3}, {"c": 4}]));
+    }
+}
+
+#[test]
+fn another_mode_shares_the_columns() {
+    let mut table = Table::new(Mode::Schema);
+    let value = table.avro(json!([field("n", "int")]), json!({"n": 1}));
+    table.convert(&[value]);
+    table.settings.mode = Mode::Json;
+    assert_eq!(
+        table.convert(&[r#"{"n":2}"#, r#"{"n":0.5}"#]),
+        json!([{"n": 2}, {"n_double": 0.5}])
+    );
+    table.settings.mode = Mode::Raw;
+    assert_eq!(table.convert(&["x"]), json!([{"_kafka_value": "x"}]));
+}
+
+#[test]
+fn dropped_columns_return_with_new_ids_and_foreign_ones_are_not_written() {
+    let mut table = Table::new(Mode::Json);
+    table.convert(&[r#"{"dropped":1,"foreign":1}"#]);
+    assert_eq!(["_kafka_error", "dropped", "foreign"].map(|name| table.id(name)), [9, 13, 14]);
+    let columns = &mut table.settings.columns;
+    columns.origins.remove(&14);
+    columns.schema.fields.retain(|field| ![9, 13].contains(&field.id));
+    assert!(Converter::new(table.settings.clone()).is_err());
+
+    table.settings.columns = table.settings.columns.clone().with_kafka_columns();
+    let files = table.write(&rows(&[r#"{"dropped":1,"foreign":1}"#]));
+    assert_eq!(["_kafka_error", "dropped", "foreign_2"].map(|name| table.id(name)), [15, 16, 17]);
+    assert_eq!([14, 17].map(|id| files[0].file.columns.contains_key(&id)), [false, true]);
+
+    table.settings.columns.schema.fields[0].required = true;
+    let error = Converter::new(table.settings.clone()).unwrap_err().to_string();
+    assert!(error.contains("foreign required"), "{error}");
+}
+
+#[test]
+fn huge_schemas_get_a_bounded_table() {
+    let mut table = Table::new(Mode::Schema);
+    let doubling = (1..30).fold(record("T0", json!([field("a", "int")])), |inner, level| {
+        let again = field("b", json!(["null", inner["name"]]));
+        record(&format!("T{level}"), json!([field("a", json!(["null", inner])), again]))
+    });
+    let deep = (0..20).fold(json!("int"), |items, _| json!({"type": "array", "items": items}));
+    let fields = json!([field("tree", doubling), field("deep", deep)]);
+    let value = table.avro(fields, json!({"tree": {"a": null, "b": null}, "deep": [[]]}));
+    assert_eq!(table.convert(&[value]), json!([{"tree": r#"{"a":null,"b":null}"#, "deep": [[]]}]));
+    assert_eq!(table.describe(), "tree string, deep [[[[[[[[[[[string]]]]]]]]]]]");
+
+    let names = || (0..1001).map(|number| format!("f{number}"));
+    let value: Value = names().map(|name| (name, 1)).collect();
+    let value = table.avro(names().map(|name| field(&name, "int")).collect(), value);
+    let rows = table.convert(&[value]);
+    assert_eq!(rows[0]["f997"], 1);
+    assert_eq!(rows[0]["_kafka_rest"], r#"{"f998":1,"f999":1,"f1000":1}"#);
+}

@@ -1,0 +1,13 @@
+//! Converts records, and reads the Parquet files back.
+
+#![cfg(test)]
+
+mod evolution;
+mod formats;
+mod fuzz;
+mod json;
+mod limits;
+mod table;
+
+#[global_allocator]
+static ALLOCATOR: ottla_allocations::CountingAllocator = ottla_allocations::CountingAllocator;

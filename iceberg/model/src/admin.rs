@@ -1,0 +1,46 @@
+//! The response to `TABLE_STATUS`, and the description of a table that the CLI and the console build from it.
+
+use serde::{Deserialize, Serialize};
+
+use crate::health::TableState;
+use crate::queries::{self, CatalogAddress, Query};
+use crate::status::TableStatus;
+
+/// Why a client gets [`Response::Denied`].
+pub const DENIAL: &str = "a table's status needs the Describe permission on the cluster";
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Response {
+    Status(Tables),
+    Denied,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tables {
+    /// `None` if the broker has neither a catalog listener nor an external catalog.
+    pub catalog: Option<CatalogAddress>,
+    pub tables: Vec<TableStatus>,
+}
+
+impl Tables {
+    #[must_use]
+    pub fn describe(&self, topic: &str) -> Option<Description> {
+        let status = self.tables.iter().find(|table| table.topic == topic)?.clone();
+        Some(Description {
+            state: TableState::of(&status),
+            catalog: self.catalog.clone(),
+            queries: queries::for_table(&status, self.catalog.as_ref()),
+            status,
+        })
+    }
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct Description {
+    #[serde(flatten)]
+    pub status: TableStatus,
+    pub state: TableState,
+    pub catalog: Option<CatalogAddress>,
+    pub queries: Vec<Query>,
+}

@@ -1,0 +1,151 @@
+//! A table's columns: Kafka's own, and those that the records' fields add.
+//!
+//! Invariant: columns are only added, widened or given a name that they never had. So any mix of old and new
+//! records stops changing the schema.
+
+mod evolution;
+mod naming;
+mod origin;
+mod shape;
+
+use serde::{Deserialize, Serialize};
+
+use self::evolution::Evolution;
+pub use self::evolution::{Binding, BoundMember};
+pub use self::origin::{Encoding, Origin, Origins};
+pub use self::shape::{JsonKind, LEAVES_MAX, NAME_BYTES_MAX, RecordShape};
+use crate::schema::{Field, Nested, Primitive, Schema, Type};
+
+pub const TIMESTAMP_COLUMN: &str = "_kafka_timestamp";
+
+/// In the table's order.
+pub const KAFKA_COLUMNS: [&str; 9] = [
+    "_kafka_partition",
+    "_kafka_offset",
+    "_kafka_epoch",
+    TIMESTAMP_COLUMN,
+    "_kafka_key",
+    "_kafka_headers",
+    "_kafka_value",
+    "_kafka_rest",
+    "_kafka_error",
+];
+
+/// JSON without a schema adds top-level columns up to this number.
+pub const JSON_COLUMNS_MAX: usize = 200;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Columns {
+    pub schema: Schema,
+    /// The highest field id that the table has ever had.
+    pub last_id: i32,
+    pub origins: Origins,
+}
+
+impl Columns {
+    #[must_use]
+    pub fn initial() -> Self {
+        let schema = Schema { schema_id: 0, fields: Vec::new() };
+        Self { schema, last_id: 0, origins: Origins::new() }.with_kafka_columns()
+    }
+
+    /// Adds the Kafka columns that are missing.
+    ///
+    /// Top-level ids come before nested ones, because a catalog renumbers a new table in that order.
+    #[must_use]
+    pub fn with_kafka_columns(mut self) -> Self {
+        use Primitive::{Binary, Int, Long, String, Timestamptz};
+        let is_missing = |name: &&str| self.schema.field(name).is_none();
+        let missing: Vec<_> = KAFKA_COLUMNS.into_iter().filter(is_missing).collect();
+        let first_id = self.last_id + 1;
+        self.last_id += missing.len() as i32;
+        for (name, id) in missing.into_iter().zip(first_id..) {
+            let ty = match name {
+                "_kafka_partition" | "_kafka_epoch" => Type::Primitive(Int),
+                "_kafka_offset" => Type::Primitive(Long),
+                TIMESTAMP_COLUMN => Type::Primitive(Timestamptz),
+                "_kafka_key" | "_kafka_value" => Type::Primitive(Binary),
+                "_kafka_headers" => self.new_headers_type(),
+                _ => Type::Primitive(String),
+            };
+            self.schema.fields.push(evolution::optional(id, name, ty));
+        }
+        self
+    }
+
+    fn new_headers_type(&mut self) -> Type {
+        let element_id = self.last_id + 1;
+        self.last_id += 3;
+        let fields = vec![
+            evolution::optional(element_id + 1, "key", Type::Primitive(Primitive::String)),
+            evolution::optional(element_id + 2, "value", Type::Primitive(Primitive::Binary)),
+        ];
+        let element = Type::Nested(Nested::Struct { fields }.into());
+        Type::Nested(Nested::List { element_id, element_required: false, element }.into())
+    }
+
+    /// Makes the columns hold such records as far as the limits allow, and returns where each field goes.
+    /// A second call changes nothing.
+    pub fn evolve(&mut self, record: &RecordShape) -> Vec<BoundMember> {
+        loop {
+            let mut evolution = Evolution {
+                leaves_left: self.leaves_left(),
+                last_id: &mut self.last_id,
+                origins: &mut self.origins,
+                schema_id: record.schema_id,
+                has_changed: false,
+            };
+            let members = evolution.members(&mut self.schema.fields, &record.members);
+            if !evolution.has_changed {
+                return members;
+            }
+        }
+    }
+
+    /// Whether JSON without a schema may add a column.
+    #[must_use]
+    pub fn can_add_json_column(&self) -> bool {
+        self.value_columns().count() < JSON_COLUMNS_MAX && self.leaves_left() > 0
+    }
+
+    /// The property names that have a column, with its kind and id. Former names come last.
+    #[must_use]
+    pub fn json_columns(&self) -> Vec<(&str, JsonKind, i32)> {
+        let (mut current, mut former) = (Vec::new(), Vec::new());
+        for (field, origin) in self.value_columns() {
+            if let Some(kind) = JsonKind::of_column(&field.ty, origin.encoding) {
+                current.push((origin.name.as_str(), kind, field.id));
+                former.extend(origin.aliases.iter().map(|name| (name.as_str(), kind, field.id)));
+            }
+        }
+        [current, former].concat()
+    }
+
+    /// Iceberg forbids this change, so it is only for a top-level column that was never committed.
+    pub fn change_to_double(&mut self, id: i32) {
+        let fields = &mut self.schema.fields;
+        if let Some(index) = fields.iter().position(|field| field.id == id)
+            && let Some(origin) = self.origins.get(&id)
+        {
+            fields[index].ty = Type::Primitive(Primitive::Double);
+            naming::rename(fields, index, origin, &self.origins);
+        }
+    }
+
+    fn value_columns(&self) -> impl Iterator<Item = (&Field, &Origin)> {
+        self.schema.fields.iter().filter_map(|field| Some((field, self.origins.get(&field.id)?)))
+    }
+
+    fn leaves_left(&self) -> usize {
+        LEAVES_MAX.saturating_sub(self.value_columns().map(|(field, _)| leaves(&field.ty)).sum())
+    }
+}
+
+fn leaves(ty: &Type) -> usize {
+    let Type::Nested(nested) = ty else { return 1 };
+    match &**nested {
+        Nested::Struct { fields } => fields.iter().map(|field| leaves(&field.ty)).sum(),
+        Nested::List { element, .. } => leaves(element),
+        Nested::Map { key, value, .. } => leaves(key) + leaves(value),
+    }
+}

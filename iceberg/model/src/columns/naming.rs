@@ -1,0 +1,65 @@
+//! Chooses column names that every engine accepts: unique, in `[a-z0-9_]`, and not reserved.
+
+use super::origin::{Encoding, Origin, Origins};
+use crate::schema::{Field, Nested, Primitive, Type};
+
+pub(super) const KAFKA_PREFIX: &str = "_kafka_";
+
+/// Leaves space for a suffix within the 128 characters that Redshift and Hive allow.
+const CHARS_MAX: usize = 100;
+
+/// Iceberg's metadata columns. Spark refuses a table that has one.
+const RESERVED: [&str; 10] = [
+    "_file",
+    "_pos",
+    "_deleted",
+    "_spec_id",
+    "_partition",
+    "_row_id",
+    "_last_updated_sequence_number",
+    "_change_type",
+    "_change_ordinal",
+    "_commit_snapshot_id",
+];
+
+/// Names `fields[index]` after its origin. A field's second column has its type as a suffix.
+pub(super) fn rename(fields: &mut [Field], index: usize, origin: &Origin, origins: &Origins) {
+    fields[index].name.clear();
+    let find = |name: &str| fields.iter().find(|field| field.name == name);
+    let mut base = sanitize(&origin.name);
+    let is_second = |field: &Field| {
+        !field.name.is_empty()
+            && origins.get(&field.id).is_some_and(|other| other.name == origin.name)
+    };
+    if fields.iter().any(is_second) {
+        base = format!("{base}_{}", type_suffix(&fields[index].ty, origin.encoding));
+    }
+    let (mut name, mut number) = (base.clone(), 1);
+    let is_reserved = base.starts_with(KAFKA_PREFIX) || RESERVED.contains(&base.as_str());
+    while (is_reserved && number == 1) || find(&name).is_some() {
+        number += 1;
+        name = format!("{base}_{number}");
+    }
+    fields[index].name = name;
+}
+
+fn sanitize(source: &str) -> String {
+    let replace = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '_' };
+    let name: String = source.chars().take(CHARS_MAX).map(replace).collect();
+    if name.starts_with(|c: char| !c.is_ascii_digit()) { name } else { format!("_{name}") }
+}
+
+fn type_suffix(ty: &Type, encoding: Encoding) -> String {
+    match (ty, encoding) {
+        (Type::Nested(nested), _) => match **nested {
+            Nested::Struct { .. } => "struct",
+            Nested::List { .. } => "list",
+            Nested::Map { .. } => "map",
+        },
+        (_, Encoding::Json) => "json",
+        (_, Encoding::Micros) => "micros",
+        (Type::Primitive(Primitive::Decimal { .. }), _) => "decimal",
+        (Type::Primitive(primitive), _) => return primitive.to_string(),
+    }
+    .to_owned()
+}

@@ -1,0 +1,125 @@
+//! A round: the coordinator assigns each partition to its leader, and commits their files with the new offsets.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::columns::Columns;
+use crate::manifest::{ManifestFile, SnapshotKey};
+use crate::names::TableId;
+use crate::partitioning::PartitionSpec;
+use crate::position::Position;
+use crate::snapshot::Edit;
+use crate::status::{Gap, GapCause, Problem};
+
+const GAPS_MAX: usize = 20;
+
+/// All that a table remembers of its topic. It is a table property, so it changes together with the files.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    /// The topic's partition count when the table began.
+    pub initial_partitions: i32,
+    pub positions: BTreeMap<i32, Position>,
+    pub error_rows: u64,
+    pub missed_offsets: u64,
+    pub gaps: Vec<Gap>,
+}
+
+impl Progress {
+    /// `None` means the log start offset. A partition that was added later is owed all its records.
+    #[must_use]
+    pub fn position(&self, partition: i32) -> Option<Position> {
+        let stored = self.positions.get(&partition).cloned();
+        stored.or_else(|| (partition >= self.initial_partitions).then(Position::default))
+    }
+}
+
+/// Where the files of the next snapshot go.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Target {
+    pub location: String,
+    pub table_tag: u32,
+    pub snapshot: SnapshotKey,
+}
+
+/// The coordinator's request to one broker.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Assignment {
+    pub table: TableId,
+    pub target: Target,
+    /// The current manifest list. A broker that cannot see it has another store.
+    pub manifest_list: String,
+    pub columns: Columns,
+    pub spec: PartitionSpec,
+    pub partitions: BTreeMap<i32, Option<Position>>,
+}
+
+/// A broker's response. Its files mix partitions, so it is committed as a whole or not at all.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Converted {
+    pub manifests: Vec<ManifestFile>,
+    pub bytes: i64,
+    pub positions: BTreeMap<i32, Position>,
+    pub error_rows: u64,
+    pub gaps: Vec<Gap>,
+    /// The columns that the next records need.
+    pub columns: Option<Columns>,
+    /// The broker ran out of time or memory.
+    pub has_backlog: bool,
+    pub problems: Vec<Problem>,
+}
+
+/// The sum of a round's responses.
+#[derive(Debug, Default)]
+pub struct Outcome {
+    pub progress: Progress,
+    pub edit: Edit,
+    pub new_gaps: Vec<Gap>,
+    /// The first proposal. The others use the same field ids, so their brokers have to ask again.
+    pub columns: Option<Columns>,
+    pub has_backlog: bool,
+    pub problems: Vec<Problem>,
+}
+
+impl Outcome {
+    #[must_use]
+    pub fn new(progress: Progress) -> Self {
+        Self { progress, ..Self::default() }
+    }
+
+    pub fn add(&mut self, assignment: &Assignment, response: Result<Converted, Problem>) {
+        let converted = match response {
+            Ok(converted) => converted,
+            Err(problem) => return self.problems.push(problem),
+        };
+        let is_assigned = |partition: &i32| {
+            assignment.partitions.get(partition) == Some(&self.progress.position(*partition))
+        };
+        if !converted.positions.keys().all(is_assigned)
+            || converted
+                .manifests
+                .iter()
+                .any(|manifest| manifest.snapshot != assignment.target.snapshot)
+        {
+            return self.problems.push(Problem::internal(
+                "a broker's files do not continue at the table's offsets",
+            ));
+        }
+        let progress = &mut self.progress;
+        progress.positions.extend(converted.positions);
+        progress.error_rows += converted.error_rows;
+        let missed = converted
+            .gaps
+            .iter()
+            .filter(|gap| matches!(gap.cause, GapCause::Deleted | GapCause::Removed));
+        progress.missed_offsets += missed.map(|gap| gap.offsets).sum::<u64>();
+        progress.gaps.extend(converted.gaps.iter().cloned());
+        progress.gaps.drain(..progress.gaps.len().saturating_sub(GAPS_MAX));
+        self.new_gaps.extend(converted.gaps);
+        self.edit.added.extend(converted.manifests);
+        self.edit.added_bytes += converted.bytes;
+        self.has_backlog |= converted.has_backlog;
+        self.columns = self.columns.take().or(converted.columns);
+        self.problems.extend(converted.problems);
+    }
+}

@@ -1,0 +1,8 @@
+//! Tests of the decisions about a table's offsets, partitions, commits and maintenance.
+
+#![cfg(test)]
+
+mod commits;
+mod month;
+mod offsets;
+mod partitioning;

@@ -1,0 +1,147 @@
+//! Each committed offset becomes one row or a reported gap, also when the log changes.
+
+use std::ops::ControlFlow::{Break, Continue};
+
+use bytes::Bytes;
+use ottla_iceberg_model::cursor::{Chunk, Cursor};
+use ottla_iceberg_model::position::Position;
+use ottla_iceberg_model::status::GapCause::{self, Deleted, Removed, Restore, Truncated};
+use ottla_protocol::model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
+use ottla_protocol::records::{BatchBuilder, Compression, HEADER, NewRecord};
+
+fn cursor(end: i64) -> Cursor {
+    Cursor {
+        partition: 0,
+        position: Position::default(),
+        end,
+        mirrored_end: 0,
+        restored_end: None,
+        now: Timestamp(0),
+        gaps: Vec::new(),
+    }
+}
+
+fn in_epoch(epoch: i32) -> BatchBuilder {
+    BatchBuilder::new(Compression::NONE).with_leader_epoch(LeaderEpoch(epoch))
+}
+
+fn batch(builder: BatchBuilder, offsets: &[i32]) -> Bytes {
+    let mut builder = builder.with_base_offset(Offset(offsets[0].into()));
+    for offset in offsets {
+        builder.push_at(offset - offsets[0], NewRecord::at(Timestamp(1))).unwrap();
+    }
+    builder.build().unwrap()
+}
+
+fn chunk(batches: &[Bytes]) -> Chunk {
+    Chunk { batches: batches.concat().into(), ..Chunk::default() }
+}
+
+fn take(cursor: &mut Cursor, chunk: &Chunk, rows: usize) -> Vec<i64> {
+    let mut offsets = Vec::new();
+    let read = cursor.read(chunk, &mut |row| {
+        if offsets.len() == rows {
+            return Break(());
+        }
+        offsets.push(row.offset);
+        Continue(())
+    });
+    assert!(read.is_ok());
+    offsets
+}
+
+fn gaps(cursor: &Cursor) -> Vec<(GapCause, u64)> {
+    cursor.gaps.iter().map(|gap| (gap.cause, gap.offsets)).collect()
+}
+
+#[test]
+fn committed_records_appear_once_wherever_reading_stops() {
+    let of = |producer| {
+        in_epoch(0).with_producer(ProducerId(producer), ProducerEpoch(0), 0).with_transactional()
+    };
+    let mut chunk = chunk(&[
+        batch(of(1), &[0, 1]),
+        batch(of(1).with_control(), &[2]),
+        batch(of(1), &[3]),
+        batch(of(2), &[4]),
+        batch(of(1).with_control(), &[5]),
+        batch(of(1), &[6, 9]),
+        batch(of(3), &[10]),
+    ]);
+    chunk.aborted.insert((1, 5), 3);
+    for first in 0..=5 {
+        let mut cursor = cursor(10);
+        let rows = [take(&mut cursor, &chunk, first), take(&mut cursor, &chunk, 99)];
+        assert_eq!(rows.concat(), [0, 1, 4, 6, 9]);
+        assert_eq!((cursor.position.next, gaps(&cursor)), (10, vec![(Removed, 2)]));
+    }
+}
+
+#[test]
+fn an_unreadable_batch_is_one_row() {
+    let mut bad = batch(in_epoch(0), &[0, 1]).to_vec();
+    bad[HEADER..].fill(0xff);
+    assert_eq!(take(&mut cursor(3), &chunk(&[bad.into(), batch(in_epoch(0), &[2])]), 99), [0, 2]);
+}
+
+#[test]
+fn gaps_have_their_cause() {
+    let read = |mut cursor: Cursor| {
+        assert_eq!(take(&mut cursor, &chunk(&[batch(in_epoch(0), &[50])]), 99), [50]);
+        gaps(&cursor)
+    };
+    assert_eq!(read(Cursor { mirrored_end: 50, ..cursor(51) }), []);
+    assert_eq!(
+        read(Cursor { restored_end: Some(48), ..cursor(51) }),
+        [(Restore, 48), (Removed, 2)]
+    );
+    let mut late = cursor(51);
+    late.position.initial_end = 45;
+    late.skip_deleted(10);
+    assert_eq!(read(late), [(Deleted, 10), (Removed, 5)]);
+}
+
+/// A log is given as the epoch of each offset.
+fn follow(cursor: &mut Cursor, log: &[i32]) -> Vec<i64> {
+    cursor.end = log.len() as i64;
+    let epoch_end = |epoch| {
+        let end = log.partition_point(|other| *other <= epoch);
+        Some((log[..end].last().copied().unwrap_or(epoch), end as i64))
+    };
+    if let Some(offset) = cursor.position.divergence(0..cursor.end, epoch_end) {
+        cursor.rewind(offset);
+    }
+    assert_eq!(cursor.position.divergence(0..cursor.end, epoch_end), None);
+    let batches = (0..).zip(log).map(|(offset, epoch)| batch(in_epoch(*epoch), &[offset]));
+    take(cursor, &chunk(&Vec::from_iter(batches)), 99)
+}
+
+#[test]
+fn an_unclean_election_continues_at_the_divergence() {
+    let cases: [(&[i32], &[i32], i64); 6] = [
+        (&[1, 1, 1], &[1, 2, 2, 2], 1),
+        (&[1, 1, 1], &[1, 1], 2),
+        (&[1, 2, 2], &[1, 1, 1, 1, 3], 1),
+        (&[1, 1], &[2, 2, 2], 0),
+        (&[2, 2], &[1, 1, 1, 3], 0),
+        (&[0, 1, 2, 3, 4, 5, 6, 7, 8], &[0, 0, 0, 9], 1),
+    ];
+    for (before, after, common) in cases {
+        let mut cursor = cursor(0);
+        follow(&mut cursor, before);
+        assert_eq!(
+            follow(&mut cursor, after),
+            Vec::from_iter(common..after.len() as i64),
+            "{after:?}"
+        );
+        assert_eq!(follow(&mut cursor, &[after, &[20]].concat()), [after.len() as i64]);
+        assert_eq!(gaps(&cursor), [(Truncated, common.abs_diff(before.len() as i64))]);
+    }
+}
+
+#[test]
+fn epochs_that_left_the_disk_are_no_divergence() {
+    let mut cursor = cursor(0);
+    follow(&mut cursor, &[1, 2]);
+    assert_eq!(cursor.position.divergence(5..9, |_| None), None);
+}

@@ -1,0 +1,41 @@
+//! [`Catalog`]: where a table's current metadata is, and how it is replaced atomically.
+
+pub(crate) mod builtin;
+pub(crate) mod rest;
+
+use std::fmt::Debug;
+
+use async_trait::async_trait;
+use ottla_iceberg_model::metadata::{Change, TableMetadata};
+use ottla_iceberg_model::names::TableId;
+use ottla_iceberg_model::status::Problem;
+
+/// A table's metadata at one moment.
+#[derive(Clone, Debug)]
+pub(crate) struct Version {
+    pub(crate) metadata: TableMetadata,
+    /// Only the built-in catalog numbers its versions.
+    pub(crate) number: u64,
+}
+
+#[async_trait]
+pub(crate) trait Catalog: Debug + Send + Sync {
+    /// Loads the table, or creates it like `empty`.
+    async fn open(&self, table: &TableId, empty: TableMetadata) -> Result<Version, Problem>;
+
+    /// Applies a change if the table is still as in `base`. After an error the change may have been applied,
+    /// or still be applied later: the caller must open the table again, and delete nothing.
+    async fn commit(
+        &self,
+        table: &TableId,
+        base: &Version,
+        change: Change,
+    ) -> Result<Version, Problem>;
+}
+
+pub(crate) fn conflict() -> Problem {
+    Problem::new(
+        "another writer changed the table first",
+        "the broker will retry; if this persists, stop that writer",
+    )
+}

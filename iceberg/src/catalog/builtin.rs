@@ -1,0 +1,178 @@
+//! The catalog in the object store: a commit creates `metadata/vN.metadata.json`, which only one writer can do.
+//!
+//! Invariant: the highest version is never deleted, so a listing always finds the current one.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use ottla_iceberg_model::metadata::{Change, TableMetadata};
+use ottla_iceberg_model::names::{ROOT, TableId};
+use ottla_iceberg_model::status::Problem;
+use ottla_protocol::model::NodeId;
+use tokio::sync::OnceCell;
+
+use super::{Catalog, Version, conflict};
+use crate::objects::Objects;
+
+/// A query engine reads a version some time after it has learnt the name.
+const VERSIONS_KEPT: u64 = 20;
+
+#[derive(Debug)]
+pub(crate) struct BuiltinCatalog {
+    objects: Objects,
+    me: NodeId,
+    is_store_checked: OnceCell<()>,
+}
+
+fn version_name(table: &TableId, number: u64) -> String {
+    format!("{}/metadata/v{number}.metadata.json", table.directory())
+}
+
+/// For readers without a catalog. Ottla never trusts it.
+fn hint_name(table: &TableId) -> String {
+    format!("{}/metadata/version-hint.text", table.directory())
+}
+
+/// Holds the [`TableId`], so that a table is found after its topic is gone.
+fn entry_name(table: &str) -> String {
+    format!("{ROOT}catalog/{table}")
+}
+
+/// The names of all tables that were ever created.
+pub(crate) async fn table_names(objects: &Objects) -> Result<Vec<String>, Problem> {
+    let prefix = entry_name("");
+    Ok(objects
+        .list(&prefix)
+        .await?
+        .iter()
+        .filter_map(|name| name.strip_prefix(&prefix))
+        .map(str::to_owned)
+        .collect())
+}
+
+/// The table that last had this name. Any text may be given.
+pub(crate) async fn find(objects: &Objects, name: &str) -> Result<Option<TableId>, Problem> {
+    let entry = entry_name(name);
+    if !ottla_config::iceberg::is_table_name(name)
+        || objects.size(&objects.uri(&entry)).await?.is_none()
+    {
+        return Ok(None);
+    }
+    let bytes = objects.request(objects.store.get_small(&entry)).await?;
+    Ok(serde_json::from_slice(&bytes).ok())
+}
+
+/// The URI and the JSON of a table's current metadata.
+pub(crate) async fn current(
+    objects: &Objects,
+    table: &TableId,
+) -> Result<Option<(String, Bytes)>, Problem> {
+    let Some(number) = versions(objects, table).await?.pop() else { return Ok(None) };
+    let uri = objects.uri(&version_name(table, number));
+    let json = objects.read(&uri).await?;
+    Ok(Some((uri, json)))
+}
+
+/// In ascending order.
+async fn versions(objects: &Objects, table: &TableId) -> Result<Vec<u64>, Problem> {
+    let prefix = format!("{}/metadata/v", table.directory());
+    let number =
+        |name: &String| name.strip_prefix(&prefix)?.strip_suffix(".metadata.json")?.parse().ok();
+    let mut numbers: Vec<u64> = objects.list(&prefix).await?.iter().filter_map(number).collect();
+    numbers.sort_unstable();
+    Ok(numbers)
+}
+
+impl BuiltinCatalog {
+    pub(crate) fn new(objects: Objects, me: NodeId) -> Self {
+        Self { objects, me, is_store_checked: OnceCell::new() }
+    }
+
+    /// Some S3 servers ignore the condition of a write, and a write-once bucket would fill with old files.
+    async fn check_store(&self) -> Result<(), Problem> {
+        let (objects, name) = (&self.objects, format!("{ROOT}probe-{}", self.me));
+        let create = || {
+            objects
+                .request(objects.store.create(&name, objects.random.next_u64().to_string().into()))
+        };
+        create().await?;
+        let is_overwritten = create().await?;
+        objects.request(objects.store.delete(&name)).await.map_err(|problem| Problem {
+            cause: format!("tables need a store that deletes objects, but {}", problem.cause),
+            ..problem
+        })?;
+        if is_overwritten {
+            return Err(Problem::new(
+                "the store ignores conditional writes, so two brokers could overwrite each other's commits",
+                "upgrade the store, or use an external catalog",
+            ));
+        }
+        Ok(())
+    }
+
+    async fn load(&self, table: &TableId, number: u64) -> Result<Version, Problem> {
+        let uri = self.objects.uri(&version_name(table, number));
+        let json = self.objects.read(&uri).await?;
+        let metadata = TableMetadata::decode(&json).map_err(|cause| {
+            Problem::new(
+                format!("{uri} is damaged: {cause}"),
+                "if this persists, delete that object; the table continues from the version before",
+            )
+        })?;
+        Ok(Version { metadata, number })
+    }
+
+    async fn publish(&self, table: &TableId, version: Version) -> Result<Version, Problem> {
+        let (objects, number) = (&self.objects, version.number);
+        let json = version.metadata.encode();
+        if !objects.request(objects.store.create(&version_name(table, number), json.into())).await?
+        {
+            return Err(conflict());
+        }
+        // A writer that was paused may have created a version again that had long been deleted.
+        let found = versions(objects, table).await?;
+        if found.last() != Some(&number) {
+            return Err(conflict());
+        }
+        objects
+            .request(objects.store.put_small(&hint_name(table), number.to_string().into()))
+            .await?;
+        for old in found.into_iter().filter(|old| old + VERSIONS_KEPT <= number) {
+            objects.request(objects.store.delete(&version_name(table, old))).await?;
+        }
+        Ok(version)
+    }
+
+    async fn write_if_changed(&self, name: &str, bytes: Bytes) -> Result<(), Problem> {
+        let objects = &self.objects;
+        if objects.request(objects.store.get_small(name)).await.is_ok_and(|found| found == bytes) {
+            return Ok(());
+        }
+        objects.request(objects.store.put_small(name, bytes)).await
+    }
+}
+
+#[async_trait]
+impl Catalog for BuiltinCatalog {
+    async fn open(&self, table: &TableId, empty: TableMetadata) -> Result<Version, Problem> {
+        let objects = &self.objects;
+        self.is_store_checked.get_or_try_init(|| self.check_store()).await?;
+        let version = match versions(objects, table).await?.pop() {
+            Some(number) => self.load(table, number).await?,
+            None => self.publish(table, Version { metadata: empty, number: 1 }).await?,
+        };
+        let entry = serde_json::to_vec(table).map_err(Problem::internal)?;
+        self.write_if_changed(&entry_name(&table.name), entry.into()).await?;
+        self.write_if_changed(&hint_name(table), version.number.to_string().into()).await?;
+        Ok(version)
+    }
+
+    async fn commit(
+        &self,
+        table: &TableId,
+        base: &Version,
+        change: Change,
+    ) -> Result<Version, Problem> {
+        let metadata = base.metadata.clone().with(change, self.objects.clock.now().wall);
+        self.publish(table, Version { metadata, number: base.number + 1 }).await
+    }
+}

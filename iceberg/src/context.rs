@@ -1,0 +1,112 @@
+//! What all of a node's table tasks share, and which topics have a table.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_authentication::HostEnv;
+use ottla_config::iceberg::TableConfig;
+use ottla_iceberg_model::names::TableId;
+use ottla_iceberg_model::status::Problem;
+use ottla_protocol::model::{MonoTime, NodeId, Offset, Uuid};
+use parking_lot::Mutex;
+
+use crate::catalog::Catalog;
+use crate::catalog::builtin::BuiltinCatalog;
+use crate::catalog::rest::RestCatalog;
+use crate::objects::Objects;
+use crate::parts::IcebergParts;
+use crate::workers::Workers;
+
+/// A topic whose config asks for a table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct TopicTable {
+    pub(crate) id: TableId,
+    pub(crate) topic_id: Uuid,
+    pub(crate) config: TableConfig,
+}
+
+/// Where tables are kept.
+#[derive(Debug)]
+pub(crate) struct Warehouse {
+    pub(crate) objects: Objects,
+    pub(crate) catalog: Box<dyn Catalog>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Context {
+    pub(crate) parts: IcebergParts,
+    pub(crate) workers: Workers,
+    /// Since when each topic has waited for a mirror to copy a schema.
+    pub(crate) schema_waits: Mutex<BTreeMap<Uuid, MonoTime>>,
+    warehouse: Option<Warehouse>,
+    /// With the end offset of the metadata that they come from.
+    tables: Mutex<(Offset, Arc<[TopicTable]>)>,
+}
+
+impl Context {
+    pub(crate) fn new(parts: IcebergParts) -> Self {
+        let warehouse = parts.store.clone().map(|store| {
+            let objects = Objects::new(store, &parts.clock, &parts.random);
+            let config = &parts.config.get().broker.iceberg;
+            let catalog: Box<dyn Catalog> = match &config.rest {
+                None => Box::new(BuiltinCatalog::new(objects.clone(), parts.me)),
+                Some(rest) => {
+                    let host_env =
+                        HostEnv { clock: Arc::clone(&parts.clock), host: parts.host.clone() };
+                    Box::new(RestCatalog::new(rest, &config.namespace, host_env))
+                }
+            };
+            Warehouse { objects, catalog }
+        });
+        Self {
+            workers: Workers::new(parts.memory_bytes, &parts.host),
+            schema_waits: Mutex::default(),
+            warehouse,
+            tables: Mutex::new((Offset::NONE, Arc::default())),
+            parts,
+        }
+    }
+
+    pub(crate) fn warehouse(&self) -> Result<&Warehouse, Problem> {
+        self.warehouse.as_ref().ok_or_else(|| {
+            Problem::new(
+                format!("broker {} has no store for tables", self.parts.me),
+                "set ottla.iceberg.store and restart it",
+            )
+        })
+    }
+
+    /// In the order of topic names.
+    pub(crate) fn tables(&self) -> Arc<[TopicTable]> {
+        let mut cached = self.tables.lock();
+        let image = self.parts.metadata.image();
+        if cached.0 != image.end() {
+            let tables = image.topics().filter_map(|topic| {
+                let config =
+                    TableConfig::from_overrides(&topic.name, image.topic_configs(&topic.name)?)?;
+                Some(TopicTable {
+                    id: TableId::new(&config.name, &topic.name, topic.id),
+                    topic_id: topic.id,
+                    config,
+                })
+            });
+            *cached = (image.end(), tables.collect());
+        }
+        Arc::clone(&cached.1)
+    }
+
+    /// The leader of each partition.
+    pub(crate) fn leaders(&self, table: &TopicTable) -> Vec<Option<NodeId>> {
+        let image = self.parts.metadata.image();
+        let partitions =
+            image.topic_by_id(table.topic_id).into_iter().flat_map(|topic| topic.iter());
+        partitions
+            .map(|(index, state)| self.parts.leaders.view(table.topic_id, index, state).leader)
+            .collect()
+    }
+
+    /// The first partition that has a leader decides. Two brokers may disagree for a moment, which is safe.
+    pub(crate) fn is_coordinator(&self, table: &TopicTable) -> bool {
+        self.leaders(table).into_iter().flatten().next() == Some(self.parts.me)
+    }
+}

@@ -1,0 +1,225 @@
+//! Collects the status of every table: its offsets from its coordinator, and the topic's from the leaders.
+//!
+//! Every node does this for itself, because each replica's log cleaner has to wait for the table.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ottla_iceberg_model::status::{Contents, Problem, TableStatus};
+use ottla_protocol::model::{MonoTime, NodeId, Offset};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::calls::{self, Call};
+use crate::context::{Context, TopicTable};
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// A table that is this late no longer holds up log compaction, so that it cannot fill the disks.
+const COMPACTION_WAIT_MAX: Duration = Duration::from_secs(3_600);
+const BACKFILL_MAX: Duration = Duration::from_secs(3_600);
+const ROUND_MAX: Duration = Duration::from_secs(120);
+const PROBLEMS_MAX: usize = 10;
+
+/// What a coordinator knows.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Published {
+    pub(crate) contents: Option<Contents>,
+    /// The first offset of each partition that the table lacks.
+    pub(crate) offsets: BTreeMap<i32, i64>,
+    /// When the last round began that reached the end of all partitions.
+    #[serde(skip)]
+    pub(crate) complete_at: Option<MonoTime>,
+    #[serde(skip)]
+    first_round_began: Option<MonoTime>,
+    /// Set while a round runs.
+    #[serde(skip)]
+    pub(crate) round_began: Option<MonoTime>,
+    pub(crate) problems: Vec<Problem>,
+    pub(crate) maintenance_problems: Vec<Problem>,
+    pub(crate) notes: Vec<String>,
+}
+
+impl Published {
+    pub(crate) fn begin_round(&mut self, now: MonoTime) {
+        self.first_round_began.get_or_insert(now);
+        self.round_began = Some(now);
+    }
+
+    /// A table that has never caught up is unknown at first, and then at least as late as it has tried.
+    fn lag(&self, now: MonoTime) -> Option<Duration> {
+        let trying = self
+            .first_round_began
+            .map(|began| now.since(began))
+            .filter(|span| *span > BACKFILL_MAX);
+        self.complete_at.map(|at| now.since(at)).or(trying)
+    }
+
+    /// A round that hangs cannot report that itself.
+    fn at(mut self, now: MonoTime) -> Self {
+        if let Some(span) =
+            self.round_began.map(|began| now.since(began)).filter(|span| *span > ROUND_MAX)
+        {
+            let fix = "check the store, and whether the brokers have CPU time to spare";
+            self.problems.push(Problem::new(
+                format!("an update has been running for {} s", span.as_secs()),
+                fix,
+            ));
+        }
+        self
+    }
+}
+
+/// One broker's knowledge of one table.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Report {
+    node: i32,
+    coordinated: Option<Published>,
+    lag: Option<Duration>,
+    /// From log start to last stable offset, for the partitions that it leads.
+    readable: BTreeMap<i32, Range<i64>>,
+}
+
+/// By the table's directory.
+type ByTable<T> = BTreeMap<String, T>;
+
+#[derive(Debug)]
+struct Observed {
+    status: TableStatus,
+    asked_at: MonoTime,
+    offsets: BTreeMap<i32, i64>,
+    /// When the table was last known to be complete, or first seen.
+    complete_at: MonoTime,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Survey {
+    coordinators: Mutex<ByTable<Weak<Mutex<Published>>>>,
+    observed: Mutex<ByTable<Observed>>,
+}
+
+impl Survey {
+    /// This broker reports the table as long as the result exists.
+    pub(crate) fn register(&self, table: &TopicTable) -> Arc<Mutex<Published>> {
+        let (published, mut all) = (Arc::default(), self.coordinators.lock());
+        all.retain(|_, published| published.strong_count() > 0);
+        all.insert(table.id.directory(), Arc::downgrade(&published));
+        published
+    }
+
+    pub(crate) fn report(&self, context: &Context) -> ByTable<Report> {
+        let parts = &context.parts;
+        let report = |table: &TopicTable| {
+            let (key, entry) = (table.id.directory(), parts.topics.by_id(table.topic_id)?);
+            let published = self.coordinators.lock().get(&key).and_then(Weak::upgrade);
+            let coordinated =
+                published.map(|published| published.lock().clone().at(parts.clock.mono()));
+            let lag = coordinated.as_ref().and_then(|one| one.lag(parts.clock.mono()));
+            let readable = entry.partitions().filter_map(|(index, _)| {
+                let marks = entry.leader_partition(index).ok()?.watermarks();
+                Some((index, marks.log_start.0..marks.last_stable.0))
+            });
+            Some((key, Report { node: parts.me.0, coordinated, lag, readable: readable.collect() }))
+        };
+        context.tables().iter().filter_map(report).collect()
+    }
+
+    pub(crate) async fn refresh(&self, context: &Context) -> Vec<TableStatus> {
+        let (parts, tables) = (&context.parts, context.tables());
+        let asked_at = parts.clock.mono();
+        let nodes: BTreeSet<NodeId> =
+            tables.iter().flat_map(|table| context.leaders(table)).flatten().collect();
+        let calls = nodes
+            .into_iter()
+            .map(|node| calls::send::<ByTable<Report>>(parts, node, &Call::Report, TIMEOUT));
+        let mut responses: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
+        let mut observed = self.observed.lock();
+        let mut before = std::mem::take(&mut *observed);
+        for table in tables.iter() {
+            let key = table.id.directory();
+            let reports: Vec<Report> =
+                responses.iter_mut().filter_map(|response| response.remove(&key)).collect();
+            let (status, offsets) = combine(context, table, &reports);
+            let (old_offsets, old_time) =
+                before.remove(&key).map(|old| (old.offsets, old.complete_at)).unzip();
+            let is_on_time = status.lag_ms.is_some_and(|lag| lag <= status.lag_target_ms);
+            let complete_at = old_time.filter(|_| !is_on_time).unwrap_or(asked_at);
+            let offsets = offsets.or(old_offsets).unwrap_or_default();
+            observed.insert(key, Observed { status, asked_at, offsets, complete_at });
+        }
+        drop(observed);
+        self.latest()
+    }
+
+    pub(crate) fn latest(&self) -> Vec<TableStatus> {
+        self.observed.lock().values().map(|one| one.status.clone()).collect()
+    }
+
+    pub(crate) fn has_seen_lag(&self, table: &TopicTable, since: MonoTime) -> bool {
+        let observed = self.observed.lock();
+        observed
+            .get(&table.id.directory())
+            .is_some_and(|one| one.asked_at > since && one.status.lag_records > Some(0))
+    }
+
+    pub(crate) fn compaction_limit(
+        &self,
+        table: &TopicTable,
+        partition: i32,
+        now: MonoTime,
+    ) -> Option<Offset> {
+        let observed = self.observed.lock();
+        let Some(one) = observed.get(&table.id.directory()) else { return Some(Offset::ZERO) };
+        let offset = Offset(one.offsets.get(&partition).copied().unwrap_or_default());
+        (now.since(one.complete_at) < COMPACTION_WAIT_MAX).then_some(offset)
+    }
+}
+
+/// The status, and the table's offsets if they are known.
+fn combine(
+    context: &Context,
+    table: &TopicTable,
+    reports: &[Report],
+) -> (TableStatus, Option<BTreeMap<i32, i64>>) {
+    let millis = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
+    let unknown = TableStatus {
+        topic: table.id.topic.clone(),
+        namespace: context.parts.config.get().broker.iceberg.namespace.clone(),
+        name: table.id.name.clone(),
+        mode: table.config.mode.name().to_owned(),
+        lag_target_ms: millis(table.config.lag),
+        ..TableStatus::default()
+    };
+    let coordinators =
+        reports.iter().filter_map(|report| Some((report, report.coordinated.clone()?)));
+    let newest = coordinators
+        .max_by_key(|(_, one)| one.contents.as_ref().map(|contents| contents.committed_at_ms));
+    let Some((report, published)) = newest else { return (unknown, None) };
+    let offsets = published.contents.is_some().then_some(published.offsets);
+    let lag = |partition: i32| {
+        let readable = reports
+            .iter()
+            .filter_map(|report| report.readable.get(&partition))
+            .max_by_key(|range| range.end)?;
+        let next = offsets.as_ref()?.get(&partition).copied().unwrap_or_default();
+        Some(readable.end.abs_diff(next.clamp(readable.start.min(readable.end), readable.end)))
+    };
+    let lag_records: Option<u64> = (0..).take(context.leaders(table).len()).map(lag).sum();
+    let status = TableStatus {
+        coordinator: Some(report.node),
+        contents: published.contents,
+        lag_records,
+        lag_ms: if lag_records == Some(0) { Some(0) } else { report.lag.map(millis) },
+        problems: published
+            .problems
+            .into_iter()
+            .take(PROBLEMS_MAX)
+            .chain(published.maintenance_problems)
+            .collect(),
+        notes: published.notes,
+        ..unknown
+    };
+    (status, offsets)
+}

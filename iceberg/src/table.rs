@@ -1,0 +1,188 @@
+//! [`Table`]: the coordinator's copy of a table, and the commits that it makes.
+
+use ottla_iceberg_files::manifest_list;
+use ottla_iceberg_model::columns::Columns;
+use ottla_iceberg_model::expiry::expired_snapshots;
+use ottla_iceberg_model::manifest::{ManifestFile, SnapshotKey};
+use ottla_iceberg_model::metadata::{
+    CLUSTER_ID_PROPERTY, COLUMNS_PROPERTY, Change, FORMAT_VERSION, PROGRESS_PROPERTY, Properties,
+    TOPIC_ID_PROPERTY, TOPIC_PROPERTY, TableMetadata, json_property,
+};
+use ottla_iceberg_model::names::{FileKind, TableId, table_tag};
+use ottla_iceberg_model::round::{Progress, Target};
+use ottla_iceberg_model::snapshot::{Edit, Snapshot};
+use ottla_iceberg_model::status::{Contents, Problem};
+use ottla_protocol::model::MonoTime;
+
+use crate::catalog::Version;
+use crate::context::{Context, TopicTable};
+
+#[derive(Debug)]
+pub(crate) struct Table<'a> {
+    pub(crate) context: &'a Context,
+    id: &'a TableId,
+    version: Version,
+    /// When the catalog last had this version.
+    pub(crate) confirmed_at: MonoTime,
+    /// A commit has failed, so only the catalog knows the current version.
+    is_stale: bool,
+}
+
+pub(crate) async fn read_manifest_list(
+    context: &Context,
+    uri: &str,
+) -> Result<Vec<ManifestFile>, Problem> {
+    let bytes = context.warehouse()?.objects.read(uri).await?;
+    context.workers.manifests.run(move || Ok(manifest_list::read(&bytes)?)).await
+}
+
+impl<'a> Table<'a> {
+    pub(crate) async fn open(context: &'a Context, table: &'a TopicTable) -> Result<Self, Problem> {
+        let (parts, warehouse, id) = (&context.parts, context.warehouse()?, &table.id);
+        let initial_partitions =
+            i32::try_from(context.leaders(table).len()).map_err(Problem::internal)?;
+        let properties = Properties::from([
+            (TOPIC_PROPERTY.to_owned(), id.topic.clone()),
+            (TOPIC_ID_PROPERTY.to_owned(), id.topic_id.clone()),
+            (CLUSTER_ID_PROPERTY.to_owned(), parts.metadata.image().cluster_id().to_owned()),
+            json_property(
+                PROGRESS_PROPERTY,
+                &Progress { initial_partitions, ..Progress::default() },
+            ),
+        ]);
+        let (uuid, location) =
+            (parts.random.next_uuid().to_string(), warehouse.objects.uri(&id.directory()));
+        let empty = TableMetadata::new(uuid, location, properties, parts.clock.now().wall);
+        let version = warehouse.catalog.open(id, empty).await?;
+        Self { context, id, version, confirmed_at: parts.clock.mono(), is_stale: false }.checked()
+    }
+
+    fn checked(self) -> Result<Self, Problem> {
+        let TableMetadata { format_version, location, .. } = self.metadata();
+        if *format_version != FORMAT_VERSION {
+            let cause = format!(
+                "the table has format version {format_version}, and Ottla writes {FORMAT_VERSION}"
+            );
+            return Err(Problem::unusable_table(cause));
+        }
+        self.context.warehouse()?.objects.name(location)?;
+        Ok(self)
+    }
+
+    pub(crate) const fn metadata(&self) -> &TableMetadata {
+        &self.version.metadata
+    }
+
+    pub(crate) const fn is_stale(&self) -> bool {
+        self.is_stale
+    }
+
+    pub(crate) fn progress(&self) -> Result<Progress, Problem> {
+        self.metadata().parse_property(PROGRESS_PROPERTY)
+    }
+
+    pub(crate) fn contents(&self, progress: Progress) -> Contents {
+        let metadata = self.metadata();
+        let summary = metadata
+            .current_snapshot()
+            .map(|snapshot| snapshot.summary.clone())
+            .unwrap_or_default();
+        Contents {
+            location: metadata.location.clone(),
+            rows: summary.total_records.0,
+            files: summary.total_data_files.0,
+            bytes: summary.total_files_size.0,
+            snapshots: metadata.snapshots.len(),
+            committed_at_ms: metadata.last_updated_ms,
+            error_rows: progress.error_rows,
+            missed_offsets: progress.missed_offsets,
+            gaps: progress.gaps,
+        }
+    }
+
+    /// Chooses the next snapshot.
+    pub(crate) fn target(&self) -> Target {
+        let metadata = self.metadata();
+        let id = (self.context.parts.random.next_u64() >> 1).cast_signed();
+        Target {
+            location: metadata.location.trim_end_matches('/').to_owned(),
+            table_tag: table_tag(&metadata.table_uuid),
+            snapshot: SnapshotKey { id, sequence: metadata.last_sequence_number + 1 },
+        }
+    }
+
+    pub(crate) async fn manifests(&self) -> Result<Vec<ManifestFile>, Problem> {
+        match self.metadata().current_snapshot() {
+            Some(snapshot) => read_manifest_list(self.context, &snapshot.manifest_list).await,
+            None => Ok(Vec::new()),
+        }
+    }
+
+    /// Commits a change together with the expiry of old snapshots, unless there is neither.
+    pub(crate) async fn commit(&mut self, change: Change) -> Result<(), Problem> {
+        let parts = &self.context.parts;
+        let retention = parts.config.get().broker.iceberg.snapshot_retention;
+        let change = Change {
+            expired: expired_snapshots(self.metadata(), retention, parts.clock.now().wall),
+            ..change
+        };
+        if change != Change::default() {
+            self.is_stale = true;
+            self.version =
+                self.context.warehouse()?.catalog.commit(self.id, &self.version, change).await?;
+            (self.is_stale, self.confirmed_at) = (false, parts.clock.mono());
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn commit_columns(&mut self, columns: Columns) -> Result<(), Problem> {
+        let before = self.metadata().columns()?;
+        if columns == before {
+            return Ok(());
+        }
+        let properties = Properties::from([json_property(COLUMNS_PROPERTY, &columns.origins)]);
+        let schema = (columns.schema != before.schema).then_some((columns.schema, columns.last_id));
+        self.commit(Change { schema, properties, ..Change::default() }).await
+    }
+
+    /// Offsets change only here, because a catalog can make a commit depend on a snapshot but not on a property.
+    pub(crate) async fn commit_snapshot(
+        &mut self,
+        target: &Target,
+        edit: &Edit,
+        progress: Option<&Progress>,
+    ) -> Result<(), Problem> {
+        let (context, metadata, key) = (self.context, self.metadata(), target.snapshot);
+        if key.sequence != metadata.last_sequence_number + 1 {
+            return Err(Problem::internal(
+                "files were written for an earlier version of the table",
+            ));
+        }
+        let parent = metadata.current_snapshot();
+        let totals = parent.map(|parent| parent.summary.clone()).unwrap_or_default();
+        let applied = edit.apply(self.manifests().await?, &totals);
+        let (manifests, summary) =
+            applied.ok_or_else(|| Problem::internal("a commit would lose or duplicate rows"))?;
+        let parent_snapshot_id = parent.map(|parent| parent.snapshot_id);
+        let encode = move || Ok(manifest_list::write(key, parent_snapshot_id, &manifests)?);
+        let list = context.workers.manifests.run(encode).await?;
+        let snapshot = Snapshot {
+            snapshot_id: key.id,
+            parent_snapshot_id,
+            sequence_number: key.sequence,
+            manifest_list: context
+                .warehouse()?
+                .objects
+                .write(target, FileKind::ManifestList, list)
+                .await?,
+            timestamp_ms: metadata.next_timestamp(context.parts.clock.now().wall),
+            summary,
+            schema_id: Some(metadata.current_schema_id),
+        };
+        let properties = progress
+            .map(|progress| json_property(PROGRESS_PROPERTY, progress))
+            .into_iter()
+            .collect();
+        self.commit(Change { snapshot: Some(snapshot), properties, ..Change::default() }).await
+    }
+}
