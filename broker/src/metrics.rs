@@ -11,6 +11,7 @@ mod certificates;
 mod cleaner;
 mod coordinators;
 mod exposition;
+mod iceberg;
 mod integrity;
 mod lag;
 mod mirrors;
@@ -72,6 +73,7 @@ impl Scraper {
         schema_registry::encode(&mut out, services);
         backup::encode(&mut out, services);
         mirrors::encode(&mut out, &services.mirroring.latest());
+        iceberg::encode(&mut out, services.node_id, services.tables.latest());
         if let Some(report) = services.balancer.latest_report() {
             balancing::encode(&mut out, &report);
         }

@@ -24,7 +24,7 @@ use kafka_protocol::messages::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName,
 };
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::extensions::BALANCER_QUERY;
+use ottla_protocol::extensions::{BALANCER_QUERY, TABLE_STATUS};
 pub use ottla_protocol::messages::TieredPartitionStatus;
 
 use crate::error::ClientError;
@@ -357,7 +357,23 @@ pub async fn call_balancer<T: Transport>(
     client: &T,
     body: Bytes,
 ) -> Result<Option<Bytes>, T::Error> {
-    let tag = BALANCER_QUERY.tag();
+    call_extension(client, BALANCER_QUERY.tag(), body).await
+}
+
+/// The JSON status of one topic's Iceberg table, or of all. `None` from Kafka or an earlier release.
+pub async fn table_status<T: Transport>(
+    client: &T,
+    topic: Option<&str>,
+) -> Result<Option<Bytes>, T::Error> {
+    let body = Bytes::from(topic.unwrap_or_default().to_owned());
+    call_extension(client, TABLE_STATUS.tag(), body).await
+}
+
+async fn call_extension<T: Transport>(
+    client: &T,
+    tag: i32,
+    body: Bytes,
+) -> Result<Option<Bytes>, T::Error> {
     let build = |_| DescribeClusterRequest::default().with_unknown_tagged_field(tag, body.clone());
     Ok(client.send(Route::Any, build).await?.unknown_tagged_fields.remove(&tag))
 }

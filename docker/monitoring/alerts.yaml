@@ -160,3 +160,22 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations: {summary: "Mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind: see `ottla mirror status {{ $labels.mirror }}`"}
+      - alert: OttlaTableUnhealthy
+        expr: max by (topic) (ottla_iceberg_state{state=~"failing|unknown|starting"}) > 0
+        for: 10m
+        labels: {severity: page}
+        annotations: {summary: "The Iceberg table of {{ $labels.topic }} is failing, or its lag is unknown: `ottla cluster health` shows the cause and the fix"}
+      - alert: OttlaTableLagging
+        expr: max by (topic) (ottla_iceberg_lag_seconds > 3 * ottla_iceberg_lag_target_seconds) > 300
+        for: 15m
+        labels: {severity: ticket}
+        annotations: {summary: "The Iceberg table of {{ $labels.topic }} is {{ $value | humanizeDuration }} behind: see `ottla cluster health`"}
+      - alert: OttlaTableNotCatchingUp
+        expr: max by (topic) (deriv(ottla_iceberg_lag_records[15m]) >= 0 and on (topic) ottla_iceberg_state{state="catching-up"})
+        for: 30m
+        labels: {severity: ticket}
+        annotations: {summary: "The backlog of the Iceberg table of {{ $labels.topic }} is not shrinking: check the leaders' CPU and the store"}
+      - alert: OttlaTableGap
+        expr: max(ottla_cluster_risks{kind="table_gap"}) > 0
+        labels: {severity: ticket}
+        annotations: {summary: "An Iceberg table differs from its topic: `ottla cluster health` shows the offsets"}

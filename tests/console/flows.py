@@ -27,6 +27,7 @@ from schema_flows import SCHEMA_FLOWS
 from sign_in_flows import SIGN_IN_FLOWS
 from standstill import Program, hanging, held_back, poisoned, read_at_follower, without_topic
 from stage import READ_CLIPBOARD, Broker, Stage, until
+from table_flows import TABLE_FLOWS
 
 MARKUP = '<img src=x onerror="window.hit=1"><b>bold</b>'
 SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule required;"
@@ -643,5 +644,5 @@ def every_page(stage: Stage) -> None:
 
 FLOWS: list[Callable[[Stage], None]] = [
     first_ten_seconds, records, odd_records, stuck_consumer, standstill, transactions, users, access, read_only, strangers, prefix, over_tls, cluster, follower, many_groups, seven_tabs, every_page,
-    *HEALTH_FLOWS, *LAG_FLOWS, *MIRROR_FLOWS, *RECORD_FLOWS, *SCHEMA_FLOWS, *SIGN_IN_FLOWS,
+    *HEALTH_FLOWS, *LAG_FLOWS, *MIRROR_FLOWS, *RECORD_FLOWS, *SCHEMA_FLOWS, *SIGN_IN_FLOWS, *TABLE_FLOWS,
 ]

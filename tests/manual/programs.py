@@ -1,6 +1,7 @@
-"""The programs on a machine's PATH: `ottla`, Apache Kafka's scripts over Maven's jars, and an S3 server."""
+"""The programs on a machine's PATH: `ottla`, Apache Kafka's scripts over Maven's jars, an S3 server, and readers of Iceberg tables."""
 import runpy
 import shlex
+import subprocess
 import sys
 from pathlib import Path
 
@@ -38,6 +39,11 @@ KAFKA_SCRIPTS = {
 }
 
 
+def write_script(file: Path, command: list[str]) -> None:
+    file.write_text(f'#!/bin/sh\nexec {shlex.join(command)} "$@"\n')
+    file.chmod(0o755)
+
+
 def install(folder: Path, ottla: Path, *, with_s3: bool) -> None:
     """Fills the folder. The downloads are shared with the steps of tests/compat."""
     sys.path.append(str(ROOT / "tests/compat"))
@@ -48,8 +54,19 @@ def install(folder: Path, ottla: Path, *, with_s3: bool) -> None:
         jars = mirror_maker if name == "connect-mirror-maker" else kafka
         # The performance data would go to the host's /tmp.
         java = compat["java"](jars, "512m", "WARN", "-XX:-UsePerfData", main)
-        (folder / name).write_text(f'#!/bin/sh\nexec {shlex.join(java)} "$@"\n')
-        (folder / name).chmod(0o755)
+        write_script(folder / name, java)
         (folder / f"{name}.sh").symlink_to(name)
     if with_s3:
         (folder / "versitygw").symlink_to(runpy.run_path(str(ROOT / "tests/compat/objects"))["versitygw"](CACHE))
+
+
+def install_table_readers(folder: Path) -> None:
+    """Adds DuckDB's CLI and a Python with PyIceberg. They share their packages with tests/iceberg, and download nothing when they run."""
+    tools = runpy.run_path(str(ROOT / "tests/iceberg/iceberg_tools.py"))
+    python = tools["python"]()
+    duckdb = tools["COMPAT"]["packages"](CACHE, f"duckdb-cli=={tools['DUCKDB']}") / "duckdb_cli/duckdb"
+    subprocess.run([python, "-Bc", "import iceberg_tools; iceberg_tools.duckdb_connection()"], cwd=tools["HERE"], check=True)
+    extensions = str(python.parents[1] / "duckdb-extensions").replace("'", "''")
+    settings = f"SET extension_directory = '{extensions}'; SET autoinstall_known_extensions = false"
+    write_script(folder / "duckdb", [str(duckdb), "-cmd", settings])
+    write_script(folder / "python-with-pyiceberg", [str(python)])

@@ -6,13 +6,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use futures_util::future::join;
 use ottla_balancer::admin::{Compaction, Rebalance, Request, Response};
-use ottla_balancer::{Action, BrokerId, BrokerState, Plan, Step, add_leaderless_names};
+use ottla_balancer::{Action, BrokerId, BrokerState, Plan, Report, Step, add_leaderless_names};
 use ottla_broker_cluster::groups::{preferred_transfer, request_transfers};
 use ottla_broker_cluster::unclean_election::{self, PartitionRef};
 use ottla_coordinator::metadata::{
     AdminState, ControllerError, PartitionImage, Release, SetAdminState, UnpinPartitions,
 };
+use ottla_iceberg_model::health as table_health;
 use ottla_mirroring_model::admin::MirrorStatus;
 use ottla_mirroring_model::health as mirror_health;
 use ottla_protocol::error_code::ErrorCode;
@@ -80,7 +82,7 @@ fn require_broker(snapshot: &Snapshot, id: BrokerId) -> Result<(), Failure> {
     Err(ControllerError::BrokerIdNotRegistered(NodeId(id)).into())
 }
 
-fn report(snapshot: &Snapshot, mirrors: &[Arc<MirrorStatus>], visible: &VisibleTopics) -> Response {
+fn report(snapshot: &Snapshot, mirrors: &[Arc<MirrorStatus>], visible: &VisibleTopics) -> Report {
     let only = match visible {
         VisibleTopics::All => None,
         VisibleTopics::Only(topics) => Some(topics),
@@ -97,7 +99,7 @@ fn report(snapshot: &Snapshot, mirrors: &[Arc<MirrorStatus>], visible: &VisibleT
         broker.joining = snapshot.joining.contains(&broker.id);
     }
     mirror_health::extend_report(&mut report, &snapshot.image, mirrors, only);
-    Response::Report(report)
+    report
 }
 
 fn may_stop(
@@ -204,11 +206,7 @@ impl Balancer {
         visible: VisibleTopics,
     ) -> Result<Response, Failure> {
         match request {
-            Request::Report => {
-                let mirrors = (self.parts.mirrors)();
-                let build = move |snapshot: Snapshot| report(&snapshot, &mirrors, &visible);
-                Ok(self.observe(Purpose::Planning, build).await?)
-            }
+            Request::Report => self.health(visible).await,
             Request::MayStop { broker } => {
                 self.observe(Purpose::Stopping, move |snapshot| {
                     may_stop(&snapshot, broker, &visible)
@@ -263,6 +261,18 @@ impl Balancer {
             Request::FinalizeUpgrade { dry_run } => Ok(self.finalize_upgrade(dry_run).await??),
             Request::Unknown => Err(Failure::Unsupported),
         }
+    }
+
+    async fn health(self: &Arc<Self>, visible: VisibleTopics) -> Result<Response, Failure> {
+        let mirrors = (self.parts.mirrors)();
+        let build = move |snapshot: Snapshot| (report(&snapshot, &mirrors, &visible), visible);
+        // Both wait for a broker that hangs, so they run at the same time.
+        let (observed, tables) =
+            join(self.observe(Purpose::Planning, build), (self.parts.tables)()).await;
+        let (mut report, visible) = observed?;
+        let now = self.parts.clock.now().wall;
+        table_health::extend_report(&mut report, &tables, &|topic| visible.contains(topic), now);
+        Ok(Response::Report(report))
     }
 
     async fn preview_unclean_election(

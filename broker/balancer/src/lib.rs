@@ -27,12 +27,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use ottla_balancer::{Millis, Report, StopVerdict};
 use ottla_broker_cluster::Cluster;
 use ottla_broker_cluster::leaders::Leaders;
 use ottla_broker_cluster::voters::Voters;
 use ottla_broker_metadata::service::MetadataService;
 use ottla_broker_metadata::topics::Topics;
+use ottla_iceberg_model::status::TableStatus;
 use ottla_mirroring_model::admin::MirrorStatus;
 use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
@@ -55,6 +57,9 @@ pub type BackupAge = Box<dyn Fn() -> Duration + Send + Sync>;
 /// Returns the latest status of each mirror that this node knows, without I/O.
 pub type MirrorStatuses = Box<dyn Fn() -> Vec<Arc<MirrorStatus>> + Send + Sync>;
 
+/// Asks the brokers for the status of each Iceberg table.
+pub type TableStatuses = Box<dyn Fn() -> BoxFuture<'static, Vec<TableStatus>> + Send + Sync>;
+
 /// Constructor arguments of [`Balancer`].
 pub struct BalancerParts {
     pub me: NodeId,
@@ -70,6 +75,7 @@ pub struct BalancerParts {
     /// The age from which a backup is stale.
     pub backup_age_max: Duration,
     pub mirrors: MirrorStatuses,
+    pub tables: TableStatuses,
     pub config: Arc<LiveConfig>,
     pub clock: Clock,
     pub host: Host,

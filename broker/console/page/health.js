@@ -6,7 +6,7 @@ import { bytes, count, span } from './words.js';
 
 /** @typedef {{kind: string, partitions: number, severity: string, subject: string, message: string, advice: string, command: string | null}} Risk */
 /** @typedef {{topic: string, partition: number, from: number[], to: number[], reason: string, size_bytes: number | null, copied_bytes: number, time_left_ms: number | null, stalled: string | null}} Move */
-/** @typedef {{mode: string, lacks_controller?: boolean, brokers: import('./load.js').Broker[], risks: Risk[], moves: Move[], moves_total: number, bytes_left: number, time_left_ms: number | null, blockers: {message: string, remaining_ms: number | null}[]}} Report */
+/** @typedef {{mode: string, lacks_controller?: boolean, brokers: import('./load.js').Broker[], risks: Risk[], table_notes?: string[], moves: Move[], moves_total: number, bytes_left: number, time_left_ms: number | null, blockers: {message: string, remaining_ms: number | null}[]}} Report */
 /** @typedef {{report?: Report | null, problem?: import('./ask.js').Problem}} Health */
 
 /** The controller asks every broker for each report. */
@@ -42,7 +42,7 @@ export function headline({ report, problem }) {
   if (report === undefined) return ['idle', 'Checking…'];
   const [worst] = report?.risks ?? [];
   if (!report || !worst || worst.severity === 'info') return ['good', 'Ready'];
-  if (worst.severity === 'error' && worst.kind.startsWith('mirror_')) return ['bad', `${capitalized(worst.subject)} is unhealthy`];
+  if (worst.severity === 'error' && (worst.kind.startsWith('mirror_') || worst.subject.startsWith('Iceberg table'))) return ['bad', `${capitalized(worst.subject)} is unhealthy`];
   if (worst.severity === 'error') return ['bad', `${capitalized(worst.subject)}: ${worst.message}`];
   return ['warn', `Ready, with ${count(report.risks.length, 'risk')}`];
 }
@@ -61,7 +61,8 @@ export const RiskItem = ({ risk }) => html`<li>
 /** @param {{report: Report}} props */
 export const Risks = ({ report }) => html`<section aria-label="Risks"><h2>Risks</h2>
   ${report.risks.length ? html`<ul class="why">${report.risks.map((risk) => html`<${RiskItem} risk=${risk} />`)}</ul>`
-    : html`<p><${State} kind="good">None found</${State}></p>`}</section>`;
+    : html`<p><${State} kind="good">None found</${State}></p>`}
+  ${report.table_notes?.map((note) => html`<p class="dim">Note: ${note}</p>`)}</section>`;
 
 /** @param {{move: Move}} props */
 const MoveRow = ({ move }) => html`<tr><th scope="row"><a href=${to(['topics', move.topic], { tab: 'partitions' })}>${move.topic}-${move.partition}</a></th>

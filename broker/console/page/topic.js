@@ -1,7 +1,8 @@
-// One topic: its records, partitions, settings and readers.
+// One topic: its records, partitions, settings, readers and Iceberg table.
 import { useState } from './vendor/hooks.js';
 import { ask, useAnswer } from './ask.js';
 import { focused, html, State, to, Trouble } from './view.js';
+import { IcebergTable, mayHaveTable } from './iceberg.js';
 import { MirrorMark } from './mirrors.js';
 import { GroupRows } from './overview.js';
 import { PartitionChanges } from './partition-changes.js';
@@ -75,13 +76,15 @@ export function Topic({ name, place, session }) {
   const { tab = 'records' } = place.params;
   const { answer: of, problem, again } = useAnswer('topic', { name });
   const unavailable = of?.partition_list.filter((/** @type {any} */ one) => one.end == null).length;
-  const tabs = [['records', 'Records'], ['partitions', 'Partitions'], ['settings', 'Settings'], ['groups', 'Groups'], ...(session.may_change ? [['send', 'Send']] : [])];
+  const tabs = [['records', 'Records'], ['partitions', 'Partitions'], ['settings', 'Settings'], ['groups', 'Groups'],
+    ...(of && mayHaveTable(of.settings) ? [['iceberg', 'Iceberg']] : []), ...(session.may_change ? [['send', 'Send']] : [])];
   const pages = {
     records: () => html`<${Records} topic=${of} params=${place.params} may=${session.may_change} />`,
     partitions: () => html`<${Partitions} of=${of} />${session.may_change && html`<${PartitionChanges} topic=${of} done=${again} />`}`,
     settings: () => html`<${Settings} settings=${of.settings} resource=${{ topic: name }} may=${session.may_change} done=${again} />${session.may_change && html`<${Delete} name=${name} />`}`,
     groups: () => (of.groups.length ? html`<table><thead><tr><th scope="col">Group</th><th scope="col">State</th><th scope="col" class="more">Kind</th><th scope="col" class="right">Lag here</th></tr></thead><tbody><${GroupRows} groups=${of.groups} /></tbody></table>${of.readers > of.groups.length && html`<p class="pages">${of.groups.length} of ${number(of.readers)} are shown. <a href=${to(['groups'])}>Find another one</a></p>`}`
       : html`<p class="empty">No group reads this topic yet. A consumer group appears when it subscribes or commits, a share group with its first fetch.</p>`),
+    iceberg: () => html`<${IcebergTable} key=${name} name=${name} />`,
     send: () => html`<${Send} topic=${name} done=${again} />`,
   };
   return html`<div class="bar"><h1>${name}</h1>

@@ -70,6 +70,7 @@ mod search;
 mod sessions;
 mod share_groups;
 mod subjects;
+mod tables;
 mod topics;
 mod transactions;
 mod users;

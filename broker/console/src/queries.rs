@@ -16,7 +16,7 @@ use crate::error::ConsoleError;
 use crate::response_cache::QueryResult;
 use crate::{
     access, acls, brokers, configs, encoder, groups, health, mirrors, overview, partitions,
-    position, produce, quotas, records, reset, subjects, topics, transactions, users,
+    position, produce, quotas, records, reset, subjects, tables, topics, transactions, users,
 };
 
 /// Queries for the current state. Their response is cached until the next cluster sample, and a page can
@@ -34,6 +34,7 @@ const LIVE_QUERIES: &[&str] = &[
     "brokers",
     "mirrors",
     "mirror-topic",
+    "table",
     "access",
 ];
 
@@ -75,6 +76,7 @@ async fn dispatch(context: &QueryContext, name: &str, body: &str) -> Result<Valu
         "brokers" => brokers::list(context).await,
         "mirrors" => mirrors::list(context, parse_args(body)?).await,
         "mirror-topic" => mirrors::topic(context, parse_args(body)?).await,
+        "table" => tables::describe(context, parse_args(body)?).await,
         "access" => access::list(context).await,
         "may" => access::check_access(context, parse_args(body)?).await,
         _ => Err(ConsoleError::not_found(format!("unknown query: {name}"))),

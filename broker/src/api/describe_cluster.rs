@@ -3,13 +3,14 @@
 //! Behaviour: returns the brokers' addresses for the client's listener, the controller and the cluster id
 //! (KIP-700). This is a broker endpoint, so a request for a controller endpoint (KIP-919) gets an error.
 //! Version 2 can include fenced brokers (KIP-1073). Ottla's tagged fields carry a request for this broker's
-//! backup (`ottla_backup::status`), the balancer or the schema registry.
+//! backup (`ottla_backup::status`), the balancer, mirrors, Iceberg tables or the schema registry.
 //! The response to a registry request has nothing else.
 //! Differences from Apache Kafka: none intended.
 
 mod backup;
 mod balancer;
 mod mirroring;
+mod tables;
 
 use std::sync::Arc;
 
@@ -43,7 +44,9 @@ impl ApiHandler for DescribeCluster {
             Some(Err(refusal)) => return Reply::message(refusal.to_kafka()),
             None => {}
         }
-        if let Some(reply) = mirroring::respond(ctx, &request) {
+        if let Some(reply) =
+            mirroring::respond(ctx, &request).or_else(|| tables::respond(ctx, &request))
+        {
             return reply;
         }
         if let Some((code, message)) = endpoint_error(request.endpoint_type) {

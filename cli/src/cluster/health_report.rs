@@ -98,6 +98,7 @@ pub(super) fn build(
         .extract_if(.., |one| one.severity == "info")
         .map(|one| format!("risk: {}: {}", one.subject, one.finding))
         .chain(cluster.iter().flat_map(|cluster| &cluster.mirrors).map(mirror_lag))
+        .chain(cluster.iter().flat_map(|one| &one.table_notes).map(|note| format!("note: {note}")))
         .chain(cluster.and_then(last_scrub))
         .chain(cluster.and_then(unfinalized_upgrade))
         .chain(remarks.into_iter().map(|one| format!("note: {}", one.finding)))

@@ -1,5 +1,7 @@
-//! `ottla topic describe`: shows each topic's summary, partitions, tiered storage status and non-default
-//! configs. Read-only.
+//! `ottla topic describe`: shows each topic's summary, partitions, tiered storage status, Iceberg table and
+//! non-default configs. Read-only.
+
+mod iceberg;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,6 +16,7 @@ use ottla_mirroring_model::admin::{Request, Response};
 use ottla_protocol::model::kafka_uuid_text;
 use serde::Serialize;
 
+use self::iceberg::TableItem;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output::{CellKind, Column, Report};
@@ -83,6 +86,7 @@ enum Section {
     Summary,
     Partitions,
     Tiers,
+    Iceberg,
     Configs,
 }
 
@@ -101,6 +105,15 @@ struct Item {
     configs: Vec<ConfigItem>,
     #[serde(skip_serializing_if = "Option::is_none")]
     mirror: Option<MirrorItem>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    iceberg: Option<TableItem>,
+}
+
+impl Item {
+    fn table_mode(&self) -> Option<&str> {
+        let config = self.configs.iter().find(|config| config.name == "ottla.iceberg.mode")?;
+        config.value.as_deref().filter(|mode| !mode.trim().eq_ignore_ascii_case("off"))
+    }
 }
 
 #[derive(Serialize, Debug)]
@@ -191,6 +204,10 @@ pub(super) async fn run(context: &Context, args: &DescribeArgs) -> Result<Report
         items.push(item(topic, &details, configs));
     }
     Box::pin(add_mirrors(&client, &mut items)).await;
+    // A topic whose configs could not be read may have a table too.
+    if !failures.is_empty() || items.iter().any(|item| item.table_mode().is_some()) {
+        Box::pin(add_tables(&client, &mut items)).await;
+    }
     Ok(report(&items, &args.section).with_errors(failures))
 }
 
@@ -211,6 +228,17 @@ async fn add_mirrors(client: &Client, items: &mut [Item]) {
                 problem: problem.map(|problem| problem.cause.clone()),
             })
         });
+    }
+}
+
+async fn add_tables(client: &Client, items: &mut [Item]) {
+    let tables = match &*items {
+        [] => return,
+        [only] => iceberg::fetch(client, Some(&only.name)).await,
+        _ => iceberg::fetch(client, None).await,
+    };
+    for item in items {
+        item.iceberg = TableItem::new(&item.name, item.table_mode(), &tables);
     }
 }
 
@@ -272,6 +300,7 @@ fn item(topic: &TopicView, details: &PartitionDetails, configs: Vec<ConfigItem>)
         partitions,
         configs,
         mirror: None,
+        iceberg: None,
     }
 }
 
@@ -311,6 +340,9 @@ fn report(items: &[Item], sections: &[Section]) -> Report {
                 TIER_COLUMNS,
                 rows::from_items(&item.partitions),
             );
+        }
+        if let Some(table) = item.iceberg.as_ref().filter(|_| wants(Section::Iceberg)) {
+            report = table.add_to(report, &item.name);
         }
         if wants(Section::Configs) {
             report = report.with_view(

@@ -21,6 +21,7 @@ mod restore;
 mod schemas;
 mod security;
 mod shutdown;
+mod table_status;
 mod terminal;
 mod topics;
 mod transactions;

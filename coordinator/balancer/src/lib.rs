@@ -50,3 +50,4 @@ pub use reason::{Reason, ReasonKind};
 pub use removal::{RemovalError, check_removal};
 pub use report::{BrokerReport, MirrorReport, MoveReport, Report, Risk, RiskKind, Severity};
 pub use settings::{MOVE_RATE_MIN, Mode, Settings};
+pub use text::quote_last_argument;

@@ -40,6 +40,9 @@ pub struct Report {
     /// The mirrors that still copy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub mirrors: Vec<MirrorReport>,
+    /// Remarks on the Iceberg tables of visible topics, which fail no check.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub table_notes: Vec<String>,
 }
 
 /// A mirror's lag, which is `None` where it is unknown.
@@ -155,6 +158,10 @@ risk_kinds! {
     MirrorNearRetention = "mirror_near_retention",
     MirrorLagging = "mirror_lagging",
     MirrorPaused = "mirror_paused",
+    TableFailing = "table_failing",
+    TableUnknown = "table_unknown",
+    TableLagging = "table_lagging",
+    TableGap = "table_gap",
 }
 
 /// A risk and its fix. Each kind lists ten topics; one more entry sums up the others and the hidden ones.
@@ -182,7 +189,7 @@ pub struct Risk {
 
 impl Risk {
     /// Whether it makes the cluster unhealthy: a partition lacks a replica, refuses clients, or has lost
-    /// records without an operator's consent; or a mirror is not known to work.
+    /// records without an operator's consent; or a mirror or an Iceberg table is not known to work.
     #[must_use]
     pub fn is_failure(&self) -> bool {
         match self.kind {
@@ -192,7 +199,9 @@ impl Risk {
             | RiskKind::UnderReplicated
             | RiskKind::MirrorFailed
             | RiskKind::MirrorError
-            | RiskKind::MirrorLagUnknown => true,
+            | RiskKind::MirrorLagUnknown
+            | RiskKind::TableFailing
+            | RiskKind::TableUnknown => true,
             RiskKind::RecordsSetAside => self.severity == Severity::Error,
             _ => false,
         }

@@ -23,7 +23,8 @@ pub(crate) fn duration(millis: Millis) -> String {
 }
 
 /// The last argument of a command, such that neither a shell nor the flag parser interprets it.
-pub(crate) fn quote_last_argument(text: &str) -> String {
+#[must_use]
+pub fn quote_last_argument(text: &str) -> String {
     let separator = if text.starts_with('-') { "-- " } else { "" };
     if text.chars().all(|c| c.is_ascii_alphanumeric() || "._-:".contains(c)) {
         return format!("{separator}{text}");

@@ -86,6 +86,8 @@ fn every_risk_is_found_and_has_its_fix() {
     check(BalancingOff, enable, |_| ());
     // `ottla_mirroring_model::health` finds and tests these.
     kinds.extend(RiskKind::ALL.iter().filter(|kind| kind.name().starts_with("mirror_")));
+    // And `ottla_iceberg_model::health` these.
+    kinds.extend(RiskKind::ALL.iter().filter(|kind| kind.name().starts_with("table_")));
     assert_eq!(kinds, RiskKind::ALL);
 }
 

@@ -104,6 +104,22 @@ async fn mirror_series() -> BTreeSet<String> {
     &copying | &exported_series(&cluster)
 }
 
+/// The series of a broker whose table has caught up.
+async fn table_series() -> BTreeSet<String> {
+    let store = tempfile::TempDir::new().unwrap();
+    let cluster = TestCluster::builder()
+        .config("ottla.iceberg.store", &format!("file://{}", store.path().display()))
+        .config("ottla.http.listener", "127.0.0.1:0")
+        .topic_with("t", |topic| topic.config("ottla.iceberg.mode", "raw"))
+        .start()
+        .await
+        .unwrap();
+    cluster.produce("t", 0, &[(b"k", b"v")]).await.unwrap();
+    let scrape = || get(cluster.http_address_of(1).unwrap(), "/metrics");
+    wait_until("a row", || scrape().contains(r#"ottla_iceberg_rows{topic="t"} 1"#).then_some(()));
+    exported_series(&cluster)
+}
+
 #[tokio::test]
 async fn a_replaced_certificate_is_reported_without_a_tls_connection() {
     let dir = tempfile::TempDir::new().unwrap();
@@ -158,6 +174,7 @@ async fn every_series_in_dashboards_and_alerts_is_exported() {
         .collect();
     assert!(wanted.len() > 30, "{wanted:?}");
     let wanted = &wanted - &Box::pin(mirror_series()).await;
+    let wanted = &wanted - &Box::pin(table_series()).await;
     let with_tls = start_with_tls(&key_store_path("plain.pem")).await;
     let missing = |wanted: &BTreeSet<String>| -> Vec<String> {
         let exported = &exported_series(&cluster) | &exported_series(&with_tls);

@@ -1,0 +1,48 @@
+//! Authorizes the requests about Iceberg tables, which arrive in tagged fields of DescribeCluster.
+//!
+//! The status needs Describe on the cluster, and shows only topics that the client may describe.
+
+use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
+use ottla_iceberg_model::admin::{Response, Tables};
+use ottla_protocol::extensions::{TABLE_CALL, TABLE_STATUS};
+use ottla_security::acl::{Operation, ResourceKind};
+
+use crate::api::handler::{Reply, RequestContext};
+
+/// `None` if the request is not about tables.
+pub(super) fn respond(
+    ctx: &RequestContext,
+    request: &DescribeClusterRequest,
+) -> Option<Reply<DescribeClusterResponse>> {
+    let (fields, service) = (&request.unknown_tagged_fields, &ctx.services.tables);
+    if let Some(call) = fields.get(&TABLE_CALL.tag()).filter(|_| ctx.may_use(&TABLE_CALL)) {
+        let served = service.serve(call.clone());
+        return Some(Reply::staged(async move {
+            DescribeClusterResponse::default()
+                .with_unknown_tagged_field(TABLE_CALL.tag(), served.await)
+        }));
+    }
+    let wanted = fields.get(&TABLE_STATUS.tag())?.clone();
+    if !ctx.may_use(&TABLE_STATUS) {
+        return Some(reply(&Response::Denied));
+    }
+    let (statuses, catalog, viewer) = (service.statuses(), service.catalog(), ctx.permissions());
+    // Held, so that a connection has one such request in progress.
+    Some(Reply::Held(Box::pin(async move {
+        let (mut tables, describe) = (statuses.await, 1 << Operation::Describe.id());
+        tables.retain(|table| wanted.is_empty() || wanted == table.topic.as_bytes());
+        if let Some(viewer) = viewer {
+            tables.retain(|table| {
+                viewer.authorized_operations(describe, ResourceKind::Topic, &table.topic) != 0
+            });
+        }
+        reply(&Response::Status(Tables { catalog, tables }))
+    })))
+}
+
+fn reply(response: &Response) -> Reply<DescribeClusterResponse> {
+    let field = serde_json::to_vec(response).unwrap_or_default().into();
+    Reply::message(
+        DescribeClusterResponse::default().with_unknown_tagged_field(TABLE_STATUS.tag(), field),
+    )
+}
