@@ -148,4 +148,3 @@ fn a_truncated_manifest_is_an_error() {
         assert!(manifest::read(&JAVA[1][..length], &listed).is_err(), "{length}");
     }
 }
-#[test] fn dump(){ let (s,p)=table(); let mut f=file(); for i in 0..9 {f.columns.insert(i,f.columns[&2].clone());} let e=[ManifestEntry::added(f,KEY)]; let mut best=std::time::Duration::MAX; for _ in 0..40 { let t=std::time::Instant::now(); let (b,mut m)=manifest::write(&s,&p,KEY,&e).unwrap(); manifest::read(&b,&m).unwrap(); m.path="/tmp/ff/o.avro".into(); let l=manifest_list::write(KEY,None,&vec![m;8]).unwrap(); manifest_list::read(&l).unwrap(); best=best.min(t.elapsed()); std::fs::write("/tmp/ff/o.avro",b).unwrap(); std::fs::write("/tmp/ff/l.avro",l).unwrap();} println!("BEST {best:?}");}

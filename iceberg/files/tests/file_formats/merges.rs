@@ -127,4 +127,3 @@ fn incompressible_rows_merge_within_the_budget() {
     let (merged, usage) = watch(|| merge(&[&file; 12]));
     assert!(usage.grown < merged.bytes.len() + (32 << 20), "{usage:?}");
 }
-#[test] fn dump(){ let f=|v:f64| {let n=nested(1); let mut c:Vec<_>=n.schema().fields().iter().cloned().zip(n.columns().iter().cloned()).collect(); c.push(column(20,"f",arrow_array::Float64Array::from(vec![1.0,v,-0.0]))); write(&[batch(c)])}; std::fs::write("/tmp/ff/m.parquet",merge(&[&f(2.0),&f(f64::NAN)]).bytes).unwrap(); std::fs::write("/tmp/ff/w.parquet",f(f64::NAN).bytes).unwrap();}
