@@ -1,7 +1,7 @@
 //! [`Partitions`]: writes one file for each table partition, with one open writer at a time.
 //!
-//! The first partition that fills most of a batch is compressed as its rows arrive. The rows of the others are
-//! held until the end.
+//! The first partition that fills most of a batch is compressed as its rows arrive. The rows of the others
+//! are held until the end.
 
 use std::collections::BTreeMap;
 use std::mem;
