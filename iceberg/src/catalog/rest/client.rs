@@ -64,8 +64,8 @@ impl Reply {
     pub(super) fn success(self, action: &str) -> Result<Value, Problem> {
         let Self { status, body, message } = self;
         let fix = match status {
-            200..300 => return Ok(body),
-            300..400 | 404 => CHECK_ADDRESS,
+            200..=299 => return Ok(body),
+            300..=399 | 404 => CHECK_ADDRESS,
             401 | 419 => CHECK_LOGIN,
             403 => "grant the broker's account that right in the catalog",
             _ => "see the catalog's log; the broker will retry",
