@@ -21,6 +21,7 @@
 
 mod filter;
 mod group;
+pub(crate) mod merge;
 mod offset_map;
 pub mod range;
 mod reader;

@@ -24,18 +24,19 @@ pub mod seal;
 pub mod segment;
 mod settings;
 
+pub use cleaner::merge::MergeError;
 pub use error::{AppendError, Damage, DamageFault, LogError, ReadError};
 pub use handles::HandleCache;
 pub use index::AbortedTxn;
 pub use log::snapshot_transfer::{
-    IncomingLog, IncomingLogError, LogManifest, OutgoingLog, ReplaceLogError,
+    IncomingLog, IncomingLogError, LogManifest, OutgoingLog, ReplaceLogError, ReplacedDir,
 };
 pub use log::{
     AffectedTransaction, AfterDamage, AppendInfo, CloseStep, ClosedRange, CopyCheck, DamagedRange,
-    DeletedSegment, DeletionReason, Inspection, LeaderAppend, LeaderBatch, LocatedRead, LogHealth,
-    LogRead, LogResources, LogSlice, MinOneBatch, OpenContext, PartitionLog, RecoveryReport,
-    Replacement, Shutdown, TailBudget, TieredRange, TimestampedOffset, TornTail, UnsyncedDamage,
-    Verification,
+    DeletedSegment, DeletionReason, Inspection, IntactRead, IntactRequest, LeaderAppend,
+    LeaderBatch, LocatedRead, LogHealth, LogRead, LogResources, LogSlice, MinOneBatch, OpenContext,
+    PartitionLog, Rebuild, RebuildError, RebuildOptions, RecoveryReport, Replacement, Shutdown,
+    TailBudget, TieredRange, TimestampedOffset, TornTail, UnsyncedDamage, Verification,
 };
 pub use producer_state::{AppendOrigin, ProducerError, VerificationGuard, VerificationMode};
 pub use remote_state_file::RemoteStateFile;

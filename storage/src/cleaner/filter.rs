@@ -212,7 +212,7 @@ enum Keep {
 }
 
 /// Rebuilds the batch with only the `kept` records.
-fn rebuild_batch(
+pub(super) fn rebuild_batch(
     header: &BatchHeader,
     kept: &[Record<'_>],
     horizon: Option<Timestamp>,
@@ -246,7 +246,7 @@ fn rebuild_batch(
 
 /// Builds the batch without records. The header preserves the offset range and the producer's state (Kafka's
 /// `DefaultRecordBatch.writeEmptyHeader`).
-fn empty_batch(header: &BatchHeader) -> Bytes {
+pub(super) fn empty_batch(header: &BatchHeader) -> Bytes {
     let mut attributes =
         Attributes::default().with_timestamp_type(header.attributes.timestamp_type());
     if header.attributes.is_transactional() {

@@ -23,7 +23,7 @@ use crate::segment::{BatchBoundary, Expected, Segment, SegmentReader, SharedDama
 
 /// The size of a segment whose file and seal are both incomplete. No position is larger.
 pub(super) const UNKNOWN_SIZE: u64 = i32::MAX as u64;
-const UNKNOWN_END: Offset = Offset(i64::MAX);
+pub(super) const UNKNOWN_END: Offset = Offset(i64::MAX);
 
 /// Consecutive batches of one segment that are damaged or missing.
 #[derive(Clone, Debug)]
@@ -371,7 +371,7 @@ impl PartitionLog {
         Ok(Expected { base, end, gaps, gap_at_end, epochs, gap_offsets })
     }
 
-    fn checkpointed_epochs(&self, seals: &Seals) -> Option<LeaderEpochCache> {
+    pub(super) fn checkpointed_epochs(&self, seals: &Seals) -> Option<LeaderEpochCache> {
         let bytes =
             self.dir.read_small(&self.path_of(LEADER_EPOCH_CHECKPOINT), 64 << 20).ok()??;
         let is_valid = seals.is_valid_epoch_crc(crc32c::crc32c(&bytes), self.flushed());

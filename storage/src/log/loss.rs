@@ -255,7 +255,12 @@ impl PartitionLog {
 }
 
 /// Copies as much of `range` as `source` has.
-fn copy(source: &dyn File, range: Range<u64>, target: &dyn File, position: u64) -> io::Result<()> {
+pub(super) fn copy(
+    source: &dyn File,
+    range: Range<u64>,
+    target: &dyn File,
+    position: u64,
+) -> io::Result<()> {
     let end = range.end.min(source.len()?);
     for at in (range.start..end).step_by(COPY_BYTES as usize) {
         let bytes = source.read_bytes_at(at, COPY_BYTES.min(end - at) as usize)?;

@@ -169,7 +169,7 @@ impl ReplacedDir {
 pub struct IncomingLog {
     fs: Arc<dyn FileSystem>,
     dir: PathBuf,
-    log: Option<PartitionLog>,
+    pub(super) log: Option<PartitionLog>,
     manifest: LogManifest,
     state: BytesMut,
     /// The received bytes of an incomplete batch.
@@ -499,7 +499,7 @@ impl IncomingLog {
         whole.freeze()
     }
 
-    fn append(&mut self, mut batches: Bytes, now: Now) -> Result<(), IncomingLogError> {
+    pub(super) fn append(&mut self, mut batches: Bytes, now: Now) -> Result<(), IncomingLogError> {
         let Some(log) = &mut self.log else {
             return Err(IncomingLogError::Invalid("data after the end of the transfer".to_owned()));
         };
@@ -582,7 +582,12 @@ impl IncomingLog {
         let path = log.path_of(SNAPSHOT_MARKER_FILE);
         let marker = log.dir.write_small(&path, marker).map_err(LogError::io("write", &path))?;
         log.durability.add_file(marker);
-        log.close_clean(now)?;
+        self.make_durable(now)
+    }
+
+    /// The last step before the log may replace another.
+    pub(super) fn make_durable(&mut self, now: Now) -> Result<(), IncomingLogError> {
+        self.log.iter_mut().try_for_each(|log| log.close_clean(now))?;
         let root = self.dir.parent().unwrap_or(&self.dir);
         self.fs.sync_dir(root).map_err(LogError::io("sync", root))?;
         self.complete = true;

@@ -7,5 +7,6 @@ mod fixture;
 mod histories;
 mod model;
 mod power_loss;
+mod rebuilds;
 mod recent_damage;
 mod swaps;
