@@ -1,12 +1,14 @@
 //! Repairs this node's damaged replicas, whether a reader, the scrubber or startup found the damage.
 //!
-//! It first copies the damaged ranges from any other replica, or else from the object store. `choose` decides
-//! what follows if that fails.
+//! It first copies the damaged ranges from any other replica, or else from the object store. If their batches
+//! differ, it rebuilds the log. `choose` decides what follows if no rebuild can succeed.
 //!
-//! Invariant: an intact record is removed only after the leader has verified its own copy.
+//! Invariant: an intact record is removed only after its replacement is durable or, as the last resort, after
+//! the leader has verified its own copy.
 
 pub(crate) mod calls;
 mod ranges;
+mod rebuild;
 pub(crate) mod startup;
 
 use std::collections::BTreeMap;
@@ -23,37 +25,34 @@ use ottla_replication::partition::{Partition, UnrepairedRange};
 use ottla_replication::peer::AddressBook;
 use ottla_replication::raft::{GroupId, OnDamage};
 use ottla_replication::replicas::Replicas;
-use ottla_storage::{CopyCheck, Damage, DamagedRange};
+use ottla_storage::{CopyCheck, Damage, DamagedRange, RebuildError};
 use tokio::time::Instant;
 
 pub use self::ranges::StoredCopies;
 use self::ranges::{CopyOutcome, RangeRepair};
+use self::rebuild::{Attempt, Failure};
 use crate::Cluster;
 use crate::groups::METADATA_GROUP;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The least time between two searches of the object store for one range.
 const STORE_INTERVAL: Duration = Duration::from_secs(5);
+/// The least time between two rebuilds that the other replicas' logs do not allow.
+const REBUILD_INTERVAL: Duration = Duration::from_secs(3);
 
-/// What a replica does whose ranges could not be copied.
+/// What a replica does that cannot be rebuilt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Fallback {
     Wait,
-    /// Only a follower can be rebuilt.
+    /// Only a follower can be truncated.
     TransferLeadership,
     /// Truncates at the damage, and copies the rest from this leader.
-    Rebuild(NodeId),
+    Truncate(NodeId),
 }
 
-fn choose(
-    outcome: CopyOutcome,
-    failed_to_start: bool,
-    leader: Option<NodeId>,
-    me: NodeId,
-) -> Fallback {
+fn choose(failed_to_start: bool, leader: Option<NodeId>, me: NodeId) -> Fallback {
     match leader {
-        _ if outcome != CopyOutcome::Differs && !failed_to_start => Fallback::Wait,
-        Some(leader) if leader != me => Fallback::Rebuild(leader),
+        Some(leader) if leader != me => Fallback::Truncate(leader),
         Some(_) if !failed_to_start => Fallback::TransferLeadership,
         _ => Fallback::Wait,
     }
@@ -65,7 +64,9 @@ struct DamagedReplica {
     /// The damage that the ranges were found for.
     inspected: Option<Vec<Damage>>,
     ranges: Vec<(DamagedRange, UnrepairedRange)>,
-    next_fallback: Instant,
+    next_rebuild: Instant,
+    /// Whether a log changed during the last rebuild.
+    was_overtaken: bool,
     /// What the object store had at each offset, and when to look again.
     in_store: BTreeMap<Offset, (CopyOutcome, Instant)>,
 }
@@ -123,7 +124,8 @@ impl Repairer {
                     partition,
                     inspected: None,
                     ranges: Vec::new(),
-                    next_fallback: Instant::now(),
+                    next_rebuild: Instant::now(),
+                    was_overtaken: false,
                     in_store: BTreeMap::new(),
                 });
                 self.repair(id, &mut replica, failed.contains(&id)).await;
@@ -204,15 +206,55 @@ impl Repairer {
             {
                 self.replace_metadata(&repair, range.offsets().end).await;
             }
-        } else if let Some(cluster) =
-            self.cluster.as_ref().filter(|_| Instant::now() >= replica.next_fallback)
+        } else if (outcome == CopyOutcome::Differs || failed_to_start)
+            && Instant::now() >= replica.next_rebuild
         {
-            let (leader, began) =
-                (cluster.peers.leaderships().leader(&id).map(|claim| claim.leader), Instant::now());
-            self.fall_back(id, &repair, choose(outcome, failed_to_start, leader, cluster.me)).await;
-            // Another replica may have read its whole log for this.
-            replica.next_fallback = Instant::now() + began.elapsed() * 4;
+            Box::pin(self.rebuild(id, &repair, replica, failed_to_start)).await;
         }
+    }
+
+    async fn rebuild(
+        &self,
+        id: GroupId,
+        repair: &RangeRepair<'_>,
+        replica: &mut DamagedReplica,
+        failed_to_start: bool,
+    ) {
+        let Some(cluster) = self.cluster.as_deref().filter(|_| !repair.others().is_empty()) else {
+            return;
+        };
+        let (partition, began, mut pause) =
+            (repair.partition.name(), Instant::now(), Duration::ZERO);
+        let leader = cluster.peers.leaderships().leader(&id).map(|claim| claim.leader);
+        // A log without damaged ranges fails to start because it contradicts its journal.
+        let mut is_futile = failed_to_start;
+        if !replica.ranges.is_empty() {
+            let mut attempt = Attempt {
+                id,
+                repair,
+                cluster,
+                replicas: &self.replicas,
+                now: self.clock.now(),
+                delays_compaction: replica.was_overtaken,
+                unusable: Vec::new(),
+            };
+            let Err(error) = attempt.run().await else {
+                tracing::warn!(%partition, "rebuilt a damaged replica from all intact copies; check this disk");
+                replica.inspected = None;
+                return repair.partition.set_unrepaired_ranges(Vec::new());
+            };
+            tracing::warn!(%partition, %error, "cannot rebuild a damaged replica");
+            replica.was_overtaken = matches!(error, Failure::Rebuild(RebuildError::Changed));
+            if matches!(error, Failure::Rebuild(RebuildError::Merge(_))) {
+                pause = REBUILD_INTERVAL;
+            }
+            is_futile = attempt.is_futile(&error, leader, failed_to_start);
+        }
+        if is_futile {
+            self.fall_back(id, repair, choose(failed_to_start, leader, cluster.me)).await;
+        }
+        // The other replicas may have read their whole logs for this.
+        replica.next_rebuild = Instant::now() + pause + began.elapsed() * 4;
     }
 
     /// The image in memory is an intact copy of the metadata before `end`. Once the controller has written it
@@ -247,7 +289,7 @@ impl Repairer {
                     }
                 }
             }
-            Fallback::Rebuild(leader) => {
+            Fallback::Truncate(leader) => {
                 // Damage below the purge point empties the whole log.
                 if let Some(other) = repair.replica_on(leader)
                     && other.is_intact_from(Offset::ZERO).await
@@ -326,13 +368,14 @@ async fn combine_copies(
         let written = repair.write(range, replacement).await;
         return written.map_or(CopyOutcome::Unknown, |_| CopyOutcome::Progress);
     }
-    if !combined.lost_offsets().is_empty() {
-        report.lost = combined.lost_offsets();
-        let affected = repair.on_disk(move |partition| {
-            partition.inspect(|log, _| log.affected_transactions(&combined).ok())
-        });
-        report.transactions = affected.await.flatten();
+    if combined.lost_offsets().is_empty() {
+        return CopyOutcome::Differs;
     }
+    report.lost = combined.lost_offsets();
+    let affected = repair.on_disk(move |partition| {
+        partition.inspect(|log, _| log.affected_transactions(&combined).ok())
+    });
+    report.transactions = affected.await.flatten();
     CopyOutcome::NoCopy
 }
 
@@ -399,22 +442,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replica_is_rebuilt_only_under_another_leader_and_if_no_copy_can_help() {
+    fn a_replica_is_truncated_only_under_another_leader() {
         let (me, other) = (NodeId(1), NodeId(2));
-        for (outcome, failed, leader, expected) in [
-            (CopyOutcome::NoCopy, false, Some(other), Fallback::Wait),
-            (CopyOutcome::Unknown, false, Some(other), Fallback::Wait),
-            (CopyOutcome::Differs, false, Some(other), Fallback::Rebuild(other)),
-            (CopyOutcome::Differs, false, Some(me), Fallback::TransferLeadership),
-            (CopyOutcome::Differs, true, Some(me), Fallback::Wait),
-            (CopyOutcome::Differs, true, None, Fallback::Wait),
-            (CopyOutcome::NoCopy, true, Some(other), Fallback::Rebuild(other)),
+        for (failed, leader, expected) in [
+            (false, Some(other), Fallback::Truncate(other)),
+            (false, Some(me), Fallback::TransferLeadership),
+            (true, Some(me), Fallback::Wait),
+            (true, None, Fallback::Wait),
+            (true, Some(other), Fallback::Truncate(other)),
         ] {
-            assert_eq!(
-                choose(outcome, failed, leader, me),
-                expected,
-                "{outcome:?} {failed} {leader:?}"
-            );
+            assert_eq!(choose(failed, leader, me), expected, "{failed} {leader:?}");
         }
     }
 }

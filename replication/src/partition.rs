@@ -17,6 +17,7 @@ mod flushing;
 pub(crate) mod group;
 mod health;
 mod read;
+mod rebuild;
 pub(crate) mod relocation;
 pub mod remote;
 pub mod rereads;

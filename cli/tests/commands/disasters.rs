@@ -18,6 +18,7 @@ mod damaged_logs;
 mod last_copy;
 mod missed_removals;
 mod missing_segments;
+mod rebuilds;
 mod repairs;
 mod returning_disks;
 mod unclean_elections;

@@ -2,6 +2,7 @@
 //!
 //! It needs no leader, no running Raft group and no metadata, so a node serves it while it is still starting.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use ottla_protocol::model::{LeaderEpoch, NodeId, Offset, TopicPartition};
 use ottla_replication::partition::{Partition, PartitionError};
 use ottla_replication::peer::{ControlError, Fault, PeerError, Peers};
 use ottla_replication::replicas::Replicas;
-use ottla_storage::{DamagedRange, LogError, ReadError, Verification};
+use ottla_storage::leader_epoch::LeaderEpochCache;
+use ottla_storage::{DamagedRange, IntactRead, IntactRequest, LogError, ReadError, Verification};
 use serde::{Deserialize, Serialize};
 
 use crate::READ_REPLICA;
@@ -32,6 +34,28 @@ struct Request {
     to: Option<i64>,
     /// The offset and leader epoch of a record that the log must have.
     common_record: Option<(i64, i32)>,
+    /// Asks for an [`IntactHead`] instead of [`Found`]. Earlier releases ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    rebuild: Option<RebuildRead>,
+}
+
+/// The rest of an [`IntactRequest`].
+#[derive(Debug, Serialize, Deserialize)]
+struct RebuildRead {
+    position: u64,
+    /// In the format of the checkpoint file.
+    epochs: String,
+    delays_compaction: bool,
+}
+
+/// An [`IntactRead`] without its batches.
+#[derive(Debug, Serialize, Deserialize)]
+struct IntactHead {
+    from: i64,
+    to: i64,
+    position: u64,
+    version: u32,
+    deleted_below: i64,
 }
 
 /// What a replica has at an offset.
@@ -57,6 +81,9 @@ pub(crate) fn serve(replicas: &Replicas, body: &[u8]) -> Result<Bytes, ControlEr
         partition.filter(|partition| partition.topic_id().as_u128() == request.topic_id);
     let partition = partition
         .ok_or_else(|| control_error(ErrorCode::ReplicaNotAvailable, "the log is not open"))?;
+    if let (Some(rebuild), Some(to)) = (&request.rebuild, request.to) {
+        return serve_rebuild(&partition, Offset(request.from)..Offset(to), rebuild);
+    }
     let (found, batches) = match read(&partition, &request) {
         Err(
             PartitionError::Read(ReadError::Log(LogError::Damaged(_)))
@@ -66,12 +93,33 @@ pub(crate) fn serve(replicas: &Replicas, body: &[u8]) -> Result<Bytes, ControlEr
             read.map_err(|error| control_error(ErrorCode::KafkaStorageError, error.to_string()))?
         }
     };
-    let head = serde_json::to_vec(&found).unwrap_or_default();
+    Ok(response(&found, &batches))
+}
+
+fn serve_rebuild(
+    partition: &Partition,
+    offsets: Range<Offset>,
+    rebuild: &RebuildRead,
+) -> Result<Bytes, ControlError> {
+    let epochs = LeaderEpochCache::parse(&rebuild.epochs)
+        .map_err(|error| control_error(ErrorCode::InvalidRequest, error.to_string()))?;
+    if rebuild.delays_compaction {
+        partition.delay_compaction();
+    }
+    let IntactRead { offsets, batches, position, version, deleted_below } = partition
+        .read_intact(&IntactRequest { offsets, position: rebuild.position, epochs: Some(epochs) })
+        .map_err(|error| control_error(ErrorCode::KafkaStorageError, error.to_string()))?;
+    let (from, to, deleted_below) = (offsets.start.get(), offsets.end.get(), deleted_below.get());
+    Ok(response(&IntactHead { from, to, position, version, deleted_below }, &batches))
+}
+
+fn response(head: &impl Serialize, batches: &[u8]) -> Bytes {
+    let head = serde_json::to_vec(head).unwrap_or_default();
     let mut response = Vec::with_capacity(4 + head.len() + batches.len());
     response.put_u32(head.len() as u32);
     response.extend(head);
-    response.extend_from_slice(&batches);
-    Ok(response.into())
+    response.extend_from_slice(batches);
+    response.into()
 }
 
 fn read(partition: &Partition, request: &Request) -> Result<(Found, Bytes), PartitionError> {
@@ -153,12 +201,47 @@ impl RemoteReplica<'_> {
         }
     }
 
+    /// `None` without a response, and `Some(None)` from an earlier release.
+    pub(super) async fn read_intact(
+        self,
+        request: &IntactRequest,
+        delays_compaction: bool,
+    ) -> Option<Option<IntactRead>> {
+        let IntactRequest { offsets, position, epochs } = request;
+        let rebuild = RebuildRead {
+            position: *position,
+            epochs: epochs.as_ref()?.to_text(),
+            delays_compaction,
+        };
+        let (head, batches) =
+            self.send(offsets.start, Some(offsets.end), None, Some(rebuild)).await?;
+        Some(serde_json::from_slice(&head).ok().map(|head: IntactHead| IntactRead {
+            offsets: Offset(head.from)..Offset(head.to),
+            batches,
+            position: head.position,
+            version: head.version,
+            deleted_below: Offset(head.deleted_below),
+        }))
+    }
+
     async fn call(
         self,
         from: Offset,
         to: Option<Offset>,
         common_record: Option<(i64, i32)>,
     ) -> Option<(Found, Bytes)> {
+        let (head, batches) = self.send(from, to, common_record, None).await?;
+        Some((serde_json::from_slice(&head).ok()?, batches))
+    }
+
+    /// The response's head and batches.
+    async fn send(
+        self,
+        from: Offset,
+        to: Option<Offset>,
+        common_record: Option<(i64, i32)>,
+        rebuild: Option<RebuildRead>,
+    ) -> Option<(Bytes, Bytes)> {
         let name = self.partition.name();
         let request = Request {
             topic: name.topic.to_string(),
@@ -167,17 +250,18 @@ impl RemoteReplica<'_> {
             from: from.get(),
             to: to.map(Offset::get),
             common_record,
+            rebuild,
         };
         let body = serde_json::to_vec(&request).ok()?.into();
         let unsupported = ErrorCode::UnsupportedVersion.code().unsigned_abs();
         let mut response =
             match self.peers.call_unless_down(self.node, READ_REPLICA, body, TIMEOUT).await {
                 Err(PeerError::Fault(Fault::Control { code, .. })) if code == unsupported => {
-                    return Some((Found::Unsupported, Bytes::new()));
+                    response(&Found::Unsupported, &[])
                 }
                 response => response.ok()?,
             };
         let len = response.try_get_u32().ok()? as usize;
-        Some((serde_json::from_slice(response.get(..len)?).ok()?, response.slice(len..)))
+        (len <= response.len()).then(|| (response.slice(..len), response.slice(len..)))
     }
 }

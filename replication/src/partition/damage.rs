@@ -6,14 +6,18 @@
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use ottla_protocol::model::{Now, Offset};
+use ottla_protocol::model::{MonoTime, Now, Offset};
 use ottla_storage::{
     AffectedTransaction, Damage, DamagedRange, Inspection, LogError, PartitionLog, ReadError,
     Replacement,
 };
 
 use super::{Partition, PartitionError};
+
+/// Longer than the time between two reads of a rebuild.
+const COMPACTION_DELAY: Duration = Duration::from_secs(15);
 
 /// A damaged range that the last attempt could not repair.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -35,6 +39,9 @@ pub(super) struct RepairState {
     /// The range whose loss an operator has accepted.
     accepted: Option<(Range<Offset>, bool)>,
     repairs: u64,
+    /// Whether a delay of compaction was requested since the cleaner last looked.
+    wants_delay: bool,
+    delayed_until: MonoTime,
 }
 
 impl Partition {
@@ -70,6 +77,19 @@ impl Partition {
 
     pub fn take_accepted_loss(&self) -> Option<(Range<Offset>, bool)> {
         self.repair.lock().accepted.take()
+    }
+
+    /// Keeps the cleaner away for a while, because a cleaning makes another replica's rebuild start over.
+    pub fn delay_compaction(&self) {
+        self.repair.lock().wants_delay = true;
+    }
+
+    pub(crate) fn is_compaction_delayed(&self, now: MonoTime) -> bool {
+        let mut state = self.repair.lock();
+        if std::mem::take(&mut state.wants_delay) {
+            state.delayed_until = now.plus(COMPACTION_DELAY);
+        }
+        now < state.delayed_until
     }
 
     /// A new leader whose followers lack a damaged entry can commit nothing. The others may elect one without
@@ -141,7 +161,7 @@ impl Partition {
         Ok(ranges)
     }
 
-    fn on_repaired(&self) {
+    pub(super) fn on_repaired(&self) {
         self.repair.lock().repairs += 1;
         // The cleaner may have given up on this log.
         self.log_replaced.store(true, Ordering::Release);

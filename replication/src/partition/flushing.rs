@@ -167,8 +167,12 @@ impl Partition {
         mut state: parking_lot::MutexGuard<'_, State>,
         log: ottla_storage::PartitionLog,
     ) {
-        let end = log.flushed();
         state.log = log;
+        self.on_reopened(state);
+    }
+
+    pub(super) fn on_reopened(self: &Arc<Self>, mut state: parking_lot::MutexGuard<'_, State>) {
+        let end = state.log.flushed();
         // Pending flushes of the old log must not apply to the reopened one.
         state.flush = Arc::new(LogFlush::new(Arc::downgrade(self)));
         let high_watermark = state.high_watermark.min(end);

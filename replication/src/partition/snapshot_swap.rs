@@ -6,12 +6,16 @@
 //! Invariant: the incoming log is durable before it replaces the old one, and is committed up to its end.
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ottla_protocol::model::{Now, Uuid};
 use ottla_storage::log_dir::{DirStage, PartitionDirName};
-use ottla_storage::{IncomingLog, IncomingLogError, LogError, LogManifest, ReplaceLogError};
+use ottla_storage::{
+    IncomingLog, IncomingLogError, LogError, LogManifest, PartitionLog, ReplaceLogError,
+    ReplacedDir,
+};
 
 use super::Partition;
 use super::flushing::LogFlush;
@@ -20,23 +24,26 @@ use super::flushing::LogFlush;
 const NAME_BYTES_MAX: usize = 255;
 
 impl Partition {
-    /// Starts receiving a log in an unused directory next to the current log. Transfers before the last
-    /// restart may have left directories behind, and the swap also needs a free name for the old log.
+    /// Starts receiving a log in an unused directory next to the current log.
     pub(crate) fn begin_incoming_log(
         &self,
         manifest: LogManifest,
         now: Now,
     ) -> Result<IncomingLog, IncomingLogError> {
         let state = self.state.lock();
+        state.log.incoming(self.staging_dir(&state.log)?, manifest, now)
+    }
+
+    /// Transfers before the last restart may have left directories behind, and the swap also needs a free
+    /// name for the old log.
+    pub(super) fn staging_dir(&self, log: &PartitionLog) -> Result<PathBuf, IncomingLogError> {
         let (dir_name, text) = loop {
             let number = self.incoming_count.fetch_add(1, Ordering::Relaxed) + 1;
             let name_in = |stage| {
                 PartitionDirName::in_stage(self.name.clone(), stage, Uuid::from_u128(number.into()))
             };
             let (dir_name, old_dir) = (name_in(DirStage::Future), name_in(DirStage::Deleting));
-            if !state.log.sibling_exists(&dir_name.text())?
-                && !state.log.sibling_exists(&old_dir.text())?
-            {
+            if !log.sibling_exists(&dir_name.text())? && !log.sibling_exists(&old_dir.text())? {
                 let text = dir_name.text();
                 break (dir_name, text);
             }
@@ -47,8 +54,25 @@ impl Partition {
             let text = format!("the name of {name} is too long for a snapshot's staging directory");
             return Err(IncomingLogError::Invalid(text));
         }
-        let dir = state.log.dir().with_file_name(text);
-        state.log.incoming(dir, manifest, now)
+        Ok(log.dir().with_file_name(text))
+    }
+
+    /// Gives the old directory the name by which startup finishes an interrupted swap.
+    pub(super) fn swap_dirs(
+        log: &mut PartitionLog,
+        incoming: IncomingLog,
+        now: Now,
+    ) -> Result<ReplacedDir, ReplaceLogError> {
+        let name =
+            incoming.dir().file_name().and_then(|name| PartitionDirName::parse(name.to_str()?));
+        let Some(name) = name else {
+            let (action, path) = ("parse the directory name of", incoming.dir().to_path_buf());
+            let source = io::ErrorKind::InvalidInput.into();
+            return Err(ReplaceLogError::Unchanged(LogError::Io { action, path, source }));
+        };
+        let old_dir = PartitionDirName { stage: DirStage::Deleting, ..name };
+        let old_dir = log.dir().with_file_name(old_dir.text());
+        log.replace_with(incoming, &old_dir, now)
     }
 
     /// Replaces the log with a received one, which is fully committed. Durable on return.
@@ -57,18 +81,8 @@ impl Partition {
         incoming: IncomingLog,
         now: Now,
     ) -> Result<(), ReplaceLogError> {
-        let name =
-            incoming.dir().file_name().and_then(|name| PartitionDirName::parse(name.to_str()?));
         let mut state = self.state.lock();
-        let Some(name) = name else {
-            let (action, path) = ("parse the directory name of", incoming.dir().to_path_buf());
-            let source = io::ErrorKind::InvalidInput.into();
-            return Err(ReplaceLogError::Unchanged(LogError::Io { action, path, source }));
-        };
-        let old_dir = PartitionDirName { stage: DirStage::Deleting, ..name };
-        let old_dir = state.log.dir().with_file_name(old_dir.text());
-        let exchanged = state.log.replace_with(incoming, &old_dir, now);
-        let old_dir = match exchanged {
+        let old_dir = match Self::swap_dirs(&mut state.log, incoming, now) {
             Ok(old_dir) => old_dir,
             Err(error) => {
                 let (ReplaceLogError::Unchanged(log) | ReplaceLogError::Interrupted(log)) = &error;

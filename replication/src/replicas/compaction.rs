@@ -174,7 +174,10 @@ impl Replicas {
                 self.forget_cleaned(&hosted);
                 hosted.directory.mark_cleanable(name);
             }
-            if hosted.directory.is_uncleanable(name, now.mono) || self.moves.is_moving(name) {
+            if hosted.directory.is_uncleanable(name, now.mono)
+                || self.moves.is_moving(name)
+                || hosted.partition.is_compaction_delayed(now.mono)
+            {
                 return None;
             }
             let range = self.prepare_range(&hosted, &settings, now).ok()?;
@@ -269,9 +272,27 @@ impl Replicas {
         }
     }
 
-    fn checkpoint_cleaned(&self, hosted: &HostedPartition) {
+    fn checkpoint_cleaned(&self, hosted: &HostedPartition) -> bool {
         let (directory, _one_writer) = (&hosted.directory, self.cleanings.checkpoint.lock());
-        self.write_checkpoint(directory, CheckpointKind::Cleaner, &directory.all_cleaned());
+        self.write_checkpoint(directory, CheckpointKind::Cleaner, &directory.all_cleaned())
+    }
+
+    /// Keeps the cleaner away from a log until the result is dropped; `None` if it is being cleaned.
+    #[must_use]
+    pub fn pause_cleaner(&self, name: &TopicPartition) -> Option<impl Send + use<'_>> {
+        let is_free = self.cleanings.running.lock().insert(name.clone());
+        is_free.then(|| Claim(&self.cleanings, name.clone()))
+    }
+
+    /// Durably makes all of a paused log dirty, before superseded records may return to it. The cleaner would
+    /// otherwise remove their tombstones and keep them. Returns whether it succeeded.
+    #[must_use]
+    pub fn reset_cleaner(&self, name: &TopicPartition) -> bool {
+        // A thread that is choosing may have seen the old checkpoint.
+        let _choosing = self.cleanings.choosing.lock();
+        let Some(hosted) = self.partitions.read().get(name).cloned() else { return false };
+        hosted.directory.set_cleaned(name, None);
+        self.checkpoint_cleaned(&hosted)
     }
 
     /// How many logs are being cleaned.

@@ -197,6 +197,31 @@ impl Replicas {
         self.discard_future(&job.to, &job.dir_name);
     }
 
+    /// Durably discards what failed moves have copied of a log that is about to be rebuilt. A restart would
+    /// resume them, and mix the two logs. Returns false while a move runs, or if a disk fails.
+    #[must_use]
+    pub fn discard_failed_moves(&self, name: &TopicPartition) -> bool {
+        let discard = |directory: &Arc<Directory>| {
+            let root = directory.log_dir().path();
+            for entry in self.fs.list(root)? {
+                let found = PartitionDirName::parse(&entry.name);
+                if let Some(copy) =
+                    found.filter(|one| one.partition == *name && one.stage == DirStage::Future)
+                {
+                    self.discard_future(directory, &copy);
+                    self.fs.sync_dir(root)?;
+                }
+            }
+            std::io::Result::Ok(())
+        };
+        let (own, all) = (self.directory_of(name), self.directories.all().iter());
+        !self.moves.is_moving(name)
+            && all
+                .filter(|one| one.is_online() && Some(one.id()) != own)
+                .try_for_each(discard)
+                .is_ok()
+    }
+
     /// Removes the directory of a future log. If that fails, the next startup does it.
     fn discard_future(&self, directory: &Directory, dir_name: &PartitionDirName) {
         let root = directory.log_dir().path();

@@ -50,7 +50,7 @@ impl Cluster {
 }
 
 #[test]
-fn a_compacted_replica_without_its_first_segment_is_rebuilt_from_its_leader() {
+fn a_compacted_replica_without_its_first_segment_is_rebuilt() {
     let mut cluster = Cluster::with_segments("compact");
     cluster.poll("compaction on node 2", || {
         let size = cluster.segment(2, 1).metadata().map_or(0, |file| file.len());
@@ -63,7 +63,7 @@ fn a_compacted_replica_without_its_first_segment_is_rebuilt_from_its_leader() {
     // Without its seal, nothing tells whether another replica's segment is the same.
     fs::remove_file(cluster.folder(2).join("segment-seals")).unwrap();
     cluster.start(&[2]);
-    cluster.await_text("2.log", "rebuilding a damaged replica from its leader");
+    cluster.await_text("2.log", "rebuilt a damaged replica");
     cluster.await_success("cluster health");
     cluster.await_success("partition move s:0 --to 2 --wait");
     let keys = cluster.keys();

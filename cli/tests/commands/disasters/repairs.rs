@@ -144,7 +144,7 @@ fn an_intact_follower_leads_after_the_others_have_lost_their_last_segment() {
     assert_eq!(cluster.keys(), "abbcd");
 }
 
-fn flip_text(path: &std::path::Path, text: &str) {
+pub(super) fn flip_text(path: &std::path::Path, text: &str) {
     use std::os::unix::fs::FileExt as _;
     let bytes = fs::read(path).unwrap();
     let at = bytes.windows(text.len()).position(|some| some == text.as_bytes()).unwrap();
