@@ -1,6 +1,7 @@
 //! Damages files, and checks at the end that every replica is intact again.
 //!
-//! Invariant: a batch is damaged only while another in-sync replica has the same bytes.
+//! Invariant: a batch is damaged only while another in-sync replica has the same bytes or, in a
+//! compacted topic, an undamaged log.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -13,6 +14,7 @@ use ottla_storage::fs::bad_blocks::{self, BLOCK_BYTES};
 
 use super::faults::{self, FaultKind};
 use super::machine::Machine;
+use super::setup::TopicKind;
 use super::world::{World, now, sleep};
 use super::{actions, admin, copies};
 
@@ -104,6 +106,35 @@ async fn pick_folder(world: &World) -> Option<String> {
     (!is_at_risk).then_some(view.name)
 }
 
+/// Whether one of these nodes can repair the batches `needed`.
+fn has_copy(
+    world: &World,
+    folder: &str,
+    mut nodes: impl Iterator<Item = i32>,
+    needed: &[u8],
+) -> bool {
+    let is_compacted = world
+        .partitions()
+        .iter()
+        .any(|one| one.name == folder && one.spec.kind == TopicKind::Compacted);
+    let end = |bytes: &[u8]| {
+        BatchIter::new(bytes).map_while(Result::ok).last().map(|batch| batch.header().next_offset())
+    };
+    nodes.any(|node| {
+        let (machine, corruptions) = (world.machine(node), world.corruptions.borrow());
+        let mut logs =
+            copies::files(world, machine, folder).into_iter().filter(|(path, _)| is_log(path));
+        if !is_compacted {
+            return logs.any(|(_, bytes)| bytes.windows(needed.len()).any(|some| some == needed));
+        }
+        let is_here = |one: &&Corruption| {
+            one.node == node && one.path.parent().is_some_and(|dir| dir.ends_with(folder))
+        };
+        !corruptions.iter().filter(is_here).any(|one| one.remains(machine))
+            && logs.any(|(_, bytes)| end(&bytes) >= end(needed))
+    })
+}
+
 /// Damages a file of one replica, whose broker may be killed first.
 pub(super) async fn inject(world: &World) -> Option<()> {
     if world.one_in(6) {
@@ -161,10 +192,8 @@ pub(super) async fn inject(world: &World) -> Option<()> {
     batches.retain(|batch| batch.start < lost.end && lost.start < batch.end);
     if wants_log {
         let needed = &bytes[batches.first()?.start..batches.last()?.end.max(lost.end)];
-        let mut others = isr.iter().filter(|other| **other != node).flat_map(|other| files(*other));
-        others.find(|(path, bytes)| {
-            is_log(path) && bytes.windows(needed.len()).any(|some| some == needed)
-        })?;
+        has_copy(world, &folder, isr.into_iter().filter(|other| *other != node), needed)
+            .then_some(())?;
     }
     copies::read(machine, &path).filter(|current| current.starts_with(&bytes))?;
     let changed = damaged(world, &bytes[range.clone()], kind);
