@@ -54,7 +54,7 @@ pub fn serve(
         };
         let service = CatalogService {
             namespace: config.namespace.clone(),
-            tables: Tables::new(&iceberg.context, access.authorizer, Arc::clone(&access.audit)),
+            tables: Tables::new(&iceberg, access.authorizer, Arc::clone(&access.audit)),
             tokens,
             clock: Arc::clone(&parts.clock),
         };

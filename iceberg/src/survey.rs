@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use ottla_iceberg_model::names::TableId;
 use ottla_iceberg_model::status::{Contents, Problem, TableStatus};
 use ottla_protocol::model::{MonoTime, NodeId, Offset};
 use parking_lot::Mutex;
@@ -155,6 +156,10 @@ impl Survey {
 
     pub(crate) fn latest(&self) -> Vec<TableStatus> {
         self.observed.lock().values().map(|one| one.status.clone()).collect()
+    }
+
+    pub(crate) fn status(&self, table: &TableId) -> Option<TableStatus> {
+        self.observed.lock().get(&table.directory()).map(|one| one.status.clone())
     }
 
     pub(crate) fn has_seen_lag(&self, table: &TopicTable, since: MonoTime) -> bool {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use ottla_iceberg_model::metadata::TableMetadata;
 use ottla_iceberg_model::names::TableId;
-use ottla_iceberg_model::status::Problem;
+use ottla_iceberg_model::status::{Problem, TableStatus};
 use ottla_platform::log_limiter::LogLimiter;
 use ottla_registry_server::{AuditSink, Caller};
 use ottla_replication::workers::computing;
@@ -16,13 +16,15 @@ use ottla_security::acl::{AccessRequest, Authorizer, Operation, ResourceKind};
 use tokio::sync::Semaphore;
 
 use super::response::CatalogError;
+use crate::Iceberg;
 use crate::catalog::builtin;
 use crate::context::Context;
 use crate::objects::{CONCURRENCY, Objects};
+use crate::survey::Survey;
 
 /// Includes the wait for a permit. It is below the timeouts of query engines.
 const STORE_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long a request waits for the first version of a new table.
+/// How long a request waits for a new table and its first rows.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
 const CREATION_POLL: Duration = Duration::from_millis(200);
 /// Parsing longer metadata would delay the thread's other tasks.
@@ -30,6 +32,7 @@ const INLINE_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct Tables {
     context: Arc<Context>,
+    survey: Arc<Survey>,
     authorizer: Option<Arc<Authorizer>>,
     audit: Arc<dyn AuditSink>,
     permits: Semaphore,
@@ -38,12 +41,19 @@ pub(super) struct Tables {
 
 impl Tables {
     pub(super) fn new(
-        context: &Arc<Context>,
+        Iceberg { context, survey }: &Iceberg,
         authorizer: Option<Arc<Authorizer>>,
         audit: Arc<dyn AuditSink>,
     ) -> Self {
         let (permits, failures) = (Semaphore::new(CONCURRENCY), LogLimiter::default());
-        Self { context: Arc::clone(context), authorizer, audit, permits, failures }
+        Self {
+            context: Arc::clone(context),
+            survey: Arc::clone(survey),
+            authorizer,
+            audit,
+            permits,
+            failures,
+        }
     }
 
     pub(super) async fn list(&self, caller: &Caller) -> Result<BTreeSet<String>, CatalogError> {
@@ -96,13 +106,23 @@ impl Tables {
     async fn await_current(&self, table: &TableId) -> Result<(String, Bytes), CatalogError> {
         let (objects, parts) = (self.objects()?, &self.context.parts);
         let deadline = parts.clock.mono().plus(CREATION_TIMEOUT);
-        while parts.clock.mono() < deadline {
-            if let Some(current) = self.request(builtin::current(objects, table)).await? {
-                return Ok(current);
+        // Otherwise a query right after the first record would fail for an unknown column.
+        let is_new = |status: &TableStatus| {
+            status.name == table.name
+                && status.problems.is_empty()
+                && status.contents.as_ref().is_none_or(|contents| contents.rows == 0)
+        };
+        let mut may_be_new = self.survey.status(table).as_ref().is_none_or(is_new);
+        while may_be_new && parts.clock.mono() < deadline {
+            let statuses = self.survey.refresh(&self.context).await;
+            may_be_new =
+                statuses.iter().any(|status| is_new(status) && status.lag_records != Some(0));
+            if may_be_new {
+                parts.sleep(CREATION_POLL).await;
             }
-            parts.sleep(CREATION_POLL).await;
         }
-        Err(CatalogError::Unavailable("the table has not been created yet"))
+        let current = self.request(builtin::current(objects, table)).await?;
+        current.ok_or(CatalogError::Unavailable("the table has not been created yet"))
     }
 
     fn may_read(&self, caller: &Caller, table: &TableId, audit: Option<&dyn AuditSink>) -> bool {

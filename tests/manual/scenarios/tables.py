@@ -31,7 +31,6 @@ def first_query(page: Page) -> None:
     node, block = page.node, page.block("Query a topic")
     node.serve(block.take("ottla dev"))
     block.through("ottla produce")
-    wait_for_rows(node, 1)
     assert re.search(r"tea\W+4\W", block.finish())
     check_queries(node)
     assert "load_catalog" in page.paste("Query engines")
