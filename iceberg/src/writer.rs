@@ -18,6 +18,7 @@ use ottla_iceberg_model::partitioning::PartitionSpec;
 use ottla_iceberg_model::round::{Assignment, Converted, Target};
 use ottla_iceberg_model::schema::Schema;
 use ottla_iceberg_model::status::Problem;
+use ottla_protocol::model::MonoTime;
 
 use self::schemas::Schemas;
 use self::source::Source;
@@ -27,6 +28,9 @@ use crate::workers::{JOB_BYTES, Worker};
 
 /// The rest of a job's memory is for the batches, the upload and the manifest.
 const CONVERTER_BYTES: usize = JOB_BYTES / 8 * 5;
+
+/// Merges run between the rounds, and have to keep up with the files.
+const UPLOADS_MAX: usize = 16;
 
 pub(crate) async fn convert(
     context: &Context,
@@ -47,9 +51,10 @@ pub(crate) async fn convert(
     if sources.iter().any(|source| !source.cursor.is_done()) {
         check_store(context, assignment).await?;
         let worker = context.workers.reserve(JOB_BYTES).await?;
-        let job = Job { context, assignment, worker };
-        let converter = job.read(table, &mut sources, &mut converted).await?;
-        job.upload(converter, &mut converted).await?;
+        let deadline = parts.clock.mono().plus(worker.time_slice);
+        Job { context, assignment, worker, deadline }
+            .run(table, &mut sources, &mut converted)
+            .await?;
     }
     if !converted.has_backlog && converted.problems.is_empty() {
         context.schema_waits.lock().remove(&table.topic_id);
@@ -75,6 +80,7 @@ struct Job<'a> {
     context: &'a Context,
     assignment: &'a Assignment,
     worker: Worker<'a>,
+    deadline: MonoTime,
 }
 
 /// The state that moves to the worker's thread and back for each chunk.
@@ -105,6 +111,25 @@ impl Conversion {
 }
 
 impl Job<'_> {
+    /// Uploads whenever its memory is full. A commit for each upload would make the store's latency the limit.
+    async fn run(
+        &self,
+        table: &TopicTable,
+        sources: &mut [Source],
+        converted: &mut Converted,
+    ) -> Result<(), Problem> {
+        loop {
+            let converter = self.read(table, sources, converted).await?;
+            self.upload(converter, converted).await?;
+            let is_blocked = converted.columns.is_some() || !converted.problems.is_empty();
+            let is_spent = converted.manifests.len() >= UPLOADS_MAX
+                || self.context.parts.clock.mono() >= self.deadline;
+            if is_blocked || is_spent || !converted.has_backlog {
+                return Ok(());
+            }
+        }
+    }
+
     /// Reads the partitions in turn, until they end or the job has used its memory or time.
     async fn read(
         &self,
@@ -121,12 +146,12 @@ impl Job<'_> {
         };
         let schemas = Schemas::new(&parts.registry, table);
         let mut conversion = Box::new(Conversion { converter: Converter::new(settings)?, schemas });
-        let deadline = parts.clock.mono().plus(self.worker.time_slice);
+
         let mut queue: VecDeque<_> =
             sources.iter_mut().filter(|source| !source.cursor.is_done()).collect();
         // A job may end before it reaches the last partition.
         queue.rotate_left(parts.random.next_u32() as usize % queue.len());
-        while parts.clock.mono() < deadline
+        while parts.clock.mono() < self.deadline
             && let Some(source) = queue.pop_front()
         {
             let chunk = match source.read(parts).await {
@@ -158,7 +183,8 @@ impl Job<'_> {
     async fn upload(&self, converter: Converter, converted: &mut Converted) -> Result<(), Problem> {
         let Assignment { target, columns, spec, .. } = self.assignment;
         let output = self.worker.thread.run(move || Ok(converter.finish()?)).await?;
-        (converted.error_rows, converted.columns) = (output.error_rows, output.columns);
+        converted.error_rows += output.error_rows;
+        converted.columns = output.columns;
         let uploads = output
             .files
             .into_iter()
@@ -166,7 +192,7 @@ impl Job<'_> {
         let uploads: Vec<_> = uploads.collect();
         let entries: Vec<ManifestEntry> =
             stream::iter(uploads).buffered(CONCURRENCY).try_collect().await?;
-        converted.bytes = entries.iter().map(|entry| entry.file.bytes).sum();
+        converted.bytes += entries.iter().map(|entry| entry.file.bytes).sum::<i64>();
         if !entries.is_empty() {
             converted.manifests.push(
                 upload_manifest(self.context, target, (&columns.schema, spec), entries).await?,

@@ -25,6 +25,13 @@ fn the_first_value_decides_a_column() {
 }
 
 #[test]
+fn a_long_that_becomes_a_double_keeps_the_plain_name() {
+    let mut table = Table::new(Mode::Json);
+    table.convert(&[r#"{"v":1,"w":""}"#, r#"{"v":"","w":1}"#, r#"{"v":2.5,"w":2.5,"V":3}"#]);
+    assert_eq!(table.describe(), "v double, w string, v_string string, w_double double, v_2 long");
+}
+
+#[test]
 fn a_long_that_a_double_would_round_stays_a_long() {
     let rows = Table::new(Mode::Json).convert(&[r#"{"a":9223372036854775807}"#, r#"{"a":0.5}"#]);
     assert_eq!(rows, json!([{"a": i64::MAX}, {"a_double": 0.5}]));

@@ -24,9 +24,12 @@ const RESERVED: [&str; 10] = [
 
 /// Names `fields[index]` after its origin. A field's second column has its type as a suffix.
 pub(super) fn rename(fields: &mut [Field], index: usize, origin: &Origin, origins: &Origins) {
+    let mut base = sanitize(&origin.name);
+    if fields[index].name == base {
+        return;
+    }
     fields[index].name.clear();
     let find = |name: &str| fields.iter().find(|field| field.name == name);
-    let mut base = sanitize(&origin.name);
     let is_second = |field: &Field| {
         !field.name.is_empty()
             && origins.get(&field.id).is_some_and(|other| other.name == origin.name)
