@@ -38,7 +38,7 @@ def share_group(run: Run, kafka: Kafka) -> None:
     cut_over("reverse", "--finish")
     work(kafka, 40)
     # Jobs may wait on Kafka too, once the mirror has seen the group without lag.
-    becomes(lambda: [row["committed"] for row in ottla.cli("group", "describe", group)["items"]], [60], "the copied start offset")
+    becomes(lambda: ottla.cli("group", "describe", group)["items"][0]["partitions"][0]["committed"], 60, "the copied start offset")
     kafka.send(topic, jobs[60:70])
     cut_over("promote")
     work(ottla, 60)

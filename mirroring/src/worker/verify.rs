@@ -106,7 +106,9 @@ impl Worker {
                 "the source ends at offset {source_end}, before this copy"
             )));
         }
-        let start = wanted.start.max(marks.log_start).max(source.log_start().await?);
+        // A crash or a new leader can bring back deleted records that a reversal has left out.
+        let kept = own.not_written_back.map_or(Offset::ZERO, |skipped| Offset(skipped.last).next());
+        let start = wanted.start.max(marks.log_start).max(kept).max(source.log_start().await?);
         let stable = source.offset(LATEST, Isolation::ReadCommitted).await?;
         let end = wanted.end.min(marks.last_stable).min(stable).max(start);
         let compacts = topic.entry.config.cleanup_policy.compact;
