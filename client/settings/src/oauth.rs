@@ -59,8 +59,8 @@ pub struct TokenSource {
     server: Endpoint,
     url: Secret,
     tls: Option<TlsClient>,
-    authorization: Secret,
-    form: Bytes,
+    authorization: Option<Secret>,
+    form: Secret,
     /// Locked during a request, so that connections share it.
     cache: Mutex<Option<Cached>>,
 }
@@ -131,35 +131,30 @@ impl TokenSource {
             _ => format!("{id}:{secret}"),
         };
         let tls = server.is_https.then(|| tls_client(&EndpointTls(settings, jaas))).transpose()?;
-        Ok(Self::for_client(
-            host,
-            server,
-            tls,
-            url,
-            &login,
-            value(SCOPE, "scope").unwrap_or_default(),
-        ))
+        let fields = [("scope", value(SCOPE, "scope").unwrap_or_default())];
+        let authorization = Some(Secret::new(format!("Basic {}", BASE64.encode(login))));
+        Ok(Self { authorization, ..Self::with_form(host, server, tls, url, &fields) })
     }
 
-    /// `login` is `ID:SECRET`. An empty scope is not sent.
+    /// Sends the `fields` that are not empty, and no `Authorization` header.
     #[must_use]
-    pub fn for_client(
+    pub fn with_form(
         host: Host,
         server: Endpoint,
         tls: Option<TlsClient>,
         url: &str,
-        login: &str,
-        scope: &str,
+        fields: &[(&str, &str)],
     ) -> Self {
-        let scope =
-            if scope.is_empty() { String::new() } else { format!("&scope={}", encode(scope)) };
+        let mut form = form_urlencoded::Serializer::new(String::new());
+        form.append_pair("grant_type", "client_credentials");
+        form.extend_pairs(fields.iter().filter(|(_, value)| !value.is_empty()));
         Self {
             host,
             tls,
             server,
             url: Secret::new(url),
-            authorization: Secret::new(format!("Basic {}", BASE64.encode(login))),
-            form: format!("grant_type=client_credentials{scope}").into(),
+            authorization: None,
+            form: Secret::new(form.finish()),
             cache: Mutex::default(),
         }
     }
@@ -195,12 +190,15 @@ impl TokenSource {
     }
 
     async fn fetch(&self) -> Fetched {
-        let request = Request::post(self.url.expose())
-            .header(AUTHORIZATION, self.authorization.expose())
+        let mut request = Request::post(self.url.expose());
+        if let Some(authorization) = &self.authorization {
+            request = request.header(AUTHORIZATION, authorization.expose());
+        }
+        let request = request
             .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
             .header(ACCEPT, "application/json")
             .header(CONNECTION, "close")
-            .body(Full::new(self.form.clone()))
+            .body(Full::new(Bytes::from(self.form.expose().to_owned())))
             .map_err(|error| error.to_string())?;
         let opened = HttpConnection::open(&self.host, &self.server, self.tls.as_ref()).await;
         let mut connection = opened.map_err(|failed| failed.error.to_string())?;

@@ -97,7 +97,9 @@ impl Cursor {
             return;
         }
         match self.restored_end {
-            Some(end) if from < end && end <= to => {
+            // Markers follow the gap, so it ends a little earlier.
+            Some(end) if from < end && (end <= to || cause == GapCause::Removed) => {
+                let end = end.min(to);
                 self.add_gap(GapCause::Restore, from, end);
                 self.add_gap(cause, end, to);
             }

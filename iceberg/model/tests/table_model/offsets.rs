@@ -95,6 +95,7 @@ fn gaps_have_their_cause() {
         read(Cursor { restored_end: Some(48), ..cursor(51) }),
         [(Restore, 48), (Removed, 2)]
     );
+    assert_eq!(read(Cursor { restored_end: Some(51), ..cursor(51) }), [(Restore, 50)]);
     let mut late = cursor(51);
     late.position.initial_end = 45;
     late.skip_deleted(10);

@@ -209,9 +209,14 @@ impl RestClient {
         let mut tokens = None;
         if let Some(RestLogin::ClientCredentials { id, secret, uri, scope }) = &self.config.login {
             let (endpoint, tls) = self.endpoint(uri.expose()).await?;
-            let (host, login) = (self.host_env.host.clone(), format!("{id}:{}", secret.expose()));
-            tokens =
-                Some(TokenSource::for_client(host, endpoint, tls, uri.expose(), &login, scope));
+            // As Iceberg's own clients do. Servers disagree on how to decode a secret in a header.
+            let form = [
+                ("client_id", id.as_str()),
+                ("client_secret", secret.expose()),
+                ("scope", scope.as_str()),
+            ];
+            let host = self.host_env.host.clone();
+            tokens = Some(TokenSource::with_form(host, endpoint, tls, uri.expose(), &form));
         }
         let (endpoint, tls) = self.endpoint(&self.config.uri).await?;
         Ok(Server { endpoint, tls, tokens })
