@@ -26,7 +26,7 @@ STANDARD = [
     *QUICK, table_cases.records_s3, column_cases.protobuf_types, column_cases.json_schema_types, column_cases.json_types, column_cases.row_groups,
     table_cases.wrong_settings, table_cases.mirrored, table_cases.compacted, table_cases.partitioning, table_cases.retention, table_cases.topic_changes,
     table_cases.maintenance, table_cases.backfill, failure_cases.kills, failure_cases.store_outage, failure_cases.registry_outage,
-    failure_cases.unclean_election, failure_cases.restore, catalog_cases.external_token, catalog_cases.external_oauth,
+    failure_cases.unclean_election, failure_cases.restore, failure_cases.restore_small_gap, catalog_cases.external_token, catalog_cases.external_oauth,
 ]
 ENGINES = [engine_cases.polars, engine_cases.clickhouse, engine_cases.spark, engine_cases.trino]
 CASES = {case.__name__.replace("_", "-"): case for case in STANDARD + ENGINES}

@@ -2,7 +2,6 @@
 
 import os
 import re
-import shutil
 import sys
 from pathlib import Path
 
@@ -43,7 +42,8 @@ def trino() -> Path:
         for name, kind, target in (("trino-server-core", "tar.gz", home), ("trino-iceberg", "zip", home / "plugin")):
             artifact(f"io.trino:{name}:{TRINO}:{kind}", home)
             archive = home / f"{name}-{TRINO}.{kind}"
-            shutil.unpack_archive(archive, target)
+            # shutil.unpack_archive would skip the jars whose shortened names contain "...".
+            packages.sh(sys.executable, "-m", "zipfile" if kind == "zip" else "tarfile", "-e", archive, target)
             archive.unlink()
         (home / f"trino-server-core-{TRINO}/lib").rename(home / "lib")
 

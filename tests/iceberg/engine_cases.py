@@ -32,6 +32,7 @@ def installed(name: str, version: str) -> ModuleType:
 
 class Polars:
     def __init__(self, cluster: Cluster) -> None:
+        os.environ["POLARS_ICEBERG_PLANNER"] = "pyiceberg"
         self.cluster, self.polars = cluster, installed("polars", "2.2.0")
 
     def scan(self, table: str) -> Any:
@@ -53,7 +54,10 @@ class ClickHouse(SqlReader):
 
     def __init__(self, run: Run) -> None:
         installed("chdb", "4.5.1")
-        self.session = importlib.import_module("chdb.session").Session(str(run.folder / "clickhouse"))
+        # Without a server, ClickHouse reads local tables only under its working directory.
+        run.stack.callback(os.chdir, os.getcwd())
+        os.chdir(run.folder)
+        self.session = importlib.import_module("chdb.session").Session(f"{run.folder}/clickhouse")
         run.stack.callback(self.session.close)
 
     def connect(self, cluster: Cluster) -> Reader:

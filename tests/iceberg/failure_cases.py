@@ -142,7 +142,7 @@ def unclean_election(run: Run) -> None:
     same(len({(row["_kafka_epoch"], row["_kafka_offset"]) for row in PyIceberg(cluster).scan(topic)}), 35, "distinct epochs and offsets")
 
 
-def restore(run: Run) -> None:
+def restore(run: Run, *options: object) -> None:
     """A cluster that is restored from the store continues the table, and does not count the skipped offsets as lost."""
     store = Store(run)
     lost = Cluster(run, store, store.tiering(), name="lost")
@@ -157,9 +157,14 @@ def restore(run: Run) -> None:
     for heartbeat in store.root.glob("ottla/cluster/*/alive"):
         os.utime(heartbeat, (time.time() - 3600,) * 2)
     cluster = Cluster(run, store, store.tiering())
-    cluster.cli("cluster", "restore", "--yes")
+    cluster.cli("cluster", "restore", "--yes", *options)
     cluster.send(topic, numbered("restored", 10))
     after = consumed(cluster, topic)[-10:]
     contents = has_rows(cluster, topic, before + after)
     same(contents["missed_offsets"], 0, "missed offsets")
     same([(cause, end) for cause, _, end in gaps(contents)][-1:], [("restore", after[0].offset)], "the last gap")
+
+
+def restore_small_gap(run: Run) -> None:
+    """The same with a gap that its length does not tell from compaction."""
+    restore(run, "--offset-gap", 1000)
