@@ -162,7 +162,8 @@ def restore(run: Run, *options: object) -> None:
     after = consumed(cluster, topic)[-10:]
     contents = has_rows(cluster, topic, before + after)
     same(contents["missed_offsets"], 0, "missed offsets")
-    same([(cause, end) for cause, _, end in gaps(contents)][-1:], [("restore", after[0].offset)], "the last gap")
+    # The restore writes a marker at the offset before the first new record.
+    same([(cause, end) for cause, _, end in gaps(contents)][-1:], [("restore", after[0].offset - 1)], "the last gap")
 
 
 def restore_small_gap(run: Run) -> None:
