@@ -1,4 +1,4 @@
-//! Rebuilds logs from replicas with one random history, which compact independently and are damaged at random.
+//! Rebuilds logs from replicas of a random history, which are compacted and damaged independently.
 //!
 //! `OTTLA_REBUILD_SEEDS=100000` sets how many histories to run. A failure names its seed.
 
@@ -174,12 +174,10 @@ impl View {
         }
         let producers = log.producers().iter();
         Self {
+            epochs: live.values().chain([&end]).map(|at| log.epochs().epoch_at(*at)).collect(),
             live,
             end,
             last_stable: log.last_stable(end),
-            epochs: (read.first_offset.0.max(end.0 - 20)..end.0)
-                .map(|at| log.epochs().epoch_at(Offset(at)))
-                .collect(),
             last_batches: producers
                 .map(|(id, entry)| (id, entry.last_batch().map(|batch| batch.last_offset)))
                 .collect(),
