@@ -342,7 +342,12 @@ fn dynamic_synonym(key: &str) -> Option<&str> {
 /// A suggestion for the first changed key that the resource does not have.
 fn suggest_key(changes: &[(String, Change)], entries: &[ConfigEntry]) -> Option<String> {
     let names = || entries.iter().map(|entry| entry.name.as_str());
-    let unknown = changes.iter().find(|(key, _)| names().all(|name| name != key))?;
+    // Ottla's own keys are listed only once they are set.
+    let is_unlisted = |key: &str| {
+        key.starts_with("ottla.") && ottla_config::catalog::lookup(Scope::Topic, key).is_some()
+    };
+    let unknown =
+        changes.iter().find(|(key, _)| !is_unlisted(key) && names().all(|name| name != key))?;
     suggest::did_you_mean(&unknown.0, names())
 }
 

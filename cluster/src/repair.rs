@@ -239,7 +239,8 @@ impl Repairer {
                 unusable: Vec::new(),
             };
             let Err(error) = attempt.run().await else {
-                tracing::warn!(%partition, "rebuilt a damaged replica from all intact copies; check this disk");
+                tracing::warn!(%partition,
+                    "rebuilt a damaged replica from all intact copies; check this disk");
                 replica.inspected = None;
                 return repair.partition.set_unrepaired_ranges(Vec::new());
             };

@@ -23,6 +23,11 @@ pub(crate) trait Catalog: Debug + Send + Sync {
     /// Loads the table, or creates it like `empty`.
     async fn open(&self, table: &TableId, empty: TableMetadata) -> Result<Version, Problem>;
 
+    /// Fails if a table that once existed may only seem to be gone.
+    async fn check_not_lost(&self, _table: &TableId) -> Result<(), Problem> {
+        Ok(())
+    }
+
     /// Applies a change if the table is still as in `base`. After an error the change may have been applied,
     /// or still be applied later: the caller must open the table again, and delete nothing.
     async fn commit(

@@ -26,13 +26,14 @@ use crate::table::Table;
 /// The shortest pause, unless there is a backlog.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(15);
-const RELOAD_INTERVAL: Duration = Duration::from_secs(300);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(45);
 /// A leader change or a conflict passes within this time, and is not reported.
 const PROBLEM_DELAY: Duration = Duration::from_secs(3);
 
 struct Coordinator<'a> {
     context: &'a Arc<Context>,
     topic: &'a TopicTable,
+    survey: &'a Survey,
     published: Arc<Mutex<Published>>,
     maintenance: Maintenance,
     sweeper: Sweeper,
@@ -55,6 +56,7 @@ pub(crate) async fn run(context: Arc<Context>, survey: Arc<Survey>, topic: Topic
     let mut coordinator = Coordinator {
         context: &context,
         topic: &topic,
+        survey: &survey,
         published: survey.register(&topic),
         maintenance: Maintenance::default(),
         sweeper: Sweeper::default(),
@@ -96,7 +98,12 @@ impl<'a> Coordinator<'a> {
             (self.context.parts.clock.mono(), RELOAD_INTERVAL.min(period(self.context)));
         let mut table = match kept.take().filter(|table| now.since(table.confirmed_at) < age_max) {
             Some(table) => table,
-            None => Table::open(self.context, self.topic).await?,
+            None => {
+                if self.survey.has_seen_table(&self.topic.id) {
+                    self.context.warehouse()?.catalog.check_not_lost(&self.topic.id).await?;
+                }
+                Table::open(self.context, self.topic).await?
+            }
         };
         self.publish_table(&table)?;
         let step = self.advance(&mut table).await;
@@ -141,7 +148,15 @@ impl<'a> Coordinator<'a> {
         if spec.fields != metadata.spec(metadata.default_spec_id)?.fields {
             table.commit(Change { spec: Some(spec), ..Change::default() }).await?;
         }
-        if self.must_test_commit || table.metadata().current_snapshot().is_none() {
+        let is_new = table.metadata().current_snapshot().is_none();
+        if is_new {
+            tracing::info!(
+                topic = self.topic.id.topic,
+                location = table.metadata().location,
+                "created an Iceberg table"
+            );
+        }
+        if self.must_test_commit || is_new {
             table.commit_snapshot(&table.target(), &Edit::default(), None).await?;
             self.must_test_commit = false;
         }

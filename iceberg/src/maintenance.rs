@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use ottla_config::iceberg::TableConfig;
 use ottla_iceberg_files::manifest;
@@ -14,7 +15,7 @@ use ottla_iceberg_model::manifest::{
     DataFile, ENTRIES_MAX, EntryStatus, ManifestEntry, ManifestFile,
 };
 use ottla_iceberg_model::names::FileName;
-use ottla_iceberg_model::rewrite::{self, Digest, Merge, MergePolicy};
+use ottla_iceberg_model::rewrite::{self, Digest, Merge, MergePolicy, SmallFile};
 use ottla_iceberg_model::round::Target;
 use ottla_iceberg_model::snapshot::{Edit, Operation};
 use ottla_iceberg_model::status::Problem;
@@ -69,6 +70,8 @@ pub(crate) struct Maintenance {
     digests: Vec<Digest>,
     /// The snapshot for which there was nothing to do, and when.
     clean: Option<(Option<i64>, MonoTime)>,
+    /// The files that a merge could not read. The others are merged without them.
+    unreadable: Vec<SmallFile>,
     failures: Failures,
 }
 
@@ -145,9 +148,27 @@ impl Maintenance {
                 .unwrap_or_default(),
             has_retention: config.retention.is_some(),
         };
-        let merges =
+        let mut merges =
             if has_deletes { Vec::new() } else { rewrite::plan_merges(&self.digests, policy) };
-        self.compact(table, &merges).await
+        let retried = self.retry_unreadable(table).await;
+        merges.retain_mut(|merge| {
+            merge.files.retain(|file| !self.unreadable.contains(file));
+            merge.files.len() > 1
+        });
+        let has_backlog = self.compact(table, &merges).await?;
+        retried.map(|()| has_backlog)
+    }
+
+    /// Stops at the first file that is still unreadable.
+    async fn retry_unreadable(&mut self, table: &Table<'_>) -> Result<(), Problem> {
+        self.unreadable
+            .retain(|file| self.digests.iter().any(|digest| digest.small_files.contains(file)));
+        while let Some(file) = self.unreadable.last() {
+            let _worker = table.context.workers.reserve(JOB_BYTES).await?;
+            read_file(table.context, &table.target(), file).await?;
+            self.unreadable.pop();
+        }
+        Ok(())
     }
 
     fn manifests(&self, is_wanted: impl Fn(&Digest) -> bool) -> Vec<&ManifestFile> {
@@ -187,7 +208,7 @@ impl Maintenance {
     }
 
     /// Carries out merges for one time slice, and returns whether some are left.
-    async fn compact(&self, table: &mut Table<'_>, merges: &[Merge]) -> Result<bool, Problem> {
+    async fn compact(&mut self, table: &mut Table<'_>, merges: &[Merge]) -> Result<bool, Problem> {
         let small = rewrite::manifests_to_merge(&self.digests);
         if merges.is_empty() && small.is_empty() {
             return Ok(false);
@@ -204,7 +225,7 @@ impl Maintenance {
                 break;
             }
             // One damaged file does not hold up the other partitions.
-            match merge_files(context, &worker, &target, merge).await {
+            match merge_files(context, &worker, &target, merge, &mut self.unreadable).await {
                 Ok(entry) => {
                     added.entry(merge.spec_id).or_default().push(entry);
                     merged.extend(merge.files.iter().map(|file| file.name.random));
@@ -235,24 +256,31 @@ pub(crate) async fn read_manifest(
     context.workers.manifests.run(move || Ok(manifest::read(&bytes, &file)?)).await
 }
 
+async fn read_file(context: &Context, target: &Target, file: &SmallFile) -> Result<Bytes, Problem> {
+    let uri = format!("{}/{}", target.location, file.name);
+    context
+        .warehouse()?
+        .objects
+        .read_large(&uri, usize::try_from(file.bytes).unwrap_or_default())
+        .await
+}
+
 async fn merge_files(
     context: &Context,
     worker: &Worker<'_>,
     target: &Target,
     merge: &Merge,
+    unreadable: &mut Vec<SmallFile>,
 ) -> Result<ManifestEntry, Problem> {
-    let objects = &context.warehouse()?.objects;
-    let downloads = merge.files.iter().map(|file| {
-        let (uri, length) = (
-            format!("{}/{}", target.location, file.name),
-            usize::try_from(file.bytes).unwrap_or_default(),
-        );
-        async move { objects.read_large(&uri, length).await }
-    });
+    let downloads = merge
+        .files
+        .iter()
+        .map(|file| async move { (file, read_file(context, target, file).await) });
     let at_once = if merge.largest_bytes() <= PREFETCH_BYTES_MAX { CONCURRENCY } else { 1 };
     let mut inputs = stream::iter(downloads.collect::<Vec<_>>()).buffered(at_once);
     let mut merger = Box::new(Merger::new(merge.bytes()));
-    while let Some(input) = inputs.next().await.transpose()? {
+    while let Some((file, input)) = inputs.next().await {
+        let input = input.inspect_err(|_| unreadable.push(file.clone()))?;
         merger = worker.thread.run(move || Ok(merger.add(input).map(|()| merger)?)).await?;
     }
     let mut merged = worker.thread.run(move || Ok(merger.finish()?)).await?;

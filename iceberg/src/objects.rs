@@ -53,7 +53,8 @@ impl Objects {
         uri.strip_prefix(&self.uri_prefix).or_else(|| uri.strip_prefix(&short)).ok_or_else(|| {
             Problem::new(
                 format!("{uri} is outside this broker's store for tables, {}", self.uri_prefix),
-                "give all brokers an ottla.iceberg.store that contains it, or set another ottla.iceberg.table.name",
+                "a table cannot move: give all brokers its original ottla.iceberg.store, or set \
+                 another ottla.iceberg.table.name",
             )
         })
     }
@@ -72,6 +73,7 @@ impl Objects {
         request: BoxFuture<'_, Result<T, StoreError>>,
     ) -> Result<T, Problem> {
         match within(&self.clock, timeout, request).await {
+            Some(Err(error)) if error.is_not_found() => Err(Problem::unusable_table(error.cause)),
             Some(result) => result.map_err(|error| Problem::new(error.cause, error.hint)),
             None => Err(Problem::new(
                 format!(

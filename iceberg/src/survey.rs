@@ -90,7 +90,8 @@ type ByTable<T> = BTreeMap<String, T>;
 struct Observed {
     status: TableStatus,
     asked_at: MonoTime,
-    offsets: BTreeMap<i32, i64>,
+    /// `None` until some coordinator has loaded the table.
+    offsets: Option<BTreeMap<i32, i64>>,
     /// When the table was last known to be complete, or first seen.
     complete_at: MonoTime,
 }
@@ -147,7 +148,7 @@ impl Survey {
                 before.remove(&key).map(|old| (old.offsets, old.complete_at)).unzip();
             let is_on_time = status.lag_ms.is_some_and(|lag| lag <= status.lag_target_ms);
             let complete_at = old_time.filter(|_| !is_on_time).unwrap_or(asked_at);
-            let offsets = offsets.or(old_offsets).unwrap_or_default();
+            let offsets = offsets.or_else(|| old_offsets.flatten());
             observed.insert(key, Observed { status, asked_at, offsets, complete_at });
         }
         drop(observed);
@@ -160,6 +161,10 @@ impl Survey {
 
     pub(crate) fn status(&self, table: &TableId) -> Option<TableStatus> {
         self.observed.lock().get(&table.directory()).map(|one| one.status.clone())
+    }
+
+    pub(crate) fn has_seen_table(&self, table: &TableId) -> bool {
+        self.observed.lock().get(&table.directory()).is_some_and(|one| one.offsets.is_some())
     }
 
     pub(crate) fn has_seen_lag(&self, table: &TopicTable, since: MonoTime) -> bool {
@@ -177,7 +182,9 @@ impl Survey {
     ) -> Option<Offset> {
         let observed = self.observed.lock();
         let Some(one) = observed.get(&table.id.directory()) else { return Some(Offset::ZERO) };
-        let offset = Offset(one.offsets.get(&partition).copied().unwrap_or_default());
+        let offset = Offset(
+            one.offsets.as_ref().and_then(|all| all.get(&partition)).copied().unwrap_or_default(),
+        );
         (now.since(one.complete_at) < COMPACTION_WAIT_MAX).then_some(offset)
     }
 }

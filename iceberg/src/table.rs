@@ -145,7 +145,7 @@ impl<'a> Table<'a> {
         self.commit(Change { schema, properties, ..Change::default() }).await
     }
 
-    /// Offsets change only here, because a catalog can make a commit depend on a snapshot but not on a property.
+    /// Offsets change only here, because a commit can depend on a snapshot but not on a property.
     pub(crate) async fn commit_snapshot(
         &mut self,
         target: &Target,

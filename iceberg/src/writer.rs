@@ -111,7 +111,7 @@ impl Conversion {
 }
 
 impl Job<'_> {
-    /// Uploads whenever its memory is full. A commit for each upload would make the store's latency the limit.
+    /// Uploads whenever its memory is full. With a commit for each upload, latency would limit the rate.
     async fn run(
         &self,
         table: &TopicTable,

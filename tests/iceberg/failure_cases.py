@@ -97,6 +97,38 @@ def store_outage(run: Run) -> None:
     same((gaps(contents), contents["missed_offsets"]), ([("deleted", 10, 15)], 5), "gaps and missed offsets")
 
 
+def vanished_table(run: Run) -> None:
+    """A table whose directory is away for a while is reported, and not replaced by one without the deleted records."""
+    cluster = Cluster(run, settings=SHORT_SNAPSHOTS)
+    topic = cluster.create_table("orders")
+    cluster.send(topic, numbered("before", 10))
+    before, folder = matches_topic(cluster, topic, 10), cluster.store.path(cluster.load(topic).location())
+    cluster.trim(topic, 10)
+    wait_until_tidy(cluster, topic)
+    moved = folder.rename(folder.with_name("moved"))
+    until("a problem of the idle table", lambda: "vanished" in str(cluster.describe(topic)["problems"]))
+    cluster.send(topic, numbered("during", 10))
+    moved.rename(folder)
+    has_rows(cluster, topic, before + consumed(cluster, topic))
+
+
+def damaged_file(run: Run) -> None:
+    """A damaged data file is reported until it is put back, and the other files are still merged."""
+    cluster = Cluster(run)
+    topic = cluster.create_table("orders", config={"ottla.iceberg.partition.by": "none"})
+    cluster.send(topic, [b"first"])
+    (file,) = (cluster.store.path(cluster.wait_for_rows(topic, 1)["location"]) / "data").iterdir()
+    intact = file.read_bytes()
+    file.write_bytes(intact[:9] + bytes([intact[9] ^ 1]) + intact[10:])
+    for rows in range(2, 9):
+        cluster.send(topic, [b"later"])
+        becomes(lambda: cluster.describe(topic)["contents"]["rows"], rows, "rows")
+    until("a problem", lambda: "checksum" in str(cluster.describe(topic)["problems"]))
+    becomes(lambda: cluster.describe(topic)["contents"]["files"], 2, "files")
+    file.write_bytes(intact)
+    matches_topic(cluster, topic, 8)
+
+
 def registry_outage(run: Run) -> None:
     """While the registry is unavailable, a table waits instead of writing valid records as errors."""
     cluster = Cluster(run, brokers=3)

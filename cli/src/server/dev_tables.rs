@@ -64,7 +64,7 @@ fn address(path: &Path) -> Option<String> {
         resolved.push(component);
         resolved = resolved.canonicalize().unwrap_or(resolved);
     }
-    resolved.to_str().filter(|text| !text.contains('?')).map(|text| format!("file://{text}"))
+    resolved.to_str().filter(|text| !text.contains(['?', '#'])).map(|text| format!("file://{text}"))
 }
 
 pub(super) fn can_serve_catalog(loaded: &LoadedConfig) -> bool {

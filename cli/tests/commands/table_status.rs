@@ -30,7 +30,8 @@ fn wait_for(bootstrap: &str, line: &str, code: i32, part: &str) -> String {
             return text;
         }
         assert!(Instant::now() < deadline, "{line}: exit code {found}\n{text}");
-        std::thread::sleep(Duration::from_millis(100)); // Paces a poll
+        // Paces a poll of another process.
+        std::thread::sleep(Duration::from_millis(100));
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The group runs until the new log has nearly caught up. It is stopped for the last batches and the swap.
 //!
-//! Invariant: the journal and the cleaner's checkpoint fit both logs before the swap, so a crash may leave either.
+//! Invariant: the journal and the cleaner's checkpoint fit whichever log a crash leaves.
 
 use std::io::ErrorKind;
 use std::sync::Arc;

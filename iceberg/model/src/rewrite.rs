@@ -25,10 +25,15 @@ pub fn first_retained_day(retention: Duration, now: Timestamp) -> i64 {
         .div_euclid(DAY_MS)
 }
 
-/// The day of a file's latest value in a timestamp column.
+/// The day of a file's latest value in a timestamp column. A row without one has no known age.
 #[must_use]
 pub fn last_day(file: &DataFile, column: i32) -> Option<i64> {
-    let upper = file.columns.get(&column)?.upper.as_deref()?;
+    let upper = file
+        .columns
+        .get(&column)
+        .filter(|stats| stats.nulls.unwrap_or_default() == 0)?
+        .upper
+        .as_deref()?;
     Some(i64::from_le_bytes(upper.try_into().ok()?).div_euclid(DAY_MS * 1_000))
 }
 

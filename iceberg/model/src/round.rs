@@ -1,4 +1,4 @@
-//! A round: the coordinator assigns each partition to its leader, and commits their files with the new offsets.
+//! A round: the coordinator assigns each partition to its leader, and commits their files and offsets.
 
 use std::collections::BTreeMap;
 

@@ -21,7 +21,8 @@ impl Problem {
     pub fn unusable_table(cause: impl Into<String>) -> Self {
         Self::new(
             cause,
-            "repair the table, or set another ottla.iceberg.table.name to build a new one from the topic",
+            "restore the table as it was, or set another ottla.iceberg.table.name to build a new one \
+             from the topic",
         )
     }
 

@@ -1,4 +1,4 @@
-//! The catalog in the object store: a commit creates `metadata/vN.metadata.json`, which only one writer can do.
+//! The catalog in the object store: a commit creates `vN.metadata.json`, which only one writer can do.
 //!
 //! Invariant: the highest version is never deleted, so a listing always finds the current one.
 
@@ -164,6 +164,16 @@ impl Catalog for BuiltinCatalog {
         self.write_if_changed(&entry_name(&table.name), entry.into()).await?;
         self.write_if_changed(&hint_name(table), version.number.to_string().into()).await?;
         Ok(version)
+    }
+
+    /// An unmounted disk looks empty, and a new table would lack the rows that the topic has deleted.
+    async fn check_not_lost(&self, table: &TableId) -> Result<(), Problem> {
+        versions(&self.objects, table).await?.pop().map(drop).ok_or_else(|| {
+            Problem::new(
+                format!("the table's files have vanished from {}", self.objects.uri(&table.directory())),
+                "mount or restore them; to build the table anew, set ottla.iceberg.mode=off for ten seconds",
+            )
+        })
     }
 
     async fn commit(

@@ -122,7 +122,7 @@ impl Tables {
             }
         }
         let current = self.request(builtin::current(objects, table)).await?;
-        current.ok_or(CatalogError::Unavailable("the table has not been created yet"))
+        current.ok_or(CatalogError::Unavailable("the table is not in the store"))
     }
 
     fn may_read(&self, caller: &Caller, table: &TableId, audit: Option<&dyn AuditSink>) -> bool {

@@ -1,6 +1,6 @@
 //! Finds the schemas of one job's records in the registry.
 //!
-//! Invariant: an id counts as unknown only in a state that is newer than the record, because an error row stays.
+//! Invariant: an id is unknown only in a state that is newer than the record, because an error row stays.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Builds the replacement of a damaged log beside it, from the intact parts of this log and of other replicas.
+//! Builds the replacement of a damaged log beside it, from the intact parts of all replicas.
 //!
 //! ```text
 //!   [ merged from all sources: whatever is damaged or may be compacted here ][ the tail, copied as it is ]
@@ -6,8 +6,8 @@
 //!
 //! The caller does the reads that a rebuild asks for, and keeps this log's cleaner away meanwhile.
 //!
-//! Invariant: the old log keeps its records until the new one is durable, with the same end, leader epochs and
-//! producer state.
+//! Invariant: the old log keeps its records until the new one is durable, with the same end, leader epochs
+//! and producer state.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -136,8 +136,8 @@ impl PartitionLog {
         Ok(rebuild)
     }
 
-    /// Makes the new log durable, for [`Self::replace_with`]. This log must have taken no append since its tail
-    /// was copied, and must take none until it is replaced.
+    /// Makes the new log durable, for [`Self::replace_with`]. This log must have taken no append since its
+    /// tail was copied, and must take none until it is replaced.
     ///
     /// # Errors
     /// See [`RebuildError`].
@@ -309,7 +309,7 @@ impl Rebuild {
         Ok(true)
     }
 
-    /// The last offsets, in which both logs have the same batches. A group must purge its entries before them.
+    /// The last offsets, in which both logs have the same batches. A group must purge the earlier entries.
     #[must_use]
     pub const fn unchanged(&self) -> Range<Offset> {
         let start = if self.has_filler { self.tail_start } else { self.merge.changed_below() };

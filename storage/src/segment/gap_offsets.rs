@@ -1,6 +1,6 @@
 //! A second copy of the offsets on both sides of a mirror's gaps, for the segment that is being written.
 //!
-//! Nothing else could verify them after a crash, because an offset index gets its checksum only with the seal.
+//! Nothing else verifies them after a crash, because an offset index gets its checksum only with the seal.
 //! An entry names its batch by position and CRC, so one that outlives a truncation matches nothing.
 
 use std::sync::Arc;

@@ -112,7 +112,7 @@ impl Segment {
         Ok(())
     }
 
-    /// Adds the last batch, which ends at `end`, and the next one to the gap offsets. Returns the new entries.
+    /// Adds the last batch, which ends at `end`, and the next one to the gap offsets. Returns their bytes.
     pub(crate) fn add_gap_offsets(
         &mut self,
         dir: &PartitionDir,
