@@ -5,7 +5,7 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::NodeId;
 
 use super::*;
-use crate::brokers::RegisterBroker;
+use crate::brokers::{BrokerState, RegisterBroker};
 use crate::configs::{AlterConfigs, AlterTarget, ResourceValues};
 use crate::decide::Validation;
 use crate::features::ottla_features;
@@ -41,7 +41,10 @@ fn ready() -> Cluster {
     let mut cluster = Cluster::with_settings(2, &[]);
     let topics = ["a", "A", "_schemas"].map(NewTopic::with_defaults).into();
     cluster.run(CreateTopics { topics, ..CreateTopics::default() });
-    (0..2).for_each(|id| register(&mut cluster, id, Some(TableSupport::Ready)).unwrap());
+    for id in 0..2 {
+        register(&mut cluster, id, Some(TableSupport::Ready)).unwrap();
+        cluster.set_state(id, BrokerState::Active);
+    }
     cluster
 }
 

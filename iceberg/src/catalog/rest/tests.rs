@@ -71,7 +71,7 @@ async fn record(
     let body = body.collect().await.unwrap().to_bytes();
     seen.lock().push(json!({
         "line": format!("{} {}", head.method, head.uri),
-        "authorization": head.headers["authorization"].to_str().unwrap(),
+        "authorization": head.headers.get("authorization").map(|value| value.to_str().unwrap()),
         "body": serde_json::from_slice::<Value>(&body).ok(),
     }));
     Response::builder().status(status).body(Full::from(json.to_string())).unwrap()
