@@ -58,12 +58,17 @@ pub enum StoredFormat {
     ProtobufEdition,
     /// 0.1.0 cannot read its records, and would take its offset gaps for damage.
     Mirror,
+    /// 0.1.0 cannot load the config of a topic that has one.
+    IcebergKey,
 }
 
 impl StoredFormat {
     pub(super) const fn since(self) -> Release {
         match self {
-            Self::CompactedRestorePoint | Self::ProtobufEdition | Self::Mirror => Release::V0_2,
+            Self::CompactedRestorePoint
+            | Self::ProtobufEdition
+            | Self::Mirror
+            | Self::IcebergKey => Release::V0_2,
         }
     }
 
@@ -73,6 +78,7 @@ impl StoredFormat {
             Self::CompactedRestorePoint => "Restoring a compacted topic",
             Self::ProtobufEdition => "Registering a Protobuf schema with an edition",
             Self::Mirror => "Creating a mirror",
+            Self::IcebergKey => "Configuring an Iceberg table",
         }
     }
 }

@@ -15,6 +15,7 @@ use super::features::{
     ICEBERG_FEATURE, SCHEMA_REGISTRY_FEATURE, SCHEMA_VALIDATION_FEATURE, TableSupport,
 };
 use super::image::MetadataImage;
+use super::release::StoredFormat;
 use super::topic_name;
 
 /// Topic keys that only brokers with a feature know.
@@ -22,6 +23,8 @@ struct GatedKeys {
     feature: &'static str,
     title: &'static str,
     contains: fn(&str) -> bool,
+    /// Set if the previous release lacks the keys.
+    format: Option<StoredFormat>,
 }
 
 const GATED: [GatedKeys; 2] = [
@@ -29,11 +32,13 @@ const GATED: [GatedKeys; 2] = [
         feature: SCHEMA_VALIDATION_FEATURE,
         title: "schema validation",
         contains: is_schema_validation_key,
+        format: None,
     },
     GatedKeys {
         feature: ICEBERG_FEATURE,
         title: "Iceberg tables",
         contains: |key| key.starts_with(iceberg::KEY_PREFIX),
+        format: Some(StoredFormat::IcebergKey),
     },
 ];
 
@@ -118,6 +123,7 @@ pub(super) fn check_support(
 ) -> Result<(), ControllerError> {
     for gated in &GATED {
         let Some(key) = gated.first_in(overrides) else { continue };
+        gated.format.map_or(Ok(()), |format| image.require_format(format))?;
         let mut brokers = image.brokers().map(|broker| &broker.registration);
         if let Some(broker) = brokers.find(|broker| !broker.features.contains_key(gated.feature)) {
             return Err(ControllerError::InvalidConfig(format!(

@@ -64,6 +64,12 @@ fn set(cluster: &mut Cluster, topics: &[&str], pairs: &[(&str, &str)]) -> String
 }
 
 #[test]
+fn no_key_is_stored_while_a_rollback_is_possible() {
+    let mut cluster = ready().unfinalized();
+    assert!(set(&mut cluster, &["a"], &[(MODE, "off")]).contains("finalize-upgrade"));
+}
+
+#[test]
 fn every_broker_must_be_able_to_write_tables() {
     let mut cluster = ready();
     for (support, reason) in [
