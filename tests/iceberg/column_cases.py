@@ -1,7 +1,10 @@
 """Cases about columns: types, statistics, changing schemas and bad records."""
 
+import functools
 import hashlib
 import json
+from collections.abc import Iterator
+from typing import Any
 
 import pyarrow.parquet
 import samples
@@ -9,7 +12,7 @@ from checks import same
 from comparisons import wait_until_tidy
 from deployment import DAY_MS, SHORT_SNAPSHOTS, Cluster, table_config
 from fixture import Run
-from readers import DuckDb, Filter, PyIceberg
+from readers import OPERATORS, DuckDb, Filter, PyIceberg
 from samples import Column, avro_encoder, check_filters, encode_json, write_columns
 
 
@@ -66,6 +69,80 @@ def row_groups(run: Run) -> None:
                 same(sorted(reader.offsets(topic, Filter("word", word))), [at for at, found in enumerate(words) if found == word], f"the rows with {word}")
     (task,) = cluster.load(topic).scan().plan_files()
     assert pyarrow.parquet.read_metadata(cluster.store.path(task.file.file_path)).num_row_groups > 1, "the case needs more data for a second row group"
+
+
+def wrong_filters(cluster: Cluster, table: str, columns: dict[str, list[Any]]) -> Iterator[str]:
+    """Compares each column with each of its values, which are listed by offset."""
+    readers = PyIceberg(cluster), DuckDb(cluster)
+    for name, values in columns.items():
+        for where in dict.fromkeys(Filter(name, value, sign) for value in values for sign in OPERATORS):
+            if where.sign != "=" and (where.value is None or where.is_nan):
+                continue
+            for reader in readers:
+                # DuckDB orders NaN above all numbers.
+                has_nans = where.sign == ">" and isinstance(reader, DuckDb)
+                expected = [offset for offset, value in enumerate(values) if where.accepts(value) or (has_nans and Filter(name, value).is_nan)]
+                if (got := sorted(reader.offsets(table, where))) != expected:
+                    yield f"{table} in {type(reader).__name__}, {name} {where.sign} {where.value!r:.60}: offsets {got}, expected {expected}"
+
+
+def ranges(run: Run) -> None:
+    """=, <, > and IS NULL match a full scan for each type, also in identity, bucket and time partitions, before and after a merge."""
+    cluster, wrong = Cluster(run, settings=SHORT_SNAPSHOTS), []
+    columns = {name: column for name, column in samples.AVRO.items() if not isinstance(column.values[0], list | dict)}
+    encode = avro_encoder(cluster, "avro", **{name: ["null", column.source] for name, column in columns.items()})
+    records = [encode({name: (column.written or column.values)[at] for name, column in columns.items()}) for at in range(6)]
+    # With `day` or `month` of a timestamp before 1970, DuckDB 1.5.5 skips matching files, also in a table that PyIceberg wrote.
+    specs = {"plain": "none", "identities": "words, i64, flag, born", "times": "hour(instant), hour(wall), year(millis), day(born)",
+             "buckets": "bucket(5, words), bucket(5, i32), bucket(5, instant), bucket(5, octets)"}
+    for topic, spec in specs.items():
+        cluster.create_table(topic, "schema", config={"ottla.iceberg.partition.by": spec})
+        names, written = [name for name in columns if spec == "none" or name in spec], []
+        # The commits share some partitions, and each has values beyond the other's bounds.
+        for part in ((0, 1, 5), (1, 2, 3, 4, 5)):
+            cluster.send(topic, [records[at] for at in part])
+            written += part
+            cluster.wait_for_rows(topic, len(written))
+            wait_until_tidy(cluster, topic)
+            rows = PyIceberg(cluster).scan(topic)
+            scanned = {name: [row[name] for row in rows] for name in names}
+            for name, values in scanned.items():
+                same(list(map(str, values)), [str(columns[name].values[at]) for at in written], f"{name} in {topic}")
+            wrong += wrong_filters(cluster, topic, scanned)
+        same({len(task.file.partition) for task in cluster.load(topic).scan().plan_files()}, {0 if spec == "none" else 4}, f"the partition fields of {topic}")
+    assert not wrong, "\n".join(wrong)
+
+
+def unions(run: Run) -> None:
+    """Scans and filters find the branches of an Avro union and a Protobuf oneof in a merged file. Protobuf maps keep their entries."""
+    cluster = Cluster(run, settings=SHORT_SNAPSHOTS)
+    encode = avro_encoder(cluster, "avro", choice=["long", "null", "string", samples.avro_record("Point", x="long"), {"type": "array", "items": "long"}])
+    branches = {"long": -1, "string": "é", "point": {"x": 0}, "array": [1, 2]}
+    avro = [(encode({"choice": value}), {"choice": dict.fromkeys(branches) | {name: value}}) for name, value in branches.items()]
+    prefix = cluster.register("protobuf", "PROTOBUF", """syntax = "proto3";
+        message M { oneof choice { sint64 id = 1; string word = 2; Point spot = 3; } map<string, int64> counts = 4; map<sint32, Point> spots = 5; }
+        message Point { int64 x = 1; }""")
+    messages = {
+        "": {}, "0800": {"id": 0}, "1200": {"word": ""}, "1a00": {"spot": {"x": 0}},
+        "0801 22060a02c3a91001 2a06080112020807": {"id": -1, "counts": {"é": 1}, "spots": {-1: {"x": 7}}},
+        # The last branch and a key's last entry count. An empty entry has the default key and value.
+        "0802 120161 22050a01611001 22050a01611002 2200": {"word": "a", "counts": {"a": 2, "": 0}},
+    }
+    unset = {"id": None, "word": None, "spot": None, "counts": {}, "spots": {}}
+    protobuf = [(prefix + bytes.fromhex(text), unset | fields) for text, fields in messages.items()]
+    for topic, records, paths in (("avro", [*avro, (encode({"choice": None}), {"choice": None})], ("choice.long", "choice.string", "choice.point.x")),
+                                  ("protobuf", protobuf, ("id", "word", "spot.x"))):
+        cluster.create_table(topic, "schema")
+        for count, (value, _) in enumerate(records, 1):
+            cluster.send(topic, [value], timestamp=DAY_MS)
+            cluster.wait_for_rows(topic, count)
+        wait_until_tidy(cluster, topic)
+        expected = [row for _, row in records]
+        for table in (cluster.load(topic).scan().to_arrow(), DuckDb(cluster).connection.execute(f"FROM ottla.kafka.{topic}").to_arrow_table()):
+            same(table.sort_by("_kafka_offset").select(list(expected[0])).to_pylist(maps_as_pydicts="strict"), expected, f"the rows of {topic}")
+        leaves = {path: [functools.reduce(lambda value, name: value and value[name], path.split("."), row) for row in expected] for path in paths}
+        wrong = list(wrong_filters(cluster, topic, leaves))
+        assert not wrong, "\n".join(wrong)
 
 
 def evolution(run: Run) -> None:

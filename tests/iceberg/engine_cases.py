@@ -17,7 +17,7 @@ from cluster_client import numbered
 from comparisons import consumed, same_rows
 from deployment import ACCESS_KEY, DAY_MS, SECRET_KEY, Cluster, Store
 from fixture import Run
-from readers import Filter, Reader, Row, SqlReader, row_of
+from readers import OPERATORS, Filter, Reader, Row, SqlReader, row_of
 from source import properties
 
 from broker import SHORT_LIVED, free_port
@@ -43,7 +43,7 @@ class Polars:
 
     def offsets(self, table: str, where: Filter) -> list[int]:
         column = self.polars.col(where.column)
-        condition = column.is_null() if where.value is None else column.is_nan() if where.is_nan else column == where.value
+        condition = column.is_null() if where.value is None else column.is_nan() if where.is_nan else OPERATORS[where.sign](column, where.value)
         return self.scan(table).filter(condition).collect()["_kafka_offset"].to_list()
 
 

@@ -3,6 +3,7 @@
 import datetime
 import decimal
 import math
+import operator
 from typing import Any, NamedTuple, Protocol
 
 from deployment import ACCESS_KEY, SECRET_KEY, Tables
@@ -10,6 +11,7 @@ from iceberg_tools import duckdb_connection
 from pyiceberg import expressions
 
 EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.timezone.utc)
+OPERATORS = {"=": operator.eq, "<": operator.lt, ">": operator.gt}
 
 
 class Row(NamedTuple):
@@ -21,17 +23,20 @@ class Row(NamedTuple):
 
 
 class Filter(NamedTuple):
-    """Equality, which needs both bounds of a file to be right. It includes `IS NULL` and `isnan`."""
+    """A comparison. Equality needs both bounds of a file to be right, and includes `IS NULL` and `isnan`."""
 
     column: str
     value: Any
+    sign: str = "="
 
     @property
     def is_nan(self) -> bool:
         return isinstance(self.value, float) and math.isnan(self.value)
 
     def accepts(self, value: Any) -> bool:
-        return value is not None and math.isnan(value) if self.is_nan else value == self.value
+        if value is None or self.value is None:
+            return value is self.value
+        return math.isnan(value) if self.is_nan else OPERATORS[self.sign](value, self.value)
 
 
 class Reader(Protocol):
@@ -60,7 +65,8 @@ class PyIceberg:
         if where.value is None:
             condition = expressions.IsNull(where.column)
         else:
-            condition = expressions.IsNaN(where.column) if where.is_nan else expressions.EqualTo(*where)
+            compare = {"=": expressions.EqualTo, "<": expressions.LessThan, ">": expressions.GreaterThan}[where.sign]
+            condition = expressions.IsNaN(where.column) if where.is_nan else compare(where.column, where.value)
         return [row["_kafka_offset"] for row in self.scan(table, row_filter=condition, selected_fields=("_kafka_partition", "_kafka_offset"))]
 
 
@@ -91,7 +97,7 @@ class SqlReader:
         if where.value is None:
             condition = f"{where.column} IS NULL"
         else:
-            condition = self.is_nan.format(where.column) if where.is_nan else f"{where.column} = {self.literal(where.value)}"
+            condition = self.is_nan.format(where.column) if where.is_nan else f"{where.column} {where.sign} {self.literal(where.value)}"
         return [int(row[0]) for row in self.query(f"SELECT _kafka_offset FROM {self.table.format(table)} WHERE {condition}")]
 
     def literal(self, value: object) -> str:
