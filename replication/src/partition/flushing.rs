@@ -175,7 +175,8 @@ impl Partition {
         let end = state.log.flushed();
         // Pending flushes of the old log must not apply to the reopened one.
         state.flush = Arc::new(LogFlush::new(Arc::downgrade(self)));
-        let high_watermark = state.high_watermark.min(end);
+        // A rebuilt log may start later than the old one.
+        let high_watermark = state.high_watermark.min(end).max(state.log.log_start());
         state.high_watermark = high_watermark;
         state.log.on_high_watermark(high_watermark);
         self.publish_watermarks(&state);

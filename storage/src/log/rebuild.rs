@@ -66,6 +66,7 @@ pub struct RebuildOptions {
 pub struct Rebuild {
     incoming: IncomingLog,
     merge: Merge,
+    first: Offset,
     tail_start: Offset,
     /// The end of the new log.
     end: Offset,
@@ -123,6 +124,7 @@ impl PartitionLog {
         let mut rebuild = Rebuild {
             incoming: self.incoming(dir, manifest, now)?,
             merge: Merge::new(first..tail_start, options.sources),
+            first,
             tail_start,
             end: first,
             version: self.version_below(tail_start),
@@ -232,10 +234,14 @@ impl Rebuild {
             self.reads[source] = Some(read);
         }
         let merged = self.merge.supply(source, intact, batches);
+        let needed = match merged {
+            Err(MergeError::NoCopy(at)) => Some(at),
+            // A replica that has deleted the first values cannot show that no tombstone followed them.
+            Err(MergeError::Unproven(_)) => Some(self.first),
+            _ => None,
+        };
         let starts = self.reads.iter().flatten().map(|read| read.deleted_below);
-        if let Err(MergeError::NoCopy(at)) = merged
-            && let Some(start) = starts.filter(|start| *start > at).min()
-        {
+        if let Some(start) = needed.and_then(|at| starts.filter(|start| *start > at).min()) {
             return Err(RebuildError::Deleted(start));
         }
         merged?.into_iter().try_for_each(|batch| self.append_merged(batch, now))?;

@@ -191,12 +191,19 @@ fn rebuild(
     mut responds: impl FnMut(&mut Replica) -> bool,
 ) -> Result<(), RebuildError> {
     let (now, zero) = (replicas[0].fixture.now(), Offset::ZERO);
-    let options = RebuildOptions { sources: replicas.len(), purged: zero, deleted_below: zero };
+    let mut options = RebuildOptions { sources: replicas.len(), purged: zero, deleted_below: zero };
     let mut rebuild = replicas[0].log.begin_rebuild(FUTURE.into(), options, now)?;
     while let Some((index, request)) = rebuild.wanted() {
         let is_up = index == 0 || responds(&mut replicas[index]);
         let read = replicas[index].log.locate_intact(&request)?.read()?;
-        rebuild.supply(is_up.then_some(read), now)?;
+        match rebuild.supply(is_up.then_some(read), now) {
+            Err(RebuildError::Deleted(start)) => {
+                drop(rebuild);
+                options.deleted_below = start;
+                rebuild = replicas[0].log.begin_rebuild(FUTURE.into(), options, now)?;
+            }
+            supplied => supplied?,
+        }
     }
     let (end, log) = (replicas[0].log.stored_end(), &mut replicas[0].log);
     while rebuild.append_tail(log.locate_intact(&rebuild.tail_request(end))?.read()?, end, now)? {}
@@ -270,6 +277,28 @@ fn a_source_that_compacts_or_dies_meanwhile_leaves_the_old_log_or_a_right_one() 
         assert!(!replicas[0].fixture.sim.exists(FUTURE.as_ref()).expect("exists"), "seed {seed}");
     }
     assert!(changed > 0 && died > 0, "{changed} {died}");
+}
+
+#[test]
+fn an_undamaged_source_is_enough_after_it_has_deleted_its_first_segments() {
+    let mut shortened = 0;
+    for seed in 0..seeds() / 3 {
+        let (mut replicas, mut expected, mut random) = history(seed);
+        replicas[0].damage(&mut random);
+        let start = Offset(random.below(expected.last_stable.0 as u64 + 1) as i64);
+        let Replica { fixture, log } = &mut replicas[1];
+        log.flush_now().expect("flush");
+        log.advance_log_start(start).expect("trim");
+        log.delete_old_segments(fixture.now(), start).expect("delete");
+        rebuild(&mut replicas[..2], |_| true)
+            .unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        let log = &replicas[0].log;
+        assert!(log.log_start() <= start, "seed {seed}");
+        expected.live.retain(|_, offset| *offset >= log.log_start());
+        assert_eq!(View::of(log).live, expected.live, "seed {seed}");
+        shortened += u64::from(log.log_start() > Offset::ZERO);
+    }
+    assert!(shortened > seeds() / 30, "{shortened}");
 }
 
 #[test]

@@ -71,6 +71,29 @@ fn a_compacted_replica_without_its_first_segment_is_rebuilt() {
 }
 
 #[test]
+fn a_replica_is_rebuilt_without_a_missing_segment_that_the_others_have_deleted() {
+    let mut cluster = Cluster::with_segments("delete");
+    cluster.stop(2);
+    for id in [0, 1] {
+        cluster.stop(id);
+        let file = File::options().append(true).open(cluster.path(format!("{id}.properties")));
+        write!(file.unwrap(), "\nlog.initial.task.delay.ms=0\nlog.retention.check.interval.ms=100")
+            .unwrap();
+    }
+    cluster.start(&[0, 1]);
+    fs::remove_file(cluster.segment(2, 1)).unwrap();
+    cluster.await_success("topic set s retention.bytes=1000000");
+    cluster.poll("retention", || {
+        ([0, 1].iter().all(|id| !cluster.segment(*id, 1).exists()), cluster.keys())
+    });
+    cluster.start(&[2]);
+    cluster.await_text("2.log", "rebuilt a damaged replica");
+    cluster.await_success("cluster health");
+    cluster.await_success("partition move s:0 --to 2 --wait");
+    assert_eq!(cluster.keys(), "bc");
+}
+
+#[test]
 fn a_partition_that_lost_a_segment_on_every_replica_continues_once_the_loss_is_accepted() {
     let mut cluster = Cluster::with_segments("delete");
     for id in ALL {

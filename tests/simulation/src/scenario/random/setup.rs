@@ -225,6 +225,10 @@ impl TopicSpec {
     pub(super) fn configs(&self) -> Vec<(&'static str, String)> {
         let durability = if self.page_cache { "page-cache" } else { "fsync" };
         let of_kind: &[_] = match self.kind {
+            // Only this policy allows a trim.
+            TopicKind::Compacted if self.partitions == 1 => {
+                &[("cleanup.policy", "compact,delete"), ("min.cleanable.dirty.ratio", "0.01")]
+            }
             TopicKind::Compacted => {
                 &[("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0.01")]
             }
