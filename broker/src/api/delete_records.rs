@@ -3,8 +3,8 @@
 //! Behaviour: advances each partition's log start offset; -1 means the high watermark (KIP-107). Records
 //! below it become unreadable at once, and leave the disk with their segment. The response has the low
 //! watermark, which is the log start offset. In a replicated partition the new offset is a Raft entry, and
-//! the response waits for its commit. With one replica and tiered storage, the response waits until the
-//! offset is on disk.
+//! the response waits for its commit. With one replica, it waits until the offset is on disk, unless the
+//! disk has no room for it.
 //! Differences from Apache Kafka: Kafka waits until every live replica has advanced its log start offset.
 //! Here a majority has stored it, and the other replicas receive it before any later record.
 
@@ -21,10 +21,11 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::Offset;
 use ottla_replication::partition::{Partition, PendingFlush};
 use ottla_replication::raft::Group;
+use tokio::sync::Mutex;
 
 use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
-use crate::platform::host::Host;
+use crate::services::Services;
 
 /// The offset that stands for all committed records.
 const HIGH_WATERMARK: i64 = -1;
@@ -102,14 +103,14 @@ impl DeleteRecords {
         let timeout = u64::try_from(request.timeout_ms).unwrap_or(0);
         let deadline = ctx.now.mono.plus(Duration::from_millis(timeout));
         Reply::staged(async move {
-            let mut response = response;
+            let (mut response, one_writer) = (response, &Mutex::new(()));
             let requested = pending.into_iter().map(|(position, partition, group, to)| {
                 let (timer, services) = (services.clock.sleep_until(deadline), &services);
                 async move {
                     let Some(group) = group else {
                         return (
                             position,
-                            delete_unreplicated(&services.host, partition, to).await,
+                            delete_unreplicated(services, one_writer, partition, to).await,
                         );
                     };
                     let deleted = tokio::select! {
@@ -148,7 +149,11 @@ fn delete(ctx: &RequestContext, topic: &str, index: i32, offset: i64) -> Deletio
         }
         Some(group) => Deletion::Pending(partition, Some(group), to),
         None if partition.remote_state().is_some() => Deletion::Pending(partition, None, to),
-        None => Deletion::Done(partition.delete_records(to).map_err(|error| error.code())),
+        // All of a request's offsets move first, so that one checkpoint covers them.
+        None => match partition.delete_records(to) {
+            Ok(start) => Deletion::Pending(partition, None, start),
+            Err(error) => Deletion::Done(Err(error.code())),
+        },
     }
 }
 
@@ -172,9 +177,21 @@ fn find_partition(
 }
 
 /// Writes the new start offset to disk without blocking other requests.
-async fn delete_unreplicated(host: &Host, partition: Arc<Partition>, to: Offset) -> Deleted {
-    let deleted = host.run_blocking(move || partition.delete_records(to)).await;
-    deleted.map_err(|_| ErrorCode::UnknownServerError)?.map_err(|error| error.code())
+async fn delete_unreplicated(
+    services: &Services,
+    one_writer: &Mutex<()>,
+    partition: Arc<Partition>,
+    to: Offset,
+) -> Deleted {
+    let replicas = Arc::clone(&services.replicas);
+    let delete = move || {
+        let start = partition.delete_records(to).map_err(|error| error.code())?;
+        let is_saved =
+            partition.remote_state().is_some() || replicas.save_log_start(partition.name(), start);
+        if is_saved { Ok(start) } else { Err(ErrorCode::KafkaStorageError) }
+    };
+    let _turn = one_writer.lock().await;
+    services.host.run_blocking(delete).await.map_err(|_| ErrorCode::UnknownServerError)?
 }
 
 async fn delete_replicated(partition: &Partition, group: &Group, to: Offset) -> Deleted {

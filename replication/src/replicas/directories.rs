@@ -39,6 +39,8 @@ pub(super) struct Directory {
     /// The contents of the checkpoint files.
     recovery_points: Mutex<PartitionOffsets>,
     log_starts: Mutex<PartitionOffsets>,
+    /// Held from collecting offsets until they are written, so that older ones never replace newer ones.
+    pub(super) checkpointing: Mutex<()>,
     /// How far logs were compacted.
     cleaned: Mutex<PartitionOffsets>,
     /// Logs whose compaction failed, and until when they are skipped. As in Kafka that is until the next
@@ -422,6 +424,7 @@ fn load_directory(
         vanished: Mutex::new(vanished),
         log_starts: Mutex::new(load_checkpoint(&dir, CheckpointKind::LogStart)),
         cleaned: Mutex::new(load_checkpoint(&dir, CheckpointKind::Cleaner)),
+        checkpointing: Mutex::default(),
         uncleanable: Mutex::default(),
         disk: fs.disk_id(dir.path()).ok(),
         log_dir: dir,

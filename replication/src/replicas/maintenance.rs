@@ -249,6 +249,21 @@ impl Replicas {
         self.write_log_starts(Directory::is_responsive);
     }
 
+    /// Makes a log start durable that [`Partition::delete_records`] has set, and returns whether it may be
+    /// acknowledged. One write covers all partitions of the directory.
+    #[must_use]
+    pub fn save_log_start(&self, name: &TopicPartition, start: Offset) -> bool {
+        let directory = self.partitions.read().get(name).map(|one| Arc::clone(&one.directory));
+        let Some(directory) = directory else { return false };
+        let is_saved = || directory.log_start(name).unwrap_or(Offset::ZERO) >= start;
+        if !is_saved() {
+            self.ensure_space_to_delete();
+            self.write_log_starts(|other| other.id() == directory.id() && other.is_responsive());
+        }
+        // A disk without room for the checkpoint needs this deletion to get any.
+        is_saved() || directory.log_dir().health().space().level() == SpaceLevel::Full
+    }
+
     pub(super) fn write_log_starts(&self, wanted: impl Fn(&Directory) -> bool) {
         self.checkpoint(CheckpointKind::LogStart, wanted, |hosted| {
             let start = hosted.partition.inspect(|log, _| log.log_start_to_checkpoint());
@@ -266,6 +281,7 @@ impl Replicas {
     ) {
         for directory in self.directories.all().iter().filter(|dir| dir.is_online() && wanted(dir))
         {
+            let _one_writer = directory.checkpointing.lock();
             // Clone the map, because `value` takes locks that a hanging disk may hold up.
             let partitions = self.partitions.read().clone();
             let mut offsets = directory.checkpointed(kind);

@@ -17,6 +17,7 @@ struct Partition {
     log_starts: BTreeMap<Option<i32>, i64>,
     /// The highest offset of any DeleteRecords request.
     delete_requested: i64,
+    delete_acknowledged: i64,
     corrupt: bool,
     /// Offsets may be missing.
     compacted: bool,
@@ -33,6 +34,10 @@ pub(super) fn check(events: &[Event], findings: &mut Findings) {
             (Op::DeleteRecords { topic, partition, before }, Kind::Invoke) => {
                 let state = all.entry((topic.clone(), *partition)).or_default();
                 state.delete_requested = state.delete_requested.max(*before);
+            }
+            (Op::DeleteRecords { topic, partition, before }, Kind::Ok) => {
+                let state = all.entry((topic.clone(), *partition)).or_default();
+                state.delete_acknowledged = state.delete_acknowledged.max(*before);
             }
             (Op::Corrupted { topic, partition }, _) => {
                 all.entry((topic.clone(), *partition)).or_default().corrupt = true;
@@ -121,6 +126,13 @@ fn check_poll(
     state.high_watermark = state.high_watermark.max(poll.high_watermark);
     if last == Final::Yes {
         state.last = true;
+        if poll.log_start < state.delete_acknowledged {
+            let deleted = state.delete_acknowledged;
+            findings.add(
+                "C14",
+                format!("{tp:?} node {node}: deleted records below {deleted} are back"),
+            );
+        }
         if poll.high_watermark < state.high_watermark {
             let message = format!(
                 "{tp:?} node {node}: the high watermark ends at {} and was {}",

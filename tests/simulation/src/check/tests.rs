@@ -149,6 +149,13 @@ fn an_unrequested_log_start_is_found() {
 }
 
 #[test]
+fn deleted_records_that_come_back_are_found() {
+    let deleted = Op::DeleteRecords { topic: "t".to_owned(), partition: 0, before: 2 };
+    let last = event(9, Kind::Ok, Op::FinalRead(read(&GOOD[..])));
+    assert!(failed_checks(with([event(8, Kind::Ok, deleted), last])).contains(&"C14"));
+}
+
+#[test]
 fn a_log_start_that_goes_back_is_found() {
     let deleted = Op::DeleteRecords { topic: "t".to_owned(), partition: 0, before: 2 };
     let read_from = |log_start: i64| {
