@@ -32,11 +32,19 @@ pub(crate) struct Unassigned {
     pub(crate) has_followed: bool,
 }
 
+struct Waiting {
+    partition: Arc<Partition>,
+    point: CommitPoint,
+    formation: u32,
+    /// Why the leader would lack its records.
+    cause: SetAsideCause,
+}
+
 /// The unassigned replicas that wait for their leader's answer. Their logs are open, and not served.
 #[derive(Default)]
 pub(crate) struct UnassignedReplicas {
     /// Held during a removal, so that the replica is not loaded again meanwhile.
-    waiting: Mutex<BTreeMap<GroupId, (Arc<Partition>, CommitPoint)>>,
+    waiting: Mutex<BTreeMap<GroupId, Waiting>>,
     added: Notify,
 }
 
@@ -86,7 +94,8 @@ impl UnassignedReplicas {
                 "keeping an unassigned replica until the leader confirms that it has the records");
             let assigned = image.partition(partition.name()).map(|state| &state.replicas[..]);
             let point = CommitPoint::new(id, known.applied(), assigned.unwrap_or_default());
-            self.waiting.lock().await.insert(id, (partition, point));
+            let replica = Waiting { partition, point, formation, cause: SetAsideCause::Diverged };
+            self.waiting.lock().await.insert(id, replica);
             self.added.notify_one();
         }
     }
@@ -94,12 +103,16 @@ impl UnassignedReplicas {
     /// Ends the wait of replicas whose topic is deleted, or that are assigned here again. It must precede the
     /// loading of the image.
     pub(crate) async fn on_image(&self, replicas: &Replicas, image: &MetadataImage, me: NodeId) {
-        self.waiting.lock().await.retain(|id, (partition, _)| {
+        self.waiting.lock().await.retain(|id, replica| {
             let Some(topic) = image.topic_by_id(id.topic) else {
-                replicas.delete_partition(partition, RemovalKind::TopicDeleted);
+                replicas.delete_partition(&replica.partition, RemovalKind::TopicDeleted);
                 return false;
             };
-            topic.partition(id.partition).is_none_or(|state| !state.replicas.contains(&me))
+            let state = topic.partition(id.partition);
+            if state.is_some_and(|state| state.formation_count() > replica.formation) {
+                replica.cause = SetAsideCause::UncleanElection;
+            }
+            state.is_none_or(|state| !state.replicas.contains(&me))
         });
     }
 }
@@ -110,16 +123,16 @@ pub async fn run(cluster: Arc<Cluster>, clock: Clock, mut stopping: StopSignal) 
     let Some(replicas) = cluster.groups.replicas() else { return };
     loop {
         let round = async {
-            let points: Vec<_> = waiting.lock().await.values().map(|(_, point)| *point).collect();
+            let points: Vec<_> = waiting.lock().await.values().map(|one| one.point).collect();
             if points.is_empty() {
                 return added.notified().await;
             }
             for (point, leader_has_all) in commit_check::ask_leaders(&cluster, points).await {
                 let (id, mut waiting) = (point.group(), waiting.lock().await);
-                if waiting.get(&id).is_some_and(|(_, current)| *current == point)
-                    && let Some((partition, _)) = waiting.remove(&id)
+                if waiting.get(&id).is_some_and(|current| current.point == point)
+                    && let Some(Waiting { partition, cause, .. }) = waiting.remove(&id)
                 {
-                    let lost = (!leader_has_all).then_some((Offset::ZERO, SetAsideCause::Diverged));
+                    let lost = (!leader_has_all).then_some((Offset::ZERO, cause));
                     remove_now(replicas, &partition, lost, clock.now());
                 }
             }
