@@ -20,6 +20,7 @@ mod removal;
 mod scrub;
 mod space;
 mod stalls;
+mod state_files;
 
 use std::collections::BTreeMap;
 use std::io;

@@ -314,7 +314,6 @@ impl Layers {
     /// The service that maintains the cluster's backup in the object store.
     pub(super) fn backup(&self) -> Option<Arc<backup::BackupWriter>> {
         let (bucket, served) = (self.bucket.as_ref()?, self.tiered_storage.handles.as_ref()?);
-        let stale_file = Arc::new(bucket.stale_file(Arc::clone(&self.replicas)));
         Some(Arc::new(backup::BackupWriter {
             store: Arc::clone(&bucket.leased),
             config: Arc::clone(&self.base.config),
@@ -329,8 +328,7 @@ impl Layers {
             tiering: Arc::clone(&served.tiering),
             clock: Arc::clone(&self.base.clock),
             host: self.base.host.clone(),
-            backup_state: Arc::new(backup::BackupState::new(stale_file.read())),
-            stale_file,
+            backup_state: Arc::new(backup::BackupState::load(&self.replicas)),
         }))
     }
 

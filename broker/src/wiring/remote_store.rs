@@ -6,11 +6,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_authentication::HostEnv;
-use ottla_backup::StaleFile;
 use ottla_config::BrokerConfig;
 use ottla_object_store::{LeasedStore, ObjectStore, StoreError};
 use ottla_replication::replicas::Replicas;
-use ottla_storage::activity::DiskCondition;
 use ottla_storage::fs::FileSystem;
 use ottla_tiering::{RemoteReader, RemoteReaderParts};
 
@@ -28,21 +26,6 @@ pub(super) struct Bucket {
     /// The same store for uploads, deletes and the backup, which need the lease.
     pub(super) leased: Arc<LeasedStore>,
     pub(super) address: String,
-    /// The file system of the log directories.
-    files: Arc<dyn FileSystem>,
-}
-
-impl Bucket {
-    /// The local record of a failing backup to this store.
-    pub(super) fn stale_file(&self, replicas: Arc<Replicas>) -> StaleFile {
-        let directories = move || -> Vec<PathBuf> {
-            let all = replicas.directories().into_iter();
-            all.filter(|dir| dir.offline.is_none() && dir.condition == DiskCondition::Normal)
-                .map(|dir| dir.path)
-                .collect()
-        };
-        StaleFile { fs: Arc::clone(&self.files), directories: Box::new(directories) }
-    }
 }
 
 /// An object store and the location of its read cache.
@@ -83,10 +66,7 @@ impl StoreSetup {
         let (address, clock) = (store_config.address.clone(), Arc::clone(&host_env.clock));
         let leased =
             Arc::new(LeasedStore::new(Arc::clone(&store), clock, address.starts_with("file:")));
-        Ok(Some(Self {
-            bucket: Bucket { store, leased, address, files: Arc::clone(files) },
-            cache,
-        }))
+        Ok(Some(Self { bucket: Bucket { store, leased, address }, cache }))
     }
 
     pub(super) fn leased(&self) -> Arc<dyn ObjectStore> {

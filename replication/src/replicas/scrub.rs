@@ -5,8 +5,6 @@
 use std::time::Duration;
 
 use ottla_protocol::model::{Offset, Timestamp, TopicPartition};
-use ottla_storage::checkpoint::replace_file;
-use ottla_storage::fs::OpenMode;
 use ottla_storage::log_dir::SCRUB_FILE;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -114,25 +112,16 @@ impl Replicas {
 
     /// Continues from the state that an earlier process saved.
     pub fn load_scrub_state(&self) {
-        let saved = self.directories.all().first().and_then(|directory| {
-            let file =
-                self.fs.open(&directory.log_dir().path().join(SCRUB_FILE), OpenMode::Read).ok()?;
-            ScrubState::parse(std::str::from_utf8(&file.read_bytes_at(0, 1024).ok()?).ok()?)
-        });
+        let saved =
+            self.read_state_file(SCRUB_FILE).iter().find_map(|text| ScrubState::parse(text));
         let (ScrubState { completed, pass }, mut state) =
             (saved.unwrap_or_default(), self.scrub.state.lock());
         *state = ScrubState { completed, pass: state.pass.take().or(pass) };
     }
 
     pub fn save_scrub_state(&self) {
-        let Some(directory) = self.directories.all().first().filter(|one| one.is_responsive())
-        else {
-            return;
-        };
         let text = self.scrub.state.lock().to_text();
-        if let Err(error) =
-            replace_file(&*self.fs, &directory.log_dir().path().join(SCRUB_FILE), text.as_bytes())
-        {
+        if let Err(error) = self.write_state_file(SCRUB_FILE, Some(&text)) {
             tracing::warn!(%error, "cannot save the scrubber's progress");
         }
     }

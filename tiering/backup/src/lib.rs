@@ -44,6 +44,5 @@ mod writer;
 
 pub use listing::list_all;
 pub use restorer::{Restorer, RestorerParts};
-pub use stale_file::StaleFile;
 pub use stored_copies::StoreReader;
 pub use writer::{BackupState, BackupWriter};

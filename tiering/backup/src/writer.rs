@@ -43,7 +43,7 @@ use crate::lease_renewal::{self, Renewal};
 use crate::paths::{self, BackupObject};
 use crate::plan::is_tiered;
 use crate::renewer_election::{self, HEARTBEAT_INTERVAL, RenewerElection};
-use crate::stale_file::StaleFile;
+use crate::stale_file;
 use crate::status::{BackupResult, BackupStatus};
 use crate::store_marker::{self, StoreMarker};
 use crate::versions::{self, SPARE_VERSIONS};
@@ -83,7 +83,6 @@ pub struct BackupWriter {
     pub clock: Clock,
     pub host: Host,
     pub backup_state: Arc<BackupState>,
-    pub stale_file: Arc<StaleFile>,
 }
 
 /// This broker's backup and lease state, shared with other tasks.
@@ -110,7 +109,7 @@ struct State {
     started: MonoTime,
     /// When the backup was last current, if it has been failing since before the broker started.
     stale_since: Option<Timestamp>,
-    /// Whether the [`StaleFile`] exists.
+    /// Whether the [`stale_file`] exists.
     has_stale_file: bool,
     schemas: schemas::SchemaProgress,
 }
@@ -127,9 +126,10 @@ impl State {
 }
 
 impl BackupState {
-    /// The state at startup, with the time in the [`StaleFile`].
+    /// The state at startup, with the age of a backup that was failing before.
     #[must_use]
-    pub fn new(stale_since: Option<Timestamp>) -> Self {
+    pub fn load(replicas: &Replicas) -> Self {
+        let stale_since = stale_file::read(replicas);
         let state =
             State { stale_since, has_stale_file: stale_since.is_some(), ..State::default() };
         Self { state: Mutex::new(state), ..Self::default() }
@@ -264,7 +264,7 @@ impl BackupWriter {
         }
     }
 
-    /// Writes the [`StaleFile`] when the backup begins to fail, and removes it when the backup resumes.
+    /// Writes the [`stale_file`] when the backup begins to fail, and removes it when the backup resumes.
     async fn record_staleness(&self, written: BackupResult) {
         let now = self.clock.now();
         let since = {
@@ -279,8 +279,9 @@ impl BackupWriter {
             let age_ms = i64::try_from(state.age(now).as_millis()).unwrap_or(i64::MAX);
             is_stale.then_some(Timestamp(now.wall.0.saturating_sub(age_ms)))
         };
-        let file = Arc::clone(&self.stale_file);
-        match timeout(DISK_TIMEOUT, self.host.run_blocking(move || file.write(since))).await {
+        let replicas = Arc::clone(&self.replicas);
+        let write = move || stale_file::write(&replicas, since);
+        match timeout(DISK_TIMEOUT, self.host.run_blocking(write)).await {
             Ok(Ok(Err(error))) => tracing::debug!(%error, "cannot record the age of the backup"),
             // After a timeout the write goes on, and must not be started again.
             _ => self.backup_state.state.lock().has_stale_file = since.is_some(),
