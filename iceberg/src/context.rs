@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use crate::catalog::Catalog;
 use crate::catalog::builtin::BuiltinCatalog;
 use crate::catalog::rest::RestCatalog;
+use crate::known_tables::KnownTables;
 use crate::objects::Objects;
 use crate::parts::IcebergParts;
 use crate::workers::Workers;
@@ -36,6 +37,7 @@ pub(crate) struct Warehouse {
 pub(crate) struct Context {
     pub(crate) parts: IcebergParts,
     pub(crate) workers: Workers,
+    pub(crate) known_tables: KnownTables,
     /// Since when each topic has waited for a mirror to copy a schema.
     pub(crate) schema_waits: Mutex<BTreeMap<Uuid, MonoTime>>,
     warehouse: Option<Warehouse>,
@@ -60,6 +62,7 @@ impl Context {
         });
         Self {
             workers: Workers::new(parts.memory_bytes, &parts.host),
+            known_tables: KnownTables::load(&parts.replicas),
             schema_waits: Mutex::default(),
             warehouse,
             tables: Mutex::new((Offset::NONE, Arc::default())),

@@ -33,7 +33,6 @@ const PROBLEM_DELAY: Duration = Duration::from_secs(3);
 struct Coordinator<'a> {
     context: &'a Arc<Context>,
     topic: &'a TopicTable,
-    survey: &'a Survey,
     published: Arc<Mutex<Published>>,
     maintenance: Maintenance,
     sweeper: Sweeper,
@@ -56,7 +55,6 @@ pub(crate) async fn run(context: Arc<Context>, survey: Arc<Survey>, topic: Topic
     let mut coordinator = Coordinator {
         context: &context,
         topic: &topic,
-        survey: &survey,
         published: survey.register(&topic),
         maintenance: Maintenance::default(),
         sweeper: Sweeper::default(),
@@ -98,12 +96,7 @@ impl<'a> Coordinator<'a> {
             (self.context.parts.clock.mono(), RELOAD_INTERVAL.min(period(self.context)));
         let mut table = match kept.take().filter(|table| now.since(table.confirmed_at) < age_max) {
             Some(table) => table,
-            None => {
-                if self.survey.has_seen_table(&self.topic.id) {
-                    self.context.warehouse()?.catalog.check_not_lost(&self.topic.id).await?;
-                }
-                Table::open(self.context, self.topic).await?
-            }
+            None => Table::open(self.context, self.topic).await?,
         };
         self.publish_table(&table)?;
         let step = self.advance(&mut table).await;
@@ -128,10 +121,7 @@ impl<'a> Coordinator<'a> {
         Box::pin(self.maintenance.run_if_due(table, &self.topic.config)).await;
         step.has_backlog |= self.maintenance.has_backlog;
         notes.extend(self.maintenance.note.clone());
-        let mut published = self.published.lock();
-        published.notes = notes;
-        published.maintenance_problems =
-            self.maintenance.problem().into_iter().chain(self.sweeper.problem()).collect();
+        self.published.lock().notes = notes;
         Ok(step)
     }
 
@@ -236,6 +226,8 @@ impl<'a> Coordinator<'a> {
             .map(|(partition, position)| (*partition, position.next))
             .collect();
         published.contents = Some(table.contents(progress));
+        published.maintenance_problems =
+            self.maintenance.problem(table).into_iter().chain(self.sweeper.problem()).collect();
         Ok(())
     }
 

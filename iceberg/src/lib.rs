@@ -7,13 +7,14 @@
 //! ```
 //!
 //! `ottla_iceberg_model` makes the decisions, and `ottla_iceberg_files` encodes the files.
-//! Invariant: the table is the only state, so any task may be dropped at any point. Without a table, one task
+//! Invariant: a table holds its own offsets, so any task may be dropped at any point. Without a table, one task
 //! waits for the metadata to change.
 
 mod calls;
 mod catalog;
 mod context;
 mod coordinator;
+mod known_tables;
 mod maintenance;
 mod objects;
 mod parts;
@@ -63,6 +64,7 @@ impl Iceberg {
             tokio::select! {
                 biased;
                 () = stopping.stopped() => {}
+                () = self.context.known_tables.keep_saved(&self.context.parts) => {}
                 _ = join(self.coordinate(), self.observe()) => {}
             }
         })

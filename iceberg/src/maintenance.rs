@@ -1,6 +1,6 @@
 //! Merges a table's small files and manifests, and drops the days beyond its retention.
 //!
-//! It only commits snapshots; [`sweep`](crate::sweep) deletes the files. A failure here never stops new rows.
+//! It only makes commits; [`sweep`](crate::sweep) deletes the files. A failure here never stops new rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -70,8 +70,8 @@ pub(crate) struct Maintenance {
     digests: Vec<Digest>,
     /// The snapshot for which there was nothing to do, and when.
     clean: Option<(Option<i64>, MonoTime)>,
-    /// The files that a merge could not read. The others are merged without them.
-    unreadable: Vec<SmallFile>,
+    /// The names of the files that a merge could not read. The others are merged without them.
+    unreadable: BTreeSet<String>,
     failures: Failures,
 }
 
@@ -86,8 +86,12 @@ struct Rewrite<'a> {
 }
 
 impl Maintenance {
-    pub(crate) fn problem(&self) -> Option<Problem> {
-        self.failures.problem()
+    pub(crate) fn problem(&self, table: &Table<'_>) -> Option<Problem> {
+        self.failures.problem().or_else(|| {
+            let (location, name) =
+                (&table.metadata().location, table.unreadable_files().pop_first()?);
+            Some(Problem::unusable_table(format!("{location}/{name} is missing or damaged")))
+        })
     }
 
     pub(crate) async fn run_if_due(&mut self, table: &mut Table<'_>, config: &TableConfig) {
@@ -151,8 +155,10 @@ impl Maintenance {
         let mut merges =
             if has_deletes { Vec::new() } else { rewrite::plan_merges(&self.digests, policy) };
         let retried = self.retry_unreadable(table).await;
+        // The next coordinator may never merge these files, and must still report them.
+        table.commit_unreadable_files(&self.unreadable).await?;
         merges.retain_mut(|merge| {
-            merge.files.retain(|file| !self.unreadable.contains(file));
+            merge.files.retain(|file| !self.unreadable.contains(&file.name.to_string()));
             merge.files.len() > 1
         });
         let has_backlog = self.compact(table, &merges).await?;
@@ -161,12 +167,18 @@ impl Maintenance {
 
     /// Stops at the first file that is still unreadable.
     async fn retry_unreadable(&mut self, table: &Table<'_>) -> Result<(), Problem> {
-        self.unreadable
-            .retain(|file| self.digests.iter().any(|digest| digest.small_files.contains(file)));
-        while let Some(file) = self.unreadable.last() {
+        self.unreadable.append(&mut table.unreadable_files());
+        if self.unreadable.is_empty() {
+            return Ok(());
+        }
+        let files = self.digests.iter().flat_map(|digest| &digest.small_files);
+        let mut files: BTreeMap<_, _> = files.map(|file| (file.name.to_string(), file)).collect();
+        files.retain(|name, _| self.unreadable.contains(name));
+        self.unreadable.retain(|name| files.contains_key(name));
+        for (name, file) in files {
             let _worker = table.context.workers.reserve(JOB_BYTES).await?;
             read_file(table.context, &table.target(), file).await?;
-            self.unreadable.pop();
+            self.unreadable.remove(&name);
         }
         Ok(())
     }
@@ -270,7 +282,7 @@ async fn merge_files(
     worker: &Worker<'_>,
     target: &Target,
     merge: &Merge,
-    unreadable: &mut Vec<SmallFile>,
+    unreadable: &mut BTreeSet<String>,
 ) -> Result<ManifestEntry, Problem> {
     let downloads = merge
         .files
@@ -280,7 +292,7 @@ async fn merge_files(
     let mut inputs = stream::iter(downloads.collect::<Vec<_>>()).buffered(at_once);
     let mut merger = Box::new(Merger::new(merge.bytes()));
     while let Some((file, input)) = inputs.next().await {
-        let input = input.inspect_err(|_| unreadable.push(file.clone()))?;
+        let input = input.inspect_err(|_| unreadable.extend([file.name.to_string()]))?;
         merger = worker.thread.run(move || Ok(merger.add(input).map(|()| merger)?)).await?;
     }
     let mut merged = worker.thread.run(move || Ok(merger.finish()?)).await?;

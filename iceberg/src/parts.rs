@@ -15,6 +15,7 @@ use ottla_platform::random::RandomSource;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::NodeId;
 use ottla_registry_server::Registry;
+use ottla_replication::replicas::Replicas;
 use ottla_tiering::RemoteReader;
 
 /// The object store for tables.
@@ -32,6 +33,7 @@ pub struct IcebergParts {
     pub metadata: Arc<MetadataService>,
     pub leaders: Arc<Leaders>,
     pub topics: Arc<Topics>,
+    pub replicas: Arc<Replicas>,
     pub requests: Arc<BrokerClient>,
     pub registry: Arc<Registry>,
     pub store: Option<TableStore>,

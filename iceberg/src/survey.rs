@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::calls::{self, Call};
-use crate::context::{Context, TopicTable};
+use crate::context::{Context, TopicTable, Warehouse};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// A table that is this late no longer holds up log compaction, so that it cannot fill the disks.
@@ -151,6 +151,15 @@ impl Survey {
             let offsets = offsets.or_else(|| old_offsets.flatten());
             observed.insert(key, Observed { status, asked_at, offsets, complete_at });
         }
+        if let Ok(Warehouse { objects, .. }) = context.warehouse() {
+            for (directory, _) in observed.iter().filter(|(_, one)| one.offsets.is_some()) {
+                context.known_tables.insert(objects.uri(directory));
+            }
+            // These were switched off, which allows a new table in their place.
+            for directory in before.keys() {
+                context.known_tables.remove(&objects.uri(directory));
+            }
+        }
         drop(observed);
         self.latest()
     }
@@ -161,10 +170,6 @@ impl Survey {
 
     pub(crate) fn status(&self, table: &TableId) -> Option<TableStatus> {
         self.observed.lock().get(&table.directory()).map(|one| one.status.clone())
-    }
-
-    pub(crate) fn has_seen_table(&self, table: &TableId) -> bool {
-        self.observed.lock().get(&table.directory()).is_some_and(|one| one.offsets.is_some())
     }
 
     pub(crate) fn has_seen_lag(&self, table: &TopicTable, since: MonoTime) -> bool {

@@ -1,12 +1,14 @@
 //! [`Table`]: the coordinator's copy of a table, and the commits that it makes.
 
+use std::collections::BTreeSet;
+
 use ottla_iceberg_files::manifest_list;
 use ottla_iceberg_model::columns::Columns;
 use ottla_iceberg_model::expiry::expired_snapshots;
 use ottla_iceberg_model::manifest::{ManifestFile, SnapshotKey};
 use ottla_iceberg_model::metadata::{
     CLUSTER_ID_PROPERTY, COLUMNS_PROPERTY, Change, FORMAT_VERSION, PROGRESS_PROPERTY, Properties,
-    TOPIC_ID_PROPERTY, TOPIC_PROPERTY, TableMetadata, json_property,
+    TOPIC_ID_PROPERTY, TOPIC_PROPERTY, TableMetadata, UNREADABLE_PROPERTY, json_property,
 };
 use ottla_iceberg_model::names::{FileKind, TableId, table_tag};
 use ottla_iceberg_model::round::{Progress, Target};
@@ -52,6 +54,9 @@ impl<'a> Table<'a> {
         ]);
         let (uuid, location) =
             (parts.random.next_uuid().to_string(), warehouse.objects.uri(&id.directory()));
+        if context.known_tables.contains(&location) {
+            warehouse.catalog.check_not_lost(id).await?;
+        }
         let empty = TableMetadata::new(uuid, location, properties, parts.clock.now().wall);
         let version = warehouse.catalog.open(id, empty).await?;
         Self { context, id, version, confirmed_at: parts.clock.mono(), is_stale: false }.checked()
@@ -79,6 +84,10 @@ impl<'a> Table<'a> {
 
     pub(crate) fn progress(&self) -> Result<Progress, Problem> {
         self.metadata().parse_property(PROGRESS_PROPERTY)
+    }
+
+    pub(crate) fn unreadable_files(&self) -> BTreeSet<String> {
+        self.metadata().parse_property(UNREADABLE_PROPERTY).unwrap_or_default()
     }
 
     pub(crate) fn contents(&self, progress: Progress) -> Contents {
@@ -143,6 +152,17 @@ impl<'a> Table<'a> {
         let properties = Properties::from([json_property(COLUMNS_PROPERTY, &columns.origins)]);
         let schema = (columns.schema != before.schema).then_some((columns.schema, columns.last_id));
         self.commit(Change { schema, properties, ..Change::default() }).await
+    }
+
+    pub(crate) async fn commit_unreadable_files(
+        &mut self,
+        names: &BTreeSet<String>,
+    ) -> Result<(), Problem> {
+        if *names == self.unreadable_files() {
+            return Ok(());
+        }
+        let properties = Properties::from([json_property(UNREADABLE_PROPERTY, names)]);
+        self.commit(Change { properties, ..Change::default() }).await
     }
 
     /// Offsets change only here, because a commit can depend on a snapshot but not on a property.

@@ -98,7 +98,7 @@ def store_outage(run: Run) -> None:
 
 
 def vanished_table(run: Run) -> None:
-    """A table whose directory is away for a while is reported, and not replaced by one without the deleted records."""
+    """A table whose directory is away is reported, also after a restart. It is built anew only when the operator asks for that."""
     cluster = Cluster(run, settings=SHORT_SNAPSHOTS)
     topic = cluster.create_table("orders")
     cluster.send(topic, numbered("before", 10))
@@ -108,8 +108,32 @@ def vanished_table(run: Run) -> None:
     moved = folder.rename(folder.with_name("moved"))
     until("a problem of the idle table", lambda: "vanished" in str(cluster.describe(topic)["problems"]))
     cluster.send(topic, numbered("during", 10))
+    cluster.kill(0)
+    cluster.revive(0)
+    until("the problem after a restart", lambda: "vanished" in str(cluster.describe(topic)["problems"]))
     moved.rename(folder)
     has_rows(cluster, topic, before + consumed(cluster, topic))
+
+    (known,) = cluster.data.rglob("ottla-tables")
+    cluster.configure(topic, {"ottla.iceberg.mode": "off"})
+    becomes(known.read_text, "[]", "the known tables")
+    shutil.rmtree(folder)
+    cluster.configure(topic, {"ottla.iceberg.mode": "raw"})
+    matches_topic(cluster, topic, 10)
+
+
+def vanished_before_expiry(run: Run) -> None:
+    """The expiry of a snapshot writes nothing in place of a table that is away."""
+    cluster = Cluster(run, settings={"ottla.iceberg.snapshot.retention.ms": 12_000})
+    topic = cluster.create_table("orders")
+    cluster.send(topic, [b"first"])
+    folder = cluster.store.path(cluster.wait_for_rows(topic, 1)["location"])
+    for rows in range(2, 5):
+        cluster.send(topic, [b"later"])
+        snapshots = cluster.wait_for_rows(topic, rows)["snapshots"]
+    until("the first expiry", lambda: cluster.describe(topic)["contents"]["snapshots"] < snapshots)
+    folder.rename(folder.with_name("moved"))
+    until("a problem", lambda: "vanished" in str(cluster.describe(topic)["problems"]))
 
 
 def damaged_file(run: Run) -> None:
@@ -125,6 +149,9 @@ def damaged_file(run: Run) -> None:
         becomes(lambda: cluster.describe(topic)["contents"]["rows"], rows, "rows")
     until("a problem", lambda: "checksum" in str(cluster.describe(topic)["problems"]))
     becomes(lambda: cluster.describe(topic)["contents"]["files"], 2, "files")
+    cluster.kill(0)
+    cluster.revive(0)
+    until("the problem after a restart", lambda: file.name in str(cluster.describe(topic)["problems"]))
     file.write_bytes(intact)
     matches_topic(cluster, topic, 8)
 

@@ -51,7 +51,14 @@ pub(super) fn configure_store(loaded: &mut LoadedConfig) -> Option<TemporaryTabl
             (temporary.0.clone(), Some(temporary))
         }
     };
-    loaded.values.insert(STORE.to_owned(), address(&path)?);
+    let Some(address) = address(&path) else {
+        let path = path.display();
+        loaded.notes.push(format!(
+            "Iceberg tables are off, because a URI cannot hold the path {path}; set {STORE}"
+        ));
+        return None;
+    };
+    loaded.values.insert(STORE.to_owned(), address);
     loaded.values.entry(STORE_CREATE.to_owned()).or_insert_with(|| "true".to_owned());
     temporary
 }

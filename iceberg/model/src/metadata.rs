@@ -24,6 +24,8 @@ pub const CLUSTER_ID_PROPERTY: &str = "ottla.cluster-id";
 pub const PROGRESS_PROPERTY: &str = "ottla.progress";
 /// [`Columns::origins`], as JSON.
 pub const COLUMNS_PROPERTY: &str = "ottla.columns";
+/// The data files that were found missing or damaged, as a JSON list. It is optional.
+pub const UNREADABLE_PROPERTY: &str = "ottla.unreadable-files";
 
 /// Begins the last member of a metadata file: the CRC-32C of the bytes before it. Readers ignore it.
 const CHECKSUM_MEMBER: &str = r#","ottla-checksum":"#;

@@ -182,6 +182,15 @@ impl Catalog for BuiltinCatalog {
         base: &Version,
         change: Change,
     ) -> Result<Version, Problem> {
+        // A disk may have been unmounted or exchanged, and a commit would hide or delete the versions of
+        // whatever is there now. A snapshot needs no check: it was made from its parent's manifest list.
+        let has_parent =
+            change.snapshot.as_ref().is_some_and(|one| one.parent_snapshot_id.is_some());
+        if !has_parent
+            && self.load(table, base.number).await?.metadata.table_uuid != base.metadata.table_uuid
+        {
+            return Err(conflict());
+        }
         let metadata = base.metadata.clone().with(change, self.objects.clock.now().wall);
         self.publish(table, Version { metadata, number: base.number + 1 }).await
     }
