@@ -114,15 +114,15 @@ fn command(root: &Path, action: &Action, extra: &[String]) -> Result<Command> {
         Action::Cargo(arguments) => cargo(root, arguments),
         Action::Rust { long } => {
             let mut command = cargo(root, &catalog::rust(*long, !extra.is_empty()));
-            // Most integration tests wait for brokers. In CI the background builds already use the idle
-            // cores.
-            if ["CI", "RUST_TEST_THREADS"].iter().all(|name| std::env::var_os(name).is_none()) {
+            // Most integration tests wait for brokers. In CI the long ones run beside other steps.
+            let is_set = |name| std::env::var_os(name).is_some();
+            if !(is_set("RUST_TEST_THREADS") || (*long && is_set("CI"))) {
                 let threads = std::thread::available_parallelism()?.get() + 3;
                 command.env("RUST_TEST_THREADS", threads.to_string());
             }
             command
         }
-        Action::Simulation { short } => cargo(root, &catalog::simulation(*short)),
+        Action::Simulation(part) => cargo(root, &[catalog::SIMULATION_TESTS, part].concat()),
         Action::Script(words, broker) => {
             let mut command = Command::new("python3");
             // Unbuffered, because its output goes to a file.

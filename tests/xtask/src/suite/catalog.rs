@@ -46,9 +46,8 @@ pub(super) enum Action {
     },
     /// A Python script with its arguments.
     Script(&'static str, Broker),
-    Simulation {
-        short: bool,
-    },
+    /// `cargo test` in the simulation's workspace, with these arguments.
+    Simulation(&'static [&'static str]),
 }
 
 /// The broker that a script gets as its last argument.
@@ -297,33 +296,22 @@ pub(super) const STEPS: &[Step] = &[
         name: "short-simulation",
         about: "seeds of one broker and of three, with faults",
         suite: Suite::Slow,
-        tools: &[],
-        action: Action::Simulation { short: true },
+        tools: &[CLIPPY],
+        action: Action::Simulation(&["--test", "seeds", "short::"]),
     },
     Step {
         name: "simulation-clippy",
-        about: "clippy on the simulation's workspace",
+        about: "builds the simulation with clippy",
         suite: Suite::Slow,
         tools: &[CLIPPY],
-        // The profile of its tests, whose build scripts and macros are then not built again.
-        action: Action::Cargo(&[
-            "clippy",
-            "--release",
-            "--locked",
-            "--manifest-path",
-            SIMULATION,
-            "--all-targets",
-            "--quiet",
-            "--",
-            "-Dwarnings",
-        ]),
+        action: Action::Simulation(&["--no-run", "--quiet"]),
     },
     Step {
         name: "simulation",
         about: "all other seeds, and planted bugs that must be found; takes a filter",
         suite: Suite::Slow,
-        tools: &[],
-        action: Action::Simulation { short: false },
+        tools: &[CLIPPY],
+        action: Action::Simulation(&["--no-fail-fast", "--", "--skip", "short::"]),
     },
     Step {
         name: "rustdoc",
@@ -471,17 +459,18 @@ pub(super) fn rust(long: bool, is_filtered: bool) -> Vec<&'static str> {
     args
 }
 
-/// Cargo's arguments for the simulation's tests in the module `short`, or for all others. It is a workspace
-/// of its own, because the features that plant bugs must never reach a build of the product.
-pub(super) fn simulation(short: bool) -> Vec<&'static str> {
-    let all = ["test", "--release", "--locked", "--manifest-path", SIMULATION];
-    let part: &[&str] = if short {
-        &["--test", "seeds", "short::"]
-    } else {
-        &["--no-fail-fast", "--", "--skip", "short::"]
-    };
-    [&all, part].concat()
-}
+/// Cargo's arguments for the simulation's tests. It is a workspace of its own, because the features that plant
+/// bugs must never reach a build of the product.
+pub(super) const SIMULATION_TESTS: &[&str] = &[
+    "test",
+    "--release",
+    "--locked",
+    "--manifest-path",
+    SIMULATION,
+    // Clippy compiles the simulation's own crate. `cargo clippy` would first check the whole broker again.
+    "--config=build.rustc-workspace-wrapper='clippy-driver'",
+    "--config=env.CLIPPY_ARGS='-Dwarnings'",
+];
 
 fn format(root: &Path) -> Result<Vec<String>> {
     steps::run(&mut cargo(root, &["fmt", "--all", "--check"]))?;
