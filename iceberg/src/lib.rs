@@ -7,8 +7,8 @@
 //! ```
 //!
 //! `ottla_iceberg_model` makes the decisions, and `ottla_iceberg_files` encodes the files.
-//! Invariant: a table holds its own offsets, so any task may be dropped at any point. Without a table, one task
-//! waits for the metadata to change.
+//! Invariant: a table holds its own offsets, so any task may be dropped at any point. Without a table, one
+//! task waits for the metadata to change.
 
 mod calls;
 mod catalog;
