@@ -46,11 +46,12 @@ fn read(fs: &dyn FileSystem, copies: &[PathBuf]) -> Vec<String> {
 fn write(fs: &dyn FileSystem, copies: &[PathBuf], text: Option<&str>) -> io::Result<()> {
     let mut result = Err(io::Error::other("no log directory is usable"));
     for path in copies {
-        result = result.or(match text {
+        let written = match text {
             Some(text) => replace_file(fs, path, text.as_bytes()),
             None if matches!(fs.exists(path), Ok(false)) => Ok(()),
             None => fs.remove_file(path),
-        });
+        };
+        result = result.or(written);
     }
     result
 }
