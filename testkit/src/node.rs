@@ -4,6 +4,7 @@
 //! thread never outlives its [`Node`].
 //! Invariant: when a stop returns, the broker's tasks and threads have ended and its sockets are closed.
 
+use std::net::SocketAddr;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use std::time::Duration;
 use ottla_broker::{Broker, BrokerOptions, StartError};
 use ottla_config::http_service::{ICEBERG_CATALOG, SCHEMA_REGISTRY};
 use ottla_faults::Faults;
+use tokio::net::TcpSocket;
 use tokio::sync::{mpsc as async_mpsc, oneshot, watch};
 
 /// The ids and addresses of a started broker.
@@ -71,6 +73,8 @@ pub struct Node {
     pub options: BrokerOptions,
     pub started: StartedBroker,
     faults: Option<Arc<Faults>>,
+    /// Keeps other tests from getting the ports that a restart needs.
+    reserved_ports: Vec<TcpSocket>,
 }
 
 #[derive(Debug)]
@@ -101,6 +105,21 @@ impl StartedBroker {
         }
     }
 
+    /// Binds the ports without listening. Only Linux then refuses connections, and lets the broker bind too.
+    fn reserve_ports(&self) -> Vec<TcpSocket> {
+        let reserve = |url: &String| {
+            let address: SocketAddr = url.rsplit("://").next()?.parse().ok()?;
+            let socket =
+                if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }.ok()?;
+            socket.set_reuseaddr(true).and_then(|()| socket.bind(address)).ok()?;
+            Some(socket)
+        };
+        let services =
+            [&self.http, &self.schema_registry, &self.iceberg_catalog].into_iter().flatten();
+        let all = self.listeners.iter().map(|(_, address)| address).chain(services);
+        all.filter(|_| cfg!(target_os = "linux")).filter_map(reserve).collect()
+    }
+
     /// The address of the listener with this name.
     #[must_use]
     pub fn address(&self, listener: &str) -> Option<&str> {
@@ -124,7 +143,13 @@ pub async fn start_all(
     let started = all_started(ready).await?;
     let nodes =
         threads.into_iter().zip(options).zip(started).map(|((broker_thread, options), started)| {
-            Node { thread: Some(broker_thread), options, started, faults: faults.cloned() }
+            Node {
+                thread: Some(broker_thread),
+                options,
+                started,
+                faults: faults.cloned(),
+                reserved_ports: Vec::new(),
+            }
         });
     Ok(nodes.collect())
 }
@@ -224,6 +249,7 @@ impl Node {
     pub fn stop_blocking(&mut self, mode: StopMode) {
         if let Some(mut broker_thread) = self.thread.take() {
             broker_thread.stop(mode);
+            self.reserved_ports = self.started.reserve_ports();
         }
     }
 
@@ -234,6 +260,7 @@ impl Node {
             // The channel closes when the broker's thread exits.
             while broker_thread.halted.changed().await.is_ok() {}
             broker_thread.join();
+            self.reserved_ports = self.started.reserve_ports();
         }
     }
 

@@ -100,3 +100,15 @@ async fn a_broker_that_cannot_start_ends_the_wait_for_all() {
     let result = builder.config_of(3, "ottla.http.listener", &address).start().await;
     assert!(result.unwrap_err().to_string().contains(&address));
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_killed_broker_keeps_its_ports_until_it_restarts() {
+    let mut cluster = ottla_harness::TestCluster::builder().start().await.unwrap();
+    let url = cluster.schema_registry_url().unwrap();
+    let address: std::net::SocketAddr = url.trim_start_matches("http://").parse().unwrap();
+    cluster.kill(1);
+    assert!(tokio::net::TcpSocket::new_v4().unwrap().bind(address).is_err());
+    assert!(std::net::TcpStream::connect(address).is_err());
+    cluster.start_node(1).await.unwrap();
+}
