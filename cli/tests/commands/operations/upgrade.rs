@@ -77,3 +77,40 @@ fn the_data_of_each_release_opens_whole() {
         assert_eq!(health.contains("finalize-upgrade"), !is_finalized, "{format}: {health}");
     }
 }
+
+#[test]
+fn users_acls_quotas_and_tokens_of_earlier_formats_are_kept() {
+    let user = "username=\"app\" password=\"geheim\"";
+    let token = "username=\"KmHVDNVqSMqGJZTttConug\" password=\"YOk5pKkp7hey4YRHLzUQtDIuc7bAXr6K\
+                 TF0zAEUDmwSIE88AC4/8InViRZy3sNiKPyfBmDjsXw8JOAQJLhkwkg==\" tokenauth=\"true\"";
+    let client = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-512\n\
+                  sasl.jaas.config=x.ScramLoginModule required";
+    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    for (format, login) in [("format-2", user), ("format-3", user), ("format-3", token)] {
+        let dir = tempfile::tempdir().unwrap();
+        let (data, file) = (dir.path().join("data"), dir.path().join("client.properties"));
+        let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/integration/earlier");
+        copy(&stored.join(format), &data);
+        fs::write(&file, format!("{client} {login};")).unwrap();
+        let builder = TestCluster::builder()
+            .data_dir(&data)
+            .config("offsets.retention.minutes", "2000000000")
+            .config("listeners", "PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0")
+            .config("sasl.enabled.mechanisms", "SCRAM-SHA-512")
+            .config("authorizer.class.name", authorizer)
+            .config("super.users", "User:ANONYMOUS")
+            .config("delegation.token.secret.key", "geheim");
+        let cluster = builder.start_blocking().unwrap();
+        let (sasl, file) = (cluster.listener_of(1, "SASL_PLAINTEXT").unwrap(), file.display());
+        let consume = format!("consume orders -e -f %k%v -b {sasl} --command-config {file}");
+        for (command, wanted) in [
+            (consume.as_str(), "a1b2c3"),
+            ("group lag billing --by partition --format tsv", "billing\torders\t0\t-\t0\t"),
+            ("acl list --format tsv", "app\tallow\tread\ttopic:orders\t*"),
+            ("quota list --format tsv", "app\t-\t-\tproduce\t1048576"),
+        ] {
+            let printed = await_success(&cluster, command).out;
+            assert!(printed.contains(wanted), "{format}: {command}: {printed}");
+        }
+    }
+}
