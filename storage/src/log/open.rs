@@ -282,7 +282,9 @@ fn adopt_kafka_log(
     if seals.exists || listing.segments.len() == 1 {
         return Ok(false);
     }
-    let bounds = CompactedBounds { within: *active, between: *active };
+    // A log with a start marker has only lost its seals, and a gap between its segments is a missing file.
+    let between = listing.segment_check.marker.unwrap_or(*active).min(*active);
+    let bounds = CompactedBounds { within: *active, between };
     // Sync, because a power failure could leave the file empty.
     match seals
         .record_compaction(dir, bounds)

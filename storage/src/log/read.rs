@@ -183,12 +183,13 @@ impl PartitionLog {
         let segment = &self.segments[index];
         let (base, gaps) = (segment.base(), self.gaps_in(segment));
         let end = BatchBoundary { position: segment.size(), offset: self.segment_end(index) };
-        // Opening has checked the end of a sealed segment, and of the last one.
+        // Opening has checked the end of a sealed segment, and of the last one. Compaction keeps the last
+        // batch of a segment.
         let may_end_early = segment.seal().is_some()
             || index + 1 == self.segments.len()
             || end.offset <= self.seals.compacted.between
             || self.may_accept_loss();
-        let gap_at_end = if may_end_early { Gaps::Allowed } else { gaps };
+        let gap_at_end = if may_end_early { Gaps::Allowed } else { Gaps::Rejected };
         let (epochs, gap_offsets) =
             (self.epochs.covering(base, end.offset), segment.gap_offsets.clone());
         Expected { base, end, gaps, gap_at_end, epochs, gap_offsets }

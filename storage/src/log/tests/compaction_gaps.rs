@@ -106,8 +106,10 @@ fn segment_ends_removed_by_kafkas_cleaner_are_not_damage() {
         assert_eq!(report.damage.map(|damage| damage.from), Some(Offset(removed.start)));
         drop(log);
 
+        // Kafka writes neither seals nor a start marker.
         for name in fixture.names() {
-            if name == SEGMENT_SEALS || name.ends_with("index") {
+            let is_marker = crate::file_name::parse_start_marker_name(&name).is_some();
+            if name == SEGMENT_SEALS || is_marker || name.ends_with("index") {
                 fixture.fs.remove_file(&Fixture::path(&name)).unwrap();
             }
         }

@@ -197,3 +197,41 @@ fn a_log_that_ran_with_a_gap_is_whole_again_once_the_file_is_restored() {
     assert_eq!(read_all(&log, 0), expected(0, 100));
     assert_eq!((log.latest_epoch(), report.snapshot), (Some(LeaderEpoch(7)), Some(Offset(100))));
 }
+
+#[test]
+fn no_read_passes_over_a_missing_segment_whose_seals_are_lost_too() {
+    for (is_compacted, has_seal_file) in
+        [(true, true), (true, false), (false, true), (false, false)]
+    {
+        let fixture = if is_compacted { compacted() } else { Fixture::small_segments() };
+        let mut log = fixture.create();
+        fill(&mut log, 100);
+        log.flush_now().unwrap();
+        if is_compacted {
+            clean(&mut log);
+        }
+        log.close_clean(now(0)).unwrap();
+        let bases: Vec<Offset> = log.segments().map(|(base, _)| base).collect();
+        drop(log);
+        delete(&fixture, &log_name(bases[2]));
+        delete(&fixture, SEGMENT_SEALS);
+        if has_seal_file {
+            lookups::write(&fixture, SEGMENT_SEALS, &[0; 100]);
+        }
+        for shutdown in [Shutdown::Clean, Shutdown::Unclean, Shutdown::Clean] {
+            let ctx = OpenContext { shutdown, recovery_point: Offset(100), ..fixture.context() };
+            let (mut log, _) = fixture.open(&ctx);
+            let read = |from| log.read(from, u32::MAX, Offset(100), MinOneBatch::Yes);
+            let ends = [0, 2, 3].map(|index| read(bases[index]).ok().map(|read| read.next_offset));
+            assert_eq!(
+                ends,
+                [Some(bases[2]), None, Some(Offset(100))],
+                "{is_compacted} {has_seal_file}"
+            );
+            let mut inspection = log.inspect(log.offsets_to_inspect()[0]).unwrap();
+            inspection.advance(u64::MAX).unwrap();
+            assert_eq!(log.finish_inspection(inspection).unwrap()[0].offsets(), bases[2]..bases[3]);
+            log.close_clean(now(0)).unwrap();
+        }
+    }
+}
