@@ -26,11 +26,11 @@ const CLOSE_BATCH_SIZE: usize = 256;
 const SHARED_SYNC_LOGS_MIN: usize = 16;
 
 /// The recovery point to checkpoint, below which startup treats corruption as damage. Reported damage stays
-/// below it. Otherwise startup after a power cut would truncate the log there, and its offsets would be
-/// reused.
+/// below it, and so do the records after the damage. Otherwise the next startup would take them for a torn
+/// tail or forget them, and their offsets would be reused.
 fn checkpoint_offset(log: &PartitionLog) -> Offset {
     match log.health() {
-        LogHealth::Damaged(damage) => damage.from.next(),
+        LogHealth::Damaged(damage) => damage.from.next().max(log.max_recovery_point()),
         LogHealth::Healthy | LogHealth::Offline(_) | LogHealth::Full => log.recovery_point(),
     }
 }
