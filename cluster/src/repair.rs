@@ -3,13 +3,13 @@
 //! It first copies the damaged ranges from any other replica, or else from the object store. If their batches
 //! differ, it rebuilds the log. `choose` decides what follows if no rebuild can succeed.
 //!
-//! Invariant: an intact record is removed only after its replacement is durable or, as the last resort, after
-//! the leader has verified its own copy.
+//! Invariant: an intact record leaves the disk only after its replacement is durable.
 
 pub(crate) mod calls;
 mod ranges;
 mod rebuild;
 pub(crate) mod startup;
+mod truncated;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -30,7 +30,9 @@ use tokio::time::Instant;
 
 pub use self::ranges::StoredCopies;
 use self::ranges::{CopyOutcome, RangeRepair};
+pub use self::rebuild::BackupReader;
 use self::rebuild::{Attempt, Failure};
+use self::truncated::TruncatedFolders;
 use crate::Cluster;
 use crate::groups::METADATA_GROUP;
 
@@ -65,6 +67,7 @@ struct DamagedReplica {
     inspected: Option<Vec<Damage>>,
     ranges: Vec<(DamagedRange, UnrepairedRange)>,
     next_rebuild: Instant,
+    next_rebuild_from_backup: Instant,
     /// Whether a log changed during the last rebuild.
     was_overtaken: bool,
     /// What the object store had at each offset, and when to look again.
@@ -95,8 +98,10 @@ impl Repairer {
 
     async fn repair_forever(&self) {
         let (mut damaged, mut seen) = (BTreeMap::<GroupId, DamagedReplica>::new(), 0);
+        let mut truncated = TruncatedFolders::default();
         loop {
             tokio::time::sleep(INTERVAL).await;
+            truncated.clean_up(self).await;
             let failed = self
                 .cluster
                 .as_ref()
@@ -125,6 +130,7 @@ impl Repairer {
                     inspected: None,
                     ranges: Vec::new(),
                     next_rebuild: Instant::now(),
+                    next_rebuild_from_backup: Instant::now(),
                     was_overtaken: false,
                     in_store: BTreeMap::new(),
                 });
@@ -220,12 +226,10 @@ impl Repairer {
         replica: &mut DamagedReplica,
         failed_to_start: bool,
     ) {
-        let Some(cluster) = self.cluster.as_deref().filter(|_| !repair.others().is_empty()) else {
-            return;
-        };
-        let (partition, began, mut pause) =
-            (repair.partition.name(), Instant::now(), Duration::ZERO);
-        let leader = cluster.peers.leaderships().leader(&id).map(|claim| claim.leader);
+        let (cluster, partition) = (self.cluster.as_deref(), repair.partition.name());
+        let (began, mut pause) = (Instant::now(), Duration::ZERO);
+        let leader = cluster.and_then(|cluster| cluster.peers.leaderships().leader(&id));
+        let leader = leader.map(|claim| claim.leader);
         // A log without damaged ranges fails to start because it contradicts its journal.
         let mut is_futile = failed_to_start;
         if !replica.ranges.is_empty() {
@@ -238,20 +242,19 @@ impl Repairer {
                 delays_compaction: replica.was_overtaken,
                 unusable: Vec::new(),
             };
-            let Err(error) = attempt.run().await else {
+            let Err(error) = attempt.run(&mut replica.next_rebuild_from_backup).await else {
                 tracing::warn!(%partition,
                     "rebuilt a damaged replica from all intact copies; check this disk");
                 replica.inspected = None;
                 return repair.partition.set_unrepaired_ranges(Vec::new());
             };
-            tracing::warn!(%partition, %error, "cannot rebuild a damaged replica");
             replica.was_overtaken = matches!(error, Failure::Rebuild(RebuildError::Changed));
             if matches!(error, Failure::Rebuild(RebuildError::Merge(_))) {
                 pause = REBUILD_INTERVAL;
             }
             is_futile = attempt.is_futile(&error, leader, failed_to_start);
         }
-        if is_futile {
+        if let Some(cluster) = cluster.filter(|_| is_futile) {
             self.fall_back(id, repair, choose(failed_to_start, leader, cluster.me)).await;
         }
         // The other replicas may have read their whole logs for this.
@@ -434,6 +437,7 @@ impl DamagedReplica {
             })
         };
         self.ranges = repair.on_disk(describe).await?;
+        self.next_rebuild_from_backup = Instant::now();
         Some(())
     }
 }

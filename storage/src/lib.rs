@@ -32,11 +32,12 @@ pub use log::snapshot_transfer::{
     IncomingLog, IncomingLogError, LogManifest, OutgoingLog, ReplaceLogError, ReplacedDir,
 };
 pub use log::{
-    AffectedTransaction, AfterDamage, AppendInfo, CloseStep, ClosedRange, CopyCheck, DamagedRange,
-    DeletedSegment, DeletionReason, Inspection, IntactRead, IntactRequest, LeaderAppend,
-    LeaderBatch, LocatedRead, LogHealth, LogRead, LogResources, LogSlice, MinOneBatch, OpenContext,
-    PartitionLog, Rebuild, RebuildError, RebuildOptions, RecoveryReport, Replacement, Shutdown,
-    TailBudget, TieredRange, TimestampedOffset, TornTail, UnsyncedDamage, Verification,
+    AffectedTransaction, AfterDamage, AppendInfo, BackupEnd, CloseStep, ClosedRange, CopyCheck,
+    DamagedRange, DeletedSegment, DeletionReason, Inspection, IntactRead, IntactRequest,
+    LeaderAppend, LeaderBatch, LocatedRead, LogHealth, LogRead, LogResources, LogSlice,
+    MinOneBatch, OpenContext, PartitionLog, Rebuild, RebuildError, RebuildOptions, RecoveryReport,
+    Replacement, Shutdown, TailBudget, TieredRange, TimestampedOffset, TornTail, UnsyncedDamage,
+    Verification,
 };
 pub use producer_state::{AppendOrigin, ProducerError, VerificationGuard, VerificationMode};
 pub use remote_state_file::RemoteStateFile;

@@ -15,6 +15,7 @@ mod set_aside;
 mod space;
 #[cfg(test)]
 mod tests;
+mod truncated;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -38,6 +39,7 @@ pub use placement::{LogDirCandidate, choose_log_dir};
 pub(crate) use set_aside::create_set_aside_dir;
 pub use set_aside::{SetAsideCause, SetAsideLog};
 pub use space::{SpaceGuard, SpaceLevel, WriterKind};
+pub use truncated::{CatchUp, FolderCleanup, TruncatedFolder, TruncatedReplica};
 
 /// The file that a process locks while it uses the directory, as in Kafka's `LogManager`.
 pub const LOCK_FILE: &str = ".lock";

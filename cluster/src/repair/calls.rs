@@ -13,6 +13,7 @@ use ottla_replication::partition::{Partition, PartitionError};
 use ottla_replication::peer::{ControlError, Fault, PeerError, Peers};
 use ottla_replication::replicas::Replicas;
 use ottla_storage::leader_epoch::LeaderEpochCache;
+use ottla_storage::log_dir::TruncatedFolder;
 use ottla_storage::{DamagedRange, IntactRead, IntactRequest, LogError, ReadError, Verification};
 use serde::{Deserialize, Serialize};
 
@@ -82,21 +83,51 @@ pub(crate) fn serve(replicas: &Replicas, body: &[u8]) -> Result<Bytes, ControlEr
     let partition = partition
         .ok_or_else(|| control_error(ErrorCode::ReplicaNotAvailable, "the log is not open"))?;
     if let (Some(rebuild), Some(to)) = (&request.rebuild, request.to) {
-        return serve_rebuild(&partition, Offset(request.from)..Offset(to), rebuild);
+        return serve_rebuild(replicas, &partition, Offset(request.from)..Offset(to), rebuild);
     }
     let (found, batches) = match read(&partition, &request) {
         Err(
             PartitionError::Read(ReadError::Log(LogError::Damaged(_)))
             | PartitionError::Log(LogError::Damaged(_)),
         ) => (Found::Nothing, Bytes::new()),
-        read => {
-            read.map_err(|error| control_error(ErrorCode::KafkaStorageError, error.to_string()))?
-        }
+        read => read.map_err(storage_error)?,
     };
+    // Truncated records cannot show a common record, so the caller must know the epochs that it needs.
+    if let (Found::Nothing, Some(to), None) = (found, request.to, request.common_record) {
+        let offsets = Offset(request.from)..Offset(to);
+        let request = IntactRequest { offsets, position: 0, epochs: None };
+        for folder in truncated_folders(replicas, &partition)? {
+            let read = folder.read_intact(&request).map_err(storage_error)?;
+            if read.offsets.start == request.offsets.start {
+                let found = match read.batches.is_empty() {
+                    true => Found::Removed,
+                    false => Found::Batches { next: read.offsets.end.get(), log_end: to },
+                };
+                return Ok(response(&found, &read.batches));
+            }
+        }
+    }
     Ok(response(&found, &batches))
 }
 
+fn storage_error(error: impl std::fmt::Display) -> ControlError {
+    control_error(ErrorCode::KafkaStorageError, error.to_string())
+}
+
+/// The records that this replica has truncated and has yet to receive again, in offset order.
+fn truncated_folders(
+    replicas: &Replicas,
+    partition: &Partition,
+) -> Result<Vec<TruncatedFolder>, ControlError> {
+    let id = (partition.topic_id(), partition.name().partition);
+    let mut folders = replicas.truncated_folders().map_err(storage_error)?;
+    folders.retain(|one| (one.replica.topic_id, one.partition) == id && one.start().is_some());
+    folders.sort_by_key(TruncatedFolder::start);
+    Ok(folders)
+}
+
 fn serve_rebuild(
+    replicas: &Replicas,
     partition: &Partition,
     offsets: Range<Offset>,
     rebuild: &RebuildRead,
@@ -106,9 +137,17 @@ fn serve_rebuild(
     if rebuild.delays_compaction {
         partition.delay_compaction();
     }
-    let IntactRead { offsets, batches, position, version, deleted_below } = partition
-        .read_intact(&IntactRequest { offsets, position: rebuild.position, epochs: Some(epochs) })
-        .map_err(|error| control_error(ErrorCode::KafkaStorageError, error.to_string()))?;
+    let request = IntactRequest { offsets, position: rebuild.position, epochs: Some(epochs) };
+    // A source must be a single compaction, so the truncated records stand in only for an empty log.
+    let is_empty = partition.try_inspect(|log, _| log.stored_end() == Offset::ZERO);
+    let folders = match is_empty.map_err(storage_error)? {
+        true => truncated_folders(replicas, partition)?,
+        false => Vec::new(),
+    };
+    let IntactRead { offsets, batches, position, version, deleted_below } = match folders.first() {
+        Some(folder) => folder.read_intact(&request).map_err(storage_error)?,
+        None => partition.read_intact(&request).map_err(storage_error)?,
+    };
     let (from, to, deleted_below) = (offsets.start.get(), offsets.end.get(), deleted_below.get());
     Ok(response(&IntactHead { from, to, position, version, deleted_below }, &batches))
 }

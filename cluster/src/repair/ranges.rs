@@ -14,6 +14,7 @@ use ottla_replication::peer::Peers;
 use ottla_storage::{CopyCheck, DamagedRange, Replacement};
 
 use super::calls::{Found, RemoteReplica};
+use super::rebuild::BackupReader;
 
 /// A range of a compacted log is held in memory until it is complete. For a larger one the replica is
 /// rebuilt.
@@ -33,12 +34,19 @@ pub(super) enum CopyOutcome {
 
 /// The copies of records in the object store.
 pub trait StoredCopies: Send + Sync + fmt::Debug {
-    /// The first batches that it has within `offsets`, if any. An error means that this is unknown.
+    /// The first batches that it has within `offsets`: none if compaction has removed them all, and `None` if
+    /// it lacks those offsets. An error means that this is unknown.
     fn read<'a>(
         &'a self,
         partition: &'a Partition,
         offsets: Range<Offset>,
-    ) -> BoxFuture<'a, Result<Bytes, String>>;
+    ) -> BoxFuture<'a, Result<Option<Bytes>, String>>;
+
+    /// `None` unless the partition is compacted and has a backup.
+    fn open_backup<'a>(
+        &'a self,
+        partition: &'a Partition,
+    ) -> BoxFuture<'a, Result<Option<Box<dyn BackupReader + 'a>>, String>>;
 }
 
 /// A place that may have an intact copy.
@@ -143,12 +151,14 @@ impl RangeRepair<'_> {
         let log = |error: &String| {
             tracing::warn!(%partition, %error, "cannot look for an intact copy in the object store");
         };
-        let bytes = read.inspect_err(log).ok()?;
+        let Some(bytes) = read.inspect_err(log).ok()? else {
+            return Some((Found::Nothing, Bytes::new()));
+        };
         let found = match BatchIter::new(&bytes).map_while(Result::ok).last() {
             Some(last) => {
                 Found::Batches { next: last.header().next_offset().get(), log_end: end.get() }
             }
-            None => Found::Nothing,
+            None => Found::Removed,
         };
         Some((found, bytes))
     }

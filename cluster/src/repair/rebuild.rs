@@ -1,20 +1,35 @@
-//! Runs one attempt to rebuild a damaged replica from the intact parts of all replicas. It needs no leader.
+//! Runs one attempt to rebuild a damaged replica from the intact parts of all replicas and, if those are
+//! not enough, from the backup. It needs no leader.
 //!
 //! The group runs until the new log has nearly caught up. It is stopped for the last batches and the swap.
 //!
 //! Invariant: the journal and the cleaner's checkpoint fit whichever log a crash leaves.
 
 use std::io::ErrorKind;
+use std::ops::Range;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use ottla_protocol::model::{NodeId, Now, Offset};
 use ottla_replication::partition::{Partition, PartitionError};
-use ottla_replication::raft::{GroupId, OnDamage};
+use ottla_replication::raft::{GroupId, Journal, OnDamage};
 use ottla_replication::replicas::Replicas;
-use ottla_storage::{IncomingLogError, MergeError, Rebuild, RebuildError, RebuildOptions};
+use ottla_storage::{
+    BackupEnd, IncomingLogError, IntactRead, MergeError, Rebuild, RebuildError, RebuildOptions,
+};
+use tokio::time::Instant;
 
+use super::STORE_INTERVAL;
 use super::ranges::RangeRepair;
 use crate::Cluster;
+
+/// One version of a compacted partition's backup. To a rebuild it is one more replica.
+pub trait BackupReader: Send + Sync {
+    fn end(&self) -> BackupEnd;
+
+    /// Its first batches within `offsets`.
+    fn read_intact(&mut self, offsets: Range<Offset>) -> BoxFuture<'_, Result<IntactRead, String>>;
+}
 
 /// Why an attempt failed.
 #[derive(Debug, thiserror::Error)]
@@ -27,12 +42,24 @@ pub(super) enum Failure {
     Journal(#[from] std::io::Error),
     #[error("the replica is being compacted, moved or removed, or its disk fails")]
     Busy,
+    #[error("cannot read the backup: {0}")]
+    Store(String),
+    #[error("there is no other copy")]
+    NoSource,
+}
+
+impl Failure {
+    const fn needs_another_source(&self) -> bool {
+        use MergeError::{NoCopy, Unproven};
+        matches!(self, Self::NoSource | Self::Rebuild(RebuildError::Merge(NoCopy(_) | Unproven(_))))
+    }
 }
 
 pub(super) struct Attempt<'a> {
     pub(super) id: GroupId,
     pub(super) repair: &'a RangeRepair<'a>,
-    pub(super) cluster: &'a Cluster,
+    /// `None` on a standalone broker.
+    pub(super) cluster: Option<&'a Cluster>,
     pub(super) replicas: &'a Arc<Replicas>,
     pub(super) now: Now,
     /// Whether the other replicas are asked not to compact meanwhile.
@@ -42,18 +69,54 @@ pub(super) struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
-    pub(super) async fn run(&mut self) -> Result<(), Failure> {
+    /// Reads the backup only from `backup_due` on, and postpones that after a failure.
+    pub(super) async fn run(&mut self, backup_due: &mut Instant) -> Result<(), Failure> {
+        let (partition, mut failure) = (self.repair.partition.name(), Failure::NoSource);
+        if !self.repair.others().is_empty() {
+            let Err(error) = Box::pin(self.rebuild(None)).await else { return Ok(()) };
+            tracing::warn!(%partition, %error, "cannot rebuild a damaged replica");
+            failure = error;
+        }
+        let began = Instant::now();
+        if began < *backup_due || !failure.needs_another_source() {
+            return Err(failure);
+        }
+        let Err(error) = self.rebuild_with_backup().await else { return Ok(()) };
+        if !matches!(error, Failure::NoSource) {
+            tracing::warn!(%partition, %error, "cannot rebuild a damaged replica with the backup");
+        }
+        // This may have downloaded all of it, and would again with the same result.
+        let factor = if error.needs_another_source() { 100 } else { 2 };
+        *backup_due = Instant::now() + STORE_INTERVAL + began.elapsed() * factor;
+        // A backup that does not fit is no reason to truncate.
+        Err(if matches!(error, Failure::Rebuild(RebuildError::Changed)) { error } else { failure })
+    }
+
+    async fn rebuild_with_backup(&mut self) -> Result<(), Failure> {
+        let store = self.repair.store.ok_or(Failure::NoSource)?;
+        let backup = store.open_backup(self.repair.partition).await.map_err(Failure::Store)?;
+        Box::pin(self.rebuild(Some(&mut *backup.ok_or(Failure::NoSource)?))).await
+    }
+
+    async fn rebuild(
+        &mut self,
+        mut backup: Option<&mut (dyn BackupReader + '_)>,
+    ) -> Result<(), Failure> {
         let (replicas, name) = (self.replicas, self.repair.partition.name());
         let _paused = replicas.pause_cleaner(name).ok_or(Failure::Busy)?;
-        let journal = replicas.journal_of(name).and_then(Result::ok).ok_or(Failure::Busy)?;
-        let purged = journal.group(self.id).and_then(|records| records.purged);
+        let journal = match self.repair.partition.is_replicated() {
+            true => Some(replicas.journal_of(name).and_then(Result::ok).ok_or(Failure::Busy)?),
+            false => None,
+        };
+        let purged = journal.as_ref().map(|journal| journal.group(self.id)?.purged);
         let mut options = RebuildOptions {
-            sources: 1 + self.repair.others().len(),
-            purged: purged.map_or(Offset::ZERO, |(point, _)| point.end),
+            sources: 1 + self.repair.others().len() + usize::from(backup.is_some()),
+            purged: purged.map(|purged| purged.map_or(Offset::ZERO, |(point, _)| point.end)),
             deleted_below: Offset::ZERO,
+            backup: backup.as_ref().map(|backup| backup.end()),
         };
         let merged = loop {
-            match self.merge(options).await {
+            match self.merge(options, backup.as_deref_mut()).await {
                 Err(Failure::Rebuild(RebuildError::Deleted(start))) => {
                     options.deleted_below = start
                 }
@@ -62,7 +125,23 @@ impl Attempt<'_> {
         };
         // The second round copies what arrived during the first.
         let rebuild = self.copy_tail(self.copy_tail(merged).await?).await?;
+        if let Some(journal) = journal {
+            return self.swap_in_group(rebuild, &journal).await;
+        }
         let (replicas, now) = (Arc::clone(replicas), self.now);
+        self.on_disk(move |partition| {
+            prepare_swap(&replicas, partition)?;
+            Ok(partition.finish_unreplicated_rebuild(*rebuild, now)??)
+        })
+        .await
+    }
+
+    async fn swap_in_group(
+        &self,
+        rebuild: Box<Rebuild>,
+        journal: &Arc<Journal>,
+    ) -> Result<(), Failure> {
+        let (replicas, now) = (Arc::clone(self.replicas), self.now);
         let swap = async {
             let rebuild = self.copy_tail(rebuild).await?;
             let unchanged = rebuild.unchanged();
@@ -72,15 +151,12 @@ impl Attempt<'_> {
             let new = finish.await?;
             journal.purge_through(self.id, unchanged.start..=unchanged.end).await?;
             self.on_disk(move |partition| {
-                let name = partition.name();
-                match replicas.reset_cleaner(name) && replicas.discard_failed_moves(name) {
-                    true => Ok(partition.install_rebuilt(*new, now)?),
-                    false => Err(Failure::Busy),
-                }
+                prepare_swap(&replicas, partition)?;
+                Ok(partition.install_rebuilt(*new, now)?)
             })
             .await
         };
-        let groups = &self.cluster.groups;
+        let groups = &self.cluster.ok_or(Failure::Busy)?.groups;
         groups.restart_after(&self.id, OnDamage::StayOffline, swap).await.ok_or(Failure::Busy)?
     }
 
@@ -92,11 +168,9 @@ impl Attempt<'_> {
         failed_to_start: bool,
     ) -> bool {
         match failure {
-            Failure::Rebuild(RebuildError::Merge(
-                MergeError::NoCopy(_) | MergeError::Unproven(_),
-            )) => {
-                let leads = |node| leader == Some(node);
-                self.unusable.iter().any(|node| leads(*node) || leads(self.cluster.me))
+            _ if failure.needs_another_source() => {
+                let leads_here = self.cluster.is_some_and(|cluster| leader == Some(cluster.me));
+                self.unusable.iter().any(|node| leader == Some(*node) || leads_here)
             }
             Failure::Rebuild(
                 RebuildError::Merge(_)
@@ -109,14 +183,21 @@ impl Attempt<'_> {
         }
     }
 
-    async fn merge(&mut self, options: RebuildOptions) -> Result<Box<Rebuild>, Failure> {
+    async fn merge(
+        &mut self,
+        options: RebuildOptions,
+        mut backup: Option<&mut (dyn BackupReader + '_)>,
+    ) -> Result<Box<Rebuild>, Failure> {
         let (others, now) = (self.repair.others(), self.now);
         let begin =
             self.on_disk(move |partition| Ok(Box::new(partition.begin_rebuild(options, now)??)));
         let mut rebuild = begin.await?;
         while let Some((source, request)) = rebuild.wanted() {
             let mut read = None;
-            if let Some(other) = source.checked_sub(1).map(|index| others[index])
+            if let Some(backup) = backup.as_mut().filter(|_| source > others.len()) {
+                let stored = backup.read_intact(request.offsets.clone()).await;
+                read = Some(stored.map_err(Failure::Store)?);
+            } else if let Some(other) = source.checked_sub(1).map(|index| others[index])
                 && let Some(response) = other.read_intact(&request, self.delays_compaction).await
             {
                 if response.as_ref().is_none_or(|read| read.offsets.end <= request.offsets.start) {
@@ -156,4 +237,10 @@ impl Attempt<'_> {
     ) -> Result<T, Failure> {
         self.repair.on_disk(move |partition| Ok(step(partition))).await.ok_or(Failure::Busy)?
     }
+}
+
+fn prepare_swap(replicas: &Replicas, partition: &Partition) -> Result<(), Failure> {
+    let name = partition.name();
+    let is_ready = replicas.reset_cleaner(name) && replicas.discard_failed_moves(name);
+    if is_ready { Ok(()) } else { Err(Failure::Busy) }
 }

@@ -118,7 +118,9 @@ impl Partition {
         let is_lost = |range: &UnrepairedRange| {
             range.has_no_copy && (range.offsets.start..=range.offsets.end).contains(&damage.from)
         };
-        if self.is_replicated() && !self.repair.lock().unrepaired.iter().any(is_lost) {
+        let may_have_backup = self.try_inspect(|log, _| log.settings().cleanup.compacts());
+        let may_have_copy = self.is_replicated() || may_have_backup.unwrap_or(false);
+        if may_have_copy && !self.repair.lock().unrepaired.iter().any(is_lost) {
             return PartitionError::Repairing(damage);
         }
         ReadError::Log(LogError::Damaged(damage)).into()

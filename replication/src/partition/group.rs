@@ -236,18 +236,26 @@ impl Partition {
     /// # Errors
     /// The disk fails.
     pub fn truncate_damaged(&self, offset: Offset, now: Now) -> Result<(), LogError> {
+        self.truncate_with(|log| log.truncate_to(offset, now).map(drop))
+    }
+
+    pub(super) fn truncate_with<T>(
+        &self,
+        truncate: impl FnOnce(&mut ottla_storage::PartitionLog) -> Result<T, LogError>,
+    ) -> Result<T, LogError> {
         let mut state = self.state.lock();
-        let end = match state.log.truncate_to(offset, now) {
-            Ok(end) => end,
+        let result = match truncate(&mut state.log) {
+            Ok(result) => result,
             Err(error) => {
                 self.handle_log_error(state, &error);
                 return Err(error);
             }
         };
         self.log_replaced.store(true, Ordering::Release);
-        state.high_watermark = state.high_watermark.min(end).max(state.log.log_start());
+        let (start, end) = (state.log.log_start(), state.log.log_end());
+        state.high_watermark = state.high_watermark.min(end).max(start);
         self.publish_watermarks(&state);
-        Ok(())
+        Ok(result)
     }
 
     /// The offset below which retention and compaction may work: no entries below it are sent to followers.

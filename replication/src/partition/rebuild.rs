@@ -9,8 +9,9 @@ use ottla_storage::log_dir::WriterKind;
 use ottla_storage::{
     IncomingLog, IntactRead, IntactRequest, Rebuild, RebuildError, RebuildOptions, ReplaceLogError,
 };
+use parking_lot::MutexGuard;
 
-use super::{Partition, PartitionError};
+use super::{Partition, PartitionError, State};
 
 impl Partition {
     /// Reads for the rebuild of this replica or another.
@@ -59,8 +60,36 @@ impl Partition {
         new: IncomingLog,
         now: Now,
     ) -> Result<(), PartitionError> {
-        let mut state = self.lock_unless_suspended()?;
+        let state = self.lock_unless_suspended()?;
         self.check_writable(&state)?;
+        self.swap_rebuilt(state, new, now)
+    }
+
+    /// Without a group to stop, the lock keeps appends out from the last batches until the swap. The
+    /// cleaner's checkpoint must be reset. Durable on return.
+    ///
+    /// # Errors
+    /// The partition is out of service or has got a group, or the disk fails.
+    pub fn finish_unreplicated_rebuild(
+        self: &Arc<Self>,
+        rebuild: Rebuild,
+        now: Now,
+    ) -> Result<Result<(), RebuildError>, PartitionError> {
+        let state = self.lock_unless_suspended()?;
+        self.check_writable(&state)?;
+        self.check_unreplicated(&state)?;
+        match state.log.finish_rebuild(rebuild, now) {
+            Ok(new) => self.swap_rebuilt(state, new, now).map(Ok),
+            Err(error) => Ok(Err(error)),
+        }
+    }
+
+    fn swap_rebuilt(
+        self: &Arc<Self>,
+        mut state: MutexGuard<'_, State>,
+        new: IncomingLog,
+        now: Now,
+    ) -> Result<(), PartitionError> {
         match Self::swap_dirs(&mut state.log, new, now) {
             Ok(old_dir) => {
                 self.on_reopened(state);

@@ -1,7 +1,8 @@
-//! Empties a partition's log, and keeps its records in another folder. The callers decide when.
+//! Empties or truncates a partition's log, and keeps its records in another folder. The callers decide when.
 
 use ottla_protocol::model::{Now, Offset};
-use ottla_storage::log_dir::SetAsideCause;
+use ottla_storage::LogError;
+use ottla_storage::log_dir::{SetAsideCause, TruncatedReplica};
 
 use super::{Partition, PartitionError};
 
@@ -29,6 +30,23 @@ impl Partition {
             tracing::error!(partition = %self.name, path = %path.display(), %end, ?cause,
                 "set aside records that the partition's leader lacks; save them with `ottla log export`, \
                  then delete the folder");
+        }
+        Ok(())
+    }
+
+    /// As [`ottla_storage::PartitionLog::truncate_into_folder`], before a group runs on the log.
+    pub(crate) fn truncate_into_folder(
+        &self,
+        offset: Option<Offset>,
+        replica: TruncatedReplica,
+        now: Now,
+    ) -> Result<(), LogError> {
+        self.state.lock().dir_handle.health.on_stray_dir();
+        let kept =
+            self.truncate_with(|log| log.truncate_into_folder(&self.name, offset, replica, now))?;
+        if let Some(path) = kept {
+            tracing::warn!(partition = %self.name, path = %path.display(),
+                "keeping the truncated records until the replica has caught up");
         }
         Ok(())
     }

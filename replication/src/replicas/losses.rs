@@ -6,7 +6,7 @@ use std::io;
 
 use ottla_protocol::model::{TopicPartition, Uuid};
 use ottla_storage::LogError;
-use ottla_storage::log_dir::SetAsideLog;
+use ottla_storage::log_dir::{SetAsideLog, TruncatedFolder};
 
 use super::{Directory, History, NewPartition, Replicas};
 use crate::partition::ReplicationMode;
@@ -96,6 +96,27 @@ impl Replicas {
     #[must_use]
     pub fn has_no_log(&self, name: &TopicPartition) -> bool {
         self.directories.find_by_partition(name).is_none() && self.offline_directories().is_empty()
+    }
+
+    /// Whether there may be truncated or set aside records. Never waits for a disk.
+    #[must_use]
+    pub fn has_stray_dirs(&self) -> bool {
+        self.directories.all().iter().any(|one| one.log_dir().health().has_stray_dirs())
+    }
+
+    /// The folders with truncated records, in the log directories that are online.
+    ///
+    /// # Errors
+    /// A directory that may have one fails or hangs.
+    pub fn truncated_folders(&self) -> io::Result<Vec<TruncatedFolder>> {
+        let mut found = Vec::new();
+        for directory in self.directories.all().iter().filter(|one| one.is_online()) {
+            if !directory.is_responsive() && directory.log_dir().health().has_stray_dirs() {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
+            found.extend(directory.log_dir().truncated_folders().map_err(io::Error::other)?);
+        }
+        Ok(found)
     }
 
     /// The folders with records that were set aside, in the log directories that respond.

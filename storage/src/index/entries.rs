@@ -81,6 +81,12 @@ pub(crate) struct EntryCursor<E> {
 }
 
 impl<E: IndexEntry> EntryCursor<E> {
+    pub(crate) fn of_entries(mut pending: Vec<E>) -> Self {
+        pending.reverse();
+        let (checksums, entries) = Default::default();
+        Self { file: None, written: 0, checksums, next_block: 0, entries, pending }
+    }
+
     /// Skips the entries that satisfy `before`, and returns the next. Damaged blocks are skipped too.
     pub(crate) fn seek(&mut self, before: impl Fn(&E) -> bool) -> Option<E> {
         loop {

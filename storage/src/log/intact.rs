@@ -42,6 +42,20 @@ pub struct IntactRead {
     pub deleted_below: Offset,
 }
 
+impl IntactRead {
+    /// A read without batches, from a source that never changes.
+    #[must_use]
+    pub const fn empty(offsets: Range<Offset>) -> Self {
+        Self {
+            offsets,
+            batches: Bytes::new(),
+            position: 0,
+            version: 0,
+            deleted_below: Offset::ZERO,
+        }
+    }
+}
+
 /// The half of a read that needs no lock.
 #[derive(Debug)]
 #[must_use]
@@ -111,11 +125,9 @@ impl PartitionLog {
             None => None,
         };
         let skipped = IntactRead {
-            offsets: to..to,
-            batches: Bytes::new(),
-            position: 0,
             version: self.version_below(end),
             deleted_below: self.stored_start(),
+            ..IntactRead::empty(to..to)
         };
         let may_end_early = !is_last && next <= self.seals.compacted.between;
         Ok(LocatedIntact { skipped, from, reader, is_last, may_end_early })
@@ -178,6 +190,15 @@ fn common_end((ours, end): (&LeaderEpochCache, Offset), theirs: &LeaderEpochCach
 }
 
 impl LocatedIntact {
+    /// A read of a segment outside any log. Its result is `skipped` if no batch from `from` on is intact.
+    pub(crate) const fn of_reader(
+        reader: SegmentReader,
+        from: Offset,
+        skipped: IntactRead,
+    ) -> Self {
+        Self { skipped, from, reader: Some(reader), is_last: false, may_end_early: false }
+    }
+
     /// # Errors
     /// The disk fails.
     pub fn read(self) -> Result<IntactRead, LogError> {

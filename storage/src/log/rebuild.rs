@@ -1,4 +1,4 @@
-//! Builds the replacement of a damaged log beside it, from the intact parts of all replicas.
+//! Builds the replacement of a damaged log beside it, from the intact parts of all replicas and the backup.
 //!
 //! ```text
 //!   [ merged from all sources: whatever is damaged or may be compacted here ][ the tail, copied as it is ]
@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use ottla_protocol::model::{Now, Offset};
+use ottla_protocol::model::{LeaderEpoch, Now, Offset};
 use ottla_protocol::records::BatchIter;
 use thiserror::Error;
 
@@ -49,16 +49,30 @@ pub enum RebuildError {
 }
 
 const END_IS_DAMAGED: RebuildError = RebuildError::Unfit("the end of the log is damaged");
+const BACKUP_DIFFERS: RebuildError =
+    RebuildError::Unfit("the backup has records that this replica lacks");
 
 /// What a log cannot know about its rebuild.
 #[derive(Clone, Copy, Debug)]
 pub struct RebuildOptions {
     /// Source 0 is the log itself.
     pub sources: usize,
-    /// The end of the group's purged entries. No later record is compacted.
-    pub purged: Offset,
+    /// The end of the group's purged entries, if there is a group. No later record is compacted.
+    pub purged: Option<Offset>,
     /// From [`RebuildError::Deleted`].
     pub deleted_below: Offset,
+    /// If one of the sources is the backup.
+    pub backup: Option<BackupEnd>,
+}
+
+/// Where a backup ends, and the leader epoch of its last batch.
+///
+/// The log must have that batch in its history. Otherwise the backup may lack a value whose successor the
+/// partition has lost.
+#[derive(Clone, Copy, Debug)]
+pub struct BackupEnd {
+    pub offset: Offset,
+    pub epoch: Option<LeaderEpoch>,
 }
 
 /// A rebuild in progress. Dropping it removes its folder.
@@ -66,6 +80,7 @@ pub struct RebuildOptions {
 pub struct Rebuild {
     incoming: IncomingLog,
     merge: Merge,
+    options: RebuildOptions,
     first: Offset,
     tail_start: Offset,
     /// The end of the new log.
@@ -98,20 +113,19 @@ impl PartitionLog {
         now: Now,
     ) -> Result<Rebuild, RebuildError> {
         let damaged = self.offsets_to_inspect().into_iter().max().ok_or(RebuildError::Changed)?;
-        if self.stored_start() > options.purged {
+        if options.purged.is_some_and(|purged| self.stored_start() > purged) {
             return Err(RebuildError::Unfit("the log starts after the first entry in its journal"));
+        }
+        if let Some(BackupEnd { offset, epoch }) = options.backup {
+            let epochs = self.stored_epochs().epoch_at(offset.plus(-1)).zip(epoch);
+            if offset > self.stored_end() || epochs.is_some_and(|(own, stored)| own != stored) {
+                return Err(BACKUP_DIFFERS);
+            }
         }
         if self.is_writable() && damaged >= self.active_base() {
             self.roll(now)?;
         }
-        let bases: Vec<_> = self.stored_segments().iter().map(|segment| segment.base()).collect();
-        let last = bases.last().copied().filter(|last| *last > damaged).ok_or(END_IS_DAMAGED)?;
-        let merged = match self.is_writable() && self.missing_segments().is_none() {
-            true => damaged.next().max(options.purged).max(self.seals.compacted.within),
-            // Further damage may be unknown.
-            false => last,
-        };
-        let tail_start = bases.into_iter().find(|base| *base >= merged).unwrap_or(last);
+        let tail_start = self.tail_start(damaged, options).ok_or(END_IS_DAMAGED)?;
         let first = self.stored_start().max(options.deleted_below).min(tail_start);
         let manifest = LogManifest {
             first,
@@ -124,6 +138,7 @@ impl PartitionLog {
         let mut rebuild = Rebuild {
             incoming: self.incoming(dir, manifest, now)?,
             merge: Merge::new(first..tail_start, options.sources),
+            options,
             first,
             tail_start,
             end: first,
@@ -138,8 +153,26 @@ impl PartitionLog {
         Ok(rebuild)
     }
 
-    /// Makes the new log durable, for [`Self::replace_with`]. This log must have taken no append since its
-    /// tail was copied, and must take none until it is replaced.
+    /// Where the merge ends, if `damaged` is in the last damaged segment.
+    fn tail_start(&self, damaged: Offset, options: RebuildOptions) -> Option<Offset> {
+        let bases: Vec<_> = self.stored_segments().iter().map(|segment| segment.base()).collect();
+        let Some(last) = bases.last().copied().filter(|last| *last > damaged) else {
+            // A group's replica gets its end from the leader. Any other takes all that the backup has.
+            let backup = options.backup.filter(|_| options.purged.is_none())?;
+            return Some(backup.offset).filter(|end| *end > damaged);
+        };
+        let merged = match options.purged {
+            Some(purged) if self.is_writable() && self.missing_segments().is_none() => {
+                damaged.next().max(purged).max(self.seals.compacted.within)
+            }
+            // Further damage or compaction may be unknown.
+            _ => last,
+        };
+        Some(bases.into_iter().find(|base| *base >= merged).unwrap_or(last))
+    }
+
+    /// Copies the last batches and makes the new log durable, for [`Self::replace_with`]. This log must take
+    /// no append until it is replaced.
     ///
     /// # Errors
     /// See [`RebuildError`].
@@ -148,21 +181,30 @@ impl PartitionLog {
         mut rebuild: Rebuild,
         now: Now,
     ) -> Result<IncomingLog, RebuildError> {
-        let (end, stored) = (rebuild.end, self.stored_epochs());
         if self.version_below(rebuild.tail_start) != rebuild.version
             || rebuild.incoming.dir().parent() != self.dir().parent()
-            || !self
-                .locate_intact(&rebuild.tail_request(UNKNOWN_END))?
-                .read()?
-                .offsets
-                .eq(&(end..end))
-            || (self.is_writable() && end != self.log_end)
         {
             return Err(RebuildError::Changed);
         }
+        let to = self.stored_end();
+        while rebuild.append_tail(
+            self.locate_intact(&rebuild.tail_request(to))?.read()?,
+            to,
+            now,
+        )? {}
+        let (end, stored) = (rebuild.end, self.stored_epochs());
+        if self.is_writable() && end != self.log_end {
+            return Err(RebuildError::Changed);
+        }
+        if rebuild.options.backup.is_some_and(|backup| backup.offset > end) {
+            return Err(BACKUP_DIFFERS);
+        }
         let opened = self.opened_with.as_ref().filter(|_| !self.is_writable());
         if !self.is_writable() && end < self.max_recovery_point() {
-            return Err(END_IS_DAMAGED);
+            if rebuild.options.purged.is_some() {
+                return Err(END_IS_DAMAGED);
+            }
+            rebuild.incoming.ends_early = true;
         }
         let log = rebuild.log()?;
         if log

@@ -178,6 +178,8 @@ pub struct IncomingLog {
     /// The total size of the appended batches.
     received_bytes: u64,
     complete: bool,
+    /// It lacks the last records of the log that it replaces, and stays damaged until that loss is accepted.
+    pub(super) ends_early: bool,
 }
 
 impl PartitionLog {
@@ -302,6 +304,7 @@ impl PartitionLog {
             unflushed: 0,
             received_bytes: 0,
             complete: false,
+            ends_early: false,
         };
         let mut settings = self.settings.clone();
         // Allow offset gaps, because the topic may have been compacted in the past.
@@ -340,7 +343,8 @@ impl PartitionLog {
             let error = io::Error::other("the snapshot transfer is incomplete");
             return Err(ReplaceLogError::Unchanged(LogError::io("take in", &live)(error)));
         };
-        let (end, max_point) = (log.log_end, self.durability.max_recovery_point());
+        let max_point = self.durability.max_recovery_point();
+        let end = if incoming.ends_early { max_point } else { log.log_end };
         if max_point > end {
             // A checkpointed recovery point may be past the end of the new log.
             let base = log.active().base();

@@ -3,17 +3,15 @@
 //! Files are removed in such an order that a crash leaves either the old log or a shorter one. Callers decide
 //! when to truncate.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
-use ottla_protocol::model::{Now, Offset, TopicPartition};
+use ottla_protocol::model::{Now, Offset};
 
 use super::append::is_disk_full;
 use super::{LogHealth, PartitionLog};
 use crate::error::{LogError, ReadError};
 use crate::file_name::{FileKind, SegmentFileName};
 use crate::fs::is_out_of_descriptors;
-use crate::log_dir::{SetAsideCause, create_set_aside_dir};
 use crate::producer_state::ProducerState;
 use crate::producer_state::snapshot::Expiry;
 use crate::segment::Segment;
@@ -38,6 +36,19 @@ impl PartitionLog {
             self.truncate_fully_and_start_at(offset, now)?;
             return Ok(offset);
         }
+        let (index, position, end) = self.truncation_point(offset)?;
+        self.truncate_at(index, position, end)?;
+        self.reload_producers(now).inspect_err(|error| self.on_reload_error(error))?;
+        self.health = LogHealth::Healthy;
+        self.debug_validate();
+        Ok(end)
+    }
+
+    /// The segment, the position in it and the offset at which a truncation to `offset` ends the log.
+    pub(super) fn truncation_point(
+        &self,
+        offset: Offset,
+    ) -> Result<(usize, u64, Offset), LogError> {
         let offset = offset.min(self.log_end);
         let index = self.segment_index(offset);
         let segment = &self.segments[index];
@@ -50,11 +61,7 @@ impl PartitionLog {
             }
             Err(error) => return Err(error),
         };
-        self.truncate_at(index, position, end)?;
-        self.reload_producers(now).inspect_err(|error| self.on_reload_error(error))?;
-        self.health = LogHealth::Healthy;
-        self.debug_validate();
-        Ok(end)
+        Ok((index, position, end))
     }
 
     /// Removes all records and restarts the log at `start`.
@@ -70,51 +77,6 @@ impl PartitionLog {
         self.health = LogHealth::Healthy;
         self.debug_validate();
         Ok(())
-    }
-
-    /// Restarts the log at offset 0. The segments with offsets from `from` on move to a new folder next to
-    /// the log, which is returned; `None` if they hold nothing. This copies no data.
-    ///
-    /// # Errors
-    ///
-    /// The same as [`Self::truncate_to`].
-    pub fn set_aside(
-        &mut self,
-        partition: &TopicPartition,
-        from: Offset,
-        cause: SetAsideCause,
-        now: Now,
-    ) -> Result<Option<PathBuf>, LogError> {
-        if self.health.needs_reopen() {
-            self.check_writable()?;
-        }
-        let first =
-            self.segments.partition_point(|segment| segment.base() <= from).saturating_sub(1);
-        let kept = || self.segments[first..].iter().chain(&self.detached);
-        if kept().all(|segment| segment.size() == 0) {
-            return self.truncate_fully_and_start_at(Offset::ZERO, now).map(|()| None);
-        }
-        let mut bases: Vec<Offset> = kept().map(Segment::base).collect();
-        bases.sort_unstable();
-        self.flush_now()?;
-        let dir = self.dir.clone();
-        let target = create_set_aside_dir(&*dir.fs, &dir.root, partition, cause)
-            .map_err(LogError::io("create a folder next to", &dir.root))?;
-        self.record_truncation(&bases, self.segments[first].base())?;
-        // The last segment first, so that a crash leaves no gap.
-        let moved = bases.iter().rev().try_for_each(|base| {
-            let path = dir.path(SegmentFileName::live(*base, FileKind::Log));
-            dir.fs.rename(&path, &target.join(path.file_name().unwrap_or_default()))?;
-            dir.fs.sync_dir(&target)?;
-            dir.fs.sync_dir(&dir.root)
-        });
-        let emptied = moved
-            .map_err(LogError::io("move segments to", &target))
-            .and_then(|()| self.truncate_fully_and_start_at(Offset::ZERO, now));
-        if let Err(error) = &emptied {
-            self.abort_change(!error.is_disk_fault(), format!("cannot set records aside: {error}"));
-        }
-        emptied.map(|()| Some(target))
     }
 
     /// Makes the records below `offset` unreadable (DeleteRecords, KIP-107), and returns the log start
@@ -165,7 +127,11 @@ impl PartitionLog {
 
     /// Durably records that the segments in `bases` are about to be truncated to `at`. They are still
     /// unchanged, so the caller can retry if the disk is full.
-    fn record_truncation(&mut self, bases: &[Offset], at: Offset) -> Result<(), LogError> {
+    pub(super) fn record_truncation(
+        &mut self,
+        bases: &[Offset],
+        at: Offset,
+    ) -> Result<(), LogError> {
         let max_point = self.durability.max_recovery_point();
         let recorded = match self.seals.write_truncation(&self.dir, bases, at, max_point) {
             Err(error) if is_disk_full(&error) => {

@@ -59,7 +59,8 @@ impl DirHealth {
         self.has_stray_dirs.store(true, Ordering::Release);
     }
 
-    pub(super) fn has_stray_dirs(&self) -> bool {
+    #[must_use]
+    pub fn has_stray_dirs(&self) -> bool {
         self.has_stray_dirs.load(Ordering::Acquire)
     }
 

@@ -25,7 +25,7 @@ pub enum SetAsideCause {
 impl SetAsideCause {
     const ALL: [Self; 3] = [Self::UncleanElection, Self::Diverged, Self::Duplicate];
 
-    const fn marker(self) -> &'static str {
+    pub(crate) const fn marker(self) -> &'static str {
         match self {
             Self::UncleanElection => "set-aside-after-unclean-election",
             Self::Diverged => "set-aside-after-divergence",
@@ -38,8 +38,7 @@ impl SetAsideCause {
     /// # Errors
     /// An I/O error.
     pub fn mark(self, fs: &dyn FileSystem, folder: &Path) -> io::Result<()> {
-        fs.open(&folder.join(self.marker()), OpenMode::Create)?.sync_data()?;
-        fs.sync_dir(folder)
+        write_marker(fs, folder, self.marker())
     }
 
     /// Whether this is the name of a marker file.
@@ -57,12 +56,17 @@ pub struct SetAsideLog {
     pub cause: SetAsideCause,
 }
 
+fn write_marker(fs: &dyn FileSystem, folder: &Path, marker: &str) -> io::Result<()> {
+    fs.open(&folder.join(marker), OpenMode::Create)?.sync_data()?;
+    fs.sync_dir(folder)
+}
+
 /// Durably creates a folder without segments next to the partition directory `live`.
 pub(crate) fn create_set_aside_dir(
     fs: &dyn FileSystem,
     live: &Path,
     partition: &TopicPartition,
-    cause: SetAsideCause,
+    marker: &str,
 ) -> io::Result<PathBuf> {
     let mut number = 0;
     let path = loop {
@@ -71,12 +75,12 @@ pub(crate) fn create_set_aside_dir(
             PartitionDirName::in_stage(partition.clone(), DirStage::Stray, Uuid::from_u128(number));
         let path = live.with_file_name(name.text());
         // A failed attempt may have left a folder without segments.
-        if !fs.exists(&path)? || fs.list(&path)?.iter().all(|entry| entry.name == cause.marker()) {
+        if !fs.exists(&path)? || fs.list(&path)?.iter().all(|entry| entry.name == marker) {
             break path;
         }
     };
     fs.create_dir_all(&path)?;
-    cause.mark(fs, &path)?;
+    write_marker(fs, &path, marker)?;
     path.parent().map_or(Ok(()), |root| fs.sync_dir(root))?;
     Ok(path)
 }
@@ -88,22 +92,27 @@ impl LogDir {
     /// An I/O error.
     pub fn set_aside_logs(&self) -> Result<Vec<SetAsideLog>, LogDirError> {
         let mut found = Vec::new();
-        if !self.health.has_stray_dirs() {
-            return Ok(found);
-        }
-        let dirs = self.scan()?.partition_dirs.into_iter();
-        for dir in dirs.filter(|dir| dir.name.stage == DirStage::Stray) {
+        for (partition, dir) in self.stray_dirs()? {
             for cause in SetAsideCause::ALL {
-                let path = dir.path.join(cause.marker());
+                let path = dir.join(cause.marker());
                 if self.fs.exists(&path).map_err(|source| LogDirError::Io { path, source })? {
                     found.push(SetAsideLog {
-                        partition: dir.name.partition.clone(),
-                        path: dir.path.clone(),
+                        partition: partition.clone(),
+                        path: dir.clone(),
                         cause,
                     });
                 }
             }
         }
         Ok(found)
+    }
+
+    pub(super) fn stray_dirs(&self) -> Result<Vec<(TopicPartition, PathBuf)>, LogDirError> {
+        if !self.health.has_stray_dirs() {
+            return Ok(Vec::new());
+        }
+        let dirs = self.scan()?.partition_dirs.into_iter();
+        let stray = dirs.filter(|dir| dir.name.stage == DirStage::Stray);
+        Ok(stray.map(|dir| (dir.name.partition, dir.path)).collect())
     }
 }

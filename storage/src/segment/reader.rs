@@ -89,6 +89,7 @@ pub struct SegmentReader {
     /// The offset index, if the segment may have gaps.
     index: Option<EntryCursor<OffsetEntry>>,
     has_unindexed_gap: bool,
+    unindexed_gaps: Gaps,
     /// The file's bytes from `at` on.
     buffer: Bytes,
 }
@@ -111,6 +112,7 @@ impl SegmentReader {
             stop,
             index: None,
             has_unindexed_gap: false,
+            unindexed_gaps: Gaps::Allowed,
             buffer: Bytes::new(),
         }
     }
@@ -136,6 +138,11 @@ impl SegmentReader {
         index: Option<EntryCursor<OffsetEntry>>,
     ) -> Self {
         Self { at, index, ..self }
+    }
+
+    /// For a file whose end is unknown, so that only the index can verify an offset after a gap.
+    pub(crate) fn rejecting_unindexed_gaps(self) -> Self {
+        Self { unindexed_gaps: Gaps::Rejected, ..self }
     }
 
     pub(crate) fn stopping_at(self, stop: u64) -> Self {
@@ -246,6 +253,7 @@ impl SegmentReader {
                 }));
             }
             None if header.base_offset > at.offset => {
+                check_order(header, at.offset, self.unindexed_gaps).map_err(fault)?;
                 self.check_successor(&frame)?;
                 self.has_unindexed_gap = true;
             }

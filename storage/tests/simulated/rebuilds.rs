@@ -19,6 +19,9 @@ use ottla_storage::{
 use super::fixture::{Fixture, build, plain};
 use super::model::Record;
 
+mod backups;
+mod truncations;
+
 const FUTURE: &str = "/data/topic-0.future";
 const OLD: &str = "/data/topic-0.delete";
 
@@ -62,6 +65,11 @@ impl Replica {
             _ => fixture.sim.damage(&path, |bytes| bytes[at] ^= 0x40),
         };
         damaged.expect("damage");
+        self.reopen();
+    }
+
+    fn reopen(&mut self) {
+        let Self { fixture, log } = self;
         fixture.sim.sync_dir(&Fixture::dir()).expect("sync");
         let context = OpenContext {
             shutdown: Shutdown::Clean,
@@ -191,7 +199,12 @@ fn rebuild(
     mut responds: impl FnMut(&mut Replica) -> bool,
 ) -> Result<(), RebuildError> {
     let (now, zero) = (replicas[0].fixture.now(), Offset::ZERO);
-    let mut options = RebuildOptions { sources: replicas.len(), purged: zero, deleted_below: zero };
+    let mut options = RebuildOptions {
+        sources: replicas.len(),
+        purged: Some(zero),
+        deleted_below: zero,
+        backup: None,
+    };
     let mut rebuild = replicas[0].log.begin_rebuild(FUTURE.into(), options, now)?;
     while let Some((index, request)) = rebuild.wanted() {
         let is_up = index == 0 || responds(&mut replicas[index]);

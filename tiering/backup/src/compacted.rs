@@ -4,10 +4,12 @@
 //!   ottla/TOPICID/compacted/PARTITION/index-N ──> part-VERSION-ID, part-VERSION-ID ...
 //! ```
 //!
-//! This module has the formats; `upload` writes a new version, and `download` restores one.
+//! This module has the formats. `upload` writes a new version, `download` restores one, and `reader` reads
+//! one for a repair.
 //! Invariants: no object is replaced; a version exists once its index does, which only one broker can create.
 
 pub(crate) mod download;
+pub(crate) mod reader;
 pub(crate) mod upload;
 
 use std::collections::BTreeMap;

@@ -8,17 +8,18 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
-use ottla_broker_cluster::repair::StoredCopies;
+use ottla_broker_cluster::repair::{BackupReader, StoredCopies};
 use ottla_object_store::ObjectStore;
 use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
 use ottla_protocol::model::Offset;
+use ottla_protocol::records::BatchIter;
 use ottla_replication::partition::{Isolation, Partition, ReadPlan};
 use ottla_storage::MinOneBatch;
 use ottla_tiering::{RemoteReadError, RemoteReader};
 
 use crate::compacted::PartitionBackup;
-use crate::compacted::download::take_batches;
+use crate::compacted::reader::VersionReader;
 
 const READ_BYTES: u32 = 1 << 20;
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -62,9 +63,24 @@ impl StoreReader {
             .run_blocking(move || read.to_bytes())
             .await
             .map_err(|error| error.to_string())?;
-        let mut found = BytesMut::new();
-        take_batches(&mut loaded.map_err(|error| error.to_string())?.into(), &offsets, &mut found);
+        let (loaded, mut found) = (loaded.map_err(|error| error.to_string())?, BytesMut::new());
+        for batch in BatchIter::new(&loaded).map_while(Result::ok) {
+            let header = batch.header();
+            if header.base_offset >= offsets.start && header.next_offset() <= offsets.end {
+                found.extend_from_slice(batch.bytes());
+            }
+        }
         Ok(found.freeze())
+    }
+
+    async fn backup_of(&self, partition: &Partition) -> Result<Option<VersionReader<'_>>, String> {
+        let is_compacted = partition.try_inspect(|log, _| log.settings().cleanup.compacts());
+        if !is_compacted.map_err(|error| error.to_string())? {
+            return Ok(None);
+        }
+        let (topic, index) = (partition.topic_id(), partition.name().partition);
+        let backup = PartitionBackup::new(&*self.store, &self.host, topic, index);
+        backup.reader().await.map_err(|error| error.to_string())
     }
 }
 
@@ -73,25 +89,24 @@ impl StoredCopies for StoreReader {
         &'a self,
         partition: &'a Partition,
         offsets: Range<Offset>,
-    ) -> BoxFuture<'a, Result<Bytes, String>> {
+    ) -> BoxFuture<'a, Result<Option<Bytes>, String>> {
         Box::pin(async move {
             if partition
                 .remote_state()
                 .is_some_and(|remote| (remote.start..remote.uploaded).contains(&offsets.start))
             {
-                return self.read_tiered(partition, offsets).await;
+                let batches = self.read_tiered(partition, offsets).await?;
+                return Ok((!batches.is_empty()).then_some(batches));
             }
-            let is_compacted = partition.try_inspect(|log, _| log.settings().cleanup.compacts());
-            if !is_compacted.map_err(|error| error.to_string())? {
-                return Ok(Bytes::new());
-            }
-            let backup = PartitionBackup::new(
-                &*self.store,
-                &self.host,
-                partition.topic_id(),
-                partition.name().partition,
-            );
-            backup.read(&offsets).await.map_err(|error| error.to_string())
+            let Some(mut backup) = self.backup_of(partition).await? else { return Ok(None) };
+            backup.read_range(offsets).await.map_err(|error| error.to_string())
         })
+    }
+
+    fn open_backup<'a>(
+        &'a self,
+        partition: &'a Partition,
+    ) -> BoxFuture<'a, Result<Option<Box<dyn BackupReader + 'a>>, String>> {
+        Box::pin(async move { Ok(self.backup_of(partition).await?.map(|one| Box::new(one) as _)) })
     }
 }

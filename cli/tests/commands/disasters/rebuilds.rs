@@ -124,3 +124,46 @@ fn replicas_whose_groups_cannot_start_are_rebuilt_without_a_leader() {
     cluster.start(&ALL);
     cluster.assert_rebuilt(&[1, 2]);
 }
+
+#[test]
+fn a_replica_that_had_to_empty_its_log_still_supplies_the_last_copy() {
+    let mut cluster = Cluster::compacted_differently();
+    [0, 1].into_iter().for_each(|id| flip_text(&cluster.segment(id, 0), "value-b"));
+    // Node 2's log then ends before its purge point.
+    (14..=18).for_each(|base| drop(fs::remove_file(cluster.segment(2, base))));
+    cluster.start(&ALL);
+    cluster.await_text("2.log", "keeping the truncated records");
+    cluster.await_success("cluster scrub");
+    cluster.await_text("2.log", "deleted truncated records");
+    cluster.await_output(r"consume s -e -f %k=%o\n", "\nb=4\n");
+}
+
+#[test]
+fn a_single_broker_is_rebuilt_from_a_backup_that_was_compacted_differently() {
+    let mut cluster = Cluster::single(true);
+    cluster.stop(0);
+    cluster.configure_store();
+    cluster.start(&[0]);
+    cluster.await_success(
+        "config set --broker default log.cleaner.backoff.ms=100 ottla.backup.compacted=true",
+    );
+    cluster.await_success(
+        "topic create s:1 -c cleanup.policy=compact -c segment.bytes=1048576 \
+         -c min.cleanable.dirty.ratio=0",
+    );
+    // The backup gets the whole first batch, and the log then compacts it.
+    cluster.await_success("topic set s min.compaction.lag.ms=3600000");
+    let lines = "x=stale-x\na=value-a\ny=stale-y\n";
+    assert!(cluster.run("produce s -k = --compression none", lines).0);
+    ["x", "y", "p"].into_iter().for_each(|key| cluster.produce_segment(key));
+    cluster.await_success("cluster backup");
+    cluster.await_success("topic set s min.compaction.lag.ms=0");
+    cluster.await_compaction(0, "stale-y");
+    cluster.stop(0);
+    cluster.disable_cleaner(0);
+    flip_text(&cluster.segment(0, 0), "value-a");
+    cluster.start(&[0]);
+    // The consumer retries until the rebuild is done.
+    assert_eq!(cluster.run("consume s -e -f %k", ""), (true, "xayxyp".to_owned()));
+    cluster.await_text("0.log", REBUILT);
+}

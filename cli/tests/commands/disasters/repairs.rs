@@ -13,6 +13,18 @@ impl Cluster {
             .unwrap();
     }
 
+    pub(super) fn configure_store(&self) {
+        let store = self.path("store");
+        fs::create_dir(&store).unwrap();
+        for id in ALL {
+            let file = File::options().append(true).open(self.path(format!("{id}.properties")));
+            let keys =
+                "remote.log.storage.system.enable=true\nremote.log.manager.task.interval.ms=200";
+            write!(file.unwrap(), "\n{keys}\nottla.remote.store=file://{}", store.display())
+                .unwrap();
+        }
+    }
+
     fn restart_all(&mut self, meanwhile: impl FnOnce(&Self)) {
         ALL.into_iter().for_each(|id| self.stop(id));
         meanwhile(self);
@@ -174,7 +186,7 @@ fn all_nodes_repair_their_journals_and_identities_from_the_second_copies() {
 
 impl Cluster {
     /// Only node 0, standalone or as a cluster of its own, with the record `first` in `t`.
-    fn single(is_standalone: bool) -> Self {
+    pub(super) fn single(is_standalone: bool) -> Self {
         let mut cluster = Self::stopped();
         let (clients, controller) = (&cluster.addresses[0], &cluster.addresses[3]);
         let mut text =
@@ -258,13 +270,17 @@ fn a_running_controller_replaces_damaged_metadata_with_a_snapshot() {
 #[test]
 fn a_sole_replica_whose_folder_is_gone_reports_the_loss() {
     let mut cluster = Cluster::single(true);
+    cluster.produce("second");
     cluster.stop(0);
     fs::remove_dir_all(cluster.path("0/a/t-0")).unwrap();
     cluster.start(&[0]);
-    cluster.await_output("cluster health", "offset 0 of t-0 has no intact copy");
+    // The next start must still know where the log ended.
+    cluster.stop(0);
+    cluster.start(&[0]);
+    cluster.await_output("cluster health", "no intact copy");
     cluster.await_success("partition accept-loss t --yes");
-    cluster.produce("second");
-    assert_eq!(cluster.await_success("consume t -e -f %o"), "1");
+    cluster.produce("third");
+    assert_eq!(cluster.await_success("consume t -e -f %o"), "2");
 }
 
 #[test]
@@ -273,15 +289,7 @@ fn the_object_store_repairs_a_record_that_no_replica_has_intact() {
         [("delete", "remote.storage.enable=true"), ("compact", "min.cleanable.dirty.ratio=1")]
     {
         let mut cluster = Cluster::with_segments(policy);
-        cluster.restart_all(|cluster| {
-            let store = cluster.path("store");
-            fs::create_dir(&store).unwrap();
-            for id in ALL {
-                let mut file = File::options().append(true).open(cluster.path(format!("{id}.properties"))).unwrap();
-                let keys = "remote.log.storage.system.enable=true\nremote.log.manager.task.interval.ms=200";
-                write!(file, "\n{keys}\nottla.remote.store=file://{}", store.display()).unwrap();
-            }
-        });
+        cluster.restart_all(Cluster::configure_store);
         cluster.await_success(&format!("topic set s {config}"));
         cluster.await_success("config set --broker default ottla.backup.compacted=true");
         cluster.await_success("cluster backup");

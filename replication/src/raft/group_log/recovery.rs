@@ -4,18 +4,20 @@
 //! result.
 //!
 //! Invariant: entries that this replica may have acknowledged are truncated only after the journal records
-//! the possible loss.
+//! the possible loss. Their records stay on the disk until the replica has them again.
 
 use std::io;
 use std::ops::{ControlFlow, Range};
 
 use ottla_protocol::model::Offset;
+use ottla_storage::log_dir::TruncatedReplica;
 use ottla_storage::{LogError, LogHealth, PartitionLog};
 
 use super::{GroupLogParts, OnDamage, RecoverError};
 use crate::planted_bugs::PlantedReplicationBug;
 use crate::raft::entry_map::{EntryMap, EntryMapBuilder};
 use crate::raft::journal::{EntryPosition, GroupRecords, Record};
+use crate::raft::role::epoch_of;
 
 /// The recovery of one replica, with its journal state.
 pub(super) struct LogRecovery<'a> {
@@ -111,7 +113,7 @@ impl LogRecovery<'_> {
     /// Truncates a log that is damaged in its durable part, and records the loss of acknowledged entries. The
     /// replica grants no vote until it has recovered them from its peers.
     async fn truncate_damaged(&mut self) -> Result<(), RecoverError> {
-        let GroupLogParts { partition, clock, .. } = self.parts;
+        let partition = &self.parts.partition;
         let verify = self.records.verify;
         let is_rebuild = self.parts.on_damage == OnDamage::Truncate;
         let damage = partition.inspect(|log, _| {
@@ -127,8 +129,22 @@ impl LogRecovery<'_> {
         let Some(damage) = damage else { return Ok(()) };
         self.parts.on_damage.check(partition, damage)?;
         self.record_data_loss(&format!("damage from offset {damage} on")).await?;
-        partition.truncate_damaged(damage, clock())?;
-        Ok(())
+        self.truncate(Some(damage))
+    }
+
+    /// Without an offset, empties the log. The other replicas may turn out to lack the removed records.
+    fn truncate(&self, offset: Option<Offset>) -> Result<(), RecoverError> {
+        let GroupLogParts { id, partition, clock, .. } = self.parts;
+        let is_accepted = partition.inspect(|log, _| log.may_accept_loss())?;
+        if let Some(offset) = offset.filter(|_| is_accepted) {
+            return Ok(partition.truncate_damaged(offset, clock())?);
+        }
+        let replica = TruncatedReplica {
+            topic_id: id.topic,
+            epoch: epoch_of(self.records.vote.map_or(u64::MAX, |vote| vote.leader_id.term)),
+            committed: self.records.applied().map_or(Offset::ZERO, |point| point.end),
+        };
+        Ok(partition.truncate_into_folder(offset, replica, clock())?)
     }
 
     /// Empties a log that ends before the purge point, because only a snapshot can refill it. If the missing
@@ -148,13 +164,12 @@ impl LogRecovery<'_> {
     }
 
     async fn empty_log(&mut self, why: &str) -> Result<(), RecoverError> {
-        let GroupLogParts { id, partition, clock, .. } = self.parts;
         let voted = self.records.vote.map_or(u64::MAX, |vote| vote.leader_id.term);
         if self.records.lost_term.is_none_or(|suspect| suspect < voted) {
             self.record_data_loss(why).await?;
         }
-        partition.reset_log(Offset::ZERO, clock())?;
-        self.commit_records(&[Record::Emptied(*id)]).await
+        self.truncate(None)?;
+        self.commit_records(&[Record::Emptied(self.parts.id)]).await
     }
 
     /// Treats missing segment files as damage, unless their records are deleted or in tiered storage, or an
@@ -202,13 +217,13 @@ impl LogRecovery<'_> {
         at: Offset,
         reason: &str,
     ) -> Result<(), RecoverError> {
-        let GroupLogParts { partition, clock, .. } = self.parts;
+        let partition = &self.parts.partition;
         let from = self.purged_offset();
         let bad = partition.inspect(|log, _| log.first_damage(from))??;
         let at = bad.map_or(at, |bad| bad.min(at)).max(from);
         self.parts.on_damage.check(partition, at)?;
         self.record_data_loss(reason).await?;
-        partition.truncate_damaged(at, clock())?;
+        self.truncate(Some(at))?;
         // Journal entries after the truncation point are useless.
         self.records.recordless.retain(|_, entry| entry.offset <= at);
         Ok(())

@@ -3,7 +3,6 @@
 //! Invariant: the log reaches the restore point's end only with all records in it and no transaction open.
 //! Until then it is not served, and an interrupted download starts over.
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -19,12 +18,13 @@ use crate::plan::StoredPartition;
 
 /// A segment spans less than 2^31 offsets, so a longer gap needs batches at which the log can roll.
 const STEP_OFFSETS: usize = 1 << 30;
-/// Large, because parts have no offsets, so that each read starts at the first.
-const READ_BYTES: usize = 64 << 20;
 
 impl PartitionBackup<'_> {
     /// The newest readable index. An upload that tore its index has not deleted the previous one.
-    async fn readable_index(&self, notes: &mut Vec<String>) -> Result<(u64, Index), StoreError> {
+    pub(super) async fn readable_index(
+        &self,
+        notes: &mut Vec<String>,
+    ) -> Result<(u64, Index), StoreError> {
         let mut damage = None;
         let found = self.store.list(&self.path("index-"), None).await?;
         for version in found.iter().filter_map(|object| version_of(&object.name)) {
@@ -73,19 +73,6 @@ impl PartitionBackup<'_> {
         Ok((StoredPartition { begins, bytes: index.bytes() }, tail, notes))
     }
 
-    /// The first batches that the backup has within `offsets`.
-    pub(crate) async fn read(&self, offsets: &Range<Offset>) -> Result<Bytes, StoreError> {
-        let (_, index) = self.readable_index(&mut Vec::new()).await?;
-        let (mut buffer, mut found) = (BytesMut::new(), BytesMut::new());
-        for part in index.parts.iter().filter(|_| offsets.start.get() < index.end) {
-            buffer.extend_from_slice(&self.read_part(part).await??);
-            if take_batches(&mut buffer, offsets, &mut found) || found.len() >= READ_BYTES {
-                break;
-            }
-        }
-        Ok(found.freeze())
-    }
-
     /// Fills the log up to the restore point's end.
     pub(crate) async fn download(
         &self,
@@ -130,27 +117,6 @@ impl PartitionBackup<'_> {
         let markers = self.blocking(move || abort_markers(&restored, end, now.wall)).await?;
         append(None, markers).await
     }
-}
-
-/// Removes the complete batches from `buffer`, and adds those within `offsets` to `found`. Returns whether
-/// the end of `offsets` was reached.
-pub(crate) fn take_batches(
-    buffer: &mut BytesMut,
-    offsets: &Range<Offset>,
-    found: &mut BytesMut,
-) -> bool {
-    while let Some(header) =
-        BatchHeader::parse(buffer).ok().filter(|header| header.size() <= buffer.len())
-    {
-        let batch = buffer.split_to(header.size());
-        if header.base_offset >= offsets.start && header.next_offset() <= offsets.end {
-            found.extend_from_slice(&batch);
-        }
-        if header.next_offset() >= offsets.end {
-            return true;
-        }
-    }
-    false
 }
 
 /// Markers that end at `end` and abort the open transactions. Without any, one moves consumers over the gap.

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use ottla_broker_cluster::repair::BackupReader as _;
 use ottla_config::tiered_storage::{EncryptionConfig, KeyPairConfig};
 use ottla_config::topic::Durability;
 use ottla_coordinator::metadata::RestorePoint;
@@ -276,4 +277,25 @@ async fn encrypted_parts_need_their_key() {
     assert!(!part.windows(6).any(|bytes| bytes == b"secret"));
     assert_eq!(fixture.restore(100).await.0, [0, 1]);
     assert!(plain.backup().inspect(false).await.unwrap_err().cause.contains("key pair `test`"));
+}
+
+#[tokio::test]
+async fn a_repair_tells_compacted_offsets_from_those_that_the_backup_lacks() {
+    let fixture = Fixture::new();
+    assert!(fixture.backup().reader().await.unwrap().is_none());
+    let log = batches([2, 3, 6, 7, 8, 9], 1_000_000);
+    fixture.upload(1, &log).await;
+    let mut reader = fixture.backup().reader().await.unwrap().unwrap();
+    for (from, to, expected) in
+        [(3, 9, Some(1..5)), (4, 6, Some(0..0)), (9, 12, Some(5..6)), (10, 12, None)]
+    {
+        let found = reader.read_range(Offset(from)..Offset(to)).await.unwrap();
+        assert!(found == expected.map(|some| log[some].concat().into()), "{from}..{to}");
+    }
+    // The batch at offset 8 spans two parts.
+    for (from, to, expected) in [(0, 8, 0..4), (8, 10, 4..6), (10, 10, 0..0)] {
+        let read = reader.read_intact(Offset(from)..Offset(20)).await.unwrap();
+        assert_eq!(read.offsets, Offset(from)..Offset(to));
+        assert!(read.batches == log[expected].concat(), "from {from}");
+    }
 }

@@ -1,0 +1,100 @@
+//! Reads one version of a compacted partition's backup in order, for the repair of a damaged log.
+//!
+//! It holds one part at a time. Parts have no offsets, so it starts at the first.
+
+use std::ops::Range;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::future::BoxFuture;
+use ottla_broker_cluster::repair::BackupReader;
+use ottla_object_store::StoreError;
+use ottla_protocol::model::{LeaderEpoch, Offset};
+use ottla_protocol::records::BatchHeader;
+use ottla_storage::{BackupEnd, IntactRead};
+
+use super::{Index, PartitionBackup};
+
+/// Large, because each search for a range starts at the first part.
+const RANGE_BYTES: usize = 64 << 20;
+
+pub(crate) struct VersionReader<'a> {
+    backup: PartitionBackup<'a>,
+    index: Index,
+    next_part: usize,
+    /// Begins with the first batch that was not returned.
+    buffer: BytesMut,
+    /// The end of the last read.
+    at: Offset,
+}
+
+impl<'a> PartitionBackup<'a> {
+    /// `None` if there is no backup.
+    pub(crate) async fn reader(self) -> Result<Option<VersionReader<'a>>, StoreError> {
+        let (version, index) = self.readable_index(&mut Vec::new()).await?;
+        let (buffer, at) = (BytesMut::new(), Offset::ZERO);
+        Ok((version > 0).then_some(VersionReader { backup: self, index, next_part: 0, buffer, at }))
+    }
+}
+
+impl VersionReader<'_> {
+    /// See [`StoredCopies::read`](ottla_broker_cluster::repair::StoredCopies::read).
+    pub(crate) async fn read_range(
+        &mut self,
+        offsets: Range<Offset>,
+    ) -> Result<Option<Bytes>, StoreError> {
+        let (batches, end) = self.read_batches(offsets.clone(), RANGE_BYTES).await?;
+        Ok((!batches.is_empty() || end == offsets.end).then_some(batches))
+    }
+
+    /// All batches from the start of `offsets` up to the returned offset. It reads no further part once it
+    /// has `enough` bytes.
+    async fn read_batches(
+        &mut self,
+        offsets: Range<Offset>,
+        enough: usize,
+    ) -> Result<(Bytes, Offset), StoreError> {
+        if offsets.start < self.at {
+            (self.next_part, self.buffer) = (0, BytesMut::new());
+        }
+        let (end, mut found) = (offsets.end.min(Offset(self.index.end)), BytesMut::new());
+        self.at = offsets.start;
+        while self.at < end {
+            match BatchHeader::parse(&self.buffer) {
+                Ok(header) if header.base_offset >= end => self.at = end,
+                Ok(header) if header.size() <= self.buffer.len() => {
+                    let batch = self.buffer.split_to(header.size());
+                    if header.next_offset() > offsets.start {
+                        found.extend_from_slice(&batch);
+                        self.at = header.next_offset();
+                    }
+                }
+                _ if found.len() >= enough => break,
+                _ => match self.index.parts.get(self.next_part) {
+                    Some(part) => {
+                        self.buffer.extend_from_slice(&self.backup.read_part(part).await??);
+                        self.next_part += 1;
+                    }
+                    None if self.buffer.is_empty() => self.at = end,
+                    None => return Err(self.backup.damaged("", "its last batch is incomplete")),
+                },
+            }
+        }
+        Ok((found.freeze(), self.at.min(offsets.end)))
+    }
+}
+
+impl BackupReader for VersionReader<'_> {
+    fn end(&self) -> BackupEnd {
+        let epoch = self.index.last_batch.map(|last| LeaderEpoch(last.epoch));
+        BackupEnd { offset: Offset(self.index.end), epoch }
+    }
+
+    fn read_intact(&mut self, offsets: Range<Offset>) -> BoxFuture<'_, Result<IntactRead, String>> {
+        Box::pin(async move {
+            let from = offsets.start;
+            let (batches, to) = self.read_batches(offsets, 1).await.map_err(|error| error.cause)?;
+            // The records before its first batch are deleted, so they count as a gap.
+            Ok(IntactRead { batches, ..IntactRead::empty(from..to) })
+        })
+    }
+}
