@@ -15,6 +15,7 @@ mod copies;
 mod corruption;
 mod faults;
 mod hosts;
+mod last_copy;
 mod ledger;
 mod machine;
 mod maintenance;
@@ -147,6 +148,9 @@ async fn run_phases(world: &Rc<World>, commit_case: Option<u64>) {
         clients::check_final_state(world).await;
         corruption::check_repaired(world).await;
         let has_corruption = world.setup.has_fault(|kind| kind == faults::FaultKind::BitRot);
+        if has_corruption && last_copy::run(world).await.is_some() && recover(world).await {
+            clients::check_final_state(world).await;
+        }
         if has_corruption && accepted_loss::run(world).await.is_some() && recover(world).await {
             clients::check_final_state(world).await;
         }

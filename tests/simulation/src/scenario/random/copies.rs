@@ -25,7 +25,7 @@ pub(super) enum Loss {
     Disk,
 }
 
-fn fork(machine: &Machine) -> SimFileSystem {
+pub(super) fn fork(machine: &Machine) -> SimFileSystem {
     let fork = machine.disk.sim().fork(0);
     fork.clear_faults();
     fork.power_off_at(u64::MAX);

@@ -168,7 +168,10 @@ impl Setup {
     }
 
     pub(super) fn has_tiered_storage(&self) -> bool {
-        self.topics.iter().any(|topic| topic.kind == TopicKind::Tiered)
+        let has = |kind| self.topics.iter().any(|topic| topic.kind == kind);
+        // A repair may need the backup.
+        has(TopicKind::Tiered)
+            || has(TopicKind::Compacted) && self.has_fault(|kind| kind == FaultKind::BitRot)
     }
 }
 
