@@ -113,6 +113,10 @@ impl PartitionLog {
 
     /// Records that leader epoch `epoch` begins at `start`, before its first append.
     pub fn assign_epoch(&mut self, epoch: LeaderEpoch, start: Offset) {
+        // A log that ends at damage has older records from there on, which a repair brings back.
+        if matches!(self.health, super::LogHealth::Damaged(_)) {
+            return;
+        }
         self.change_epochs(start, |epochs| epochs.assign(epoch, start));
     }
 

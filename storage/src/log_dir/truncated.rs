@@ -143,7 +143,7 @@ impl TruncatedFolder {
         LocatedIntact::of_reader(reader, from, skipped).read()
     }
 
-    /// Starts at or before `from`. Nothing verifies the index, so it counts only where a batch agrees with it.
+    /// Starts at or before `from`. Nothing verifies the index, so it counts only where a batch agrees.
     fn reader(&self, segment: Range<Offset>, from: Offset) -> io::Result<SegmentReader> {
         let base = segment.start;
         let open = |kind| self.fs.open(&self.file_path(base, kind), OpenMode::Read);

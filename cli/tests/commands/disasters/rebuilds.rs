@@ -166,4 +166,10 @@ fn a_single_broker_is_rebuilt_from_a_backup_that_was_compacted_differently() {
     // The consumer retries until the rebuild is done.
     assert_eq!(cluster.run("consume s -e -f %k", ""), (true, "xayxyp".to_owned()));
     cluster.await_text("0.log", REBUILT);
+
+    cluster.stop(0);
+    fs::remove_dir_all(cluster.folder(0)).unwrap();
+    cluster.start(&[0]);
+    cluster.await_output("consume s -e -f %k", "ayxyp");
+    cluster.produce_segment("q");
 }
