@@ -28,9 +28,8 @@ use ottla_replication::replicas::Replicas;
 use ottla_storage::{CopyCheck, Damage, DamagedRange, RebuildError};
 use tokio::time::Instant;
 
-pub use self::ranges::StoredCopies;
+pub use self::ranges::{BackupReader, StoredCopies};
 use self::ranges::{CopyOutcome, RangeRepair};
-pub use self::rebuild::BackupReader;
 use self::rebuild::{Attempt, Failure};
 use self::truncated::TruncatedFolders;
 use crate::Cluster;

@@ -62,6 +62,7 @@ pub mod snapshot_transfer;
 mod tail_cache;
 mod tiered;
 mod truncate;
+mod truncated_folder;
 
 #[cfg(test)]
 mod tests;
@@ -81,6 +82,7 @@ pub use repair::{CopyCheck, Replacement};
 pub use retention::{DeletedSegment, DeletionReason};
 pub use tail_cache::TailBudget;
 pub use tiered::{ClosedRange, TieredRange};
+pub use truncated_folder::{CatchUp, FolderCleanup, TruncatedFolder, TruncatedReplica};
 
 use durability::Durability;
 use retention::PendingDelete;

@@ -15,7 +15,6 @@ mod set_aside;
 mod space;
 #[cfg(test)]
 mod tests;
-mod truncated;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -39,7 +38,6 @@ pub use placement::{LogDirCandidate, choose_log_dir};
 pub(crate) use set_aside::create_set_aside_dir;
 pub use set_aside::{SetAsideCause, SetAsideLog};
 pub use space::{SpaceGuard, SpaceLevel, WriterKind};
-pub use truncated::{CatchUp, FolderCleanup, TruncatedFolder, TruncatedReplica};
 
 /// The file that a process locks while it uses the directory, as in Kafka's `LogManager`.
 pub const LOCK_FILE: &str = ".lock";
@@ -120,7 +118,7 @@ pub struct DirContents {
 /// An open, locked log directory.
 #[derive(Debug)]
 pub struct LogDir {
-    fs: Arc<dyn FileSystem>,
+    pub(crate) fs: Arc<dyn FileSystem>,
     path: PathBuf,
     meta: MetaProperties,
     directory_id: Uuid,

@@ -13,7 +13,7 @@ use ottla_replication::partition::{Partition, PartitionError};
 use ottla_replication::peer::{ControlError, Fault, PeerError, Peers};
 use ottla_replication::replicas::Replicas;
 use ottla_storage::leader_epoch::LeaderEpochCache;
-use ottla_storage::log_dir::TruncatedFolder;
+use ottla_storage::log::TruncatedFolder;
 use ottla_storage::{DamagedRange, IntactRead, IntactRequest, LogError, ReadError, Verification};
 use serde::{Deserialize, Serialize};
 

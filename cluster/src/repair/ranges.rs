@@ -11,10 +11,9 @@ use ottla_protocol::model::{NodeId, Offset};
 use ottla_protocol::records::BatchIter;
 use ottla_replication::partition::{Partition, PartitionError};
 use ottla_replication::peer::Peers;
-use ottla_storage::{CopyCheck, DamagedRange, Replacement};
+use ottla_storage::{BackupEnd, CopyCheck, DamagedRange, IntactRead, Replacement};
 
 use super::calls::{Found, RemoteReplica};
-use super::rebuild::BackupReader;
 
 /// A range of a compacted log is held in memory until it is complete. For a larger one the replica is
 /// rebuilt.
@@ -47,6 +46,14 @@ pub trait StoredCopies: Send + Sync + fmt::Debug {
         &'a self,
         partition: &'a Partition,
     ) -> BoxFuture<'a, Result<Option<Box<dyn BackupReader + 'a>>, String>>;
+}
+
+/// One version of a compacted partition's backup. To a rebuild it is one more replica.
+pub trait BackupReader: Send + Sync {
+    fn end(&self) -> BackupEnd;
+
+    /// Its first batches within `offsets`.
+    fn read_intact(&mut self, offsets: Range<Offset>) -> BoxFuture<'_, Result<IntactRead, String>>;
 }
 
 /// A place that may have an intact copy.

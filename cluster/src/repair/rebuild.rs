@@ -6,30 +6,18 @@
 //! Invariant: the journal and the cleaner's checkpoint fit whichever log a crash leaves.
 
 use std::io::ErrorKind;
-use std::ops::Range;
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
 use ottla_protocol::model::{NodeId, Now, Offset};
 use ottla_replication::partition::{Partition, PartitionError};
 use ottla_replication::raft::{GroupId, Journal, OnDamage};
 use ottla_replication::replicas::Replicas;
-use ottla_storage::{
-    BackupEnd, IncomingLogError, IntactRead, MergeError, Rebuild, RebuildError, RebuildOptions,
-};
+use ottla_storage::{IncomingLogError, MergeError, Rebuild, RebuildError, RebuildOptions};
 use tokio::time::Instant;
 
 use super::STORE_INTERVAL;
-use super::ranges::RangeRepair;
+use super::ranges::{BackupReader, RangeRepair};
 use crate::Cluster;
-
-/// One version of a compacted partition's backup. To a rebuild it is one more replica.
-pub trait BackupReader: Send + Sync {
-    fn end(&self) -> BackupEnd;
-
-    /// Its first batches within `offsets`.
-    fn read_intact(&mut self, offsets: Range<Offset>) -> BoxFuture<'_, Result<IntactRead, String>>;
-}
 
 /// Why an attempt failed.
 #[derive(Debug, thiserror::Error)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ottla_protocol::model::Offset;
 use ottla_replication::raft::{Group, GroupId};
-use ottla_storage::log_dir::{CatchUp, FolderCleanup, TruncatedFolder};
+use ottla_storage::log::{CatchUp, FolderCleanup, TruncatedFolder};
 
 use super::Repairer;
 use crate::Cluster;

@@ -2,7 +2,8 @@
 
 use ottla_protocol::model::{Now, Offset};
 use ottla_storage::LogError;
-use ottla_storage::log_dir::{SetAsideCause, TruncatedReplica};
+use ottla_storage::log::TruncatedReplica;
+use ottla_storage::log_dir::SetAsideCause;
 
 use super::{Partition, PartitionError};
 

@@ -6,7 +6,8 @@ use std::io;
 
 use ottla_protocol::model::{TopicPartition, Uuid};
 use ottla_storage::LogError;
-use ottla_storage::log_dir::{SetAsideLog, TruncatedFolder};
+use ottla_storage::log::TruncatedFolder;
+use ottla_storage::log_dir::SetAsideLog;
 
 use super::{Directory, History, NewPartition, Replicas};
 use crate::partition::ReplicationMode;

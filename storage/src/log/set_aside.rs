@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 
 use ottla_protocol::model::{Now, Offset, TopicPartition};
 
+use super::truncated_folder::TruncatedReplica;
 use super::{AfterDamage, PartitionLog};
 use crate::error::LogError;
 use crate::file_name::{FileKind, SegmentFileName};
 use crate::fs::OpenMode;
-use crate::log_dir::{SetAsideCause, TruncatedReplica, create_set_aside_dir};
+use crate::log_dir::{SetAsideCause, create_set_aside_dir};
 use crate::segment::Segment;
 
 impl PartitionLog {
@@ -32,7 +33,7 @@ impl PartitionLog {
     }
 
     /// As [`Self::truncate_to`], and keeps the removed records in a
-    /// [`TruncatedFolder`](crate::log_dir::TruncatedFolder). Returns its path; `None` if there are none.
+    /// [`TruncatedFolder`](super::TruncatedFolder). Returns its path; `None` if there are none.
     /// Without an offset, the log restarts at 0. This copies at most one segment.
     ///
     /// # Errors

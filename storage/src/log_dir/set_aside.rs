@@ -107,7 +107,7 @@ impl LogDir {
         Ok(found)
     }
 
-    pub(super) fn stray_dirs(&self) -> Result<Vec<(TopicPartition, PathBuf)>, LogDirError> {
+    pub(crate) fn stray_dirs(&self) -> Result<Vec<(TopicPartition, PathBuf)>, LogDirError> {
         if !self.health.has_stray_dirs() {
             return Ok(Vec::new());
         }

@@ -10,7 +10,7 @@ use std::io;
 use std::ops::{ControlFlow, Range};
 
 use ottla_protocol::model::Offset;
-use ottla_storage::log_dir::TruncatedReplica;
+use ottla_storage::log::TruncatedReplica;
 use ottla_storage::{LogError, LogHealth, PartitionLog};
 
 use super::{GroupLogParts, OnDamage, RecoverError};

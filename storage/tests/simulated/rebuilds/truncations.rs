@@ -2,7 +2,7 @@
 
 use ottla_protocol::model::{PartitionId, Uuid};
 use ottla_storage::leader_epoch::LeaderEpochCache;
-use ottla_storage::log_dir::{CatchUp, FolderCleanup, TruncatedFolder, TruncatedReplica};
+use ottla_storage::log::{CatchUp, FolderCleanup, TruncatedFolder, TruncatedReplica};
 use ottla_storage::{IntactRequest, LogError};
 
 use super::*;

@@ -12,14 +12,14 @@ use std::sync::Arc;
 use ottla_protocol::model::{LeaderEpoch, Offset, PartitionId, Uuid};
 use ottla_protocol::records::{BatchHeader, HEADER};
 
-use super::{LogDir, LogDirError, SetAsideCause};
+use super::intact::{IntactRead, IntactRequest, LocatedIntact};
 use crate::error::LogError;
 use crate::file_name::{FileKind, SegmentFileName};
 use crate::fs::{FileSystem, OpenMode};
 use crate::index::OffsetEntry;
 use crate::index::entries::{EntryCursor, IndexEntry as _};
 use crate::leader_epoch::LeaderEpochCache;
-use crate::log::{IntactRead, IntactRequest, LocatedIntact};
+use crate::log_dir::{LogDir, LogDirError, SetAsideCause};
 use crate::segment::{BatchBoundary, SegmentReader};
 
 const MARKER_PREFIX: &str = "truncated-";
