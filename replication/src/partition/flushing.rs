@@ -182,6 +182,11 @@ impl Partition {
         self.publish_watermarks(&state);
         let (unreplicated, bytes) =
             (matches!(state.commit_rule, CommitRule::Unreplicated), state.bytes_appended);
+        // As at startup, when a damaged log could not start the epoch.
+        if unreplicated && state.log.latest_epoch() < Some(state.epoch) {
+            let (epoch, log_end) = (state.epoch, state.log.log_end());
+            state.log.assign_epoch(epoch, log_end);
+        }
         // With several replicas the group decides commits, once it has restarted.
         let mut wakeups = if unreplicated {
             self.advance_high_watermark(&mut state, end, bytes)

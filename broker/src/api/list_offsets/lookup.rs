@@ -116,7 +116,9 @@ fn find_local(
 ) -> Result<LookupResult, LogError> {
     let bound = marks.bound(query.isolation);
     // If the leader's epoch is not in its log yet, it has won the election but its vote is not on disk yet.
-    let lagging = log.epochs().entries().last().is_some_and(|last| {
+    // A log that ends at damage starts no epoch, and its first records stay readable.
+    let is_damaged = matches!(log.health(), ottla_storage::LogHealth::Damaged(_));
+    let lagging = log.epochs().entries().last().filter(|_| !is_damaged).is_some_and(|last| {
         last.epoch < current || last.epoch == current && last.start > marks.high_watermark
     });
     let with_epoch = |offset: Offset, epoch| {
