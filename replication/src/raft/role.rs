@@ -128,7 +128,8 @@ impl RoleState {
 
     pub(super) fn leadership(&self) -> Leadership {
         let leader = match self.role {
-            Role::Follower(leader) => Some(leader),
+            // A replica keeps its vote when it gets a new id. Its broker must not lead because of that vote.
+            Role::Follower(leader) => (leader.node != self.me.node).then_some(leader),
             Role::Elected | Role::Leader => Some(self.me),
             Role::Unattached | Role::Candidate | Role::Resigned | Role::Stopped(_) => None,
         };
@@ -182,7 +183,7 @@ pub(super) fn epoch_of(term: u64) -> LeaderEpoch {
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::model::NodeId;
+    use ottla_protocol::model::{NodeId, Uuid};
 
     use super::*;
 
@@ -206,6 +207,15 @@ mod tests {
             }
         }
         all
+    }
+
+    #[test]
+    fn a_former_leader_with_a_new_id_does_not_name_its_own_broker_as_the_leader() {
+        let me = ReplicaId { directory: Uuid::from_u128(7), ..replica(0) };
+        for (node, expected) in [(0, None), (1, Some(replica(1)))] {
+            let state = RoleState::recovered(me, Some(Vote::new_committed(3, replica(node))));
+            assert_eq!(state.leadership().leader, expected);
+        }
     }
 
     #[test]
