@@ -248,7 +248,7 @@ impl PartitionLog {
         let resources = Arc::new(LogResources { handles: Arc::clone(&folder.handles), tail });
         let context = OpenContext {
             recovery_point: self.recovery_point(),
-            log_start: Some(self.log_start),
+            log_start: Some(self.log_start_to_checkpoint()),
             tiered_range: self.tiered_range,
             topic_id: self.topic_id,
             // A failed sync loses blocks in any order, as a power cut does.

@@ -93,7 +93,11 @@ impl PartitionLog {
     /// Where the first segment starts, or should start.
     pub(super) fn stored_start(&self) -> Offset {
         let first = self.segments[0].base();
-        self.missing_segments().map_or(first, |missing| missing.start.min(first))
+        let Some(missing) = self.missing_segments().filter(|missing| missing.start < first) else {
+            return first;
+        };
+        // The range begins at the log start offset, which may be in the middle of a batch.
+        self.segment_check.marker.map_or(missing.start, |marker| marker.min(missing.start))
     }
 
     pub(super) fn version_below(&self, end: Offset) -> u32 {

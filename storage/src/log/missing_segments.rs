@@ -27,7 +27,7 @@ use crate::seal::CompactedBounds;
 pub(super) struct SegmentCheck {
     /// The marker's offset. If files that were copied back include an older marker, the highest counts.
     pub(super) marker: Option<Offset>,
-    /// The lowest base offset of the `.log.deleted` files that opening found.
+    /// The lowest base offset of the `.log.deleted` files that the marker covers.
     pub(super) first_deleted: Option<Offset>,
     /// Whether the file [`ACCEPT_DATA_LOSS`] exists.
     pub(super) may_accept_loss: bool,
@@ -50,8 +50,8 @@ impl PartitionLog {
         self.segment_check.missing.clone()
     }
 
-    /// The log start offset to checkpoint. It stays before missing segments, so that the next start finds
-    /// them missing too, or serves them if their files were restored.
+    /// The log start offset to open the log with again. It stays before missing segments, so that the next
+    /// start finds them missing too, or serves them if their files were restored.
     #[must_use]
     pub fn log_start_to_checkpoint(&self) -> Offset {
         self.missing_segments().map_or(self.log_start, |missing| missing.start.min(self.log_start))
@@ -123,9 +123,10 @@ impl PartitionLog {
         let SegmentCheck { marker, first_deleted, .. } = self.segment_check;
         let (first, has_retention) = (self.segments[0].base(), self.settings.cleanup.deletes());
         // Kafka and earlier releases do not move the marker. They checkpoint the log start, and until then
-        // the renamed files show what retention deleted.
-        let was_deleting =
-            ctx.shutdown == Shutdown::Unclean && first_deleted.is_some_and(|base| base < first);
+        // the renamed files show what retention deleted, unless compaction leaves such files too.
+        let was_deleting = ctx.shutdown == Shutdown::Unclean
+            && !self.settings.cleanup.compacts()
+            && first_deleted.is_some_and(|base| base < first);
         if has_retention && (marker.is_none() || was_deleting) {
             return first;
         }

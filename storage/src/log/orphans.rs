@@ -115,7 +115,8 @@ fn list(dir: &PartitionDir) -> Result<(Files, SegmentCheck), LogError> {
     }
     let deleted =
         files.keys().filter(|file| (file.kind, file.stage) == (FileKind::Log, FileStage::Deleted));
-    check.first_deleted = deleted.map(|file| file.base).min();
+    let covered = deleted.map(|file| file.base).filter(|base| Some(*base) >= check.marker);
+    check.first_deleted = covered.min();
     Ok((files, check))
 }
 

@@ -70,6 +70,39 @@ fn a_restored_first_segment_is_served_again() {
 }
 
 #[test]
+fn a_first_segment_that_is_repaired_after_a_truncation_is_served_again() {
+    let (fixture, bases) = closed_log();
+    let name = log_name(bases[0]);
+    let bytes = lookups::contents_of(&fixture, &name);
+    delete(&fixture, &name);
+    let mut log = fixture.open_clean();
+    log.truncate_to(bases[4], now(0)).unwrap();
+    lookups::write(&fixture, &name, &bytes);
+    assert_eq!(log.reopen_repaired(now(0)).unwrap().unwrap().log_start(), Offset::ZERO);
+}
+
+#[test]
+fn files_that_the_log_itself_was_deleting_at_a_crash_hide_no_missing_segment() {
+    for cleanup in [CleanupPolicy::Delete, CleanupPolicy::CompactAndDelete] {
+        let mut fixture = compacted();
+        fixture.settings.cleanup = cleanup;
+        let mut log = fixture.create();
+        fill(&mut log, 100);
+        log.flush_now().unwrap();
+        if cleanup.compacts() {
+            clean(&mut log);
+        }
+        let bases: Vec<Offset> = log.segments().map(|(base, _)| base).collect();
+        log.advance_log_start(bases[1]).unwrap();
+        log.delete_old_segments(now(0), log.log_end()).unwrap();
+        drop(log);
+        delete(&fixture, &log_name(bases[1]));
+        let (log, _) = fixture.open(&fixture.context());
+        assert_eq!(log.missing_segments(), Some(bases[1]..bases[2]), "{cleanup:?}");
+    }
+}
+
+#[test]
 fn the_logs_own_deletions_are_not_missing_though_the_checkpoint_is_stale() {
     let (fixture, bases) = closed_log();
     let mut log = fixture.open_clean();
