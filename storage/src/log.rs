@@ -51,6 +51,7 @@ mod open;
 mod open_context;
 mod orphans;
 mod read;
+mod read_committed;
 mod rebuild;
 mod recovery;
 mod repair;

@@ -47,15 +47,16 @@ impl Partition {
         {
             return Err(ReadError::Log(damage.clone().into()).into());
         }
-        let locate = || {
-            let located = state.log.locate(plan.from, plan.bytes_max, bound, plan.min_one)?;
-            let aborted = (plan.isolation == Isolation::ReadCommitted)
-                .then(|| state.log.aborted_transactions(plan.from, located.next_offset()));
-            Ok((located, aborted.transpose()?))
+        let ReadPlan { from, bytes_max, min_one, .. } = plan;
+        let found = if plan.isolation == Isolation::ReadCommitted {
+            let found = state.log.locate_committed(from, bytes_max, bound, min_one);
+            found.map(|(located, aborted)| (located, Some(aborted)))
+        } else {
+            state.log.locate(from, bytes_max, bound, min_one).map(|located| (located, None))
         };
-        let (located, mut aborted) = match locate() {
+        let (located, mut aborted) = match found {
             Ok(found) => found,
-            Err(error) => return Err(self.handle_error(state, error)),
+            Err(error) => return Err(self.handle_error(state, error.into())),
         };
         if PlantedStorageBug::ShortAbortedList.is_active() {
             aborted.as_mut().map(Vec::pop);

@@ -181,6 +181,41 @@ fn aborted_transactions_are_listed_and_survive_everything() {
     }
 }
 
+#[test]
+fn committed_records_stay_readable_around_damage_that_keeps_an_index_from_being_rebuilt() {
+    let fixture = Fixture::small_segments();
+    let mut log = fixture.create();
+    // Each transaction has two records, then a plain one, and its marker.
+    for id in 0..30 {
+        append(&mut log, from_producer(id, 0, 0, true));
+        append(&mut log, batch(1_500, &[&vec![0; 7 * id as usize]]));
+        end(&mut log, id, if id % 2 == 0 { ControlType::Abort } else { ControlType::Commit });
+    }
+    log.close_clean(now(2_000)).unwrap();
+    let bases: Vec<i64> = log.segments().map(|(base, _)| base.get()).collect();
+    let gap = bases[1..].windows(2).find(|pair| pair[0] % 4 > 0).unwrap();
+    drop(log);
+    for name in [&format!("{:020}.log", gap[0]), "segment-seals"] {
+        fixture.fs.remove_file(&Fixture::path(name)).unwrap();
+    }
+    let ctx =
+        OpenContext { shutdown: Shutdown::Clean, recovery_point: Offset(120), ..fixture.context() };
+    let (log, _) = fixture.open(&ctx);
+    let read = |from| {
+        let found = log.locate_committed(Offset(from), u32::MAX, Offset(120), MinOneBatch::Yes);
+        let (located, aborted) = found.ok()?;
+        let aborted: Vec<_> = aborted.iter().map(|txn| txn.first_offset.get()).collect();
+        Some((located.next_offset().get(), aborted))
+    };
+    let (undecided, after) = (gap[0] / 4 * 4, (gap[1] / 8 + 1) * 8);
+    // The first round finds the damage.
+    for _ in 0..2 {
+        assert_eq!(read(0), Some((undecided, (0..undecided).step_by(8).collect())));
+        assert_eq!([read(undecided), read(undecided + 1)], [None, None]);
+        assert_eq!(read(after), Some((120, (after..120).step_by(8).collect())));
+    }
+}
+
 fn fill_plain(log: &mut PartitionLog) {
     append(log, batch(1_500, &[b"plain"]));
 }
