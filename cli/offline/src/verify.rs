@@ -227,12 +227,12 @@ impl Verifier<'_> {
         // A recovery point from before a deliberate truncation is too high.
         let cut = seals.as_ref().and_then(|seals| seals.truncated_at).unwrap_or(MAX_OFFSET);
         let synced = self.recovery_points.get(&dir).map(|synced| cut.min(*synced));
+        // As in the broker: a log with a start marker is not Kafka's, and has only lost its seals.
+        let between = seals.map(|seals| seals.compacted.between).or(files.start_marker);
         LogGuarantees {
             synced: synced.unwrap_or(Offset::ZERO),
             gapless_to: synced.filter(|_| !self.no_power_cut).unwrap_or(MAX_OFFSET),
-            compacted_to: seals
-                .filter(|_| !is_swapping(files))
-                .map_or(MAX_OFFSET, |seals| seals.compacted.between),
+            compacted_to: between.filter(|_| !is_swapping(files)).unwrap_or(MAX_OFFSET),
         }
     }
 

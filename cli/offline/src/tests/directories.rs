@@ -81,11 +81,13 @@ fn a_missing_segment_is_data_loss_in_an_ottla_log() {
     let report = verify(&fs, Path::new(DIR), &mut no_progress()).unwrap();
     assert!(report.findings.iter().any(|f| matches!(f.kind, FindingKind::SegmentsLost { .. })));
     assert_eq!(report.max_severity(), Some(Severity::DataLoss));
-    // In a Kafka log, compaction may have removed the segment together with its indexes.
     fs.remove_file(&Path::new(DIR).join("segment-seals")).unwrap();
     for kind in ["index", "timeindex"] {
         fs.remove_file(&logs_before[1].with_extension(kind)).unwrap();
     }
+    assert_eq!(verify_summary(&fs, DIR).0, Some(Severity::DataLoss));
+    // In a Kafka log, compaction may have removed the segment together with its indexes.
+    fs.remove_file(&Path::new(DIR).join("segments-from-0")).unwrap();
     let report = verify(&fs, Path::new(DIR), &mut no_progress()).unwrap();
     assert!(report.findings.iter().any(|f| matches!(f.kind, FindingKind::SegmentGap { .. })));
     assert_eq!(report.max_severity(), Some(Severity::Notice), "{:?}", report.findings);
