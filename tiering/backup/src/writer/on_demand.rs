@@ -62,6 +62,8 @@ impl BackupWriter {
             failure: Some((cause.to_owned(), hint.to_owned())),
             ..self.status()
         };
+        // A standalone broker loads a partition's groups only when a request needs them.
+        self.groups.runtime().sync_with_leadership();
         let loaded = async {
             while self.metadata.image().end() < metadata_end
                 || self.groups.runtime().counts().loading > 0
