@@ -116,8 +116,9 @@ fn command(root: &Path, action: &Action, extra: &[String]) -> Result<Command> {
             let mut command = cargo(root, &catalog::rust(*long, !extra.is_empty()));
             // Most integration tests wait for brokers. In CI the long ones run beside other steps.
             let is_set = |name| std::env::var_os(name).is_some();
-            if !(is_set("RUST_TEST_THREADS") || (*long && is_set("CI"))) {
-                let threads = std::thread::available_parallelism()?.get() + 3;
+            if !is_set("RUST_TEST_THREADS") {
+                let extra = if *long && is_set("CI") { 1 } else { 3 };
+                let threads = std::thread::available_parallelism()?.get() + extra;
                 command.env("RUST_TEST_THREADS", threads.to_string());
             }
             command
