@@ -21,8 +21,8 @@ use ottla_protocol::model::{NodeId, Offset, PartitionId, Uuid};
 use ottla_replication::partition::Partition;
 use ottla_replication::peer::{GroupNetwork, GroupRegistry, GroupStarter, Peers};
 use ottla_replication::raft::{
-    Group, GroupError, GroupId, GroupParts, GroupSettings, LocalLog, NewFormation, OnDamage,
-    ReplicaId, SnapshotContent, notify_driver_of_changes, reidentify,
+    BackupCheck, Group, GroupError, GroupId, GroupParts, GroupSettings, LocalLog, NewFormation,
+    OnDamage, ReplicaId, SnapshotContent, notify_driver_of_changes, reidentify,
 };
 use ottla_replication::replicas::Replicas;
 use parking_lot::Mutex;
@@ -52,6 +52,15 @@ pub(crate) struct GroupSpec {
     pub(crate) formed: Option<NewFormation>,
     /// A random key, for a replica that needs an id of its own.
     pub(crate) fresh_key: Uuid,
+    pub(crate) may_have_backup: bool,
+}
+
+/// A replica that an unclean election has chosen, and that starts once it is compared with the backup.
+#[derive(Debug)]
+pub struct ElectedReplica {
+    pub partition: Arc<Partition>,
+    id: GroupId,
+    formation: u32,
 }
 
 /// A group that should run on this node, and its instance if it is running.
@@ -88,6 +97,14 @@ impl Slot {
 
     fn failed_on_damage(&self) -> bool {
         self.start_error.lock().as_deref().is_some_and(GroupError::is_damaged_log)
+    }
+
+    fn awaiting_backup(&self) -> Option<ElectedReplica> {
+        let is_waiting =
+            matches!(self.start_error.lock().as_deref(), Some(GroupError::AwaitsBackup(_)));
+        let GroupSpec { id, partition, formed, .. } = &*self.spec.lock();
+        let formation = formed.filter(|_| is_waiting)?.number;
+        Some(ElectedReplica { partition: Arc::clone(partition), id: *id, formation })
     }
 
     /// Updates the order of preferred leaders.
@@ -186,7 +203,24 @@ impl LocalGroups {
         // The open log may end at the damage.
         let journal = self.replicas()?.journal_of(partition.name())?.ok()?;
         let synced = journal.group(*id).map_or(Offset::ZERO, |known| known.synced);
-        Some(synced.max(partition.log_end()))
+        let durable = partition.try_inspect(|log, _| log.recovery_point()).unwrap_or(Offset::ZERO);
+        Some(synced.max(durable).max(partition.log_end()))
+    }
+
+    /// The replica, if it waits for [`Self::start_elected`].
+    pub fn awaiting_backup(&self, id: &GroupId) -> Option<ElectedReplica> {
+        self.slots.lock().get(id)?.awaiting_backup()
+    }
+
+    /// Starts the group, unless there was another election meanwhile.
+    pub async fn start_elected(&self, replica: ElectedReplica, backup: BackupCheck) {
+        let Some(slot) = self.slots.lock().get(&replica.id).cloned() else { return };
+        let _guard = slot.lifecycle.lock().await;
+        if slot.awaiting_backup().is_some_and(|current| current.formation == replica.formation)
+            && !slot.removed.load(Ordering::Relaxed)
+        {
+            self.start_locked(replica.id, &slot, OnDamage::StayOffline, backup).await;
+        }
     }
 
     /// Groups that this node leads.
@@ -248,7 +282,7 @@ impl LocalGroups {
         }
         slot.stop().await;
         let result = work.await;
-        self.start_locked(*id, &slot, on_damage).await;
+        self.start_locked(*id, &slot, on_damage, BackupCheck::Unknown).await;
         Some(result)
     }
 
@@ -259,13 +293,19 @@ impl LocalGroups {
             return;
         }
         slot.stop().await;
-        self.start_locked(id, slot, OnDamage::StayOffline).await;
+        self.start_locked(id, slot, OnDamage::StayOffline, BackupCheck::Unknown).await;
     }
 
     /// Starts the group. The caller holds the slot's lifecycle lock.
-    async fn start_locked(&self, id: GroupId, slot: &Slot, on_damage: OnDamage) {
+    async fn start_locked(
+        &self,
+        id: GroupId,
+        slot: &Slot,
+        on_damage: OnDamage,
+        backup: BackupCheck,
+    ) {
         let spec = slot.spec.lock().clone();
-        match self.start(spec, on_damage).await {
+        match self.start(spec, on_damage, backup).await {
             Ok(group) => {
                 group.set_preference(slot.spec.lock().preference.clone());
                 *slot.group.lock() = Some(Arc::clone(&group));
@@ -278,14 +318,23 @@ impl LocalGroups {
                 notify_driver_of_changes(&group, &self.registry);
             }
             Err(error) => {
-                tracing::error!(group = %id, %error, "cannot start the replica's Raft group");
+                if matches!(error, GroupError::AwaitsBackup(_)) {
+                    tracing::info!("{error}");
+                } else {
+                    tracing::error!(group = %id, %error, "cannot start the replica's Raft group");
+                }
                 self.registry.insert_stopped(id, &error.to_string());
                 *slot.start_error.lock() = Some(Box::new(error));
             }
         }
     }
 
-    async fn start(&self, spec: GroupSpec, on_damage: OnDamage) -> Result<Arc<Group>, GroupError> {
+    async fn start(
+        &self,
+        spec: GroupSpec,
+        on_damage: OnDamage,
+        backup: BackupCheck,
+    ) -> Result<Arc<Group>, GroupError> {
         let id = spec.id;
         let rejected = |text: &str| GroupError::Rejected(id, text.to_owned());
         let (peers, replicas) =
@@ -308,7 +357,8 @@ impl LocalGroups {
             clock: Arc::clone(&settings.clock),
         };
         let is_sole_voter = spec.voters.iter().map(|voter| voter.node).eq([peers.me()]);
-        let replica = reidentify::identify(&local, spec.formed).await?;
+        let backup = if spec.may_have_backup { backup } else { BackupCheck::NotAhead };
+        let replica = reidentify::identify(&local, spec.formed, backup).await?;
 
         let parts = GroupParts { id, replica, partition, journal, settings, on_damage };
         if is_sole_voter && spec.formed.is_none() {
@@ -363,8 +413,11 @@ impl GroupStarter for LocalGroups {
     /// A failed log directory stays offline. One attempt is still needed, to release the stopped instance.
     fn should_restart(&self, id: &GroupId) -> bool {
         let slot = self.slots.lock().get(id).cloned();
-        if slot.as_ref().is_some_and(|slot| slot.failed_on_damage()) {
-            // The repair restarts it.
+        if slot
+            .as_ref()
+            .is_some_and(|slot| slot.failed_on_damage() || slot.awaiting_backup().is_some())
+        {
+            // The repair or the download restarts it.
             return false;
         }
         let is_offline = slot.is_some_and(|slot| slot.spec.lock().partition.is_offline());
@@ -405,7 +458,7 @@ pub(crate) fn spec(
         elected_key: None,
     });
     let preference = image.replicas.clone();
-    Some(GroupSpec { id, partition, preference, voters, formed, fresh_key })
+    Some(GroupSpec { id, partition, preference, voters, formed, fresh_key, may_have_backup: false })
 }
 
 /// The initial voters, for when `replica` knows no membership; empty if the leader has to add the replica.

@@ -49,12 +49,15 @@ enum Fallback {
     TransferLeadership,
     /// Truncates at the damage, and copies the rest from this leader.
     Truncate(NodeId),
+    /// An election may need this replica, so it truncates if all its records have another copy.
+    TruncateWithoutLeader,
 }
 
 fn choose(failed_to_start: bool, leader: Option<NodeId>, me: NodeId) -> Fallback {
     match leader {
         Some(leader) if leader != me => Fallback::Truncate(leader),
         Some(_) if !failed_to_start => Fallback::TransferLeadership,
+        None if failed_to_start => Fallback::TruncateWithoutLeader,
         _ => Fallback::Wait,
     }
 }
@@ -67,6 +70,8 @@ struct DamagedReplica {
     ranges: Vec<(DamagedRange, UnrepairedRange)>,
     next_rebuild: Instant,
     next_rebuild_from_backup: Instant,
+    /// Whether the group was restarted since the log last changed. It may fail to start only after a repair.
+    was_restarted: bool,
     /// Whether a log changed during the last rebuild.
     was_overtaken: bool,
     /// What the object store had at each offset, and when to look again.
@@ -130,6 +135,7 @@ impl Repairer {
                     ranges: Vec::new(),
                     next_rebuild: Instant::now(),
                     next_rebuild_from_backup: Instant::now(),
+                    was_restarted: false,
                     was_overtaken: false,
                     in_store: BTreeMap::new(),
                 });
@@ -159,48 +165,27 @@ impl Repairer {
         let peers = self.cluster.as_ref().map(|cluster| &cluster.peers);
         let (nodes, store) = (self.nodes_of(id, partition), self.store.as_deref());
         let repair = RangeRepair { host: &self.host, partition, peers, nodes, store };
-        let (is_new, accepted) = (replica.inspected.is_none(), partition.take_accepted_loss());
+        let accepted = partition.take_accepted_loss();
         if replica.inspect(&repair).await.is_none() {
             return;
         }
-        let mut outcome = CopyOutcome::NoCopy;
-        for (range, report) in &mut replica.ranges {
-            let mut copied = repair.copy(range).await;
-            if copied != CopyOutcome::Progress {
-                copied = copied.max(search_store(&repair, range, &mut replica.in_store).await);
-            }
-            if copied == CopyOutcome::NoCopy && !report.has_no_copy && range.needs_whole_copy() {
-                copied = combine_copies(&repair, range, report).await;
-            }
-            if copied != CopyOutcome::Progress
-                && let Some((offsets, may_lose)) =
-                    accepted.as_ref().filter(|one| one.0 == report.lost)
-                && self
-                    .give_up(
-                        id,
-                        &repair,
-                        range,
-                        if *may_lose { offsets.start } else { offsets.end },
-                    )
-                    .await
-            {
-                copied = CopyOutcome::Progress;
-            }
-            report.has_no_copy = copied == CopyOutcome::NoCopy;
-            if copied != CopyOutcome::Progress {
-                partition.resign_if_blocked(&report.offsets);
-            }
-            outcome = outcome.max(copied);
-        }
-        // Damage that is gone at its first inspection was repaired before, or by hand.
-        if outcome == CopyOutcome::Progress || (is_new && replica.ranges.is_empty()) {
+        let before = replica.offsets();
+        let mut outcome = self.copy_ranges(id, &repair, replica, accepted).await;
+        // Without ranges, the damage was repaired before, or by hand.
+        if outcome == CopyOutcome::Progress || (replica.ranges.is_empty() && !replica.was_restarted)
+        {
             let is_writable = partition.try_inspect(|log, _| log.is_writable()).unwrap_or(true);
-            if failed_to_start || !is_writable {
+            replica.was_restarted = failed_to_start || !is_writable;
+            if replica.was_restarted {
                 self.restart(id, &repair, OnDamage::StayOffline).await;
             }
             replica.inspected = None;
             replica.inspect(&repair).await;
-            return partition.set_unrepaired_ranges(Vec::new());
+            if before.is_empty() || replica.offsets() != before {
+                return partition.set_unrepaired_ranges(Vec::new());
+            }
+            // The index rejects the copied batches, or the disk has not kept them.
+            outcome = CopyOutcome::Differs;
         }
         partition.set_unrepaired_ranges(
             replica.ranges.iter().map(|(_, report)| report.clone()).collect(),
@@ -216,6 +201,41 @@ impl Repairer {
         {
             Box::pin(self.rebuild(id, &repair, replica, failed_to_start)).await;
         }
+    }
+
+    /// Repairs each range in place, or carries out its accepted loss.
+    async fn copy_ranges(
+        &self,
+        id: GroupId,
+        repair: &RangeRepair<'_>,
+        replica: &mut DamagedReplica,
+        accepted: Option<(Range<Offset>, bool)>,
+    ) -> CopyOutcome {
+        let mut outcome = CopyOutcome::NoCopy;
+        for (range, report) in &mut replica.ranges {
+            let mut copied = repair.copy(range).await;
+            if copied != CopyOutcome::Progress {
+                copied = copied.max(search_store(repair, range, &mut replica.in_store).await);
+            }
+            if copied == CopyOutcome::NoCopy && !report.has_no_copy && range.needs_whole_copy() {
+                copied = combine_copies(repair, range, report).await;
+            }
+            if copied != CopyOutcome::Progress
+                && let Some((offsets, may_lose)) =
+                    accepted.as_ref().filter(|one| one.0 == report.lost)
+                && self
+                    .give_up(id, repair, range, if *may_lose { offsets.start } else { offsets.end })
+                    .await
+            {
+                copied = CopyOutcome::Progress;
+            }
+            report.has_no_copy = copied == CopyOutcome::NoCopy;
+            if copied != CopyOutcome::Progress {
+                repair.partition.resign_if_blocked(&report.offsets);
+            }
+            outcome = outcome.max(copied);
+        }
+        outcome
     }
 
     async fn rebuild(
@@ -244,11 +264,11 @@ impl Repairer {
             let Err(error) = attempt.run(&mut replica.next_rebuild_from_backup).await else {
                 tracing::warn!(%partition,
                     "rebuilt a damaged replica from all intact copies; check this disk");
-                replica.inspected = None;
+                (replica.inspected, replica.was_restarted) = (None, false);
                 return repair.partition.set_unrepaired_ranges(Vec::new());
             };
             replica.was_overtaken = matches!(error, Failure::Rebuild(RebuildError::Changed));
-            if matches!(error, Failure::Rebuild(RebuildError::Merge(_))) {
+            if matches!(error, Failure::Rebuild(RebuildError::Merge(_) | RebuildError::Unfit(_))) {
                 pause = REBUILD_INTERVAL;
             }
             is_futile = attempt.is_futile(&error, leader, failed_to_start);
@@ -285,17 +305,27 @@ impl Repairer {
                 let Some(group) = partition.group() else { return };
                 for other in repair.others() {
                     if let Some(target) = group.transfer_target(|node| node == other.node)
-                        && other.is_intact_from(Offset::ZERO).await
+                        && other.is_intact(None).await
                         && group.transfer_leadership(target).await.is_ok()
                     {
                         return;
                     }
                 }
             }
+            Fallback::TruncateWithoutLeader => {
+                if let Some(end) =
+                    self.cluster.as_ref().and_then(|one| one.groups.damaged_log_end(&id))
+                    && repair.has_complete_copy(end).await
+                {
+                    tracing::warn!(partition = %partition.name(),
+                        "restarting a damaged replica, whose records are intact on another or in the backup");
+                    self.restart(id, repair, OnDamage::Truncate).await;
+                }
+            }
             Fallback::Truncate(leader) => {
                 // Damage below the purge point empties the whole log.
                 if let Some(other) = repair.replica_on(leader)
-                    && other.is_intact_from(Offset::ZERO).await
+                    && other.is_intact(None).await
                 {
                     tracing::warn!(partition = %partition.name(), leader = leader.0,
                         "rebuilding a damaged replica from its leader, whose log is intact");
@@ -367,7 +397,8 @@ async fn combine_copies(
     report: &mut UnrepairedRange,
 ) -> CopyOutcome {
     let combined = repair.salvage(range).await;
-    if let CopyCheck::Matches(replacement) = range.check_copy(combined.salvaged().to_vec().into()) {
+    let (batches, read_to) = (combined.salvaged().to_vec(), combined.lost_offsets().start);
+    if let CopyCheck::Matches(replacement) = range.check_copy(batches.into(), read_to) {
         let written = repair.write(range, replacement).await;
         return written.map_or(CopyOutcome::Unknown, |_| CopyOutcome::Progress);
     }
@@ -400,6 +431,10 @@ async fn search_store(
 }
 
 impl DamagedReplica {
+    fn offsets(&self) -> Vec<Range<Offset>> {
+        self.ranges.iter().map(|(_, report)| report.offsets.clone()).collect()
+    }
+
     /// Finds the ranges, unless the damage is the same as last time. That reads the damaged segments.
     async fn inspect(&mut self, repair: &RangeRepair<'_>) -> Option<()> {
         let is_current = self.partition.try_inspect(|log, _| {
@@ -446,13 +481,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replica_is_truncated_only_under_another_leader() {
+    fn a_running_replica_is_truncated_only_under_another_leader() {
         let (me, other) = (NodeId(1), NodeId(2));
         for (failed, leader, expected) in [
             (false, Some(other), Fallback::Truncate(other)),
             (false, Some(me), Fallback::TransferLeadership),
             (true, Some(me), Fallback::Wait),
-            (true, None, Fallback::Wait),
+            (true, None, Fallback::TruncateWithoutLeader),
+            (false, None, Fallback::Wait),
             (true, Some(other), Fallback::Truncate(other)),
         ] {
             assert_eq!(choose(failed, leader, me), expected, "{failed} {leader:?}");

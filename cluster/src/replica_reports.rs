@@ -42,6 +42,9 @@ pub(crate) struct NodeReport {
     /// The node's log was in a directory that it no longer has. Earlier releases do not send it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_lost: bool,
+    /// It was elected, and has yet to read the backup.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) awaits_backup: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +52,9 @@ pub(crate) struct NodeReport {
 pub(crate) struct ReplicaReport {
     pub(crate) last: Option<EntryId>,
     pub(crate) log_end: i64,
+    /// The leader epoch of the last batch. Earlier releases do not send it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) last_epoch: Option<i32>,
     pub(crate) committed: i64,
     /// Whether the replica has lost nothing that it acknowledged, and so may vote.
     #[serde(rename = "whole")]
@@ -69,8 +75,11 @@ impl ReplicaReport {
             (0..).zip(&voters).filter(|(_, voter)| set.contains(voter)).map(|(at, _)| at).collect()
         };
         let keys = voters.iter().map(|voter| voter.directory.as_u128()).collect();
+        let last_epoch =
+            group.partition().try_inspect(|log, _| log.epochs().epoch_at(status.log_end.plus(-1)));
         Self {
             last: status.last,
+            last_epoch: last_epoch.ok().flatten().map(LeaderEpoch::get),
             log_end: status.log_end.get(),
             committed: status.committed.get(),
             is_complete: status.is_complete,
@@ -193,6 +202,7 @@ fn local_report(cluster: &Cluster, image: &MetadataImage, partition: PartitionRe
         epoch: epoch.map_or(0, LeaderEpoch::get),
         damaged_log_end: cluster.groups.damaged_log_end(&id).map(Offset::get),
         is_lost: is_lost() == Some(true),
+        awaits_backup: cluster.groups.awaiting_backup(&id).is_some(),
         replica: group.map(|group| ReplicaReport::of(&group)),
     }
 }

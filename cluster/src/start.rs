@@ -21,8 +21,8 @@ use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::{NodeId, Uuid};
 use ottla_replication::peer::{Dial, GroupRegistry, PeerParts, PeerSettings, Peers};
 use ottla_replication::raft::{
-    Group, GroupParts, LocalLog, NewFormation, OnDamage, ReplicaId, notify_driver_of_changes,
-    reidentify,
+    BackupCheck, Group, GroupParts, LocalLog, NewFormation, OnDamage, ReplicaId,
+    notify_driver_of_changes, reidentify,
 };
 use ottla_replication::replicas::{NodeIdentity, OpenError, Replicas, check_ownership};
 use ottla_storage::fs::FileSystem;
@@ -464,6 +464,6 @@ async fn apply_recovery(
         elected: None,
         elected_key: None,
     };
-    reidentify::identify(&local, Some(formed)).await?;
+    reidentify::identify(&local, Some(formed), BackupCheck::NotAhead).await?;
     Ok(is_survivor.then_some(parts.replica).into_iter().collect())
 }

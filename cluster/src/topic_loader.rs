@@ -286,6 +286,9 @@ impl TopicLoader {
     ) -> LoadedTopic {
         let known = self.topics.by_id(topic.id);
         let settings = log_settings(&config, &self.config.get().broker);
+        let may_have_backup = self.config.get().broker.remote.store.is_some()
+            && config.cleanup_policy.compact
+            && !topic_name::is_internal(&topic.name);
         let mut slots = Vec::with_capacity(topic.partitions.len());
         let (mut specs, mut removed) = (Vec::new(), Vec::new());
         for (index, image) in topic.iter() {
@@ -307,7 +310,8 @@ impl TopicLoader {
                 }),
             };
             if let PartitionSlot::Local(partition) = &slot {
-                specs.extend(self.group_spec(&source.image, topic, index, image, partition));
+                let spec = self.group_spec(&source.image, topic, index, image, partition);
+                specs.extend(spec.map(|spec| GroupSpec { may_have_backup, ..spec }));
             }
             slots.push(slot);
         }

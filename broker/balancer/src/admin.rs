@@ -288,7 +288,8 @@ impl Balancer {
             keys.push(topic.map(|topic| (topic.id.as_u128(), *index)));
         }
         let known: Vec<PartitionRef> = keys.iter().flatten().copied().collect();
-        let mut found = unclean_election::preview(cluster, &self.parts.leaders, &known).await;
+        let (leaders, backups) = (&self.parts.leaders, self.parts.backups.as_deref());
+        let mut found = unclean_election::preview(cluster, leaders, backups, &known).await;
         let previews = keys.into_iter().map(|key| found.remove(&key?)).collect();
         Ok(Response::UncleanElection { previews, is_complete: true })
     }

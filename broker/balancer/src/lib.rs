@@ -31,6 +31,7 @@ use futures_util::future::BoxFuture;
 use ottla_balancer::{Millis, Report, StopVerdict};
 use ottla_broker_cluster::Cluster;
 use ottla_broker_cluster::leaders::Leaders;
+use ottla_broker_cluster::unclean_election::CompactedBackups;
 use ottla_broker_cluster::voters::Voters;
 use ottla_broker_metadata::service::MetadataService;
 use ottla_broker_metadata::topics::Topics;
@@ -72,6 +73,7 @@ pub struct BalancerParts {
     pub topics: Arc<Topics>,
     /// `None` without an object store.
     pub backup_age: Option<BackupAge>,
+    pub backups: Option<Arc<dyn CompactedBackups>>,
     /// The age from which a backup is stale.
     pub backup_age_max: Duration,
     pub mirrors: MirrorStatuses,

@@ -60,6 +60,11 @@ impl Balancer {
     /// Returns `None` if this node should answer.
     async fn forward_to_controller(&self, forwarded: &Forwarded) -> Option<Response> {
         let (cluster, clock) = (self.parts.cluster.as_deref()?, &self.parts.clock);
+        // A dedicated controller may have no object store in which to look for the backup.
+        let reads_backup = matches!(forwarded.request, Request::PreviewUncleanElection { .. });
+        if reads_backup && self.parts.backups.is_some() && cluster.controller().node.is_some() {
+            return None;
+        }
         let deadline = clock.now().mono.plus(ELECTION_TIMEOUT);
         while !self.is_controller() {
             let response = forward(cluster, forwarded).await;

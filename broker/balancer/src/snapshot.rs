@@ -328,6 +328,10 @@ impl<'a> Sources<'a> {
             voters: Some(quorum),
             isr: Some(ids(&view.isr)),
             failed_replicas: failed.map(|node| node.0).collect(),
+            awaits_backup: unstarted
+                .clone()
+                .filter_map(|node| self.replica(id, *node))
+                .any(|one| one.awaits_backup),
             failed_to_start: unstarted.map(|node| node.0).collect(),
             size_bytes: led.map(|leader| leader.size).or_else(largest),
             ..Partition::default()

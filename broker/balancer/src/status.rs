@@ -89,6 +89,9 @@ pub(crate) struct ReplicaStatus {
     /// Its log is open, but its Raft group failed to start.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) failed_to_start: bool,
+    /// The reason is that it downloads the backup after an unclean election.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) awaits_backup: bool,
     /// From the leader: the followers that lack committed records. The ISR keeps them for a while.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) lagging: Vec<i32>,
@@ -195,6 +198,7 @@ impl NodeStatus {
             for id in cluster.groups.failed_to_start() {
                 if let Some(replica) = status.replica_mut(id) {
                     replica.failed_to_start = true;
+                    replica.awaits_backup = cluster.groups.awaiting_backup(&id).is_some();
                 }
             }
         }

@@ -328,6 +328,7 @@ impl Layers {
             tiering: Arc::clone(&served.tiering),
             clock: Arc::clone(&self.base.clock),
             host: self.base.host.clone(),
+            raft_groups: self.cluster.as_ref().map(|cluster| Arc::clone(&cluster.groups)),
             backup_state: Arc::new(backup::BackupState::load(&self.replicas)),
         }))
     }
@@ -337,6 +338,7 @@ impl Layers {
         writer: Option<Arc<backup::BackupWriter>>,
         tables: Tables,
     ) -> Arc<Balancer> {
+        let backups = writer.clone().map(|writer| writer as _);
         let backup_age = writer.map(|writer| -> BackupAge {
             Box::new(move || Duration::from_secs(writer.status().backup_age_seconds))
         });
@@ -350,6 +352,7 @@ impl Layers {
             replicas: Arc::clone(&self.replicas),
             topics: Arc::clone(&self.topics),
             backup_age,
+            backups,
             backup_age_max: backup::status::BACKUP_AGE_MAX,
             mirrors: Box::new(move || mirroring.latest()),
             tables: Box::new(move || tables.statuses()),

@@ -13,6 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 use tokio::net::TcpSocket;
 
+mod backup_elections;
 mod combined_faults;
 mod damaged_logs;
 mod last_copy;

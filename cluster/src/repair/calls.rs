@@ -13,7 +13,6 @@ use ottla_replication::partition::{Partition, PartitionError};
 use ottla_replication::peer::{ControlError, Fault, PeerError, Peers};
 use ottla_replication::replicas::Replicas;
 use ottla_storage::leader_epoch::LeaderEpochCache;
-use ottla_storage::log::TruncatedFolder;
 use ottla_storage::{DamagedRange, IntactRead, IntactRequest, LogError, ReadError, Verification};
 use serde::{Deserialize, Serialize};
 
@@ -47,6 +46,8 @@ struct RebuildRead {
     /// In the format of the checkpoint file.
     epochs: String,
     delays_compaction: bool,
+    /// Reads one of the replica's folders with truncated records instead of its log.
+    folder: Option<usize>,
 }
 
 /// An [`IntactRead`] without its batches.
@@ -57,6 +58,9 @@ struct IntactHead {
     position: u64,
     version: u32,
     deleted_below: i64,
+    /// How many folders with truncated records the replica has.
+    #[serde(default)]
+    folders: usize,
 }
 
 /// What a replica has at an offset.
@@ -96,7 +100,7 @@ pub(crate) fn serve(replicas: &Replicas, body: &[u8]) -> Result<Bytes, ControlEr
     if let (Found::Nothing, Some(to), None) = (found, request.to, request.common_record) {
         let offsets = Offset(request.from)..Offset(to);
         let request = IntactRequest { offsets, position: 0, epochs: None };
-        for folder in truncated_folders(replicas, &partition)? {
+        for folder in replicas.truncated_folders_of(&partition).map_err(storage_error)? {
             let read = folder.read_intact(&request).map_err(storage_error)?;
             if read.offsets.start == request.offsets.start {
                 let found = match read.batches.is_empty() {
@@ -114,18 +118,6 @@ fn storage_error(error: impl std::fmt::Display) -> ControlError {
     control_error(ErrorCode::KafkaStorageError, error.to_string())
 }
 
-/// The records that this replica has truncated and has yet to receive again, in offset order.
-fn truncated_folders(
-    replicas: &Replicas,
-    partition: &Partition,
-) -> Result<Vec<TruncatedFolder>, ControlError> {
-    let id = (partition.topic_id(), partition.name().partition);
-    let mut folders = replicas.truncated_folders().map_err(storage_error)?;
-    folders.retain(|one| (one.replica.topic_id, one.partition) == id && one.start().is_some());
-    folders.sort_by_key(TruncatedFolder::start);
-    Ok(folders)
-}
-
 fn serve_rebuild(
     replicas: &Replicas,
     partition: &Partition,
@@ -138,18 +130,18 @@ fn serve_rebuild(
         partition.delay_compaction();
     }
     let request = IntactRequest { offsets, position: rebuild.position, epochs: Some(epochs) };
-    // A source must be a single compaction, so the truncated records stand in only for an empty log.
-    let is_empty = partition.try_inspect(|log, _| log.stored_end() == Offset::ZERO);
-    let folders = match is_empty.map_err(storage_error)? {
-        true => truncated_folders(replicas, partition)?,
-        false => Vec::new(),
-    };
-    let IntactRead { offsets, batches, position, version, deleted_below } = match folders.first() {
-        Some(folder) => folder.read_intact(&request).map_err(storage_error)?,
+    // Another disk that hangs must not keep this log from being read.
+    let folders = replicas.truncated_folders_of(partition).unwrap_or_default();
+    let IntactRead { offsets, batches, position, version, deleted_below } = match rebuild.folder {
+        Some(index) => {
+            let folder = folders.get(index).ok_or_else(|| storage_error("the folder is gone"))?;
+            folder.read_intact(&request).map_err(storage_error)?
+        }
         None => partition.read_intact(&request).map_err(storage_error)?,
     };
     let (from, to, deleted_below) = (offsets.start.get(), offsets.end.get(), deleted_below.get());
-    Ok(response(&IntactHead { from, to, position, version, deleted_below }, &batches))
+    let head = IntactHead { from, to, position, version, deleted_below, folders: folders.len() };
+    Ok(response(&head, &batches))
 }
 
 fn response(head: &impl Serialize, batches: &[u8]) -> Bytes {
@@ -202,7 +194,13 @@ fn read(partition: &Partition, request: &Request) -> Result<(Found, Bytes), Part
         }
         Ok(_)
         | Err(PartitionError::Read(ReadError::OutOfRange { .. } | ReadError::Remote { .. })) => {
-            Ok((Found::Removed, Bytes::new()))
+            // A missing segment may begin before the log start offset.
+            let is_missing = partition.try_inspect(|log, _| {
+                log.missing_segments().is_some_and(|gap| {
+                    gap.start <= start && (from..Offset(to)).contains(&gap.start)
+                })
+            })?;
+            Ok((if is_missing { Found::Nothing } else { Found::Removed }, Bytes::new()))
         }
         Err(error) => Err(error),
     }
@@ -224,25 +222,35 @@ impl RemoteReplica<'_> {
         self.call(from, Some(range.offsets().end), common_record).await
     }
 
-    /// Has it verify its log from `from` on. An earlier release cannot, and is trusted as it was then.
-    pub(super) async fn is_intact_from(self, mut from: Offset) -> bool {
-        let mut end = None;
+    /// Has it verify its whole log, which must reach `needed`. An earlier release cannot, and is trusted as
+    /// it was then, unless its end matters.
+    pub(super) async fn is_intact(self, needed: Option<Offset>) -> bool {
+        let (mut from, mut end) = (Offset::ZERO, None);
         loop {
             match self.call(from, None, None).await {
-                Some((Found::Batches { next, log_end }, _)) => {
+                Some((Found::Batches { next, log_end }, _)) if Some(Offset(log_end)) >= needed => {
                     if next >= log_end.min(*end.get_or_insert(log_end)) {
                         return true;
                     }
                     from = Offset(next);
                 }
-                other => return matches!(other, Some((Found::Unsupported, _))),
+                other => return needed.is_none() && matches!(other, Some((Found::Unsupported, _))),
             }
         }
+    }
+
+    /// How many folders with truncated records it has; `None` if it does not say.
+    pub(super) async fn truncated_folder_count(self) -> Option<usize> {
+        let epochs = LeaderEpochCache::default().to_text();
+        let rebuild = RebuildRead { position: 0, epochs, delays_compaction: false, folder: None };
+        let (head, _) = self.send(Offset::ZERO, Some(Offset::ZERO), None, Some(rebuild)).await?;
+        serde_json::from_slice(&head).ok().map(|head: IntactHead| head.folders)
     }
 
     /// `None` without a response, and `Some(None)` from an earlier release.
     pub(super) async fn read_intact(
         self,
+        folder: Option<usize>,
         request: &IntactRequest,
         delays_compaction: bool,
     ) -> Option<Option<IntactRead>> {
@@ -251,6 +259,7 @@ impl RemoteReplica<'_> {
             position: *position,
             epochs: epochs.as_ref()?.to_text(),
             delays_compaction,
+            folder,
         };
         let (head, batches) =
             self.send(offsets.start, Some(offsets.end), None, Some(rebuild)).await?;

@@ -93,6 +93,23 @@ impl RangeRepair<'_> {
         self.nodes.iter().filter_map(|node| self.replica_on(*node)).collect()
     }
 
+    /// Whether one other replica, or the backup, has all records below `end` intact.
+    pub(super) async fn has_complete_copy(&self, end: Offset) -> bool {
+        for other in self.others() {
+            if other.is_intact(Some(end)).await {
+                return true;
+            }
+        }
+        let Some(store) = self.store else { return false };
+        let Ok(Some(mut backup)) = store.open_backup(self.partition).await else { return false };
+        let mut at = Offset::ZERO;
+        while at < end && end <= backup.end().offset {
+            let Ok(read) = backup.read_intact(at..end).await else { break };
+            at = read.offsets.end;
+        }
+        at >= end
+    }
+
     /// Inspects every segment with known damage.
     pub(super) async fn find(&self) -> Option<Vec<DamagedRange>> {
         self.on_disk(|partition| {
@@ -177,11 +194,12 @@ impl RangeRepair<'_> {
                 Some((Found::Batches { next, .. }, bytes)) => {
                     (Offset(next), [buffer, bytes].concat().into())
                 }
+                Some((Found::Removed, _)) if !buffer.is_empty() => (range.offsets().end, buffer),
                 Some((Found::Removed | Found::Unsupported, _)) => return CopyOutcome::Differs,
                 Some((Found::Nothing, _)) => return CopyOutcome::NoCopy,
                 None => return CopyOutcome::Unknown,
             };
-            let replacement = match range.check_copy(buffer.clone()) {
+            let replacement = match range.check_copy(buffer.clone(), from) {
                 CopyCheck::Matches(replacement) => replacement,
                 CopyCheck::NeedsMore if buffer.len() < BUFFER_BYTES_MAX => continue,
                 CopyCheck::NeedsMore | CopyCheck::Differs => return CopyOutcome::Differs,

@@ -12,10 +12,13 @@ use ottla_protocol::model::{NodeId, Now, Offset};
 use ottla_replication::partition::{Partition, PartitionError};
 use ottla_replication::raft::{GroupId, Journal, OnDamage};
 use ottla_replication::replicas::Replicas;
-use ottla_storage::{IncomingLogError, MergeError, Rebuild, RebuildError, RebuildOptions};
+use ottla_storage::{
+    IncomingLogError, IntactRead, MergeError, Rebuild, RebuildError, RebuildOptions,
+};
 use tokio::time::Instant;
 
 use super::STORE_INTERVAL;
+use super::calls::RemoteReplica;
 use super::ranges::{BackupReader, RangeRepair};
 use crate::Cluster;
 
@@ -41,6 +44,23 @@ impl Failure {
         use MergeError::{NoCopy, Unproven};
         matches!(self, Self::NoSource | Self::Rebuild(RebuildError::Merge(NoCopy(_) | Unproven(_))))
     }
+}
+
+/// Another replica's log, or one of its folders with truncated records. Each may be compacted differently.
+#[derive(Clone, Copy)]
+struct RemoteSource<'a> {
+    replica: RemoteReplica<'a>,
+    folder: Option<usize>,
+}
+
+async fn remote_sources<'a>(repair: &'a RangeRepair<'a>) -> Vec<RemoteSource<'a>> {
+    let mut sources = Vec::new();
+    for replica in repair.others() {
+        let folders = 0..replica.truncated_folder_count().await.unwrap_or(0);
+        sources.push(RemoteSource { replica, folder: None });
+        sources.extend(folders.map(|index| RemoteSource { replica, folder: Some(index) }));
+    }
+    sources
 }
 
 pub(super) struct Attempt<'a> {
@@ -76,8 +96,12 @@ impl Attempt<'_> {
         // This may have downloaded all of it, and would again with the same result.
         let factor = if error.needs_another_source() { 100 } else { 2 };
         *backup_due = Instant::now() + STORE_INTERVAL + began.elapsed() * factor;
-        // A backup that does not fit is no reason to truncate.
-        Err(if matches!(error, Failure::Rebuild(RebuildError::Changed)) { error } else { failure })
+        // A backup that does not fit is no reason to truncate, but a fault of this replica's own log is.
+        let is_local = matches!(
+            error,
+            Failure::Rebuild(RebuildError::Changed | RebuildError::Unfit(_)) | Failure::Journal(_)
+        );
+        Err(if is_local { error } else { failure })
     }
 
     async fn rebuild_with_backup(&mut self) -> Result<(), Failure> {
@@ -97,14 +121,15 @@ impl Attempt<'_> {
             false => None,
         };
         let purged = journal.as_ref().map(|journal| journal.group(self.id)?.purged);
+        let others = remote_sources(self.repair).await;
         let mut options = RebuildOptions {
-            sources: 1 + self.repair.others().len() + usize::from(backup.is_some()),
+            sources: 1 + others.len() + usize::from(backup.is_some()),
             purged: purged.map(|purged| purged.map_or(Offset::ZERO, |(point, _)| point.end)),
             deleted_below: Offset::ZERO,
             backup: backup.as_ref().map(|backup| backup.end()),
         };
         let merged = loop {
-            match self.merge(options, backup.as_deref_mut()).await {
+            match self.merge(options, &others, backup.as_deref_mut()).await {
                 Err(Failure::Rebuild(RebuildError::Deleted(start))) => {
                     options.deleted_below = start
                 }
@@ -174,9 +199,10 @@ impl Attempt<'_> {
     async fn merge(
         &mut self,
         options: RebuildOptions,
+        others: &[RemoteSource<'_>],
         mut backup: Option<&mut (dyn BackupReader + '_)>,
     ) -> Result<Box<Rebuild>, Failure> {
-        let (others, now) = (self.repair.others(), self.now);
+        let now = self.now;
         let begin =
             self.on_disk(move |partition| Ok(Box::new(partition.begin_rebuild(options, now)??)));
         let mut rebuild = begin.await?;
@@ -185,11 +211,14 @@ impl Attempt<'_> {
             if let Some(backup) = backup.as_mut().filter(|_| source > others.len()) {
                 let stored = backup.read_intact(request.offsets.clone()).await;
                 read = Some(stored.map_err(Failure::Store)?);
-            } else if let Some(other) = source.checked_sub(1).map(|index| others[index])
-                && let Some(response) = other.read_intact(&request, self.delays_compaction).await
+            } else if let Some(RemoteSource { replica, folder }) =
+                source.checked_sub(1).map(|index| others[index])
+                && let Some(response) =
+                    replica.read_intact(folder, &request, self.delays_compaction).await
             {
-                if response.as_ref().is_none_or(|read| read.offsets.end <= request.offsets.start) {
-                    self.unusable.push(other.node);
+                let has_ended = |read: &IntactRead| read.offsets.end <= request.offsets.start;
+                if folder.is_none() && response.as_ref().is_none_or(has_ended) {
+                    self.unusable.push(replica.node);
                 }
                 read = response;
             }

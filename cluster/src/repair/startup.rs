@@ -62,7 +62,7 @@ pub(crate) async fn repair_metadata_log(
             .and_then(|claim| repair.replica_on(claim.leader));
         let can_rebuild = match leader {
             Some(leader) if !peers.is_connected(leader.node) => attempt >= ATTEMPTS,
-            Some(leader) => attempt > 2 && leader.is_intact_from(Offset::ZERO).await,
+            Some(leader) => attempt > 2 && leader.is_intact(None).await,
             None => false,
         };
         if can_rebuild || (may_truncate && attempt > 4) {

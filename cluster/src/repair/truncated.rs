@@ -53,19 +53,23 @@ impl TruncatedFolders {
         group: &Group,
         complete_at: Option<&Offset>,
     ) -> Option<FolderCleanup> {
-        let has_all = group.may_vote();
+        // After an unclean election a replica starts over as a learner, which has no lost entries.
+        let is_voter = group.membership().voter_ids().any(|voter| voter == group.replica());
+        let has_all = group.may_vote() && (is_voter || group.id() == METADATA_GROUP);
         let partition = group.partition();
         // With `page-cache` nothing else would.
         partition.request_flush();
         let state = partition.try_inspect(|log, marks| {
             let durable = log.flushed().min(marks.high_watermark);
-            log.known_damage().is_empty().then(|| (durable, log.log_end(), log.epochs().clone()))
+            let is_compacted = log.settings().cleanup.compacts();
+            let is_intact = log.known_damage().is_empty();
+            is_intact.then(|| (durable, log.log_end(), log.epochs().clone(), is_compacted))
         });
-        let (durable, end, epochs) = state.ok()??;
+        let (durable, end, epochs, is_compacted) = state.ok()??;
         let complete_at = has_all.then(|| complete_at.map_or(end, |at| end.min(*at)));
         self.complete_at.extend(complete_at.map(|at| (folder.path.clone(), at)));
         let is_complete = complete_at.is_some_and(|at| at <= durable);
-        Some(folder.cleanup_after(&CatchUp { durable, epochs, is_complete }))
+        Some(folder.cleanup_after(&CatchUp { durable, epochs, is_complete, is_compacted }))
     }
 }
 

@@ -209,6 +209,8 @@ pub struct Partition {
     pub failed_replicas: Vec<BrokerId>,
     /// The replicas that failed to start on a running broker, only for the report.
     pub failed_to_start: Vec<BrokerId>,
+    /// One of those was elected, and downloads the backup first.
+    pub awaits_backup: bool,
     /// The local bytes of one replica, without those only in tiered storage.
     pub size_bytes: Option<u64>,
     /// Averaged over several intervals; 0 if unknown.

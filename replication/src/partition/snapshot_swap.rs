@@ -25,7 +25,10 @@ const NAME_BYTES_MAX: usize = 255;
 
 impl Partition {
     /// Starts receiving a log in an unused directory next to the current log.
-    pub(crate) fn begin_incoming_log(
+    ///
+    /// # Errors
+    /// The directory cannot be written, or the manifest is invalid.
+    pub fn begin_incoming_log(
         &self,
         manifest: LogManifest,
         now: Now,

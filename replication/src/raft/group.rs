@@ -148,6 +148,8 @@ pub enum GroupError {
     NotLeader(GroupId),
     #[error("group {0}: {1}")]
     Rejected(GroupId, String),
+    #[error("group {0} waits for its backup, which may have later records than this replica")]
+    AwaitsBackup(GroupId),
     /// These prospective voters do not respond, or lag.
     #[error("cannot change the voters of group {0}: unresponsive or lagging: {missing}", missing = format_nodes(.1))]
     VotersUnavailable(GroupId, BTreeSet<ReplicaId>),

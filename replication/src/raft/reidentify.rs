@@ -11,21 +11,23 @@
 //! Invariants: at most one directory represents an id at any moment. An id that has voted is never used
 //! without its votes.
 //!
-//! In a new formation all replicas have new ids. One of them starts the group from its log, and the others
-//! discard theirs, except for the records that it lacks.
+//! In a new formation all replicas have new ids. One of them starts the group from its log, or from the
+//! backup if that is ahead. The others discard theirs, except for the records that it lacks.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
 use ottla_protocol::model::{LeaderEpoch, NodeId, Offset, Uuid};
+use ottla_storage::IncomingLog;
 use ottla_storage::log_dir::SetAsideCause;
 
 use super::divergence::set_log_aside;
-use super::group_log::{Clock, GroupLog, GroupLogParts, OnDamage, RecoverError};
+use super::group_log::{Clock, GroupLog, GroupLogParts, OnDamage, RecoverError, install_marker};
 use super::journal::{
     EntryPosition, GroupRecords, Identity, MoveStage, Record, decode_frames, encode_frames,
 };
+use super::role::epoch_of;
 use super::{Group, GroupError, GroupId, Journal, Membership, ReplicaId, StoredMembership, Vote};
 use crate::partition::Partition;
 
@@ -56,6 +58,17 @@ pub enum ElectedLog {
     Complete,
     /// It ends at `end` in `term`, and all replicas agree on its records below `committed`.
     Partial { term: u64, end: Offset, committed: Offset },
+}
+
+/// Whether the partition's backup has later records than the replica that starts a formation.
+#[derive(Debug)]
+pub enum BackupCheck {
+    /// It has none, or there is no backup.
+    NotAhead,
+    /// That replica fails with [`GroupError::AwaitsBackup`].
+    Unknown,
+    /// Its batches, which replace the log.
+    Ahead(Box<IncomingLog>),
 }
 
 /// A local log that is, or will become, a replica.
@@ -116,9 +129,16 @@ pub fn identity_of(journal: &Journal, id: GroupId, directory: Uuid) -> (Uuid, u3
 pub async fn identify(
     local: &LocalLog,
     new_formation: Option<NewFormation>,
+    backup: BackupCheck,
 ) -> Result<ReplicaId, GroupError> {
     let recover = |error| GroupError::Recover(local.id, error);
     import_raft_state(local).await.map_err(recover)?;
+    if new_formation.is_some() && !local.partition.is_offline() {
+        // The marker of a log that came from the backup has the replica's new id.
+        install_marker::resume(local.id, &local.partition, &local.journal)
+            .await
+            .map_err(recover)?;
+    }
     let known = local.journal_state();
     let empty = local.partition.log_end() == Offset::ZERO;
     if known.moved && empty {
@@ -159,7 +179,7 @@ pub async fn identify(
     let is_initial_voter =
         new_formation.leader == local.node && (new_formation.key.is_some() || !is_blank);
     if is_initial_voter {
-        start_formation(local, key, (new, new_formation)).await?;
+        start_formation(local, key, (new, new_formation), backup).await?;
     } else if is_blank {
         local.set_identity(new, new_formation.number).await?;
     } else {
@@ -212,11 +232,12 @@ async fn import_raft_state(local: &LocalLog) -> Result<(), RecoverError> {
     Ok(local.partition.inspect(|log, _| log.remove_move_state())??)
 }
 
-/// Makes a replica the only member of its group, with its current log.
+/// Makes a replica the only member of its group, with its current log or the backup's.
 async fn start_formation(
     local: &LocalLog,
     before: Uuid,
     (key, new_formation): (Uuid, NewFormation),
+    backup: BackupCheck,
 ) -> Result<(), GroupError> {
     let before = local.replica(before);
     let log = GroupLog::recover(local.log_parts(before))
@@ -226,19 +247,26 @@ async fn start_formation(
     let (start, end) = (log.partition.watermarks().log_start, log.partition.log_end());
     // Uploaded records that this replica lacks are in tiered storage, so the log restarts after them.
     let uploaded = log.partition.remote_state().map_or(Offset::ZERO, |remote| remote.uploaded);
-    let end = end.max(uploaded);
     drop(log);
-    let known = local.journal_state();
-    let terms = [
-        last.map(|last| last.term),
-        known.vote.map(|vote| vote.leader_id.term),
-        known.lost_term.filter(|term| *term < u64::MAX),
-        known.removed_at.map(|left| left.term),
-        u64::try_from(new_formation.epoch.get()).ok(),
-    ];
-    // Higher than any known term, so that earlier votes no longer bind any replica.
-    let term = terms.into_iter().flatten().max().unwrap_or(0) + 1;
-    let point = EntryPosition { index: last.map_or(0, |last| last.index), term, end };
+    let mut backup = match backup {
+        BackupCheck::Unknown if new_formation.elected != Some(ElectedLog::Complete) => {
+            return Err(GroupError::AwaitsBackup(local.id));
+        }
+        BackupCheck::Unknown | BackupCheck::NotAhead => None,
+        BackupCheck::Ahead(log) => Some(log),
+    };
+    let end = backup.as_ref().map_or_else(|| end.max(uploaded), |log| log.manifest().next);
+    let backup_epoch = backup.as_ref().and_then(|log| log.epoch_at(end.plus(-1)));
+    let term =
+        next_term(local, last, backup_epoch.unwrap_or(LeaderEpoch::NONE).max(new_formation.epoch));
+    // An install marker counts only if it is past the purge point.
+    let index = last.map_or(0, |last| last.index) + u64::from(backup.is_some());
+    let mut point = EntryPosition { index, term, end };
+    if let Some(log) = &mut backup {
+        // Their markers are lost, so a producer's next commit would commit aborted records too.
+        log.abort_open_transactions(epoch_of(term), (local.clock)()).map_err(io::Error::other)?;
+        point.end = log.manifest().next;
+    }
     let me = local.replica(key);
     let voters = Membership::new_with_defaults(vec![BTreeSet::from([me])], []);
     let members = StoredMembership::new(Some(point.log_id()), voters);
@@ -248,13 +276,51 @@ async fn start_formation(
         "UNCLEAN ELECTION: this replica is now the only member of the group; records that other \
          replicas acknowledged beyond offset {end} are lost"
     );
-    let records = [
-        Record::Purge(local.id, point, members),
-        Record::Vote(local.id, Vote::new(term, me)),
-        // Written last: without it, a restart repeats all of this.
-        Record::Identity(local.id, identity),
+    // The identity comes last: without it, a restart repeats all of this.
+    let (vote, identity) =
+        (Record::Vote(local.id, Vote::new(term, me)), Record::Identity(local.id, identity));
+    match backup {
+        Some(log) => {
+            install_backup(
+                local,
+                log,
+                &[Record::Installed(local.id, point, members), vote, identity],
+            )
+            .await
+        }
+        None => Ok(local
+            .journal
+            .commit(&[Record::Purge(local.id, point, members), vote, identity])
+            .await?),
+    }
+}
+
+/// Higher than any known term, so that earlier votes no longer bind any replica.
+fn next_term(local: &LocalLog, last: Option<EntryPosition>, epoch: LeaderEpoch) -> u64 {
+    let known = local.journal_state();
+    let terms = [
+        last.map(|last| last.term),
+        known.vote.map(|vote| vote.leader_id.term),
+        known.lost_term.filter(|term| *term < u64::MAX),
+        known.removed_at.map(|left| left.term),
+        u64::try_from(epoch.get()).ok(),
     ];
-    Ok(local.journal.commit(&records).await?)
+    terms.into_iter().flatten().max().unwrap_or(0) + 1
+}
+
+/// Replaces the log as a snapshot does, so that the journal gets `records` even after a crash.
+async fn install_backup(
+    local: &LocalLog,
+    mut log: Box<IncomingLog>,
+    records: &[Record],
+) -> Result<(), GroupError> {
+    let (now, from, to) = ((local.clock)(), local.partition.log_end(), log.manifest().next);
+    log.finish_from_batches(&encode_frames(records), now).map_err(io::Error::other)?;
+    local.partition.replace_log(*log, now).map_err(io::Error::other)?;
+    tracing::warn!(partition = %local.partition.name(), %from, %to,
+        "recovered records from the backup that no remaining replica had");
+    let recorded = install_marker::resume(local.id, &local.partition, &local.journal).await;
+    recorded.map_err(|error| GroupError::Recover(local.id, error))
 }
 
 /// For a log of an earlier formation than `formation`: the first offset that the elected log may lack.

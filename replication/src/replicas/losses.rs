@@ -10,6 +10,7 @@ use ottla_storage::log::TruncatedFolder;
 use ottla_storage::log_dir::SetAsideLog;
 
 use super::{Directory, History, NewPartition, Replicas};
+use crate::partition::Partition;
 use crate::partition::ReplicationMode;
 use crate::raft::{GroupId, journal};
 
@@ -118,6 +119,18 @@ impl Replicas {
             found.extend(directory.log_dir().truncated_folders().map_err(io::Error::other)?);
         }
         Ok(found)
+    }
+
+    /// The records that a replica has truncated and has yet to receive again, in offset order.
+    ///
+    /// # Errors
+    /// As [`Self::truncated_folders`].
+    pub fn truncated_folders_of(&self, partition: &Partition) -> io::Result<Vec<TruncatedFolder>> {
+        let id = (partition.topic_id(), partition.name().partition);
+        let mut folders = self.truncated_folders()?;
+        folders.retain(|one| (one.replica.topic_id, one.partition) == id && one.start().is_some());
+        folders.sort_by(|a, b| (a.start(), &a.path).cmp(&(b.start(), &b.path)));
+        Ok(folders)
     }
 
     /// The folders with records that were set aside, in the log directories that respond.

@@ -17,10 +17,10 @@ use ottla_protocol::model::{LeaderEpoch, Now, Offset};
 use ottla_protocol::records::BatchIter;
 use thiserror::Error;
 
-use super::PartitionLog;
 use super::inspection::UNKNOWN_END;
 use super::intact::{IntactRead, IntactRequest};
 use super::snapshot_transfer::{IncomingLog, IncomingLogError, LogManifest, empty_batch};
+use super::{AfterDamage, PartitionLog};
 use crate::cleaner::merge::{Merge, MergeError};
 use crate::error::LogError;
 use crate::file_name::{REMOTE_STATE_FILE, parse_aside_file_name};
@@ -39,6 +39,8 @@ pub enum RebuildError {
     Deleted(Offset),
     #[error("a replica's log changed meanwhile")]
     Changed,
+    #[error("the backup has records that this replica lacks")]
+    BackupDiffers,
     /// No source can help.
     #[error("{0}")]
     Unfit(&'static str),
@@ -49,8 +51,6 @@ pub enum RebuildError {
 }
 
 const END_IS_DAMAGED: RebuildError = RebuildError::Unfit("the end of the log is damaged");
-const BACKUP_DIFFERS: RebuildError =
-    RebuildError::Unfit("the backup has records that this replica lacks");
 
 /// What a log cannot know about its rebuild.
 #[derive(Clone, Copy, Debug)]
@@ -65,14 +65,38 @@ pub struct RebuildOptions {
     pub backup: Option<BackupEnd>,
 }
 
+impl RebuildOptions {
+    /// The log must have the backup's last batch in its history. Otherwise the backup may lack a value whose
+    /// successor the partition has lost. A group's replica may also be behind it: the leader or an unclean
+    /// election then brings the rest.
+    fn check_backup(&self, epochs: &LeaderEpochCache, end: Offset) -> Result<(), RebuildError> {
+        let Some(BackupEnd { offset, epoch }) = self.backup else { return Ok(()) };
+        let epochs = epochs.epoch_at(offset.plus(-1)).zip(epoch);
+        let fits = match offset > end {
+            true => self.purged.is_some() && epochs.is_none_or(|(own, stored)| own <= stored),
+            false => epochs.is_none_or(|(own, stored)| own == stored),
+        };
+        if fits { Ok(()) } else { Err(RebuildError::BackupDiffers) }
+    }
+}
+
 /// Where a backup ends, and the leader epoch of its last batch.
-///
-/// The log must have that batch in its history. Otherwise the backup may lack a value whose successor the
-/// partition has lost.
 #[derive(Clone, Copy, Debug)]
 pub struct BackupEnd {
     pub offset: Offset,
     pub epoch: Option<LeaderEpoch>,
+}
+
+impl BackupEnd {
+    /// Whether it may replace a log that ends at `end`, in `epoch`. As between Raft logs, the later epoch
+    /// wins, and then the later offset.
+    #[must_use]
+    pub fn is_ahead_of(self, end: Offset, epoch: Option<LeaderEpoch>, committed: Offset) -> bool {
+        match self.epoch.zip(epoch) {
+            Some((stored, own)) if stored != own => stored > own && self.offset >= committed,
+            _ => self.offset > end,
+        }
+    }
 }
 
 /// A rebuild in progress. Dropping it removes its folder.
@@ -112,16 +136,11 @@ impl PartitionLog {
         options: RebuildOptions,
         now: Now,
     ) -> Result<Rebuild, RebuildError> {
-        let damaged = self.offsets_to_inspect().into_iter().max().ok_or(RebuildError::Changed)?;
+        let damaged = self.last_damage_to_merge(options).ok_or(RebuildError::Changed)?;
         if options.purged.is_some_and(|purged| self.stored_start() > purged) {
             return Err(RebuildError::Unfit("the log starts after the first entry in its journal"));
         }
-        if let Some(BackupEnd { offset, epoch }) = options.backup {
-            let epochs = self.stored_epochs().epoch_at(offset.plus(-1)).zip(epoch);
-            if offset > self.stored_end() || epochs.is_some_and(|(own, stored)| own != stored) {
-                return Err(BACKUP_DIFFERS);
-            }
-        }
+        options.check_backup(&self.stored_epochs(), self.stored_end())?;
         if self.is_writable() && damaged >= self.active_base() {
             self.roll(now)?;
         }
@@ -151,6 +170,15 @@ impl PartitionLog {
         };
         rebuild.begin_tail_if_merged(now)?;
         Ok(rebuild)
+    }
+
+    /// If a group's log also ends too early, so does the new one, and the leader then sends the rest.
+    fn last_damage_to_merge(&self, options: RebuildOptions) -> Option<Offset> {
+        let damaged = self.offsets_to_inspect().into_iter();
+        let ends_early =
+            !self.is_writable() && self.after_damage(self.log_end) == AfterDamage::Nothing;
+        let in_closed = damaged.clone().filter(|offset| *offset < self.active_base()).max();
+        in_closed.filter(|_| ends_early && options.purged.is_some()).or_else(|| damaged.max())
     }
 
     /// Where the merge ends, if `damaged` is in the last damaged segment.
@@ -196,16 +224,9 @@ impl PartitionLog {
         if self.is_writable() && end != self.log_end {
             return Err(RebuildError::Changed);
         }
-        if rebuild.options.backup.is_some_and(|backup| backup.offset > end) {
-            return Err(BACKUP_DIFFERS);
-        }
+        rebuild.options.check_backup(&stored, end)?;
         let opened = self.opened_with.as_ref().filter(|_| !self.is_writable());
-        if !self.is_writable() && end < self.max_recovery_point() {
-            if rebuild.options.purged.is_some() {
-                return Err(END_IS_DAMAGED);
-            }
-            rebuild.incoming.ends_early = true;
-        }
+        rebuild.incoming.ends_early = !self.is_writable() && end < self.max_recovery_point();
         let log = rebuild.log()?;
         if log
             .epochs

@@ -111,20 +111,22 @@ impl DamagedRange {
         Some((at, has_all_records))
     }
 
-    /// Compares the first batches that another replica has in this range.
+    /// Compares all batches that another replica has in this range below `read_to`.
     #[must_use]
-    pub fn check_copy(&self, bytes: Bytes) -> CopyCheck {
+    pub fn check_copy(&self, bytes: Bytes, read_to: Offset) -> CopyCheck {
         let Some((at, has_all_records)) = Self::follow(&self.expected, self.from, &bytes) else {
             return CopyCheck::Differs;
         };
         let end = self.expected.end;
         let is_original = has_all_records && self.expected.gaps == Gaps::Rejected;
         let may_end = at.offset < end.offset || end.position == UNKNOWN_SIZE;
+        // The first batches of a less compacted copy can have the same size as the whole range here.
         let fills = at.position == end.position
+            && read_to >= end.offset
             && (at.offset == end.offset || self.expected.gaps == Gaps::Allowed);
         if fills || (is_original && may_end && at != self.from) {
             CopyCheck::Matches(Replacement { bytes, end: at })
-        } else if at.offset < end.offset && end.position != UNKNOWN_SIZE {
+        } else if read_to < end.offset && end.position != UNKNOWN_SIZE {
             CopyCheck::NeedsMore
         } else {
             CopyCheck::Differs

@@ -20,7 +20,9 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use ottla_protocol::model::{LeaderEpoch, Now, Offset};
-use ottla_protocol::records::{BatchBuilder, BatchHeader, Compression, HEADER};
+use ottla_protocol::records::{
+    BatchBuilder, BatchHeader, Compression, ControlType, EndTxnMarker, HEADER,
+};
 use parking_lot::Mutex;
 use thiserror::Error;
 
@@ -178,7 +180,7 @@ pub struct IncomingLog {
     /// The total size of the appended batches.
     received_bytes: u64,
     complete: bool,
-    /// It lacks the last records of the log that it replaces, and stays damaged until that loss is accepted.
+    /// It lacks the last records of the log that it replaces, so it is opened as damaged too.
     pub(super) ends_early: bool,
 }
 
@@ -339,8 +341,9 @@ impl PartitionLog {
             self.check_writable().map_err(ReplaceLogError::Unchanged)?;
         }
         let live = self.dir.root.to_path_buf();
-        let (Some(mut log), true) = (incoming.log.take(), incoming.complete) else {
-            let error = io::Error::other("the snapshot transfer is incomplete");
+        let is_ready = incoming.complete && incoming.dir.parent() == live.parent();
+        let Some(mut log) = incoming.log.take_if(|_| is_ready) else {
+            let error = io::Error::other("the new log is incomplete, or in another log directory");
             return Err(ReplaceLogError::Unchanged(LogError::io("take in", &live)(error)));
         };
         let max_point = self.durability.max_recovery_point();
@@ -503,7 +506,11 @@ impl IncomingLog {
         whole.freeze()
     }
 
-    pub(super) fn append(&mut self, mut batches: Bytes, now: Now) -> Result<(), IncomingLogError> {
+    /// Appends whole batches.
+    ///
+    /// # Errors
+    /// An I/O error, or they are invalid.
+    pub fn append(&mut self, mut batches: Bytes, now: Now) -> Result<(), IncomingLogError> {
         let Some(log) = &mut self.log else {
             return Err(IncomingLogError::Invalid("data after the end of the transfer".to_owned()));
         };
@@ -533,7 +540,7 @@ impl IncomingLog {
     /// # Errors
     /// An I/O error, or the data does not match the manifest.
     pub fn finish(&mut self, marker: &[u8], now: Now) -> Result<(), IncomingLogError> {
-        let LogManifest { first, log_start, next, producer_bytes, epoch_bytes, log_bytes } =
+        let LogManifest { log_start, next, producer_bytes, epoch_bytes, log_bytes, .. } =
             self.manifest;
         let Some(log) = &mut self.log else {
             return Err(IncomingLogError::Invalid("the transfer was already finished".to_owned()));
@@ -566,18 +573,53 @@ impl IncomingLog {
                 "unexpected epoch {epoch} at offset {start}"
             )));
         }
-        if log.log_end < next && first < next {
-            // Compaction removed the last batches. As in Kafka's cleaner, an empty batch preserves their
-            // offsets.
-            let bytes = empty_batch(log.log_end, next, epochs.latest())
-                .map_err(|error| IncomingLogError::Invalid(error.to_string()))?;
-            log.append_as_follower(&bytes, now)?;
-        }
+        fill_up_to(log, next, epochs.latest(), now)?;
         log.change_epochs(Offset::ZERO, |known| {
             *known = epochs;
             true
         });
         log.producers = producers;
+        self.finish_from_batches(marker, now)
+    }
+
+    /// Appends an abort marker in `epoch` for each open transaction, and extends the manifest by them.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub fn abort_open_transactions(
+        &mut self,
+        epoch: LeaderEpoch,
+        now: Now,
+    ) -> Result<(), IncomingLogError> {
+        let invalid = |error: &dyn std::fmt::Display| IncomingLogError::Invalid(error.to_string());
+        let log = self.log.as_mut().ok_or_else(|| invalid(&"the transfer was already finished"))?;
+        fill_up_to(log, self.manifest.next, log.epochs.latest(), now)?;
+        for (id, entry) in
+            log.producers.clone().iter().filter(|(_, entry)| entry.txn_first.is_some())
+        {
+            let marker = EndTxnMarker {
+                kind: ControlType::Abort,
+                coordinator_epoch: entry.coordinator_epoch.max(0),
+            };
+            let batch = marker.batch(id, entry.epoch, now.wall).map_err(|error| invalid(&error))?;
+            let header = BatchHeader::parse(&batch).map_err(|error| invalid(&error))?;
+            let header = header.encode_at(log.log_end, epoch);
+            log.append_as_follower(&[&header, &batch[HEADER..]].concat().into(), now)?;
+        }
+        self.manifest.next = log.log_end;
+        Ok(())
+    }
+
+    /// As [`Self::finish`], with the producer state and leader epochs that follow from the appended batches.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub fn finish_from_batches(&mut self, marker: &[u8], now: Now) -> Result<(), IncomingLogError> {
+        let LogManifest { log_start, next, .. } = self.manifest;
+        let Some(log) = &mut self.log else {
+            return Err(IncomingLogError::Invalid("the transfer was already finished".to_owned()));
+        };
+        fill_up_to(log, next, log.epochs.latest(), now)?;
         let start = log_start.min(next).max(log.log_start);
         log.advance_log_start(start)
             .map_err(|error| IncomingLogError::Invalid(error.to_string()))?;
@@ -614,6 +656,21 @@ impl Drop for IncomingLog {
             _ => {}
         }
     }
+}
+
+/// If compaction removed the last batches, an empty batch preserves their offsets, as in Kafka's cleaner.
+fn fill_up_to(
+    log: &mut PartitionLog,
+    end: Offset,
+    epoch: Option<LeaderEpoch>,
+    now: Now,
+) -> Result<(), IncomingLogError> {
+    if log.log_end < end {
+        let bytes = empty_batch(log.log_end, end, epoch)
+            .map_err(|error| IncomingLogError::Invalid(error.to_string()))?;
+        log.append_as_follower(&bytes, now)?;
+    }
+    Ok(())
 }
 
 /// A batch without records from `from` up to `to`.

@@ -58,6 +58,7 @@ pub struct CatchUp {
     pub epochs: LeaderEpochCache,
     /// Whether those include every committed record that the partition had at the truncation, and still has.
     pub is_complete: bool,
+    pub is_compacted: bool,
 }
 
 /// What to do with a [`TruncatedFolder`].
@@ -91,6 +92,8 @@ impl TruncatedFolder {
         match (log.is_complete, is_replaced(&self.replica.committed)) {
             (true, true) => FolderCleanup::Delete,
             (true, false) => FolderCleanup::SetAside,
+            // Only its first segments can show a rebuild that a later gap held no tombstone.
+            (false, _) if log.is_compacted => FolderCleanup::DeleteSegments(0),
             (false, _) => {
                 let ends = self.bases.iter().skip(1).copied();
                 FolderCleanup::DeleteSegments(ends.take_while(is_replaced).count())

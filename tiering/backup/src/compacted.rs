@@ -4,12 +4,13 @@
 //!   ottla/TOPICID/compacted/PARTITION/index-N ──> part-VERSION-ID, part-VERSION-ID ...
 //! ```
 //!
-//! This module has the formats. `upload` writes a new version, `download` restores one, and `reader` reads
-//! one for a repair.
+//! This module has the formats. `upload` writes a new version, `download` restores one, `reader` reads
+//! one for a repair, and `refill` downloads one after an unclean election.
 //! Invariants: no object is replaced; a version exists once its index does, which only one broker can create.
 
 pub(crate) mod download;
 pub(crate) mod reader;
+mod refill;
 pub(crate) mod upload;
 
 use std::collections::BTreeMap;

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_broker_cluster::controller_client::ControllerClient;
+use ottla_broker_cluster::groups::LocalGroups;
 use ottla_broker_coordinators::groups::GroupService;
 use ottla_broker_metadata::service::MetadataService;
 use ottla_broker_metadata::topics::Topics;
@@ -76,6 +77,8 @@ pub struct BackupWriter {
     pub me: NodeId,
     pub metadata: Arc<MetadataService>,
     pub groups: Arc<GroupService>,
+    /// `None` on a standalone broker.
+    pub raft_groups: Option<Arc<LocalGroups>>,
     pub topics: Arc<Topics>,
     pub registry: Arc<Registry>,
     /// Paused until it is certain that this cluster owns the objects.

@@ -49,8 +49,9 @@ pub(super) async fn elect(
     }
     let targets: Vec<unclean_election::PartitionRef> = unclean.keys().copied().collect();
     let (leaders, commands) = (&services.leaders, &services.commands);
+    let backups = services.backup.as_deref().map(|backup| backup as _);
     for (target, (code, words)) in
-        unclean_election::elect(&cluster, leaders, commands, &targets).await
+        unclean_election::elect(&cluster, leaders, commands, backups, &targets).await
     {
         let Some(name) = unclean.get(&target) else { continue };
         let message = if code == ErrorCode::ElectionNotNeeded {

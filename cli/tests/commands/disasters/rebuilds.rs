@@ -126,12 +126,38 @@ fn replicas_whose_groups_cannot_start_are_rebuilt_without_a_leader() {
 }
 
 #[test]
+fn one_intact_replica_leads_when_the_others_have_damage_at_both_ends() {
+    let mut cluster = Cluster::compacted_differently();
+    for base in [0, 18] {
+        fs::remove_file(cluster.segment(1, base)).unwrap();
+    }
+    // Node 2's log ends in the middle of a batch that no other replica has in this form.
+    (1..=18).for_each(|base| drop(fs::remove_file(cluster.segment(2, base))));
+    File::options().write(true).open(cluster.segment(2, 0)).unwrap().set_len(100).unwrap();
+    cluster.start(&ALL);
+    cluster.await_success("cluster health");
+    for id in ALL {
+        cluster.stop(id);
+        let text = cluster.await_success(&format!("log export {}", cluster.folder(id).display()));
+        assert!(text.contains("value-a"), "node {id}");
+    }
+}
+
+#[test]
 fn a_replica_that_had_to_empty_its_log_still_supplies_the_last_copy() {
     let mut cluster = Cluster::compacted_differently();
     [0, 1].into_iter().for_each(|id| flip_text(&cluster.segment(id, 0), "value-b"));
     // Node 2's log then ends before its purge point.
     (14..=18).for_each(|base| drop(fs::remove_file(cluster.segment(2, base))));
-    cluster.start(&ALL);
+    // Node 0 has purged nothing, so it sends node 2 the first batch before it meets the damage.
+    cluster.start(&[0, 1]);
+    cluster.poll("node 0 to lead", || {
+        cluster.run("partition move s:0 --to 0,1,2", "");
+        cluster.run("partition elect s", "");
+        let (_, text) = cluster.run("partition list s --format tsv", "");
+        (text.starts_with("s\t0\t0\t"), text)
+    });
+    cluster.start(&[2]);
     cluster.await_text("2.log", "keeping the truncated records");
     cluster.await_success("cluster scrub");
     cluster.await_text("2.log", "deleted truncated records");
@@ -156,7 +182,9 @@ fn a_single_broker_is_rebuilt_from_a_backup_that_was_compacted_differently() {
     let lines = "x=stale-x\na=value-a\ny=stale-y\n";
     assert!(cluster.run("produce s -k = --compression none", lines).0);
     ["x", "y", "p"].into_iter().for_each(|key| cluster.produce_segment(key));
-    cluster.await_success("cluster backup");
+    // This creates `__consumer_offsets`, and loads only one of its partitions.
+    cluster.await_success("consume s -e -f %k --group g");
+    cluster.await_success("cluster backup --timeout 5s");
     cluster.await_success("topic set s min.compaction.lag.ms=0");
     cluster.await_compaction(0, "stale-y");
     cluster.stop(0);

@@ -167,19 +167,7 @@ fn fix(
     }
     let has = |wanted| problems(context, partitions).iter().any(|(_, problem)| *problem == wanted);
     Some(match kind {
-        RiskKind::Offline => {
-            let advice = match replica_failure(context, partitions) {
-                Some(failure) => format!("{failure}; if the replicas are lost"),
-                None if has(VoterProblem::LogLost) && !has(VoterProblem::BrokerDown) => {
-                    "check that their disks are mounted; if the copies are lost".to_owned()
-                }
-                None => "start or restart the replicas' brokers; if they are lost".to_owned(),
-            };
-            Fix::new(
-                format!("{advice}, see what an unclean election loses"),
-                format!("ottla partition elect --unclean --dry-run {name}"),
-            )
-        }
+        RiskKind::Offline => offline_fix(context, partitions, &name, has),
         RiskKind::WritesRefused if has(VoterProblem::DiskFull) => {
             Fix::watch("enlarge the full disk, or lower the retention of its largest topics")
         }
@@ -214,6 +202,28 @@ fn fix(
         }
         _ => reassign(context, kind, first, &format!("{}:{}", topic.name, first.index)),
     })
+}
+
+fn offline_fix(
+    context: &Context<'_>,
+    partitions: &[&Partition],
+    name: &str,
+    has: impl Fn(VoterProblem) -> bool,
+) -> Fix {
+    if partitions.iter().all(|one| one.awaits_backup) {
+        return Fix::watch("wait until the elected broker has downloaded the backup");
+    }
+    let advice = match replica_failure(context, partitions) {
+        Some(failure) => format!("{failure}; if the replicas are lost"),
+        None if has(VoterProblem::LogLost) && !has(VoterProblem::BrokerDown) => {
+            "check that their disks are mounted; if the copies are lost".to_owned()
+        }
+        None => "start or restart the replicas' brokers; if they are lost".to_owned(),
+    };
+    Fix::new(
+        format!("{advice}, see what an unclean election loses"),
+        format!("ottla partition elect --unclean --dry-run {name}"),
+    )
 }
 
 /// The advice for replicas that are in a failed log directory or failed to start. Neither waiting nor a

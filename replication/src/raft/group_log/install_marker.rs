@@ -24,7 +24,7 @@ pub(in crate::raft) async fn record_install(
 }
 
 /// Updates the journal for a snapshot that replaced the log just before a crash.
-pub(super) async fn resume(
+pub(in crate::raft) async fn resume(
     id: GroupId,
     partition: &Partition,
     journal: &Arc<Journal>,

@@ -46,6 +46,7 @@ impl LogRecovery<'_> {
         if self.records.is_removed {
             self.discard_stale_log().await?;
         }
+        self.require_segments()?;
         self.truncate_damaged().await?;
         self.reset_if_behind_purge_point().await?;
         self.check_segments().await?;
@@ -172,6 +173,29 @@ impl LogRecovery<'_> {
         self.commit_records(&[Record::Emptied(self.parts.id)]).await
     }
 
+    /// Fails before anything is truncated, so that the start after the repair still knows what this replica
+    /// had acknowledged.
+    fn require_segments(&self) -> Result<(), RecoverError> {
+        let GroupLogParts { partition, on_damage, .. } = self.parts;
+        let missing = partition.inspect(|log, _| {
+            let may_wait = !log.may_accept_loss() && log.log_end() >= self.purged_offset();
+            log.missing_segments().filter(|missing| may_wait && self.is_loss(log, missing.end))
+        })?;
+        match missing.filter(|_| *on_damage == OnDamage::StayOffline) {
+            Some(Range { start: from, end: to }) => {
+                Err(RecoverError::Gap { partition: partition.name().clone(), from, to })
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Whether missing segments that end at `to` had records that are neither deleted nor in tiered storage.
+    fn is_loss(&self, log: &PartitionLog, to: Offset) -> bool {
+        let uploaded = self.records.remote.as_ref().map_or(Offset::ZERO, |remote| remote.uploaded);
+        to > uploaded.max(self.records.log_start)
+            || log.segments().next().is_some_and(|(first, _)| to > first)
+    }
+
     /// Treats missing segment files as damage, unless their records are deleted or in tiered storage, or an
     /// operator has accepted the loss.
     async fn check_segments(&mut self) -> Result<(), RecoverError> {
@@ -184,9 +208,7 @@ impl LogRecovery<'_> {
         })?;
         if let Some(Range { start: from, end: to }) = missing {
             let name = partition.name();
-            let uploaded =
-                self.records.remote.as_ref().map_or(Offset::ZERO, |remote| remote.uploaded);
-            let is_loss = to > first || to > uploaded.max(self.records.log_start);
+            let is_loss = partition.inspect(|log, _| self.is_loss(log, to))?;
             if is_loss && !may_accept {
                 return match on_damage {
                     OnDamage::Truncate => self.empty_log("segment files are missing").await,
@@ -195,12 +217,16 @@ impl LogRecovery<'_> {
                     }
                 };
             }
-            journal.purge_through(*id, to..=partition.log_end()).await.map_err(
-                |error| match error.kind() {
-                    io::ErrorKind::InvalidData => RecoverError::Inconsistent(error.to_string()),
-                    _ => error.into(),
-                },
-            )?;
+            match journal.purge_through(*id, to..=partition.log_end()).await {
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    // An empty log has no record to protect, and an election may need its replica.
+                    if *on_damage == OnDamage::Truncate || first == partition.log_end() {
+                        return self.empty_log("segment files are missing").await;
+                    }
+                    return Err(RecoverError::Inconsistent(error.to_string()));
+                }
+                purged => purged?,
+            }
             self.records = journal.group(*id).unwrap_or_default();
             if is_loss {
                 tracing::error!(partition = %name, %from, %to,

@@ -66,7 +66,9 @@ fn damaged_ranges(log: &mut PartitionLog) -> Vec<DamagedRange> {
 fn repair(log: &mut PartitionLog, source: &PartitionLog) {
     for mut range in damaged_ranges(log) {
         let copy = read(source, range.offsets().start, range.offsets().end, u32::MAX).unwrap();
-        let CopyCheck::Matches(replacement) = range.check_copy(copy) else { panic!("{range:?}") };
+        let CopyCheck::Matches(replacement) = range.check_copy(copy, range.offsets().end) else {
+            panic!("{range:?}")
+        };
         assert!(log.repair(&mut range, &replacement).unwrap() && range.is_repaired());
     }
     if let Some(reopened) = log.reopen_repaired(now(3_000)).unwrap() {
@@ -145,9 +147,23 @@ fn a_copy_that_was_compacted_differently_is_refused_and_a_restart_remembers_the_
     fixture.change(&path(Offset::ZERO, FileKind::Log), |bytes| bytes[150] ^= 1);
     let range = inspect(&mut log, Offset::ZERO).remove(0);
     let copy = read(&uncompacted, range.offsets().start, range.offsets().end, u32::MAX).unwrap();
-    assert!(matches!(range.check_copy(copy), CopyCheck::Differs));
+    assert!(matches!(range.check_copy(copy, range.offsets().end), CopyCheck::Differs));
     log.close_clean(now(3_000)).unwrap();
     assert_eq!(damaged_ranges(&mut fixture.open_clean())[0].offsets(), range.offsets());
+}
+
+#[test]
+fn the_start_of_a_less_compacted_copy_is_no_match_although_it_has_the_same_size() {
+    let fixture = compacted();
+    let mut log = filled(&fixture, 30);
+    let file = fixture.bytes(&path(Offset::ZERO, FileKind::Log));
+    fixture.change(&path(Offset::ZERO, FileKind::Log), |bytes| bytes[150] ^= 1);
+    let range = inspect(&mut log, Offset::ZERO).remove(0);
+    let (from, to) = (range.offsets().start, range.offsets().start.next());
+    // A batch like the damaged one, at an offset that compaction has removed here.
+    let batch = &file[range.from.position as usize..range.expected.end.position as usize];
+    let copy = [&from.get().to_be_bytes(), &batch[8..]].concat().into();
+    assert!(matches!(range.check_copy(copy, to), CopyCheck::NeedsMore), "{range:?}");
 }
 
 /// Transactions of one batch with two records. Every second one is aborted.

@@ -74,7 +74,7 @@ fn a_backup_of_another_history_is_refused() {
         let (offset, epoch) = (backup.log.log_end(), backup.log.latest_epoch());
         for (offset, epoch) in [(offset.next(), epoch), (offset, Some(LeaderEpoch(1)))] {
             let result = rebuild_from(&mut own, (&backup.log, BackupEnd { offset, epoch }), |_| {});
-            assert!(matches!(result, Err(RebuildError::Unfit(_))), "seed {seed}: {result:?}");
+            assert!(matches!(result, Err(RebuildError::BackupDiffers)), "seed {seed}: {result:?}");
         }
     }
 }

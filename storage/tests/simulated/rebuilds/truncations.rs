@@ -111,8 +111,10 @@ fn a_folder_keeps_each_segment_until_the_log_has_the_same_history() {
         let mut epochs = LeaderEpochCache::default();
         epochs.assign(LeaderEpoch(5), Offset::ZERO);
         epochs.assign(LeaderEpoch(6), Offset(later_epoch_at));
-        let log = CatchUp { durable: Offset(durable), epochs, is_complete };
+        let log = CatchUp { durable: Offset(durable), epochs, is_complete, is_compacted: false };
         assert_eq!(folder.cleanup_after(&log), expected, "{log:?}");
+        let expected = if is_complete { expected } else { FolderCleanup::DeleteSegments(0) };
+        assert_eq!(folder.cleanup_after(&CatchUp { is_compacted: true, ..log }), expected);
     }
     folder.clean_up(FolderCleanup::DeleteSegments(2)).expect("delete");
     assert_eq!(replica.batches_in_folder().len() as i64, 64 - third);

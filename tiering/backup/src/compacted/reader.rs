@@ -18,8 +18,8 @@ use super::{Index, PartitionBackup};
 const RANGE_BYTES: usize = 64 << 20;
 
 pub(crate) struct VersionReader<'a> {
-    backup: PartitionBackup<'a>,
-    index: Index,
+    pub(super) backup: PartitionBackup<'a>,
+    pub(super) index: Index,
     next_part: usize,
     /// Begins with the first batch that was not returned.
     buffer: BytesMut,
@@ -48,7 +48,7 @@ impl VersionReader<'_> {
 
     /// All batches from the start of `offsets` up to the returned offset. It reads no further part once it
     /// has `enough` bytes.
-    async fn read_batches(
+    pub(super) async fn read_batches(
         &mut self,
         offsets: Range<Offset>,
         enough: usize,

@@ -1,4 +1,5 @@
-//! Schedules the uploads of the compacted partitions that this broker leads, and downloads after a restore.
+//! Schedules the uploads of the compacted partitions that this broker leads, and downloads after a restore
+//! or an unclean election.
 //!
 //! `crate::compacted` does the work. Invariant: a partition has one job at a time.
 
@@ -7,14 +8,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
+use ottla_broker_cluster::repair::BackupReader as _;
 use ottla_broker_cluster::restored::pending_download;
+use ottla_broker_cluster::unclean_election::CompactedBackups;
 use ottla_broker_metadata::topics::TopicEntry;
 use ottla_object_store::StoreError;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::backoff::Backoff;
 use ottla_protocol::model::{MonoTime, PartitionId, TopicPartition, Uuid};
 use ottla_replication::partition::Partition;
+use ottla_replication::raft::{BackupCheck, GroupId};
+use ottla_storage::BackupEnd;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -27,6 +33,8 @@ const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 const BACKOFF: Backoff = Backoff::new(SCAN_INTERVAL, Duration::from_secs(60));
 /// A change of leader can fail an attempt or two.
 const FAILURES_UNREPORTED: u32 = 2;
+const REFILL_HINT: &str = "fix the cause, or continue without the backup's records: \
+    `ottla config set --broker default ottla.backup.compacted=false`";
 
 type Key = (Uuid, PartitionId);
 
@@ -42,8 +50,18 @@ enum Work {
     /// With the topic's `ottla.remote.copy.max.lag.ms`.
     Upload(Option<Duration>),
     Download,
+    /// An unclean election has chosen this replica.
+    Refill {
+        is_backed_up: bool,
+    },
     /// The topic is no longer compacted.
     Delete,
+}
+
+impl Work {
+    const fn only_reads(self) -> bool {
+        matches!(self, Self::Download | Self::Refill { .. })
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -134,14 +152,43 @@ impl BackupWriter {
         configured.unwrap_or_else(|| self.metadata.image().backs_up_compacted_by_default())
     }
 
-    /// The topics whose contents no other part of the backup is responsible for.
-    fn untiered_topics(&self) -> Vec<Arc<TopicEntry>> {
-        let mut topics = self.topics.all();
-        topics.retain(|topic| {
-            let is_registry = *topic.name == *ottla_registry::TOPIC && self.registry.is_enabled();
-            !topic.is_internal() && !is_registry && topic.config.tier.is_none()
-        });
-        topics
+    /// Whether no other part of the backup is responsible for the topic's contents.
+    fn is_untiered(&self, topic: &TopicEntry) -> bool {
+        let is_registry = *topic.name == *ottla_registry::TOPIC && self.registry.is_enabled();
+        !topic.is_internal() && !is_registry && topic.config.tier.is_none()
+    }
+
+    fn backs_up(&self, topic: &TopicEntry) -> bool {
+        topic.config.cleanup_policy.compact && self.is_untiered(topic) && self.backs_up_compacted()
+    }
+
+    /// The replicas whose groups wait for the backup.
+    fn refills(&self) -> Vec<(Arc<Partition>, Work)> {
+        let Some(groups) = &self.raft_groups else { return Vec::new() };
+        let refill = |id: GroupId| {
+            let is_backed_up = self.backs_up(&*self.topics.by_id(id.topic)?);
+            Some((groups.awaiting_backup(&id)?.partition, Work::Refill { is_backed_up }))
+        };
+        groups.failed_to_start().into_iter().filter_map(refill).collect()
+    }
+
+    async fn refill(
+        &self,
+        id: GroupId,
+        backup: Option<PartitionBackup<'_>>,
+    ) -> Result<(), StoreError> {
+        let Some(groups) = &self.raft_groups else { return Ok(()) };
+        let Some(replica) = groups.awaiting_backup(&id) else { return Ok(()) };
+        let mut check = BackupCheck::NotAhead;
+        if let Some(backup) = backup
+            && let Some(reader) = backup.reader().await?
+            && let Some(log) =
+                reader.download_if_ahead(&replica.partition, self.clock.now()).await?
+        {
+            check = BackupCheck::Ahead(log);
+        }
+        groups.start_elected(replica, check).await;
+        Ok(())
     }
 
     /// The restored partitions that are open here, but not served yet.
@@ -164,8 +211,8 @@ impl BackupWriter {
     fn scan_compacted(&self, now: MonoTime) -> Vec<Key> {
         let mut wanted: Vec<_> =
             self.restoring().into_iter().map(|partition| (partition, Work::Download)).collect();
-        let topics = if self.backs_up_compacted() { self.untiered_topics() } else { Vec::new() };
-        for topic in topics.iter().filter(|topic| topic.config.cleanup_policy.compact) {
+        wanted.extend(self.refills());
+        for topic in self.topics.all().iter().filter(|topic| self.backs_up(topic)) {
             let led = topic.partitions().filter(|(_, partition)| partition.is_leader());
             let work = Work::Upload(topic.config.backup_max_lag);
             wanted.extend(led.map(|(_, partition)| (Arc::clone(partition), work)));
@@ -175,7 +222,8 @@ impl BackupWriter {
         for (partition, work) in wanted {
             let key = (partition.topic_id(), partition.name().partition);
             let job = match before.remove(&key) {
-                Some(job) => Job { partition, work, ..job },
+                Some(job) if job.work == work => Job { partition, ..job },
+                Some(job) => Job { partition, work, retry_at: now, ..job },
                 None => Job::new(partition, work, now),
             };
             jobs.insert(key, job);
@@ -191,7 +239,7 @@ impl BackupWriter {
         let has_lease = self.store.lease().is_ok();
         let mut due: Vec<_> = jobs
             .iter()
-            .filter(|(_, job)| job.is_due(now) && (has_lease || job.work == Work::Download))
+            .filter(|(_, job)| job.is_due(now) && (has_lease || job.work.only_reads()))
             .collect();
         due.sort_by_key(|(_, job)| job.current_at.max(job.retry_at));
         due.into_iter().rev().map(|(key, _)| *key).collect()
@@ -240,6 +288,14 @@ impl BackupWriter {
                 // The broker checks its waiting logs every second, and serves this one then.
                 Ok(None)
             }
+            Work::Refill { is_backed_up } => {
+                let id = GroupId { topic: key.0, partition: key.1 };
+                let refill = Box::pin(self.refill(id, is_backed_up.then_some(backup)));
+                refill
+                    .await
+                    .map(|()| None)
+                    .map_err(|error| StoreError { hint: REFILL_HINT.to_owned(), ..error })
+            }
             Work::Upload(_) => {
                 let known = job.stored.filter(|(_, at)| {
                     job.requested == job.answered && now.mono.since(*at) < REFRESH_INTERVAL
@@ -277,13 +333,14 @@ impl BackupWriter {
     }
 
     pub(super) fn records_status(&self) -> RecordsStatus {
-        let (now, is_on) = (self.clock.now().mono, self.backs_up_compacted());
+        let now = self.clock.now().mono;
         let is_chosen = self.config.get().broker.remote.backs_up_compacted.is_some();
-        let mut uncovered = self.untiered_topics();
-        uncovered.retain(|topic| !(is_on && topic.config.cleanup_policy.compact));
+        let mut uncovered = self.topics.all();
+        uncovered.retain(|topic| self.is_untiered(topic) && !self.backs_up(topic));
         let (not_enabled, uncovered): (Vec<_>, Vec<_>) =
             uncovered.iter().partition(|topic| topic.config.cleanup_policy.compact && !is_chosen);
-        let restoring = self.restoring();
+        let mut restoring = self.restoring();
+        restoring.extend(self.refills().into_iter().map(|(partition, _)| partition));
         let jobs = self.backup_state.compacted.jobs.lock();
         let uploads = || jobs.values().filter(|job| matches!(job.work, Work::Upload(_)));
         let behind = uploads().filter(|job| job.is_behind(now));
@@ -299,5 +356,18 @@ impl BackupWriter {
             requested: uploads().filter(|job| job.requested != job.answered).count(),
             failure,
         }
+    }
+}
+
+impl CompactedBackups for BackupWriter {
+    fn includes(&self, topic: Uuid) -> bool {
+        self.topics.by_id(topic).is_some_and(|topic| self.backs_up(&topic))
+    }
+
+    fn end_of(&self, id: GroupId) -> BoxFuture<'_, Result<Option<BackupEnd>, String>> {
+        Box::pin(async move {
+            let backup = PartitionBackup::new(&*self.store, &self.host, id.topic, id.partition);
+            Ok(backup.reader().await.map_err(|error| error.cause)?.map(|reader| reader.end()))
+        })
     }
 }

@@ -3,14 +3,20 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ottla_protocol::model::{NodeId, Offset, Uuid};
+use ottla_protocol::model::{
+    LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Timestamp, Uuid,
+};
+use ottla_protocol::records::{BatchBuilder, Compression, NewRecord};
+use ottla_storage::LogManifest;
 use ottla_storage::fs::FileSystem;
 use ottla_storage::fs::sim::{SimFileSystem, SimOptions};
 
 use super::{MOVE, STEP, directory, name, new_partition, now, open, other_dir, prepared};
 use crate::partition::{Partition, RemoteState};
 use crate::raft::journal::{Journal, MoveStage, Record};
-use crate::raft::reidentify::{ElectedLog, LocalLog, NewFormation, identify, identity_of};
+use crate::raft::reidentify::{
+    BackupCheck, ElectedLog, LocalLog, NewFormation, identify, identity_of,
+};
 use crate::raft::{
     Group, GroupError, GroupId, GroupLog, GroupParts, GroupSettings, OnDamage, ReplicaId, Vote,
 };
@@ -57,7 +63,7 @@ fn start_replica(
     formed: Option<NewFormation>,
 ) -> Result<(ReplicaId, Option<u64>), GroupError> {
     block_on(async {
-        let replica = identify(local, formed).await?;
+        let replica = identify(local, formed, BackupCheck::NotAhead).await?;
         let log = GroupLog::recover(local.log_parts(replica))
             .await
             .map_err(|error| GroupError::Recover(local.id, error))?;
@@ -197,7 +203,7 @@ fn a_replica_created_in_a_moved_voters_directory_gets_a_new_id() {
 
 fn new_formation(leader: i32) -> Option<NewFormation> {
     let key = Some(Uuid::from_u128(0xbeef));
-    let epoch = ottla_protocol::model::LeaderEpoch(17);
+    let epoch = LeaderEpoch(17);
     Some(NewFormation {
         elected: None,
         elected_key: None,
@@ -232,6 +238,66 @@ fn a_new_formation_keeps_the_surviving_log_through_any_power_cut() {
         assert_eq!(members.membership().voter_ids().collect::<Vec<_>>(), [me]);
         if began {
             assert!(call > 0, "something is written");
+            return;
+        }
+    }
+    panic!("the group never starts");
+}
+
+/// A compacted backup with the offsets 10, 20 and 30, of a transaction that is still open.
+fn download(partition: &Partition) -> BackupCheck {
+    let (first, next) = (Offset(3), Offset(31));
+    let manifest = LogManifest {
+        first,
+        log_start: first,
+        next,
+        producer_bytes: 0,
+        epoch_bytes: 0,
+        log_bytes: 0,
+    };
+    let mut log = partition.begin_incoming_log(manifest, now(0)).unwrap();
+    for offset in [10, 20, 30].map(Offset) {
+        let mut batch = BatchBuilder::new(Compression::NONE)
+            .with_producer(ProducerId(5), ProducerEpoch(0), offset.get() as i32)
+            .with_transactional()
+            .with_base_offset(offset)
+            .with_leader_epoch(LeaderEpoch(40));
+        batch.push(NewRecord::at(Timestamp(1_000))).unwrap();
+        log.append(batch.build().unwrap(), now(0)).unwrap();
+    }
+    BackupCheck::Ahead(Box::new(log))
+}
+
+#[test]
+fn a_new_formation_has_the_old_log_or_the_whole_backup_after_any_power_cut() {
+    let (base, _) = disk_with_replica(28);
+    for call in 0..10_000 {
+        let sim = base.fork(call);
+        let replicas = open(&sim);
+        let (partition, here) = local(&replicas, 1);
+        let (before, backup) = (super::contents(&partition), download(&partition));
+        sim.power_off_at(sim.calls() + call);
+        let is_done = block_on(identify(&here, new_formation(1), backup)).is_ok();
+        drop((partition, here, replicas));
+        sim.crash();
+        let replicas = open(&sim);
+        let (partition, here) = local(&replicas, 2);
+        if let Err(error) = block_on(identify(&here, new_formation(1), BackupCheck::Unknown)) {
+            assert!(
+                matches!(error, GroupError::AwaitsBackup(_)) && !is_done,
+                "call {call}: {error}"
+            );
+            assert_eq!(super::contents(&partition), before, "call {call}");
+            block_on(identify(&here, new_formation(1), download(&partition))).unwrap();
+        }
+        let (me, _) = start_replica(&here, new_formation(1)).unwrap();
+        let offsets: Vec<_> = super::contents(&partition).iter().map(|batch| batch.0).collect();
+        let (purged, members) = here.journal.group(group()).unwrap().purged.unwrap();
+        assert_eq!((offsets, purged.term), (vec![10, 20, 30, 31], 41), "call {call}");
+        let aborted = partition.inspect(|log, _| log.aborted_transactions(Offset(3), Offset(32)));
+        assert_eq!(aborted.unwrap().unwrap()[0].first_offset, Offset(10), "call {call}");
+        assert_eq!(members.membership().voter_ids().collect::<Vec<_>>(), [me]);
+        if is_done {
             return;
         }
     }
