@@ -11,6 +11,7 @@ mod accepted_loss;
 mod actions;
 mod admin;
 mod clients;
+mod combined_damage;
 mod copies;
 mod corruption;
 mod faults;

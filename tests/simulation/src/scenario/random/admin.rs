@@ -170,8 +170,8 @@ pub(super) enum Election {
     Unclean = 1,
 }
 
-/// Returns the result and its message, and tells the ledger about an accepted loss.
-pub(super) async fn elect(
+/// Returns the result and its message.
+pub(super) async fn request_election(
     world: &World,
     view: &PartitionView,
     election: Election,
@@ -189,20 +189,30 @@ pub(super) async fn elect(
         result.map_or(ErrorCode::RequestTimedOut, |one| ErrorCode::from_code(one.error_code));
     let message = result.and_then(|one| one.error_message.as_deref()).unwrap_or_default();
     world.note(format!("{election:?} election of {view}: {code:?} {message}"));
+    Ok((code, message.to_owned()))
+}
+
+/// As [`request_election`], and tells the ledger about an accepted loss.
+pub(super) async fn elect(
+    world: &World,
+    view: &PartitionView,
+    election: Election,
+) -> io::Result<(ErrorCode, String)> {
+    let (code, message) = request_election(world, view, election).await?;
     let is_refused = matches!(
         code,
         ErrorCode::ElectionNotNeeded
             | ErrorCode::EligibleLeadersNotAvailable
             | ErrorCode::UnknownTopicOrPartition
     );
-    if election == Election::Unclean && !is_refused && announces_loss(message) {
+    if election == Election::Unclean && !is_refused && announces_loss(&message) {
         // An election without a response may still happen, and replicas that are cut off may still commit.
         let is_over = code == ErrorCode::None
             && !world.faults.borrow().iter().any(|fault| fault.kind.separates_brokers());
         let partition = world.partition(view);
         if let Some(partition) = &partition {
             let last_value = if is_over { world.next_value() } else { u64::MAX };
-            partition.ledger.borrow_mut().accept_loss(message, last_value);
+            partition.ledger.borrow_mut().accept_loss(&message, last_value);
         }
         if let Some(topic) = world.mirror_topic(&view.topic) {
             topic.accept_loss(is_over);
@@ -210,5 +220,5 @@ pub(super) async fn elect(
             world.transactions_damaged.set(true);
         }
     }
-    Ok((code, message.to_owned()))
+    Ok((code, message))
 }

@@ -290,6 +290,17 @@ async fn check_log(world: &World, partition: &Partition) -> io::Result<()> {
                 format!("{}: n{node} is in sync, but differs at {offset}", partition.name);
             world.fail("safety-diverged", message);
         }
+        let first = stored.first().filter(|_| partition.spec.kind != TopicKind::Tiered);
+        let ledger = partition.ledger.borrow();
+        let is_live = |(at, value): &(&i64, &u64)| {
+            !ledger.is_trimmed(**at) && !ledger.is_superseded(**value, **at)
+        };
+        if let Some((offset, _)) = first.and_then(|(first, _)| log.range(..first).find(is_live)) {
+            world.fail(
+                "safety-diverged",
+                format!("{}: n{node} is in sync, but lacks {offset}", partition.name),
+            );
+        }
     }
     Ok(())
 }

@@ -14,7 +14,7 @@ use super::corruption::{DURABLE_AFTER, batch_ranges, is_log};
 use super::faults::{self, FaultKind};
 use super::setup::TopicKind;
 use super::world::{World, now, sleep};
-use super::{actions, admin, copies};
+use super::{actions, admin, combined_damage, copies};
 
 const TIMEOUT: u64 = 90_000;
 /// After a change of the controller, the brokers may wait this long for their lease on the store.
@@ -43,6 +43,11 @@ pub(super) async fn run(world: &World) -> Option<()> {
     }
     let current = admin::refresh_view(world).await?;
     current.find(view.target()).filter(|current| current.replicas == view.replicas)?;
+    if view.replicas.len() > 1 && !world.one_in(3) {
+        combined_damage::run(world, &view, is_compacted(&view)).await;
+        await_repair(world, &view.replicas).await;
+        return Some(());
+    }
     let node = world.pick(&view.replicas)?;
     let offset = pick_offset(world, &logs(world, &view, node).first()?.1)?;
     let mut damaged = view.replicas.clone();
