@@ -172,9 +172,13 @@ pub async fn preview(
         let backup = backups.end_of(group_of(key)).await;
         let text = match choose_with_backup(state, &reports, is_unfenced, backup) {
             Ok(Choice { leader, log_end, loss, uses_backup, .. }) => {
-                let lost =
-                    if loss == ElectionLoss::Nothing { "nothing" } else { "any later records" };
-                let source = if uses_backup { ", from the backup" } else { "" };
+                let (source, lost) = match loss {
+                    ElectionLoss::Nothing => ("", "nothing"),
+                    _ if uses_backup => {
+                        (", from the backup", "any later records and transactions open there")
+                    }
+                    ElectionLoss::After { .. } => ("", "any later records"),
+                };
                 format!(
                     "broker {leader} would lead with the records before offset {log_end}{source}; \
                      {lost} would be lost"
