@@ -52,6 +52,17 @@ fn random_actions_and_faults_keep_safety_progress_and_true_health() {
     assert!(summary.contains(" rows compared"), "no table was checked: {summary}");
 }
 
+/// Few random runs damage a compacted topic, so these seeds were chosen for it.
+#[test]
+fn combined_damage_loses_nothing_that_the_backup_has() {
+    let timelines = ["82886", "90270", "119262"].map(|seed| {
+        let output = simulation(&["run", "random", seed, "--details"]);
+        assert!(output.status.success(), "{}", text(&output));
+        text(&output)
+    });
+    assert!(timelines.concat().contains("from the backup"), "no election used the backup");
+}
+
 /// Returns the timeline of a case of `commits`, which must pass.
 fn commit_case(case: u64) -> String {
     let output = simulation(&["run", "commits", &case.to_string(), "--details"]);
