@@ -17,6 +17,7 @@ use super::features::{self, SUPPORTED_FEATURES, TIERING_FEATURE};
 use super::identity_records::{self, BACKUP_DEFAULT, INCARNATION};
 use super::image::{BrokerImage, ConfigResource, MetadataImage};
 use super::record::{BrokerRecord, Endpoint, MetadataRecord, PartitionChange, ResourceType};
+use super::release::Release;
 use super::{topic_features, upgrade};
 
 /// KIP-1066; `*` keeps new replicas off a broker.
@@ -46,7 +47,7 @@ impl Command for FormCluster {
             name: feature.name.to_owned(),
             level: feature.max_level,
         }));
-        records.push(upgrade::finalizing_record());
+        records.push(upgrade::finalizing_record(Release::CURRENT));
         // With eligible leader replicas the value must be the same on all brokers (KIP-966), so this node's
         // static value becomes the cluster default.
         let key = "min.insync.replicas";

@@ -12,11 +12,12 @@ pub(super) const RELEASE_FEATURE: &str = "ottla.release";
 pub enum Release {
     V0_1,
     V0_2,
+    V0_3,
 }
 
 impl Release {
     /// This program's release.
-    pub const CURRENT: Self = Self::V0_2;
+    pub const CURRENT: Self = Self::V0_3;
 
     /// Its number in the metadata and between nodes. 0.1.0 has none, which reads as 0.
     #[must_use]
@@ -27,7 +28,11 @@ impl Release {
     /// The newest known release with at most this level.
     #[must_use]
     pub const fn from_level(level: i16) -> Self {
-        if level < Self::V0_2.level() { Self::V0_1 } else { Self::V0_2 }
+        match level {
+            ..=0 => Self::V0_1,
+            1 => Self::V0_2,
+            _ => Self::V0_3,
+        }
     }
 
     /// The version of the record that finalizes it. Every release raises this, so that an earlier one cannot
@@ -36,6 +41,7 @@ impl Release {
         match self {
             Self::V0_1 => 4,
             Self::V0_2 => 5,
+            Self::V0_3 => 6,
         }
     }
 }
@@ -45,6 +51,7 @@ impl fmt::Display for Release {
         f.write_str(match self {
             Self::V0_1 => "0.1.0",
             Self::V0_2 => "0.2.0",
+            Self::V0_3 => "0.3.0",
         })
     }
 }
@@ -80,5 +87,25 @@ impl StoredFormat {
             Self::Mirror => "Creating a mirror",
             Self::IcebergKey => "Configuring an Iceberg table",
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn levels_and_record_versions_never_change() {
+        for (release, level, version) in
+            [(Release::V0_1, 0, 4), (Release::V0_2, 1, 5), (Release::V0_3, 2, 6)]
+        {
+            assert_eq!((release.level(), release.record_version()), (level, version));
+            assert_eq!(Release::from_level(level), release);
+        }
+    }
+
+    #[test]
+    fn a_later_release_counts_as_this_one() {
+        assert_eq!(Release::from_level(Release::CURRENT.level() + 1), Release::CURRENT);
     }
 }

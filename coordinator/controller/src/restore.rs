@@ -404,6 +404,10 @@ mod tests {
             upgraded.run(compacted.clone()).unwrap_err().to_string().contains("finalize-upgrade")
         );
         upgraded.run(restore()).unwrap();
+        assert_eq!(upgraded.image.finalized_release(), crate::Release::V0_1);
+        let mut previous = Cluster::with_settings(3, &ENABLED).formed_by(crate::Release::V0_2);
+        previous.run(compacted.clone()).unwrap();
+        assert_eq!(previous.image.finalized_release(), crate::Release::V0_2);
         Cluster::with_settings(3, &ENABLED).run(compacted).unwrap();
     }
 

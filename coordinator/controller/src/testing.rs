@@ -10,7 +10,9 @@ use super::error::ControllerError;
 use super::features::ottla_features;
 use super::image::MetadataImage;
 use super::record::MetadataRecord;
+use super::release::Release;
 use super::settings::ControllerSettings;
+use super::upgrade::finalizing_record;
 
 /// A cluster whose log is a vector.
 #[derive(Debug)]
@@ -48,8 +50,19 @@ impl Cluster {
     }
 
     /// The cluster as if 0.1.0 had formed it.
-    pub(super) fn unfinalized(mut self) -> Self {
-        self.log.retain(|record| *record != super::upgrade::finalizing_record());
+    pub(super) fn unfinalized(self) -> Self {
+        self.formed_by(Release::V0_1)
+    }
+
+    /// The cluster as if `release` had formed it.
+    pub(super) fn formed_by(mut self, release: Release) -> Self {
+        let current = finalizing_record(Release::CURRENT);
+        let at = self.log.iter().position(|record| *record == current).unwrap();
+        if release == Release::V0_1 {
+            self.log.remove(at);
+        } else {
+            self.log[at] = finalizing_record(release);
+        }
         self.image = MetadataImage::default();
         self.image.apply_all(&self.log).unwrap();
         self

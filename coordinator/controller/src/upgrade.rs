@@ -37,8 +37,8 @@ impl MetadataImage {
     }
 }
 
-pub(super) fn finalizing_record() -> MetadataRecord {
-    MetadataRecord::Feature { name: RELEASE_FEATURE.to_owned(), level: Release::CURRENT.level() }
+pub(super) fn finalizing_record(release: Release) -> MetadataRecord {
+    MetadataRecord::Feature { name: RELEASE_FEATURE.to_owned(), level: release.level() }
 }
 
 pub(super) fn check_registration(
@@ -96,18 +96,27 @@ impl Command for FinalizeUpgrade {
                 format!("Every node must run {}, but {}.", Release::CURRENT, problems.join("; "));
             return Decision::reply_only(Err(ControllerError::InvalidRequest(text)));
         }
-        Decision { records: vec![finalizing_record()], reply: Ok(before) }
+        Decision { records: vec![finalizing_record(Release::CURRENT)], reply: Ok(before) }
             .validated(self.validation)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::model::Uuid;
+    use ottla_protocol::model::{Timestamp, Uuid};
 
     use super::*;
+    use crate::backup::Backup;
     use crate::testing::{Cluster, code_and_message};
     use crate::{RegisterBroker, UnregisterBroker};
+
+    const EARLIER: [Release; 2] = [Release::V0_1, Release::V0_2];
+    const FORMATS_OF_0_2: [StoredFormat; 4] = [
+        StoredFormat::CompactedRestorePoint,
+        StoredFormat::ProtobufEdition,
+        StoredFormat::Mirror,
+        StoredFormat::IcebergKey,
+    ];
 
     /// Brokers 0 and 1 and the controller 9 have reported this release.
     fn finalize(cluster: &Cluster) -> FinalizeUpgrade {
@@ -119,58 +128,112 @@ mod tests {
         }
     }
 
-    #[test]
-    fn an_older_silent_or_restarted_node_prevents_finalizing() {
-        let mut cluster = Cluster::new(2).unfinalized();
-        for id in [1, 9] {
-            let mut command = finalize(&cluster);
-            command.releases.insert(NodeId(id), Release::V0_1);
-            assert!(
-                code_and_message(cluster.run(command.clone()))
-                    .1
-                    .contains(&format!("node {id} runs 0.1.0"))
-            );
-            command.releases.remove(&NodeId(id));
-            assert!(
-                code_and_message(cluster.run(command))
-                    .1
-                    .contains(&format!("node {id} does not respond"))
-            );
+    /// The registration of broker 5. 0.1.0 does not name its release.
+    fn register(release: Release) -> RegisterBroker {
+        let mut features = BTreeMap::new();
+        if release > Release::V0_1 {
+            features.insert(RELEASE_FEATURE.to_owned(), (0, release.level()));
         }
-        let outdated = finalize(&cluster);
-        cluster.add_broker(1, None);
-        assert!(code_and_message(cluster.run(outdated)).1.contains("node 1 has just restarted"));
-        assert_eq!(cluster.image.finalized_release(), Release::V0_1);
-    }
-
-    #[test]
-    fn finalizing_allows_new_formats_and_refuses_older_brokers() {
-        let older = RegisterBroker {
+        RegisterBroker {
             id: NodeId(5),
             incarnation: Uuid::from_u128(5),
             rack: None,
             endpoints: Vec::new(),
-            features: BTreeMap::new(),
+            features,
             directories: Vec::new(),
+        }
+    }
+
+    /// The highest format version among the records.
+    fn newest_version(records: &[MetadataRecord]) -> u64 {
+        let version = |record: &MetadataRecord| {
+            let json: serde_json::Value =
+                serde_json::from_slice(&record.encode().unwrap()).unwrap();
+            json["v"].as_u64().unwrap()
         };
-        let refusal = Err(ControllerError::ReleaseTooOld { finalized: Release::CURRENT });
-        assert_eq!(Cluster::new(2).run(older.clone()), refusal, "a new cluster is finalized");
+        records.iter().map(version).max().unwrap()
+    }
 
-        let mut cluster = Cluster::new(2).unfinalized();
-        assert_eq!(
-            cluster.run(FinalizeUpgrade { validation: Validation::Only, ..finalize(&cluster) }),
-            Ok(Release::V0_1)
-        );
-        assert!(cluster.image.require_format(StoredFormat::ProtobufEdition).is_err());
-        cluster.run(older.clone()).unwrap();
-        cluster.run(UnregisterBroker { id: older.id }).unwrap();
+    #[test]
+    fn an_older_silent_or_restarted_node_prevents_finalizing() {
+        for (release, name) in [(Release::V0_1, "0.1.0"), (Release::V0_2, "0.2.0")] {
+            let mut cluster = Cluster::new(2).formed_by(release);
+            for id in [1, 9] {
+                let mut command = finalize(&cluster);
+                command.releases.insert(NodeId(id), release);
+                assert_eq!(
+                    code_and_message(cluster.run(command.clone())).1,
+                    format!("Every node must run 0.3.0, but node {id} runs {name}: upgrade it.")
+                );
+                command.releases.remove(&NodeId(id));
+                let refusal = code_and_message(cluster.run(command)).1;
+                assert!(refusal.contains(&format!("node {id} does not respond")), "{refusal}");
+            }
+            let outdated = finalize(&cluster);
+            cluster.add_broker(1, None);
+            let refusal = code_and_message(cluster.run(outdated)).1;
+            assert!(refusal.contains("node 1 has just restarted"), "{refusal}");
+            assert_eq!(cluster.image.finalized_release(), release);
+        }
+    }
 
-        assert_eq!(cluster.run(finalize(&cluster)), Ok(Release::V0_1));
-        assert!(cluster.log.last().unwrap().encode().unwrap().starts_with(br#"{"v":5,"#));
-        assert_eq!(cluster.image.require_format(StoredFormat::ProtobufEdition), Ok(()));
-        assert_eq!(cluster.run(older), refusal);
-        let repeated = FinalizeUpgrade { releases: BTreeMap::new(), ..finalize(&cluster) };
-        assert_eq!((cluster.run(repeated), cluster.delta.records), (Ok(Release::CURRENT), 0));
-        cluster.check_replay();
+    #[test]
+    fn a_new_cluster_is_finalized() {
+        let mut cluster = Cluster::new(2);
+        for release in EARLIER {
+            let refusal = cluster.run(register(release)).unwrap_err().to_string();
+            assert!(refusal.contains("has finalized release 0.3.0"), "{refusal}");
+        }
+        cluster.run(register(Release::CURRENT)).unwrap();
+    }
+
+    #[test]
+    fn the_finalized_release_can_return_until_this_one_is_finalized() {
+        for release in EARLIER {
+            let mut cluster = Cluster::new(2).formed_by(release);
+            let dry_run = FinalizeUpgrade { validation: Validation::Only, ..finalize(&cluster) };
+            assert_eq!(cluster.run(dry_run), Ok(release));
+            for joining in [Release::CURRENT, Release::V0_2, release] {
+                cluster.run(register(joining)).unwrap();
+                cluster.run(UnregisterBroker { id: NodeId(5) }).unwrap();
+            }
+            let readable = u64::from(release.record_version());
+            assert!(newest_version(&cluster.log) <= readable);
+            assert!(newest_version(&cluster.image.snapshot()) <= readable);
+
+            assert_eq!(cluster.run(finalize(&cluster)), Ok(release));
+            assert_eq!(newest_version(&cluster.log), 6);
+            assert_eq!(newest_version(&cluster.image.snapshot()), 6);
+            let refusal = Err(ControllerError::ReleaseTooOld { finalized: Release::CURRENT });
+            assert_eq!(cluster.run(register(release)), refusal);
+            let repeated = FinalizeUpgrade { releases: BTreeMap::new(), ..finalize(&cluster) };
+            assert_eq!((cluster.run(repeated), cluster.delta.records), (Ok(Release::CURRENT), 0));
+            cluster.check_replay();
+        }
+    }
+
+    #[test]
+    fn a_format_needs_only_its_own_release_to_be_finalized() {
+        let mut oldest = Cluster::new(2).formed_by(Release::V0_1);
+        let mut previous = Cluster::new(2).formed_by(Release::V0_2);
+        for format in FORMATS_OF_0_2 {
+            let refusal = code_and_message(oldest.image.require_format(format)).1;
+            assert!(refusal.contains("would prevent a rollback to 0.1.0"), "{refusal}");
+            assert_eq!(previous.image.require_format(format), Ok(()));
+        }
+        let refusal = Err(ControllerError::ReleaseTooOld { finalized: Release::V0_2 });
+        assert_eq!(previous.run(register(Release::V0_1)), refusal);
+
+        oldest.run(finalize(&oldest)).unwrap();
+        for format in FORMATS_OF_0_2 {
+            assert_eq!(oldest.image.require_format(format), Ok(()));
+        }
+    }
+
+    #[test]
+    fn a_backup_omits_the_finalized_release() {
+        let backup = Backup::encode(&Cluster::new(2).image, Timestamp(7), "0.3.0").unwrap();
+        let image = Backup::decode(&backup).unwrap().image;
+        assert_eq!(image.finalized_release(), Release::V0_1);
     }
 }

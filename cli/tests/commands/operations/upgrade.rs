@@ -5,7 +5,9 @@ use std::path::Path;
 
 use ottla_harness::blocking::TestCluster;
 
-use super::{await_success, ottla};
+use super::{await_success, ottla, run_until};
+
+const EDITION_SCHEMA: &str = "edition = \"2023\"; message A { int32 a = 1; }";
 
 fn copy(from: &Path, to: &Path) {
     if from.is_dir() {
@@ -18,46 +20,92 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
+/// Copies a directory of `tests/integration/earlier`.
+fn copy_sample(name: &str, to: &Path) {
+    let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/integration/earlier");
+    copy(&samples.join(name), to);
+}
+
+/// Whether the metadata log has a record of this format version.
+fn has_record_version(data: &Path, version: u32) -> bool {
+    let log = fs::read(data.join("__cluster_metadata-0/00000000000000000000.log")).unwrap();
+    String::from_utf8_lossy(&log).contains(&format!("{{\"v\":{version},"))
+}
+
+/// The release that `cluster health` names for a rollback.
+fn rollback_release(cluster: &TestCluster) -> Option<String> {
+    let notes = await_success(cluster, "cluster health").err;
+    let (_, rest) = notes.split_once("can still be rolled back to ")?;
+    assert!(rest.contains("finalize-upgrade"), "{notes}");
+    rest.split(';').next().map(str::to_owned)
+}
+
 #[test]
 fn an_upgraded_cluster_holds_back_new_formats_until_it_is_finalized() {
     let dir = tempfile::tempdir().unwrap();
     let (data, schema) = (dir.path().join("data"), dir.path().join("a.proto"));
-    copy(
-        &Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/integration/earlier/format-1"),
-        &data,
-    );
-    fs::write(&schema, "edition = \"2023\"; message A { int32 a = 1; }").unwrap();
+    copy_sample("format-1", &data);
+    fs::write(&schema, EDITION_SCHEMA).unwrap();
     let builder = TestCluster::builder()
         .data_dir(&data)
         .config("ottla.schema.registry.listener", "127.0.0.1:0");
     let mut cluster = builder.start_blocking().unwrap();
     let register = format!("schema register a {}", schema.display());
-    let reminds = |cluster: &TestCluster| {
-        await_success(cluster, "cluster health").err.contains("finalize-upgrade")
-    };
 
     assert_eq!(
         await_success(&cluster, "cluster finalize-upgrade --dry-run --format tsv").out,
-        "0.1.0\t0.2.0\n"
+        "0.1.0\t0.3.0\n"
     );
     assert_eq!(ottla(&cluster, "cluster finalize-upgrade").code, 2, "it needs consent");
-    assert!(reminds(&cluster));
+    assert_eq!(rollback_release(&cluster).as_deref(), Some("0.1.0"));
     let refused = ottla(&cluster, &register).err;
     assert!(refused.contains("would prevent a rollback to 0.1.0"), "{refused}");
+    assert!(!has_record_version(&data, 5) && !has_record_version(&data, 6));
 
     await_success(&cluster, "cluster finalize-upgrade --yes");
     cluster.restart().unwrap();
-    assert!(!reminds(&cluster));
+    assert_eq!(rollback_release(&cluster), None);
     await_success(&cluster, &register);
     assert!(await_success(&cluster, "cluster finalize-upgrade").err.contains("nothing to do"));
 }
 
 #[test]
+fn the_formats_of_a_finalized_release_need_no_second_finalizing() {
+    let dir = tempfile::tempdir().unwrap();
+    let [data, store, schema] = ["data", "store", "a.proto"].map(|name| dir.path().join(name));
+    copy_sample("format-5", &data);
+    fs::create_dir(&store).unwrap();
+    fs::write(&schema, EDITION_SCHEMA).unwrap();
+    let source = TestCluster::builder().topic("events", 1).start_blocking().unwrap();
+    source.produce("events", 0, &[(b"k", b"copied")]).unwrap();
+    let client = format!("bootstrap.servers={}", source.bootstrap());
+    fs::write(dir.path().join("old.properties"), client).unwrap();
+    let builder = TestCluster::builder()
+        .data_dir(&data)
+        .config("ottla.schema.registry.listener", "127.0.0.1:0")
+        .config("ottla.mirror.config.dir", dir.path().to_str().unwrap())
+        .config("ottla.iceberg.store", &format!("file://{}", store.display()));
+    let mut cluster = builder.start_blocking().unwrap();
+
+    await_success(&cluster, &format!("schema register a {}", schema.display()));
+    await_success(&cluster, "topic set orders ottla.iceberg.mode=raw");
+    await_success(&cluster, "mirror create old --topics events");
+    run_until(&cluster, "consume events -e", |output| output.out == "copied\n");
+    cluster.restart().unwrap();
+    assert_eq!(rollback_release(&cluster).as_deref(), Some("0.2.0"));
+    assert!(has_record_version(&data, 5) && !has_record_version(&data, 6));
+
+    let finalized = await_success(&cluster, "cluster finalize-upgrade --yes --format tsv");
+    assert_eq!(finalized.out, "0.2.0\t0.3.0\n");
+    assert_eq!(rollback_release(&cluster), None);
+    assert!(has_record_version(&data, 6));
+}
+
+#[test]
 fn the_data_of_each_release_opens_whole() {
-    for (format, is_finalized) in [("format-4", false), ("format-5", true)] {
+    for (format, rollback) in [("format-4", Some("0.1.0")), ("format-5", Some("0.2.0"))] {
         let dir = tempfile::tempdir().unwrap();
-        let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/integration/earlier");
-        copy(&stored.join(format), dir.path());
+        copy_sample(format, dir.path());
         let builder = TestCluster::builder()
             .data_dir(dir.path())
             .config("offsets.retention.minutes", "2000000000")
@@ -73,8 +121,7 @@ fn the_data_of_each_release_opens_whole() {
             let printed = await_success(&cluster, command).out;
             assert!(printed.contains(wanted), "{format}: {command}: {printed}");
         }
-        let health = await_success(&cluster, "cluster health").err;
-        assert_eq!(health.contains("finalize-upgrade"), !is_finalized, "{format}: {health}");
+        assert_eq!(rollback_release(&cluster).as_deref(), rollback, "{format}");
     }
 }
 
@@ -89,8 +136,7 @@ fn users_acls_quotas_and_tokens_of_earlier_formats_are_kept() {
     for (format, login) in [("format-2", user), ("format-3", user), ("format-3", token)] {
         let dir = tempfile::tempdir().unwrap();
         let (data, file) = (dir.path().join("data"), dir.path().join("client.properties"));
-        let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/integration/earlier");
-        copy(&stored.join(format), &data);
+        copy_sample(format, &data);
         fs::write(&file, format!("{client} {login};")).unwrap();
         let builder = TestCluster::builder()
             .data_dir(&data)
