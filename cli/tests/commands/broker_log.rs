@@ -1,40 +1,36 @@
 //! Tests of the broker's log output.
 
 use std::io::{BufRead, BufReader, Lines, Write};
-use std::process::{Child, ChildStderr, Command, Stdio};
+use std::process::{ChildStderr, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
+
+use crate::process::Broker;
 
 const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
 
 /// A running `ottla dev`; killed when the test fails.
 struct Server {
-    child: Child,
-    bootstrap: String,
+    broker: Broker,
     log: Lines<BufReader<ChildStderr>>,
 }
 
 impl Server {
     fn start(flags: &[&str]) -> Self {
-        let mut child = Command::new(OTTLA)
-            .args(["dev", "--port", "0", "--print", "json"])
-            .args(flags)
-            .env_clear()
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut line = String::new();
-        BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
-        let ready: Value = serde_json::from_str(&line).unwrap();
-        let log = BufReader::new(child.stderr.take().unwrap()).lines();
-        Self { child, bootstrap: ready["bootstrap"].as_str().unwrap().to_owned(), log }
+        let mut command = Command::new(OTTLA);
+        command.args(["dev", "--port", "0", "--print", "json"]).args(flags).env_clear();
+        let mut broker = Broker::start(command.stderr(Stdio::piped()));
+        let log = BufReader::new(broker.process.0.stderr.take().unwrap()).lines();
+        Self { broker, log }
     }
 
     fn run(&self, line: &str, input: &str) {
         let mut command = Command::new(OTTLA);
-        command.args(line.split(' ')).args(["--bootstrap-server", &self.bootstrap]).env_clear();
+        command
+            .args(line.split(' '))
+            .args(["--bootstrap-server", &self.broker.bootstrap])
+            .env_clear();
         let mut child = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -48,15 +44,8 @@ impl Server {
 
     /// Stops the server and returns its whole log.
     fn stop(mut self) -> Vec<Value> {
-        kill_process(Pid::from_child(&self.child), Signal::TERM).unwrap();
+        kill_process(Pid::from_child(&self.broker.process.0), Signal::TERM).unwrap();
         self.log.by_ref().map(|line| serde_json::from_str(&line.unwrap()).unwrap()).collect()
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _gone_already = self.child.kill();
-        let _reaped_already = self.child.wait();
     }
 }
 

@@ -1,20 +1,9 @@
 //! Tests that a broker and its clients accept the files that `cert dev` creates.
 
-use std::io::{BufRead as _, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 
-use serde_json::Value;
-
-/// Killed when the test ends.
-struct Server(Child);
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _gone_already = self.0.kill();
-        let _reaped_already = self.0.wait();
-    }
-}
+use crate::process::{Broker, Process};
 
 fn ottla(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
@@ -27,16 +16,12 @@ fn output_text(output: &Output) -> String {
 }
 
 /// Starts a broker with the directory's config on a free port. Returns it with its address.
-fn start(dir: &Path) -> (Server, String) {
+fn start(dir: &Path) -> (Process, String) {
     let config = dir.join("broker.properties");
     let mut command = ottla(&["dev", "--print", "json", "--config", config.to_str().unwrap()]);
     command.args(["--set", "listeners=SSL://localhost:0", "--set", "ottla.http.listener="]);
-    let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
-    let mut line = String::new();
-    BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
-    let server = Server(child);
-    let ready: Value = serde_json::from_str(&line).unwrap();
-    (server, ready["bootstrap"].as_str().unwrap().to_owned())
+    let broker = Broker::start(&mut command);
+    (broker.process, broker.bootstrap)
 }
 
 #[test]

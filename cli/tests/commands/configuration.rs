@@ -1,8 +1,7 @@
 //! Tests of server configuration: `config check`, config providers, ignored settings and log levels.
 
-use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::IncrementalAlterConfigsRequest;
@@ -11,6 +10,8 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_client::{Client, ClientOptions};
+
+use crate::process::{Broker, Process};
 
 const PROVIDER: &str = "config.providers=env
 config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider
@@ -43,32 +44,17 @@ fn write(dir: &Path, settings: &str) {
     std::fs::write(dir.join("server.properties"), format!("{BASE}{settings}")).unwrap();
 }
 
-/// A server whose log goes to the file `log`. It is killed when it is dropped.
-struct Server(Child);
-
-impl Server {
-    /// The server and its bootstrap address, or the log of a start that failed.
-    fn start(dir: &Path, args: &str) -> Result<(Self, String), String> {
-        let file = std::fs::File::create(dir.join("log")).unwrap();
-        let mut server =
-            Self(command(dir, args).stdout(Stdio::piped()).stderr(file).spawn().unwrap());
-        let mut line = String::new();
-        BufReader::new(server.0.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        let ready: serde_json::Value = serde_json::from_str(&line).map_err(|_| log(dir))?;
-        Ok((server, ready["bootstrap"].as_str().unwrap().to_owned()))
-    }
-
-    fn serve(dir: &Path, settings: &str) -> Result<(Self, String), String> {
-        write(dir, settings);
-        Self::start(dir, "serve -c server.properties")
-    }
+/// Starts a server whose log goes to the file `log`. Returns it with its bootstrap address, or the log of a
+/// start that failed.
+fn start(dir: &Path, args: &str) -> Result<(Process, String), String> {
+    let file = std::fs::File::create(dir.join("log")).unwrap();
+    let broker = Broker::try_start(command(dir, args).stderr(file)).ok_or_else(|| log(dir))?;
+    Ok((broker.process, broker.bootstrap))
 }
 
-impl Drop for Server {
-    fn drop(&mut self) {
-        self.0.kill().ok();
-        self.0.wait().ok();
-    }
+fn serve(dir: &Path, settings: &str) -> Result<(Process, String), String> {
+    write(dir, settings);
+    start(dir, "serve -c server.properties")
 }
 
 fn log(dir: &Path) -> String {
@@ -101,7 +87,7 @@ listener.name.sasl_plaintext.scram-sha-256.sasl.jaas.config=x.ScramLoginModule r
         write(dir.path(), &settings);
         let (exit, printed) = run(dir.path(), "config check server.properties");
         assert!(exit == Some(3) && printed.contains(cause), "{settings}: {printed}");
-        let log = Server::serve(dir.path(), &settings).err().expect(&settings);
+        let log = serve(dir.path(), &settings).err().expect(&settings);
         assert!(log.contains(cause), "{settings}: {log}");
     }
 }
@@ -118,11 +104,11 @@ fn config_check_creates_no_files() {
 #[test]
 fn an_existing_open_cluster_starts_with_a_warning() {
     let dir = tempfile::tempdir().unwrap();
-    drop(Server::serve(dir.path(), QUORUM).unwrap());
+    drop(serve(dir.path(), QUORUM).unwrap());
     write(dir.path(), &format!("{QUORUM}{AUTHORIZER}"));
     let (exit, printed) = run(dir.path(), "config check server.properties");
     assert!(exit == Some(0) && printed.contains("warning: the controller listener"), "{printed}");
-    let _server = Server::start(dir.path(), "serve -c server.properties").unwrap();
+    let _server = start(dir.path(), "serve -c server.properties").unwrap();
     assert!(log(dir.path()).contains("has no authentication"));
 }
 
@@ -131,7 +117,7 @@ fn a_placeholder_is_resolved_and_its_value_is_never_shown() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let settings = format!("{PROVIDER}{SASL}\"${{env:PASSWORD}}\";");
-    let (_server, address) = Server::serve(dir, &settings).unwrap();
+    let (_server, address) = serve(dir, &settings).unwrap();
     let client = format!(
         "{PROVIDER}bootstrap.servers={address}\nsecurity.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n\
          sasl.jaas.config=x.PlainLoginModule required username=\"admin\" password=\"${{env:PASSWORD}}\";"
@@ -163,7 +149,7 @@ fn ignored_security_and_data_settings_are_warnings_everywhere() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let settings = "authorizer.class=x\nmetadata.log.dir=fast\nnum.io.threads=4\n";
-    let (_server, address) = Server::serve(dir, settings).unwrap();
+    let (_server, address) = serve(dir, settings).unwrap();
     run(dir, &format!("topic create t -b {address}"));
     let (_, set) =
         run(dir, &format!("config set --topic t unclean.leader.election.enable=true -b {address}"));
@@ -206,7 +192,7 @@ async fn alter_logger(
 #[tokio::test]
 async fn every_broker_changes_its_log_levels_while_it_runs() {
     let dir = tempfile::tempdir().unwrap();
-    let (_server, addresses) = Server::start(dir.path(), "dev --brokers 2 --port 0").unwrap();
+    let (_server, addresses) = start(dir.path(), "dev --brokers 2 --port 0").unwrap();
     let client = Client::connect(ClientOptions::to(addresses.split(','))).await.unwrap();
     // A broker is ready once the controller has unfenced it, which the other broker may learn later.
     let deadline = Instant::now() + Duration::from_secs(60);
@@ -237,8 +223,8 @@ async fn every_broker_changes_its_log_levels_while_it_runs() {
 fn an_unset_balance_mode_shows_the_mode_in_effect() {
     for (created_with, mode) in [("", "on"), ("ottla.balance=off", "off")] {
         let dir = tempfile::tempdir().unwrap();
-        drop(Server::serve(dir.path(), &format!("node.id=1\n{created_with}")).unwrap());
-        let (_server, address) = Server::serve(dir.path(), "node.id=1").unwrap();
+        drop(serve(dir.path(), &format!("node.id=1\n{created_with}")).unwrap());
+        let (_server, address) = serve(dir.path(), "node.id=1").unwrap();
         let line = format!("config get --broker 1 ottla.balance --format tsv -b {address}");
         let (_, printed) = run(dir.path(), &line);
         assert!(printed.contains(&format!("\t{mode}\tDEFAULT_CONFIG")), "{printed}");

@@ -1,21 +1,13 @@
 //! Tests of `consume --group`: coordinator failover, leaving the group on a signal, and removing members.
 
 use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use ottla_harness::blocking::TestCluster;
 use rustix::process::{Pid, Signal, kill_process};
 
-/// A process that is killed when the test ends or fails.
-struct Consumer(Child);
-
-impl Drop for Consumer {
-    fn drop(&mut self) {
-        self.0.kill().ok();
-        self.0.wait().ok();
-    }
-}
+use crate::process::Process;
 
 fn ottla(bootstrap: &str, args: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
@@ -49,7 +41,7 @@ fn a_group_consumer_survives_the_loss_of_its_coordinator() {
         .unwrap();
     let bootstrap = cluster.bootstrap().to_owned();
     cluster.produce("t", 0, &[(b"", b"before")]).unwrap();
-    let mut consumer = Consumer(
+    let mut consumer = Process(
         ottla(
             &bootstrap,
             "consume t -o start --group g -X session.timeout.ms=30000 -X heartbeat.interval.ms=50",
@@ -76,7 +68,7 @@ fn a_stopped_consumer_leaves_its_group() {
     cluster.produce("t", 0, &[(b"", b"first")]).unwrap();
     for signal in [Signal::TERM, Signal::INT] {
         let mut consumer =
-            Consumer(ottla(cluster.bootstrap(), "consume t -o start --group g").spawn().unwrap());
+            Process(ottla(cluster.bootstrap(), "consume t -o start --group g").spawn().unwrap());
         let mut lines = BufReader::new(consumer.0.stdout.take().unwrap()).lines();
         assert_eq!(lines.next().unwrap().unwrap(), "first");
         let described = ottla(cluster.bootstrap(), "group describe g").output().unwrap();
@@ -107,7 +99,7 @@ fn stopped_members_are_removed_by_instance_id_or_all_at_once() {
         [("group.instance.id=a", "a"), ("group.instance.id=a", "--all"), ("client.id=a", "--all")]
     {
         let line = format!("consume t -o start -g g -X enable.auto.commit=false -X {setting}");
-        let mut consumer = Consumer(ottla(cluster.bootstrap(), &line).spawn().unwrap());
+        let mut consumer = Process(ottla(cluster.bootstrap(), &line).spawn().unwrap());
         let mut lines = BufReader::new(consumer.0.stdout.take().unwrap()).lines();
         assert_eq!(lines.next().unwrap().unwrap(), "first");
         drop(consumer);
@@ -135,7 +127,7 @@ fn the_member_that_blocks_a_rebalance_is_shown_and_removed_by_its_id() {
     let consume = |client: &str| {
         let settings = "-X enable.auto.commit=false -X session.timeout.ms=300000";
         let line = format!("consume t -o start -g g {settings} -X client.id={client}");
-        let mut consumer = Consumer(ottla(cluster.bootstrap(), &line).spawn().unwrap());
+        let mut consumer = Process(ottla(cluster.bootstrap(), &line).spawn().unwrap());
         let lines = BufReader::new(consumer.0.stdout.take().unwrap()).lines();
         (consumer, lines)
     };

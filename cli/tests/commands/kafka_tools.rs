@@ -8,30 +8,19 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::Value;
+
+use crate::process::{self, Process};
 
 const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
 const RECORDED_OUTPUT: &str = include_str!("kafka_tools/answers.txt");
 
-/// Killed when the test ends.
-struct Process(Child);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _gone_already = self.0.kill();
-        let _reaped_already = self.0.wait();
-    }
-}
-
-struct Broker {
-    address: String,
-    _process: Process,
-}
+struct Broker(process::Broker);
 
 impl Broker {
     /// Starts a broker with the settings under which the output was recorded.
     fn start() -> Self {
-        let mut child = Command::new(OTTLA)
+        let mut command = Command::new(OTTLA);
+        command
             .args(["dev", "--port", "0", "--print", "json"])
             .args([
                 "--set",
@@ -43,19 +32,12 @@ impl Broker {
                 "--set",
                 "offsets.topic.num.partitions=1",
             ])
-            .env_clear()
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut line = String::new();
-        BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        let process = Process(child);
-        let ready: Value = serde_json::from_str(&line).unwrap();
-        Self { address: ready["bootstrap"].as_str().unwrap().to_owned(), _process: process }
+            .env_clear();
+        Self(process::Broker::start(&mut command))
     }
 
     fn spawn(&self, line: &str) -> Child {
-        let line = line.replace('@', &format!("--bootstrap-server={}", self.address));
+        let line = line.replace('@', &format!("--bootstrap-server={}", self.0.bootstrap));
         let mut command = Command::new(OTTLA);
         command.args(line.split(' ')).env_clear();
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
@@ -128,7 +110,7 @@ fn the_output_matches_that_of_kafkas_tools() {
             case.lines().filter(|line| line.starts_with('>') || line.starts_with("exit "));
         let (out, err, code) = broker.run(command, &input);
         let printed =
-            out.lines().map(|line| format!(">{}", line.replace(&broker.address, "HOST:PORT")));
+            out.lines().map(|line| format!(">{}", line.replace(&broker.0.bootstrap, "HOST:PORT")));
         let ours = normalize(
             command,
             printed.chain((code != 0).then(|| format!("exit {code}"))).collect(),
@@ -186,7 +168,7 @@ fn an_option_that_would_be_ignored_is_rejected() {
 #[test]
 fn older_option_names_work_and_an_expression_spares_internal_topics() {
     let broker = Broker::start();
-    let produce = format!("kafka-console-producer --broker-list {} --topic t", broker.address);
+    let produce = format!("kafka-console-producer --broker-list {} --topic t", broker.0.bootstrap);
     broker
         .ok(&format!("{produce} --property parse.key=true --producer-property acks=1"), "k\tv\r\n");
     let consume =

@@ -16,6 +16,7 @@ mod mirror_sources;
 mod mirrors;
 mod offline;
 mod operations;
+mod process;
 mod records;
 mod restore;
 mod schemas;

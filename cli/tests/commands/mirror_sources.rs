@@ -1,10 +1,10 @@
 //! Tests that a mirror logs in to its source in every supported way, and keeps the credentials to itself.
 
 use std::fs::{self, File};
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
@@ -15,13 +15,14 @@ use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
 use serde_json::{Value, json};
 
+use crate::process::Broker;
+
 const SECRET: &str = "streng-geheim";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The broker that mirrors, in a directory with its client files, data and log.
 struct Destination {
-    child: Child,
-    bootstrap: String,
+    broker: Broker,
     dir: tempfile::TempDir,
 }
 
@@ -37,12 +38,8 @@ impl Destination {
         let args = "dev --print json --port 0 --data data --log debug \
                     --set ottla.mirror.config.dir=. --set ottla.http.listener= --no-schema-registry";
         let log = File::create(dir.path().join("log")).unwrap();
-        let child = ottla(dir.path(), args).stdout(Stdio::piped()).stderr(log).spawn().unwrap();
-        let mut broker = Self { child, bootstrap: String::new(), dir };
-        let line = BufReader::new(broker.child.stdout.as_mut().unwrap()).lines().next();
-        let ready: Value = serde_json::from_str(&line.unwrap().unwrap()).unwrap();
-        broker.bootstrap = ready["bootstrap"].as_str().unwrap().to_owned();
-        broker
+        let broker = Broker::start(ottla(dir.path(), args).stderr(log));
+        Self { broker, dir }
     }
 
     /// Writes a client file with one line for each word of `settings`.
@@ -52,8 +49,10 @@ impl Destination {
     }
 
     fn run(&self, args: &str) -> Result<String, String> {
-        let output =
-            ottla(self.dir.path(), args).env("OTTLA_BROKERS", &self.bootstrap).output().unwrap();
+        let output = ottla(self.dir.path(), args)
+            .env("OTTLA_BROKERS", &self.broker.bootstrap)
+            .output()
+            .unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(!text.contains(SECRET), "{text}");
         if output.status.success() { Ok(text) } else { Err(text) }
@@ -67,13 +66,6 @@ impl Destination {
                 Err(text) => assert!(Instant::now() < deadline, "{args}: {text}"),
             }
         }
-    }
-}
-
-impl Drop for Destination {
-    fn drop(&mut self) {
-        let _gone_already = self.child.kill();
-        let _reaped_already = self.child.wait();
     }
 }
 

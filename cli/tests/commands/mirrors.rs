@@ -1,12 +1,12 @@
 //! Tests of `mirror`, `dev --mirror` and `user import`, with Ottla as the source.
 
-use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use ottla_harness::Builder;
 use ottla_harness::blocking::TestCluster;
-use serde_json::Value;
+
+use crate::process::Broker;
 
 const SCRAM: &str = "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=SCRAM-SHA-512";
 
@@ -166,15 +166,13 @@ fn dev_keeps_its_mirror_paused_and_leaves_no_client_file() {
     for phase in ["mirroring", "paused"] {
         let mut dev = command(&line);
         dev.arg(data.path()).env("TMPDIR", temp.path());
-        let mut dev = dev.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let ready = BufReader::new(dev.stdout.take().unwrap()).lines().next().unwrap().unwrap();
-        let ready: Value = serde_json::from_str(&ready).unwrap();
-        let new = ready["bootstrap"].as_str().unwrap();
+        let mut dev = Broker::start(dev.stdin(Stdio::piped()));
+        let new = dev.bootstrap.as_str();
         expect(new, "mirror status --wait", 0, &format!("source\torders\t{phase}\t1\t0\t0"));
         expect(new, "mirror pause source", 0, "");
         assert_eq!(temp.path().read_dir().unwrap().count(), 1);
         // This closes its stdin.
-        assert!(dev.wait().unwrap().success());
+        assert!(dev.process.0.wait().unwrap().success());
         assert_eq!(temp.path().read_dir().unwrap().count(), 0);
     }
 }

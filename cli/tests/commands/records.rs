@@ -2,23 +2,15 @@
 
 use std::fs::OpenOptions;
 use std::io::{Read, Write};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use ottla_harness::blocking::TestCluster;
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::process::Process;
+
 const TIMEOUT: Duration = Duration::from_secs(60);
-
-/// A process that is killed when the test ends or fails.
-struct Process(Child);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.0.kill().ok();
-        self.0.wait().ok();
-    }
-}
 
 impl Process {
     fn start(cluster: &TestCluster, args: &str) -> Self {

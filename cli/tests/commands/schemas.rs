@@ -5,14 +5,15 @@ mod input_files;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use ottla_harness::blocking::TestCluster;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
-use serde_json::Value;
+
+use crate::process::{Broker, Process};
 
 const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
 const ORDER: &str = r#"{"type":"record","name":"Order","fields":[{"name":"id","type":"long"}]}"#;
@@ -20,17 +21,10 @@ const CART: &str = r#"{"type":"record","name":"Cart","fields":[{"name":"order","
 
 /// A running `ottla dev`, and a directory with schema files in which commands run.
 struct Dev {
-    child: Child,
+    _process: Process,
     bootstrap: String,
     url: String,
     directory: tempfile::TempDir,
-}
-
-impl Drop for Dev {
-    fn drop(&mut self) {
-        self.child.kill().ok();
-        self.child.wait().ok();
-    }
 }
 
 impl Dev {
@@ -40,17 +34,10 @@ impl Dev {
 
     fn start_with(mut command: Command, flags: &[&str]) -> Self {
         command.args(["dev", "--port", "0", "--print", "json"]).args(flags).env_clear();
-        let mut dev = Self {
-            child: command.stdout(Stdio::piped()).spawn().unwrap(),
-            bootstrap: String::new(),
-            url: String::new(),
-            directory: tempfile::tempdir().unwrap(),
-        };
-        let mut line = String::new();
-        BufReader::new(dev.child.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
-        let ready: Value = serde_json::from_str(&line).unwrap();
-        dev.bootstrap = ready["bootstrap"].as_str().unwrap().to_owned();
-        dev.url = ready["schema_registry"].as_str().unwrap_or_default().to_owned();
+        let Broker { process, bootstrap, ready } = Broker::start(&mut command);
+        let url = ready["schema_registry"].as_str().unwrap_or_default().to_owned();
+        let dev =
+            Self { _process: process, bootstrap, url, directory: tempfile::tempdir().unwrap() };
         dev.write("long.avsc", ORDER);
         dev.write("text.avsc", ORDER.replace("long", "string"));
         dev.write("cart.avsc", CART);

@@ -6,11 +6,12 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::net::UnixDatagram;
-use std::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::{ChildStderr, ChildStdin, Command, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::Value;
+
+use crate::process::{Broker, Process, read_ready};
 
 const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
 /// Enough requests that their responses overflow both socket buffers.
@@ -18,7 +19,7 @@ const REQUESTS: usize = 400;
 
 /// A running `ottla serve`; killed when the test fails.
 struct Server {
-    child: Child,
+    process: Process,
     stdin: Option<ChildStdin>,
     stderr: BufReader<ChildStderr>,
     bootstrap: String,
@@ -33,7 +34,7 @@ impl Server {
     /// Starts the server with `command`, which may be a wrapper that execs it.
     fn start_with(mut command: Command, flags: &[&str]) -> Self {
         let data = tempfile::tempdir().unwrap();
-        let mut child = command
+        command
             .args(["serve", "--print", "json", "--log", "info"])
             .args(["--set", "listeners=PLAINTEXT://127.0.0.1:0"])
             .args(["--set", "ottla.http.listener="])
@@ -41,17 +42,15 @@ impl Server {
             .args(flags)
             .env_clear()
             .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let bootstrap = bootstrap(child.stdout.as_mut().unwrap());
-        let stderr = BufReader::new(child.stderr.take().unwrap());
-        Self { stdin: child.stdin.take(), child, stderr, bootstrap, _data: data }
+            .stderr(Stdio::piped());
+        let Broker { mut process, bootstrap, .. } = Broker::start(&mut command);
+        let stdin = process.0.stdin.take();
+        let stderr = BufReader::new(process.0.stderr.take().unwrap());
+        Self { process, stdin, stderr, bootstrap, _data: data }
     }
 
     fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).unwrap();
+        kill_process(Pid::from_child(&self.process.0), signal).unwrap();
     }
 
     fn wait_for_log(&mut self, text: &str) {
@@ -65,23 +64,8 @@ impl Server {
     /// The exit code; the rest of the log is read, so that it never blocks the process.
     fn wait_for_exit(mut self) -> Option<i32> {
         self.stderr.read_to_end(&mut Vec::new()).unwrap();
-        self.child.wait().unwrap().code()
+        self.process.0.wait().unwrap().code()
     }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _gone_already = self.child.kill();
-        let _reaped_already = self.child.wait();
-    }
-}
-
-/// The address in the line that the server prints when it is ready.
-fn bootstrap(stdout: &mut ChildStdout) -> String {
-    let mut line = String::new();
-    BufReader::new(stdout).read_line(&mut line).unwrap();
-    let ready: Value = serde_json::from_str(&line).unwrap();
-    ready["bootstrap"].as_str().unwrap().to_owned()
 }
 
 /// A DescribeConfigs v1 request for the broker, with synonyms. The response has tens of kilobytes.
@@ -142,7 +126,7 @@ fn a_second_signal_ends_the_drain_at_once() {
     let (_client, _) = stalled_client(&server.bootstrap);
     server.signal(Signal::TERM);
     server.wait_for_log("draining");
-    assert_eq!(server.child.try_wait().unwrap(), None, "it waits for the client");
+    assert_eq!(server.process.0.try_wait().unwrap(), None, "it waits for the client");
     server.signal(Signal::TERM);
     assert_eq!(server.wait_for_exit(), Some(130));
 }
@@ -199,13 +183,14 @@ fn exit_with_parent_stops_the_server_when_the_parent_dies() {
         .spawn()
         .unwrap();
     let mut stdout = shell.stdout.take().unwrap();
-    let bootstrap = bootstrap(&mut stdout);
-    drop(TcpStream::connect(&bootstrap).unwrap());
+    let ready = read_ready(&mut stdout).unwrap();
+    let bootstrap = ready["bootstrap"].as_str().unwrap();
+    drop(TcpStream::connect(bootstrap).unwrap());
     shell.kill().unwrap();
     shell.wait().unwrap();
     // The server holds the write end of this pipe, so EOF means that it has exited.
     stdout.read_to_end(&mut Vec::new()).unwrap();
-    assert!(TcpStream::connect(&bootstrap).is_err(), "the listener is closed");
+    assert!(TcpStream::connect(bootstrap).is_err(), "the listener is closed");
 }
 
 /// Sends a request to the control API of `ottla dev --control`, without reading the response.
@@ -220,18 +205,15 @@ fn send_control_request(control: &str, name: &str, parameters: &str) -> TcpStrea
 
 #[test]
 fn pending_control_requests_do_not_prevent_a_clean_exit() {
-    let mut child = Command::new(OTTLA)
+    let mut command = Command::new(OTTLA);
+    command
         .args(["dev", "--port", "0", "--print", "json", "--log", "error"])
         .args(["--exit-with-parent", "--control"])
         .env_clear()
         .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut line = String::new();
-    BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
-    let ready: Value = serde_json::from_str(&line).unwrap();
+        .stderr(Stdio::piped());
+    let Broker { mut process, ready, .. } = Broker::start(&mut command);
+    let child = &mut process.0;
     let control = ready["control"].as_str().unwrap();
     let _waits: Vec<_> =
         (0..5).map(|_| send_control_request(control, "settled", r#"{"group":"nobody"}"#)).collect();

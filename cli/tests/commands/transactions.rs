@@ -7,17 +7,9 @@ use std::time::{Duration, Instant};
 
 use ottla_harness::blocking::TestCluster;
 
+use crate::process::Process;
+
 const TIMEOUT: Duration = Duration::from_secs(60);
-
-/// A process that is killed when the test ends or fails.
-struct Writer(Child);
-
-impl Drop for Writer {
-    fn drop(&mut self) {
-        self.0.kill().ok();
-        self.0.wait().ok();
-    }
-}
 
 fn spawn(cluster: &TestCluster, line: &str) -> Child {
     Command::new(env!("CARGO_BIN_EXE_ottla"))
@@ -121,7 +113,7 @@ fn invalid_input_aborts_the_whole_transaction() {
 #[test]
 fn an_open_transaction_is_seen_and_aborted() {
     let cluster = start();
-    let mut writer = Writer(spawn(&cluster, "produce t -p 1 --transactional-id pipeline"));
+    let mut writer = Process(spawn(&cluster, "produce t -p 1 --transactional-id pipeline"));
     let mut stdin = writer.0.stdin.take().unwrap();
     stdin.write_all(b"never to be seen\n").unwrap();
     let open = run_until(&cluster, "txn producers t --open --format tsv", |out| !out.is_empty());
@@ -181,7 +173,7 @@ fn a_transaction_timeout_is_reported_as_such() {
 #[test]
 fn an_abort_marker_unblocks_a_partition() {
     let cluster = start();
-    let mut writer = Writer(spawn(&cluster, "produce t -p 1 --transactional-id lost"));
+    let mut writer = Process(spawn(&cluster, "produce t -p 1 --transactional-id lost"));
     writer.0.stdin.as_mut().unwrap().write_all(b"x\n").unwrap();
     run_until(&cluster, "txn producers t --open --format tsv", |out| !out.is_empty());
     writer.0.kill().unwrap();
@@ -199,7 +191,7 @@ fn a_consumer_that_stops_at_an_open_transaction_says_so() {
     run_with_input(&cluster, "produce t -p 1 --transactional-id a", "1\n2\n");
     await_markers(&cluster);
     assert!(!run(&cluster, COMMITTED).2.contains("open transaction"));
-    let mut writer = Writer(spawn(&cluster, "produce t -p 1 --transactional-id b"));
+    let mut writer = Process(spawn(&cluster, "produce t -p 1 --transactional-id b"));
     writer.0.stdin.as_mut().unwrap().write_all(b"open\n").unwrap();
     run_until(&cluster, "consume t -e", |out| out.contains("open"));
     for options in ["", " --format json", " --last 1", " -o end", " -g g", " -n 5"] {
