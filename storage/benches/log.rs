@@ -252,12 +252,13 @@ fn open_file_count() -> usize {
     fs::read_dir("/proc/self/fd").map_or(0, Iterator::count)
 }
 
-/// A thousand partitions, each with a sparse closed segment of 100 MB and a small active one.
+/// A thousand partitions, each with a closed segment of 20 batches and an active segment of one.
 fn bench_open(root: &Path) {
     let count = 1_000;
     let one = batch(1 << 10, Some(ProducerId(1)));
     let dirs: Vec<PathBuf> = (0..count).map(|index| root.join(format!("many/t-{index}"))).collect();
-    for (index, dir) in dirs.iter().enumerate() {
+    let log_bytes = 21 * one.header.size() as u64;
+    for index in 0..count {
         let mut log = create_log(root, &format!("many/t-{index}"), 0);
         append_all(&mut log, &one, 20);
         log.roll(now()).unwrap();
@@ -270,9 +271,6 @@ fn bench_open(root: &Path) {
             let job = log.begin_flush().unwrap();
             log.complete_flush(job.up_to).unwrap();
         }
-        drop(log);
-        let closed = dir.join("00000000000000000000.log");
-        fs::OpenOptions::new().write(true).open(closed).unwrap().set_len(100_000_000).unwrap();
     }
     for (name, shutdown) in [("crash", Shutdown::Unclean), ("clean", Shutdown::Clean)] {
         let resources = LogResources::new(512, 8 << 20);
@@ -290,11 +288,12 @@ fn bench_open(root: &Path) {
                 let opened =
                     PartitionLog::open(fs, dir.clone(), LogSettings::default(), &ctx).unwrap();
                 assert_eq!((opened.1.damage, opened.0.log_end()), (None, Offset(21)));
+                assert_eq!(opened.0.size_bytes(), log_bytes);
                 opened.0
             })
             .collect();
         println!(
-            "open {count} partitions, 100 GB (sparse), after a {name}: {:.0} ms ({:.0} ms of \
+            "open {count} partitions of {log_bytes} B after a {name}: {:.0} ms ({:.0} ms of \
              processor), {:.1} KiB and {:.2} open files each",
             wall.elapsed().as_secs_f64() * 1e3,
             (thread_cpu_time() - start).as_secs_f64() * 1e3,
