@@ -2,7 +2,7 @@
 
 Owns where the kit is, how both brokers are started for it, and their end. Never touches a process it did not start.
 """
-import json, os, re, shutil, signal, socket, subprocess, sys
+import json, os, re, select, shutil, signal, socket, subprocess, sys
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
@@ -47,15 +47,16 @@ def commit():
     return git("rev-parse", "--short", "HEAD") + ("+changes" if git("status", "--porcelain", "--untracked-files=no", "--", f":!{RESULTS.relative_to(ROOT)}") else "")
 
 
-class Ottla:
-    """`ottla serve` on a port of 127.0.0.1, in a folder of its own; `prefix` may enter a network namespace."""
+def set_options(settings):
+    """The `--set` options for these settings, without those that are None."""
+    return [word for key, value in settings.items() if value is not None for word in ("--set", f"{key}={value}")]
 
-    def __init__(self, binary, folder, settings, port=None, prefix=()):
-        self.port = port or free_port()
-        address = f"PLAINTEXT://127.0.0.1:{self.port}"
-        settings = {"listeners": address, "advertised.listeners": address, "log.dirs": folder, "ottla.http.listener": ""} | settings
-        words = [word for key, value in settings.items() for word in ("--set", f"{key}={value}")]
-        self.command, self.log = [*prefix, binary, "serve", "--print", "json", *words], Path(f"{folder}.log")
+
+class Process:
+    """A broker with any command line. Its output goes to `log`, except the line of `--print json`, which `ready` reads."""
+
+    def __init__(self, command, log, env=None):
+        self.command, self.log, self.env = command, Path(log), env
 
     def __enter__(self):
         self.spawn()
@@ -63,10 +64,14 @@ class Ottla:
 
     def spawn(self):
         with open(self.log, "ab") as log:
-            self.process = subprocess.Popen([str(word) for word in self.command], stdout=subprocess.PIPE, stderr=log, text=True)
+            stdout = subprocess.PIPE if "--print" in self.command else log
+            self.process = subprocess.Popen([str(word) for word in self.command], stdout=stdout, stderr=log, text=True, env=self.env)
 
-    def ready(self):
-        line = self.process.stdout.readline()
+    def ready(self, timeout=None):
+        # Unlike select(), poll() takes descriptors above 1023.
+        output = select.poll()
+        output.register(self.process.stdout, select.POLLIN)
+        line = output.poll(timeout and timeout * 1000) and self.process.stdout.readline()
         if not line:
             sys.exit(f"ottla did not start:\n{self.log.read_text(errors='replace')[-2000:]}")
         self.said = json.loads(line)
@@ -74,12 +79,32 @@ class Ottla:
         return self
 
     def __exit__(self, *_):
-        self.process.send_signal(signal.SIGTERM)
+        stop([self])
+
+
+def stop(brokers, how=signal.SIGTERM):
+    """Signals all the brokers, then waits for each. One that takes over a minute is killed."""
+    for broker in brokers:
+        broker.process.send_signal(how)
+    for broker in brokers:
         try:
-            self.process.wait(60)
+            broker.process.wait(60)
         except subprocess.TimeoutExpired:
-            self.process.kill()
-            self.process.wait()
+            broker.process.kill()
+            broker.process.wait()
+
+
+class Ottla(Process):
+    """`ottla serve` on a port of 127.0.0.1, in a folder of its own; `prefix` may enter a network namespace.
+
+    A setting of None leaves the broker's default.
+    """
+
+    def __init__(self, binary, folder, settings, port=None, prefix=()):
+        self.port = port or free_port()
+        address = f"PLAINTEXT://127.0.0.1:{self.port}"
+        settings = {"listeners": address, "advertised.listeners": address, "log.dirs": folder, "ottla.http.listener": ""} | settings
+        super().__init__([*prefix, binary, "serve", "--print", "json", *set_options(settings)], f"{folder}.log")
 
 
 class Three:

@@ -39,6 +39,9 @@ from pathlib import Path
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, OffsetSpec
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "evidence"))
+import kit
+
 NODES = (1, 2, 3)
 TOPICS = ("plain", "compact", "txn")
 OFFSETS, TXN_STATE, METADATA = "__consumer_offsets", "__transaction_state", "__cluster_metadata"
@@ -80,7 +83,7 @@ def free_ports(count):
 
 class Cluster:
     def __init__(self, root, ports, settings=()):
-        self.root, self.ports, self.settings, self.brokers = Path(root), ports, list(settings), {}
+        self.root, self.ports, self.settings, self.brokers = Path(root), ports, dict(setting.split("=", 1) for setting in settings), {}
         self.servers = ",".join(f"127.0.0.1:{port}" for port in ports[:3])
         self.client = {"bootstrap.servers": self.servers, "log_level": 0, "reconnect.backoff.max.ms": 300}
         self.root.mkdir(parents=True, exist_ok=True)
@@ -89,50 +92,33 @@ class Cluster:
         return self.root / f"data{node}"
 
     def log(self, node):
-        return (self.root / f"broker{node}.log").read_text(errors="replace")
+        return self.brokers[node].log.read_text(errors="replace")
 
     def segments(self, node, topic):
         return [path for path in sorted(self.data(node).glob(f"{topic}-0/*.log")) if path.stat().st_size]
 
     def start(self, *nodes):
         for node in nodes or NODES:
-            config = self.root / f"broker{node}.properties"
-            config.write_text(
-                "\n".join(
-                    [
-                        f"node.id={node}",
-                        f"log.dirs={self.data(node)}",
-                        "ottla.http.listener=",
-                        f"listeners=PLAINTEXT://127.0.0.1:{self.ports[node - 1]},CONTROLLER://127.0.0.1:{self.ports[node + 2]}",
-                        "controller.listener.names=CONTROLLER",
-                        "controller.quorum.bootstrap.servers=" + ",".join(f"127.0.0.1:{port}" for port in self.ports[3:]),
-                        "offsets.topic.num.partitions=1",
-                        "transaction.state.log.num.partitions=1",
-                        "auto.create.topics.enable=false",
-                        "log.cleaner.backoff.ms=500",
-                        "ottla.scrub.interval.ms=5000",
-                        *self.settings,
-                        "",
-                    ]
-                )
-            )
-            with open(self.root / f"broker{node}.log", "a") as log:
-                self.brokers[node] = subprocess.Popen([os.environ["OTTLA_BIN"], "serve", "-c", config], stdout=log, stderr=log)
-            (self.root / f"broker{node}.pid").write_text(str(self.brokers[node].pid))
+            settings = {
+                "node.id": node,
+                "listeners": f"PLAINTEXT://127.0.0.1:{self.ports[node - 1]},CONTROLLER://127.0.0.1:{self.ports[node + 2]}",
+                "controller.listener.names": "CONTROLLER",
+                "controller.quorum.bootstrap.servers": ",".join(f"127.0.0.1:{port}" for port in self.ports[3:]),
+                "offsets.topic.num.partitions": 1,
+                "transaction.state.log.num.partitions": 1,
+                "auto.create.topics.enable": "false",
+                "log.cleaner.backoff.ms": 500,
+                "ottla.scrub.interval.ms": 5000,
+            }
+            broker = self.brokers[node] = kit.Ottla(os.environ["OTTLA_BIN"], self.data(node), settings | self.settings, self.ports[node - 1])
+            broker.spawn()  # A damaged broker may never be ready.
+            (self.root / f"broker{node}.pid").write_text(str(broker.process.pid))
 
     def stop(self, *nodes, how=signal.SIGTERM):
-        brokers = [self.brokers.pop(node) for node in nodes or list(self.brokers)]
-        for broker in brokers:
-            broker.send_signal(how)
-        for broker in brokers:
-            try:
-                broker.wait(60)
-            except subprocess.TimeoutExpired:
-                broker.kill()
-                broker.wait()
+        kit.stop([self.brokers.pop(node) for node in nodes or list(self.brokers)], how)
 
     def exited(self):
-        return [node for node, broker in self.brokers.items() if broker.poll() is not None]
+        return [node for node, broker in self.brokers.items() if broker.process.poll() is not None]
 
     def ottla(self, *args):
         done = subprocess.run([os.environ["OTTLA_BIN"], *args, "-b", self.servers], stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
@@ -619,13 +605,13 @@ def run_case(name, cluster, pristine, acked, right, options):
         shutil.copytree(pristine.data(node), cluster.data(node), ignore=shutil.ignore_patterns("ottla-reserve"))
     if name.startswith("upload."):
         (cluster.root / "store").mkdir()
-        cluster.settings += [
-            "remote.log.storage.system.enable=true",
-            f"ottla.remote.store=file://{cluster.root}/store",
-            "remote.log.manager.task.interval.ms=500",
-            "log.retention.check.interval.ms=500",
-            "log.initial.task.delay.ms=0",
-        ]
+        cluster.settings |= {
+            "remote.log.storage.system.enable": "true",
+            "ottla.remote.store": f"file://{cluster.root}/store",
+            "remote.log.manager.task.interval.ms": 500,
+            "log.retention.check.interval.ms": 500,
+            "log.initial.task.delay.ms": 0,
+        }
     try:
         verdict, detail = judge(cluster, pristine, acked, name, options.wait)
         if options.keep and verdict != "right":
