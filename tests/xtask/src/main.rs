@@ -13,6 +13,7 @@ mod layering;
 mod licences;
 mod metadata;
 mod pages;
+mod previous_release;
 mod readme;
 mod shapes;
 mod source;
@@ -23,9 +24,9 @@ mod tidy;
 mod workspace;
 
 const USAGE: &str = "cargo xtask TASK, where TASK is one of
-  test              the tests to run before a commit; --all adds the slow ones, --list names the steps
+  test              the tests to run before a commit; --list names all steps and suites
   verify            only the steps that run no test: format, lints, generated files
-  tidy              sizes, headers, names, banned calls, the API table
+  tidy              sizes, headers, names, banned calls, the API table, scripts without a step
   layering          which crate may use which, and which file within a crate
   licences          licences, versions and origins of dependencies (deny.toml)
   compat [ARGS]     the clients people use against the broker of this tree

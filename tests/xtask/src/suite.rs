@@ -4,31 +4,23 @@
 //! It installs nothing outside the checkout and the user's caches. A missing tool is reported before the
 //! first step.
 
+mod builds;
 mod catalog;
 mod tools;
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 
-use self::catalog::{Action, BACKGROUND, Broker, STEPS, Step, Suite};
+use self::builds::{Builds, RELEASE_BUILD, target_dir};
+use self::catalog::{Action, BACKGROUND, Step, Suite};
 use crate::steps::{self, BackgroundCommand, Priority, Steps, cargo, print_line};
 
 /// The steps of `cargo xtask verify`.
 pub(crate) const STATIC_CHECKS: [&str; 8] =
     ["format", "tidy", "layering", "licences", "generated", "lint", "clippy", "rustdoc"];
-
-const RELEASE_BUILD: &[&str] = &["build", "--locked", "--release"];
-/// With the whole workspace and its examples, dependencies get the features that they have in the tests.
-/// Otherwise cargo would build most of them again.
-const DEBUG_BUILD: &[&str] =
-    &["build", "--quiet", "--locked", "--workspace", "--bin", "ottla", "--examples"];
-/// Uses only free ports, to avoid conflicts with other processes.
-const START_ARGS: &str = "dev --data {dir} --port {port} --set ottla.http.listener=127.0.0.1:0";
-/// The script options that select a broker.
-const BROKER_OPTIONS: [&str; 5] = ["--kafka", "--bootstrap", "--start-cmd", "--self", "--b"];
 
 /// Runs the steps that `words` select; `extra` is passed on to their programs.
 pub(crate) fn run(root: &Path, words: &[&str], extra: &[String]) -> Result<()> {
@@ -37,9 +29,12 @@ pub(crate) fn run(root: &Path, words: &[&str], extra: &[String]) -> Result<()> {
         return Ok(());
     }
     let selected = select(words)?;
-    tools::check(selected.iter().flat_map(|step| step.tools))?;
+    tools::check(selected.iter().flat_map(|(_, step)| step.tools))?;
     let logs = target_dir(root)?.join("steps");
-    let mut release = (selected.len() > 1 && selected.iter().any(|step| step.needs_release()))
+    let given = Builds::from_environment(root)?;
+    let builds_release =
+        selected.iter().any(|(_, step)| step.needs_release()) && !given.has_release();
+    let mut release = (selected.len() > 1 && builds_release)
         .then(|| {
             BackgroundCommand::start(
                 &cargo(root, RELEASE_BUILD),
@@ -49,25 +44,35 @@ pub(crate) fn run(root: &Path, words: &[&str], extra: &[String]) -> Result<()> {
         })
         .transpose()?;
     let mut outcome = Steps::default();
-    for suite in selected.chunk_by(|a, b| a.suite == b.suite) {
+    for suite in selected.chunk_by(|a, b| a.0 == b.0) {
+        let is_in_ci = matches!(suite[0].0, Suite::Quick | Suite::Slow);
+        let builds = if is_in_ci { &Builds::of_tree(root) } else { &given };
         let mut running = BTreeMap::new();
-        for step in suite.iter().filter(|_| suite.len() > 1) {
+        for (_, step) in suite.iter().filter(|_| suite.len() > 1) {
             if let Some((_, priority)) = BACKGROUND.iter().find(|(name, _)| *name == step.name) {
                 let start =
                     |command| BackgroundCommand::start(&command, *priority, logs.join(step.name));
-                running.insert(step.name, command(root, &step.action, extra).and_then(start));
+                running.insert(step.name, command(builds, &step.action, extra).and_then(start));
             }
         }
-        for step in suite {
+        for (_, step) in suite {
             if let Some(build) = release.take_if(|_| step.needs_release()) {
                 outcome.run("release build", || build.join());
             }
+            let mut record = |name: &str, action: &Action| {
+                outcome.run(name, || {
+                    steps::run_recorded(command(builds, action, extra)?, &logs.join(name))
+                });
+            };
             match (running.remove(step.name), &step.action) {
                 (Some(process), _) => outcome.run(step.name, || process?.join()),
                 (None, Action::Check(check)) => outcome.check(step.name, || check(root)),
-                (None, action) => outcome.run(step.name, || {
-                    steps::run_recorded(command(root, action, extra)?, &logs.join(step.name))
-                }),
+                (None, Action::Scripts(lines)) => {
+                    for (number, line) in (1..).zip(*lines) {
+                        record(&format!("{}-{number}", step.name), &Action::Script(line));
+                    }
+                }
+                (None, action) => record(step.name, action),
             }
         }
     }
@@ -76,41 +81,46 @@ pub(crate) fn run(root: &Path, words: &[&str], extra: &[String]) -> Result<()> {
 }
 
 /// The selected steps, in the catalog's order.
-fn select(words: &[&str]) -> Result<Vec<&'static Step>> {
-    let selects = |word: &str, step: &Step| match word {
-        "--all" => true,
-        "--slow" => step.suite == Suite::Slow,
-        "--by-hand" => step.suite == Suite::ByHand,
+fn select(words: &[&str]) -> Result<Vec<(Suite, &'static Step)>> {
+    let selects = |word: &str, (suite, step): (Suite, &Step)| match word {
+        "--all" => suite != Suite::Evidence,
+        "--slow" => suite == Suite::Slow,
+        "--by-hand" => suite == Suite::ByHand,
+        "--evidence" => suite == Suite::Evidence,
         name => step.name == name,
     };
-    if let Some(word) = words.iter().find(|word| !STEPS.iter().any(|step| selects(word, step))) {
+    let is_known = |word: &str| catalog::steps().any(|step| selects(word, step));
+    if let Some(word) = words.iter().find(|word| !is_known(word)) {
         bail!("there is no step {word}\n{}", list());
     }
-    let is_selected = |step: &&Step| match words {
-        [] => step.suite == Suite::Quick,
-        words => words.iter().any(|word| selects(word, step)),
+    let is_selected = |step: &(Suite, &Step)| match words {
+        [] => step.0 == Suite::Quick,
+        words => words.iter().any(|word| selects(word, *step)),
     };
-    Ok(STEPS.iter().filter(is_selected).collect())
+    Ok(catalog::steps().filter(is_selected).collect())
 }
 
 fn list() -> String {
-    let describe = |suite| -> String {
-        let steps = STEPS.iter().filter(|step| step.suite == suite);
-        steps.map(|step| format!("\n  {:18}{}", step.name, step.about)).collect()
+    let describe = |wanted| -> String {
+        let steps = catalog::steps().filter(|(suite, _)| *suite == wanted);
+        steps.map(|(_, step)| format!("\n  {:19}{}", step.name, step.about)).collect()
     };
     format!(
-        "cargo xtask test [--all | --slow | --by-hand | STEP…] [-- ARGUMENTS FOR THE STEP]\n\n\
-         By default:{}\n\nWith --slow:{}\n\nWith --by-hand, which CI does not run:{}",
+        "cargo xtask test [--all | --slow | --by-hand | --evidence | STEP…] [-- ARGUMENTS FOR THE STEP]\n\n\
+         By default:{}\n\nWith --slow:{}\n\nWith --by-hand, which CI does not run:{}\n\n\
+         With --evidence, which takes hours and is not part of --all:{}",
         describe(Suite::Quick),
         describe(Suite::Slow),
-        describe(Suite::ByHand)
+        describe(Suite::ByHand),
+        describe(Suite::Evidence)
     )
 }
 
-/// The command of a step, after building the broker that it tests.
-fn command(root: &Path, action: &Action, extra: &[String]) -> Result<Command> {
+/// The command of a step, after building the programs that it needs.
+fn command(builds: &Builds<'_>, action: &Action, extra: &[String]) -> Result<Command> {
+    let root = builds.root;
     let mut command = match action {
-        Action::Check(_) => bail!("this step has no command"),
+        Action::Check(_) | Action::Scripts(_) => bail!("this step has no single command"),
         Action::Cargo(arguments) => cargo(root, arguments),
         Action::Rust { long } => {
             let mut command = cargo(root, &catalog::rust(*long, !extra.is_empty()));
@@ -124,20 +134,10 @@ fn command(root: &Path, action: &Action, extra: &[String]) -> Result<Command> {
             command
         }
         Action::Simulation(part) => cargo(root, &[catalog::SIMULATION_TESTS, part].concat()),
-        Action::Script(words, broker) => {
+        Action::Script(line) => {
             let mut command = Command::new("python3");
             // Unbuffered, because its output goes to a file.
-            command.arg("-u").args(words.split(' ')).current_dir(root);
-            let has_broker = extra.iter().any(|word| BROKER_OPTIONS.contains(&word.as_str()));
-            match broker {
-                Broker::Debug => command.arg(debug_broker(root)?),
-                Broker::Release => command.arg(build(root, RELEASE_BUILD, "release")?),
-                Broker::StartCommand if !has_broker => command.args([
-                    "--start-cmd",
-                    &format!("{} {START_ARGS}", debug_broker(root)?.display()),
-                ]),
-                Broker::StartCommand | Broker::None => &mut command,
-            };
+            command.arg("-u").args(builds.arguments(line, extra)?).current_dir(root);
             command
         }
     };
@@ -145,41 +145,28 @@ fn command(root: &Path, action: &Action, extra: &[String]) -> Result<Command> {
     Ok(command)
 }
 
-fn debug_broker(root: &Path) -> Result<PathBuf> {
-    build(root, DEBUG_BUILD, "debug")
-}
-
-fn build(root: &Path, arguments: &[&str], profile: &str) -> Result<PathBuf> {
-    steps::run(&mut cargo(root, arguments))?;
-    Ok(target_dir(root)?.join(profile).join("ottla"))
-}
-
-/// Cargo's target directory.
-fn target_dir(root: &Path) -> Result<PathBuf> {
-    match std::env::var_os("CARGO_TARGET_DIR") {
-        Some(dir) => std::path::absolute(dir).context("CARGO_TARGET_DIR"),
-        None => Ok(root.join("target")),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn names(words: &[&str]) -> Vec<&'static str> {
-        select(words).unwrap().iter().map(|step| step.name).collect()
+        select(words).unwrap().iter().map(|(_, step)| step.name).collect()
     }
 
     #[test]
-    fn the_three_suites_run_every_step_once() {
+    fn every_step_is_in_one_suite_and_all_leaves_out_the_evidence() {
         assert_eq!(
             [names(&[]), names(&["--slow"]), names(&["--by-hand"])].concat(),
             names(&["--all"])
         );
+        assert_eq!(
+            names(&["--all"]).len() + names(&["--evidence"]).len(),
+            catalog::steps().count()
+        );
         for (name, _) in BACKGROUND {
             assert_eq!(names(&[name]), [*name]);
         }
-        for step in STEPS {
+        for (_, step) in catalog::steps() {
             assert_eq!(names(&[step.name]), [step.name]);
         }
         assert_eq!(names(&STATIC_CHECKS), STATIC_CHECKS);
@@ -188,8 +175,16 @@ mod tests {
     #[test]
     fn the_readme_names_every_step_that_ci_leaves_out() {
         let (_, by_hand) = include_str!("../../README.md").split_once("## By hand").unwrap();
-        for name in names(&["--by-hand"]) {
+        for name in names(&["--by-hand", "--evidence"]) {
             assert!(by_hand.contains(&format!("`{name}`")), "{name}");
+        }
+    }
+
+    #[test]
+    fn every_word_in_braces_is_known() {
+        let lines = catalog::steps().flat_map(|(_, step)| step.scripts());
+        for word in lines.flat_map(|line| line.split(' ')).filter(|word| word.contains('{')) {
+            assert!(builds::Placeholder::parse(word).is_some(), "{word}");
         }
     }
 
@@ -201,7 +196,7 @@ mod tests {
 
     #[test]
     fn the_default_steps_need_neither_root_nor_a_release_build() {
-        for step in select(&[]).unwrap() {
+        for (_, step) in select(&[]).unwrap() {
             assert!(!step.needs_release() && !step.tools.contains(&tools::ROOT), "{}", step.name);
         }
     }

@@ -3,7 +3,7 @@
 //!
 //! It writes or compares all blocks between `<!-- table: NAME -->` and `<!-- end of table -->`. It contains
 //! no measurements, and `tests/evidence` runs the suites and benchmarks.
-//! Invariant: the text between the markers depends only on committed files.
+//! Invariant: the text between the markers depends only on committed files, and names the measured commit.
 
 mod chart;
 mod clients;
@@ -12,104 +12,114 @@ mod compare;
 mod console;
 mod engines;
 mod perf;
+mod results;
 mod suites;
 
 use std::path::Path;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::Value;
 
+use self::results::Results;
 use crate::pages::pages;
 
 const BEGIN: &str = "<!-- table: ";
 const END: &str = "<!-- end of table -->";
-/// The directory of the scripts' results.
-const RESULTS: &str = "tests/evidence/results";
 const CHART: &str = "docs/performance.svg";
 
 /// Rewrites the tables and the chart.
+///
+/// # Errors
+/// A result is out of date. The tables are written first, so that results can be refreshed one by one.
 pub(crate) fn write(root: &Path) -> Result<()> {
+    let results = &mut Results::new(root);
     for page in pages(root)? {
-        let text = page.read()?;
-        std::fs::write(&page.path, replace_tables(&page.name, &text, |name| table(root, name))?)
-            .with_context(|| page.name.clone())?;
+        let text = replace_tables(&page.name, &page.read()?, |name| table(results, name))?;
+        std::fs::write(&page.path, text).with_context(|| page.name.clone())?;
     }
-    std::fs::write(root.join(CHART), draw_chart(root)?).context(CHART)
+    std::fs::write(root.join(CHART), draw_chart(results)?).context(CHART)?;
+    let problems = results.out_of_date()?;
+    ensure!(
+        problems.is_empty(),
+        "tables show results that are out of date:\n{}",
+        problems.join("\n")
+    );
+    Ok(())
 }
 
-/// Returns a problem for each page with a stale table, for a stale chart, and for incomplete data.
+/// Returns a problem for each page with a stale table, for a stale chart, and for incomplete or old data.
 pub(crate) fn check(root: &Path) -> Result<Vec<String>> {
-    let mut problems = suites::unexplained(root)?;
-    problems.extend(engines::unexplained(root)?);
+    let results = &mut Results::new(root);
+    let mut problems = suites::unexplained(results)?;
+    problems.extend(engines::unexplained(results)?);
     for page in pages(root)? {
         let text = page.read()?;
-        if replace_tables(&page.name, &text, |name| table(root, name))? != text {
+        if replace_tables(&page.name, &text, |name| table(results, name))? != text {
             let name = page.name;
             problems.push(format!("{name}: a table is stale: `cargo xtask tables` writes it"));
         }
     }
-    if std::fs::read_to_string(root.join(CHART)).ok() != Some(draw_chart(root)?) {
+    if std::fs::read_to_string(root.join(CHART)).ok() != Some(draw_chart(results)?) {
         problems.push(format!("{CHART}: the chart is stale: `cargo xtask tables` writes it"));
     }
+    problems.extend(results.out_of_date()?);
     Ok(problems)
 }
 
-fn draw_chart(root: &Path) -> Result<String> {
+fn draw_chart(results: &mut Results<'_>) -> Result<String> {
     let parts = compare::WARM_PARTS.into_iter().chain(["start"]);
-    chart::render(&measured_parts(root, parts)?)
+    chart::render(&measured_parts(results, parts)?)
 }
 
 /// The results of those `parts` of `tests/evidence/compare` that have run.
-fn measured_parts<'a>(root: &Path, parts: impl IntoIterator<Item = &'a str>) -> Result<Vec<Value>> {
-    let path = |part| root.join(RESULTS).join(format!("compare-{part}.json"));
-    parts.into_iter().map(path).filter(|path| path.exists()).map(|path| json(&path)).collect()
+fn measured_parts<'a>(
+    results: &mut Results<'_>,
+    parts: impl IntoIterator<Item = &'a str>,
+) -> Result<Vec<Value>> {
+    let read = |part| results.run_if_present(&format!("compare-{part}.json")).transpose();
+    parts.into_iter().filter_map(read).collect()
 }
 
-fn part_table(root: &Path, part: &str, render: fn(&Value) -> Result<String>) -> Result<String> {
-    measured_parts(root, [part])?
+fn part_table(
+    results: &mut Results<'_>,
+    part: &str,
+    render: fn(&Value) -> Result<String>,
+) -> Result<String> {
+    measured_parts(results, [part])?
         .first()
         .map_or_else(|| Ok(compare::NOT_MEASURED.to_owned()), render)
 }
 
-fn table(root: &Path, name: &str) -> Result<String> {
+fn table(results: &mut Results<'_>, name: &str) -> Result<String> {
     match name {
-        "clients" => clients::render(&results(root, "clients.json")?),
-        "engines" => engines::render(root),
-        "suites" => suites::render(root),
-        "suites-on-three" => suites::three_broker_summary(root),
+        "clients" => clients::render(&results.run("clients.json")?),
+        "engines" => engines::render(results),
+        "suites" => suites::render(results),
+        "suites-on-three" => suites::three_broker_summary(results),
         _ if name == "start" || compare::WARM_PARTS.contains(&name) => {
-            part_table(root, name, compare::table)
+            part_table(results, name, compare::table)
         }
-        "floor" => part_table(root, name, compare::baseline),
-        "warm-up" => compare::warm_up(&measured_parts(root, compare::WARM_PARTS)?),
-        "copies" => perf::replication(&results(root, "copies.json")?),
-        "console" => console::render(&results(root, "console.json")?),
+        "floor" => part_table(results, name, compare::baseline),
+        "warm-up" => compare::warm_up(&measured_parts(results, compare::WARM_PARTS)?),
+        "copies" => perf::replication(&results.run("copies.json")?),
+        "console" => console::render(&results.run("console.json")?),
         "replicated" => cluster::replicated(
-            &results(root, "cluster-idle.json")?,
-            &results(root, "cluster-catchup.json")?,
+            &results.run("cluster-idle.json")?,
+            &results.run("cluster-catchup.json")?,
         ),
         "gaps" => cluster::gaps(
-            &results(root, "cluster-failover.json")?,
-            &results(root, "cluster-handover.json")?,
+            &results.run("cluster-failover.json")?,
+            &results.run("cluster-handover.json")?,
         ),
         _ => bail!("there is no table {name}"),
     }
-}
-
-fn results(root: &Path, file: &str) -> Result<Value> {
-    json(&root.join(RESULTS).join(file))
-}
-
-fn json(path: &Path) -> Result<Value> {
-    let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
-    serde_json::from_str(&text).with_context(|| path.display().to_string())
 }
 
 /// Returns a page's `text` with every block replaced by the result of `table`.
 fn replace_tables(
     page: &str,
     text: &str,
-    table: impl Fn(&str) -> Result<String>,
+    mut table: impl FnMut(&str) -> Result<String>,
 ) -> Result<String> {
     let mut out = String::new();
     let mut rest = text;
@@ -164,7 +174,7 @@ mod tests {
         let open =
             replace_tables("a.md", "<!-- table: x -->\n", |_| Ok(String::new())).unwrap_err();
         assert!(open.to_string().contains("table x has no"));
-        let unknown = table(Path::new("/"), "nothing").unwrap_err().to_string();
+        let unknown = table(&mut Results::new(Path::new("/")), "nothing").unwrap_err().to_string();
         assert_eq!(unknown, "there is no table nothing");
     }
 }

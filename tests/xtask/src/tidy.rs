@@ -1,5 +1,5 @@
 //! `cargo xtask tidy`: checks every Rust file against the project's rules for sizes, headers, names, banned
-//! calls and leftovers, and every file for paths that leave the repository.
+//! calls and leftovers, every file for paths that leave the repository, and every test script for a step.
 //!
 //! It changes no file. Invariant: a problem names its file, its line, what is wrong and what to do instead.
 
@@ -18,6 +18,7 @@ mod leftovers;
 mod names;
 mod outside_paths;
 mod references;
+mod scripts;
 mod sizes;
 
 /// One violation of a rule.
@@ -42,13 +43,19 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Every problem of the repository. Each of `test_filters` must select a test.
-pub(crate) fn check(root: &Path, test_filters: &[&str]) -> Result<Vec<String>> {
+/// Every problem of the repository. Each of `test_filters` must select a test. `step_scripts` are the
+/// scripts that steps run directly.
+pub(crate) fn check(
+    root: &Path,
+    test_filters: &[&str],
+    step_scripts: &[&str],
+) -> Result<Vec<String>> {
     let sources = sources(root)?;
     let mut problems = check_sources(&sources);
     problems.extend(references::check_test_filters(&sources, test_filters));
     problems.extend(references::check_log_aliases(root, &sources)?);
     problems.extend(outside_paths::check(root)?);
+    problems.extend(scripts::check(root, step_scripts)?);
     Ok(problems.iter().map(ToString::to_string).collect())
 }
 

@@ -1,4 +1,4 @@
-//! Finds the repository root and lists its Rust files, skipping the directories that git ignores (`target`,
+//! Finds the repository root and lists its files, skipping the directories that git ignores (`target`,
 //! `data`).
 
 use std::path::{Path, PathBuf};
@@ -15,12 +15,17 @@ pub(crate) fn root() -> Result<PathBuf> {
         .with_context(|| format!("cannot find the repository root {}", root.display()))
 }
 
-/// The sorted paths of all Rust files, relative to the root and separated by `/`.
-pub(crate) fn rust_files(root: &Path) -> Result<Vec<String>> {
+/// The sorted paths of all files, relative to the root and separated by `/`.
+pub(crate) fn files(root: &Path) -> Result<Vec<String>> {
     let mut files = Vec::new();
     walk(root, "", &mut files)?;
     files.sort();
     Ok(files)
+}
+
+/// The Rust files among [`files`].
+pub(crate) fn rust_files(root: &Path) -> Result<Vec<String>> {
+    Ok(files(root)?.into_iter().filter(|path| path.ends_with(".rs")).collect())
 }
 
 fn walk(root: &Path, prefix: &str, files: &mut Vec<String>) -> Result<()> {
@@ -31,7 +36,7 @@ fn walk(root: &Path, prefix: &str, files: &mut Vec<String>) -> Result<()> {
         let kind = entry.file_type()?;
         if kind.is_dir() && !SKIPPED.contains(&name.as_str()) {
             walk(root, &path, files)?;
-        } else if kind.is_file() && path.ends_with(".rs") {
+        } else if kind.is_file() {
             files.push(path);
         }
     }

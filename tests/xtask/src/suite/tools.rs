@@ -52,6 +52,11 @@ pub(super) const CARGO_DENY: Tool = Tool {
     probe: "cargo deny --version",
     install: "cargo install --locked cargo-deny",
 };
+pub(super) const CARGO_FUZZ: Tool = Tool {
+    name: "cargo-fuzz and a nightly compiler",
+    probe: "rustup run nightly cargo fuzz --version",
+    install: "rustup toolchain install nightly && cargo install cargo-fuzz",
+};
 pub(super) const NFT: Tool = debian!("nft", "nftables");
 pub(super) const NPM: Tool = debian!("npm", "nodejs npm");
 pub(super) const JDK: Tool = debian!("javac", "default-jdk-headless");
@@ -62,6 +67,8 @@ pub(super) const OPENSSL: Tool = debian!("openssl", "openssl");
 pub(super) const CXX: Tool = debian!("g++", "g++ make");
 pub(super) const CHROMIUM: Tool = debian!("chromium", "chromium fonts-dejavu-core");
 pub(super) const IP: Tool = debian!("ip", "iproute2");
+pub(super) const MKFS: Tool = debian!("mkfs.ext4", "e2fsprogs");
+pub(super) const STRACE: Tool = debian!("strace", "strace");
 pub(super) const VALGRIND: Tool = debian!("valgrind", "valgrind");
 
 /// # Errors

@@ -8,6 +8,7 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use super::markdown;
+use super::results::commit;
 
 /// Cases in the order of the columns; one that no client has is left out.
 const CASES: &[&str] = &[
@@ -75,7 +76,7 @@ pub(super) fn render(data: &Value) -> Result<String> {
     let names: Vec<String> = used.iter().map(|case| case.replace('-', " ")).collect();
     let header: Vec<&str> =
         ["client", "version"].into_iter().chain(names.iter().map(String::as_str)).collect();
-    Ok(markdown(&header, &lines))
+    Ok(format!("Commit {}.\n\n{}", commit(data), markdown(&header, &lines)))
 }
 
 #[cfg(test)]
@@ -85,12 +86,12 @@ mod tests {
 
     #[test]
     fn a_failed_case_shows() {
-        let data = json!({"results": [
+        let data = json!({"commit": "abc", "results": [
             {"client": "kcat", "version": "1", "case": "seek", "ok": true},
             {"client": "kcat", "version": "1", "case": "codecs", "ok": false},
             {"client": "java", "version": "2", "case": "seek", "ok": true},
         ]});
-        let expected = "| client | version | codecs | seek |\n|---|---|---|---|\n\
+        let expected = "Commit abc.\n\n| client | version | codecs | seek |\n|---|---|---|---|\n\
                         | kcat | 1 | **no** | yes |\n| java | 2 |  | yes |\n";
         assert_eq!(render(&data).unwrap(), expected);
     }
@@ -98,11 +99,11 @@ mod tests {
     #[test]
     fn versions_with_the_same_verdicts_share_a_row() {
         let result = |client: &str, version: &str, ok: bool| json!({"client": client, "version": version, "case": "seek", "ok": ok});
-        let data = json!({"results": [
+        let data = json!({"commit": "abc", "results": [
             result("java", "4.0", true), result("kcat", "1", true),
             result("java", "2.8", true), result("java", "3.4", false),
         ]});
-        let expected = "| client | version | seek |\n|---|---|---|\n\
+        let expected = "Commit abc.\n\n| client | version | seek |\n|---|---|---|\n\
                         | java | 4.0, 2.8 | yes |\n| java | 3.4 | **no** |\n| kcat | 1 | yes |\n";
         assert_eq!(render(&data).unwrap(), expected);
     }

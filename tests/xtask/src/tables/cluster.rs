@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use super::markdown;
+use super::results::commit;
 
 /// How long partitions acknowledge no writes after their leader crashes or shuts down.
 pub(super) fn gaps(failover: &Value, handover: &Value) -> Result<String> {
@@ -58,8 +59,7 @@ pub(super) fn replicated(idle: &Value, catchup: &Value) -> Result<String> {
 
 fn conditions(part: &str, data: &Value) -> Result<String> {
     let machine = data["machine"].as_str().with_context(|| format!("{part}: machine"))?;
-    let commit = data["ottla"].as_str().with_context(|| format!("{part}: commit"))?;
-    Ok(format!("{part}: commit {commit} on {machine}.\n"))
+    Ok(format!("{part}: commit {} on {machine}.\n", commit(data)))
 }
 
 /// Formats a number with thousands separators, or a dash if it is missing.

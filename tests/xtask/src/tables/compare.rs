@@ -111,10 +111,9 @@ pub(super) fn table(part: &Value) -> Result<String> {
             }
         }
     }
-    let commit = part["commit"].as_str().context("the results name no commit")?;
     let kafka = format!("Kafka {}", part["kafka"].as_str().context("no Kafka version")?);
     let table = markdown(&["load", "metric", &kafka, "Ottla", "Ottla / Kafka"], &lines);
-    Ok(format!("Commit {commit} on {}\n\n{table}", conditions(part)?))
+    Ok(format!("{}\n\n{table}", conditions(part)?))
 }
 
 /// The cost of the same I/O without a broker.
@@ -142,8 +141,9 @@ pub(super) fn warm_up(parts: &[Value]) -> Result<String> {
     }
     let header = ["load", "unmeasured rounds", "speedup", "JIT compiler, % of Kafka's CPU time"];
     Ok(format!(
-        "{}\n† marks a speedup above {SPEEDUP_MAX}, or a compiler share above {:.0} %. \
+        "Commit {}.\n\n{}\n† marks a speedup above {SPEEDUP_MAX}, or a compiler share above {:.0} %. \
          Such a row may favour Ottla.",
+        distinct(parts, "commit"),
         markdown(&header, &lines),
         100.0 * JIT_SHARE_MAX,
     ))
@@ -181,7 +181,7 @@ mod tests {
         let text = warm_up(&[part(1.0, 0.0), part(1.2, 0.0), part(1.0, 1.0)]).unwrap();
         let expected =
             "| read | 2 | 1.00 | 0 |\n| read † | 2 | 1.20 | 0 |\n| read † | 2 | 1.00 | 50 |";
-        assert!(text.contains(expected), "{text}");
+        assert!(text.starts_with("Commit abc.") && text.contains(expected), "{text}");
     }
 
     #[test]

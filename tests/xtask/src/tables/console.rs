@@ -68,13 +68,14 @@ mod tests {
         let times = |ms: f64| json!([{ "p50_ms": ms, "p99_ms": 2.0 * ms }]);
         let text = render(&json!({
             "date": "d", "machine": {"cpu": "c", "cores": 2, "memory_gib": 24}, "rounds": 1,
-            "load_start": 0, "load_end": 0, "note": "n",
+            "load_start": 0, "load_end": 0, "note": "ottla abc",
             "rows": {"viewers-0": viewers(0.0), "viewers-1": viewers(0.5), "viewers-10": viewers(0.5),
                      "1-alone": times(1.0), "1-newest-first": times(1.5), "1-oldest-first": times(2.0),
                      "3-alone": times(2.0), "3-newest-first": times(2.5), "3-oldest-first": times(3.0)},
         }));
         let text = text.unwrap();
         for row in [
+            "Commit abc on c (2 cores",
             "| no page open | 0 | 0.25 |",
             "| ten pages open | 0.50 | 0.25 |",
             "| one node | p50, ms | 1.00 | 1.50 | 1.50 | 2.00 | 2.00 |",

@@ -4,18 +4,21 @@
 //! It also checks that `reasons.json` explains each failure. The script has already compared each case with
 //! its result on Kafka.
 
-use std::path::Path;
+use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
-use super::suites::{REASONS, by_reason, cases};
-use super::{RESULTS, json, markdown};
+use super::markdown;
+use super::results::{REASONS, Results, commit};
+use super::suites::{by_reason, cases, passes};
 
 const ENGINES: &str = "engines.json";
 /// The cluster setups on which the engines ran.
 const SETUPS: [&str; 3] = ["1", "3", SECURE];
 const SECURE: &str = "secure";
+/// The engine and setup for which there is no job.
+const UNTESTED: (&str, &str) = ("streams", SECURE);
 
 /// The engines' keys and labels, in table order.
 const NAMES: &[(&str, &str)] = &[
@@ -26,29 +29,25 @@ const NAMES: &[(&str, &str)] = &[
     ("spark", "Spark 4.3.0: structured streaming"),
 ];
 
-pub(super) fn render(root: &Path) -> Result<String> {
-    table(&json(&root.join(RESULTS).join(ENGINES))?, &json(&root.join(REASONS))?)
+pub(super) fn render(results: &mut Results<'_>) -> Result<String> {
+    table(&results.runs(ENGINES, 2)?, &results.reasons()?)
 }
 
 /// Failures without a reason.
-pub(super) fn unexplained(root: &Path) -> Result<Vec<String>> {
-    Ok(without_reason(&json(&root.join(RESULTS).join(ENGINES))?, &json(&root.join(REASONS))?))
+pub(super) fn unexplained(results: &mut Results<'_>) -> Result<Vec<String>> {
+    Ok(without_reason(&results.runs(ENGINES, 2)?, &results.reasons()?))
 }
 
 fn table(results: &Value, reasons: &Value) -> Result<String> {
     let mut rows = Vec::new();
     for (engine, name) in NAMES {
-        let mut row = vec![(*name).to_owned()];
+        let runs = SETUPS.iter().map(|on| &results[*engine][*on]).filter(|run| !run.is_null());
+        let commits: BTreeSet<_> = runs.map(commit).collect();
+        let mut row = vec![(*name).to_owned(), Vec::from_iter(commits).join(", ")];
         for on in SETUPS {
-            let result = &results[*engine][on];
-            if on == SECURE && result.is_null() {
-                row.push(String::new());
-                continue;
-            }
-            let number = |field: &str| {
-                result[field].as_u64().with_context(|| format!("{ENGINES}: {engine} {on} {field}"))
-            };
-            row.push(format!("{} of {}", number("passed")?, number("required")?));
+            let cell = passes(&results[*engine][on])
+                .with_context(|| format!("{ENGINES}: {engine} {on}"))?;
+            row.push(if (*engine, on) == UNTESTED { String::new() } else { cell });
         }
         // Lists the failures only once, for the setup that has the most.
         let worst = SETUPS.iter().map(|on| &results[*engine][*on]["worse"]);
@@ -56,8 +55,14 @@ fn table(results: &Value, reasons: &Value) -> Result<String> {
         row.push(by_reason(worst, &reasons[*engine]));
         rows.push(row);
     }
-    let header =
-        ["engine and its jobs", "one broker", "three", "with SASL_SSL, ACLs", "failure reasons"];
+    let header = [
+        "engine and its jobs",
+        "commit",
+        "one broker",
+        "three",
+        "with SASL_SSL, ACLs",
+        "failure reasons",
+    ];
     Ok(markdown(&header, &rows))
 }
 
@@ -84,18 +89,26 @@ mod tests {
 
     #[test]
     fn a_row_has_both_cluster_sizes_and_each_failure_needs_a_reason() {
-        let whole = json!({"required": 2, "passed": 2, "worse": {}});
+        let whole = json!({"commit": "abc", "required": 2, "passed": 2, "worse": {}});
         let mut results = json!({});
         for (engine, _) in NAMES {
             results[*engine] = json!({"1": whole, "3": whole});
         }
-        results["connect"]["3"] = json!({"required": 2, "passed": 1, "worse": {"late": {}}});
+        results["connect"]["3"] =
+            json!({"commit": "def", "required": 2, "passed": 1, "worse": {"late": {}}});
         results["connect"]["secure"] = whole;
         let reasons = json!({"connect": {"late": "time"}});
         let text = table(&results, &reasons).unwrap();
-        assert!(text.contains("| 2 of 2 | 1 of 2 | 2 of 2 | time (1) |"), "{text}");
+        assert!(text.contains("| abc, def | 2 of 2 | 1 of 2 | 2 of 2 | time (1) |"), "{text}");
         assert!(without_reason(&results, &reasons).is_empty());
         assert_eq!(without_reason(&results, &json!({})).len(), 1);
-        assert!(table(&json!({}), &reasons).is_err(), "an engine was not run");
+    }
+
+    #[test]
+    fn a_setup_that_was_not_run_says_so() {
+        let results = json!({"streams": {"1": {"commit": "abc", "required": 1, "passed": 1}}});
+        let text = table(&results, &json!({})).unwrap();
+        assert!(text.contains("killed | abc | 1 of 1 | not run on this release |  |  |"), "{text}");
+        assert_eq!(text.matches("not run on this release").count(), 1 + 4 * SETUPS.len());
     }
 }

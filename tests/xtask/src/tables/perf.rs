@@ -5,6 +5,7 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use super::markdown;
+use super::results::commit;
 
 /// A metric's key in the result file, and its label.
 type Metric = (&'static str, &'static str);
@@ -50,11 +51,10 @@ pub(super) fn replication(data: &Value) -> Result<String> {
         "three nodes",
         "three / one",
     ];
-    let commit = data["note"].as_str().context("note")?.trim_start_matches("ottla ");
-    Ok(format!("Commit {commit} on {}\n\n{}", conditions(data)?, markdown(&header, &rows)))
+    Ok(format!("{}\n\n{}", conditions(data)?, markdown(&header, &rows)))
 }
 
-/// One sentence on the run: machine and rounds.
+/// One sentence on the run: commit, machine and rounds.
 pub(super) fn conditions(data: &Value) -> Result<String> {
     let text = |value: &Value| match value {
         Value::String(text) => text.clone(),
@@ -62,7 +62,8 @@ pub(super) fn conditions(data: &Value) -> Result<String> {
     };
     let machine = data.get("machine").context("a perf file without a machine")?;
     Ok(format!(
-        "{} ({} cores, {} GiB), medians of {} interleaved rounds (min..max).",
+        "Commit {} on {} ({} cores, {} GiB), medians of {} interleaved rounds (min..max).",
+        commit(data),
         text(&machine["cpu"]),
         text(&machine["cores"]),
         text(&machine["memory_gib"]),
@@ -135,12 +136,13 @@ mod tests {
     }
 
     #[test]
-    fn conditions_have_the_hardware_but_no_date_load_or_commit() {
+    fn conditions_have_the_commit_and_hardware_but_no_date_or_load() {
         let data = json!({
             "date": "d", "machine": {"cpu": "c", "cores": 2, "memory_gib": 24}, "rounds": 3,
-            "load_start": 4, "load_end": 5, "note": "ottla abc+changes",
+            "load_start": 4, "load_end": 5, "note": "ottla abc",
         });
-        let expected = "c (2 cores, 24 GiB), medians of 3 interleaved rounds (min..max).";
+        let expected =
+            "Commit abc on c (2 cores, 24 GiB), medians of 3 interleaved rounds (min..max).";
         assert_eq!(conditions(&data).unwrap(), expected);
     }
 

@@ -5,16 +5,17 @@
 //! already compared each case with its result on Kafka.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
-use super::{RESULTS, json, markdown};
+use super::markdown;
+use super::results::{NOT_RUN, REASONS, Results, commit};
 
-pub(super) const REASONS: &str = "tests/evidence/reasons.json";
 const SUITES: &str = "suites.json";
 const ON_THREE: &str = "cluster-suites.json";
+/// The suites that run on three brokers too.
+const SUITES_ON_THREE: [&str; 2] = ["kafka-python", "librdkafka"];
 
 /// The suites' keys and labels, in table order.
 const NAMES: &[(&str, &str)] = &[
@@ -25,38 +26,55 @@ const NAMES: &[(&str, &str)] = &[
     ("java-tools", "Kafka's own tools 4.3.1, scripted cases"),
 ];
 
-pub(super) fn render(root: &Path) -> Result<String> {
-    let results = json(&root.join(RESULTS).join(SUITES))?;
-    let reasons = json(&root.join(REASONS))?;
-    table(&results, &reasons)
+pub(super) fn render(results: &mut Results<'_>) -> Result<String> {
+    let runs = results.runs(SUITES, 1)?;
+    let row = |(suite, name): &(&str, &str)| {
+        row(name, &runs[suite], &runs[suite], &results.reasons()?[suite])
+    };
+    table(NAMES.iter().map(row))
 }
 
 /// How many of the cases that pass on a three-node Kafka pass on three Ottla brokers.
-pub(super) fn three_broker_summary(root: &Path) -> Result<String> {
-    let results = json(&root.join(RESULTS).join(ON_THREE))?;
-    table(&results["suites"], &json(&root.join(REASONS))?)
+pub(super) fn three_broker_summary(results: &mut Results<'_>) -> Result<String> {
+    let run = results.run_if_present(ON_THREE)?.unwrap_or_default();
+    let row = |(suite, name): &(&str, &str)| {
+        row(name, &run, &run["suites"][suite], &results.reasons()?[suite])
+    };
+    table(NAMES.iter().filter(|(suite, _)| SUITES_ON_THREE.contains(suite)).map(row))
 }
 
 /// Failures without a reason, and reasons without a failure.
-pub(super) fn unexplained(root: &Path) -> Result<Vec<String>> {
-    let reasons = json(&root.join(REASONS))?;
-    let mut problems = compare(&json(&root.join(RESULTS).join(SUITES))?, &reasons);
+pub(super) fn unexplained(results: &mut Results<'_>) -> Result<Vec<String>> {
+    let reasons = results.reasons()?;
+    let mut problems = compare(&results.runs(SUITES, 1)?, &reasons);
     // An unused reason is allowed here, because on three nodes the case may fail on Kafka too.
-    problems.extend(without_reason(&json(&root.join(RESULTS).join(ON_THREE))?["suites"], &reasons));
+    let on_three = results.run_if_present(ON_THREE)?.unwrap_or_default();
+    problems.extend(without_reason(&on_three["suites"], &reasons));
     Ok(problems)
 }
 
-fn table(results: &Value, reasons: &Value) -> Result<String> {
-    let mut rows = Vec::new();
-    for (suite, name) in NAMES.iter().filter(|(suite, _)| !results[*suite].is_null()) {
-        let number = |field: &str| {
-            results[*suite][field].as_u64().with_context(|| format!("{SUITES}: {suite} {field}"))
-        };
-        let rest = by_reason(&results[*suite]["worse"], &reasons[*suite]);
-        let passes = format!("{} of {}", number("passed")?, number("required")?);
-        rows.push(vec![(*name).to_owned(), passes, rest]);
+fn table(rows: impl Iterator<Item = Result<Vec<String>>>) -> Result<String> {
+    Ok(markdown(
+        &["suite", "commit", "passes", "failure reasons"],
+        &rows.collect::<Result<Vec<_>>>()?,
+    ))
+}
+
+/// `result` is the part of `run` for this suite.
+fn row(name: &str, run: &Value, result: &Value, reasons: &Value) -> Result<Vec<String>> {
+    let commit = if result.is_null() { "" } else { commit(run) };
+    let passes = passes(result).with_context(|| name.to_owned())?;
+    Ok(vec![name.to_owned(), commit.to_owned(), passes, by_reason(&result["worse"], reasons)])
+}
+
+/// How many of the required cases passed.
+pub(super) fn passes(result: &Value) -> Result<String> {
+    if result.is_null() {
+        return Ok(NOT_RUN.to_owned());
     }
-    Ok(markdown(&["suite", "passes", "failure reasons"], &rows))
+    let number =
+        |field: &str| result[field].as_u64().with_context(|| format!("no number `{field}`"));
+    Ok(format!("{} of {}", number("passed")?, number("required")?))
 }
 
 /// Lists the reasons of the failing cases, each with its count.
@@ -84,7 +102,7 @@ fn without_reason(results: &Value, reasons: &Value) -> Vec<String> {
 
 fn compare(results: &Value, reasons: &Value) -> Vec<String> {
     let mut problems = without_reason(results, reasons);
-    for (suite, _) in NAMES {
+    for (suite, _) in NAMES.iter().filter(|(suite, _)| !results[suite].is_null()) {
         for case in cases(&reasons[*suite]) {
             if results[*suite]["worse"][case].is_null() {
                 problems.push(format!("{REASONS}: {suite} {case} has a reason and does not fail"));
@@ -105,14 +123,19 @@ mod tests {
 
     #[test]
     fn failures_are_counted_by_reason_and_must_have_one() {
-        let results =
-            json!({"kcat": {"required": 34, "passed": 31, "worse": {"a": {}, "b": {}, "c": {}}}});
+        let results = json!({"kcat": {"commit": "abc", "required": 34, "passed": 31, "worse": {"a": {}, "b": {}, "c": {}}}});
         let reasons = json!({"kcat": {"a": "transactions", "b": "transactions", "d": "ACLs"}});
-        let text = table(&results, &reasons).unwrap();
-        let row = "| kcat 1.7.1, scripted cases | 31 of 34 | transactions (2); unexplained (1) |";
-        assert_eq!(text.lines().nth(2), Some(row));
+        let cells = row("kcat", &results["kcat"], &results["kcat"], &reasons["kcat"]).unwrap();
+        assert_eq!(cells, ["kcat", "abc", "31 of 34", "transactions (2); unexplained (1)"]);
         let found = compare(&results, &reasons);
         let expected = ["kcat c fails and has no reason", "kcat d has a reason and does not fail"];
         assert_eq!(found, expected.map(|problem| format!("{REASONS}: {problem}")));
+    }
+
+    #[test]
+    fn a_suite_that_was_not_run_keeps_its_row_and_its_reasons() {
+        let cells = row("kcat", &json!({"commit": "abc"}), &Value::Null, &Value::Null).unwrap();
+        assert_eq!(cells, ["kcat", "", "not run on this release", ""]);
+        assert!(compare(&json!({}), &json!({"kcat": {"a": "transactions"}})).is_empty());
     }
 }

@@ -8,16 +8,25 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 
 use super::Problem;
+use crate::workspace;
 
 /// Top-level folders that hold checkouts and what lies beside them.
 const PERSONAL: [&str; 4] = ["home", "root", "Users", "work"];
 
-pub(super) fn check(root: &Path) -> Result<Vec<Problem>> {
+/// In a source archive, which has no git repository, these are all files.
+fn tracked_files(root: &Path) -> Result<Vec<String>> {
+    if !root.join(".git").exists() {
+        return workspace::files(root);
+    }
     let listed = Command::new("git").args(["ls-files", "-z"]).current_dir(root).output();
     let listed = listed.context("cannot start git")?;
     ensure!(listed.status.success(), "git ls-files: {}", String::from_utf8_lossy(&listed.stderr));
+    Ok(String::from_utf8(listed.stdout)?.split_terminator('\0').map(str::to_owned).collect())
+}
+
+pub(super) fn check(root: &Path) -> Result<Vec<Problem>> {
     let mut problems = Vec::new();
-    for path in String::from_utf8(listed.stdout)?.split_terminator('\0') {
+    for path in &tracked_files(root)? {
         let file = root.join(path);
         // Binary and deleted files have no text, and this file has the examples.
         let Some(text) = std::fs::read_to_string(&file).ok().filter(|_| path != file!()) else {

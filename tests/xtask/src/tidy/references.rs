@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result};
 use super::Problem;
 use crate::source::Source;
 
-const CATALOG: &str = "tests/xtask/src/suite/catalog.rs";
+pub(super) const CATALOG: &str = "tests/xtask/src/suite/catalog.rs";
 const ALIASES: &str = "cli/src/server/logging/aliases.txt";
 
 /// Reports each filter that is not part of the path of a function in test code.

@@ -1,0 +1,140 @@
+//! Finds the previous release in git's history: it lists the commits since then, and builds that release.
+//!
+//! It changes neither the work tree nor the repository, and fetches no commit.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, Result, ensure};
+
+use crate::steps::{self, cargo};
+
+/// Release 0.2.0. Upgrade tests start from it, and published measurements must not be older.
+pub(crate) const COMMIT: &str = "1e9e0f44";
+
+/// The full hashes of the commits that lead to `HEAD`.
+pub(crate) struct History {
+    /// The release's commit, and those that follow it.
+    pub(crate) since_release: Vec<String>,
+    pub(crate) all: Vec<String>,
+}
+
+impl History {
+    /// `None` if the checkout lacks the commit `release`, as source archives and shallow clones do.
+    pub(crate) fn load(root: &Path, release: &str) -> Result<Option<Self>> {
+        let Some(release) = full_hash(root, release) else { return Ok(None) };
+        let list = |arguments: &[&str]| -> Result<Vec<String>> {
+            Ok(git(root, arguments)?.lines().map(str::to_owned).collect())
+        };
+        let mut since_release =
+            list(&["rev-list", "--ancestry-path", &format!("{release}..HEAD")])?;
+        since_release.push(release);
+        Ok(Some(Self { since_release, all: list(&["rev-list", "HEAD"])? }))
+    }
+}
+
+/// Returns the broker of `commit`. The first call builds it below `target`, unoptimised, and keeps only the
+/// binary.
+pub(crate) fn build(root: &Path, commit: &str, target: &Path) -> Result<PathBuf> {
+    let home = target.join(format!("release-{commit}"));
+    let (binary, source) = (home.join("ottla"), home.join("source"));
+    if binary.exists() {
+        return Ok(binary);
+    }
+    ensure!(
+        full_hash(root, commit).is_some(),
+        "this checkout lacks the previous release's commit {commit}: run `git fetch --unshallow`, \
+         or set OTTLA_PREVIOUS to that release's binary"
+    );
+    std::fs::create_dir_all(&source)?;
+    let archive = source.join("source.tar");
+    steps::run(
+        Command::new("git").args(["archive", "-o"]).arg(&archive).arg(commit).current_dir(root),
+    )?;
+    steps::run(Command::new("tar").arg("-xf").arg(&archive).current_dir(&source))?;
+    let mut build =
+        cargo(&source, &["build", "--locked", "--bin", "ottla", "--target-dir", "target"]);
+    steps::run(build.env("CARGO_PROFILE_DEV_DEBUG", "false").env("CARGO_INCREMENTAL", "0"))?;
+    std::fs::rename(source.join("target/debug/ottla"), &binary)?;
+    std::fs::remove_dir_all(source)?;
+    Ok(binary)
+}
+
+fn full_hash(root: &Path, commit: &str) -> Option<String> {
+    git(root, &["rev-parse", "--verify", &format!("{commit}^{{commit}}")]).ok()
+}
+
+fn git(root: &Path, arguments: &[&str]) -> Result<String> {
+    let mut command = Command::new("git");
+    // In a git hook, these would select the hook's repository whatever `root` is.
+    command.env_remove("GIT_DIR").env_remove("GIT_INDEX_FILE").env_remove("GIT_WORK_TREE");
+    let output = command.args(arguments).current_dir(root).output().context("cannot start git")?;
+    ensure!(
+        output.status.success(),
+        "git {arguments:?}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    Ok(String::from_utf8(output.stdout)?.trim_end().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A repository with three versions of a program that prints its version, and their commits.
+    fn repository(name: &str) -> (PathBuf, [String; 3]) {
+        let root = std::env::temp_dir().join(format!("xtask-{name}-{}", std::process::id()));
+        std::fs::create_dir_all(root.join("src")).unwrap();
+        let package = "name = \"ottla\"\nversion = \"0.0.0\"\n";
+        std::fs::write(
+            root.join("Cargo.toml"),
+            format!("[workspace]\n[package]\n{package}edition = \"2024\"\n"),
+        )
+        .unwrap();
+        std::fs::write(root.join("Cargo.lock"), format!("version = 4\n[[package]]\n{package}"))
+            .unwrap();
+        git(&root, &["init"]).unwrap();
+        for (key, value) in
+            [("user.name", "a"), ("user.email", "a@example.com"), ("commit.gpgsign", "false")]
+        {
+            git(&root, &["config", key, value]).unwrap();
+        }
+        let commits = [1, 2, 3].map(|version| {
+            std::fs::write(
+                root.join("src/main.rs"),
+                format!("fn main() {{ print!(\"{version}\") }}"),
+            )
+            .unwrap();
+            git(&root, &["add", "."]).unwrap();
+            git(&root, &["commit", "--no-verify", "-m", "a version"]).unwrap();
+            full_hash(&root, "HEAD").unwrap()
+        });
+        (root, commits)
+    }
+
+    #[test]
+    fn the_history_starts_at_the_release_and_a_shallow_clone_has_none() {
+        let (root, [first, release, last]) = repository("history");
+        let history = History::load(&root, &release[..8]).unwrap().unwrap();
+        assert_eq!(history.since_release, [last.as_str(), &release]);
+        assert_eq!(history.all, [last.as_str(), &release, &first]);
+        git(&root, &["clone", "--depth=1", "--no-local", ".", "shallow"]).unwrap();
+        let clone = root.join("shallow");
+        assert!(History::load(&clone, &release).unwrap().is_none());
+        let error = build(&clone, &release, &clone).unwrap_err().to_string();
+        assert!(error.contains("set OTTLA_PREVIOUS"), "{error}");
+        std::fs::remove_dir_all(root.join(".git")).unwrap();
+        assert!(History::load(&root, &release).unwrap().is_none());
+        std::fs::remove_dir_all(root).unwrap();
+    }
+
+    #[test]
+    fn the_release_is_built_from_its_commit_and_only_once() {
+        let (root, [_, release, _]) = repository("build");
+        let binary = build(&root, &release, &root.join("target")).unwrap();
+        assert_eq!(Command::new(&binary).output().unwrap().stdout, b"2");
+        std::fs::remove_dir_all(root.join(".git")).unwrap();
+        assert_eq!(build(&root, &release, &root.join("target")).unwrap(), binary);
+        std::fs::remove_dir_all(root).unwrap();
+    }
+}

@@ -1,0 +1,169 @@
+//! Replaces the words in braces in a script's command line, and builds the programs that they name.
+//!
+//! A binary that the environment names is used as it is, and nothing is built in its place.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, ensure};
+
+use crate::previous_release;
+use crate::steps::{self, cargo};
+
+pub(super) const SIMULATION: &str = "tests/simulation/Cargo.toml";
+pub(super) const RELEASE_BUILD: &[&str] = &["build", "--locked", "--release"];
+/// With the whole workspace and its examples, dependencies get the features that they have in the tests.
+/// Otherwise cargo would build most of them again.
+const DEBUG_BUILD: &[&str] =
+    &["build", "--quiet", "--locked", "--workspace", "--bin", "ottla", "--examples"];
+/// Uses only free ports, to avoid conflicts with other processes.
+const START_ARGS: &str = "dev --data {dir} --port {port} --set ottla.http.listener=127.0.0.1:0";
+/// The script options that select a broker.
+const BROKER_OPTIONS: [&str; 5] = ["--kafka", "--bootstrap", "--start-cmd", "--self", "--b"];
+
+#[derive(Clone, Copy)]
+pub(super) enum Placeholder {
+    /// The build with assertions.
+    Debug,
+    /// `--start-cmd` for that build, unless the caller selects a broker.
+    Start,
+    Release,
+    /// The previous release.
+    Previous,
+    /// The simulation's program, which also checks the histories of real brokers.
+    Simulation,
+    /// A folder for results that are not committed.
+    Out,
+}
+
+impl Placeholder {
+    pub(super) fn parse(word: &str) -> Option<Self> {
+        Some(match word {
+            "{debug}" => Self::Debug,
+            "{start}" => Self::Start,
+            "{release}" => Self::Release,
+            "{previous}" => Self::Previous,
+            "{simulation}" => Self::Simulation,
+            "{out}" => Self::Out,
+            _ => return None,
+        })
+    }
+}
+
+/// Where the steps of a suite get their brokers.
+pub(super) struct Builds<'a> {
+    pub(super) root: &'a Path,
+    /// Replaces both builds of this tree.
+    release: Option<PathBuf>,
+    previous: Option<PathBuf>,
+}
+
+impl<'a> Builds<'a> {
+    pub(super) const fn of_tree(root: &'a Path) -> Self {
+        Self { root, release: None, previous: None }
+    }
+
+    /// # Errors
+    /// A variable is set, and names no file.
+    pub(super) fn from_environment(root: &'a Path) -> Result<Self> {
+        let binary = |name: &str| {
+            let Some(path) = std::env::var_os(name).filter(|path| !path.is_empty()) else {
+                return Ok(None);
+            };
+            let path = std::path::absolute(path)?;
+            ensure!(path.is_file(), "{name}: {} is not a file", path.display());
+            Ok(Some(path))
+        };
+        Ok(Self { root, release: binary("OTTLA_RELEASE")?, previous: binary("OTTLA_PREVIOUS")? })
+    }
+
+    pub(super) const fn has_release(&self) -> bool {
+        self.release.is_some()
+    }
+
+    /// The words of `line`, which the caller's `extra` arguments will follow.
+    pub(super) fn arguments(&self, line: &str, extra: &[String]) -> Result<Vec<OsString>> {
+        let has_broker = extra.iter().any(|word| BROKER_OPTIONS.contains(&word.as_str()));
+        let mut arguments = Vec::new();
+        for word in line.split(' ') {
+            match Placeholder::parse(word) {
+                None => arguments.push(word.into()),
+                Some(Placeholder::Start) if has_broker => {}
+                Some(Placeholder::Start) => {
+                    let start =
+                        format!("{} {START_ARGS}", self.path(Placeholder::Debug)?.display());
+                    arguments.extend(["--start-cmd".into(), start.into()]);
+                }
+                Some(other) => arguments.push(self.path(other)?.into()),
+            }
+        }
+        Ok(arguments)
+    }
+
+    fn path(&self, placeholder: Placeholder) -> Result<PathBuf> {
+        let root = self.root;
+        match placeholder {
+            Placeholder::Debug | Placeholder::Start => {
+                self.release.clone().map_or_else(|| debug_broker(root), Ok)
+            }
+            Placeholder::Release => {
+                self.release.clone().map_or_else(|| build(root, RELEASE_BUILD, "release"), Ok)
+            }
+            Placeholder::Previous => {
+                let build =
+                    || previous_release::build(root, previous_release::COMMIT, &target_dir(root)?);
+                self.previous.clone().map_or_else(build, Ok)
+            }
+            Placeholder::Simulation => {
+                steps::run(cargo(root, RELEASE_BUILD).args(["--manifest-path", SIMULATION]))?;
+                Ok(target_dir(&root.join("tests/simulation"))?.join("release/ottla-simulation"))
+            }
+            Placeholder::Out => {
+                let dir = target_dir(root)?.join("evidence");
+                std::fs::create_dir_all(&dir)?;
+                Ok(dir)
+            }
+        }
+    }
+}
+
+pub(super) fn debug_broker(root: &Path) -> Result<PathBuf> {
+    build(root, DEBUG_BUILD, "debug")
+}
+
+fn build(root: &Path, arguments: &[&str], profile: &str) -> Result<PathBuf> {
+    steps::run(&mut cargo(root, arguments))?;
+    Ok(target_dir(root)?.join(profile).join("ottla"))
+}
+
+/// Cargo's target directory for the workspace in `root`.
+pub(super) fn target_dir(root: &Path) -> Result<PathBuf> {
+    match std::env::var_os("CARGO_TARGET_DIR") {
+        Some(dir) => std::path::absolute(dir).context("CARGO_TARGET_DIR"),
+        None => Ok(root.join("target")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A build would fail, because the root does not exist.
+    fn given() -> Builds<'static> {
+        let (release, previous) = (Some("/bin/new".into()), Some("/bin/old".into()));
+        Builds { root: Path::new("/nonexistent"), release, previous }
+    }
+
+    #[test]
+    fn given_binaries_replace_every_build_of_a_broker() {
+        let arguments = given().arguments("run {debug} {release} --old {previous}", &[]).unwrap();
+        assert_eq!(arguments, ["run", "/bin/new", "/bin/new", "--old", "/bin/old"]);
+    }
+
+    #[test]
+    fn the_start_command_is_left_out_if_the_caller_selects_a_broker() {
+        let start = format!("/bin/new {START_ARGS}");
+        assert_eq!(given().arguments("run {start}", &[]).unwrap(), ["run", "--start-cmd", &start]);
+        assert_eq!(given().arguments("run {start}", &["--kafka".to_owned()]).unwrap(), ["run"]);
+    }
+}

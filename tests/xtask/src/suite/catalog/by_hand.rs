@@ -1,0 +1,137 @@
+//! The steps to run before a release, for which CI has no time or no network.
+//!
+//! Those that need the release build come last, because it is made beside the others.
+
+use std::path::Path;
+
+use anyhow::Result;
+
+use super::{Action, Step};
+use crate::steps::{self, cargo};
+use crate::suite::tools::{
+    CARGO_DENY, IP, JDK, KCAT, MAVEN, MICROMAMBA, MKFS, NPM, OPENSSL, PYTHON, ROOT, VALGRIND,
+};
+
+pub(super) const STEPS: &[Step] = &[
+    Step {
+        name: "rustdoc",
+        about: "links in doc comments",
+        tools: &[],
+        action: Action::Check(rustdoc),
+    },
+    Step {
+        name: "avro-oracle",
+        about: "random Avro schemas and payloads, compared with Apache Avro's Java library",
+        tools: &[PYTHON, JDK, MAVEN],
+        action: Action::Script("tests/schemas/avro-oracle"),
+    },
+    Step {
+        name: "kubernetes",
+        about: "the Helm chart on a real control plane: install, scale, upgrade, evict",
+        tools: &[PYTHON, MICROMAMBA, IP, OPENSSL, ROOT],
+        action: Action::Script("tests/kubernetes/run --only lifecycle {debug}"),
+    },
+    Step {
+        name: "advisories",
+        about: "known vulnerabilities of dependencies; needs to reach GitHub",
+        tools: &[CARGO_DENY],
+        action: Action::Cargo(&["deny", "--locked", "check", "advisories"]),
+    },
+    Step {
+        name: "cli-on-kafka",
+        about: "the CLI's snapshot tests, against Apache Kafka",
+        tools: &[PYTHON, JDK, MAVEN],
+        action: Action::Script("tests/compat/snapshots"),
+    },
+    Step {
+        name: "corpus",
+        about: "a text corpus through several clients, a restart and a kill",
+        tools: &[PYTHON, JDK, MAVEN, KCAT],
+        action: Action::Script("tests/compat/corpus {start}"),
+    },
+    Step {
+        name: "serializers",
+        about: "schema registry serializers in Python, Node and Go",
+        tools: &[PYTHON, NPM],
+        action: Action::Script("tests/schemas/serializers/run {debug}"),
+    },
+    Step {
+        name: "plugin",
+        about: "a bucket shared with Kafka and Aiven's plugin",
+        tools: &[PYTHON, JDK, MAVEN, KCAT, OPENSSL],
+        action: Action::Script("tests/compat/plugin {debug}"),
+    },
+    Step {
+        name: "kafka-schemas",
+        about: "the differential tests' message layouts are those of Apache Kafka",
+        tools: &[PYTHON, JDK, MAVEN],
+        action: Action::Script("tests/differential/make-schemas --check"),
+    },
+    Step {
+        name: "disks",
+        about: "one broker with a full, missing or unreadable disk",
+        tools: &[PYTHON, MKFS, ROOT],
+        action: Action::Script("tests/compat/disks {debug}"),
+    },
+    Step {
+        name: "upgrade",
+        about: "upgrade from the previous release, rollback and finalizing, under load",
+        tools: &[PYTHON, IP, ROOT],
+        action: Action::Scripts(&[
+            "tests/faults/rollback --slack 5 --old {previous} {debug}",
+            "tests/faults/availability --slack 5 --default rolling-upgrade --old {previous} {debug}",
+            "tests/faults/balancing --slack 5 --default upgrade --old {previous} {debug}",
+        ]),
+    },
+    Step {
+        name: "mirroring",
+        about: "all cases of mirroring Apache Kafka; takes case names",
+        tools: &[PYTHON, JDK, MAVEN, NPM, OPENSSL],
+        action: Action::Script("tests/mirroring/run --binary {release}"),
+    },
+    Step {
+        name: "iceberg",
+        about: "Iceberg tables with faults, S3 and an external catalog; takes case names",
+        tools: &[PYTHON, JDK, MAVEN],
+        action: Action::Script("tests/iceberg/run --binary {debug}"),
+    },
+    Step {
+        name: "iceberg-engines",
+        about: "Iceberg tables, read by Polars, ClickHouse, Spark and Trino",
+        tools: &[PYTHON, JDK, MAVEN],
+        action: Action::Script("tests/iceberg/run --default engines --binary {debug}"),
+    },
+    Step {
+        name: "packages",
+        about: "the packages, installed and used outside the checkout",
+        tools: &[PYTHON, JDK, MAVEN, NPM, KCAT, IP, ROOT],
+        action: Action::Script("tests/packages/run {release}"),
+    },
+    Step {
+        name: "disk-damage",
+        about: "one damaged file in a cluster of three; takes case names",
+        tools: &[PYTHON],
+        action: Action::Script("tests/faults/disk-damage {release}"),
+    },
+    Step {
+        name: "budgets",
+        about: "the binary's size and an idle broker's memory",
+        tools: &[PYTHON],
+        action: Action::Script("tests/budgets/run --sizes --check --binary {release}"),
+    },
+    Step {
+        name: "instructions",
+        about: "CPU instructions per request",
+        tools: &[PYTHON, VALGRIND],
+        action: Action::Script("tests/budgets/instructions --check --binary {release}"),
+    },
+];
+
+/// With the examples, dependencies have the features that they have for clippy, and are not checked again.
+fn rustdoc(root: &Path) -> Result<Vec<String>> {
+    let mut command = cargo(root, &["doc", "--locked", "--workspace", "--no-deps", "--quiet"]);
+    command
+        .args(["--keep-going", "--lib", "--bins", "--examples"])
+        .env("RUSTDOCFLAGS", "-Dwarnings");
+    steps::run(&mut command).map(|()| Vec::new())
+}

@@ -1,0 +1,211 @@
+//! Third-party suites, benchmarks and soaks, which take hours together.
+//!
+//! Invariant: a step writes to `tests/evidence/results` only what a table shows, and changes no other tracked
+//! file. Otherwise the next step would mark its commit with `+changes`.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::Result;
+
+use super::{Action, Step};
+use crate::steps;
+use crate::suite::builds::{self, SIMULATION};
+use crate::suite::tools::{
+    CARGO_FUZZ, CXX, IP, JDK, KCAT, MAVEN, MICROMAMBA, MKFS, NFT, NPM, OPENSSL, PYTHON, ROOT,
+    STRACE,
+};
+
+pub(super) const STEPS: &[Step] = &[
+    Step {
+        name: "client-table",
+        about: "every scripted client; rewrites results",
+        tools: &[PYTHON, JDK, MAVEN, NPM, KCAT, CXX],
+        action: Action::Script(
+            "tests/compat/run --out tests/evidence/results/clients.json {start}",
+        ),
+    },
+    Step {
+        name: "suites",
+        about: "the test suites of five clients; rewrites results; takes suite names",
+        tools: &[PYTHON, JDK, MAVEN, KCAT, CXX, IP, ROOT],
+        action: Action::Script("tests/evidence/suites --binary {release}"),
+    },
+    Step {
+        name: "cluster-suites",
+        about: "two of those suites on three brokers; rewrites results",
+        tools: &[PYTHON, JDK, MAVEN, CXX],
+        action: Action::Script("tests/evidence/cluster --binary {release} suites"),
+    },
+    Step {
+        name: "engines",
+        about: "Connect, Debezium, Spark, Flink and Streams; rewrites results; takes engine names",
+        tools: &[PYTHON, JDK, MAVEN, ROOT],
+        action: Action::Script("tests/evidence/engines --binary {release}"),
+    },
+    Step {
+        name: "bench-kafka",
+        about: "the published comparisons with Apache Kafka; rewrites results; takes part names",
+        tools: &[PYTHON, JDK, MAVEN, CXX],
+        action: Action::Script("tests/evidence/compare --no-tables --binary {release}"),
+    },
+    Step {
+        name: "bench-cluster",
+        about: "failover, idle partitions and catch-up on three brokers; rewrites results",
+        tools: &[PYTHON, CXX],
+        action: Action::Script(
+            "tests/evidence/cluster --binary {release} failover handover idle catchup",
+        ),
+    },
+    Step {
+        name: "bench-replication",
+        about: "three replicas against one, and against plain files; rewrites results",
+        tools: &[PYTHON, CXX],
+        action: Action::Script("tests/evidence/copies --binary {release}"),
+    },
+    Step {
+        name: "bench-console",
+        about: "the cost of the console's viewers and searches; rewrites results",
+        tools: &[PYTHON],
+        action: Action::Script("tests/evidence/console --megabytes 500 --binary {release}"),
+    },
+    Step {
+        name: "bench-profiles",
+        about: "further loads and durability settings against Apache Kafka; takes profile names",
+        tools: &[PYTHON, JDK, MAVEN, CXX],
+        action: Action::Script("tests/evidence/perf --out {out} --binary {release}"),
+    },
+    Step {
+        name: "bench-groups",
+        about: "many groups, large groups and share groups against Apache Kafka",
+        tools: &[PYTHON, JDK, MAVEN, CXX],
+        action: Action::Script("tests/evidence/groups --out {out} --binary {release}"),
+    },
+    Step {
+        name: "bench-zones",
+        about: "a quiet topic's latency while slow links between brokers are busy",
+        tools: &[PYTHON, CXX, KCAT, IP, ROOT],
+        action: Action::Script("tests/kit/zones --binary {release} ottla"),
+    },
+    Step {
+        name: "bench-scale",
+        about: "up to 50,000 partitions, and a restart with 10 GB; needs 33 GB of disk",
+        tools: &[PYTHON],
+        action: Action::Scripts(&[
+            "tests/evidence/scale --binary {release} replicated 1000 10000",
+            "tests/evidence/scale --binary {release} single 5000 50000",
+            "tests/evidence/scale --binary {release} startup 1 10",
+        ]),
+    },
+    Step {
+        name: "bench-segments",
+        about: "a million segments in the object store",
+        tools: &[PYTHON],
+        action: Action::Script("tests/evidence/segments --out {out} --binary {release}"),
+    },
+    Step {
+        name: "bench-threads",
+        about: "crash recovery and compaction with more threads",
+        tools: &[PYTHON, STRACE],
+        action: Action::Script("tests/evidence/parallelism --binary {release}"),
+    },
+    Step {
+        name: "bench-reads",
+        about: "the cost of verifying fetched records",
+        tools: &[PYTHON, KCAT],
+        action: Action::Script("tests/evidence/verified-reads --binary {release}"),
+    },
+    Step {
+        name: "bench-schemas",
+        about: "the cost of schema validation",
+        tools: &[PYTHON],
+        action: Action::Script("tests/evidence/schema_validation.py {release}"),
+    },
+    Step {
+        name: "bench-mirroring",
+        about: "a mirror against MirrorMaker 2, its memory and its throttle",
+        tools: &[PYTHON, JDK, MAVEN],
+        action: Action::Script("tests/evidence/mirroring --binary {release}"),
+    },
+    Step {
+        name: "bench-iceberg",
+        about: "Iceberg conversion against a bare Parquet writer; takes part names",
+        tools: &[PYTHON],
+        action: Action::Script("tests/evidence/iceberg --binary {release}"),
+    },
+    Step {
+        name: "all-availability",
+        about: "every lasting fault; takes case names",
+        tools: &[PYTHON, IP, NFT, MKFS, ROOT],
+        action: Action::Script("tests/faults/availability --no-upgrade {release}"),
+    },
+    Step {
+        name: "all-balancing",
+        about: "every balancing case; takes case names",
+        tools: &[PYTHON, IP, NFT, MKFS, ROOT],
+        action: Action::Script("tests/faults/balancing --no-upgrade {release}"),
+    },
+    Step {
+        name: "all-kubernetes",
+        about: "every scenario of the Helm chart",
+        tools: &[PYTHON, MICROMAMBA, IP, OPENSSL, ROOT],
+        action: Action::Script("tests/kubernetes/run {release}"),
+    },
+    Step {
+        name: "soak-records",
+        about: "15 minutes of random kills, pauses and cuts under producers and consumers",
+        tools: &[PYTHON, JDK, MAVEN, IP, ROOT],
+        action: Action::Script("tests/faults/run --checker {simulation} --ottla {release}"),
+    },
+    Step {
+        name: "soak-transactions",
+        about: "the same faults under transactional copiers",
+        tools: &[PYTHON, JDK, MAVEN, IP, ROOT],
+        action: Action::Script("tests/faults/copies --ottla {release}"),
+    },
+    Step {
+        name: "soak-groups",
+        about: "the same faults under every group type",
+        tools: &[PYTHON, JDK, MAVEN, IP, ROOT],
+        action: Action::Script("tests/faults/groups --ottla {release}"),
+    },
+    Step {
+        name: "soak-simulation",
+        about: "500 more seeds of the random simulation",
+        tools: &[],
+        action: Action::Cargo(&[
+            "run",
+            "--release",
+            "--locked",
+            "--manifest-path",
+            SIMULATION,
+            "--",
+            "soak",
+            "random",
+            "1000",
+            "500",
+        ]),
+    },
+    Step {
+        name: "fuzz",
+        about: "five minutes of malformed input for each fuzzer",
+        tools: &[CARGO_FUZZ],
+        action: Action::Check(fuzz),
+    },
+];
+
+/// Each fuzzer starts from its committed corpus, and adds inputs only to a folder in the target directory.
+fn fuzz(root: &Path) -> Result<Vec<String>> {
+    let mut problems = Vec::new();
+    for corpus in std::fs::read_dir(root.join("tests/fuzz/corpus"))? {
+        let corpus = corpus?;
+        let found = builds::target_dir(root)?.join("fuzz").join(corpus.file_name());
+        std::fs::create_dir_all(&found)?;
+        let mut command = Command::new("rustup");
+        command.args(["run", "nightly", "cargo", "fuzz", "run", "--fuzz-dir", "tests/fuzz"]);
+        command.arg(corpus.file_name()).arg(found).arg(corpus.path());
+        command.args(["--", "-max_total_time=300"]).current_dir(root);
+        problems.extend(steps::run(&mut command).err().map(|error| format!("{error:#}")));
+    }
+    Ok(problems)
+}

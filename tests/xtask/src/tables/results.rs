@@ -1,0 +1,175 @@
+//! Reads the result files of `tests/evidence` for the tables, and finds the results that are out of date.
+//!
+//! Invariant: tables read results only through [`Results`], so the commit of every published one is checked.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::{Context as _, Result};
+use serde_json::Value;
+
+use crate::previous_release::{self, History};
+use crate::steps::print_line;
+
+const RESULTS: &str = "tests/evidence/results";
+pub(super) const REASONS: &str = "tests/evidence/reasons.json";
+/// Stands in a table for a missing result.
+pub(super) const NOT_RUN: &str = "not run on this release";
+/// Stands in a table for a missing commit.
+const UNKNOWN: &str = "unknown";
+/// The length of git's shortest default abbreviation.
+const HASH_LEN_MIN: usize = 7;
+
+pub(super) struct Results<'a> {
+    root: &'a Path,
+    /// The commit of each run that was read, by its file and its keys in that file.
+    commits: BTreeMap<String, String>,
+}
+
+impl<'a> Results<'a> {
+    pub(super) const fn new(root: &'a Path) -> Self {
+        Self { root, commits: BTreeMap::new() }
+    }
+
+    /// A file with one run.
+    pub(super) fn run(&mut self, file: &str) -> Result<Value> {
+        self.run_if_present(file)?.with_context(|| format!("{RESULTS}/{file} is missing"))
+    }
+
+    pub(super) fn run_if_present(&mut self, file: &str) -> Result<Option<Value>> {
+        Ok(Some(self.runs(file, 0)?).filter(|run| !run.is_null()))
+    }
+
+    /// A file with runs below `depth` levels of keys. It is null if it is missing.
+    pub(super) fn runs(&mut self, file: &str, depth: usize) -> Result<Value> {
+        let path = format!("{RESULTS}/{file}");
+        if !self.root.join(&path).exists() {
+            return Ok(Value::Null);
+        }
+        let data = self.json(&path)?;
+        self.record(path, &data, depth);
+        Ok(data)
+    }
+
+    /// The reasons why cases fail, by suite or engine and by case.
+    pub(super) fn reasons(&self) -> Result<Value> {
+        self.json(REASONS)
+    }
+
+    /// A problem for each run read so far that did not measure the previous release or a later commit.
+    pub(super) fn out_of_date(&self) -> Result<Vec<String>> {
+        let release = previous_release::COMMIT;
+        let history = History::load(self.root, release)?;
+        if history.is_none() {
+            print_line(&format!(
+                "  the age of the results was not checked: this checkout has no history back to {release}"
+            ));
+        }
+        Ok(self.problems(history.as_ref()))
+    }
+
+    fn problems(&self, history: Option<&History>) -> Vec<String> {
+        let problem = |(run, commit): (&String, &String)| {
+            let reason = rejection(commit, history)?;
+            Some(format!("{run}: {reason}: measure again, as tests/README.md describes"))
+        };
+        self.commits.iter().filter_map(problem).collect()
+    }
+
+    fn record(&mut self, name: String, data: &Value, depth: usize) {
+        if depth == 0 {
+            self.commits.insert(name, commit(data).to_owned());
+            return;
+        }
+        for (key, inner) in data.as_object().into_iter().flatten() {
+            self.record(format!("{name}, {key}"), inner, depth - 1);
+        }
+    }
+
+    fn json(&self, path: &str) -> Result<Value> {
+        let text =
+            std::fs::read_to_string(self.root.join(path)).with_context(|| path.to_owned())?;
+        serde_json::from_str(&text).with_context(|| path.to_owned())
+    }
+}
+
+/// The commit that a run measured. Scripts write it under one of three keys, and may add settings to a note.
+pub(super) fn commit(run: &Value) -> &str {
+    let in_note = || run["note"].as_str()?.strip_prefix("ottla ");
+    let found = run["commit"].as_str().or_else(|| run["ottla"].as_str()).or_else(in_note);
+    found.filter(|commit| !commit.is_empty()).unwrap_or(UNKNOWN)
+}
+
+/// Why a result of `commit` may not be published.
+fn rejection(commit: &str, history: Option<&History>) -> Option<String> {
+    if commit.contains("+changes") {
+        return Some(format!("{commit} had uncommitted changes"));
+    }
+    let hash = commit.split_once(',').map_or(commit, |(hash, _settings)| hash);
+    if hash.len() < HASH_LEN_MIN || !hash.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Some("names no commit".to_owned());
+    }
+    let history = history?;
+    let is_among = |hashes: &[String]| hashes.iter().any(|full| full.starts_with(hash));
+    if is_among(&history.since_release) {
+        None
+    } else if is_among(&history.all) {
+        Some(format!("{hash} precedes the previous release, {}", previous_release::COMMIT))
+    } else {
+        Some(format!("{hash} is not in this branch's history"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn history() -> History {
+        let all = ["cccccccccc", "bbbbbbbbbb", "aaaaaaaaaa"].map(str::to_owned).to_vec();
+        History { since_release: all[..2].to_vec(), all }
+    }
+
+    #[test]
+    fn only_clean_commits_since_the_release_are_accepted() {
+        let reason = |run: Value| rejection(commit(&run), Some(&history())).unwrap_or_default();
+        assert_eq!(reason(json!({"commit": "bbbbbbb"})), "");
+        assert_eq!(reason(json!({"ottla": "cccccccc"})), "");
+        assert_eq!(reason(json!({"note": "ottla ccccccc, a=b"})), "");
+        assert!(reason(json!({"commit": "aaaaaaa"})).contains("precedes the previous release"));
+        assert!(reason(json!({"commit": "ddddddd"})).contains("not in this branch's history"));
+        assert!(reason(json!({"note": "ottla ccccccc+changes"})).contains("uncommitted changes"));
+        for run in [json!({}), json!({"commit": ""}), json!({"commit": "c"})] {
+            assert_eq!(reason(run), "names no commit");
+        }
+    }
+
+    #[test]
+    fn without_history_only_the_age_is_not_checked() {
+        assert_eq!(rejection("aaaaaaa", None), None);
+        assert!(rejection("ccccccc+changes", None).is_some() && rejection(UNKNOWN, None).is_some());
+    }
+
+    #[test]
+    fn each_run_that_was_read_is_checked() {
+        let root = std::env::temp_dir().join(format!("xtask-results-{}", std::process::id()));
+        std::fs::create_dir_all(root.join(RESULTS)).unwrap();
+        let (old, new) = (json!({"commit": "aaaaaaa"}), json!({"commit": "ccccccc"}));
+        let nested = json!({"flink": {"1": new, "3": old}});
+        for (file, data) in [("one.json", &old), ("unused.json", &old), ("nested.json", &nested)] {
+            std::fs::write(root.join(RESULTS).join(file), data.to_string()).unwrap();
+        }
+        let mut results = Results::new(&root);
+        assert_eq!(results.run("one.json").unwrap(), old);
+        assert_eq!(results.runs("nested.json", 2).unwrap(), nested);
+        assert_eq!(results.run_if_present("missing.json").unwrap(), None);
+        let problems = results.problems(Some(&history()));
+        let runs: Vec<_> = problems.iter().map(|line| line.split_once(':').unwrap().0).collect();
+        assert_eq!(
+            runs,
+            ["nested.json, flink, 3", "one.json"].map(|run| format!("{RESULTS}/{run}"))
+        );
+        std::fs::remove_dir_all(root).unwrap();
+    }
+}
