@@ -22,7 +22,7 @@ fn run(bootstrap: &str, line: &str) -> (i32, String) {
 
 /// Repeats a command until it has the exit code, and its output has the part.
 #[track_caller]
-fn wait_for(bootstrap: &str, line: &str, code: i32, part: &str) -> String {
+pub(crate) fn wait_for(bootstrap: &str, line: &str, code: i32, part: &str) -> String {
     let deadline = Instant::now() + Duration::from_secs(90);
     loop {
         let (found, text) = run(bootstrap, line);

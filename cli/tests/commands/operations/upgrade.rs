@@ -1,5 +1,8 @@
 //! Tests of `cluster finalize-upgrade`. `tests/faults/rollback` rolls back to the real earlier release.
 
+#[cfg(target_os = "linux")]
+mod mirror_and_table;
+
 use std::fs;
 use std::path::Path;
 
@@ -28,8 +31,12 @@ fn copy_sample(name: &str, to: &Path) {
 
 /// Whether the metadata log has a record of this format version.
 fn has_record_version(data: &Path, version: u32) -> bool {
-    let log = fs::read(data.join("__cluster_metadata-0/00000000000000000000.log")).unwrap();
-    String::from_utf8_lossy(&log).contains(&format!("{{\"v\":{version},"))
+    let start = format!("{{\"v\":{version},");
+    fs::read_dir(data.join("__cluster_metadata-0"))
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .filter(|path| path.extension().is_some_and(|extension| extension == "log"))
+        .any(|path| String::from_utf8_lossy(&fs::read(path).unwrap()).contains(&start))
 }
 
 /// The release that `cluster health` names for a rollback.
