@@ -107,7 +107,6 @@ use entry::ApiEntry;
 use ottla_protocol::extensions;
 use streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdate;
 
-use crate::platform::error;
 use crate::services::SupportedApi;
 
 /// Every API that is served.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::model::{MonoTime, Offset, Timestamp};
 use ottla_replication::partition::{Partition, PartitionRead, ReadPlan};
 use ottla_storage::TimestampedOffset;
@@ -18,7 +18,6 @@ use ottla_tiering::{RemoteReadError, RemoteReader, Tiering};
 
 use crate::coordinators::share_partitions::RemoteRecords;
 use crate::platform::clock::Clock;
-use crate::platform::error::KafkaError;
 use crate::platform::live_config::LiveConfig;
 use crate::platform::log_limiter::LogLimiter;
 use crate::platform::metrics::Metrics;

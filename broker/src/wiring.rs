@@ -39,6 +39,7 @@ use ottla_storage::fs::os::OsFileSystem;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+pub use self::bootstrap::machine_limits;
 use self::bootstrap::{join, open_logs, registration};
 use self::layers::{BaseLayer, Layers};
 use self::listeners::{

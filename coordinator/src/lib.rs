@@ -6,6 +6,7 @@
 //! Invariant: apart from waiting requests and timers, the state is a function of the appended records.
 
 #[doc(hidden)]
+pub mod error_codes;
 pub mod fields;
 pub mod formation;
 pub mod group;

@@ -11,13 +11,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket}
 use std::pin::Pin;
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
-use ottla_replication::peer::{Dial, PeerStream};
-use ottla_replication::workers::off_worker;
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
 use crate::stream::{ByteStream, Stream};
+use crate::threads::off_worker;
 
 /// A future returned by a [`SimulatedNetwork`].
 pub type NetworkFuture<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
@@ -41,16 +39,6 @@ const HOSTNAME_FILES: [&str; 2] = ["/proc/sys/kernel/hostname", "/etc/hostname"]
 pub fn read_hostname() -> Option<String> {
     let names = HOSTNAME_FILES.iter().filter_map(|path| std::fs::read_to_string(path).ok());
     names.map(|name| name.trim().to_owned()).find(|name| !name.is_empty())
-}
-
-/// Peer links use the host's network.
-impl Dial for Host {
-    fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn PeerStream>>> {
-        Box::pin(async move {
-            let stream = Host::dial(self, address).await?;
-            Ok(Box::new(stream) as Box<dyn PeerStream>)
-        })
-    }
 }
 
 /// A network in place of the operating system's.

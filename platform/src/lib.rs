@@ -1,11 +1,10 @@
 //! The broker's lowest layer: operating system abstractions and shared infrastructure.
 //!
 //! Provides clocks, sockets, threads for disk I/O, random numbers, the shutdown signal, the live
-//! configuration, metrics, and the Kafka error codes for errors of lower crates. It contains no broker logic.
+//! configuration and metrics. It contains no broker logic, and lies below replication and the coordinators.
 
 pub mod background;
 pub mod clock;
-pub mod error;
 pub mod host;
 pub mod http_server;
 pub mod interruptible;

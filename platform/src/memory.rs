@@ -6,13 +6,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use ottla_coordinator::metadata::BrokerLimits;
-
 const MIB: u64 = 1 << 20;
 /// cgroups v1 represents "unlimited" as a number that no machine reaches.
 const NO_LIMIT: u64 = 1 << 60;
-/// Startup writes up to two metadata records per partition, which must fit into one batch.
-const REPLICAS_MAX: u64 = 200_000;
 
 /// The size limit of each kind of buffer, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,20 +45,22 @@ impl MemoryBudgets {
     }
 }
 
-/// The resource limits that bound the number of replicas on this machine.
+/// The machine's memory in bytes, or this process's limit if that is lower.
 #[must_use]
-pub fn machine_limits() -> BrokerLimits {
-    let number = |path: &str, after: &str| -> Option<u64> {
-        let text = fs::read_to_string(path).ok()?;
-        text.split_once(after)?.1.split_whitespace().next()?.parse().ok()
-    };
-    let installed = number("/proc/meminfo", "MemTotal:").map(|kib| kib << 10);
-    let memory = installed.into_iter().chain(process_limit(Path::new("/"))).min();
-    BrokerLimits {
-        replicas: Some(REPLICAS_MAX),
-        memory_mib: memory.map(|bytes| bytes / MIB),
-        memory_maps: number("/proc/sys/vm/max_map_count", ""),
-    }
+pub fn usable_memory() -> Option<u64> {
+    let installed = number_in("/proc/meminfo", "MemTotal:").map(|kib| kib << 10);
+    installed.into_iter().chain(process_limit(Path::new("/"))).min()
+}
+
+/// How many memory maps a process may have.
+#[must_use]
+pub fn memory_maps_max() -> Option<u64> {
+    number_in("/proc/sys/vm/max_map_count", "")
+}
+
+fn number_in(path: &str, after: &str) -> Option<u64> {
+    let text = fs::read_to_string(path).ok()?;
+    text.split_once(after)?.1.split_whitespace().next()?.parse().ok()
 }
 
 /// The smallest limit on the memory of this process, if there is one.

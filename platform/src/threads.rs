@@ -1,8 +1,35 @@
-//! Wakes an idle runtime worker to serve clients and peer links while another worker is blocked.
+//! Tells a runtime's workers from its other threads, and wakes an idle worker to serve clients and peer links
+//! while another one is blocked.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
+
+thread_local! {
+    static OFF_WORKER: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs `step` on a thread that holds no worker, such as one of `spawn_blocking`.
+pub fn off_worker<T>(step: impl FnOnce() -> T) -> T {
+    let _restore = RestoreOffWorker(OFF_WORKER.replace(true));
+    step()
+}
+
+/// Whether this thread is known to hold no worker, so that it may block.
+#[inline]
+#[must_use]
+pub fn is_off_worker() -> bool {
+    OFF_WORKER.get()
+}
+
+struct RestoreOffWorker(bool);
+
+impl Drop for RestoreOffWorker {
+    fn drop(&mut self) {
+        OFF_WORKER.set(self.0);
+    }
+}
 
 /// Returns a function that wakes another worker of this runtime, or `None` if there is no other. Only one
 /// worker polls the sockets at a time. If it blocks, for example on a disk, the others stay asleep.

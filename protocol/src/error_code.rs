@@ -1,12 +1,17 @@
 //! The error codes of Kafka's protocol, as of Kafka 4.3.
 //!
 //! Each code has its protocol name and a default message, and says whether a client may retry and whether it
-//! must refresh its metadata first. Domain errors are mapped to codes in `platform/src/error.rs`.
+//! must refresh its metadata first. Each crate maps its own errors to codes with [`KafkaError`].
 //! Invariant: the table is indexed by code, which is checked at compile time.
 
 mod table;
 
 use std::fmt;
+
+/// An error that can be returned to a client.
+pub trait KafkaError {
+    fn code(&self) -> ErrorCode;
+}
 
 /// A protocol error code. The numbers are Kafka's and never change.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]

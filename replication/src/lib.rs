@@ -14,6 +14,7 @@
 
 pub mod dir_handle;
 mod disk_frame;
+mod error_codes;
 pub mod executor;
 mod model;
 pub mod partition;

@@ -7,6 +7,7 @@ pub mod activity;
 pub mod checkpoint;
 pub mod cleaner;
 mod error;
+mod error_codes;
 pub mod file_name;
 pub mod flush;
 pub mod fs;

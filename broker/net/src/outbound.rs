@@ -198,7 +198,7 @@ impl Outbound {
     fn start_load(&mut self, file: &Arc<dyn File>, position: u64, chunk: usize) {
         let file = Arc::clone(file);
         let load =
-            move || ottla_replication::workers::off_worker(|| file.read_bytes_at(position, chunk));
+            move || ottla_platform::threads::off_worker(|| file.read_bytes_at(position, chunk));
         self.loading = Some(tokio::task::spawn_blocking(load));
     }
 

@@ -6,6 +6,7 @@
 //! does.
 
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+use ottla_coordinator::error_codes::fenced_producer;
 use ottla_coordinator::shard::Producer;
 use ottla_coordinator::transaction::{
     AddPartitionsRequest, EndVersion, Input, Reply as TransactionReply, TransactionError,
@@ -13,7 +14,6 @@ use ottla_coordinator::transaction::{
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{ProducerEpoch, ProducerId};
 
-use super::error::fenced_producer;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
 use crate::coordinators::groups::OFFSETS_TOPIC;

@@ -17,16 +17,16 @@ use kafka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
 use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
+use ottla_coordinator::error_codes::fenced_producer;
 use ottla_coordinator::metadata::topic_name;
 use ottla_coordinator::shard::Producer;
 use ottla_coordinator::transaction::{
     AddPartitionsRequest, EndVersion, Input, Partitions, Reply as TransactionReply,
     TransactionError, VerifyRequest,
 };
-use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::model::{ProducerEpoch, ProducerId};
 
-use super::error::{KafkaError, fenced_producer};
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
 use crate::coordinators::transactions::TxnReplyHandle;

@@ -17,11 +17,10 @@ use kafka_protocol::messages::alter_replica_log_dirs_response::{
 use kafka_protocol::messages::{
     AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, TopicName,
 };
-use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::model::TopicPartition;
 use ottla_replication::replicas::AlterDirectoryError;
 
-use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use crate::metadata::service::METADATA_TOPIC;
 use crate::metadata::topics::PartitionUnavailable;

@@ -21,10 +21,9 @@ use ottla_coordinator::group::{
     Reply as GroupReply, TopicIdPartition, TopicVisibility, by_topic,
 };
 use ottla_coordinator::metadata::GROUP_VERSION;
-use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_security::acl::{Operation, ResourceKind};
 
-use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
 

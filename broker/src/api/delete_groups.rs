@@ -9,10 +9,9 @@ use std::sync::Arc;
 
 use kafka_protocol::messages::GroupId;
 use ottla_coordinator::group::{GroupError, Input, Reply as GroupReply};
-use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroupResult};
 
-use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::share_group_offsets::{PartitionResults, delete_offsets};
 use super::share_member::is_supported;

@@ -15,10 +15,9 @@ use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, Gr
 use ottla_coordinator::group::{
     DescribedGroup, DescribedMember, GroupError, Input, Reply as GroupReply,
 };
-use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::messages::BlocksRebalance;
 
-use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
 use crate::coordinators::groups::GroupReplyHandle;

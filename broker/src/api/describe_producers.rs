@@ -11,10 +11,9 @@ use kafka_protocol::messages::{
     DescribeProducersRequest, DescribeProducersResponse, ProducerId as WireProducerId,
 };
 use ottla_coordinator::metadata::topic_name;
-use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_storage::producer_state::ProducerEntry;
 
-use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
 

@@ -11,8 +11,8 @@ use kafka_protocol::messages::{DescribeTransactionsRequest, DescribeTransactions
 use ottla_coordinator::transaction::{
     DescribedTransaction, Input, Reply as TransactionReply, TransactionDetails, TransactionError,
 };
+use ottla_protocol::error_code::KafkaError;
 
-use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
 

@@ -10,6 +10,7 @@
 use std::sync::Arc;
 
 use kafka_protocol::messages::{EndTxnRequest, EndTxnResponse};
+use ottla_coordinator::error_codes::fenced_producer;
 use ottla_coordinator::shard::{Producer, TransactionResult};
 use ottla_coordinator::transaction::{
     EndRequest, EndVersion, Input, Reply as TransactionReply, TransactionError,
@@ -17,7 +18,6 @@ use ottla_coordinator::transaction::{
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{ProducerEpoch, ProducerId};
 
-use super::error::fenced_producer;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
 

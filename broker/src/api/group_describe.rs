@@ -8,10 +8,9 @@ use std::sync::Arc;
 use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::group::{GroupError, GroupRejection, Input, Reply as GroupReply};
 use ottla_coordinator::shard::ReplyToken;
-use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::error_code::{ErrorCode, KafkaError};
 
 use super::describe_groups::GROUP_OPERATIONS;
-use super::error::KafkaError;
 use super::handler::{Reply, RequestContext};
 use super::wire;
 use crate::coordinators::groups::GroupReplyHandle;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use kafka_protocol::messages::{HeartbeatRequest as WireRequest, HeartbeatResponse};
 use ottla_coordinator::group::{GroupError, HeartbeatRequest, Input, Reply as GroupReply};
+use ottla_protocol::error_code::KafkaError;
 
-use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
 

@@ -8,6 +8,7 @@
 //! aborts it. A retry is recognised after a failover too.
 
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
+use ottla_coordinator::error_codes::fenced_producer;
 use ottla_coordinator::shard::Producer;
 use ottla_coordinator::transaction::{
     InitRequest, Input, Reply as TransactionReply, TransactionError,
@@ -15,7 +16,6 @@ use ottla_coordinator::transaction::{
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{ProducerEpoch, ProducerId};
 
-use super::error::fenced_producer;
 use super::handler::{ApiHandler, HandlerOutput, Reply, RequestContext};
 use super::wire;
 

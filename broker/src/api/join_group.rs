@@ -14,8 +14,8 @@ use ottla_coordinator::group::{
     GroupError, Input, JoinReply, JoinRequest, MemberIdRule, Protocol, Reply as GroupReply,
     SkipAssignment,
 };
+use ottla_protocol::error_code::KafkaError;
 
-use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
 

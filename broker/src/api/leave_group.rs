@@ -11,8 +11,8 @@ use kafka_protocol::messages::{LeaveGroupRequest as WireRequest, LeaveGroupRespo
 use ottla_coordinator::group::{
     GroupError, Input, LeaveRequest, LeavingMember, LeftMember, Reply as GroupReply,
 };
+use ottla_protocol::error_code::KafkaError;
 
-use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
 

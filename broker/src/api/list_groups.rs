@@ -9,8 +9,8 @@ use kafka_protocol::messages::{ListGroupsRequest as WireRequest, ListGroupsRespo
 use ottla_coordinator::group::{
     GroupError, Input, ListGroupsRequest, ListedGroup, Reply as GroupReply,
 };
+use ottla_protocol::error_code::KafkaError;
 
-use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
 use crate::coordinators::groups::GroupReplyHandle;

@@ -25,7 +25,7 @@ use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
-use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::extensions::REFETCHES;
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use ottla_protocol::model::{LeaderEpoch, MonoTime, Timestamp};
@@ -36,7 +36,6 @@ use self::lookup::{
     FoundOffset, LookupResult, NOT_FOUND, OffsetQuery, depends_on_log_end, find, is_supported,
     lagging_error, reread_query_offset,
 };
-use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 
 /// From this version on a response has the leader epoch.

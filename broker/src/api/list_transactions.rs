@@ -13,11 +13,10 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::transaction::{
     Input, ListRequest, ListedTransaction, Reply as TransactionReply, TransactionError,
 };
-use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::model::ProducerId;
 use ottla_regex::{Charset, Error, Regex, Syntax};
 
-use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
 

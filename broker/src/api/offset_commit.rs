@@ -20,12 +20,11 @@ use ottla_coordinator::group::{
     CommitPartition, CommitTopic, Input, MissingGroup, OffsetCommitRequest, Reply as GroupReply,
     TopicOutcome,
 };
-use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::extensions::{MIRROR_OFFSETS, RESTORE_OFFSETS};
 use ottla_protocol::messages::OffsetCommitRequest as WireRequest;
 use ottla_protocol::model::Uuid;
 
-use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
 use crate::metadata::topics::TopicEntry;

@@ -13,9 +13,8 @@ use kafka_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 use ottla_coordinator::group::{
     DeleteOffsetsRequest, DeleteTopic, GroupError, Input, Reply as GroupReply,
 };
-use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::error_code::{ErrorCode, KafkaError};
 
-use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
 

@@ -9,10 +9,9 @@ use kafka_protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
 use kafka_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
-use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::model::{LeaderEpoch, Offset};
 
-use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 
 #[derive(Debug)]

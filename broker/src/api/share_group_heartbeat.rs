@@ -14,9 +14,8 @@ use ottla_coordinator::group::{
     GroupError, GroupRejection, Input, Partitions, Reply as GroupReply, ShareHeartbeat, ShareInput,
     ShareReply, by_topic,
 };
-use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::error_code::{ErrorCode, KafkaError};
 
-use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::share_group_offsets::PartitionInitializer;
 use super::share_member::is_supported;

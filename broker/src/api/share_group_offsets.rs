@@ -14,11 +14,10 @@ use ottla_coordinator::group::{
     GroupError, Input, Reply, ShareInput, ShareStartOffsets, ShareStateInit,
 };
 use ottla_coordinator::shard::ReplyToken;
-use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::model::{TopicName, Uuid};
 use ottla_share::state::SharePartitionKey;
 
-use super::error::KafkaError;
 use super::handler::RequestContext;
 pub(super) use initializer::PartitionInitializer;
 

@@ -17,14 +17,13 @@ use ottla_coordinator::group::{
     Topology, UserEndpoint, by_subtopology,
 };
 use ottla_coordinator::metadata::{STREAMS_VERSION, topic_name};
-use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::messages::{
     StrBytes, StreamsEndpoint, StreamsEndpointPartitions, StreamsGroupHeartbeatRequest,
     StreamsGroupHeartbeatResponse, StreamsKeyValue, StreamsStatus, StreamsTaskIds,
     StreamsTaskOffset, StreamsTopicInfo, StreamsTopicPartitions, StreamsTopology,
 };
 
-use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::{streams_topics, wire};
 

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use kafka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 use ottla_coordinator::group::{GroupError, Input, Reply as GroupReply, SyncReply, SyncRequest};
+use ottla_protocol::error_code::KafkaError;
 
-use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
 

@@ -23,12 +23,11 @@ use kafka_protocol::messages::{
 };
 use ottla_coordinator::group::{Input, MissingGroup, OffsetCommitRequest, Reply as GroupReply};
 use ottla_coordinator::shard::Producer;
-use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 use ottla_protocol::model::{ProducerEpoch, ProducerId, Uuid};
 use ottla_storage::VerificationMode;
 
-use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::offset_commit::{CommitResults, RequestedTopic, filter_existing};
 use super::wire;

@@ -17,7 +17,7 @@ use kafka_protocol::messages::{
     ProducerId as WireProducerId, TopicName, WriteTxnMarkersResponse as Fields,
 };
 use ottla_coordinator::shard::{CoordinatorError, Producer, TransactionMarker, TransactionResult};
-use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::messages::{
     WritableTxnMarker, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
@@ -28,7 +28,6 @@ use ottla_replication::wait::{Countdown, Waiting};
 use ottla_storage::planted_bugs::PlantedStorageBug;
 use ottla_storage::{AppendOrigin, LeaderBatch};
 
-use super::error::KafkaError;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use crate::coordinators::groups::OFFSETS_TOPIC;
 use crate::coordinators::runtime::ReplyHandle;

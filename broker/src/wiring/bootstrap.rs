@@ -36,11 +36,14 @@ use crate::metadata::service::{MetadataParts, MetadataService};
 use crate::platform::clock::flush_options;
 use crate::platform::host::Host;
 use crate::platform::live_config::Configuration;
-use crate::platform::memory::{MemoryBudgets, machine_limits};
+use crate::platform::memory::{self, MemoryBudgets};
 use crate::platform::sockets::BoundListener;
 use crate::platform::stop::StopSignal;
 use crate::services::Services;
 use crate::startup::StartupProgress;
+
+/// Startup writes up to two metadata records per partition, which must fit into one batch.
+const REPLICAS_MAX: u64 = 200_000;
 
 /// Opens the node's logs, standalone or as a cluster member. Also returns the peer listeners that the cluster
 /// layer does not serve.
@@ -142,6 +145,16 @@ fn open_standalone(
     let replicas = Arc::new(replicas.with_tail_cache(MemoryBudgets::detect().tail_cache));
     let metadata = MetadataService::open(&replicas, parts)?;
     Ok(OpenedLogs::Standalone(replicas, metadata))
+}
+
+/// The resource limits that bound the number of replicas on this machine.
+#[must_use]
+pub fn machine_limits() -> BrokerLimits {
+    BrokerLimits {
+        replicas: Some(REPLICAS_MAX),
+        memory_mib: memory::usable_memory().map(|bytes| bytes >> 20),
+        memory_maps: memory::memory_maps_max(),
+    }
 }
 
 /// This broker's registration for the controller.

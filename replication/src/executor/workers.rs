@@ -7,13 +7,14 @@
 //!
 //! Invariant: at least one worker is outside all file operations.
 
-use std::cell::{Cell, OnceCell};
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Weak};
 
+use ottla_platform::threads::{is_off_worker, off_worker};
 use ottla_storage::activity::InFlight;
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -29,8 +30,6 @@ const THREADS_MAX: usize = 16_384;
 
 thread_local! {
     static WORKERS: OnceCell<Arc<Workers>> = const { OnceCell::new() };
-    /// This thread is known to hold no worker.
-    static OFF_WORKER: Cell<bool> = const { Cell::new(false) };
 }
 
 struct Workers {
@@ -110,7 +109,7 @@ impl Workers {
 /// Runs a file operation, on the worker unless it `may_block` or the runtime cannot spare the worker.
 pub fn file_operation<T>(may_block: bool, operation: impl FnOnce() -> T) -> T {
     WORKERS.with(|workers| {
-        let Some(workers) = workers.get().filter(|_| !OFF_WORKER.get()) else { return operation() };
+        let Some(workers) = workers.get().filter(|_| !is_off_worker()) else { return operation() };
         if !may_block && !workers.offload_io.load(Ordering::Relaxed) {
             let _counted = workers.inline.begin();
             if workers.inline.count() <= workers.cores {
@@ -125,7 +124,7 @@ pub fn file_operation<T>(may_block: bool, operation: impl FnOnce() -> T) -> T {
 /// Only the calling future waits.
 #[cold]
 pub fn blocking<T>(step: impl FnOnce() -> T) -> T {
-    let Some(workers) = current().filter(|_| !OFF_WORKER.get()) else { return step() };
+    let Some(workers) = current().filter(|_| !is_off_worker()) else { return step() };
     workers.blocked.fetch_add(1, Ordering::Relaxed);
     let _counted = OnDrop(|| {
         workers.blocked.fetch_sub(1, Ordering::Relaxed);
@@ -143,13 +142,6 @@ pub fn computing<T>(step: impl FnOnce() -> T) -> T {
         let _reset = OnDrop(|| movable::set_computing(false));
         step()
     })
-}
-
-/// Runs `step` on a thread that holds no worker, such as one of `spawn_blocking`.
-pub fn off_worker<T>(step: impl FnOnce() -> T) -> T {
-    let before = OFF_WORKER.replace(true);
-    let _reset = OnDrop(|| OFF_WORKER.set(before));
-    step()
 }
 
 /// How many threads are in [`blocking`].

@@ -6,6 +6,7 @@ use std::io;
 
 use crate::wire::handshake::PeerInfo;
 use futures_util::future::BoxFuture;
+use ottla_platform::host::Host;
 use ottla_protocol::model::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -18,6 +19,16 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> PeerStream for T {}
 pub trait Dial: Send + Sync {
     /// Connects to `address`, which is `host:port`. The caller has a deadline of its own.
     fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn PeerStream>>>;
+}
+
+/// Peer links use the host's network.
+impl Dial for Host {
+    fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn PeerStream>>> {
+        Box::pin(async move {
+            let stream = Host::dial(self, address).await?;
+            Ok(Box::new(stream) as Box<dyn PeerStream>)
+        })
+    }
 }
 
 /// Provides the addresses of the other brokers.

@@ -6,9 +6,8 @@ use std::io;
 use std::sync::Arc;
 
 use ottla_object_store::StoreError;
-use ottla_platform::error::KafkaError;
 use ottla_platform::host::BlockingTaskFailed;
-use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::model::Offset;
 use ottla_replication::partition::PartitionError;
 use ottla_tiering_model::FormatError;

@@ -402,7 +402,7 @@ async fn an_outage_fails_the_read_but_not_the_next_one() {
     let plan = plan(Offset(0), 1 << 20);
     let failure = fixture.drive(fixture.inner.read(&remote, &plan)).await.unwrap_err();
     assert!(matches!(failure, RemoteReadError::Store(_)), "{failure}");
-    let code = ottla_platform::error::KafkaError::code(&failure);
+    let code = ottla_protocol::error_code::KafkaError::code(&failure);
     assert_eq!(
         code,
         ottla_protocol::error_code::ErrorCode::KafkaStorageError,

@@ -103,7 +103,7 @@ impl ReadAhead {
     pub(super) fn prefetch(&mut self, ranges: Vec<PrefetchRange>) {
         if !ranges.is_empty() {
             self.task = Some(tokio::task::spawn_blocking(move || {
-                ottla_replication::workers::off_worker(|| fill_cache(ranges))
+                ottla_platform::threads::off_worker(|| fill_cache(ranges))
             }));
         }
     }

@@ -9,7 +9,7 @@ use kafka_protocol::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchableTopicResponse, PartitionData,
 };
 use ottla_authorization::Permissions;
-use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Offset, Uuid};
 use ottla_replication::partition::{
     Isolation, Partition, PartitionError, PartitionRead, ReadPlan, Watermarks,
@@ -22,7 +22,6 @@ use super::replica_selector::RackSelector;
 use crate::metadata::topics::TopicEntry;
 use crate::net::client_state::fetch_sessions::{PartitionKey, PartitionUpdate, RequestedPartition};
 use crate::net::response::StoredRecords;
-use crate::platform::error::KafkaError;
 use crate::services::Services;
 use crate::tiered_storage::TieredStorage;
 

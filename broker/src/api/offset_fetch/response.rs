@@ -14,10 +14,9 @@ use kafka_protocol::messages::offset_fetch_response::{
 use ottla_coordinator::group::{
     FetchTopic, FetchedOffset, FetchedTopic, GroupError, Reply as GroupReply,
 };
-use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::model::Uuid;
 
-use super::super::error::KafkaError;
 use super::super::wire;
 use super::{GROUPS_FROM, IDS_FROM};
 use crate::services::Services;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_coordinator::metadata::{MirrorPhase, MirrorTopic};
-use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_storage::AppendOrigin;
 
 use super::rejection::Rejection;
@@ -19,7 +19,6 @@ use crate::api::handler::RequestContext;
 use crate::api::schemas_topic;
 use crate::metadata::topics::TopicEntry;
 use crate::net::client_state::batch_order::{BatchSequence, OrderKey};
-use crate::platform::error::KafkaError;
 
 const IDS_FROM: i16 = 13;
 

@@ -6,14 +6,13 @@
 use kafka_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, PartitionProduceResponse,
 };
-use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::model::Offset;
 use ottla_protocol::records::ValidationError;
 use ottla_registry_server::BatchRejection;
 use ottla_replication::partition::{Partition, PartitionError};
 
 use crate::api::wire;
-use crate::platform::error::KafkaError;
 
 /// Why a partition's records were rejected.
 #[derive(Clone, Debug)]

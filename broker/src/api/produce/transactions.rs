@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use kafka_protocol::messages::produce_request::TopicProduceData;
 use kafka_protocol::messages::{ProduceRequest, TopicName};
-use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::model::{ProducerEpoch, ProducerId};
 use ottla_protocol::records::BatchHeader;
 use ottla_storage::{AppendOrigin, VerificationGuard, VerificationMode};
@@ -18,7 +18,6 @@ use crate::api::handler::RequestContext;
 use crate::api::wire;
 use crate::coordinators::transactions::verification::TransactionalWrite;
 use crate::metadata::topics::TopicEntry;
-use crate::platform::error::KafkaError;
 
 /// From this version on a partition joins a transaction by being written to.
 const ADDS_FROM: i16 = 12;

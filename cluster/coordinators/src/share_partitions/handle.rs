@@ -8,8 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_platform::error::KafkaError;
-use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::model::{LeaderEpoch, MonoTime, Offset};
 use ottla_replication::dir_handle::LogDirHandle;
 use ottla_replication::lock::{Mutex, MutexGuard};

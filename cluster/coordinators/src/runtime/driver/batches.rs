@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ottla_coordinator::shard::{
     CoordinatorError, Producer, ShardRecord, TransactionMarker, TransactionResult,
 };
-use ottla_platform::error::KafkaError;
+use ottla_protocol::error_code::KafkaError;
 use ottla_protocol::model::Now;
 use ottla_protocol::records::{
     BatchBuilder, BatchError, BatchHeader, BuildError, Compression, ControlType, EndTxnMarker,

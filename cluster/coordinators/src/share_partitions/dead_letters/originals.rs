@@ -8,8 +8,7 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_platform::error::KafkaError;
-use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::model::Offset;
 use ottla_protocol::records::{BatchIter, Codec};
 use ottla_replication::partition::{Isolation, Partition, PartitionError, ReadPlan};
