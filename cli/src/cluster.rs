@@ -183,6 +183,9 @@ fn broker_items(view: &ClusterView, controller: i32) -> Vec<BrokerItem> {
 
 /// Gets the controller id from DescribeCluster, because under KRaft, Metadata returns a random broker.
 async fn controller(client: &Client, view: &ClusterView) -> Result<i32, ClientError> {
+    if let Some(controller) = view.dedicated_controller {
+        return Ok(controller);
+    }
     let result: Result<DescribeClusterResponse, ClientError> =
         client.send_any::<DescribeClusterRequest>(|_| DescribeClusterRequest::default()).await;
     match result {

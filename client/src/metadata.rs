@@ -10,6 +10,7 @@ use kafka_protocol::messages::metadata_response::{
 };
 use kafka_protocol::messages::{MetadataRequest, TopicName};
 use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::extensions::ACTIVE_CONTROLLER;
 use ottla_protocol::model::Uuid;
 
 use crate::text;
@@ -20,7 +21,10 @@ pub type Partition = (String, i32);
 #[derive(Clone, Debug, Default)]
 pub struct ClusterView {
     pub cluster_id: Option<String>,
+    /// The broker for admin requests.
     pub controller: i32,
+    /// The active controller, if the broker says that it is none of `brokers`.
+    pub dedicated_controller: Option<i32>,
     pub brokers: Vec<BrokerView>,
     pub topics: Vec<TopicView>,
 }
@@ -108,6 +112,9 @@ impl ClusterView {
     }
 
     pub(crate) fn from_response(response: MetadataResponse) -> Self {
+        let field = response.unknown_tagged_fields.get(&ACTIVE_CONTROLLER.tag());
+        let dedicated_controller =
+            field.and_then(|field| field.first_chunk()).map(|id| i32::from_be_bytes(*id));
         let mut brokers: Vec<BrokerView> = response
             .brokers
             .into_iter()
@@ -125,6 +132,7 @@ impl ClusterView {
         Self {
             cluster_id: response.cluster_id.map(|id| id.to_string()),
             controller: response.controller_id.0,
+            dedicated_controller,
             brokers,
             topics,
         }

@@ -31,6 +31,8 @@ pub enum Marker {
 /// What the sender needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Permission {
+    /// Any client that may send the request.
+    None,
     DescribeCluster,
     AlterCluster,
     DescribeGroup,
@@ -107,6 +109,8 @@ extensions! {
     BACKUP_STATUS: DescribeCluster, Tag(0x6f73), DescribeCluster, Local;
     /// As `BACKUP_STATUS`, after writing a backup up to the int64 metadata offset in the request's field.
     BACKUP_NOW: DescribeCluster, Tag(BACKUP_STATUS.tag()), AlterCluster, Local;
+    /// The active controller's id as int32, if it is not a listed broker. `ControllerId` then names a broker.
+    ACTIVE_CONTROLLER: Metadata, ResponseTag(10_140), None, Local;
     /// Starts a restore of the cluster or polls its progress, as JSON.
     RESTORE: UpdateFeatures, Tag(0x6f74), AlterCluster, Controller;
     /// Commits a restored group's offsets before its topics exist.

@@ -371,7 +371,7 @@ fn from_metadata(view: ClusterView) -> Sample {
         (topic.name.into(), Topic { is_internal: topic.internal, partitions, ..Topic::default() })
     });
     Sample {
-        controller: view.controller,
+        controller: view.dedicated_controller.unwrap_or(view.controller),
         brokers: brokers.collect(),
         topics: topics.collect(),
         ..Sample::default()

@@ -61,6 +61,7 @@ impl RequestContext {
         let operation = match extension.permission {
             Permission::DescribeCluster => Operation::Describe,
             Permission::AlterCluster => Operation::Alter,
+            Permission::None => return true,
             Permission::Broker => return self.from_broker.is_some(),
             // Only the code that knows the resource's name can grant these.
             Permission::DescribeGroup | Permission::ReadTopic | Permission::Registry => {

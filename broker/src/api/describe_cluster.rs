@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
+use ottla_coordinator::metadata::{BrokerImage, MetadataImage};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_registry_server::{Caller, RestRequest};
 use ottla_security::Principal;
@@ -70,20 +71,10 @@ impl ApiHandler for DescribeCluster {
                     .with_rack(broker.rack.as_deref().map(wire::text))
             })
             .collect();
+        let listed: Vec<_> = brokers.iter().map(|broker| broker.broker_id).collect();
+        let (active, me) = (ctx.services.controller_id(), ctx.services.node_id);
         if request.include_fenced_brokers {
-            brokers.extend(image.brokers().filter(|broker| broker.fenced).filter_map(|broker| {
-                let registration = &broker.registration;
-                let listener = &*ctx.connection.listener;
-                let end = registration.endpoints.iter().find(|end| end.listener == listener)?;
-                Some(
-                    DescribeClusterBroker::default()
-                        .with_broker_id(BrokerId(registration.id.0))
-                        .with_host(wire::text(&end.host))
-                        .with_port(i32::from(end.port))
-                        .with_rack(registration.rack.as_deref().map(wire::text))
-                        .with_is_fenced(true),
-                )
-            }));
+            brokers.extend(fenced_brokers(&image, &ctx.connection.listener));
         }
         let operations = if request.include_cluster_authorized_operations {
             wire::CLUSTER_OPERATIONS
@@ -92,7 +83,7 @@ impl ApiHandler for DescribeCluster {
         };
         let response = DescribeClusterResponse::default()
             .with_cluster_id(wire::text(image.cluster_id()))
-            .with_controller_id(BrokerId(ctx.services.controller_id().0))
+            .with_controller_id(wire::controller_for_clients(active, me, &listed))
             .with_brokers(brokers)
             .with_cluster_authorized_operations(operations);
         if let Some(request) = BackupRequest::from_kafka(&request) {
@@ -103,6 +94,23 @@ impl ApiHandler for DescribeCluster {
             None => Reply::message(response),
         }
     }
+}
+
+fn fenced_brokers(image: &MetadataImage, listener: &str) -> Vec<DescribeClusterBroker> {
+    let fenced = image.brokers().filter(|broker| broker.fenced);
+    let describe = |broker: &Arc<BrokerImage>| {
+        let registration = &broker.registration;
+        let end = registration.endpoints.iter().find(|end| end.listener == listener)?;
+        Some(
+            DescribeClusterBroker::default()
+                .with_broker_id(BrokerId(registration.id.0))
+                .with_host(wire::text(&end.host))
+                .with_port(i32::from(end.port))
+                .with_rack(registration.rack.as_deref().map(wire::text))
+                .with_is_fenced(true),
+        )
+    };
+    fenced.filter_map(describe).collect()
 }
 
 fn endpoint_error(endpoint_type: i8) -> Option<(ErrorCode, String)> {

@@ -6,12 +6,14 @@
 //! all operations as authorized, as a broker without an authorizer does.
 //! Differences from Apache Kafka: if the controller is fast, the response already has an auto-created topic
 //! and its leader. Otherwise the topic gets UNKNOWN_TOPIC_OR_PARTITION until a later request, as always in
-//! Kafka.
+//! Kafka. The controller id is the active controller's if that is a listed broker, where Kafka always names a
+//! random broker.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
@@ -20,6 +22,7 @@ use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse};
 use ottla_coordinator::metadata::topic_name::is_internal;
 use ottla_coordinator::metadata::{BrokerImage, MetadataImage, TopicImage};
 use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::extensions::ACTIVE_CONTROLLER;
 use ottla_protocol::model::{LeaderEpoch, NodeId};
 
 use super::handler::{ApiHandler, Reply, RequestContext};
@@ -132,15 +135,25 @@ fn respond(
             .filter(|topic| seen.insert((topic.name.clone(), topic.topic_id)))
             .collect()
     };
-    MetadataResponse::default()
-        .with_brokers(brokers(ctx, image))
+    brokers_and_controller(ctx, image)
         .with_cluster_id(Some(wire::text(image.cluster_id())))
-        .with_controller_id(BrokerId(ctx.services.controller_id().0))
         .with_topics(topics)
         .with_cluster_authorized_operations(operations(
             request.include_cluster_authorized_operations,
             wire::CLUSTER_OPERATIONS,
         ))
+}
+
+fn brokers_and_controller(ctx: &RequestContext, image: &MetadataImage) -> MetadataResponse {
+    let (brokers, active) = (brokers(ctx, image), ctx.services.controller_id());
+    let listed: Vec<_> = brokers.iter().map(|broker| broker.node_id).collect();
+    let controller = wire::controller_for_clients(active, ctx.services.node_id, &listed);
+    let response = MetadataResponse::default().with_brokers(brokers).with_controller_id(controller);
+    if controller.0 == active.0 {
+        return response;
+    }
+    let field = Bytes::copy_from_slice(&active.0.to_be_bytes());
+    response.with_unknown_tagged_field(ACTIVE_CONTROLLER.tag(), field)
 }
 
 /// How long a broker stays listed after a controlled shutdown. If one response both removes a broker and

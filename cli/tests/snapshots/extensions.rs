@@ -24,6 +24,7 @@ fn row(extension: &Extension) -> String {
         Marker::PeerLink => "sent over a peer link".to_owned(),
     };
     let permission = match extension.permission {
+        Permission::None => "none",
         Permission::DescribeCluster => "Describe on the cluster",
         Permission::AlterCluster => "Alter on the cluster",
         Permission::DescribeGroup => "Describe on the group",

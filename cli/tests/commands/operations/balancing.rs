@@ -194,6 +194,8 @@ fn a_dedicated_controller_is_suggested_as_a_voter_and_added_without_its_listener
     let _observer = start("104", "controller", &format!("CONTROLLER://{}", free_address()));
     let broker = start("1", "broker", "PLAINTEXT://127.0.0.1:0");
     run_until(&broker, "cluster health", |output| output.out.contains("quorum add 104"));
+    assert_eq!(items(&broker, "cluster info")[0]["controller"], 101);
+    assert_eq!(items(&broker, "broker list")[0]["controller"], false);
     await_success(&broker, "cluster quorum add 104");
 }
 

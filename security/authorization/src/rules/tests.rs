@@ -108,7 +108,9 @@ fn acl_for(extension: &extensions::Extension) -> Option<(O, K)> {
         extensions::Permission::AlterCluster => Some((O::Alter, K::Cluster)),
         extensions::Permission::DescribeGroup => Some((O::Describe, K::Group)),
         extensions::Permission::ReadTopic => Some((O::Read, K::Topic)),
-        extensions::Permission::Registry | extensions::Permission::Broker => None,
+        extensions::Permission::None
+        | extensions::Permission::Registry
+        | extensions::Permission::Broker => None,
     }
 }
 
