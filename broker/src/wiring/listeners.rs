@@ -36,18 +36,20 @@ pub(super) fn is_for_peers(config: &BrokerConfig, listener: &str) -> bool {
     listener == config.listeners.inter_broker
 }
 
-/// Where peers find this node, as `host:port`.
+/// Where peers find this node, as `host:port`: the peer listener's endpoint, as in its registration. Only a
+/// wildcard host is replaced by another listener's.
 pub(super) fn local_peer_address(
     config: &BrokerConfig,
     ports: &[BoundListener],
     all: &[BoundListener],
 ) -> String {
-    let Some(port) = ports.first() else { return String::new() };
-    let known = advertised(config, std::slice::from_ref(port));
-    let host = known.first().map(|endpoint| endpoint.host.clone()).unwrap_or_default();
-    let specified = host.parse::<IpAddr>().is_ok_and(|address| !address.is_unspecified());
-    let host = if specified { host } else { advertised_host(&advertised(config, all)) };
-    sockets::join_host_port(&host, port.address.port())
+    let Some(Endpoint { mut host, port, .. }) = advertised(config, ports).into_iter().next() else {
+        return String::new();
+    };
+    if is_wildcard_host(&host) {
+        host = advertised_host(&advertised(config, all));
+    }
+    sockets::join_host_port(&host, port)
 }
 
 /// A host advertised to clients, which peers can use as well.

@@ -21,6 +21,7 @@ const METADATA: i16 = 3;
 const CREATE_TOPICS: i16 = 19;
 const ALTER_CONFIGS: i16 = 33;
 const DESCRIBE_QUORUM: i16 = 55;
+const DESCRIBE_CLUSTER: i16 = 60;
 const UNREGISTER_BROKER: i16 = 64;
 const ADD_RAFT_VOTER: i16 = 80;
 const REMOVE_RAFT_VOTER: i16 = 81;
@@ -375,6 +376,32 @@ async fn a_dedicated_controller_serves_broker_only_nodes() {
     let response = call(&at, METADATA, 8, &all_topics_request());
     let brokers = response["Brokers"].as_array().unwrap();
     assert_eq!(brokers.len(), 2, "{response}");
+    // Admin clients connect only to listed brokers.
+    assert_eq!(response["ControllerId"], 1, "{response}");
+    let request = json!({"IncludeClusterAuthorizedOperations": false});
+    assert_eq!(call(second.address_of(2), DESCRIBE_CLUSTER, 0, &request)["ControllerId"], 2);
+}
+
+#[tokio::test]
+async fn a_broker_announces_the_host_name_of_its_inter_broker_listener() {
+    let controller = free_address();
+    let listeners = format!("CONTROLLER://{controller}");
+    let bootstrap = ("controller.quorum.bootstrap.servers", controller.as_str());
+    let _controller =
+        start_with_roles(9, "controller", &[("listeners", &listeners), bootstrap]).await;
+    // The internal port is closed at the external listener's host.
+    let listeners = "EXTERNAL://127.0.0.2:0,INTERNAL://localhost:0";
+    let protocols = "CONTROLLER:PLAINTEXT,INTERNAL:PLAINTEXT,EXTERNAL:PLAINTEXT";
+    let properties = [
+        ("listeners", listeners),
+        ("advertised.listeners", listeners),
+        ("listener.security.protocol.map", protocols),
+        ("inter.broker.listener.name", "INTERNAL"),
+        bootstrap,
+    ];
+    let started = tokio::time::timeout(TIMEOUT, start_with_roles(1, "broker", &properties)).await;
+    let broker = started.expect("the controller reaches the broker");
+    assert_eq!(create(broker.address_of(1), "t", 1), 0);
 }
 
 fn all_topics_request() -> Value {
