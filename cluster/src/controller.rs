@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use ottla_broker_metadata::service::MetadataService;
 use ottla_coordinator::metadata::{
     AllocateProducerIds, AssignDirectories, BrokerRecord, BrokerSessions, BrokerState,
@@ -81,29 +82,31 @@ impl ControllerService {
     }
 
     /// Runs the controller's periodic work whenever this node is the active controller.
-    pub async fn run(self: Arc<Self>, mut stopping: StopSignal) {
-        let Some(cluster) = &self.cluster else { return };
-        let mut changes = cluster.controller_changes();
-        loop {
-            let controller = *changes.borrow_and_update();
-            // Every voter may campaign, in this order.
-            let voters =
-                cluster.metadata.membership().voter_ids().map(|voter| voter.node).collect();
-            cluster.metadata.set_preference(voters);
-            if controller.is_local {
-                self.begin_term(controller.epoch).await;
-                self.fence_expired().await;
-            } else {
-                *self.term.lock() = None;
-            }
-            tokio::select! {
-                biased;
-                changed = changes.changed() => if changed.is_err() { return },
-                flow = stopping.pause(&self.clock, SESSION_CHECK_INTERVAL) => {
-                    if flow.is_break() { return }
+    pub fn run(self: Arc<Self>, mut stopping: StopSignal) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let Some(cluster) = &self.cluster else { return };
+            let mut changes = cluster.controller_changes();
+            loop {
+                let controller = *changes.borrow_and_update();
+                // Every voter may campaign, in this order.
+                let voters =
+                    cluster.metadata.membership().voter_ids().map(|voter| voter.node).collect();
+                cluster.metadata.set_preference(voters);
+                if controller.is_local {
+                    self.begin_term(controller.epoch).await;
+                    self.fence_expired().await;
+                } else {
+                    *self.term.lock() = None;
+                }
+                tokio::select! {
+                    biased;
+                    changed = changes.changed() => if changed.is_err() { return },
+                    flow = stopping.pause(&self.clock, SESSION_CHECK_INTERVAL) => {
+                        if flow.is_break() { return }
+                    }
                 }
             }
-        }
+        })
     }
 
     /// Takes over as the active controller. If the metadata has no cluster id yet, writes the formation's.

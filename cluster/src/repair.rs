@@ -16,6 +16,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use ottla_broker_metadata::service::MetadataService;
 use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
@@ -92,12 +93,14 @@ pub struct Repairer {
 
 impl Repairer {
     /// Runs until the broker stops.
-    pub async fn run(self, mut stopping: StopSignal) {
-        tokio::select! {
-            biased;
-            () = stopping.stopped() => {}
-            () = Box::pin(self.repair_forever()) => {}
-        }
+    pub fn run(self, mut stopping: StopSignal) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = stopping.stopped() => {}
+                () = Box::pin(self.repair_forever()) => {}
+            }
+        })
     }
 
     async fn repair_forever(&self) {

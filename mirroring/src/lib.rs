@@ -60,14 +60,16 @@ impl Mirroring {
         Arc::new(Self { context, workers: Workers::default(), controllers: Controllers::default() })
     }
 
-    pub async fn run(self: Arc<Self>, mut stopping: StopSignal) {
-        tokio::select! {
-            biased;
-            () = stopping.stopped() => {}
-            () = self.follow_metadata() => {}
-        }
-        self.controllers.stop().await;
-        self.workers.stop().await;
+    pub fn run(self: Arc<Self>, mut stopping: StopSignal) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = stopping.stopped() => {}
+                () = self.follow_metadata() => {}
+            }
+            self.controllers.stop().await;
+            self.workers.stop().await;
+        })
     }
 
     async fn follow_metadata(&self) {

@@ -4,6 +4,7 @@
 //! the work itself.
 //! Invariant: a simulated host starts no threads, so a seed always produces the same history.
 
+use std::any::Any;
 use std::fmt;
 use std::future::Future;
 use std::io;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 
 use crate::stream::{ByteStream, Stream};
 use crate::threads::off_worker;
@@ -117,9 +119,11 @@ impl Host {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, BlockingTaskFailed> {
         match self {
-            Self::System => tokio::task::spawn_blocking(|| off_worker(work))
-                .await
-                .map_err(|_| BlockingTaskFailed),
+            Self::System => {
+                let output = spawn_erased(Box::new(|| Box::new(work()))).await;
+                let output = output.map_err(|_| BlockingTaskFailed)?;
+                Ok(*output.downcast().expect("the task returns the output of the work"))
+            }
             Self::Simulated(_) => Ok(work()),
         }
     }
@@ -127,10 +131,24 @@ impl Host {
     /// Like [`Self::run_blocking`], without waiting for the result.
     pub fn spawn_blocking(&self, work: impl FnOnce() + Send + 'static) {
         match self {
-            Self::System => drop(tokio::task::spawn_blocking(|| off_worker(work))),
-            Self::Simulated(_) => drop(tokio::spawn(async move { work() })),
+            Self::System => drop(spawn_erased(Box::new(|| {
+                work();
+                Box::new(())
+            }))),
+            Self::Simulated(_) => spawn_simulated(Box::new(work)),
         }
     }
+}
+
+type AnyOutput = Box<dyn Any + Send>;
+
+/// Not generic, because tokio compiles all its task code again for each type of task.
+fn spawn_erased(work: Box<dyn FnOnce() -> AnyOutput + Send>) -> JoinHandle<AnyOutput> {
+    tokio::task::spawn_blocking(|| off_worker(work))
+}
+
+fn spawn_simulated(work: Box<dyn FnOnce() + Send>) {
+    drop(tokio::spawn(async move { work() }));
 }
 
 /// Connects to `host:port`. If no name server responds, a DNS lookup can block for most of a minute and

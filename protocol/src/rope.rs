@@ -159,13 +159,17 @@ impl<F> Rope<F> {
         message: &impl Encodable,
         version: i16,
     ) -> Result<EncodedResponse<F>, EncodeError> {
+        self.begin(head);
+        match message.encode(&mut self, version) {
+            Ok(()) => self.finish(),
+            Err(error) => Err(EncodeError::Message { version, reason: error.to_string() }),
+        }
+    }
+
+    fn begin(&mut self, head: ResponseHead) {
         self.placeholder_range = PLACEHOLDERS.get().map_or(0..0, |zeros| addresses(zeros));
         self.head.put_bytes(0, SIZE_PREFIX);
         head.put(&mut self.head);
-        message
-            .encode(&mut self, version)
-            .map_err(|error| EncodeError::Message { version, reason: error.to_string() })?;
-        self.finish()
     }
 
     fn finish(mut self) -> Result<EncodedResponse<F>, EncodeError> {

@@ -1,7 +1,7 @@
 //! Tiered storage: uploads segments to the object store, reads them, and deletes them.
 //!
 //! This crate does the scheduling and rate limiting. The partition decides what is committed, and
-//! `ottla-remote` defines the formats.
+//! `ottla-tiering-model` defines the formats.
 //!
 //! ```text
 //!   scheduler ──> worker ──> attempt ───┐

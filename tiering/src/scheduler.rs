@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use ottla_broker_metadata::topics::{TopicEntry, Topics};
 use ottla_config::tiered_storage::RetryConfig;
 use ottla_object_store::ObjectStore;
@@ -135,13 +136,15 @@ impl Tiering {
     }
 
     /// Works until the broker stops.
-    pub async fn run(self: Arc<Self>, stopping: StopSignal) {
-        let purge = async {
-            if let Some(queue) = self.purge_queue.get() {
-                purge::run(&self.context, Arc::clone(queue), stopping.clone()).await;
-            }
-        };
-        tokio::join!(purge, self.run_rounds(stopping.clone()));
+    pub fn run(self: Arc<Self>, stopping: StopSignal) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let purge = async {
+                if let Some(queue) = self.purge_queue.get() {
+                    purge::run(&self.context, Arc::clone(queue), stopping.clone()).await;
+                }
+            };
+            tokio::join!(purge, self.run_rounds(stopping.clone()));
+        })
     }
 
     async fn run_rounds(&self, mut stopping: StopSignal) {

@@ -88,7 +88,11 @@ impl ResponseFrame {
         records: StoredRecords,
     ) -> Result<Self, EncodeError> {
         let head = ResponseHead { correlation_id, flexible: R::header_version(version) >= 1 };
-        let encoded = records.rope.encode(head, response, version)?;
+        records.rope.encode(head, response, version).map(Self::from_encoded)
+    }
+
+    /// The part of [`Self::encode`] that need not be compiled for each API.
+    fn from_encoded(encoded: rope::EncodedResponse<PartitionSlices>) -> Self {
         let mut segments = Vec::with_capacity(encoded.segments.len());
         for segment in encoded.segments {
             match segment {
@@ -101,7 +105,7 @@ impl ResponseFrame {
                 }
             }
         }
-        Ok(Self { segments, len: encoded.len })
+        Self { segments, len: encoded.len }
     }
 
     /// A frame that another broker encoded.

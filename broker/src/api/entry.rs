@@ -1,9 +1,10 @@
 //! An entry of the API table: a type-erased handler.
 //!
 //! Runs the steps common to all APIs: decode, authorize, apply quotas, handle, encode. It has no API-specific
-//! logic.
+//! logic. Its generic functions are compiled for every API, so they leave what they can to other functions.
 //! Invariant: a handler sees only the authorized parts of a request.
 
+use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use bytes::Bytes;
 use kafka_protocol::protocol::{Decodable, Request};
 use ottla_authorization::{Authorization, AuthzContext, Completion, TopicLookup};
 use ottla_protocol::guard;
+use ottla_protocol::rope::EncodeError;
 
 use super::handler::{
     ApiHandler, Dispatched, HandlerOutput, Outcome, QuotaAccounting, Reply, RequestContext,
@@ -72,13 +74,7 @@ where
         Ok(request) => request,
         Err(error) => match readable().map(decode) {
             Some(Ok(request)) => request,
-            _ => {
-                return Dispatched::Now(Outcome::Disconnect(format!(
-                    "cannot decode {} v{}: {error}",
-                    H::NAME,
-                    ctx.version
-                )));
-            }
+            _ => return undecodable(H::NAME, ctx.version, &error),
         },
     };
     let mut quota = QuotaAccounting::for_request(ctx);
@@ -105,6 +101,11 @@ where
         quota.charge_received(H::Request::KEY);
     }
     erase_type::<H>(reply, (ctx.version, ctx.correlation_id), quota)
+}
+
+#[cold]
+fn undecodable(name: &str, version: i16, error: &dyn Display) -> Dispatched {
+    Dispatched::Now(Outcome::Disconnect(format!("cannot decode {name} v{version}: {error}")))
 }
 
 /// Runs the handler on the part of the request that the schema registry and the client's quota allow.
@@ -189,8 +190,7 @@ fn encode<H: ApiHandler>(
 where
     ResponseOf<H>: Throttled,
 {
-    let name = H::NAME;
-    let charge = |bytes| quota.map_or(0, |quota| quota.charge(H::Request::KEY, bytes));
+    let charge = |bytes| charge_response(quota, H::Request::KEY, bytes);
     let (mut response, bulk, throttle_ms) = match result {
         HandlerOutput::Message(response) => {
             (response, StoredRecords::default(), charge(RecordBytes::Sent(0)))
@@ -213,7 +213,24 @@ where
     if throttle_ms > 0 {
         response.throttle(throttle_ms);
     }
-    match ResponseFrame::encode(&response, version, correlation_id, bulk) {
+    write_or_disconnect(
+        H::NAME,
+        version,
+        ResponseFrame::encode(&response, version, correlation_id, bulk),
+    )
+}
+
+/// Returns the throttle time in milliseconds.
+fn charge_response(quota: Option<QuotaAccounting>, key: i16, bytes: RecordBytes) -> i32 {
+    quota.map_or(0, |quota| quota.charge(key, bytes))
+}
+
+fn write_or_disconnect(
+    name: &str,
+    version: i16,
+    frame: Result<ResponseFrame, EncodeError>,
+) -> Outcome {
+    match frame {
         Ok(frame) => Outcome::Write(frame),
         // The broker built a response that is invalid in its version. This is a bug here, never the client's
         // fault.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use ottla_balancer::{Voter, VoterProblem};
 use ottla_broker_metadata::service::MetadataService;
 use ottla_coordinator::metadata::{MetadataImage, PartitionImage};
@@ -56,40 +57,43 @@ pub(crate) fn serve(cluster: &Cluster, body: &[u8]) -> Result<Bytes, ControlErro
 }
 
 /// Runs until the broker stops, and sleeps while every replica may vote.
-pub async fn run(
+pub fn run(
     cluster: Arc<Cluster>,
     metadata: Arc<MetadataService>,
     clock: Clock,
     mut stopping: StopSignal,
-) {
-    let mut waiting: BTreeMap<GroupId, Waiting> = BTreeMap::new();
-    loop {
-        let mut before = std::mem::take(&mut waiting);
-        let groups = cluster.groups.all().into_iter().chain([Arc::clone(&cluster.metadata)]);
-        for group in groups.filter(|group| !group.may_vote()) {
-            let known = before.remove(&group.id()).filter(|one| Arc::ptr_eq(&one.group, &group));
-            waiting.insert(group.id(), known.unwrap_or(Waiting { group, target: None }));
-        }
-        drop(before);
-        let round = async {
-            if waiting.is_empty() {
-                return cluster.groups.started_without_vote.notified().await;
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut waiting: BTreeMap<GroupId, Waiting> = BTreeMap::new();
+        loop {
+            let mut before = std::mem::take(&mut waiting);
+            let groups = cluster.groups.all().into_iter().chain([Arc::clone(&cluster.metadata)]);
+            for group in groups.filter(|group| !group.may_vote()) {
+                let known =
+                    before.remove(&group.id()).filter(|one| Arc::ptr_eq(&one.group, &group));
+                waiting.insert(group.id(), known.unwrap_or(Waiting { group, target: None }));
             }
-            query_targets(&cluster, &mut waiting).await;
-            for Waiting { group, target } in waiting.values() {
-                if let Some(Err(error)) = target.map(|target| group.regain_vote(target)) {
-                    tracing::debug!(group = %group.id(), %error, "the replica cannot vote yet");
+            drop(before);
+            let round = async {
+                if waiting.is_empty() {
+                    return cluster.groups.started_without_vote.notified().await;
                 }
+                query_targets(&cluster, &mut waiting).await;
+                for Waiting { group, target } in waiting.values() {
+                    if let Some(Err(error)) = target.map(|target| group.regain_vote(target)) {
+                        tracing::debug!(group = %group.id(), %error, "the replica cannot vote yet");
+                    }
+                }
+                compare_logs(&cluster, &metadata.image(), &waiting).await;
+                clock.sleep_until(clock.now().mono.plus(POLL_INTERVAL)).await;
+            };
+            tokio::select! {
+                biased;
+                () = stopping.stopped() => return,
+                () = round => {}
             }
-            compare_logs(&cluster, &metadata.image(), &waiting).await;
-            clock.sleep_until(clock.now().mono.plus(POLL_INTERVAL)).await;
-        };
-        tokio::select! {
-            biased;
-            () = stopping.stopped() => return,
-            () = round => {}
         }
-    }
+    })
 }
 
 /// Repeated while there is no leader, because the latest log can be lost as well.

@@ -46,39 +46,41 @@ const CONCURRENCY: usize = 32;
 const DRAIN_CONCURRENCY: usize = 16;
 
 /// Reconciles the groups until the broker stops.
-pub async fn run(
+pub fn run(
     cluster: Arc<Cluster>,
     metadata: Arc<MetadataService>,
     client: Arc<ControllerClient>,
     clock: Clock,
     mut stopping: StopSignal,
-) {
-    let mut in_flight = InFlight::default();
-    loop {
-        let seen = metadata.image().end();
-        let draining = transfer_for_maintenance(&cluster, &metadata.image(), &mut in_flight);
-        // Groups start before the first image is published. The image until then may have old assignments.
-        let busy = !metadata.is_loaded()
-            || reconcile(&cluster, &metadata.image(), &client, &mut in_flight)
-            || draining;
-        let pause = if busy { BUSY_INTERVAL } else { IDLE_INTERVAL };
-        let mut sleep = std::pin::pin!(stopping.pause(&clock, pause));
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut in_flight = InFlight::default();
         loop {
-            tokio::select! {
-                biased;
-                flow = &mut sleep => match flow {
-                    ControlFlow::Break(()) => return,
-                    ControlFlow::Continue(()) => break,
-                },
-                () = in_flight.advance() => {}
-                () = metadata.await_change_after(seen), if !busy => {
-                    // Bounds the scans of all groups while the metadata keeps changing.
-                    clock.sleep_until(clock.now().mono.plus(BUSY_INTERVAL)).await;
-                    break;
+            let seen = metadata.image().end();
+            let draining = transfer_for_maintenance(&cluster, &metadata.image(), &mut in_flight);
+            // Groups start before the first image is published. The image until then may have old assignments.
+            let busy = !metadata.is_loaded()
+                || reconcile(&cluster, &metadata.image(), &client, &mut in_flight)
+                || draining;
+            let pause = if busy { BUSY_INTERVAL } else { IDLE_INTERVAL };
+            let mut sleep = std::pin::pin!(stopping.pause(&clock, pause));
+            loop {
+                tokio::select! {
+                    biased;
+                    flow = &mut sleep => match flow {
+                        ControlFlow::Break(()) => return,
+                        ControlFlow::Continue(()) => break,
+                    },
+                    () = in_flight.advance() => {}
+                    () = metadata.await_change_after(seen), if !busy => {
+                        // Bounds the scans of all groups while the metadata keeps changing.
+                        clock.sleep_until(clock.now().mono.plus(BUSY_INTERVAL)).await;
+                        break;
+                    }
                 }
             }
         }
-    }
+    })
 }
 
 /// The steps in progress. They run concurrently, so a group with unavailable replicas delays no other group.

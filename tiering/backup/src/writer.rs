@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use ottla_broker_cluster::controller_client::ControllerClient;
 use ottla_broker_cluster::groups::LocalGroups;
 use ottla_broker_coordinators::groups::GroupService;
@@ -212,9 +213,11 @@ impl LastWrite {
 
 impl BackupWriter {
     /// Keeps the backup up to date until the broker stops.
-    pub async fn run(self: Arc<Self>, stopping: StopSignal) {
-        let compacted = Box::pin(self.run_compacted(stopping.clone()));
-        futures_util::future::join(Box::pin(self.run_metadata(stopping)), compacted).await;
+    pub fn run(self: Arc<Self>, stopping: StopSignal) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let compacted = Box::pin(self.run_compacted(stopping.clone()));
+            futures_util::future::join(Box::pin(self.run_metadata(stopping)), compacted).await;
+        })
     }
 
     async fn run_metadata(&self, mut stopping: StopSignal) {
