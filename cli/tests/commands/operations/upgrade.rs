@@ -4,8 +4,9 @@
 mod mirror_and_table;
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use ottla_coordinator::metadata::RECORD_VERSION;
 use ottla_harness::blocking::TestCluster;
 
 use super::{await_success, ottla, run_until};
@@ -23,10 +24,12 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Copies a directory of `tests/integration/earlier`.
+fn samples() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/integration/earlier")
+}
+
 fn copy_sample(name: &str, to: &Path) {
-    let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/integration/earlier");
-    copy(&samples.join(name), to);
+    copy(&samples().join(name), to);
 }
 
 /// Whether the metadata log has a record of this format version.
@@ -45,6 +48,16 @@ fn rollback_release(cluster: &TestCluster) -> Option<String> {
     let (_, rest) = notes.split_once("can still be rolled back to ")?;
     assert!(rest.contains("finalize-upgrade"), "{notes}");
     rest.split(';').next().map(str::to_owned)
+}
+
+#[test]
+fn every_format_version_has_a_sample() {
+    for version in 1..=RECORD_VERSION {
+        let name = format!("format-{version}");
+        let sample = samples().join(&name);
+        assert!(sample.is_dir(), "add {name} to tests/integration/earlier");
+        assert!(!has_record_version(&sample, version + 1), "{name} has a later format");
+    }
 }
 
 #[test]
@@ -110,7 +123,9 @@ fn the_formats_of_a_finalized_release_need_no_second_finalizing() {
 
 #[test]
 fn the_data_of_each_release_opens_whole() {
-    for (format, rollback) in [("format-4", Some("0.1.0")), ("format-5", Some("0.2.0"))] {
+    for (format, rollback) in
+        [("format-4", Some("0.1.0")), ("format-5", Some("0.2.0")), ("format-6", None)]
+    {
         let dir = tempfile::tempdir().unwrap();
         copy_sample(format, dir.path());
         let builder = TestCluster::builder()
