@@ -118,6 +118,8 @@ def vanished_table(run: Run) -> None:
     cluster.configure(topic, {"ottla.iceberg.mode": "off"})
     becomes(known.read_text, "[]", "the known tables")
     shutil.rmtree(folder)
+    # As the problem's advice says. The coordinator may notice the change later than the list of known tables does.
+    time.sleep(10)
     cluster.configure(topic, {"ottla.iceberg.mode": "raw"})
     matches_topic(cluster, topic, 10)
 
