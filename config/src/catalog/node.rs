@@ -20,8 +20,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
     broker("broker.session.timeout.ms", Int).default("9000").used(
         "A broker that sends no heartbeat for this long is fenced, and clients are no longer \
-         directed to it. Replicated partitions do not wait for that: they fail over after about \
-         a second, which is fixed. To shorten an outage, lower the clients' \
+         directed to it. Replicated partitions do not wait for that: they fail over within two \
+         seconds, which is fixed. To shorten an outage, lower the clients' \
          `request.timeout.ms` and `retry.backoff.max.ms`.",
     ),
     broker("controller.performance.always.log.threshold.ms", Long)
