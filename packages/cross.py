@@ -47,7 +47,7 @@ def is_library_built(target: str) -> bool:
 def build(target: str) -> Path:
     """Builds the program, and says where it is."""
     environment = {**os.environ, "PATH": f"{linker()}:{os.environ['PATH']}"}
-    command: list[object] = ["cargo", "zigbuild", "--release", "--locked", "--package", "ottla", "--target", target]
+    command: list[object] = ["cargo", "zigbuild", "--profile", "dist", "--locked", "--package", "ottla", "--target", target]
     flags = [f"-Clink-arg=-F{HERE / 'macos'}"] if "apple" in target else []
     if is_library_built(target):
         environment["RUSTC_BOOTSTRAP"] = "1"
@@ -57,4 +57,4 @@ def build(target: str) -> Path:
     if flags:
         environment[f"CARGO_TARGET_{target.upper().replace('-', '_')}_RUSTFLAGS"] = " ".join(flags)
     run(command, environment)
-    return Path(environment.get("CARGO_TARGET_DIR", ROOT / "target")) / target / "release/ottla"
+    return Path(environment.get("CARGO_TARGET_DIR", ROOT / "target")) / target / "dist/ottla"
