@@ -58,7 +58,7 @@ pub fn run(
         loop {
             let seen = metadata.image().end();
             let draining = transfer_for_maintenance(&cluster, &metadata.image(), &mut in_flight);
-            // Groups start before the first image is published. The image until then may have old assignments.
+            // Groups start before the first image is published. Until then it may have old assignments.
             let busy = !metadata.is_loaded()
                 || reconcile(&cluster, &metadata.image(), &client, &mut in_flight)
                 || draining;
