@@ -379,7 +379,7 @@ async fn a_dedicated_controller_serves_broker_only_nodes() {
     // Admin clients connect only to listed brokers.
     assert_eq!(response["ControllerId"], 1, "{response}");
     let request = json!({"IncludeClusterAuthorizedOperations": false});
-    assert_eq!(call(second.address_of(2), DESCRIBE_CLUSTER, 0, &request)["ControllerId"], 2);
+    assert_eq!(call(second.address_of(1), DESCRIBE_CLUSTER, 0, &request)["ControllerId"], 2);
 }
 
 #[tokio::test]
