@@ -90,6 +90,19 @@ fn part_table(
         .map_or_else(|| Ok(compare::NOT_MEASURED.to_owned()), render)
 }
 
+/// Renders the results with these names, or says that one of them is missing.
+fn if_measured<const N: usize>(
+    results: &mut Results<'_>,
+    names: [&str; N],
+    render: fn(&[Value; N]) -> Result<String>,
+) -> Result<String> {
+    let mut runs = Vec::new();
+    for name in names {
+        runs.extend(results.run_if_present(&format!("{name}.json"))?);
+    }
+    runs.try_into().map_or_else(|_| Ok(compare::NOT_MEASURED.to_owned()), |runs| render(&runs))
+}
+
 fn table(results: &mut Results<'_>, name: &str) -> Result<String> {
     match name {
         "clients" => clients::render(&results.run("clients.json")?),
@@ -101,16 +114,16 @@ fn table(results: &mut Results<'_>, name: &str) -> Result<String> {
         }
         "floor" => part_table(results, name, compare::baseline),
         "warm-up" => compare::warm_up(&measured_parts(results, compare::WARM_PARTS)?),
-        "copies" => perf::replication(&results.run("copies.json")?),
-        "console" => console::render(&results.run("console.json")?),
-        "replicated" => cluster::replicated(
-            &results.run("cluster-idle.json")?,
-            &results.run("cluster-catchup.json")?,
-        ),
-        "gaps" => cluster::gaps(
-            &results.run("cluster-failover.json")?,
-            &results.run("cluster-handover.json")?,
-        ),
+        "copies" => if_measured(results, ["copies"], |[run]| perf::replication(run)),
+        "console" => if_measured(results, ["console"], |[run]| console::render(run)),
+        "replicated" => {
+            if_measured(results, ["cluster-idle", "cluster-catchup"], |[idle, catchup]| {
+                cluster::replicated(idle, catchup)
+            })
+        }
+        "gaps" => if_measured(results, ["cluster-failover", "cluster-handover"], |[kill, stop]| {
+            cluster::gaps(kill, stop)
+        }),
         _ => bail!("there is no table {name}"),
     }
 }
