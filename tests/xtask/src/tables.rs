@@ -105,7 +105,7 @@ fn if_measured<const N: usize>(
 
 fn table(results: &mut Results<'_>, name: &str) -> Result<String> {
     match name {
-        "clients" => clients::render(&results.run("clients.json")?),
+        "clients" => if_measured(results, ["clients"], |[run]| clients::render(run)),
         "engines" => engines::render(results),
         "suites" => suites::render(results),
         "suites-on-three" => suites::three_broker_summary(results),

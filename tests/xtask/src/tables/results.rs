@@ -32,10 +32,6 @@ impl<'a> Results<'a> {
     }
 
     /// A file with one run.
-    pub(super) fn run(&mut self, file: &str) -> Result<Value> {
-        self.run_if_present(file)?.with_context(|| format!("{RESULTS}/{file} is missing"))
-    }
-
     pub(super) fn run_if_present(&mut self, file: &str) -> Result<Option<Value>> {
         Ok(Some(self.runs(file, 0)?).filter(|run| !run.is_null()))
     }
@@ -161,7 +157,7 @@ mod tests {
             std::fs::write(root.join(RESULTS).join(file), data.to_string()).unwrap();
         }
         let mut results = Results::new(&root);
-        assert_eq!(results.run("one.json").unwrap(), old);
+        assert_eq!(results.run_if_present("one.json").unwrap(), Some(old));
         assert_eq!(results.runs("nested.json", 2).unwrap(), nested);
         assert_eq!(results.run_if_present("missing.json").unwrap(), None);
         let problems = results.problems(Some(&history()));
