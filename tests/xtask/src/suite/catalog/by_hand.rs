@@ -84,6 +84,12 @@ pub(super) const STEPS: &[Step] = &[
         ]),
     },
     Step {
+        name: "embedding",
+        about: "ottla-harness in an empty project, with the newest dependencies that it allows",
+        tools: &[PYTHON],
+        action: Action::Script("tests/packages/embedding"),
+    },
+    Step {
         name: "mirroring",
         about: "all cases of mirroring Apache Kafka; takes case names",
         tools: &[PYTHON, JDK, MAVEN, NPM, OPENSSL],
