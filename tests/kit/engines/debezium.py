@@ -186,11 +186,18 @@ def snapshot_inserts_updates_deletes(r):
     return f"{table.changes} events of {len(table.events)} rows"
 
 
+def assert_streaming(w: connect.Worker) -> None:
+    """Until its stored offset is past the snapshot, a restarted connector takes a new one and omits the changes between."""
+    offsets = [entry["offset"] for entry in w.ask("GET", "orders", "offsets")["offsets"]]
+    assert offsets and all(offset.get("snapshot_completed", True) for offset in offsets), f"the stored offsets are {offsets}"
+
+
 def killed_in_the_middle(r, once=False, **worker):
     """The worker is killed while rows change and started again: nothing lost, per row in order."""
     table, w = follow(r, 500, **worker)
     for _ in range(5):
         table.trade(100)
+    until(60, lambda: assert_streaming(w))
     kill(w.process)
     table.trade(500)
     w.start()

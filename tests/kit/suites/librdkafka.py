@@ -3,7 +3,9 @@ topic creation, num.partitions=4, one broker, an authorizer (0081)."""
 
 import json
 import re
+import shlex
 import time
+from pathlib import Path
 
 from . import common
 
@@ -54,11 +56,21 @@ def quick(home, number):
     return not re.search(r"\bSUB_TEST\(|Test skipped due to quick mode", text)
 
 
+def kafka_home(folder: Path) -> str:
+    """A stand-in for Kafka's distribution, of which the suite runs bin/kafka-topics.sh."""
+    common.run([common.KIT / "kafka", "fetch"], 600)
+    script = folder / "bin" / "kafka-topics.sh"
+    script.parent.mkdir(parents=True, exist_ok=True)
+    script.write_text(f'#!/bin/sh\nexec {shlex.quote(str(common.KIT / "kafka"))} tool kafka-topics "$@"\n')
+    script.chmod(0o755)
+    return str(folder)
+
+
 def run(ctx):
     home = prepare(ctx)
     conf = ctx.work / "test.conf"
     conf.write_text(f"bootstrap.servers={ctx.bootstrap}\ntest.topic.random=true\ntest.timeout.multiplier=2\n")
-    kafka = common.run([common.KIT / "kafka", "fetch"], 600).out.strip()
+    kafka = kafka_home(ctx.work / "kafka")
 
     def one(item):
         number, names = item
