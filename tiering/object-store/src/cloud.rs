@@ -9,6 +9,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _};
+#[cfg(feature = "cloud-stores")]
 use object_store::aws::AmazonS3;
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
@@ -19,18 +20,20 @@ use tokio::sync::Semaphore;
 
 use crate::address::Location;
 use crate::error_mapping::{map_io_error, map_store_error};
-use crate::http::{HttpTransport, StreamResponse};
 use crate::multipart::{
     PARTS_IN_FLIGHT_MAX, PartSplitter, Upload, UploadError, acquire_permit, part_bytes,
 };
 use crate::{
     KeyRing, LIST_PAGE_MAX, ObjectInfo, ObjectStore, ObjectStream, PART_BYTES_MAX, SMALL_BYTES_MAX,
-    StoreError, UploadSource, directory, incomplete_uploads, stream_by_ranges,
+    StoreError, StreamResponse, UploadSource, directory, stream_by_ranges,
 };
+#[cfg(feature = "cloud-stores")]
+use crate::{http::HttpTransport, incomplete_uploads};
 
 /// The handles for operations that differ between providers.
 #[derive(Debug)]
 pub(crate) enum Backend {
+    #[cfg(feature = "cloud-stores")]
     S3(Arc<AmazonS3>, HttpTransport),
     /// Azure and Google.
     Paginated(Paginated),
@@ -253,6 +256,7 @@ impl ObjectStore for CloudStore {
     async fn abort_and_delete(&self, name: &str) -> Result<(), StoreError> {
         let path = self.path(name)?;
         match &self.backend {
+            #[cfg(feature = "cloud-stores")]
             Backend::S3(bucket, transport) => {
                 incomplete_uploads::abort(bucket, transport, &path)
                     .await
@@ -274,6 +278,7 @@ impl ObjectStore for CloudStore {
     async fn list_incomplete(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
         let full = format!("{}{prefix}", self.prefix);
         let keys = match &self.backend {
+            #[cfg(feature = "cloud-stores")]
             Backend::S3(bucket, transport) => {
                 let listed = incomplete_uploads::list(bucket, transport, &full).await;
                 match listed.map_err(self.error_mapper(prefix)) {
@@ -298,6 +303,7 @@ impl ObjectStore for CloudStore {
         let full = format!("{}{prefix}", self.prefix);
         let after = after.map(|after| format!("{}{after}", self.prefix));
         let found = match &self.backend {
+            #[cfg(feature = "cloud-stores")]
             Backend::S3(bucket, _) => self.list_pages(&**bucket, &full, after).await,
             Backend::Paginated(pages) => self.list_pages(&*pages.0, &full, after).await,
             Backend::Directory(root, host) => {

@@ -10,6 +10,7 @@ use ottla_authentication::http_client::ConnectError;
 
 use crate::address::{Location, Provider};
 use crate::error_response::ErrorResponse;
+#[cfg(feature = "cloud-stores")]
 use crate::http::TransportError;
 use crate::{StoreError, StoreErrorKind};
 
@@ -28,6 +29,7 @@ pub(crate) fn map_store_error(
         if let Some(connect_error) = inner.downcast_ref::<ConnectError>() {
             return map_connect_error(connect_error);
         }
+        #[cfg(feature = "cloud-stores")]
         if let Some(transport_error) = inner.downcast_ref::<TransportError>() {
             return map_transport_error(*transport_error, location);
         }
@@ -95,6 +97,7 @@ fn map_connect_error(connect_error: &ConnectError) -> StoreError {
     StoreError::new(StoreErrorKind::Unavailable, cause, hint)
 }
 
+#[cfg(feature = "cloud-stores")]
 fn map_transport_error(transport_error: TransportError, location: &Location) -> StoreError {
     let hint = match transport_error {
         TransportError::NoCredentials => {

@@ -27,8 +27,8 @@ use ottla_authentication::tls::TlsClient;
 use ottla_protocol::model::MonoTime;
 use parking_lot::Mutex;
 
-use crate::SMALL_BYTES_MAX;
 use crate::error_response::ErrorResponse;
+use crate::{SMALL_BYTES_MAX, StreamResponse};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for the start of a response, and between two frames of it. Sending a request body adds time.
@@ -54,13 +54,6 @@ struct Shared {
     uses_machine_role: bool,
     /// Idle connections by `host:port`, the most recently used last.
     idle: Mutex<HashMap<String, Vec<IdleConnection>>>,
-}
-
-/// A request extension that streams a successful response instead of buffering it.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct StreamResponse {
-    /// The allowed size of the response.
-    pub(crate) bytes: u64,
 }
 
 /// Reads the body of a response whose headers have arrived.

@@ -4,6 +4,8 @@
 //! Invariant: an object is invisible until it is complete, and a large object is never held in memory as a
 //! whole.
 
+#![cfg_attr(not(feature = "cloud-stores"), allow(dead_code, reason = "the clouds' clients use it"))]
+
 use std::fmt::Debug;
 use std::io;
 use std::ops::Range;
@@ -16,12 +18,15 @@ use ottla_protocol::model::Timestamp;
 
 mod address;
 mod cloud;
+#[cfg(feature = "cloud-stores")]
 mod credentials;
 mod directory;
 mod error;
 mod error_mapping;
 mod error_response;
+#[cfg(feature = "cloud-stores")]
 mod http;
+#[cfg(feature = "cloud-stores")]
 mod incomplete_uploads;
 mod key_ring;
 mod lease;
@@ -43,6 +48,13 @@ pub const LIST_PAGE_MAX: usize = 1_000;
 
 /// The bytes of an object, in order, in the buffers in which they arrive.
 pub type ObjectStream<'a> = BoxStream<'a, Result<Bytes, StoreError>>;
+
+/// A request extension that streams a successful response instead of buffering it.
+#[derive(Clone, Copy, Debug)]
+struct StreamResponse {
+    /// The allowed size of the response.
+    bytes: u64,
+}
 
 /// The range size of each request for a store without native streaming.
 const STREAM_RANGE_BYTES: u64 = 8 << 20;

@@ -1,6 +1,9 @@
-//! Builds the object store client for an address, with its credentials, trusted CAs and retry policy.
+//! Builds the object store client for an address, and chooses the CAs that it trusts.
 //!
 //! No request is sent to the store.
+
+#[cfg(feature = "cloud-stores")]
+mod clouds;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -8,30 +11,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::Uri;
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
-use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
-use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::local::LocalFileSystem;
-use object_store::{BackoffConfig, ClientOptions, RetryConfig};
 use ottla_authentication::HostEnv;
 use ottla_authentication::tls::{HostCheck, TlsClient};
 use ottla_config::Secret;
 use ottla_config::security::{ClientAuth, KeyStoreConfig, KeyStoreFormat, TlsConfig};
-use ottla_config::tiered_storage::{AWS_KEY_FILE, EncryptionConfig};
+use ottla_config::tiered_storage::EncryptionConfig;
 
 use crate::address::{Address, Provider};
-use crate::cloud::{Backend, CloudStore, Paginated};
-use crate::credentials::CredentialsFile;
+use crate::cloud::{Backend, CloudStore};
 use crate::error_mapping::{map_io_error, map_store_error};
-use crate::http::HttpTransport;
 use crate::{KeyRing, ObjectStore, StoreError, StoreErrorKind};
 
 /// How long a request is retried before its error is reported.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
-const BACKOFF_MIN: Duration = Duration::from_millis(100);
-const BACKOFF_MAX: Duration = Duration::from_secs(5);
-/// High enough that the retry timeout is reached first.
-const RETRIES_MAX: usize = 1_000;
 /// The environment variables with which the AWS tools and curl replace the system's CA certificates.
 const CA_FILE_VARIABLES: [&str; 2] = ["AWS_CA_BUNDLE", "SSL_CERT_FILE"];
 /// The environment variables that replace a cloud's endpoint.
@@ -83,17 +76,21 @@ pub fn open(
         tracing::warn!(endpoint, "traffic to the object store is not encrypted: use https://");
     }
     let keys = options.encryption.map(KeyRing::read).transpose()?.unwrap_or_default();
-    let builder = StoreBuilder {
-        options,
-        transport: transport(&address, host_env),
-        address,
-        keys: Arc::new(keys),
-    };
+    let builder = StoreBuilder { options, address, keys: Arc::new(keys) };
     let store = match builder.address.location.provider {
-        Provider::S3 => builder.s3(),
-        Provider::Google => builder.google(),
-        Provider::Azure => builder.azure(),
         Provider::Directory => builder.directory(host_env),
+        #[cfg(feature = "cloud-stores")]
+        Provider::S3 => builder.s3(host_env),
+        #[cfg(feature = "cloud-stores")]
+        Provider::Google => builder.google(host_env),
+        #[cfg(feature = "cloud-stores")]
+        Provider::Azure => builder.azure(host_env),
+        #[cfg(not(feature = "cloud-stores"))]
+        _ => Err(StoreError::new(
+            StoreErrorKind::InvalidConfig,
+            "this build has no clients for S3, Google Cloud Storage and Azure",
+            "enable the cargo feature cloud-stores, or use a directory: file:///DIR",
+        )),
     };
     Ok(Arc::new(store?))
 }
@@ -110,11 +107,9 @@ pub fn uri_prefix(options: StoreOptions<'_>) -> Result<String, StoreError> {
         Provider::Google => format!("gs://{bucket}"),
         Provider::Directory => format!("file://{bucket}"),
         Provider::Azure => {
-            let is_account = |name: &str| matches!(name.parse(), Ok(AzureConfigKey::AccountName));
-            let configured = options.credentials.iter().find(|(name, _)| is_account(name));
-            let account = account
-                .or_else(|| configured.map(|(_, name)| name.expose().to_owned()))
-                .or_else(|| env_var("AZURE_STORAGE_ACCOUNT_NAME"));
+            #[cfg(feature = "cloud-stores")]
+            let account = account.or_else(|| clouds::azure_account(options));
+            let account = account.or_else(|| env_var("AZURE_STORAGE_ACCOUNT_NAME"));
             let account = account.ok_or_else(|| {
                 let hint = "write the address as az://CONTAINER?account=NAME";
                 StoreError::new(StoreErrorKind::InvalidConfig, "the account is missing", hint)
@@ -174,37 +169,13 @@ fn tls_client() -> Result<TlsClient, StoreError> {
     })
 }
 
-fn transport(address: &Address, host_env: &HostEnv) -> HttpTransport {
-    let is_needed = address.location.provider != Provider::Directory;
-    let tls = is_needed.then(tls_client).and_then(|tls| {
-        tls.inspect_err(
-            |error| tracing::warn!(%error, "cannot set up TLS; only http:// object store endpoints are reachable"),
-        )
-        .ok()
-    });
-    HttpTransport::new(host_env.clone(), tls, address.uses_machine_role)
-}
-
 struct StoreBuilder<'a> {
     options: StoreOptions<'a>,
     address: Address,
-    transport: HttpTransport,
     keys: Arc<KeyRing>,
 }
 
 impl StoreBuilder<'_> {
-    /// The configured credentials, as the config keys of a builder.
-    fn credentials<K: std::str::FromStr>(&self) -> impl Iterator<Item = (K, &str)> {
-        let given = self.options.credentials.iter();
-        given.filter_map(|(name, secret)| Some((name.parse().ok()?, secret.expose())))
-    }
-
-    fn retry_config(&self) -> RetryConfig {
-        let backoff =
-            BackoffConfig { init_backoff: BACKOFF_MIN, max_backoff: BACKOFF_MAX, base: 2.0 };
-        RetryConfig { backoff, max_retries: RETRIES_MAX, retry_timeout: self.options.retry_timeout }
-    }
-
     fn into_store(
         self,
         objects: Arc<dyn object_store::ObjectStore>,
@@ -212,98 +183,6 @@ impl StoreBuilder<'_> {
     ) -> CloudStore {
         let prefix = format!("{}{}", self.address.prefix, self.options.prefix);
         CloudStore::new(objects, backend, self.address.location, prefix, self.keys)
-    }
-
-    fn s3(mut self) -> Result<CloudStore, StoreError> {
-        let location = &mut self.address.location;
-        let has_credentials = !self.options.credentials.is_empty();
-        let mut builder =
-            if has_credentials { AmazonS3Builder::new() } else { AmazonS3Builder::from_env() };
-        let known = builder.get_config_value(&AmazonS3ConfigKey::Region);
-        location.region = location.region.take().or(known);
-        let (bucket, region) = (location.bucket.clone(), location.region().to_owned());
-        for (key, value) in self.credentials() {
-            builder = builder.with_config(key, value);
-        }
-        let has = |key| builder.get_config_value(&key).is_some();
-        let has_key =
-            has(AmazonS3ConfigKey::AccessKeyId) || has(AmazonS3ConfigKey::WebIdentityTokenFile);
-        let has_endpoint = has(AmazonS3ConfigKey::Endpoint) || has(AmazonS3ConfigKey::S3Endpoint);
-        let named = self.options.credentials.iter().find(|(name, _)| *name == AWS_KEY_FILE);
-        let file = match named {
-            Some((_, path)) => Some(CredentialsFile::from_properties(path.expose().into())),
-            None if has_key => None,
-            None => CredentialsFile::find(env_var),
-        };
-        if let Some(file) = file {
-            builder = builder.with_credentials(Arc::new(file));
-        }
-        builder = match &self.address.endpoint {
-            Some(endpoint) => builder.with_config(AmazonS3ConfigKey::S3Endpoint, endpoint),
-            // The environment sets a custom endpoint.
-            None if has_endpoint => builder,
-            // A bucket name with dots gives a host name that the certificate does not cover.
-            None => builder.with_virtual_hosted_style_request(!bucket.contains('.')),
-        };
-        let builder = builder
-            .with_bucket_name(bucket)
-            .with_region(region)
-            .with_disable_bulk_delete(true)
-            .with_client_options(ClientOptions::new())
-            .with_retry(self.retry_config())
-            .with_http_connector(self.transport.clone());
-        let store = Arc::new(builder.build().map_err(|error| self.config_error(&error))?);
-        let backend = Backend::S3(Arc::clone(&store), self.transport.clone());
-        Ok(self.into_store(store, backend))
-    }
-
-    fn google(self) -> Result<CloudStore, StoreError> {
-        let has_credentials = !self.options.credentials.is_empty();
-        let mut builder = if has_credentials {
-            GoogleCloudStorageBuilder::new()
-        } else {
-            GoogleCloudStorageBuilder::from_env()
-        };
-        for (key, value) in self.credentials::<GoogleConfigKey>() {
-            builder = builder.with_config(key, value);
-        }
-        if let Some(endpoint) = &self.address.endpoint {
-            builder = builder.with_base_url(endpoint);
-        }
-        let builder = builder
-            .with_bucket_name(&self.address.location.bucket)
-            .with_client_options(ClientOptions::new())
-            .with_retry(self.retry_config())
-            .with_http_connector(self.transport.clone());
-        let store = Arc::new(builder.build().map_err(|error| self.config_error(&error))?);
-        let backend = Backend::Paginated(Paginated(Arc::clone(&store) as _));
-        Ok(self.into_store(store, backend))
-    }
-
-    fn azure(self) -> Result<CloudStore, StoreError> {
-        let has_credentials = !self.options.credentials.is_empty();
-        let mut builder = if has_credentials {
-            MicrosoftAzureBuilder::new()
-        } else {
-            MicrosoftAzureBuilder::from_env()
-        };
-        for (key, value) in self.credentials::<AzureConfigKey>() {
-            builder = builder.with_config(key, value);
-        }
-        if let Some(account) = &self.address.account {
-            builder = builder.with_account(account);
-        }
-        if let Some(endpoint) = &self.address.endpoint {
-            builder = builder.with_endpoint(endpoint.clone());
-        }
-        let builder = builder
-            .with_container_name(&self.address.location.bucket)
-            .with_client_options(ClientOptions::new())
-            .with_retry(self.retry_config())
-            .with_http_connector(self.transport.clone());
-        let store = Arc::new(builder.build().map_err(|error| self.config_error(&error))?);
-        let backend = Backend::Paginated(Paginated(Arc::clone(&store) as _));
-        Ok(self.into_store(store, backend))
     }
 
     fn directory(self, host_env: &HostEnv) -> Result<CloudStore, StoreError> {
