@@ -4,6 +4,7 @@
 //! are handled elsewhere. Registration and heartbeats correspond to Kafka's BrokerRegistration and
 //! BrokerHeartbeat.
 
+use ottla_config::layers::Values;
 use ottla_coordinator::metadata::{BrokerRecord, Election};
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +20,12 @@ pub(crate) enum ControllerCommand {
     #[serde(rename = "Follow")]
     AddLearner(MetadataFollower),
     /// Auto-creates, with defaults, topics that a client named.
-    CreateMissing { names: Vec<String> },
+    CreateMissing {
+        names: Vec<String>,
+        /// The sender's settings for such topics. Earlier releases neither send nor read this field.
+        #[serde(default, skip_serializing_if = "Values::is_empty")]
+        values: Values,
+    },
     /// Creates an application's internal topics.
     CreateTopics { topics: Vec<TopicSpec> },
     /// Allocates a block of producer ids.

@@ -206,8 +206,8 @@ impl ControllerService {
             ControllerCommand::Register(record) => self.register(record).await?,
             ControllerCommand::Heartbeat(request) => self.handle_heartbeat(request).await?,
             ControllerCommand::AddLearner(follower) => self.add_follower(follower).await?,
-            ControllerCommand::CreateMissing { names } => {
-                let failed = self.metadata.create_missing(names).await?;
+            ControllerCommand::CreateMissing { names, values } => {
+                let failed = self.metadata.create_missing(names, values).await?;
                 let failed = failed.into_iter().map(|(name, code)| (name, code.code())).collect();
                 CommandResponse::Created { failed }
             }

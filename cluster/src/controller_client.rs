@@ -214,7 +214,8 @@ impl ControllerClient {
 
     /// Auto-creates missing topics that a client named. Returns those that failed.
     pub async fn create_missing(&self, names: Vec<String>) -> Vec<(String, ErrorCode)> {
-        let command = ControllerCommand::CreateMissing { names: names.clone() };
+        let values = self.metadata.auto_creation_values();
+        let command = ControllerCommand::CreateMissing { names: names.clone(), values };
         let code = match self.submit_for_client(&command, "create topics").await {
             Ok(CommandResponse::Created { failed }) => {
                 let failed = failed.into_iter();

@@ -570,18 +570,23 @@ impl MetadataService {
         self.prepare(change).await;
     }
 
-    /// On the controller, auto-creates missing topics that a client named. Returns those that failed.
+    /// What this node sends along with topics that it wants auto-created.
+    #[must_use]
+    pub fn auto_creation_values(&self) -> ottla_config::layers::Values {
+        self.parts.settings.auto_creation_values()
+    }
+
+    /// On the controller, auto-creates missing topics that a client named, with the `values` of the broker that
+    /// it asked. Returns those that failed.
     ///
     /// # Errors
     /// As [`Self::submit`].
     pub async fn create_missing(
         self: &Arc<Self>,
         names: Vec<String>,
+        values: ottla_config::layers::Values,
     ) -> Result<Vec<(String, ErrorCode)>, ErrorCode> {
-        let (image, settings) = (self.image(), &self.parts.settings);
-        let brokers = image.usable_broker_count();
-        let topics = names.iter().map(|name| settings.auto_created_topic(&image, name, brokers));
-        let topics = topics.collect();
+        let topics = self.parts.settings.auto_created_topics(&self.image(), &names, values);
         let command = CreateTopics { topics, ..CreateTopics::default() };
         let reply = self.submit(command).await?;
         Ok(reply

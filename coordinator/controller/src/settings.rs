@@ -13,6 +13,16 @@ use super::image::{ConfigResource, MetadataImage};
 use super::new_topic::NewTopic;
 use super::topic_name;
 
+/// The keys that shape an auto-created topic, or their prefixes. Kafka takes them from the broker that a client
+/// asked, so its users do not set them on dedicated controllers.
+const AUTO_CREATION_KEYS: [&str; 5] = [
+    "num.partitions",
+    "default.replication.factor",
+    "offsets.topic.",
+    "transaction.state.log.",
+    "share.coordinator.state.topic.",
+];
+
 /// Defaults and limits for commands. These keys are read-only while the node runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControllerSettings {
@@ -132,6 +142,46 @@ impl ControllerSettings {
         })
     }
 
+    /// The values that this node was started with and that shape auto-created topics.
+    #[must_use]
+    pub fn auto_creation_values(&self) -> Values {
+        let mut values = self.static_values().clone();
+        values.retain(|key, _| is_auto_creation_key(key));
+        values
+    }
+
+    /// The definitions of the topics that a broker wants auto-created. `its_values` are its
+    /// [`Self::auto_creation_values`], which outrank this node's.
+    #[must_use]
+    pub fn auto_created_topics(
+        &self,
+        image: &MetadataImage,
+        names: &[String],
+        mut its_values: Values,
+    ) -> Vec<NewTopic> {
+        let own = self.static_values();
+        its_values.retain(|key, value| is_auto_creation_key(key) && own.get(key) != Some(value));
+        let merged = (!its_values.is_empty()).then(|| {
+            let mut values = own.clone();
+            values.extend(its_values.clone());
+            Self::from_static(values)
+        });
+        // The broker has validated its values, so only a later release can have one that is invalid here.
+        let settings = merged.as_ref().and_then(|merged| merged.as_ref().ok()).unwrap_or(self);
+        let definition = |name: &String| {
+            let mut topic = settings.auto_created_topic(image, name, image.usable_broker_count());
+            if topic.partitions < 0 && its_values.contains_key("num.partitions") {
+                topic.partitions = settings.num_partitions;
+            }
+            if topic.replication_factor < 0 && its_values.contains_key("default.replication.factor")
+            {
+                topic.replication_factor = settings.default_replication_factor;
+            }
+            topic
+        };
+        names.iter().map(definition).collect()
+    }
+
     /// The definition of an auto-created topic. An internal topic gets the configs that its coordinator needs
     /// (Kafka's `AutoTopicCreationManager`); other topics get the defaults.
     ///
@@ -195,4 +245,8 @@ impl ControllerSettings {
             ..NewTopic::with_defaults(name)
         }
     }
+}
+
+fn is_auto_creation_key(key: &str) -> bool {
+    AUTO_CREATION_KEYS.iter().any(|prefix| key.starts_with(prefix))
 }

@@ -383,6 +383,32 @@ async fn a_dedicated_controller_serves_broker_only_nodes() {
 }
 
 #[tokio::test]
+async fn auto_created_topics_get_the_settings_of_the_broker_that_was_asked() {
+    let controller = free_address();
+    let listeners = format!("CONTROLLER://{controller}");
+    let bootstrap = ("controller.quorum.bootstrap.servers", controller.as_str());
+    let own = [("listeners", listeners.as_str()), bootstrap, ("num.partitions", "2")];
+    let _controller = start_with_roles(9, "controller", &own).await;
+    let properties = [
+        ("listeners", "PLAINTEXT://127.0.0.1:0"),
+        ("num.partitions", "3"),
+        ("offsets.topic.num.partitions", "7"),
+        bootstrap,
+    ];
+    let broker = start_with_roles(1, "broker", &properties).await;
+    for (topic, expected) in [("t", 3), ("__consumer_offsets", 7)] {
+        let mut request = all_topics_request();
+        request["Topics"] = json!([{"Name": topic}]);
+        request["AllowAutoTopicCreation"] = json!(true);
+        let partitions = wait_until("the topic", || {
+            let response = call(broker.address_of(1), METADATA, 8, &request);
+            Some(response["Topics"][0]["Partitions"].as_array()?.len()).filter(|count| *count > 0)
+        });
+        assert_eq!(partitions, expected, "{topic}");
+    }
+}
+
+#[tokio::test]
 async fn a_broker_announces_the_host_name_of_its_inter_broker_listener() {
     let controller = free_address();
     let listeners = format!("CONTROLLER://{controller}");
