@@ -13,7 +13,8 @@ use ottla_broker_cluster::groups::METADATA_GROUP;
 use ottla_broker_cluster::leaders::PartitionView;
 use ottla_config::balance::BalanceMode;
 use ottla_coordinator::metadata::{
-    AdminState, BrokerLimits, KRAFT_VERSION, MetadataImage, PartitionImage, TopicImage, topic_name,
+    AdminState, BrokerLimits, KRAFT_VERSION, MetadataImage, PartitionImage, Release, TopicImage,
+    topic_name,
 };
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::NodeId;
@@ -139,6 +140,9 @@ impl<'a> Sources<'a> {
                 .filter(|(_, status)| status.relays.contains(&id.0))
                 .map(|(node, _)| node.0)
                 .collect(),
+            is_too_old: self.statuses.get(&id).is_some_and(|status| {
+                Release::from_level(status.release) < self.image.finalized_release()
+            }),
             never_voter: !voters.contains(&id) && !self.may_become_voter(id),
             metadata_lagging: !self.has_current_metadata(id, controller),
             ..self.broker(id, history)

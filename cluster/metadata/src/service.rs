@@ -59,7 +59,7 @@ pub enum MetadataError {
     Replay(#[from] ReplayError),
     #[error("the metadata log cannot be written: {0}")]
     Log(#[from] PartitionError),
-    #[error("the metadata log at offset {offset} is damaged: {error}")]
+    #[error("the metadata log cannot be read at offset {offset}: {error}")]
     Record { offset: Offset, error: RecordError },
     #[error(transparent)]
     Apply(#[from] ApplyError),

@@ -150,6 +150,8 @@ pub struct Broker {
     pub relays_for: Vec<BrokerId>,
     /// Its configuration names no other controller, so with an empty disk it would form a new cluster.
     pub lists_only_itself: bool,
+    /// It runs a release before the finalized one, and so cannot load the metadata.
+    pub is_too_old: bool,
     /// Its release, only for the report.
     pub version: Option<String>,
     /// Client traffic, only for the report.
@@ -175,7 +177,7 @@ impl Broker {
     }
 
     pub(crate) fn has_current_metadata(&self) -> bool {
-        self.is_up() && !self.metadata_lagging
+        self.is_up() && !self.metadata_lagging && !self.is_too_old
     }
 }
 

@@ -143,6 +143,7 @@ risk_kinds! {
     VoterUnavailable = "voter_unavailable",
     VoterRackMajority = "voter_rack_majority",
     ListsOnlyItself = "lists_only_itself",
+    ReleaseTooOld = "release_too_old",
     MissingRack = "missing_rack",
     DiskFilling = "disk_filling",
     DiskFault = "disk_fault",

@@ -25,6 +25,7 @@ pub(super) fn find(context: &Context<'_>, report: &Report) -> Vec<Risk> {
                 damaged_records,
                 overdue_scrub,
                 lists_only_itself,
+                release_too_old,
             ];
             let found = checks.iter().filter_map(|check| check(context, broker));
             risks.extend(found.map(|risk| Risk { broker: Some(broker.id), ..risk }));
@@ -213,6 +214,16 @@ fn lists_only_itself(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
         let message = "it lists no other controller, so after the loss of its disk it would form a \
                        second cluster";
         broker_warning(broker, RiskKind::ListsOnlyItself, message).with(Fix::list_controllers())
+    })
+}
+
+fn release_too_old(_: &Context<'_>, broker: &Broker) -> Option<Risk> {
+    broker.is_too_old.then(|| {
+        let message = "it runs a release before the finalized one; as the active controller it would \
+                       refuse every change";
+        let fix = Fix::new("restart it with the current release", "ottla serve -c controller.properties");
+        let risk = broker_warning(broker, RiskKind::ReleaseTooOld, message).with(fix);
+        Risk { severity: Severity::Error, ..risk }
     })
 }
 

@@ -22,6 +22,7 @@ fn a_broker_may_stop_only_if_the_others_are_a_majority_in_sync() {
     assert_eq!(reasons(|one| begin_move(first(one), &[0, 1, 3], None, 0)), "");
     assert!(reasons(|one| first(one).isr = None).contains("no leader has reported"));
     assert!(reasons(|one| one.brokers[3].metadata_lagging = true).contains("metadata voters"));
+    assert!(reasons(|one| one.brokers[3].is_too_old = true).contains("metadata voters"));
     assert!(
         reasons(|one| one.brokers[0].relays_for = vec![1, 2]).contains("cut link of brokers 1, 2")
     );
