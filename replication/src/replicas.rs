@@ -13,6 +13,7 @@ mod failures;
 mod losses;
 mod maintenance;
 mod monitored_fs;
+mod move_marker;
 mod moves;
 mod ownership;
 mod recovery_flush;
@@ -286,6 +287,7 @@ impl Replicas {
         }
         let name = new.name.clone();
         let failed = |error| OpenError::Log { partition: name.clone(), error };
+        self.recover_interrupted_move(&new)?;
         self.resolve_duplicates(&new)?;
         self.recreate_vanished_folder(&new).map_err(failed)?;
         let holding = self.directories.find_by_partition(&new.name);

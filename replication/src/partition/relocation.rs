@@ -28,7 +28,7 @@ pub(crate) enum RelocateError {
     #[error(transparent)]
     Unchanged(LogError),
     /// The current log must no longer be used. The partition is offline until the next startup, which finds
-    /// the new log.
+    /// one of the two logs.
     #[error("half way: {0}")]
     Incomplete(LogError),
     #[error(transparent)]

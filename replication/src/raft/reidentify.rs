@@ -153,6 +153,10 @@ pub async fn identify(
             .await?;
         return Ok(local.replica(local.unused_id));
     }
+    if known.moved && !local.partition.is_offline() {
+        // The move was interrupted. This log now goes on, so it must outrank a copy that returns.
+        local.journal.commit(&[Record::Moved(local.id, MoveStage::Cancelled)]).await?;
+    }
     let (key, formation) = identity_of(&local.journal, local.id, local.directory);
     let Some(new_formation) =
         new_formation.filter(|new_formation| new_formation.number > formation)

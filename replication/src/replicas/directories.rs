@@ -12,19 +12,20 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::executor::lock::Mutex;
 use ottla_protocol::model::{MonoTime, Offset, TopicPartition, Uuid, kafka_uuid_text};
-use ottla_storage::LogError;
 use ottla_storage::activity::DiskActivity;
 use ottla_storage::checkpoint::{CheckpointKind, PartitionOffsets};
 use ottla_storage::flush::{FlushCoordinator, FlushOptions, FlushThread};
 use ottla_storage::fs::{DiskId, FileSystem};
 use ottla_storage::log_dir::{
-    DirIdentity, DirStage, LogDir, LogDirCandidate, LogDirError, PartitionDirName, choose_log_dir,
+    DirIdentity, DirStage, LogDir, LogDirCandidate, LogDirError, PartitionDirEntry,
+    PartitionDirName, choose_log_dir,
 };
+use ottla_storage::{LogError, partition_metadata};
 use tokio::sync::Notify;
 
 use super::ownership::{check_unique_ids, reject_kafka_directory};
 use super::removal::Removal;
-use super::{NodeIdentity, OpenError};
+use super::{NodeIdentity, OpenError, move_marker};
 use crate::dir_handle::LogDirHandle;
 use crate::raft::journal::{self, Journal, JournalError};
 
@@ -52,6 +53,8 @@ pub(super) struct Directory {
     vanished: Mutex<BTreeSet<TopicPartition>>,
     /// The directories of replicas that were moving here when the process ended.
     futures: Mutex<Vec<PartitionDirName>>,
+    /// The sources of moves that were interrupted before their target was known to be live.
+    move_sources: Mutex<Vec<PartitionDirEntry>>,
     /// The directories of deleted partitions.
     removals: Mutex<Vec<Removal>>,
     unique: AtomicU64,
@@ -161,9 +164,10 @@ impl Directory {
         self.partition_dirs.lock().contains(partition)
     }
 
-    /// The number of live partition directories, whether their logs are open or not.
+    /// The number of partition directories that are or may become live, whether their logs are open or not.
     pub(super) fn partition_dir_count(&self) -> usize {
-        self.partition_dirs.lock().len()
+        let live = self.partition_dirs.lock().len();
+        live + self.move_sources.lock().len()
     }
 
     /// Whether something other than the broker removed the partition's directory; true only once.
@@ -229,6 +233,29 @@ impl Directory {
 
     pub(super) fn take_future_dirs(&self) -> Vec<PartitionDirName> {
         std::mem::take(&mut self.futures.lock())
+    }
+
+    pub(super) fn move_source(&self, partition: &TopicPartition) -> Option<PartitionDirEntry> {
+        self.move_sources.lock().iter().find(|one| one.name.partition == *partition).cloned()
+    }
+
+    pub(super) fn forget_move_source(&self, source: &PartitionDirEntry) {
+        self.move_sources.lock().retain(|other| other != source);
+    }
+
+    /// Takes the matching `-future` and `-delete` directories of an earlier process, which then stay.
+    pub(super) fn take_leftovers(
+        &self,
+        matches: impl Fn(&PartitionDirName) -> bool,
+    ) -> Vec<PartitionDirName> {
+        let mut taken: Vec<_> = self.futures.lock().extract_if(.., |name| matches(name)).collect();
+        self.removals.lock().retain(|removal| {
+            let name = removal.leftover_name().filter(&matches);
+            let stays = name.is_none();
+            taken.extend(name);
+            stays
+        });
+        taken
     }
 
     pub(super) fn take_removals(&self) -> Vec<Removal> {
@@ -309,6 +336,7 @@ impl Directories {
             }
         }
         finish_moves(&**fs, &all)?;
+        release_move_sources(&**fs, &all)?;
         Ok(Self { all, failed, cluster_id, failure_signal, _threads: flushers.threads })
     }
 
@@ -399,7 +427,7 @@ fn load_directory(
     let contents = dir.scan()?;
     let mut partition_dirs = BTreeSet::new();
     let mut removals = Vec::new();
-    let mut futures = Vec::new();
+    let (mut futures, mut move_sources) = (Vec::new(), Vec::new());
     let recovery_points = load_checkpoint(&dir, CheckpointKind::RecoveryPoint);
     let had_records = recovery_points.iter().filter(|(_, end)| **end > Offset::ZERO);
     let mut vanished: BTreeSet<_> = had_records.map(|(name, _)| name.clone()).collect();
@@ -409,7 +437,11 @@ fn load_directory(
             DirStage::Live => {
                 partition_dirs.insert(entry.name.partition);
             }
-            DirStage::Deleting => removals.push(Removal::after(entry.path, None)),
+            DirStage::Deleting => match move_marker::exists(&**fs, &entry.path, &entry.name) {
+                Ok(true) => move_sources.push(entry),
+                Ok(false) => removals.push(Removal::after(entry.path, None)),
+                Err(source) => return Err(LogDirError::Io { path: entry.path, source }.into()),
+            },
             DirStage::Future => futures.push(entry.name),
             DirStage::Stray => dir.health().on_stray_dir(),
         }
@@ -432,6 +464,7 @@ fn load_directory(
         failure_handled: AtomicBool::new(false),
         partition_dirs: Mutex::new(partition_dirs),
         futures: Mutex::new(futures),
+        move_sources: Mutex::new(move_sources),
         removals: Mutex::new(removals),
         unique: AtomicU64::new(1),
         journal: Mutex::new(None),
@@ -445,13 +478,17 @@ fn finish_moves(fs: &dyn FileSystem, all: &[Arc<Directory>]) -> Result<(), OpenE
         let root = directory.log_dir.path();
         let futures = directory.take_future_dirs();
         for future in futures {
-            let old_name = PartitionDirName { stage: DirStage::Deleting, ..future.clone() }.text();
-            let is_old_dir =
-                |old: &Removal| old.path.file_name().is_some_and(|name| *name == *old_name);
-            let live = |dir: &Arc<Directory>| dir.partition_dirs.lock().contains(&future.partition);
-            if all.iter().any(live)
-                || !all.iter().any(|dir| dir.removals.lock().iter().any(is_old_dir))
-            {
+            let old = PartitionDirName { stage: DirStage::Deleting, ..future.clone() };
+            let has_source = |dir: &Arc<Directory>| {
+                // Earlier releases do not mark the source.
+                dir.move_sources.lock().iter().any(|source| source.name == old)
+                    || dir
+                        .removals
+                        .lock()
+                        .iter()
+                        .any(|one| one.leftover_name().as_ref() == Some(&old))
+            };
+            if all.iter().any(|dir| dir.holds(&future.partition)) || !all.iter().any(has_source) {
                 directory.futures.lock().push(future);
                 continue;
             }
@@ -459,6 +496,38 @@ fn finish_moves(fs: &dyn FileSystem, all: &[Arc<Directory>]) -> Result<(), OpenE
             let renamed = fs.rename(&from, &to).and_then(|()| fs.sync_dir(root));
             renamed.map_err(|source| LogDirError::Io { path: from, source })?;
             directory.add_partition(&future.partition);
+        }
+    }
+    Ok(())
+}
+
+/// Schedules the removal of each move's source whose target is live.
+fn release_move_sources(fs: &dyn FileSystem, all: &[Arc<Directory>]) -> Result<(), OpenError> {
+    for directory in all {
+        let sources = directory.move_sources.lock().clone();
+        for source in sources {
+            let (name, topic) =
+                (&source.name.partition, partition_metadata::read(fs, &source.path));
+            let is_target = |dir: &&Arc<Directory>| {
+                dir.holds(name)
+                    && topic.is_some()
+                    && partition_metadata::read(fs, &dir.log_dir.partition_path(name)) == topic
+            };
+            let Some(target) = all.iter().find(is_target) else { continue };
+            let path = target.log_dir.path().to_path_buf();
+            let released = match fs.sync_dir(&path) {
+                Ok(()) => move_marker::remove(fs, &source.path, &source.name)
+                    .map_err(|error| (directory, error)),
+                Err(source) => Err((target, LogError::Io { action: "sync", path, source })),
+            };
+            match released {
+                Ok(()) => {
+                    directory.forget_move_source(&source);
+                    directory.schedule_removal(Removal::after(source.path, None));
+                }
+                Err((failed, error)) if error.is_disk_fault() => failed.report_log_error(&error),
+                Err((_, error)) => return Err(OpenError::Log { partition: name.clone(), error }),
+            }
         }
     }
     Ok(())

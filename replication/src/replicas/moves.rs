@@ -5,7 +5,8 @@
 //!
 //! A move creates a future log in `topic-0.<id>-future` in the target log directory. Once that is complete,
 //! the source is renamed to `topic-0.<id>-delete` and the future log gets the live name. If startup finds
-//! both of these and no live directory, it finishes the move; otherwise it resumes copying.
+//! both of these and no live directory, it finishes the move; otherwise it resumes copying. A marker keeps the
+//! source until the target is live, and `moves/interrupted.rs` restores it if the target is missing.
 //!
 //! Invariant: a partition has at most one live directory.
 //!
@@ -13,6 +14,7 @@
 //! calls `Replicas::finish_group_move`, which also moves the journal state (`raft::reidentify`).
 
 mod copying;
+mod interrupted;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ottla_protocol::model::MonoTime;
+use ottla_storage::log_dir::PartitionDirName;
 
 /// A directory that waits for its removal.
 #[derive(Debug)]
@@ -24,6 +25,11 @@ impl Removal {
     /// For a log whose records are still in another directory or on other brokers.
     pub(super) const fn immediate(path: PathBuf) -> Self {
         Self::after(path, Some(Duration::ZERO))
+    }
+
+    /// The directory's name, if an earlier process left it.
+    pub(super) fn leftover_name(&self) -> Option<PartitionDirName> {
+        PartitionDirName::parse(self.path.file_name().filter(|_| self.delay.is_none())?.to_str()?)
     }
 
     /// Whether the delay is over. It starts with the first call.

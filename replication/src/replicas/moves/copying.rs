@@ -4,8 +4,11 @@
 //! caller limits the rate.
 //!
 //! Invariants: only committed batches are copied before the final step. The copy is complete and durable
-//! before the source is renamed, and that rename is durable before the copy is renamed.
+//! before the source is renamed, and that rename is durable before the copy is renamed. The source is
+//! marked until the copy is durably live and open.
 
+use std::io::ErrorKind;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -24,9 +27,9 @@ use crate::partition::remote::{RemoteState, write_remote_state_file};
 use crate::partition::{Isolation, Partition, PartitionError, ReadPlan};
 use crate::raft::journal::JournalError;
 use crate::raft::{GroupId, reidentify};
-use crate::replicas::HostedPartition;
 use crate::replicas::directories::Directory;
 use crate::replicas::removal::Removal;
+use crate::replicas::{HostedPartition, move_marker};
 
 /// How much is read at once while appends wait.
 const STEP_BYTES: u32 = 4 << 20;
@@ -55,6 +58,8 @@ enum MoveError {
     Append(#[from] AppendError),
     #[error("the source log cannot be read: {0}")]
     Read(std::io::Error),
+    #[error("the source folder: {0}")]
+    Mark(LogError),
     #[error("the journal: {0}")]
     Journal(#[from] JournalError),
     #[error(transparent)]
@@ -126,7 +131,8 @@ impl Replicas {
             | MoveError::Append(AppendError::Log(log))
             | MoveError::Relocate(RelocateError::Unchanged(log)) => job.to.report_log_error(log),
             MoveError::Relocate(RelocateError::Incomplete(_)) => return,
-            MoveError::Source(PartitionError::Deleted(_)) => {}
+            MoveError::Mark(error) if error.is_disk_fault() => return,
+            MoveError::Source(PartitionError::Deleted(_)) | MoveError::Mark(_) => {}
             MoveError::Source(_) | MoveError::Relocate(_) => return,
             MoveError::Append(_) | MoveError::Read(_) | MoveError::Journal(_) => {}
         }
@@ -213,13 +219,16 @@ impl Replicas {
         else {
             return Ok(MoveStep::Ended);
         };
-        let old_dir = PartitionDirName { stage: DirStage::Deleting, ..job.dir_name.clone() };
-        let old_dir = from.log_dir().path().join(old_dir.text());
+        let old_name = PartitionDirName { stage: DirStage::Deleting, ..job.dir_name.clone() };
+        let old_dir = from.log_dir().path().join(old_name.text());
         let raft_state = self.raft_state_of(job, &from)?;
         // A group, which has stopped by now, keeps its remote state in the journal.
         let remote = job.partition.remote_state().filter(|_| raft_state.is_some());
-        job.partition.relocate(|log| {
-            let topic_id = log.topic_id();
+        let folder = from.log_dir().partition_path(&name);
+        self.mark_source(job, &folder, &old_dir)
+            .inspect_err(|error| from.report_log_error(error))
+            .map_err(MoveError::Mark)?;
+        let relocated = job.partition.relocate(|log| {
             if let Some(raft_state) = &raft_state {
                 copy.write_move_state(raft_state).map_err(RelocateError::Unchanged)?;
             }
@@ -230,38 +239,66 @@ impl Replicas {
             )
             .map_err(RelocateError::Unchanged)?;
             complete_copy(copy, log, now).map_err(RelocateError::Unchanged)?;
-            let live = job.to.log_dir().partition_path(&name);
-            let rename = |from: &std::path::Path, to: &std::path::Path| {
-                let dir = to.parent().unwrap_or(to);
-                self.fs.rename(from, to).and_then(|()| self.fs.sync_dir(dir)).map_err(|source| {
-                    LogError::Io { action: "rename", path: from.to_path_buf(), source }
-                })
-            };
-            if let Err(error) = rename(log.dir(), &old_dir) {
-                from.report_log_error(&error);
-                return Err(RelocateError::Incomplete(error));
-            }
-            rename(&job.path(), &live)
-                .and_then(|()| {
-                    let context = OpenContext {
-                        recovery_point: log.log_end(),
-                        log_start: Some(log.log_start()),
-                        tiered_range: log.tiered_range(),
-                        shutdown: Shutdown::Clean,
-                        topic_id,
-                        ..OpenContext::new(now, Arc::clone(&self.resources))
-                    };
-                    let fs = Arc::clone(&self.fs);
-                    PartitionLog::open(fs, live.clone(), log.settings().clone(), &context)
-                })
-                .map(|(log, _)| Replacement { log, dir_handle: job.to.dir_handle().clone() })
-                .map_err(|error| {
-                    job.to.report_log_error(&error);
-                    RelocateError::Incomplete(error)
-                })
-        })?;
-        self.record_move(job, &name, old_dir);
+            let log = self.swap_folders(job, &from, log, &old_dir, now)?;
+            Ok(Replacement { log, dir_handle: job.to.dir_handle().clone() })
+        });
+        if relocated.is_err() && !job.partition.is_offline() && from.is_online() {
+            // In a live folder the marker has no effect.
+            let _best_effort = move_marker::remove(&*self.fs, &folder, &job.dir_name);
+        }
+        relocated?;
+        self.record_move(job, &old_name);
         Ok(MoveStep::Moved { topic_id: job.partition.topic_id(), directory: job.to.id() })
+    }
+
+    fn mark_source(&self, job: &Move, folder: &Path, old_dir: &Path) -> Result<(), LogError> {
+        if matches!(self.fs.exists(old_dir), Ok(true)) {
+            // An earlier attempt left it. A failed rename would take the sound source disk offline.
+            return Err(rename_error(old_dir)(ErrorKind::AlreadyExists.into()));
+        }
+        move_marker::create(&*self.fs, folder, &job.dir_name)
+    }
+
+    /// Gives the complete copy the live name, opens it, and only then gives up the source.
+    fn swap_folders(
+        &self,
+        job: &Move,
+        from: &Directory,
+        log: &PartitionLog,
+        old_dir: &Path,
+        now: Now,
+    ) -> Result<PartitionLog, RelocateError> {
+        let incomplete = |directory: &Directory, error| {
+            directory.report_log_error(&error);
+            RelocateError::Incomplete(error)
+        };
+        let rename_source = |old: &Path, new: &Path| {
+            let renamed = self.fs.rename(old, new);
+            let synced = renamed.and_then(|()| self.fs.sync_dir(from.log_dir().path()));
+            synced.map_err(|error| incomplete(from, rename_error(old)(error)))
+        };
+        let (copy, live) = (job.path(), job.to.log_dir().partition_path(job.partition.name()));
+        rename_source(log.dir(), old_dir)?;
+        if let Err(error) = self.fs.rename(&copy, &live).map_err(rename_error(&copy)) {
+            job.to.report_log_error(&error);
+            rename_source(old_dir, log.dir())?;
+            return Err(RelocateError::Unchanged(error));
+        }
+        let context = OpenContext {
+            recovery_point: log.log_end(),
+            log_start: Some(log.log_start()),
+            tiered_range: log.tiered_range(),
+            shutdown: Shutdown::Clean,
+            topic_id: log.topic_id(),
+            ..OpenContext::new(now, Arc::clone(&self.resources))
+        };
+        let open =
+            |()| PartitionLog::open(Arc::clone(&self.fs), live, log.settings().clone(), &context);
+        let synced = self.fs.sync_dir(job.to.log_dir().path()).map_err(rename_error(&copy));
+        let (opened, _) = synced.and_then(open).map_err(|error| incomplete(&job.to, error))?;
+        move_marker::remove(&*self.fs, old_dir, &job.dir_name)
+            .map_err(|error| incomplete(from, error))?;
+        Ok(opened)
     }
 
     /// The journal state that moves with a Raft replica; `None` for an unreplicated partition.
@@ -282,7 +319,8 @@ impl Replicas {
     }
 
     /// Records the replica's new directory, and moves its checkpoints there.
-    fn record_move(&self, job: &Move, name: &TopicPartition, old_dir: std::path::PathBuf) {
+    fn record_move(&self, job: &Move, old_name: &PartitionDirName) {
+        let name = job.partition.name();
         let from = {
             let mut partitions = self.partitions.write();
             let Some(hosted) = partitions.get_mut(name) else { return };
@@ -292,10 +330,18 @@ impl Replicas {
         job.to.set_cleaned(name, job.cleaned);
         from.remove_partition(name);
         self.checkpoint_moved(&from, &job.to);
-        from.schedule_removal(Removal::immediate(old_dir));
+        if job.to.is_online() {
+            from.schedule_removal(Removal::immediate(from.log_dir().path().join(old_name.text())));
+        } else if let Err(error) = self.set_folder_aside(&from, old_name) {
+            tracing::error!(partition = %name, %error, "cannot set records aside");
+        }
         tracing::info!(partition = %name, from = %from.log_dir().path().display(),
             to = %job.to.log_dir().path().display(), "a replica has moved");
     }
+}
+
+fn rename_error(path: &Path) -> impl FnOnce(std::io::Error) -> LogError {
+    move |source| LogError::Io { action: "rename", path: path.to_path_buf(), source }
 }
 
 /// Truncates the copy to the part that matches the source log, and returns whether that is usable.

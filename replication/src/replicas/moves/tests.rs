@@ -1,5 +1,6 @@
 //! Tests replica moves between the directories of a simulated disk, with a crash at every call.
 
+mod disk_failures;
 mod groups;
 mod mirror;
 mod remote_state;

@@ -25,15 +25,15 @@ use crate::replicas::{History, MoveStep, Replicas};
 const UNUSED_ID: Uuid = Uuid::from_u128(0xf5e5);
 const OTHER: ReplicaId = ReplicaId { node: NodeId(2), directory: Uuid::from_u128(0x2222) };
 
-fn group() -> GroupId {
+pub(super) fn group() -> GroupId {
     GroupId { topic: Uuid::from_u128(7), partition: name().partition }
 }
 
-fn block_on<T>(on: impl Future<Output = T>) -> T {
+pub(super) fn block_on<T>(on: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(on)
 }
 
-fn vote() -> Vote {
+pub(super) fn vote() -> Vote {
     Vote::new(9, OTHER)
 }
 
@@ -45,7 +45,7 @@ fn local(replicas: &Replicas, epoch: i32) -> (Arc<Partition>, LocalLog) {
     (partition, local)
 }
 
-fn local_of(replicas: &Replicas, partition: &Arc<Partition>) -> LocalLog {
+pub(super) fn local_of(replicas: &Replicas, partition: &Arc<Partition>) -> LocalLog {
     LocalLog {
         id: group(),
         node: NodeId(1),
@@ -58,7 +58,7 @@ fn local_of(replicas: &Replicas, partition: &Arc<Partition>) -> LocalLog {
 }
 
 /// Recovers the replica as at startup, and returns its id and last index.
-fn start_replica(
+pub(super) fn start_replica(
     local: &LocalLog,
     formed: Option<NewFormation>,
 ) -> Result<(ReplicaId, Option<u64>), GroupError> {
@@ -72,7 +72,7 @@ fn start_replica(
 }
 
 /// A disk with a replica of a group that has entries, and has voted for another one.
-fn disk_with_replica(seed: u64) -> (SimFileSystem, Uuid) {
+pub(super) fn disk_with_replica(seed: u64) -> (SimFileSystem, Uuid) {
     let sim = SimFileSystem::new(seed, SimOptions::default());
     let replicas = prepared(&sim);
     let partition = replicas.partition(&name()).unwrap();
@@ -94,7 +94,7 @@ fn disk_with_replica(seed: u64) -> (SimFileSystem, Uuid) {
 }
 
 /// Runs the move as the broker does, until the disk fails. Returns whether the replica has moved.
-fn run_move(replicas: &Replicas) -> bool {
+pub(super) fn run_move(replicas: &Replicas) -> bool {
     for _ in 0..10_000 {
         match replicas.advance_move(&name(), STEP, now(3_000)) {
             MoveStep::Copied(_) => {}
@@ -114,7 +114,7 @@ fn run_move(replicas: &Replicas) -> bool {
     moved
 }
 
-fn stored_vote(journal: &Journal) -> Option<Vote> {
+pub(super) fn stored_vote(journal: &Journal) -> Option<Vote> {
     journal.group(group()).and_then(|known| known.vote)
 }
 
