@@ -445,7 +445,7 @@ impl Replicas {
         let path = directory.log_dir().partition_path(&new.name);
         let mut recovery_point = directory.recovery_point(&new.name);
         let mut log_start = directory.log_start(&new.name);
-        let mut unsynced_damage = UnsyncedDamage::Report;
+        let (mut unsynced_damage, mut may_be_from_kafka) = (UnsyncedDamage::Report, true);
         if directory.machine_restarted() {
             // Any subset of the unflushed blocks may have survived, and none was guaranteed to be durable.
             unsynced_damage = UnsyncedDamage::Truncate;
@@ -457,6 +457,7 @@ impl Replicas {
             let group = GroupId { topic: new.topic_id, partition: new.name.partition };
             let known = directory.journal(&self.fs).ok().and_then(|journal| journal.group(group));
             let known = known.unwrap_or_default();
+            may_be_from_kafka = known.has_no_history();
             recovery_point = recovery_point.max(known.synced);
             log_start = log_start.map(|start| known.valid_log_start(start));
             // Ottla omits only a log start of 0. Kafka omits more, but wrote no Raft replica.
@@ -465,6 +466,7 @@ impl Replicas {
         let context = OpenContext {
             recovery_point,
             unsynced_damage,
+            may_be_from_kafka,
             log_start,
             tiered_range: remote_state.map(RemoteState::tier),
             shutdown: if directory.was_clean() { Shutdown::Clean } else { Shutdown::Unclean },

@@ -101,7 +101,7 @@ impl PartitionLog {
             if ctx.shutdown == Shutdown::Clean { Offset(i64::MAX) } else { recovery_point };
         let trusted = trusts_seals.then_some(seal_file.compacted.within..durable);
         let listing = orphans::clean_up(&folder, &seals, trusted, &mut report)?;
-        let adopted = adopt_kafka_log(&folder, &listing, &mut seal_file)?;
+        let adopted = adopt_kafka_log(&folder, &listing, &mut seal_file, ctx)?;
         let (segments, created) = load_segments(&folder, &listing, &seals, ctx)?;
         let mut log = Self {
             settings,
@@ -277,13 +277,16 @@ fn adopt_kafka_log(
     dir: &PartitionDir,
     listing: &Listing,
     seals: &mut SealFile,
+    ctx: &OpenContext,
 ) -> Result<bool, LogError> {
     let Some((active, _)) = listing.segments.last_key_value() else { return Ok(false) };
     if seals.exists || listing.segments.len() == 1 {
         return Ok(false);
     }
-    // A log with a start marker has only lost its seals, and a gap between its segments is a missing file.
-    let between = listing.segment_check.marker.unwrap_or(*active).min(*active);
+    // A log that has a start marker, or that the caller knows, has only lost its seals. A gap between its
+    // segments is a missing file.
+    let unmarked = if ctx.may_be_from_kafka { *active } else { Offset::ZERO };
+    let between = listing.segment_check.marker.unwrap_or(unmarked).min(*active);
     let bounds = CompactedBounds { within: *active, between };
     // Sync, because a power failure could leave the file empty.
     match seals

@@ -42,6 +42,8 @@ pub struct OpenContext {
     /// If nil, the id stored in the directory is used.
     pub topic_id: Uuid,
     pub unsynced_damage: UnsyncedDamage,
+    /// False if the caller knows that Ottla has used the log, which then cannot lack its seals by design.
+    pub may_be_from_kafka: bool,
     pub resources: Arc<LogResources>,
 }
 
@@ -57,6 +59,7 @@ impl OpenContext {
             shutdown: Shutdown::Unclean,
             topic_id: Uuid::nil(),
             unsynced_damage: UnsyncedDamage::Report,
+            may_be_from_kafka: true,
             resources,
         }
     }

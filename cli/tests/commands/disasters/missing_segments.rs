@@ -160,3 +160,25 @@ fn a_single_replica_with_gaps_keeps_its_records_when_it_gets_more_replicas() {
         cluster.await_success("topic delete s --yes");
     }
 }
+
+#[test]
+fn a_replica_without_its_seals_and_its_marker_is_not_taken_for_a_log_of_kafka() {
+    let mut cluster = Cluster::with_segments("compact");
+    cluster.produce_segment("d");
+    cluster.poll("the last segment on node 2", || (cluster.segment(2, 4).exists(), String::new()));
+    cluster.stop(2);
+    fs::remove_file(cluster.segment(2, 2)).unwrap();
+    for name in ["segment-seals", "segments-from-0"] {
+        fs::remove_file(cluster.folder(2).join(name)).unwrap();
+    }
+    cluster.start(&[2]);
+    cluster.await_success("cluster scrub");
+    cluster.await_success("partition move s --to 2,0,1 --wait");
+    cluster.await_success("cluster health");
+    cluster.await_success("partition elect s");
+    cluster.poll("the value of b on node 2", || {
+        let export = format!("log export {}", cluster.folder(2).display());
+        (cluster.run(&export, "").1.contains(r#""key":"b""#), String::new())
+    });
+    assert!(cluster.keys().ends_with("bcd"));
+}

@@ -5,8 +5,11 @@ use std::path::PathBuf;
 use ottla_config::topic::Durability;
 use ottla_protocol::model::{NodeId, Offset, ProducerEpoch, ProducerId, Timestamp};
 use ottla_protocol::records::{Batch, BatchBuilder, Compression, HEADER, NewRecord};
+use ottla_storage::fs::FileSystem;
 use ottla_storage::fs::sim::{SimFileSystem, SimOptions};
-use ottla_storage::{AppendOrigin, LeaderAppend, LeaderBatch, MinOneBatch, ReadError};
+use ottla_storage::{
+    AppendOrigin, CleanupPolicy, LeaderAppend, LeaderBatch, MinOneBatch, ReadError,
+};
 
 use super::*;
 use crate::partition::{Isolation, Partition, PartitionError, ReadPlan, ReplicationMode};
@@ -102,4 +105,43 @@ fn a_committed_read_fails_at_a_transaction_that_is_open_at_a_damaged_end() {
         matches!(stuck, Err(PartitionError::Read(ReadError::Log(LogError::Damaged(_))))),
         "{stuck:?}"
     );
+}
+
+#[test]
+fn a_gap_counts_as_kafkas_only_in_a_log_that_the_journal_does_not_know() {
+    for is_known in [true, false] {
+        let sim = SimFileSystem::new(3, SimOptions::default());
+        let spec = |history| {
+            let mut new = new_partition(1, history);
+            new.settings.cleanup = CleanupPolicy::Compact;
+            new
+        };
+        let replicas = open(&sim);
+        let partition = replicas.open_partition(spec(History::New), now(0)).unwrap();
+        for sequence in 0..30 {
+            append(&partition, sequence);
+        }
+        let bases: Vec<_> =
+            partition.inspect(|log, _| log.segments().map(|(base, _)| base).collect()).unwrap();
+        if is_known {
+            let id = GroupId { topic: partition.topic_id(), partition: partition.name().partition };
+            let vote = Vote::new(1, ReplicaId { node: NodeId(1), directory: Uuid::nil() });
+            let journal = replicas.journal_of(partition.name()).unwrap().unwrap();
+            journal.write(&[Record::Vote(id, vote)]).unwrap();
+        }
+        let first = first_segment(&partition);
+        replicas.close(now(2_000));
+        drop((partition, replicas));
+        for name in [&format!("{:020}.log", bases[1].get()), "segment-seals", "segments-from-0"] {
+            sim.remove_file(&first.with_file_name(name)).unwrap();
+        }
+
+        let replicas = open(&sim);
+        let partition = replicas.open_partition(spec(History::Existing), now(3_000)).unwrap();
+        let read = partition.inspect(|log, _| {
+            log.read(bases[1], u32::MAX, log.log_end(), MinOneBatch::Yes)
+                .map(|read| read.first_offset)
+        });
+        assert_eq!(read.unwrap().ok(), (!is_known).then_some(bases[2]));
+    }
 }
