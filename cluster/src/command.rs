@@ -83,7 +83,7 @@ pub(crate) struct ReplicaLocation {
 }
 
 /// Kafka's BrokerHeartbeat.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HeartbeatRequest {
     pub(crate) node: i32,
     pub(crate) epoch: i64,
@@ -93,6 +93,9 @@ pub(crate) struct HeartbeatRequest {
     /// A log directory rejects producers. Earlier releases neither send nor read this field.
     #[serde(default)]
     pub(crate) disk_full: bool,
+    /// The epoch that each log directory has stored. Earlier releases neither send nor read this field.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) disk_epochs: Vec<(u128, u64)>,
 }
 
 /// The broker's shutdown state: the wire form of [`ottla_coordinator::metadata::Intent`].

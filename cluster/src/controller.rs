@@ -16,8 +16,9 @@ use ottla_broker_metadata::service::MetadataService;
 use ottla_coordinator::metadata::{
     AllocateProducerIds, AssignDirectories, BrokerRecord, BrokerSessions, BrokerState,
     ChangeBrokerState, CompleteReassignment, CompleteRemoteDeletion, ControllerError, CreateTopics,
-    DirectoryAssignment, FormCluster, Heartbeat, Intent, NewTopic, RecoverCluster, RegisterBroker,
-    SetDiskFull, SetStoreMarker, StartFormation, TakeDirectoriesOffline, Validation,
+    DirectoryAssignment, FormCluster, Heartbeat, Intent, NewTopic, RecordDiskEpochs,
+    RecoverCluster, RegisterBroker, SetDiskFull, SetStoreMarker, StartFormation,
+    TakeDirectoriesOffline, Validation,
 };
 use ottla_platform::clock::Clock;
 use ottla_platform::live_config::LiveConfig;
@@ -313,6 +314,9 @@ impl ControllerService {
             };
             // This node's previous process cannot be alive: the current process leads from the same disk.
             if !is_local && let Some(rejection) = reject_duplicate(silence) {
+                if silence.is_some() {
+                    self.on_registration(id, record.incarnation, true);
+                }
                 return Ok(rejection);
             }
             let epoch = other.registration.epoch;
@@ -328,10 +332,17 @@ impl ControllerService {
         Ok(match self.metadata.submit(command).await? {
             Ok(epoch) => {
                 self.record_heartbeat(id, epoch);
+                self.on_registration(id, incarnation, false);
                 CommandResponse::Registered { epoch }
             }
             Err(error) => error_response(&error),
         })
+    }
+
+    fn on_registration(&self, node: NodeId, incarnation: Uuid, is_duplicate: bool) {
+        if let Some(cluster) = &self.cluster {
+            cluster.peers.on_registration(node, incarnation, is_duplicate);
+        }
     }
 
     fn record_heartbeat(&self, node: NodeId, epoch: i64) {
@@ -348,7 +359,7 @@ impl ControllerService {
         if !self.cluster.as_ref().is_some_and(|cluster| cluster.controller().is_local) {
             return Err(ErrorCode::NotController);
         }
-        let HeartbeatRequest { node, epoch, applied, intent, disk_full } = request;
+        let HeartbeatRequest { node, epoch, applied, intent, disk_full, disk_epochs } = request;
         let (id, applied) = (NodeId(node), Offset(applied));
         let intent = match intent {
             HeartbeatIntent::Running => Intent::Stay,
@@ -364,6 +375,11 @@ impl ControllerService {
         // A hint for placement is not worth a failed write, which would stop this controller.
         if image.has_full_disk(id) != disk_full && self.metadata.partition().ensure_space(0) {
             self.metadata.submit(SetDiskFull { broker: id, is_full: disk_full }).await?;
+        }
+        let epochs = disk_epochs.into_iter().map(|(id, epoch)| (Uuid::from_u128(id), epoch));
+        let epochs = RecordDiskEpochs { broker: id, epochs: epochs.collect() };
+        if !epochs.records(&image).is_empty() && self.metadata.partition().ensure_space(0) {
+            self.metadata.submit(epochs).await?;
         }
         let Some(change) = change else {
             let fenced = image.broker(id).is_none_or(|broker| broker.fenced);

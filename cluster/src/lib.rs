@@ -21,6 +21,7 @@ pub mod controller_client;
 pub mod coordinators;
 pub mod directory_failures;
 mod discovery;
+mod disk_epochs;
 pub mod formation;
 pub mod groups;
 pub mod identity;
@@ -51,7 +52,7 @@ use std::sync::{Arc, OnceLock};
 
 use ottla_coordinator::formation::Recovery;
 use ottla_coordinator::metadata::PartitionImage;
-use ottla_protocol::model::{LeaderEpoch, NodeId};
+use ottla_protocol::model::{LeaderEpoch, NodeId, PartitionId, Uuid};
 use ottla_replication::leadership::Claim;
 use ottla_replication::liveness::Liveness;
 use ottla_replication::peer::{ControlKind, GroupRpc, Peers};
@@ -107,6 +108,7 @@ pub struct Cluster {
     /// predecessor as running.
     pub(crate) joined: OnceLock<()>,
     pub(crate) unassigned: unassigned::UnassignedReplicas,
+    pub(crate) outdated: parking_lot::Mutex<disk_epochs::Outdated>,
     /// Held while the metadata's voters change.
     pub(crate) voter_change: Arc<tokio::sync::Mutex<()>>,
     /// The last recovery from a lost majority, as of this node's start.
@@ -156,6 +158,7 @@ impl Cluster {
             lists_only_itself,
             joined: OnceLock::new(),
             unassigned: unassigned::UnassignedReplicas::default(),
+            outdated: parking_lot::Mutex::default(),
             voter_change,
             recovery,
             superseded,
@@ -179,6 +182,16 @@ impl Cluster {
     /// Whether this broker has joined the cluster, which it does before it accepts clients.
     pub fn has_joined(&self) -> bool {
         self.joined.get().is_some()
+    }
+
+    /// The log directories that are old copies, and whose sole replicas are offline.
+    pub fn outdated_directories(&self) -> Vec<String> {
+        self.outdated.lock().directories.values().map(|path| path.display().to_string()).collect()
+    }
+
+    /// Whether this broker's replica must not be served, because its log directory is an old copy.
+    pub(crate) fn is_outdated(&self, topic: Uuid, partition: PartitionId) -> bool {
+        self.outdated.lock().replicas.contains(&GroupId { topic, partition })
     }
 
     pub fn controller_changes(&self) -> watch::Receiver<ControllerInfo> {

@@ -1,7 +1,8 @@
 //! The broker's lifecycle in the cluster: it follows the metadata log, registers and sends heartbeats.
 //!
 //! Registration and heartbeats go to whichever node is the active controller. This module fences no broker.
-//! Invariant: a broker serves clients only after its registration has appeared in the metadata.
+//! Invariant: a broker serves clients only after its registration has appeared in the metadata, and its log
+//! directories were checked against that metadata.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -10,6 +11,7 @@ use std::time::Duration;
 use ottla_broker_metadata::service::MetadataService;
 use ottla_coordinator::metadata::BrokerRecord;
 use ottla_platform::clock::Clock;
+use ottla_platform::host::Host;
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
@@ -21,6 +23,7 @@ use crate::command::{
     MetadataFollower,
 };
 use crate::controller_client::ControllerClient;
+use crate::disk_epochs::DiskEpochs;
 use crate::formation::recovery_from_rejection;
 use crate::{COMMAND, Cluster};
 
@@ -69,6 +72,7 @@ pub struct LifecycleParts {
     pub controller_client: Arc<ControllerClient>,
     pub metadata: Arc<MetadataService>,
     pub config: Arc<LiveConfig>,
+    pub host: Host,
     pub clock: Clock,
     pub stopping: StopSignal,
 }
@@ -83,6 +87,7 @@ pub struct BrokerLifecycle {
     /// Whether the node receives the log as a voter, unless it was removed from the voters while it was down.
     voter: bool,
     epoch: AtomicI64,
+    disk_epochs: Arc<DiskEpochs>,
 }
 
 impl BrokerLifecycle {
@@ -92,7 +97,10 @@ impl BrokerLifecycle {
         follower: MetadataFollower,
         voter: bool,
     ) -> Arc<Self> {
-        Arc::new(Self { parts, record, follower, voter, epoch: AtomicI64::new(-1) })
+        let (cluster, metadata) = (Arc::clone(&parts.cluster), Arc::clone(&parts.metadata));
+        let disk_epochs =
+            DiskEpochs::new(cluster, metadata, parts.host.clone(), Arc::clone(&parts.clock));
+        Arc::new(Self { parts, record, follower, voter, epoch: AtomicI64::new(-1), disk_epochs })
     }
 
     /// Joins the cluster. Returns once this broker is registered and unfenced.
@@ -113,6 +121,9 @@ impl BrokerLifecycle {
             }
             self.pause().await;
         }
+        self.disk_epochs.on_unfenced(self.epoch.load(Ordering::Acquire)).await;
+        // Outdates the copies from before this start, before any record is appended.
+        self.send_heartbeat(HeartbeatIntent::Running).await;
         self.await_voter_status().await;
         self.parts.cluster.joined.get_or_init(|| ());
         Ok(())
@@ -275,6 +286,7 @@ impl BrokerLifecycle {
             applied: self.parts.metadata.image().end().0,
             intent,
             disk_full: self.parts.cluster.groups.replicas().is_some_and(|all| all.has_full_disk()),
+            disk_epochs: self.disk_epochs.reported(),
         };
         let result = self
             .parts
@@ -299,6 +311,10 @@ impl BrokerLifecycle {
                         tokio::time::timeout(HEARTBEAT_TIMEOUT, self.request_follow()).await;
                     None
                 }
+                Some(CommandResponse::Heartbeat { fenced: false }) => {
+                    self.disk_epochs.on_unfenced(self.epoch.load(Ordering::Acquire)).await;
+                    None
+                }
                 _ => None,
             };
             if let Some((code, message)) = rejection {
@@ -321,6 +337,7 @@ impl BrokerLifecycle {
 
     /// Sends the final heartbeat: this broker no longer leads anything and stops.
     pub async fn leave(&self) {
+        self.disk_epochs.on_shutdown().await;
         self.send_intent(HeartbeatIntent::Stopped, LEAVE_TIMEOUT).await;
     }
 

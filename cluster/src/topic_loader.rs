@@ -299,6 +299,9 @@ impl TopicLoader {
                 continue;
             }
             let slot = match open {
+                _ if self.cluster.as_ref().is_some_and(|one| one.is_outdated(topic.id, index)) => {
+                    PartitionSlot::Offline
+                }
                 Some(partition) => {
                     let settings = with_mirror(settings.clone(), &source.image, topic.id, index);
                     partition.reconfigure(settings, config.durability, image.leader_epoch);

@@ -21,6 +21,7 @@ mod connect;
 pub mod control;
 pub mod dial;
 mod driver;
+mod duplicates;
 mod fan_out;
 mod first_election;
 pub mod groups;
@@ -384,6 +385,21 @@ impl Peers {
     #[must_use]
     pub fn problems(&self) -> Vec<PeerProblem> {
         self.shared.problems()
+    }
+
+    /// Records whether the controller has accepted a process, or has taken it for a duplicate.
+    pub fn on_registration(&self, node: NodeId, incarnation: Uuid, is_duplicate: bool) {
+        let mut duplicates = self.inbound.duplicates.lock();
+        match is_duplicate {
+            true => duplicates.on_rejected(node, incarnation.as_u128(), self.shared.now()),
+            false => duplicates.on_accepted(node, incarnation.as_u128()),
+        }
+    }
+
+    /// The node ids that a second process has recently tried to use.
+    #[must_use]
+    pub fn duplicate_nodes(&self) -> std::collections::BTreeSet<NodeId> {
+        self.inbound.duplicates.lock().nodes(self.shared.now())
     }
 
     /// The network of one group, for openraft. `S` is the group's snapshot.

@@ -134,6 +134,12 @@ impl<'a> Sources<'a> {
                 .statuses
                 .get(&id)
                 .is_some_and(|status| status.lists_only_itself),
+            outdated_directories: self
+                .statuses
+                .get(&id)
+                .map(|status| status.outdated_directories.clone())
+                .unwrap_or_default(),
+            has_duplicate: self.statuses.values().any(|status| status.duplicates.contains(&id.0)),
             relays_for: self
                 .statuses
                 .iter()

@@ -66,6 +66,9 @@ pub(crate) struct NodeStatus {
     pub(crate) damage: Vec<DamagedRange>,
     pub(crate) scrub: Option<ScrubStatus>,
     pub(crate) lists_only_itself: bool,
+    pub(crate) outdated_directories: Vec<String>,
+    /// The node ids for which it has rejected a second process.
+    pub(crate) duplicates: BTreeSet<i32>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -127,7 +130,9 @@ impl NodeStatus {
 
     /// The part that needs no disk.
     fn basic(parts: &BalancerParts) -> Self {
-        let alive = parts.cluster.as_deref().map(live_peers).unwrap_or_default();
+        let cluster = parts.cluster.as_deref();
+        let alive = cluster.map(live_peers).unwrap_or_default();
+        let duplicates = cluster.map(|cluster| cluster.peers.duplicate_nodes());
         Self {
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             release: Release::CURRENT.level(),
@@ -146,6 +151,8 @@ impl NodeStatus {
                 .cluster
                 .as_ref()
                 .is_some_and(|cluster| cluster.lists_only_itself),
+            outdated_directories: cluster.map(Cluster::outdated_directories).unwrap_or_default(),
+            duplicates: duplicates.into_iter().flatten().map(|node| node.0).collect(),
             ..Self::default()
         }
     }

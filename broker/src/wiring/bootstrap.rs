@@ -294,6 +294,7 @@ async fn join_cluster(
             controller_client: Arc::clone(&layers.commands),
             metadata: Arc::clone(&layers.metadata),
             config: Arc::clone(&layers.base.config),
+            host: layers.base.host.clone(),
             clock: Arc::clone(&layers.base.clock),
             stopping: layers.base.stopping.clone(),
         },

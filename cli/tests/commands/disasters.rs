@@ -19,6 +19,7 @@ mod damaged_logs;
 mod last_copy;
 mod missed_removals;
 mod missing_segments;
+mod old_copies;
 mod rebuilds;
 mod repairs;
 mod returning_disks;

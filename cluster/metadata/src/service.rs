@@ -27,7 +27,7 @@ use ottla_platform::clock::Clock;
 use ottla_platform::random::RandomSource;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::model::{MonoTime, Now, Offset};
+use ottla_protocol::model::{MonoTime, Now, Offset, Uuid};
 use ottla_replication::partition::{Partition, PartitionError, ReplicationMode};
 use ottla_replication::raft::Group;
 use ottla_replication::replicas::{History, OpenError, Replicas};
@@ -559,9 +559,13 @@ impl MetadataService {
 
     /// Opens the logs for which there was no disk space when their topics were created.
     pub async fn open_waiting(&self, topics: &Topics) {
+        self.reload(topics.waiting()).await;
+    }
+
+    /// Lets the listener load these topics again, from the current image.
+    pub async fn reload(&self, topics: BTreeSet<Uuid>) {
         let _applying = self.apply_lock.lock().await;
-        let waiting = topics.waiting().into_iter();
-        let partitions = waiting.map(|id| (id, BTreeSet::new())).collect();
+        let partitions = topics.into_iter().map(|id| (id, BTreeSet::new())).collect();
         let delta = MetadataDelta { partitions, ..MetadataDelta::default() };
         let (image, now) = (self.image(), self.parts.clock.now());
         let unseen = History::New;

@@ -159,6 +159,10 @@ fn reconcile(
         in_flight.begin(METADATA_GROUP, change);
     }
     transfer_from_full_disks(cluster, image, in_flight);
+    if !cluster.has_joined() {
+        // A sole replica may turn out to be an old copy, which a move must not spread.
+        return true;
+    }
     // Only this task's steps change the members, and only the metadata changes the target.
     let basis = Some((image.end(), cluster.groups.changes()));
     if in_flight.settled == basis {

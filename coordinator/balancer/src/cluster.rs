@@ -152,6 +152,10 @@ pub struct Broker {
     pub lists_only_itself: bool,
     /// It runs a release before the finalized one, and so cannot load the metadata.
     pub is_too_old: bool,
+    /// The paths of its log directories that are old copies, and whose sole replicas are offline.
+    pub outdated_directories: Vec<String>,
+    /// A second process has recently tried to use its id.
+    pub has_duplicate: bool,
     /// Its release, only for the report.
     pub version: Option<String>,
     /// Client traffic, only for the report.

@@ -147,6 +147,8 @@ risk_kinds! {
     MissingRack = "missing_rack",
     DiskFilling = "disk_filling",
     DiskFault = "disk_fault",
+    OutdatedDisk = "outdated_disk",
+    DuplicateNode = "duplicate_node",
     ScrubOverdue = "scrub_overdue",
     StaleBackup = "stale_backup",
     LongMaintenance = "long_maintenance",
@@ -197,6 +199,7 @@ impl Risk {
             RiskKind::Offline
             | RiskKind::WritesRefused
             | RiskKind::DamagedRecords
+            | RiskKind::OutdatedDisk
             | RiskKind::UnderReplicated
             | RiskKind::MirrorFailed
             | RiskKind::MirrorError

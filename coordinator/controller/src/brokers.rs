@@ -264,6 +264,7 @@ impl Command for UnregisterBroker {
             value: None,
         }));
         records.extend(image.forget_broker_records(self.id));
+        records.extend(image.forget_disk_epochs(self.id));
         records.push(MetadataRecord::BrokerRemoved { id: self.id });
         Decision { records, reply: Ok(()) }
     }

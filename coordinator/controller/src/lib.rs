@@ -27,6 +27,7 @@ mod decide;
 mod delegation_tokens;
 mod delta;
 mod directories;
+mod disk_epochs;
 mod elections;
 mod eligibility;
 mod error;
@@ -85,6 +86,7 @@ pub use delegation_tokens::{
 };
 pub use delta::MetadataDelta;
 pub use directories::{AssignDirectories, DirectoryAssignment, TakeDirectoriesOffline};
+pub use disk_epochs::RecordDiskEpochs;
 pub use elections::{ElectLeaders, ElectLeadersReply, ElectionType, TopicElections};
 pub use eligibility::SetDiskFull;
 pub use error::{ApplyError, ControllerError};

@@ -29,6 +29,7 @@ use super::backlog::Backlog;
 use super::connect::FIRST_SEQUENCE;
 use super::control::ControlKind;
 use super::dial::PeerStream;
+use super::duplicates::Duplicates;
 use super::groups::{GroupRegistry, GroupRpc, IncomingSnapshot, SnapshotSink};
 use super::outbound::{Outbound, write_all};
 use super::raft_codec as codec;
@@ -41,7 +42,10 @@ type Outcome = Result<Vec<u8>, Fault>;
 
 /// The process that currently represents each node, for detecting duplicate node ids.
 #[derive(Debug, Default)]
-pub(crate) struct InboundPeers(Mutex<BTreeMap<NodeId, InboundPeer>>);
+pub(crate) struct InboundPeers {
+    current: Mutex<BTreeMap<NodeId, InboundPeer>>,
+    pub(super) duplicates: Mutex<Duplicates>,
+}
 
 #[derive(Debug)]
 struct InboundPeer {
@@ -67,13 +71,15 @@ impl InboundPeers {
         hello: &Hello,
     ) -> Result<Arc<PeerContact>, HandshakeRejection> {
         let (node, incarnation) = (hello.from.node, hello.from.incarnation);
-        let mut peers = self.0.lock();
+        let mut peers = self.current.lock();
         let peer = peers.entry(node).or_insert_with(|| InboundPeer::new(incarnation));
         if peer.incarnation != incarnation {
             let silent = shared.silent_for(&peer.contact);
             if peer.connections > 0 && silent < shared.settings.liveness.suspect_after {
+                self.duplicates.lock().on_rejected(node, incarnation.into(), shared.now());
                 return Err(HandshakeRejection::DuplicateNode { node });
             }
+            self.duplicates.lock().on_accepted(node, incarnation.into());
             *peer = InboundPeer::new(incarnation);
         }
         peer.connections += 1;
@@ -82,7 +88,7 @@ impl InboundPeers {
     }
 
     fn leave(&self, hello: &Hello) {
-        let mut peers = self.0.lock();
+        let mut peers = self.current.lock();
         let peer = peers.get_mut(&hello.from.node);
         if let Some(peer) = peer.filter(|peer| peer.incarnation == hello.from.incarnation) {
             peer.connections = peer.connections.saturating_sub(1);

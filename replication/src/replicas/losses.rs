@@ -94,6 +94,12 @@ impl Replicas {
             && !self.offline_directories().is_empty()
     }
 
+    /// The log directory that has a log of this partition, open or not.
+    #[must_use]
+    pub fn directory_with_log(&self, name: &TopicPartition) -> Option<Uuid> {
+        self.directories.find_by_partition(name).map(|directory| directory.id())
+    }
+
     /// Whether all log directories are online, and none has a log of this partition.
     #[must_use]
     pub fn has_no_log(&self, name: &TopicPartition) -> bool {

@@ -325,6 +325,16 @@ impl Replicas {
         written.is_ok()
     }
 
+    /// Closes a log and leaves its folder, as if it had never been opened. Its group must have stopped here.
+    pub fn close_partition(&self, name: &TopicPartition, now: Now) {
+        let Some(HostedPartition { partition, directory }) = self.partitions.write().remove(name)
+        else {
+            return;
+        };
+        close_together(&directory, std::slice::from_ref(&partition), now);
+        partition.take_offline();
+    }
+
     /// Flushes and closes every log, then writes the clean shutdown markers. A directory with a log that
     /// cannot be closed, or that was not opened since a crash, gets no marker, so that the next startup
     /// recovers it.

@@ -6,8 +6,10 @@
 use std::io;
 use std::path::PathBuf;
 
+use ottla_protocol::model::Uuid;
 use ottla_storage::checkpoint::replace_file;
 use ottla_storage::fs::{FileSystem, OpenMode};
+use ottla_storage::log_dir::LogDir;
 
 use super::Replicas;
 
@@ -26,6 +28,13 @@ impl Replicas {
     /// That works in no directory.
     pub fn write_state_file(&self, name: &str, text: Option<&str>) -> io::Result<()> {
         write(&*self.fs, &self.state_file_paths(name), text)
+    }
+
+    /// A log directory that is online and does not hang, for a file that belongs to that directory alone.
+    #[must_use]
+    pub fn responsive_log_dir(&self, id: Uuid) -> Option<&LogDir> {
+        let found = self.directories.all().iter().find(|one| one.id() == id && one.is_responsive());
+        found.map(|directory| directory.log_dir())
     }
 
     fn state_file_paths(&self, name: &str) -> Vec<PathBuf> {

@@ -18,6 +18,8 @@ pub(super) fn find(context: &Context<'_>, report: &Report) -> Vec<Risk> {
             let checks = [
                 broker_down,
                 disk_fault,
+                outdated_disk,
+                duplicate_node,
                 filling_disk,
                 long_maintenance,
                 missing_rack,
@@ -128,6 +130,26 @@ fn disk_fault(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
     let message = format!("a log directory {verb} {state}{time}");
     let risk = broker_warning(broker, RiskKind::DiskFault, message).with(Fix::replace_disk());
     Some(Risk { severity: Severity::Error, ..risk })
+}
+
+fn outdated_disk(_: &Context<'_>, broker: &Broker) -> Option<Risk> {
+    let path = broker.outdated_directories.first()?;
+    let message = format!(
+        "log directory {path} is an old copy, so its partitions with one replica are offline"
+    );
+    let risk =
+        broker_warning(broker, RiskKind::OutdatedDisk, message).with(Fix::current_disk(path));
+    Some(Risk { severity: Severity::Error, ..risk })
+}
+
+fn duplicate_node(_: &Context<'_>, broker: &Broker) -> Option<Risk> {
+    broker.has_duplicate.then(|| {
+        let message = format!("a second process with node.id={} tries to join", broker.id);
+        let advice = "see at which address the cluster has this broker, and stop the process that \
+                      runs on a copy of its disks or settings";
+        broker_warning(broker, RiskKind::DuplicateNode, message)
+            .with(Fix::new(advice, "ottla broker list"))
+    })
 }
 
 fn filling_disk(context: &Context<'_>, broker: &Broker) -> Option<Risk> {

@@ -79,6 +79,14 @@ impl Fix {
         Self::new("stop the broker, fix the directory or replace its disk, and start it", SERVE)
     }
 
+    pub(super) fn current_disk(path: &str) -> Self {
+        let advice = format!(
+            "restart the broker with its current disk; or, to continue without the later records, \
+             create the empty file {path}/accept-data-loss and restart it"
+        );
+        Self::new(advice, SERVE)
+    }
+
     pub(super) fn list_controllers() -> Self {
         Self::new(
             "list all voters in its controller.quorum.bootstrap.servers, and restart it",

@@ -72,6 +72,10 @@ fn every_risk_is_found_and_has_its_fix() {
     check(DiskFault, "serve -c server.properties", |one| {
         one.brokers[0].disk_fault = Some(ottla_balancer::DiskFault::Failed)
     });
+    check(OutdatedDisk, "serve -c server.properties", |one| {
+        one.brokers[0].outdated_directories = vec!["/data".to_owned()]
+    });
+    check(DuplicateNode, "broker list", |one| one.brokers[0].has_duplicate = true);
     check(ScrubOverdue, "cluster scrub", |one| {
         one.brokers[0].scrub.get_or_insert_default().age_ms = Some(1 << 30)
     });

@@ -64,6 +64,7 @@ async fn a_duplicate_node_id_is_rejected() {
     assert!(rejections(&nodes[0]).contains(&expected));
     assert!(nodes[0].peers.is_connected(NodeId(2)));
     assert!(expected.to_string().contains("node.id=2"), "{expected}");
+    wait_until("the report", || nodes[0].peers.duplicate_nodes().contains(&NodeId(2))).await;
     // The node with the same id rejects the duplicate too.
     set_addresses(&nodes[1], &[1, 2, 3]);
     let own =
