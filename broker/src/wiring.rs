@@ -47,7 +47,7 @@ use self::listeners::{
     local_peer_address,
 };
 use self::preflight::Preflight;
-pub use self::preflight::check;
+pub use self::preflight::{check, peer_dial};
 use crate::access_control::{AccessControl, AccessError};
 use crate::cluster::directory_failures::StartupFailures;
 use crate::cluster::groups;
@@ -646,7 +646,7 @@ impl Broker {
     async fn stop_raft_groups(&self) {
         if let Some(cluster) = self.services.cluster() {
             cluster.groups.remove_all().await;
-            cluster.metadata.stop().await;
+            cluster.stop_metadata().await;
         }
     }
 }

@@ -19,8 +19,8 @@ use crate::leaders::Leaders;
 use crate::request_handler::{RequestHandler, ResponseFuture, control_error};
 use crate::{
     BALANCER_REQUEST, BROKER_REQUEST, COMMAND, COMMIT_CHECK, Cluster, FORWARD, LAST_ENTRY,
-    NODE_COMMAND, NODE_STATUS, READ_REPLICA, REPLICA_STATUS, SCHEMA_REGISTRY, TRANSFER,
-    commit_check, groups, repair, replica_reports,
+    METADATA_COPY, NODE_COMMAND, NODE_STATUS, READ_REPLICA, REPLICA_STATUS, SCHEMA_REGISTRY,
+    TRANSFER, commit_check, groups, metadata_copy, repair, replica_reports,
 };
 
 /// The handlers of control calls. The references are weak, because the peer links hold them and must not keep
@@ -113,6 +113,9 @@ impl ControlHandlers {
                 LAST_ENTRY => groups::lost_entries::serve(&cluster, &body),
                 REPLICA_STATUS => replica_reports::serve(&cluster, &leaders.image(), &body),
                 COMMIT_CHECK => commit_check::serve(&cluster, &leaders.image(), from, &body),
+                METADATA_COPY => {
+                    metadata_copy::serve(cluster.me.0, cluster.metadata.partition(), &body)
+                }
                 ControlKind(other) => {
                     let text = format!("this version does not support control call kind {other}");
                     Err(control_error(ErrorCode::UnsupportedVersion, text))

@@ -7,6 +7,7 @@
 //! missed.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use ottla_coordinator::metadata::{
     AllocateProducerIds, AssignDirectories, BrokerRecord, BrokerSessions, BrokerState,
     ChangeBrokerState, CompleteReassignment, CompleteRemoteDeletion, ControllerError, CreateTopics,
     DirectoryAssignment, FormCluster, Heartbeat, Intent, NewTopic, RecordDiskEpochs,
-    RecoverCluster, RegisterBroker, SetDiskFull, SetStoreMarker, StartFormation,
+    RecoverCluster, RecoverFrom, RegisterBroker, SetDiskFull, SetStoreMarker, StartFormation,
     TakeDirectoriesOffline, Validation,
 };
 use ottla_platform::clock::Clock;
@@ -34,6 +35,7 @@ use crate::command::{
     CommandResponse, CommandResult, ControllerCommand, HeartbeatIntent, HeartbeatRequest,
     MetadataFollower, ReplicaLocation, TopicSpec,
 };
+use crate::metadata_copy::MetadataCopy;
 use crate::request_handler::control_error;
 
 /// The interval between checks for expired sessions.
@@ -123,8 +125,8 @@ impl ControllerService {
         }
         if let Some(recovery) = self.pending_recovery() {
             tracing::warn!(lost = ?recovery.lost, "recovering the cluster from this node's metadata");
-            if let Err(code) = self.metadata.submit(recovery).await {
-                tracing::warn!(%code, "the recovery is not complete; retrying");
+            if let Err(error) = self.recover(recovery).await {
+                tracing::warn!(%error, "the recovery is not complete; retrying");
                 return;
             }
         }
@@ -133,6 +135,20 @@ impl ControllerService {
         let sessions = BrokerSessions::new(timeout, &image, now);
         tracing::info!(%epoch, "this node is the active controller");
         *self.term.lock() = Some((epoch, sessions));
+    }
+
+    /// Commits a recovery, with the newer metadata that `ottla cluster recover` has stored, if any.
+    async fn recover(&self, recovery: RecoverCluster) -> io::Result<()> {
+        let replicas = self.cluster.as_ref().and_then(|cluster| cluster.groups.replicas());
+        let dir = replicas.and_then(|replicas| {
+            replicas.responsive_log_dir(replicas.directory_of(self.metadata.partition().name())?)
+        });
+        let dir = dir.ok_or_else(|| io::Error::other("the metadata's disk does not respond"))?;
+        let (fs, path) = (&**dir.file_system(), dir.path());
+        let newer = MetadataCopy::read(fs, path)?.map(|copy| copy.image);
+        let committed = self.metadata.submit(RecoverFrom { newer, recovery }).await;
+        committed.map_err(|code| io::Error::other(code.to_string()))?;
+        MetadataCopy::remove(fs, path)
     }
 
     /// The recovery whose records are not in the metadata log yet.

@@ -112,6 +112,9 @@ impl DirectoryFailures {
         let mut superseded = cluster.superseded.subscribe();
         loop {
             if let Some(reason) = cluster.metadata.failure() {
+                if cluster.metadata.has_diverged() {
+                    return diverged_metadata(cluster.is_metadata_voter());
+                }
                 return format!(
                     "this node's replica of {METADATA_TOPIC} has stopped ({reason}), and the \
                      broker cannot run without it. Fix the cause, e.g. free space on its disk, \
@@ -184,4 +187,17 @@ impl DirectoryFailures {
             )),
         }
     }
+}
+
+fn diverged_metadata(is_voter: bool) -> String {
+    let fix = if is_voter {
+        "If it is started again, this node sets its own metadata aside and follows them"
+    } else {
+        "Stop all controllers, start the brokers, and run `ottla cluster recover` on one \
+         controller: it takes the newest metadata from the brokers"
+    };
+    format!(
+        "the controllers lack metadata that this node knows as committed, as after they were \
+         restored from old copies. {fix}"
+    )
 }

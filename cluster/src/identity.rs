@@ -216,6 +216,11 @@ impl IdentityFile {
         Ok(self.read_file()?.formation.map_or(0, |formation| formation.recoveries()))
     }
 
+    /// The cluster id that the node shows its peers.
+    pub(crate) fn link_id(&self) -> Result<Option<String>, IdentityError> {
+        Ok(self.read_file()?.formation.as_ref().map(Formation::link_id))
+    }
+
     /// Records a recovery for the next start; false if the node knew of it or of a later one.
     pub(crate) fn record_recovery(&self, recovery: Recovery) -> Result<bool, IdentityError> {
         let mut identity = self.read_file()?;

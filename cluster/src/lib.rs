@@ -30,6 +30,7 @@ pub mod leader_log;
 pub mod leaders;
 pub mod lifecycle;
 pub mod log_dir_moves;
+mod metadata_copy;
 pub mod mode;
 pub mod peer_listener;
 pub mod producer_ids;
@@ -83,6 +84,8 @@ pub(crate) const COMMIT_CHECK: ControlKind = ControlKind(9);
 pub(crate) const READ_REPLICA: ControlKind = ControlKind(10);
 /// Carries an operator's request from the balancer to the node that it concerns.
 pub const NODE_COMMAND: ControlKind = ControlKind(11);
+/// Reads a broker's committed metadata for `ottla cluster recover`.
+pub(crate) const METADATA_COPY: ControlKind = ControlKind(12);
 /// Carries a schema registry's call to the leader of `_schemas`.
 pub const SCHEMA_REGISTRY: ControlKind = ControlKind(16);
 
@@ -192,6 +195,20 @@ impl Cluster {
     /// Whether this broker's replica must not be served, because its log directory is an old copy.
     pub(crate) fn is_outdated(&self, topic: Uuid, partition: PartitionId) -> bool {
         self.outdated.lock().replicas.contains(&GroupId { topic, partition })
+    }
+
+    /// Whether this node is a voter, as far as its metadata log tells.
+    pub(crate) fn is_metadata_voter(&self) -> bool {
+        self.metadata.membership().voter_ids().any(|voter| voter == self.metadata.replica())
+    }
+
+    /// Stops the metadata replica. An observer keeps a log that is ahead of the controllers', because
+    /// `ottla cluster recover` can still take it.
+    pub async fn stop_metadata(&self) {
+        match self.is_metadata_voter() {
+            true => self.metadata.stop().await,
+            false => self.metadata.stop_keeping_log().await,
+        }
     }
 
     pub fn controller_changes(&self) -> watch::Receiver<ControllerInfo> {

@@ -1,10 +1,12 @@
 //! Implements `ottla cluster recover`, which continues a cluster from one stopped, surviving node.
 //!
 //! Reads the survivor's disk without changing it, and records the recovery. It never changes a log.
-//! Invariant: the command's only write is one atomic replacement of the identity file. The next start does
-//! the rest in repeatable steps (`start`, `RecoverCluster`), so a crash at any point is harmless.
+//! Invariant: the command takes effect with one atomic replacement of the identity file, after it has stored
+//! any newer metadata. The next start does the rest in repeatable steps (`start`, `RecoverCluster`), so a
+//! crash at any point is harmless.
 
 mod metadata_loss;
+mod newest_copy;
 
 use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
@@ -28,6 +30,7 @@ use ottla_storage::log_dir::LOCK_FILE;
 pub use self::metadata_loss::MetadataLoss;
 use crate::groups::METADATA_GROUP;
 use crate::identity::{IdentityError, IdentityFile};
+use crate::metadata_copy::{MetadataCopy, Position};
 
 /// Why a cluster cannot be recovered from this node.
 #[derive(Debug, thiserror::Error)]
@@ -43,6 +46,11 @@ pub enum RecoveryError {
          elect --unclean` for partitions that have no leader"
     )]
     OnlyVoter,
+    #[error(
+        "broker {node} has newer metadata, which cannot be copied ({cause}): repeat this, or stop \
+         that broker to give those changes up"
+    )]
+    NewerMetadata { node: NodeId, cause: String },
     #[error("the metadata log cannot be read: {0}")]
     Io(#[from] io::Error),
     #[error(transparent)]
@@ -62,6 +70,11 @@ pub struct SurvivingNode {
     /// The metadata that the cluster would continue with.
     pub image: MetadataImage,
     pub voters: BTreeSet<NodeId>,
+    /// The end of its own metadata log.
+    position: Position,
+    /// The node that `image` is from, and where that node's log ends, unless it is this one.
+    newer: Option<(NodeId, Position)>,
+    link_id: Option<String>,
     /// Its metadata log has lost entries or is about to, so it cannot elect itself.
     has_loss: bool,
     directory: Uuid,
@@ -98,7 +111,47 @@ impl SurvivingNode {
             .group(METADATA_GROUP)
             .is_some_and(|known| known.lost_term.is_some() || known.synced > image.end())
             || fs.exists(&dir.join(log.to_string()).join(ACCEPT_DATA_LOSS))?;
-        Ok(Self { node, image, voters, has_loss, directory, fs, dirs, _lock: lock })
+        let own_log = replicas.partition(&log).ok_or_else(no_metadata)?;
+        let (position, link_id) = (Position::at(&own_log, image.end()), file.link_id()?);
+        // An earlier run of the command may have stored newer metadata, which no start has applied yet.
+        let recoveries = file.recoveries()?;
+        let is_pending = recoveries > 0 && !image.has_recovery(recoveries);
+        let stored = if is_pending { MetadataCopy::read(&*fs, &dir)? } else { None };
+        let mut survivor = Self {
+            node,
+            image,
+            voters,
+            position,
+            newer: None,
+            link_id,
+            has_loss,
+            directory,
+            fs,
+            dirs,
+            _lock: lock,
+        };
+        if let Some(copy) = stored {
+            survivor.continue_with(copy);
+        }
+        Ok(survivor)
+    }
+
+    fn continue_with(&mut self, copy: MetadataCopy) {
+        (self.image, self.newer) = (copy.image, Some((NodeId(copy.node), copy.position)));
+    }
+
+    /// The node whose metadata the cluster would continue with, and the end offset of that node's log.
+    #[must_use]
+    pub fn metadata_source(&self) -> (NodeId, Offset) {
+        let (node, position) = self.newer.unwrap_or((self.node, self.position));
+        (node, Offset(position.end))
+    }
+
+    fn named_or_other_voters(&self, named: &[i32]) -> Vec<NodeId> {
+        match named {
+            [] => self.voters.iter().copied().filter(|voter| *voter != self.node).collect(),
+            _ => named.iter().copied().map(NodeId).collect(),
+        }
     }
 
     /// The nodes to give up: those that the operator named, or else all other voters.
@@ -106,13 +159,14 @@ impl SurvivingNode {
     /// # Errors
     /// A named node is unknown or this one, or there is no other voter.
     pub fn lost(&self, named: &[i32]) -> Result<Vec<NodeId>, RecoveryError> {
-        let others: Vec<NodeId> =
-            self.voters.iter().copied().filter(|voter| *voter != self.node).collect();
+        let others = self.named_or_other_voters(&[]);
         let named: BTreeSet<NodeId> = named.iter().copied().map(NodeId).collect();
         let is_known = |node: NodeId| others.contains(&node) || self.image.broker(node).is_some();
         match named.iter().find(|node| **node == self.node || !is_known(**node)) {
             Some(node) => Err(RecoveryError::NotAnotherNode(*node)),
-            None if others.is_empty() && !self.has_loss => Err(RecoveryError::OnlyVoter),
+            None if others.is_empty() && !self.has_loss && self.newer.is_none() => {
+                Err(RecoveryError::OnlyVoter)
+            }
             None if named.is_empty() => Ok(others),
             None => Ok(named.into_iter().collect()),
         }
@@ -143,7 +197,14 @@ impl SurvivingNode {
     /// # Errors
     /// The disk fails.
     pub fn recover(self, lost: &[NodeId]) -> Result<(), RecoveryError> {
-        let file = IdentityFile::new(self.fs, self.dirs);
+        let file = IdentityFile::new(Arc::clone(&self.fs), self.dirs);
+        let dir = file.metadata_dir()?;
+        match self.newer {
+            Some((NodeId(node), position)) => {
+                MetadataCopy { node, position, image: self.image }.write(&*self.fs, &dir)?;
+            }
+            None => MetadataCopy::remove(&*self.fs, &dir)?,
+        }
         let (number, directory) = (file.recoveries()?.saturating_add(1), self.directory.as_u128());
         // An empty list would mean that this node has only heard of the recovery.
         let lost = if lost.is_empty() { &[NO_LEADER] } else { lost };

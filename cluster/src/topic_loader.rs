@@ -209,6 +209,9 @@ impl TopicLoader {
                 Ok(mut config) => {
                     // As in Kafka, internal topics are not tiered: coordinators read them from the disk.
                     config.tier = config.tier.filter(|_| !topic_name::is_internal(&topic.name));
+                    if configuration.broker.log.is_retention_paused {
+                        config.pause_retention();
+                    }
                     topics.push((&**topic, config));
                 }
                 Err(error) => {

@@ -156,6 +156,8 @@ pub struct LogConfig {
     pub dirs: Vec<PathBuf>,
     /// Produce requests are rejected below this much free space; `None` derives it from the disk's size.
     pub min_free_bytes: Option<u64>,
+    /// `ottla.retention.paused`
+    pub is_retention_paused: bool,
     /// Whether fetches verify the batches that they send from files.
     pub verify_fetches: bool,
     /// The time from the end of one pass of the scrubber to the start of the next.
@@ -444,6 +446,7 @@ impl LogConfig {
         Ok(Self {
             dirs: dirs.into_iter().map(PathBuf::from).collect(),
             min_free_bytes: u64::try_from(typed.long("ottla.log.dir.min.free.bytes")?).ok(),
+            is_retention_paused: typed.boolean("ottla.retention.paused")?,
             verify_fetches: typed.boolean("ottla.fetch.verify")?,
             scrub_interval: typed.millis("ottla.scrub.interval.ms")?,
             scrub_bytes_per_second: typed.long("ottla.scrub.bytes.per.second")?.unsigned_abs(),

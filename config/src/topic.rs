@@ -260,6 +260,11 @@ fn timestamp_type(typed: TypedValues<'_>) -> Result<TimestampType, ConfigError> 
 }
 
 impl TopicConfig {
+    /// Lifts the limits that delete records. Local retention goes on, because it needs an uploaded copy.
+    pub const fn pause_retention(&mut self) {
+        (self.retention, self.retention_bytes) = (None, None);
+    }
+
     /// The minimum ISR size for acks=all, capped at the number of replicas (Kafka's `effectiveMinIsr`).
     pub fn min_in_sync(&self, replicas: usize) -> usize {
         usize::try_from(self.min_insync_replicas).unwrap_or(usize::MAX).min(replicas)

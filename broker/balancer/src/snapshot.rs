@@ -163,6 +163,7 @@ impl<'a> Sources<'a> {
             voters_changing: member.is_some_and(|member| member.metadata.is_joint()),
             controller: controller.map(|node| node.0),
             observed_since: history.since,
+            is_retention_paused: self.parts.config.get().broker.log.is_retention_paused,
             backup: backup_age.map(|age| Backup {
                 succeeded_at: Some(self.now.saturating_sub(age)),
                 max_age_ms: millis(self.parts.backup_age_max),

@@ -12,6 +12,7 @@ use ottla_authentication::HostEnv;
 use ottla_config::BrokerConfig;
 use ottla_object_store::ObjectStore;
 use ottla_protocol::model::NodeId;
+use ottla_replication::peer::Dial;
 use ottla_replication::replicas::OpenError;
 use ottla_storage::checkpoint::MetaProperties;
 use ottla_storage::fs::FileSystem;
@@ -25,6 +26,7 @@ use crate::audit;
 use crate::cluster::identity::IdentityFile;
 use crate::cluster::mode::ClusterMode;
 use crate::platform::clock::SystemClock;
+use crate::platform::host::Host;
 use crate::platform::live_config::Configuration;
 
 /// The components that startup builds from the configuration alone.
@@ -59,14 +61,33 @@ impl Preflight {
 /// # Errors
 /// The error that startup would return. Ports in use and other nodes are not checked.
 pub fn check(options: BrokerOptions) -> Result<(), StartError> {
+    without_tasks(|| check_in_runtime(options))
+}
+
+/// Connects to other nodes with this node's credentials, for a command that runs while the node is stopped.
+///
+/// # Errors
+/// The error that startup would return.
+pub fn peer_dial(config: &BrokerConfig) -> Result<Arc<dyn Dial>, StartError> {
+    let mut config = config.clone();
+    // Opening the audit log would create it.
+    config.security.audit = None;
+    let env = HostEnv { clock: SystemClock::shared(), host: Host::System };
+    without_tasks(|| {
+        let (access, ports) = (AccessControl::new(&config, &env)?, check_addresses(&config)?);
+        Ok(PeerAuthSetup::new(&config, ports.first(), &env.host, &access, &env.clock)?.dial)
+    })
+}
+
+fn without_tasks<T>(work: impl FnOnce() -> Result<T, StartError>) -> Result<T, StartError> {
     // A runtime that is never driven: tasks such as the download of OAuth keys are spawned but never run.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(StartError::Runtime)?;
     let entered = runtime.enter();
-    let checked = check_in_runtime(options);
+    let result = work();
     drop(entered);
     runtime.shutdown_background();
-    checked
+    result
 }
 
 fn check_in_runtime(options: BrokerOptions) -> Result<(), StartError> {

@@ -80,18 +80,22 @@ pub(super) async fn run(context: &Context, args: &RecoverArgs) -> Result<Report,
         return Err(Failure::usage("process.roles does not include controller").fix(fix));
     }
     let (node, now) = (NodeId(config.node.node_id), SystemClock::shared().now());
-    let survivor =
+    let mut survivor =
         SurvivingNode::open(Arc::new(OsFileSystem::new()), config.log.dirs.clone(), node, now)
             .map_err(failed)?;
-    let lost = survivor.lost(&args.lost).map_err(failed)?;
-    let names = lost.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-    let names = if lost.is_empty() { "(none)".to_owned() } else { names };
+    let unknown = ask_brokers(&config, &mut survivor, &args.lost).await?;
+    let lost = survivor.lost(&args.lost).map_err(|error| match &unknown {
+        Some(unknown) => failed(format!("{error}; {unknown}")),
+        None => failed(error),
+    })?;
+    let names = if lost.is_empty() { "(none)".to_owned() } else { join(&lost) };
     let rows = collapse_internal(rows(&survivor, &lost), context.format);
     let plan = || {
-        Report::table(NAME, COLUMNS, rows.clone()).note(format!(
-        "node {node} becomes the only metadata voter. Nodes {names} are treated as lost; if they \
-         return, they discard their metadata and their logs of the recovered partitions"
-    ))
+        let report = Report::table(NAME, COLUMNS, rows.clone()).note(format!(
+            "node {node} becomes the only metadata voter. Nodes {names} are treated as lost; if they \
+             return, they discard their metadata and their logs of the recovered partitions"
+        ));
+        unknown.iter().fold(report, |report, unknown| report.note(unknown.clone()))
     };
     if let Some(failure) = check_majority_is_down(&config, &survivor).await {
         return Ok(plan().with_errors(vec![failure]));
@@ -103,10 +107,39 @@ pub(super) async fn run(context: &Context, args: &RecoverArgs) -> Result<Report,
     survivor.recover(&lost).map_err(failed)?;
     Ok(plan()
         .note("start this node, then the others or their replacements")
+        .note("retention is paused: check the topics' limits, then run \
+             `ottla config unset --broker default ottla.retention.paused`")
         .note("the controllers get their votes back automatically; if balancing is off, \
              run `ottla cluster quorum add ID` for each")
         .note("producers with acks=all are rejected until a partition has min.insync.replicas again")
         .note("committed offsets and transactions may have gone back: check `ottla group lag` and `ottla txn hanging`"))
+}
+
+fn join(nodes: &[NodeId]) -> String {
+    nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}
+
+/// Takes the newest metadata of the running brokers. Returns a warning if one that is not lost may have newer.
+async fn ask_brokers(
+    config: &BrokerConfig,
+    survivor: &mut SurvivingNode,
+    lost: &[i32],
+) -> Result<Option<String>, Failure> {
+    let dial = match ottla_broker::peer_dial(config) {
+        Ok(dial) => dial,
+        Err(error) => {
+            return Ok(Some(format!("no broker can be asked for newer metadata: {error}")));
+        }
+    };
+    let silent = survivor.take_newest_metadata(config, dial, SystemClock::shared(), lost).await;
+    let silent = silent.map_err(failed)?;
+    Ok((!silent.is_empty()).then(|| {
+        format!(
+            "brokers {} did not respond. Any newer metadata that they have is lost, unless you \
+             start them before you recover",
+            join(&silent)
+        )
+    }))
 }
 
 /// A failure if a majority of the controllers may still be running. A recovery would make that majority
@@ -134,9 +167,10 @@ async fn check_majority_is_down(
 fn rows(survivor: &SurvivingNode, lost: &[NodeId]) -> Vec<Value> {
     let row = |topic: &str, partition: i32, outcome: &str, lost: &str| json!({ "topic": topic, "partition": partition, "outcome": outcome, "lost": lost });
     let (image, here) = (&survivor.image, format!("continues from node {}", survivor.node));
-    let changes =
-        format!("changes to topics, configs, users and ACLs from offset {} on", image.end());
-    let mut rows = vec![row("__cluster_metadata", 0, &here, &changes)];
+    let (source, end) = survivor.metadata_source();
+    let changes = format!("changes to topics, configs, users and ACLs from offset {end} on");
+    let mut rows =
+        vec![row("__cluster_metadata", 0, &format!("continues from node {source}"), &changes)];
     for topic in image.topics() {
         for (partition, state) in topic.iter() {
             let mut add =

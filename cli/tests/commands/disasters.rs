@@ -108,7 +108,7 @@ impl Cluster {
         command
     }
 
-    fn start(&mut self, ids: &[usize]) {
+    fn spawn(&mut self, ids: &[usize]) {
         for &id in ids {
             let log =
                 File::options().create(true).append(true).open(self.path(format!("{id}.log")));
@@ -116,6 +116,10 @@ impl Cluster {
             let mut serve = self.command(&format!("serve -c {id}.properties --exit-with-parent"));
             self.nodes[id] = Some(serve.stdout(ready).stderr(log.unwrap()).spawn().unwrap());
         }
+    }
+
+    fn start(&mut self, ids: &[usize]) {
+        self.spawn(ids);
         for id in ids {
             self.await_text(&format!("{id}.ready"), "bootstrap");
         }

@@ -36,7 +36,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use self::log::MetadataLog;
-pub use self::log::{METADATA_TOPIC, METADATA_TOPIC_ID, image_at_log_end};
+pub use self::log::{METADATA_TOPIC, METADATA_TOPIC_ID, committed_image, image_at_log_end};
 use crate::change_log;
 use crate::replay::ReplayError;
 use crate::topics::Topics;

@@ -161,6 +161,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "Maximum rate at which a broker sends compacted segments to one follower that is new or \
          far behind.",
     ),
+    broker("ottla.retention.paused", Boolean).default("false").cluster_wide().used(
+        "Whether `retention.ms` and `retention.bytes` delete nothing. `ottla cluster recover` sets \
+         it, because the recovered metadata may have older limits.",
+    ),
     broker("ottla.schema.registry.allow.anonymous", Boolean).default("false").used(
         "Lets clients without credentials use the schema registry, as `User:ANONYMOUS`, although \
          a Kafka listener requires authentication.",

@@ -33,6 +33,8 @@ pub struct Cluster {
     pub observed_since: Millis,
     /// `None` if backups are not configured.
     pub backup: Option<Backup>,
+    /// `ottla.retention.paused`
+    pub is_retention_paused: bool,
 }
 
 /// The state of the cluster's backup in the object store.

@@ -151,6 +151,7 @@ risk_kinds! {
     DuplicateNode = "duplicate_node",
     ScrubOverdue = "scrub_overdue",
     StaleBackup = "stale_backup",
+    RetentionPaused = "retention_paused",
     LongMaintenance = "long_maintenance",
     MoveStalled = "move_stalled",
     BalancingBlocked = "balancing_blocked",

@@ -121,7 +121,7 @@ pub use record::{
     BrokerRecord, DelegationToken, Endpoint, Formation, MetadataRecord, PartitionChange,
     RECORD_BYTES_MAX, RECORD_VERSION, RecordError, ResourceType,
 };
-pub use recovery::{PartitionRecovery, RecoverCluster, recovery_epoch};
+pub use recovery::{PartitionRecovery, RecoverCluster, RecoverFrom, recovery_epoch};
 pub use release::{Release, StoredFormat};
 pub use remote_deletion::CompleteRemoteDeletion;
 pub use restore::{LostPartition, LostTopic, RestoreCluster, RestoreSummary};

@@ -9,8 +9,8 @@ use ottla_protocol::model::{LeaderEpoch, NodeId, ProducerId};
 use super::brokers::{BrokerState, ChangeBrokerState};
 use super::decide::{Command, DecideContext, Decision};
 use super::identity_records::{RECOVERY, record};
-use super::image::{MetadataImage, PartitionImage};
-use super::record::{Formation, MetadataRecord, PartitionChange};
+use super::image::{ConfigResource, MetadataImage, PartitionImage};
+use super::record::{Formation, MetadataRecord, PartitionChange, ResourceType};
 use super::schema_losses;
 
 /// How far a recovery advances leader epochs and formation numbers.
@@ -99,6 +99,13 @@ impl Command for RecoverCluster {
         let mut records =
             vec![record(RECOVERY, self.number.into()), MetadataRecord::ProducerIds { next }];
         records.extend(schema_losses::for_recovery(image));
+        // A lost change may have raised a topic's retention.
+        records.push(MetadataRecord::Config {
+            resource: ResourceType::Broker,
+            name: ConfigResource::cluster_default().name,
+            key: "ottla.retention.paused".to_owned(),
+            value: Some("true".to_owned()),
+        });
         for broker in self.lost.iter().filter_map(|id| image.broker(*id)) {
             let (id, epoch) = (broker.registration.id, broker.registration.epoch);
             let fence = ChangeBrokerState { id, epoch, state: BrokerState::Fenced };
@@ -120,6 +127,26 @@ impl Command for RecoverCluster {
                 records.push(MetadataRecord::PartitionChange(change));
             }
         }
+        Decision { records, reply: () }
+    }
+}
+
+/// A recovery that first replaces the metadata with another node's newer copy, in the same batch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecoverFrom {
+    pub newer: Option<MetadataImage>,
+    pub recovery: RecoverCluster,
+}
+
+impl Command for RecoverFrom {
+    type Reply = ();
+
+    fn decide(self, image: &MetadataImage, context: &mut DecideContext<'_>) -> Decision<()> {
+        let Some(newer) = self.newer.filter(|_| !image.has_recovery(self.recovery.number)) else {
+            return self.recovery.decide(image, context);
+        };
+        let mut records = newer.snapshot();
+        records.extend(self.recovery.decide(&newer, context).records);
         Decision { records, reply: () }
     }
 }
@@ -155,5 +182,26 @@ mod tests {
         assert!(!cluster.image.is_active(NodeId(0)));
         assert!(cluster.image.next_producer_id().0 > before.0 + PRODUCER_ID_GAP);
         cluster.check_replay();
+    }
+
+    #[test]
+    fn a_recovery_takes_newer_metadata_once_and_pauses_retention() {
+        let create = |cluster: &mut Cluster, name| {
+            let topics = vec![NewTopic::with_defaults(name)];
+            cluster.run(CreateTopics { topics, ..CreateTopics::default() });
+        };
+        let (mut survivor, mut broker) = (Cluster::new(3), Cluster::new(3));
+        create(&mut broker, "newer");
+        let recovery = RecoverCluster { number: 1, lost: nodes(&[2]) };
+        let command = RecoverFrom { newer: Some(broker.image), recovery };
+        survivor.run(command.clone());
+        create(&mut survivor, "later");
+        survivor.run(command);
+        survivor.check_replay();
+        let image = &survivor.image;
+        assert!(image.topic("newer").is_some() && image.topic("later").is_some());
+        assert!(!image.is_active(NodeId(2)));
+        let paused = image.config(&ConfigResource::cluster_default(), "ottla.retention.paused");
+        assert_eq!(paused, Some("true"));
     }
 }

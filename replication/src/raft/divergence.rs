@@ -45,6 +45,12 @@ pub(super) async fn set_log_aside(
 }
 
 impl Group {
+    /// Whether the instance has stopped because the leader lacks committed entries.
+    #[must_use]
+    pub fn has_diverged(&self) -> bool {
+        *self.log.state.lock().role.role() == Role::Stopped(StopCause::Diverged)
+    }
+
     /// Whether a leader's entries were checked against this replica's within `span`.
     #[must_use]
     pub fn has_followed_within(&self, span: Duration) -> bool {

@@ -556,6 +556,14 @@ impl Group {
 
     /// Stops the instance. All durable state is available when the group is restarted.
     pub async fn stop(&self) {
+        self.stop_keeping_log().await;
+        if let Err(error) = Box::pin(self.log.set_aside_if_diverged()).await {
+            tracing::error!(group = %self.id(), %error, "cannot set the records of a diverged replica aside");
+        }
+    }
+
+    /// As [`Self::stop`], but a replica that has diverged keeps its log, and so diverges again.
+    pub async fn stop_keeping_log(&self) {
         self.proposer.close();
         if let Err(error) = self.raft.shutdown().await {
             tracing::debug!(group = %self.id(), %error, "the Raft instance had already stopped");
@@ -563,9 +571,6 @@ impl Group {
         self.log.write_anchor();
         self.log.on_stopped();
         self.log.partition.leave_group();
-        if let Err(error) = Box::pin(self.log.set_aside_if_diverged()).await {
-            tracing::error!(group = %self.id(), %error, "cannot set the records of a diverged replica aside");
-        }
     }
 
     /// Makes the applied point durable, so that the high watermark is not lower after a crash.

@@ -208,6 +208,15 @@ pub fn image_at_log_end(replicas: &Replicas, now: Now) -> Result<MetadataImage, 
     Ok(log.read(&MetadataImage::starting_at(log.start_offset()), Isolation::LogEnd)?.image)
 }
 
+/// The image of all records that a running replica knows as committed, even if its node has loaded none.
+///
+/// # Errors
+/// When the disk fails or a record is invalid.
+pub fn committed_image(partition: &Arc<Partition>) -> Result<MetadataImage, MetadataError> {
+    let log = MetadataLog { partition: Arc::clone(partition) };
+    Ok(log.read_committed(&MetadataImage::starting_at(log.start_offset()))?.image)
+}
+
 /// Segments are small, so that the records that a snapshot replaces are deleted from disk. A batch may be as
 /// large as a command needs, up to every partition of a large cluster.
 fn settings() -> LogSettings {

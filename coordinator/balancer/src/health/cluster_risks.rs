@@ -33,7 +33,14 @@ pub(super) fn find(context: &Context<'_>, report: &Report) -> Vec<Risk> {
             risks.extend(found.map(|risk| Risk { broker: Some(broker.id), ..risk }));
         }
     }
-    let checks = [few_voters, unavailable_voters, voter_racks, stale_backup, balancing_off];
+    let checks = [
+        few_voters,
+        unavailable_voters,
+        voter_racks,
+        stale_backup,
+        retention_paused,
+        balancing_off,
+    ];
     risks.extend(checks.iter().filter_map(|check| check(context)));
     risks.extend(stalled_moves(report));
     risks.extend(report.blockers.iter().filter_map(|blocker| blocked(context, blocker)));
@@ -310,6 +317,17 @@ fn stale_backup(context: &Context<'_>) -> Option<Risk> {
         let message = format!("no metadata backup has succeeded for {}", text::duration(age));
         let fix = Fix::new("back up now, or see why that fails", "ottla cluster backup");
         Problem::warning(RiskKind::StaleBackup, "cluster", message).with(fix)
+    })
+}
+
+fn retention_paused(context: &Context<'_>) -> Option<Risk> {
+    context.cluster.is_retention_paused.then(|| {
+        let message = "retention is paused, as after `ottla cluster recover`, so the disks fill up";
+        let fix = Fix::new(
+            "check each topic's retention.ms and retention.bytes, which may be older ones; then let them apply",
+            "ottla config unset --broker default ottla.retention.paused",
+        );
+        Problem::warning(RiskKind::RetentionPaused, "cluster", message).with(fix)
     })
 }
 

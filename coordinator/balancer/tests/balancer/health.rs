@@ -80,6 +80,9 @@ fn every_risk_is_found_and_has_its_fix() {
         one.brokers[0].scrub.get_or_insert_default().age_ms = Some(1 << 30)
     });
     check(StaleBackup, "cluster backup", |one| one.backup = Some(Backup::default()));
+    check(RetentionPaused, "config unset --broker default ottla.retention.paused", |one| {
+        one.is_retention_paused = true
+    });
     check(LongMaintenance, "broker resume 1", |one| {
         one.brokers[1].state = BrokerState::Maintenance
     });
