@@ -1,13 +1,14 @@
 //! The service handles that connections and API handlers use, created at startup.
 //!
-//! Apart from the readiness checks, this module has no logic. It names no type of a higher layer (a handler,
-//! the API table, a connection task).
+//! Apart from the readiness checks and the controller's id, this module has no logic. It names no type of a
+//! higher layer (a handler, the API table, a connection task).
 //! Invariant: only the request-serving layers use this struct; lower layers get just the handles that they
 //! need.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use kafka_protocol::messages::BrokerId;
 use ottla_backup::{BackupWriter, Restorer};
 use ottla_broker_balancer::Balancer;
 use ottla_faults::Faults;
@@ -168,6 +169,20 @@ impl Services {
     }
 }
 
+/// The controller to name beside the `listed` brokers, given [`Services::controller_id`]. Admin clients send
+/// their requests there, and wait forever for a node that is not listed, such as a dedicated controller. Any
+/// broker forwards those requests.
+pub(crate) fn controller_for_clients(active: NodeId, me: NodeId, listed: &[BrokerId]) -> BrokerId {
+    let (active, me) = (BrokerId(active.0), BrokerId(me.0));
+    if active.0 < 0 || listed.contains(&active) {
+        active
+    } else if listed.contains(&me) {
+        me
+    } else {
+        listed.first().copied().unwrap_or(BrokerId(-1))
+    }
+}
+
 impl ottla_authorization::TopicLookup for Services {
     fn name_of(&self, id: Uuid) -> Option<String> {
         self.topics.by_id(id).map(|topic| topic.name.to_string())
@@ -179,5 +194,23 @@ impl ottla_authorization::TopicLookup for Services {
 
     fn would_auto_create(&self, name: &str) -> bool {
         self.configuration().broker.topics.auto_create && self.topics.by_name(name).is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_get_a_listed_broker_as_the_controller() {
+        let named = |active, listed: &[i32]| {
+            let listed: Vec<_> = listed.iter().copied().map(BrokerId).collect();
+            controller_for_clients(NodeId(active), NodeId(2), &listed).0
+        };
+        assert_eq!(named(3, &[1, 2, 3]), 3);
+        assert_eq!(named(101, &[1, 2, 3]), 2);
+        assert_eq!(named(101, &[1, 3]), 1);
+        assert_eq!(named(101, &[]), -1);
+        assert_eq!(named(-1, &[1, 2, 3]), -1);
     }
 }

@@ -24,6 +24,7 @@ use ottla_security::Principal;
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
 use crate::backup_status::BackupRequest;
+use crate::services::controller_for_clients;
 
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
@@ -83,7 +84,7 @@ impl ApiHandler for DescribeCluster {
         };
         let response = DescribeClusterResponse::default()
             .with_cluster_id(wire::text(image.cluster_id()))
-            .with_controller_id(wire::controller_for_clients(active, me, &listed))
+            .with_controller_id(controller_for_clients(active, me, &listed))
             .with_brokers(brokers)
             .with_cluster_authorized_operations(operations);
         if let Some(request) = BackupRequest::from_kafka(&request) {

@@ -27,6 +27,7 @@ use ottla_protocol::model::{LeaderEpoch, NodeId};
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
+use crate::services::controller_for_clients;
 
 mod auto_create;
 
@@ -147,7 +148,7 @@ fn respond(
 fn brokers_and_controller(ctx: &RequestContext, image: &MetadataImage) -> MetadataResponse {
     let (brokers, active) = (brokers(ctx, image), ctx.services.controller_id());
     let listed: Vec<_> = brokers.iter().map(|broker| broker.node_id).collect();
-    let controller = wire::controller_for_clients(active, ctx.services.node_id, &listed);
+    let controller = controller_for_clients(active, ctx.services.node_id, &listed);
     let response = MetadataResponse::default().with_brokers(brokers).with_controller_id(controller);
     if controller.0 == active.0 {
         return response;

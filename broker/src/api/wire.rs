@@ -27,19 +27,6 @@ pub(crate) const CLUSTER_OPERATIONS: i32 = 0b1_1111_1010_0000;
 /// The client did not request authorized operations.
 pub(crate) const OPERATIONS_OMITTED: i32 = i32::MIN;
 
-/// The controller to name beside the `listed` brokers. Admin clients send their requests there, and wait
-/// forever for a node that is not listed, such as a dedicated controller. Any broker forwards those requests.
-pub(crate) fn controller_for_clients(active: NodeId, me: NodeId, listed: &[BrokerId]) -> BrokerId {
-    let (active, me) = (BrokerId(active.0), BrokerId(me.0));
-    if active.0 < 0 || listed.contains(&active) {
-        active
-    } else if listed.contains(&me) {
-        me
-    } else {
-        listed.first().copied().unwrap_or(BrokerId(-1))
-    }
-}
-
 /// Kafka's messages for two error codes, for responses in which Kafka sends them.
 pub(crate) const UNKNOWN_TOPIC: &str = "This server does not host this topic-partition.";
 pub(crate) const MALFORMED_REQUEST: &str = "This most likely occurs because of a request being malformed by the client library or the message was sent to an incompatible broker. See the broker logs for more details.";
@@ -183,22 +170,4 @@ pub(crate) fn acl_filter(
             .transpose()
             .ok()?,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn clients_get_a_listed_broker_as_the_controller() {
-        let named = |active, listed: &[i32]| {
-            let listed: Vec<_> = listed.iter().copied().map(BrokerId).collect();
-            controller_for_clients(NodeId(active), NodeId(2), &listed).0
-        };
-        assert_eq!(named(3, &[1, 2, 3]), 3);
-        assert_eq!(named(101, &[1, 2, 3]), 2);
-        assert_eq!(named(101, &[1, 3]), 1);
-        assert_eq!(named(101, &[]), -1);
-        assert_eq!(named(-1, &[1, 2, 3]), -1);
-    }
 }
