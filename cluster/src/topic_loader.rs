@@ -203,10 +203,9 @@ impl TopicLoader {
         let mut topics = Vec::new();
         for topic in changed.iter().filter_map(|id| image.topic_by_id(*id)) {
             let overrides = image.topic_configs(&topic.name).map(|configs| (**configs).clone());
-            let config =
-                TopicConfig::resolve(&overrides.unwrap_or_default(), &configuration.broker);
-            match config {
+            match configuration.topic(&overrides.unwrap_or_default()) {
                 Ok(mut config) => {
+                    self.report_conflicts(topic, &config);
                     // As in Kafka, internal topics are not tiered: coordinators read them from the disk.
                     config.tier = config.tier.filter(|_| !topic_name::is_internal(&topic.name));
                     if configuration.broker.log.is_retention_paused {
@@ -225,6 +224,25 @@ impl TopicLoader {
         // Flushes before any request can read: at startup nothing listens yet, and later all logs are new.
         self.replicas.flush_opened();
         loaded
+    }
+
+    /// Reports a change in the conflicts of a topic that has a replica here.
+    fn report_conflicts(&self, topic: &TopicImage, config: &TopicConfig) {
+        let is_here = |(_, image): (_, &PartitionImage)| image.replicas.contains(&self.me);
+        let known = self.topics.by_id(topic.id).filter(|known| known.partitions().next().is_some());
+        let reported = known.as_ref().map_or(&[][..], |known| &known.config.conflicts);
+        if config.conflicts == reported || !topic.iter().any(is_here) {
+            return;
+        }
+        if config.conflicts.is_empty() {
+            tracing::info!(topic = %topic.name, "topic configs no longer conflict");
+        } else {
+            tracing::warn!(
+                topic = %topic.name,
+                conflicts = config.conflicts.join("; "),
+                "topic configs conflict with this broker's defaults; change either of them"
+            );
+        }
     }
 
     /// Opens the existing logs of topics that are not loaded yet, in parallel. New logs are created in order

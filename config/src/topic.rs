@@ -5,6 +5,7 @@
 //!
 //! Invariant: a `TopicConfig` is built only from validated values.
 
+mod conflicts;
 mod schema_validation;
 mod tiered_storage;
 
@@ -60,6 +61,8 @@ pub struct TopicConfig {
     pub backup_max_lag: Option<Duration>,
     /// `None` if neither keys nor values are validated.
     pub schema_validation: Option<SchemaValidation>,
+    /// The settings that contradict each other on this broker, each with the values that apply instead.
+    pub conflicts: Vec<String>,
 }
 
 /// How old segments are cleaned up. With neither flag set, they are kept forever.
@@ -109,15 +112,25 @@ impl TopicConfig {
         overrides: &Values,
         broker_values: &Values,
     ) -> Result<Self, ConfigError> {
-        check_overrides(overrides)?;
-        let mut values = defaults(broker_values)?;
-        values.extend(overrides.iter().map(|(name, text)| (name.clone(), text.clone())));
+        let values = inherit(overrides, broker_values)?;
         let config = Self::from_typed(TypedValues::new(Scope::Topic, &values))?;
-        Self::check_relations(&values, broker_values)?;
+        conflicts::reject(&rules(&values), &values, broker_values)?;
         Ok(config)
     }
 
+    /// Resolves the configuration of an existing topic. Where values conflict, those that keep more records
+    /// apply, and [`Self::conflicts`] says so.
+    ///
+    /// # Errors
+    /// A name is unknown, or an override is invalid on every broker.
+    pub fn resolve_stored(overrides: &Values, broker_values: &Values) -> Result<Self, ConfigError> {
+        let mut values = inherit(overrides, broker_values)?;
+        let conflicts = conflicts::fall_back(&rules(&values), &mut values, broker_values)?;
+        Ok(Self { conflicts, ..Self::from_typed(TypedValues::new(Scope::Topic, &values))? })
+    }
+
     fn from_typed(typed: TypedValues<'_>) -> Result<Self, ConfigError> {
+        TableConfig::check(typed)?;
         let segment_bytes = match typed.optional_long("internal.segment.bytes")? {
             Some(bytes) => ByteSize(bytes.max(0).unsigned_abs()),
             None => typed.bytes("segment.bytes")?,
@@ -150,23 +163,26 @@ impl TopicConfig {
             tier: TierConfig::from_typed(typed)?,
             backup_max_lag: typed.millis_limit("ottla.remote.copy.max.lag.ms")?,
             schema_validation: SchemaValidation::from_typed(typed)?,
+            conflicts: Vec::new(),
         })
     }
+}
 
-    /// Kafka's `LogConfig.validateValues`, and its rules of tiered storage.
-    fn check_relations(values: &Values, broker_values: &Values) -> Result<(), ConfigError> {
-        let typed = TypedValues::new(Scope::Topic, values);
-        let (min, max) =
-            (typed.long("min.compaction.lag.ms")?, typed.long("max.compaction.lag.ms")?);
-        if min > max {
-            return Err(ConfigError::Rejected(format!(
-                "conflict topic config setting min.compaction.lag.ms ({min}) > \
-                 max.compaction.lag.ms ({max})"
-            )));
-        }
-        TableConfig::check(typed)?;
-        tiered_storage::check(typed, TypedValues::new(Scope::Broker, broker_values))
+/// The rules for a topic with these values, in Kafka's order. No fallback breaks an earlier rule.
+fn rules(values: &Values) -> Vec<conflicts::Rule> {
+    let mut rules: Vec<conflicts::Rule> = vec![conflicts::compaction_lag];
+    if uses_tiered_storage(values) {
+        rules.extend_from_slice(tiered_storage::RULES);
     }
+    rules
+}
+
+/// The overrides, and the broker's defaults for all other keys.
+fn inherit(overrides: &Values, broker_values: &Values) -> Result<Values, ConfigError> {
+    check_overrides(overrides)?;
+    let mut values = defaults(broker_values)?;
+    values.extend(overrides.iter().map(|(name, text)| (name.clone(), text.clone())));
+    Ok(values)
 }
 
 /// Rejects unknown names and invalid values, even for keys that have no effect in Ottla.

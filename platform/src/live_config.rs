@@ -4,24 +4,47 @@
 //! notifies subscribers of changes. The controller, not this module, decides whether a change is allowed.
 //! Invariant: readers see a complete configuration, never a partial change.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use ottla_config::layers::Values;
-use ottla_config::{BrokerConfig, ConfigError, ConfigLayers, ignored, providers, shadowed};
+use ottla_config::{
+    BrokerConfig, ConfigError, ConfigLayers, TopicConfig, ignored, providers, shadowed,
+};
 use tokio::sync::watch;
+
+/// The topic defaults that say how long records are kept at least. Topics inherit them even where the broker
+/// ignores them for a conflict, because the other value would then delete those records.
+const MINIMUM_RETENTION_KEYS: [&str; 3] =
+    ["log.cleaner.min.compaction.lag.ms", "log.local.retention.bytes", "log.local.retention.ms"];
 
 /// A configuration with the layers it was made from.
 #[derive(Debug)]
 pub struct Configuration {
     pub layers: ConfigLayers,
     pub broker: BrokerConfig,
+    /// The stored values of [`MINIMUM_RETENTION_KEYS`] that `layers` lacks.
+    ignored_minimums: Values,
 }
 
 impl Configuration {
     /// # Errors
     /// A value, or a combination of values, is invalid.
     pub fn from_layers(layers: ConfigLayers) -> Result<Self, ConfigError> {
-        Ok(Self { broker: BrokerConfig::from_layers(&layers)?, layers })
+        let broker = BrokerConfig::from_layers(&layers)?;
+        Ok(Self { layers, broker, ignored_minimums: Values::new() })
+    }
+
+    /// The configuration of an existing topic on this broker.
+    ///
+    /// # Errors
+    /// As [`TopicConfig::resolve_stored`].
+    pub fn topic(&self, overrides: &Values) -> Result<TopicConfig, ConfigError> {
+        let mut defaults = Cow::Borrowed(self.broker.effective());
+        if !self.ignored_minimums.is_empty() {
+            defaults.to_mut().extend(self.ignored_minimums.clone());
+        }
+        TopicConfig::resolve_stored(overrides, &defaults)
     }
 
     /// Logs the static settings that dynamic configs override. Call it once the metadata is current.
@@ -66,11 +89,17 @@ impl LiveConfig {
         if layers != before.layers {
             warn_of_ignored(&before.layers, &layers);
         }
+        let mut ignored_minimums = layers.effective();
         let result = BrokerConfig::from_layers(&layers).map(drop).map_err(|error| {
             let names = remove_conflicts(&mut layers).join(", ");
             ConfigError::Rejected(format!("ignoring {names}: {error}"))
         });
-        self.0.send_replace(Arc::new(Configuration::from_layers(layers)?));
+        let applied = Configuration::from_layers(layers)?;
+        ignored_minimums.retain(|name, value| {
+            MINIMUM_RETENTION_KEYS.contains(&name.as_str())
+                && applied.broker.effective().get(name) != Some(value)
+        });
+        self.0.send_replace(Arc::new(Configuration { ignored_minimums, ..applied }));
         result
     }
 }
@@ -121,11 +150,24 @@ fn warn_of_ignored(before: &ConfigLayers, after: &ConfigLayers) {
 mod tests {
     use super::*;
 
+    fn values(pairs: &[(&str, &str)]) -> Values {
+        pairs.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect()
+    }
+
+    #[test]
+    fn topics_inherit_a_minimum_that_conflicts_with_the_brokers_file() {
+        let file = ConfigLayers::from_static(values(&[("log.cleaner.max.compaction.lag.ms", "5")]));
+        let live = LiveConfig::new(Configuration::from_layers(file).unwrap());
+        let default = values(&[("log.cleaner.min.compaction.lag.ms", "9")]);
+        live.set_dynamic(default, Values::new()).unwrap_err();
+        let topic = live.get().topic(&Values::new()).unwrap();
+        assert_eq!((topic.min_compaction_lag.as_millis(), topic.conflicts.len()), (9, 1));
+        live.set_dynamic(Values::new(), Values::new()).unwrap();
+        assert!(live.get().topic(&Values::new()).unwrap().conflicts.is_empty());
+    }
+
     #[test]
     fn a_conflict_between_two_dynamic_keys_leaves_the_retention_in_effect() {
-        let values = |pairs: &[(&str, &str)]| {
-            pairs.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect()
-        };
         let live = LiveConfig::new(Configuration::from_layers(ConfigLayers::default()).unwrap());
         let default = values(&[("log.cleaner.threads", "8"), ("log.retention.ms", "-1")]);
         let own = values(&[("log.cleaner.dedupe.buffer.size", "2000000")]);

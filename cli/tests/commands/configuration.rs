@@ -253,3 +253,36 @@ fn an_https_store_needs_ca_certificates() {
         );
     }
 }
+
+#[test]
+fn a_topic_that_conflicts_with_the_defaults_is_served_and_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    std::fs::create_dir(dir.join("store")).unwrap();
+    let start = |setting: &str| {
+        let store = format!("ottla.remote.store=file://{}/store", dir.display());
+        serve(dir, &format!("node.id=1\nremote.log.storage.system.enable=true\n{store}\n{setting}"))
+            .unwrap()
+    };
+    let ok = |address: &str, line: &str| {
+        let (exit, printed) = run(dir, &format!("{line} -b {address}"));
+        assert_eq!(exit, Some(0), "{line}: {printed}");
+    };
+    let (mut server, mut address) = start("log.retention.hours=120");
+    ok(&address, "topic create t -c remote.storage.enable=true -c local.retention.ms=4d");
+    let short_file = "log.retention.hours=72";
+    for (change, file, has_conflict) in [
+        ("set --broker default log.retention.ms=3d", "", true),
+        ("set --broker default log.retention.ms=5d", short_file, false),
+        ("set --broker 1 log.retention.ms=3d", short_file, true),
+        ("unset --broker 1 log.retention.ms", short_file, false),
+        ("unset --broker default log.retention.ms", short_file, true),
+    ] {
+        ok(&address, &format!("config {change}"));
+        drop(server);
+        (server, address) = start(file);
+        ok(&address, "consume t -e");
+        let warnings = log(dir).matches("(using retention.ms=345600000)").count();
+        assert_eq!(warnings, usize::from(has_conflict), "{change}: {}", log(dir));
+    }
+}

@@ -7,7 +7,6 @@
 
 use std::sync::Arc;
 
-use ottla_config::TopicConfig;
 use ottla_coordinator::metadata::{MetadataImage, TopicImage};
 use ottla_protocol::model::{Now, PartitionId, TopicPartition};
 use ottla_replication::partition::{Partition, ReplicationMode};
@@ -82,13 +81,13 @@ impl TopicLoader {
     ) -> Option<Arc<Partition>> {
         let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
         self.replicas.stored_topic_id(&name).filter(|id| *id == topic.id)?;
-        let (state, broker) = (topic.partition(index)?, &self.config.get().broker);
+        let (state, configuration) = (topic.partition(index)?, self.config.get());
         let overrides = image.topic_configs(&topic.name).map(|configs| (**configs).clone());
-        let config = TopicConfig::resolve(&overrides.unwrap_or_default(), broker).ok()?;
+        let config = configuration.topic(&overrides.unwrap_or_default()).ok()?;
         let replica = NewPartition {
             name,
             topic_id: topic.id,
-            settings: log_settings(&config, broker),
+            settings: log_settings(&config, &configuration.broker),
             durability: config.durability,
             epoch: state.leader_epoch,
             // So that it does not lead.

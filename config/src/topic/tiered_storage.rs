@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use super::conflicts::{Conflict, Rule, Verdict};
 use crate::catalog::broker_default_of_topic_key;
 use crate::error::ConfigError;
 use crate::key::Scope;
@@ -122,74 +123,86 @@ impl RetentionLimits {
     }
 
     /// Local retention must not exceed total retention.
-    fn check_local(&self, name: impl Fn(&'static str) -> &'static str) -> Result<(), ConfigError> {
+    fn local_error(&self, name: impl Fn(&'static str) -> &'static str) -> Option<ConfigError> {
         let [total, local, _] = self.names.map(name);
         if self.total <= UNLIMITED || self.raw_local == SAME_AS_TOTAL {
-            return Ok(());
+            return None;
         }
         let reason = match self.raw_local {
             UNLIMITED => format!("Value must not be -1 as {total} value is set as {}.", self.total),
             set if set > self.total => {
                 format!("Value must not be more than {total} property value: {}", self.total)
             }
-            _ => return Ok(()),
+            _ => return None,
         };
-        Err(ConfigError::invalid(local, self.raw_local.to_string(), reason))
+        Some(ConfigError::invalid(local, self.raw_local.to_string(), reason))
+    }
+
+    fn local_conflict(&self) -> Option<Conflict> {
+        let [total, ..] = self.names;
+        Some(Conflict::new(self.local_error(|name| name)?, total, self.raw_local.to_string()))
     }
 
     /// The upload lag must not exceed local retention, because data stays local until it is uploaded.
-    fn check_lag(&self) -> Result<(), ConfigError> {
+    fn lag_conflict(&self) -> Option<Conflict> {
         let [_, local, lag] = self.names;
         let kept = self.local();
         if self.raw_lag <= 0 || kept == UNLIMITED || self.raw_lag <= kept {
-            return Ok(());
+            return None;
         }
         let reason = format!("Value must not exceed {local} (effective value: {kept})");
-        Err(ConfigError::invalid(lag, self.raw_lag.to_string(), reason))
+        let error = ConfigError::invalid(lag, self.raw_lag.to_string(), reason);
+        Some(Conflict::new(error, lag, kept.to_string()))
     }
 
     /// With uploads disabled, local retention must equal total retention.
-    fn check_read_only(&self) -> Result<(), ConfigError> {
+    fn read_only_conflict(&self, is_read_only: bool) -> Option<Conflict> {
         let [total, local, _] = self.names;
-        if self.raw_local == SAME_AS_TOTAL || self.raw_local == self.total {
-            return Ok(());
+        if !is_read_only || self.raw_local == SAME_AS_TOTAL || self.raw_local == self.total {
+            return None;
         }
-        Err(ConfigError::Rejected(format!(
+        let error = ConfigError::Rejected(format!(
             "When `{COPY_DISABLE}` is set to true, the `{local}` and `{total}` must be set to the identical \
              value because there will be no more logs copied to the remote storage."
-        )))
+        ));
+        Some(Conflict::new(error, local, SAME_AS_TOTAL.to_string()))
     }
 }
 
-/// Runs Kafka's checks for a topic with tiered storage, in Kafka's order.
-pub(super) fn check(typed: TypedValues<'_>, broker: TypedValues<'_>) -> Result<(), ConfigError> {
-    if !typed.boolean(ENABLE)? {
-        return Ok(());
-    }
-    if !broker.boolean(SYSTEM_ENABLE)? {
-        return reject(
-            "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with \
-             remote log storage.",
-        );
-    }
-    let policies = typed.list("cleanup.policy")?;
-    if policies.iter().any(|policy| !policy.eq_ignore_ascii_case("delete")) {
-        return reject(
-            "Remote log storage only supports topics with cleanup.policy=delete or cleanup.policy being \
-             an empty list.",
-        );
-    }
-    let (size, time) = (RetentionLimits::size(typed)?, RetentionLimits::time(typed)?);
-    let topic_key = |name| name;
-    size.check_local(topic_key)?;
-    time.check_local(topic_key)?;
-    size.check_lag()?;
-    time.check_lag()?;
-    if typed.boolean(COPY_DISABLE)? {
-        size.check_read_only()?;
-        time.check_read_only()?;
-    }
-    Ok(())
+/// Kafka's rules for a topic with tiered storage, in Kafka's order.
+pub(super) const RULES: &[Rule] = &[
+    broker_has_store,
+    is_not_compacted,
+    |topic, _| Ok(RetentionLimits::size(topic)?.local_conflict()),
+    |topic, _| Ok(RetentionLimits::time(topic)?.local_conflict()),
+    |topic, _| Ok(RetentionLimits::size(topic)?.lag_conflict()),
+    |topic, _| Ok(RetentionLimits::time(topic)?.lag_conflict()),
+    |topic, _| Ok(RetentionLimits::size(topic)?.read_only_conflict(topic.boolean(COPY_DISABLE)?)),
+    |topic, _| Ok(RetentionLimits::time(topic)?.read_only_conflict(topic.boolean(COPY_DISABLE)?)),
+];
+
+/// A broker without the object store keeps all that it has, because it could not read it back.
+fn broker_has_store(_: TypedValues<'_>, broker: TypedValues<'_>) -> Verdict {
+    let message = "Tiered Storage functionality is disabled in the broker. Topic cannot be configured \
+                   with remote log storage.";
+    Ok((!broker.boolean(SYSTEM_ENABLE)?).then(|| {
+        Conflict::new(ConfigError::Rejected(message.to_owned()), "retention.ms", "-1")
+            .and("retention.bytes", "-1")
+            .and("local.retention.ms", "-2")
+            .and("local.retention.bytes", "-2")
+    }))
+}
+
+fn is_not_compacted(topic: TypedValues<'_>, _: TypedValues<'_>) -> Verdict {
+    let (kept, refused): (Vec<_>, Vec<_>) = topic
+        .list("cleanup.policy")?
+        .into_iter()
+        .partition(|policy| policy.eq_ignore_ascii_case("delete"));
+    let message = "Remote log storage only supports topics with cleanup.policy=delete or cleanup.policy \
+                   being an empty list.";
+    Ok((!refused.is_empty()).then(|| {
+        Conflict::new(ConfigError::Rejected(message.to_owned()), "cleanup.policy", kept.join(","))
+    }))
 }
 
 /// Checks local against total retention in the broker's topic defaults
@@ -199,7 +212,7 @@ pub(crate) fn check_defaults(broker_values: &Values) -> Result<(), ConfigError> 
     let typed = TypedValues::new(Scope::Topic, &values);
     let broker_key = |name| broker_default_of_topic_key(name).unwrap_or(name);
     for limit in [RetentionLimits::size(typed)?, RetentionLimits::time(typed)?] {
-        limit.check_local(broker_key)?;
+        limit.local_error(broker_key).map_or(Ok(()), Err)?;
     }
     Ok(())
 }

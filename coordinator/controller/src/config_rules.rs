@@ -2,12 +2,13 @@
 //!
 //! Implements Kafka's `ControllerConfigurationValidator` and the broker's part of `ConfigAdminManager` on the
 //! keys of `ottla_config`. It changes nothing.
-//! Invariant: accepted values later resolve into typed configs without an error.
+//! Invariant: accepted values later resolve into typed configs without an error. As in Kafka, a broker's
+//! defaults are not checked against the topics, whose conflicts `TopicConfig::resolve_stored` handles.
 
 use ottla_config::describe::{self, ConfigSource};
 use ottla_config::key::{ConfigKey, RESTART_REQUIRED, Scope, UpdateMode};
 use ottla_config::layers::Values;
-use ottla_config::topic::check_disabling;
+use ottla_config::topic::{check_disabling, uses_tiered_storage};
 use ottla_config::value::Value;
 use ottla_config::{BrokerConfig, ConfigError, TopicConfig, alter, catalog, providers};
 
@@ -82,6 +83,23 @@ pub(super) fn check_topic(
     let layers = settings.layers(image, settings.node_id);
     let broker = BrokerConfig::from_layers(&layers).map_err(|e| invalid_config(&e))?;
     TopicConfig::resolve(overrides, &broker).map(drop).map_err(|e| invalid_config(&e))
+}
+
+/// Checks the overrides of a topic from a backup. They were accepted under other defaults, so a conflict with
+/// this cluster's is no reason to leave the topic out.
+pub(super) fn check_restored_topic(
+    image: &MetadataImage,
+    settings: &ControllerSettings,
+    overrides: &Values,
+) -> Result<(), ControllerError> {
+    let layers = settings.layers(image, settings.node_id);
+    let broker = BrokerConfig::from_layers(&layers).map_err(|e| invalid_config(&e))?;
+    let resolved = if uses_tiered_storage(overrides) && !broker.remote.is_enabled() {
+        TopicConfig::resolve(overrides, &broker)
+    } else {
+        TopicConfig::resolve_stored(overrides, broker.effective())
+    };
+    resolved.map(drop).map_err(|e| invalid_config(&e))
 }
 
 /// Checks that a topic's tiered storage is not disabled by mistake.

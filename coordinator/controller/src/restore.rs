@@ -156,7 +156,7 @@ fn create(
     topic: &LostTopic,
 ) -> Result<(Vec<MetadataRecord>, i16), ControllerError> {
     topic_name::check(&topic.name)?;
-    config_rules::check_topic(image, context.settings, &topic.configs)?;
+    config_rules::check_restored_topic(image, context.settings, &topic.configs)?;
     let wanted = match topic.replication_factor {
         -1 if context.settings.has_automatic_factor(image) => SAFE_FACTOR,
         -1 => context.settings.default_replication_factor,
@@ -409,6 +409,14 @@ mod tests {
         previous.run(compacted.clone()).unwrap();
         assert_eq!(previous.image.finalized_release(), crate::Release::V0_2);
         Cluster::with_settings(3, &ENABLED).run(compacted).unwrap();
+    }
+
+    #[test]
+    fn a_topic_that_conflicts_with_the_new_clusters_defaults_is_restored() {
+        let mut command = restore();
+        command.topics[0].configs.insert("local.retention.ms".to_owned(), i64::MAX.to_string());
+        let restored = Cluster::with_settings(3, &ENABLED).run(command).unwrap();
+        assert_eq!(restored.topics, [("orders".into(), 3), ("plain".into(), 3)]);
     }
 
     #[test]
