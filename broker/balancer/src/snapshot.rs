@@ -257,6 +257,7 @@ impl<'a> Sources<'a> {
             name: topic.name.to_string(),
             wanted_replicas: wanted.and_then(|factor| usize::try_from(factor).ok()),
             min_insync_replicas: usize::try_from(min_isr).unwrap_or(usize::MAX),
+            hosts_coordinators: topic_name::is_internal(&topic.name),
             partitions: partitions.collect(),
         }
     }

@@ -196,6 +196,8 @@ pub struct Topic {
     pub wanted_replicas: Option<usize>,
     /// `min.insync.replicas`. It matters only where it is above a majority.
     pub min_insync_replicas: usize,
+    /// Its leaders coordinate groups, transactions or share groups.
+    pub hosts_coordinators: bool,
     pub partitions: Vec<Partition>,
 }
 

@@ -4,7 +4,8 @@
 //!
 //! Plans converge because no rule makes worse what an earlier one measures, and each step improves its own
 //! rule's measure: missing replicas, rack excess, bytes over the disk limit, and then the sums of squares of
-//! replicas per topic, replicas, bytes, leaders per topic, leaders and write rates.
+//! replicas per topic, replicas, bytes, leaders per topic, leaders and write rates. The last six are taken
+//! for the coordinators' topics alone, and then for users' topics.
 
 mod budget;
 mod cancellations;
@@ -22,7 +23,7 @@ mod voters;
 
 pub(crate) use conditions::Pace;
 use draft::Draft;
-use layout::Role;
+use layout::{Pool, Role};
 
 use crate::cluster::{Cluster, Millis};
 use crate::plan::Plan;
@@ -64,13 +65,17 @@ fn balance(draft: &mut Draft<'_>) {
     }
     replica_counts::balance(draft);
     disks::explain_uneven_counts(draft);
-    if draft.is_idle() {
-        load::balance(draft, Role::Replica);
-    }
+    balance_load(draft, Role::Replica);
     if draft.is_idle() {
         leader_counts::balance(draft);
     }
-    if draft.is_idle() {
-        load::balance(draft, Role::Leader);
+    balance_load(draft, Role::Leader);
+}
+
+fn balance_load(draft: &mut Draft<'_>, role: Role) {
+    for pool in Pool::ALL {
+        if draft.is_idle() {
+            load::balance(draft, role, pool);
+        }
     }
 }

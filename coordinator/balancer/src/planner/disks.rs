@@ -1,7 +1,7 @@
 //! Moves replicas off disks that are over the limit, until they are some way below it.
 
 use super::draft::Draft;
-use super::layout::{Group, Role};
+use super::layout::{Group, Pool, Role, Scope};
 use super::targets;
 use crate::plan::BlockerKind;
 use crate::reason::ReasonKind;
@@ -39,8 +39,8 @@ pub(super) fn offload_full_disks(draft: &mut Draft<'_>) {
 
 fn free(draft: &mut Draft<'_>, from: usize, mut excess: u64) {
     let groups = &draft.layout.groups;
-    let held =
-        draft.layout.movable(Role::Replica, None, from).iter().filter(|at| groups[**at].movable);
+    let held = Pool::ALL.map(|pool| draft.layout.movable(Role::Replica, Scope::Pool(pool), from));
+    let held = held.into_iter().flatten().filter(|at| groups[**at].movable);
     let mut by_size: Vec<(u64, usize)> = held.map(|at| (groups[*at].size(), *at)).collect();
     by_size.retain(|(size, _)| *size > 0);
     by_size.sort_unstable();
@@ -69,11 +69,13 @@ fn free(draft: &mut Draft<'_>, from: usize, mut excess: u64) {
 pub(super) fn explain_uneven_counts(draft: &mut Draft<'_>) {
     let percent = targets::max_disk_percent(draft.conditions.settings, ReasonKind::ReplicaCount);
     let (layout, ready) = (&draft.layout, draft.layout.ready());
-    let count = |node: &usize| layout.count(Role::Replica, None, *node);
+    let count = |node: &usize| -> usize {
+        Pool::ALL.iter().map(|pool| layout.count(Role::Replica, Scope::Pool(*pool), *node)).sum()
+    };
     let most = ready.iter().map(count).max().unwrap_or(0);
     for node in ready.iter().filter(|node| count(node) + 2 <= most) {
         let broker = layout.nodes[*node].broker;
-        let average = layout.share(Role::Replica, *node).load / count(node).max(1) as u64;
+        let average = layout.nodes[*node].total_load(Role::Replica) / count(node).max(1) as u64;
         if !layout.nodes[*node].has_space_after_growth(average, percent) {
             let message = format!(
                 "broker {} keeps fewer replicas: it is near its disk or partition limit",

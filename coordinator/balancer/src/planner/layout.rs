@@ -24,14 +24,34 @@ pub(super) enum Role {
     Leader,
 }
 
-/// The partitions for which a broker has one role.
+/// Topics that are balanced against each other. A coordinator's move interrupts its groups or transactions,
+/// so users' topics are never a reason for one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pool {
+    Coordinators,
+    Users,
+}
+
+impl Pool {
+    /// In the order of balancing.
+    pub(super) const ALL: [Self; 2] = [Self::Coordinators, Self::Users];
+}
+
+/// The partitions that a rule counts together.
+#[derive(Clone, Copy)]
+pub(super) enum Scope {
+    Topic(usize),
+    Pool(Pool),
+}
+
+/// The partitions of one pool for which a broker has one role.
 #[derive(Default)]
-pub(super) struct Share {
-    pub(super) count: usize,
+struct Share {
+    count: usize,
     /// The sum of [`Group::load`].
-    pub(super) load: u64,
+    load: u64,
     /// Those that balancing could change when the plan began, in ascending order.
-    pub(super) movable: Vec<usize>,
+    movable: Vec<usize>,
 }
 
 pub(super) struct Node<'a> {
@@ -47,10 +67,28 @@ pub(super) struct Node<'a> {
     pub(super) outgoing_bytes: u64,
     /// Its replicas, including those that move in or out.
     hosted: u64,
-    shares: [Share; 2],
+    /// By pool and role.
+    shares: [[Share; 2]; 2],
 }
 
 impl Node<'_> {
+    fn share(&self, role: Role, pool: Pool) -> &Share {
+        &self.shares[pool as usize][role as usize]
+    }
+
+    /// The load of all its partitions.
+    pub(super) fn total_load(&self, role: Role) -> u64 {
+        Pool::ALL.into_iter().fold(0, |sum, pool| sum.saturating_add(self.share(role, pool).load))
+    }
+
+    /// The load that a pool's moves even out. Users' partitions also make up for uneven coordinators.
+    pub(super) fn load(&self, role: Role, pool: Pool) -> u64 {
+        match pool {
+            Pool::Coordinators => self.share(role, pool).load,
+            Pool::Users => self.total_load(role),
+        }
+    }
+
     pub(super) fn is_leaving(&self) -> bool {
         self.broker.state == BrokerState::Leaving
     }
@@ -63,7 +101,7 @@ impl Node<'_> {
     /// Whether another replica fits even if all replicas grow by a quarter. Otherwise balancing would fill a
     /// disk just after retention has run, and the disk rule would empty it again just before.
     pub(super) fn has_space_after_growth(&self, bytes: u64, percent: u8) -> bool {
-        let growth = self.shares[Role::Replica as usize].load.saturating_add(bytes) / 4;
+        let growth = self.total_load(Role::Replica).saturating_add(bytes) / 4;
         self.has_space(bytes.saturating_add(growth), percent)
     }
 
@@ -113,6 +151,7 @@ impl Group<'_> {
 
 pub(super) struct TopicLayout {
     pub(super) groups: Range<usize>,
+    pool: Pool,
     /// By node and role; empty for a small topic.
     counts: Vec<[u32; 2]>,
 }
@@ -152,7 +191,8 @@ impl<'a> Layout<'a> {
         for (index, topic) in conditions.cluster.topics.iter().enumerate() {
             let groups = layout.groups.len()..layout.groups.len() + topic.partitions.len();
             let rows = if groups.len() > SMALL_TOPIC { brokers.len() } else { 0 };
-            layout.topics.push(TopicLayout { groups, counts: vec![[0; 2]; rows] });
+            let pool = if topic.hosts_coordinators { Pool::Coordinators } else { Pool::Users };
+            layout.topics.push(TopicLayout { groups, pool, counts: vec![[0; 2]; rows] });
             for partition in &topic.partitions {
                 layout.insert(index, partition, conditions.settings);
             }
@@ -199,9 +239,10 @@ impl<'a> Layout<'a> {
         let (at, group) =
             (self.groups.len(), Group { partition, topic, replicas, blocked, busy, movable });
         if movable {
+            let pool = self.topics[topic].pool;
             for role in [Role::Replica, Role::Leader] {
                 for node in group.nodes_with_role(role) {
-                    self.nodes[*node].shares[role as usize].movable.push(at);
+                    self.nodes[*node].shares[pool as usize][role as usize].movable.push(at);
                 }
             }
         }
@@ -212,10 +253,11 @@ impl<'a> Layout<'a> {
     /// Adds a partition to the counts (`sign` 1) or subtracts it (-1).
     fn tally(&mut self, at: usize, sign: i8) {
         let group = &self.groups[at];
+        let pool = self.topics[group.topic].pool;
         for role in [Role::Replica, Role::Leader] {
             let load = i64::try_from(group.load(role)).unwrap_or(i64::MAX) * i64::from(sign);
             for &node in group.nodes_with_role(role) {
-                let share = &mut self.nodes[node].shares[role as usize];
+                let share = &mut self.nodes[node].shares[pool as usize][role as usize];
                 share.count = share.count.saturating_add_signed(sign.into());
                 share.load = share.load.saturating_add_signed(load);
                 if let Some(row) = self.topics[group.topic].counts.get_mut(node) {
@@ -253,13 +295,28 @@ impl<'a> Layout<'a> {
         (0..self.nodes.len()).filter(|node| self.nodes[*node].ready).collect()
     }
 
-    pub(super) fn share(&self, role: Role, node: usize) -> &Share {
-        &self.nodes[node].shares[role as usize]
+    pub(super) fn pool(&self, scope: Scope) -> Pool {
+        match scope {
+            Scope::Topic(topic) => self.topics[topic].pool,
+            Scope::Pool(pool) => pool,
+        }
     }
 
-    /// A broker's partitions in one topic, or with `None` in all.
-    pub(super) fn count(&self, role: Role, topic: Option<usize>, node: usize) -> usize {
-        let Some(topic) = topic else { return self.share(role, node).count };
+    /// Each topic, and then each pool.
+    pub(super) fn scopes(&self) -> impl Iterator<Item = Scope> + use<> {
+        (0..self.topics.len()).map(Scope::Topic).chain(Pool::ALL.map(Scope::Pool))
+    }
+
+    /// A broker's count in a scope, and in that scope's pool, which breaks ties.
+    pub(super) fn replica_counts(&self, scope: Scope, node: usize) -> (usize, usize) {
+        let count = |scope| self.count(Role::Replica, scope, node);
+        (count(scope), count(Scope::Pool(self.pool(scope))))
+    }
+
+    pub(super) fn count(&self, role: Role, scope: Scope, node: usize) -> usize {
+        let Scope::Topic(topic) = scope else {
+            return self.nodes[node].share(role, self.pool(scope)).count;
+        };
         let topic = &self.topics[topic];
         if let Some(row) = topic.counts.get(node) {
             return row[role as usize] as usize;
@@ -270,30 +327,31 @@ impl<'a> Layout<'a> {
             .count()
     }
 
-    /// [`Share::movable`] in one topic, or with `None` in all.
-    pub(super) fn movable(&self, role: Role, topic: Option<usize>, node: usize) -> &[usize] {
-        let all = &self.share(role, node).movable;
-        let Some(topic) = topic else { return all };
+    /// The part of [`Share::movable`] that is in a scope.
+    pub(super) fn movable(&self, role: Role, scope: Scope, node: usize) -> &[usize] {
+        let all = &self.nodes[node].share(role, self.pool(scope)).movable;
+        let Scope::Topic(topic) = scope else { return all };
         let Range { start, end } = self.topics[topic].groups;
         &all[all.partition_point(|at| *at < start)..all.partition_point(|at| *at < end)]
     }
 
-    /// Whether a broker has two or more of the topic's partitions than one of `nodes`.
-    pub(super) fn is_uneven(&self, role: Role, topic: usize, nodes: &[usize]) -> bool {
-        let count = |node: &usize| self.count(role, Some(topic), *node);
-        let groups = &self.groups[self.topics[topic].groups.clone()];
-        let most = groups
-            .iter()
-            .flat_map(|group| group.nodes_with_role(role))
-            .map(count)
-            .max()
-            .unwrap_or(0);
+    /// Whether a broker has two or more of the scope's partitions than one of `nodes`.
+    pub(super) fn is_uneven(&self, role: Role, scope: Scope, nodes: &[usize]) -> bool {
+        let count = |node: &usize| self.count(role, scope, *node);
+        let most = match scope {
+            Scope::Topic(topic) => {
+                let groups = &self.groups[self.topics[topic].groups.clone()];
+                groups.iter().flat_map(|group| group.nodes_with_role(role)).map(count).max()
+            }
+            Scope::Pool(_) => (0..self.nodes.len()).map(|node| count(&node)).max(),
+        };
+        let most = most.unwrap_or(0);
         most > 1 && nodes.iter().any(|node| count(node) + 2 <= most)
     }
 
     /// Whether the partition's topic is no less even after `to` takes the role from `from`.
     pub(super) fn keeps_topic_even(&self, role: Role, at: usize, from: usize, to: usize) -> bool {
-        let topic = Some(self.groups[at].topic);
+        let topic = Scope::Topic(self.groups[at].topic);
         self.count(role, topic, from) > self.count(role, topic, to)
     }
 

@@ -1,4 +1,4 @@
-//! Evens out the number of preferred leaders, for each topic and then overall.
+//! Evens out the number of preferred leaders, for each topic and then for each pool.
 //!
 //! Leadership can only pass to another replica, so a busy broker may share no partition with an idle one.
 //! The search therefore looks for an augmenting path: A hands a partition to B, and B another one to C.
@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::VecDeque;
 
 use super::draft::Draft;
-use super::layout::{Layout, Role};
+use super::layout::{Layout, Role, Scope};
 use crate::reason::ReasonKind;
 
 /// A plan that has found steps stops searching after examining this many partitions.
@@ -34,11 +34,11 @@ struct Search {
 pub(super) fn balance(draft: &mut Draft<'_>) {
     let (ready, examined) = (draft.layout.ready(), vec![0; draft.layout.groups.len()]);
     let mut search = Search { ready, examined, number: 0, visits: 0, moves: Vec::new() };
-    for topic in (0..draft.layout.topics.len()).map(Some).chain([None]) {
-        if topic.is_some_and(|topic| !draft.layout.is_uneven(Role::Leader, topic, &search.ready)) {
+    for scope in draft.layout.scopes() {
+        if !draft.layout.is_uneven(Role::Leader, scope, &search.ready) {
             continue;
         }
-        while let Some((source, last)) = search.find_path(&draft.layout, topic) {
+        while let Some((source, last)) = search.find_path(&draft.layout, scope) {
             let (reason, mut next) = (draft.reason(ReasonKind::LeaderCount, source), Some(last));
             while let Some(LeaderMove { at, from, to, previous }) =
                 next.map(|one| search.moves[one])
@@ -55,10 +55,10 @@ pub(super) fn balance(draft: &mut Draft<'_>) {
 
 impl Search {
     /// A broker, and the last move of a path from it to one with at least two leaders fewer.
-    fn find_path(&mut self, layout: &Layout<'_>, topic: Option<usize>) -> Option<(usize, usize)> {
+    fn find_path(&mut self, layout: &Layout<'_>, scope: Scope) -> Option<(usize, usize)> {
         self.number += 1;
         self.moves.clear();
-        let count = |node: usize| layout.count(Role::Leader, topic, node);
+        let count = |node: usize| layout.count(Role::Leader, scope, node);
         let least = self.ready.iter().map(|node| count(*node)).min()?;
         let mut sources: Vec<usize> =
             self.ready.iter().copied().filter(|node| count(*node) >= least + 2).collect();
@@ -67,11 +67,11 @@ impl Search {
         let mut reached = vec![false; layout.nodes.len()];
         sources.into_iter().find_map(|source| {
             let is_goal = |node| count(node) + 2 <= count(source);
-            let last = match topic {
-                Some(topic) => {
+            let last = match scope {
+                Scope::Topic(topic) => {
                     self.walk_topic(layout, topic, (source, None), |node, _| is_goal(node))
                 }
-                None => self.walk_cluster(layout, source, &mut reached, is_goal),
+                Scope::Pool(_) => self.walk_pool(layout, scope, source, &mut reached, is_goal),
             };
             Some((source, last?))
         })
@@ -89,7 +89,7 @@ impl Search {
         seen[start.0] = true;
         let mut queue = VecDeque::from([start]);
         while let Some((from, previous)) = queue.pop_front() {
-            for &at in layout.movable(Role::Leader, Some(topic), from) {
+            for &at in layout.movable(Role::Leader, Scope::Topic(topic), from) {
                 self.visits += 1;
                 let examined =
                     std::mem::replace(&mut self.examined[at], self.number) == self.number;
@@ -113,9 +113,10 @@ impl Search {
     }
 
     /// Chains paths within topics, each of which leaves its topic no less even.
-    fn walk_cluster(
+    fn walk_pool(
         &mut self,
         layout: &Layout<'_>,
+        pool: Scope,
         source: usize,
         reached: &mut [bool],
         is_goal: impl Fn(usize) -> bool,
@@ -125,12 +126,12 @@ impl Search {
         }
         let mut queue = VecDeque::from([(source, None)]);
         while let Some((from, previous)) = queue.pop_front() {
-            let led = layout.movable(Role::Leader, None, from);
+            let led = layout.movable(Role::Leader, pool, from);
             for same_topic in
                 led.chunk_by(|a, b| layout.groups[*a].topic == layout.groups[*b].topic)
             {
                 let topic = layout.groups[same_topic[0]].topic;
-                let count = |node| layout.count(Role::Leader, Some(topic), node);
+                let count = |node| layout.count(Role::Leader, Scope::Topic(topic), node);
                 let own = count(from);
                 self.visits += 1;
                 if self.examined[same_topic[0]] == self.number

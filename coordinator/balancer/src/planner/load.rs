@@ -5,7 +5,7 @@
 //! has moved is not moved for load again until its cool-down ends.
 
 use super::draft::Draft;
-use super::layout::Role;
+use super::layout::{Pool, Role, Scope};
 use super::targets;
 use crate::reason::ReasonKind;
 
@@ -21,13 +21,14 @@ const MAX_OFFERS: usize = 8;
 
 struct Search {
     role: Role,
+    pool: Pool,
     kind: ReasonKind,
     min_margin: u64,
     /// By node: its partitions with their loads, the lightest first.
     by_load: Vec<Vec<(u64, usize)>>,
 }
 
-pub(super) fn balance(draft: &mut Draft<'_>, role: Role) {
+pub(super) fn balance(draft: &mut Draft<'_>, role: Role, pool: Pool) {
     let (kind, min_margin) = match role {
         Role::Replica => (ReasonKind::ReplicaBytes, MIN_BYTES_MARGIN),
         Role::Leader => (ReasonKind::LeaderTraffic, MIN_RATE_MARGIN),
@@ -39,10 +40,15 @@ pub(super) fn balance(draft: &mut Draft<'_>, role: Role) {
     if conditions.remaining(changed, conditions.settings.cool_down_ms()) > 0 {
         return;
     }
-    let mut search =
-        Search { role, kind, min_margin, by_load: vec![Vec::new(); draft.layout.nodes.len()] };
+    let mut search = Search {
+        role,
+        pool,
+        kind,
+        min_margin,
+        by_load: vec![Vec::new(); draft.layout.nodes.len()],
+    };
     let mut nodes = draft.layout.ready();
-    nodes.sort_by_key(|node| draft.layout.share(role, *node).load);
+    nodes.sort_by_key(|node| draft.layout.nodes[*node].load(role, pool));
     for &from in nodes.iter().rev() {
         for &to in &nodes {
             while let Some((heavy, light)) = search.find(draft, from, to) {
@@ -63,15 +69,16 @@ impl Search {
         from: usize,
         to: usize,
     ) -> Option<(usize, Option<usize>)> {
-        let (layout, role) = (&draft.layout, self.role);
-        let (giver, receiver) = (layout.share(role, from), layout.share(role, to));
-        let margin = (giver.load / MARGIN_DIVISOR).max(self.min_margin);
-        let most = giver.load.checked_sub(receiver.load)?.checked_sub(margin)?;
+        let (layout, role, pool) = (&draft.layout, self.role, Scope::Pool(self.pool));
+        let [giver, receiver] = [from, to].map(|node| layout.nodes[node].load(role, self.pool));
+        let has_more = layout.count(role, pool, from) > layout.count(role, pool, to);
+        let margin = (giver / MARGIN_DIVISOR).max(self.min_margin);
+        let most = giver.checked_sub(receiver)?.checked_sub(margin)?;
         let load = |at: usize| layout.groups[at].load(role);
         for node in [from, to] {
             if self.by_load[node].is_empty() {
                 self.by_load[node]
-                    .extend(layout.movable(role, None, node).iter().map(|at| (load(*at), *at)));
+                    .extend(layout.movable(role, pool, node).iter().map(|at| (load(*at), *at)));
                 self.by_load[node].sort_unstable();
             }
         }
@@ -83,12 +90,12 @@ impl Search {
         offers.filter(|(_, at)| self.may_move(draft, *at, from, to)).take(MAX_OFFERS).find_map(
             |&(weight, heavy)| {
                 let is_spare = layout.keeps_topic_even(role, heavy, from, to);
-                if is_spare && giver.count > receiver.count && weight <= most {
+                if is_spare && has_more && weight <= most {
                     return Some((heavy, None));
                 }
                 // Partitions within a factor of two may be equal ones at different points of retention.
                 let wanted = weight.saturating_sub(most)..weight / 2;
-                let same_topic = layout.movable(role, Some(layout.groups[heavy].topic), to);
+                let same_topic = layout.movable(role, Scope::Topic(layout.groups[heavy].topic), to);
                 let others =
                     self.by_load[to].iter().take_while(|(load, _)| is_spare && *load < wanted.end);
                 let others = others

@@ -2,7 +2,7 @@
 
 use super::conditions::Pace;
 use super::draft::Draft;
-use super::layout::{Node, Role};
+use super::layout::{Node, Scope};
 use super::targets;
 use crate::cluster::Partition;
 use crate::plan::BlockerKind;
@@ -158,8 +158,7 @@ pub(super) fn spread_over_racks(draft: &mut Draft<'_>) {
             continue;
         }
         let crowding = |&node: &usize| {
-            let count = |topic| layout.count(Role::Replica, topic, node);
-            (layout.in_rack(members, node), count(Some(group.topic)), count(None))
+            (layout.in_rack(members, node), layout.replica_counts(Scope::Topic(group.topic), node))
         };
         let Some(from) = members.iter().copied().max_by_key(crowding) else { continue };
         let cost = |to| (layout.rack_change(members, from, to) < 0).then_some(0);

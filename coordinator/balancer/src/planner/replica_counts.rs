@@ -1,9 +1,9 @@
-//! Evens out the number of replicas, for each topic and then overall, as far as racks and disks allow.
+//! Evens out the number of replicas, for each topic and then for each pool, as far as racks and disks allow.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::draft::Draft;
-use super::layout::{Layout, Role};
+use super::layout::{Layout, Role, Scope};
 use super::targets;
 use crate::reason::ReasonKind;
 
@@ -14,21 +14,21 @@ pub(super) fn balance(draft: &mut Draft<'_>) {
         (draft.layout.ready(), targets::max_disk_percent(draft.conditions.settings, KIND));
     let mut receivers = ready.clone();
     receivers.retain(|node| draft.layout.nodes[*node].has_space_after_growth(0, percent));
-    for topic in (0..draft.layout.topics.len()).map(Some).chain([None]) {
+    for scope in draft.layout.scopes() {
         if draft.is_queue_full() {
             return;
         }
-        if topic.is_none_or(|topic| draft.layout.is_uneven(Role::Replica, topic, &receivers)) {
-            let search = Search { topic, percent, tried: BTreeMap::new(), closed: BTreeSet::new() };
+        if draft.layout.is_uneven(Role::Replica, scope, &receivers) {
+            let search = Search { scope, percent, tried: BTreeMap::new(), closed: BTreeSet::new() };
             search.run(draft, &ready, &receivers);
         }
     }
 }
 
-/// The search for moves in one topic, or with `None` overall. It remembers failures: where racks differ in
-/// size, counts stay uneven and every plan searches in vain.
+/// The search for moves in one scope. It remembers failures: where racks differ in size, counts stay uneven
+/// and every plan searches in vain.
 struct Search {
-    topic: Option<usize>,
+    scope: Scope,
     percent: u8,
     /// By source and target: how many of the source's partitions were examined.
     tried: BTreeMap<(usize, usize), usize>,
@@ -36,16 +36,13 @@ struct Search {
     closed: BTreeSet<(usize, usize)>,
 }
 
-/// A broker's count in the search's scope, its total count, and its position.
+/// A broker's count in the search's scope, its count in the pool, and its position.
 type Rank = (usize, usize, usize);
 
 impl Search {
     fn rank(&self, layout: &Layout<'_>, node: usize) -> Rank {
-        (
-            layout.count(Role::Replica, self.topic, node),
-            layout.count(Role::Replica, None, node),
-            node,
-        )
+        let (in_scope, in_pool) = layout.replica_counts(self.scope, node);
+        (in_scope, in_pool, node)
     }
 
     fn run(mut self, draft: &mut Draft<'_>, sources: &[usize], receivers: &[usize]) {
@@ -75,7 +72,7 @@ impl Search {
         }
         let tried = self.tried.entry((from, to)).or_default();
         let mut rack_is_closed = *tried == 0;
-        for &at in &layout.movable(Role::Replica, self.topic, from)[*tried..] {
+        for &at in &layout.movable(Role::Replica, self.scope, from)[*tried..] {
             *tried += 1;
             let group = &layout.groups[at];
             if !group.movable || layout.rack_change(&group.replicas, from, to) > 0 {

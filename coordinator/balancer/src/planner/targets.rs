@@ -1,7 +1,7 @@
 //! Chooses the broker for a new replica, and defines how full a move may make its disk. That limit depends on
 //! the move's reason: a repair may use more space than evening out the load.
 
-use super::layout::{Layout, Role};
+use super::layout::{Layout, Scope};
 use crate::plan::BlockerKind;
 use crate::reason::ReasonKind;
 use crate::settings::Settings;
@@ -20,8 +20,8 @@ pub(super) fn max_disk_percent(settings: &Settings, kind: ReasonKind) -> u8 {
     }
 }
 
-/// The best broker outside `members` for partition `at`: by rack, disk limit, the topic's count and the total
-/// count. `rack_cost` ranks a broker's rack, or rejects it with `None`.
+/// The best broker outside `members` for partition `at`: by rack, disk limit, the topic's count and the
+/// pool's count. `rack_cost` ranks a broker's rack, or rejects it with `None`.
 pub(super) fn choose(
     layout: &Layout<'_>,
     settings: &Settings,
@@ -52,8 +52,8 @@ pub(super) fn choose(
         let order =
             (kind == ReasonKind::BrokerLost && node.broker.is_in_maintenance(), cost, waits);
         let over_limit = !node.has_space(group.size(), settings.disk_percent);
-        let count = |topic| layout.count(Role::Replica, topic, position);
-        let rank = (order, over_limit, count(Some(group.topic)), count(None), position);
+        let counts = layout.replica_counts(Scope::Topic(group.topic), position);
+        let rank = (order, over_limit, counts, position);
         if best.is_none_or(|best| rank < best) {
             best = Some(rank);
         }

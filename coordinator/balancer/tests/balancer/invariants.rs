@@ -142,7 +142,12 @@ pub(crate) fn check_converged(cluster: &Cluster) {
         return;
     }
     let scopes = cluster.topics.iter().map(|topic| Vec::from_iter(&topic.partitions));
-    for scope in scopes.chain([partitions(cluster).collect()]) {
+    let pools = [false, true].map(|hosts_coordinators| {
+        let topics =
+            cluster.topics.iter().filter(|one| one.hosts_coordinators == hosts_coordinators);
+        Vec::from_iter(topics.flat_map(|topic| &topic.partitions))
+    });
+    for scope in scopes.chain(pools) {
         for rack in &racks {
             let in_rack = brokers.iter().filter(|id| broker(cluster, **id).rack == **rack);
             within_one(

@@ -33,6 +33,24 @@ fn plans_converge_to_an_even_cluster() {
 }
 
 #[test]
+fn users_topics_never_move_a_coordinator() {
+    fn coordinators(cluster: &Cluster) -> Vec<Topic> {
+        cluster.topics.iter().filter(|topic| topic.hosts_coordinators).cloned().collect()
+    }
+    for_seeds(100, |random| {
+        let mut cluster = any_cluster(random);
+        converge(&mut cluster, &Settings::default());
+        let before = coordinators(&cluster);
+        let brokers = cluster.brokers.len();
+        cluster.topics.retain(|topic| topic.hosts_coordinators || random.below(2) == 0);
+        let created = (10..14).map(|number| random.topic(number, brokers));
+        cluster.topics.extend(created.map(|topic| Topic { hosts_coordinators: false, ..topic }));
+        converge(&mut cluster, &Settings::default());
+        assert_eq!(coordinators(&cluster), before);
+    });
+}
+
+#[test]
 fn a_preview_leaves_nothing_to_plan() {
     for_seeds(100, |random| {
         let mut cluster = any_cluster(random);

@@ -43,7 +43,7 @@ impl Random {
         Cluster { brokers, topics, voters, ..Cluster::default() }
     }
 
-    fn topic(&mut self, number: usize, brokers: usize) -> Topic {
+    pub(crate) fn topic(&mut self, number: usize, brokers: usize) -> Topic {
         let (factor, count) = (self.pick(&[1, 2, 3, 3, 3, 3, 5]), self.pick(&[1, 1, 2, 3, 7, 20]));
         let used = (factor + self.below(brokers)).min(brokers) as i32;
         let (size, rate) = (self.pick(&[0, 1 << 20, GIB / 4, GIB]), self.pick(&[0, 1 << 20]));
@@ -57,6 +57,7 @@ impl Random {
             partitions: partitions.collect(),
             wanted_replicas: self.pick(&[None, Some(3)]),
             min_insync_replicas: 1,
+            hosts_coordinators: number % 3 == 2,
         }
     }
 }

@@ -234,6 +234,26 @@ fn leadership_passes_along_a_chain_of_brokers() {
 }
 
 #[test]
+fn coordinators_are_spread_among_themselves() {
+    let steps = |leaders: [(bool, &[BrokerId]); 3]| {
+        let mut cluster = cluster("---", &[]);
+        let topic = |(name, (hosts_coordinators, replicas)): (char, (bool, &[BrokerId]))| Topic {
+            name: name.to_string(),
+            hosts_coordinators,
+            partitions: vec![partition(0, replicas)],
+            ..Topic::default()
+        };
+        cluster.topics = ('a'..).zip(leaders).map(topic).collect();
+        let steps = next(&cluster).steps;
+        steps.iter().map(|step| step.action.partition().unwrap().0).collect::<String>()
+    };
+    let (first, second): (&[BrokerId], &[BrokerId]) = (&[0, 1, 2], &[1, 2, 0]);
+    assert_eq!(steps([(true, first), (false, first), (false, second)]), "");
+    assert_eq!(steps([(true, first), (false, first), (false, first)]), "b");
+    assert_eq!(steps([(false, second), (true, first), (true, first)]), "b");
+}
+
+#[test]
 fn busy_leaders_are_spread() {
     let mut cluster = cluster("--", &[&[0, 1], &[0, 1], &[1, 0], &[1, 0]]);
     partitions_mut(&mut cluster).take(2).for_each(|one| one.written_bytes_per_second = 10 << 20);

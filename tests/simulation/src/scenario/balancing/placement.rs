@@ -134,7 +134,12 @@ impl Placement {
         for (name, partitions) in &self.topics {
             check_even(name, partitions, live)?;
         }
-        check_even("the cluster", &self.partitions().cloned().collect::<Vec<_>>(), live)
+        for (pool, is_internal) in [("the internal topics", true), ("users' topics", false)] {
+            let topics = self.topics.iter().filter(|(name, _)| name.starts_with("__") == is_internal);
+            let partitions: Vec<Partition> = topics.flat_map(|(_, all)| all.clone()).collect();
+            check_even(pool, &partitions, live)?;
+        }
+        Ok(())
     }
 }
 
