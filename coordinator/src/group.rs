@@ -57,9 +57,9 @@ pub use reply::{
     PartitionOutcome, Reply, ShareReply, SyncReply, TopicOutcome,
 };
 pub use request::{
-    CommitPartition, CommitTopic, ConsumerHeartbeat, DeleteOffsetsRequest, DeleteTopic,
-    DeletedTopic, Event, FetchOffsetsRequest, FetchTopic, HeartbeatRequest, Input, JoinRequest,
-    LeaveRequest, LeavingMember, ListGroupsRequest, MemberIdRule, MissingGroup,
+    ClientReason, CommitPartition, CommitTopic, ConsumerHeartbeat, DeleteOffsetsRequest,
+    DeleteTopic, DeletedTopic, Event, FetchOffsetsRequest, FetchTopic, HeartbeatRequest, Input,
+    JoinRequest, LeaveRequest, LeavingMember, ListGroupsRequest, MemberIdRule, MissingGroup,
     OffsetCommitRequest, Protocol, ShareHeartbeat, ShareInput, SkipAssignment, Stability,
     SyncRequest, TopicVisibility,
 };

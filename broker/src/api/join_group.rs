@@ -11,8 +11,8 @@ use std::sync::Arc;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kafka_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 use ottla_coordinator::group::{
-    GroupError, Input, JoinReply, JoinRequest, MemberIdRule, Protocol, Reply as GroupReply,
-    SkipAssignment,
+    ClientReason, GroupError, Input, JoinReply, JoinRequest, MemberIdRule, Protocol,
+    Reply as GroupReply, SkipAssignment,
 };
 use ottla_protocol::error_code::KafkaError;
 
@@ -82,6 +82,7 @@ fn convert_request(ctx: &RequestContext, request: JoinGroupRequest) -> JoinReque
             _ => SkipAssignment::Unsupported,
         },
         fresh_uuid: ctx.services.random.next_uuid(),
+        reason: request.reason.as_deref().and_then(ClientReason::new),
     }
 }
 

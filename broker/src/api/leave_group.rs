@@ -9,7 +9,7 @@ use std::sync::Arc;
 use kafka_protocol::messages::leave_group_response::MemberResponse;
 use kafka_protocol::messages::{LeaveGroupRequest as WireRequest, LeaveGroupResponse};
 use ottla_coordinator::group::{
-    GroupError, Input, LeaveRequest, LeavingMember, LeftMember, Reply as GroupReply,
+    ClientReason, GroupError, Input, LeaveRequest, LeavingMember, LeftMember, Reply as GroupReply,
 };
 use ottla_protocol::error_code::KafkaError;
 
@@ -51,11 +51,12 @@ fn convert_request(version: i16, request: WireRequest) -> LeaveRequest {
             .map(|member| LeavingMember {
                 member_id: wire::shared(&member.member_id),
                 instance_id: member.group_instance_id.as_ref().map(wire::shared),
+                reason: member.reason.as_deref().and_then(ClientReason::new),
             })
             .collect(),
         _ => {
             let member_id = wire::shared(&request.member_id);
-            vec![LeavingMember { member_id, instance_id: None }]
+            vec![LeavingMember { member_id, instance_id: None, reason: None }]
         }
     };
     LeaveRequest { group_id: wire::shared(&request.group_id.0), members }

@@ -3,6 +3,13 @@
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::process::{ChildStderr, Command, Stdio};
 
+use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use kafka_protocol::messages::leave_group_request::MemberIdentity;
+use kafka_protocol::messages::{
+    ConsumerGroupHeartbeatRequest, GroupId, JoinGroupRequest, LeaveGroupRequest,
+};
+use kafka_protocol::protocol::StrBytes;
+use ottla_client::{Client, ClientOptions, text};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
@@ -99,6 +106,77 @@ fn every_change_is_logged_once_and_not_again_at_a_restart() {
         ["topic", "group", "user", "principal"].iter().any(|key| !line[key].is_null())
     };
     assert!(!again.iter().any(is_replayed), "{again:#?}");
+}
+
+fn join(member: &StrBytes, subscription: &'static str, reason: &str) -> JoinGroupRequest {
+    let protocol = JoinGroupRequestProtocol::default()
+        .with_name(text("range"))
+        .with_metadata(subscription.into());
+    JoinGroupRequest::default()
+        .with_group_id(GroupId(text("classic")))
+        .with_member_id(member.clone())
+        .with_session_timeout_ms(60_000)
+        .with_rebalance_timeout_ms(60_000)
+        .with_protocol_type(text("consumer"))
+        .with_protocols(vec![protocol])
+        .with_reason(Some(text(reason)))
+}
+
+fn leave(group: &str, member: StrBytes, reason: &str) -> LeaveGroupRequest {
+    let member = MemberIdentity::default().with_member_id(member).with_reason(Some(text(reason)));
+    LeaveGroupRequest::default().with_group_id(GroupId(text(group))).with_members(vec![member])
+}
+
+#[tokio::test]
+async fn members_are_logged_with_their_client_and_its_reasons() {
+    let flags = [
+        ["--log", "info"],
+        ["--set", "offsets.topic.num.partitions=1"],
+        ["--set", "group.initial.rebalance.delay.ms=0"],
+    ];
+    let server = Server::start(flags.as_flattened());
+    server.run("produce t", "one\n");
+    // The coordinator is ready after this.
+    server.run("consume t --group first -o start --num 1", "");
+    let options = ClientOptions::to([&server.broker.bootstrap]);
+    let client =
+        Client::connect(ClientOptions { client_id: "shop".to_owned(), ..options }).await.unwrap();
+    let member = client.send_any(|_| join(&text(""), "a", "")).await.unwrap().member_id;
+    for (subscription, reason) in [("a", "it's new"), ("b", "new topic")] {
+        let joined = client.send_any(|_| join(&member, subscription, reason)).await.unwrap();
+        assert_eq!(joined.error_code, 0);
+    }
+    let long = format!("\u{1b}\n{}", "é".repeat(300));
+    client.send_any(|_| leave("classic", member.clone(), &long)).await.unwrap();
+    for (member, epoch) in [("a", 0), ("b", 0), ("a", -1)] {
+        let heartbeat = ConsumerGroupHeartbeatRequest::default()
+            .with_group_id(GroupId(text("new")))
+            .with_member_id(text(member))
+            .with_member_epoch(epoch)
+            .with_rebalance_timeout_ms(60_000)
+            .with_subscribed_topic_names(Some(vec![text("t").into()]))
+            .with_topic_partitions(Some(Vec::new()));
+        assert_eq!(client.send_any(|_| heartbeat.clone()).await.unwrap().error_code, 0);
+    }
+    client.send_any(|_| leave("new", text("b"), "removed by an admin")).await.unwrap();
+    let log = server.stop();
+    let escaped = format!(r"\u{{1b}}\n{}", "é".repeat(253));
+    for (group, event, client_reason) in [
+        ("classic", "joined", Some("it's new")),
+        ("classic", "rejoined", Some("new topic")),
+        ("classic", "left", Some(escaped.as_str())),
+        ("new", "left", None),
+        ("new", "left", Some("removed by an admin")),
+    ] {
+        let fields = json!({
+            "message": format!("member {event} the group"),
+            "group": group,
+            "client_id": "shop",
+            "host": "/127.0.0.1",
+            "client_reason": client_reason,
+        });
+        assert_eq!(count(&log, &fields), 1, "{fields} in {log:#?}");
+    }
 }
 
 #[test]

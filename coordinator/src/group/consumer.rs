@@ -114,7 +114,7 @@ impl ConsumerGroup {
         };
         match change {
             ConsumerChange::Member(id, Some(new)) if is_new(id) => {
-                events::member_joined(&self.id, id, &new.client_id, &new.client_host);
+                events::member_joined(&self.id, new.label(id), None);
             }
             ConsumerChange::TargetEpoch(Some(target)) => {
                 events::rebalanced(&self.id, target.epoch, self.members.len());

@@ -4,44 +4,100 @@
 //! they are logged as quoted string fields and cannot forge a line.
 
 use super::classic::{GroupState, Member};
+use super::model::consumer_member::MemberMetadata;
+use super::model::share::ShareMemberMetadata;
+use super::model::streams_member::StreamsMetadata;
+use super::request::{ClientReason, JoinRequest};
 use super::timers::TimerKind;
 
-pub(crate) fn member_joined(group: &str, member: &str, client_id: &str, host: &str) {
-    tracing::info!(group, member, client_id, host, "member joined the group");
+/// What every line about a member says of it.
+#[derive(Clone, Copy)]
+pub(crate) struct MemberLabel<'a> {
+    id: &'a str,
+    client_id: &'a str,
+    host: &'a str,
 }
 
-pub(crate) fn member_left(group: &str, member: &str) {
-    tracing::info!(group, member, "member left the group");
+impl Member {
+    fn label(&self) -> MemberLabel<'_> {
+        MemberLabel { id: &self.id, client_id: &self.client_id, host: &self.client_host }
+    }
 }
 
-pub(crate) fn member_timed_out(group: &str, member: &str, timer: &TimerKind) {
-    let reason = timeout_reason(timer);
-    tracing::info!(group, member, reason, "member timed out and was removed from the group");
+macro_rules! label_from_client_fields {
+    ($($source:ty),*) => {$(
+        impl $source {
+            pub(crate) fn label<'a>(&'a self, id: &'a str) -> MemberLabel<'a> {
+                MemberLabel { id, client_id: &self.client_id, host: &self.client_host }
+            }
+        }
+    )*};
 }
 
-pub(crate) fn classic_member_left(group: &str, member: &Member, state: GroupState) {
-    let reason = if state == GroupState::PreparingRebalance && member.awaiting_join.is_none() {
-        "LeaveGroup request while the rebalance was waiting for this member to rejoin"
+label_from_client_fields!(JoinRequest, MemberMetadata, ShareMemberMetadata, StreamsMetadata);
+
+pub(crate) fn member_joined(group: &str, member: MemberLabel<'_>, own: Option<&ClientReason>) {
+    member_event(group, member, None, own, "member joined the group");
+}
+
+/// A member of a classic group starts a rebalance. The others, who only follow, are not logged.
+pub(crate) fn member_rejoined(group: &str, member: MemberLabel<'_>, own: Option<&ClientReason>) {
+    member_event(group, member, None, own, "member rejoined the group");
+}
+
+/// With the newer protocols, a client gives no reason.
+pub(crate) fn member_left(group: &str, member: MemberLabel<'_>) {
+    member_event(group, member, None, None, "member left the group");
+}
+
+pub(crate) fn member_timed_out(group: &str, member: MemberLabel<'_>, timer: &TimerKind) {
+    let event = "member timed out and was removed from the group";
+    member_event(group, member, Some(timeout_reason(timer)), None, event);
+}
+
+/// LeaveGroup has removed a member of a consumer group.
+pub(crate) fn member_left_by_request(
+    group: &str,
+    member: MemberLabel<'_>,
+    own: Option<&ClientReason>,
+) {
+    member_event(group, member, Some("LeaveGroup request"), own, "member left the group");
+}
+
+pub(crate) fn classic_member_left(
+    group: &str,
+    member: &Member,
+    state: GroupState,
+    own: Option<&ClientReason>,
+) {
+    if state == GroupState::PreparingRebalance && member.awaiting_join.is_none() {
+        let reason = "LeaveGroup request while the rebalance was waiting for this member to rejoin";
+        member_event(group, member.label(), Some(reason), own, "member left the group");
     } else {
-        "LeaveGroup request"
-    };
-    classic_event(group, member, reason, "member left the group");
+        member_left_by_request(group, member.label(), own);
+    }
 }
 
 pub(crate) fn classic_member_timed_out(group: &str, member: &Member, timer: &TimerKind) {
-    let reason = timeout_reason(timer);
-    classic_event(group, member, reason, "member timed out and was removed from the group");
+    member_timed_out(group, member.label(), timer);
 }
 
 /// A static member that misses a rebalance stays in the group until its session expires.
 pub(crate) fn static_member_absent(group: &str, member: &Member) {
-    let reason = timeout_reason(&TimerKind::Join);
-    classic_event(group, member, reason, "static member delayed the rebalance");
+    let reason = Some(timeout_reason(&TimerKind::Join));
+    member_event(group, member.label(), reason, None, "static member delayed the rebalance");
 }
 
-fn classic_event(group: &str, member: &Member, reason: &str, event: &str) {
-    let (member, client_id, host) = (&*member.id, &*member.client_id, &*member.client_host);
-    tracing::info!(group, member, client_id, host, reason, "{event}");
+/// The client's reason has a field of its own, so that it cannot pass for the coordinator's.
+fn member_event(
+    group: &str,
+    MemberLabel { id: member, client_id, host }: MemberLabel<'_>,
+    reason: Option<&str>,
+    own: Option<&ClientReason>,
+    event: &str,
+) {
+    let client_reason = own.map(ClientReason::text);
+    tracing::info!(group, member, client_id, host, reason, client_reason, "{event}");
 }
 
 fn timeout_reason(timer: &TimerKind) -> &'static str {

@@ -150,7 +150,14 @@ impl ClassicGroup {
                 let reply = self.join_reply(Arc::clone(member_id), Vec::new());
                 ctx.effects.reply(token, Reply::Join(reply));
             }
-            _ => {
+            state => {
+                if state != GroupState::PreparingRebalance {
+                    events::member_rejoined(
+                        &self.id,
+                        request.label(member_id),
+                        request.reason.as_ref(),
+                    );
+                }
                 self.update_member(ctx, member_id, request, token);
                 self.rebalance_or_complete(ctx);
             }
@@ -170,7 +177,7 @@ impl ClassicGroup {
         if self.members.is_empty() {
             self.protocol_type = Some(Arc::clone(&request.protocol_type));
         }
-        events::member_joined(&self.id, &id, &request.client_id, &request.client_host);
+        events::member_joined(&self.id, request.label(&id), request.reason.as_ref());
         self.insert(Member {
             id: Arc::clone(&id),
             instance_id: request.instance_id.clone(),
@@ -200,7 +207,7 @@ impl ClassicGroup {
         (old_id, new_id): (Arc<str>, Arc<str>),
     ) {
         let leader_before = self.leader.clone();
-        events::member_joined(&self.id, &new_id, &request.client_id, &request.client_host);
+        events::member_joined(&self.id, request.label(&new_id), request.reason.as_ref());
         self.replace_static(ctx, &old_id, Arc::clone(&new_id));
         self.renew_session(ctx, &new_id);
         self.update_member(ctx, &new_id, request, token);

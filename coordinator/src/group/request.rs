@@ -143,6 +143,33 @@ pub struct JoinRequest {
     pub skip_assignment: SkipAssignment,
     /// The random part of the member id that is made if one is needed.
     pub fresh_uuid: Uuid,
+    pub reason: Option<ClientReason>,
+}
+
+/// A client's own words for why it joins or leaves (KIP-800), made safe to log.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ClientReason(Box<str>);
+
+impl ClientReason {
+    /// Java's client cuts its reasons at this length too.
+    const CHARS_MAX: usize = 255;
+
+    /// Cuts the text, and escapes what is not printable. `None` if it is empty.
+    #[must_use]
+    pub fn new(text: &str) -> Option<Self> {
+        let mut safe = String::new();
+        for character in text.chars().take(Self::CHARS_MAX) {
+            match character {
+                '\'' | '"' => safe.push(character),
+                _ => safe.extend(character.escape_debug()),
+            }
+        }
+        (!safe.is_empty()).then(|| Self(safe.into()))
+    }
+
+    pub(crate) fn text(&self) -> &str {
+        &self.0
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -177,6 +204,7 @@ pub struct LeaveRequest {
 pub struct LeavingMember {
     pub member_id: Arc<str>,
     pub instance_id: Option<Arc<str>>,
+    pub reason: Option<ClientReason>,
 }
 
 /// The error for a commit with a generation to a group that does not exist. Clients that support the newer

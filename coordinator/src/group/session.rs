@@ -71,7 +71,7 @@ impl ClassicGroup {
             Arc::clone(&leaving.member_id)
         };
         if let Some(member) = self.members.get(&member_id) {
-            events::classic_member_left(&self.id, member, self.state);
+            events::classic_member_left(&self.id, member, self.state, leaving.reason.as_ref());
         }
         self.remove(ctx, &member_id);
         Ok(())

@@ -89,7 +89,7 @@ impl ShareGroup {
     fn log_change(&self, change: &ShareChange) {
         match change {
             ShareChange::Member(id, Some(new)) if !self.members.contains_key(id) => {
-                events::member_joined(&self.id, id, &new.client_id, &new.client_host);
+                events::member_joined(&self.id, new.label(id), None);
             }
             ShareChange::TargetEpoch(Some(target)) => {
                 events::rebalanced(&self.id, target.epoch, self.members.len());

@@ -111,7 +111,7 @@ impl StreamsGroup {
         };
         match change {
             StreamsChange::Member(id, Some(new)) if is_new(id) => {
-                events::member_joined(&self.id, id, &new.client_id, &new.client_host);
+                events::member_joined(&self.id, new.label(id), None);
             }
             StreamsChange::TargetEpoch(Some(target)) => {
                 events::rebalanced(&self.id, target.epoch, self.members.len());

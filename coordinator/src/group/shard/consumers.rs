@@ -4,6 +4,7 @@
 //!
 //! Invariant: no group id has both a classic and a consumer group.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -125,7 +126,7 @@ impl GroupShard {
             }));
         };
         let member_id = group.leaving_member(request)?;
-        events::member_left(id, &member_id);
+        events::member_left(id, group.members[&member_id].metadata.label(&member_id));
         if request.member_epoch == STATIC_LEAVE_EPOCH {
             group.leave_temporarily(&mut ctx, &member_id);
         } else {
@@ -197,10 +198,10 @@ impl GroupShard {
         kind: &TimerKind,
         effects: &mut Effects,
     ) {
-        let expired =
-            self.groups.get::<ConsumerGroup>(id).and_then(|group| group.expired_member(kind));
-        if let Some(member) = expired {
-            events::member_timed_out(id, &member, kind);
+        if let Some(group) = self.groups.get::<ConsumerGroup>(id)
+            && let Some(member) = group.expired_member(kind)
+        {
+            events::member_timed_out(id, group.members[&member].metadata.label(&member), kind);
             self.fence_members(now, id, &[member], effects);
         }
     }
@@ -311,14 +312,18 @@ impl GroupShard {
         request: &LeaveRequest,
         effects: &mut Effects,
     ) -> Option<Vec<LeftMember>> {
-        let leaving =
-            self.groups.get::<ConsumerGroup>(&request.group_id)?.resolve_leaving(&request.members);
+        let group = self.groups.get::<ConsumerGroup>(&request.group_id)?;
+        let leaving = group.resolve_leaving(&request.members);
         let (results, ids): (Vec<LeftMember>, Vec<Option<Arc<str>>>) = leaving.into_iter().unzip();
-        let mut ids: Vec<Arc<str>> = ids.into_iter().flatten().collect();
-        ids.sort();
-        ids.dedup();
+        let found = ids.into_iter().zip(&request.members);
+        let reasons: BTreeMap<_, _> =
+            found.filter_map(|(id, entry)| Some((id?, entry.reason.as_ref()))).collect();
+        for (id, reason) in &reasons {
+            let member = group.members[id].metadata.label(id);
+            events::member_left_by_request(&request.group_id, member, *reason);
+        }
+        let ids: Vec<Arc<str>> = reasons.into_keys().collect();
         if !ids.is_empty() {
-            ids.iter().for_each(|member| events::member_left(&request.group_id, member));
             self.fence_members(now, &request.group_id, &ids, effects);
         }
         Some(results)

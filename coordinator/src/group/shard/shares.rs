@@ -126,10 +126,8 @@ impl GroupShard {
         };
         if request.is_leave() {
             let member = &request.member_id;
-            if !group.members.contains_key(member) {
-                return Err(group.unknown_member(member));
-            }
-            events::member_left(id, member);
+            let known = group.members.get(member).ok_or_else(|| group.unknown_member(member))?;
+            events::member_left(id, known.metadata.label(member));
             group.fence_member(&mut ctx, member);
             return Ok(ShareReply {
                 member_id: Arc::clone(member),
@@ -156,7 +154,7 @@ impl GroupShard {
         if let Some((group, mut ctx)) = self.group_ctx::<ShareGroup>(now, id, effects)
             && let Some(member) = group.expired_member(kind)
         {
-            events::member_timed_out(id, &member, kind);
+            events::member_timed_out(id, group.members[&member].metadata.label(&member), kind);
             group.fence_member(&mut ctx, &member);
         }
     }

@@ -32,7 +32,9 @@ impl StreamsGroup {
         if request.shutdown_application {
             self.shutdown_by.get_or_insert_with(|| Arc::clone(id));
         }
-        events::member_left(&self.id, id);
+        if let Some(member) = self.members.get(id) {
+            events::member_left(&self.id, member.metadata.label(id));
+        }
         if request.member_epoch == STATIC_LEAVE_EPOCH {
             self.leave_temporarily(ctx, id);
         } else {
@@ -109,8 +111,8 @@ impl StreamsGroup {
             }
             TimerKind::Sync | TimerKind::ClassicJoin(_) | TimerKind::ClassicSync(_) => return,
         };
-        if self.members.contains_key(member) {
-            events::member_timed_out(&self.id, member, kind);
+        if let Some(known) = self.members.get(member) {
+            events::member_timed_out(&self.id, known.metadata.label(member), kind);
             self.fence_member(ctx, member);
         }
     }

@@ -145,6 +145,7 @@ fn join(group: &str) -> JoinRequest {
         member_id_rule: MemberIdRule::Assigned,
         skip_assignment: SkipAssignment::Unsupported,
         fresh_uuid: Uuid::from_u128(7),
+        reason: None,
     }
 }
 

@@ -234,6 +234,7 @@ impl Fixture {
         let leaving = |(id, instance): &(&str, Option<&str>)| LeavingMember {
             member_id: Arc::from(*id),
             instance_id: instance.map(Arc::from),
+            reason: None,
         };
         let members = members.iter().map(leaving).collect();
         self.step(Input::Leave(token, LeaveRequest { group_id: GROUP.into(), members }));
@@ -358,6 +359,7 @@ pub(super) fn old_join(client: &str) -> JoinRequest {
         member_id_rule: MemberIdRule::Assigned,
         skip_assignment: SkipAssignment::Unsupported,
         fresh_uuid: Uuid::nil(),
+        reason: None,
     }
 }
 
