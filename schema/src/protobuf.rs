@@ -59,12 +59,26 @@ impl ProtobufSchema {
         Self::link(source, imports, strictness)
     }
 
-    pub(crate) fn parse_legacy(&self, text: &str, imports: &[Import<'_>]) -> Option<Self> {
-        let source = read_file(text, Dialect::Legacy).ok()?;
-        if print::print(&source.file).ok()? == self.text {
-            return None;
+    pub(crate) fn legacy_forms(&self, text: &str, imports: &[Import<'_>]) -> Vec<Self> {
+        let same_reading = Source { file: self.file.clone(), is_descriptor: self.is_descriptor };
+        let (mut forms, mut previous) = (Vec::new(), None);
+        for mut source in read_file(text, Dialect::Legacy).into_iter().chain([same_reading]) {
+            source.file.has_legacy_spelling = true;
+            let printed = print::print(&source.file).ok();
+            if printed == previous {
+                continue;
+            }
+            let normalized = || {
+                print::print(&normalize::normalize(&source.file, &self.tables, Purpose::Storage)?)
+            };
+            if printed.as_ref() != Some(&self.text)
+                || normalized().ok() != self.normalized_text().ok()
+            {
+                forms.extend(Self::link(source, imports, Strictness::Stored).ok());
+            }
+            previous = printed;
         }
-        Self::link(source, imports, Strictness::Stored).ok()
+        forms
     }
 
     fn link(

@@ -53,12 +53,14 @@ impl Schema {
         }))
     }
 
-    /// The schema as Confluent's registry and earlier releases read `text`, if that has another stored
-    /// text. A registry that already holds that text must keep giving its id.
-    pub fn parse_legacy(&self, text: &str, imports: &[Import<'_>]) -> Option<Self> {
-        let Parsed::Protobuf(schema) = &self.parsed else { return None };
-        check_size(text, imports).ok()?;
-        Some(Self::new(Parsed::Protobuf(schema.parse_legacy(text, imports)?.into())))
+    /// The schema as Confluent's registry and earlier releases read and print `text`, where that gives
+    /// another stored or normalized text. A registry that already holds such a text must keep giving its id.
+    pub fn legacy_forms(&self, text: &str, imports: &[Import<'_>]) -> Vec<Self> {
+        let (Parsed::Protobuf(schema), Ok(())) = (&self.parsed, check_size(text, imports)) else {
+            return Vec::new();
+        };
+        let forms = schema.legacy_forms(text, imports).into_iter();
+        forms.map(|form| Self::new(Parsed::Protobuf(form.into()))).collect()
     }
 
     pub fn format(&self) -> Format {

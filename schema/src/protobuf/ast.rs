@@ -18,6 +18,9 @@ pub(super) struct File {
     pub options: Vec<OptionEntry>,
     pub definitions: Definitions,
     pub services: Vec<Service>,
+    /// Whether it is printed and normalized as in release 0.2.0, with a few spellings that `protoc` refuses.
+    /// That serves only to find schemas that were stored in this way.
+    pub has_legacy_spelling: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

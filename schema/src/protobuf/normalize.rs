@@ -29,8 +29,11 @@ pub(super) fn normalize(
     tables: &Tables,
     purpose: Purpose,
 ) -> Result<File, SchemaError> {
-    let mut normalizer = Normalizer { tables, purpose, name_bytes: 0 };
     let (mut file, scope) = (file.clone(), tables.package);
+    // Lookups compare both sides in today's spelling.
+    file.has_legacy_spelling &= purpose == Purpose::Storage;
+    let has_legacy_spelling = file.has_legacy_spelling;
+    let mut normalizer = Normalizer { tables, purpose, has_legacy_spelling, name_bytes: 0 };
     file.syntax.take_if(|syntax| *syntax == Syntax::Proto2);
     for imports in [&mut file.imports, &mut file.public_imports, &mut file.option_imports] {
         imports.sort();
@@ -52,6 +55,7 @@ pub(super) fn normalize(
 struct Normalizer<'a> {
     tables: &'a Tables,
     purpose: Purpose,
+    has_legacy_spelling: bool,
     /// Full names can be far longer than the names that they replace, so their total is limited.
     name_bytes: usize,
 }
@@ -131,7 +135,7 @@ impl Normalizer<'_> {
             if let Some(default) = &mut field.default
                 && !matches!(field.ty, Type::Scalar(Scalar::String | Scalar::Bytes))
             {
-                normalize_number(default);
+                normalize_number(default, self.has_legacy_spelling);
             }
             if self.purpose != Purpose::Storage
                 && field.json_name == Some(field.default_json_name())
@@ -204,7 +208,7 @@ impl Normalizer<'_> {
             options.retain_mut(keep_standard_part);
         }
         for option in options.iter_mut().filter(|option| option.name != "default") {
-            normalize_constant(&mut option.value);
+            normalize_constant(&mut option.value, self.has_legacy_spelling);
         }
         options
             .sort_by(|a, b| a.name.trim_matches(['(', ')']).cmp(b.name.trim_matches(['(', ')'])));
@@ -235,12 +239,12 @@ fn sort_reservations(statements: &mut Vec<Vec<Reservation>>) {
     *statements = items.into_iter().map(|item| vec![item]).collect();
 }
 
-fn normalize_constant(constant: &mut Constant) {
+fn normalize_constant(constant: &mut Constant, has_legacy_spelling: bool) {
     match constant {
-        Constant::Word(word) => normalize_number(word),
+        Constant::Word(word) => normalize_number(word, has_legacy_spelling),
         Constant::String(_) => {}
         Constant::List(items) => {
-            items.iter_mut().for_each(normalize_constant);
+            items.iter_mut().for_each(|item| normalize_constant(item, has_legacy_spelling));
             // `tags: ["a"]` and `tags: "a"` mean the same.
             if items.len() == 1 {
                 *constant = items.remove(0);
@@ -249,14 +253,20 @@ fn normalize_constant(constant: &mut Constant) {
         Constant::Message(members) => {
             members
                 .retain(|(_, value)| !matches!(value, Constant::List(items) if items.is_empty()));
-            members.iter_mut().for_each(|(_, value)| normalize_constant(value));
+            for (key, value) in members.iter_mut() {
+                // `(.a.b)` is valid in an option's name, but `[.a.b]` is not in its value.
+                if key.starts_with("[.") && !has_legacy_spelling {
+                    key.remove(1);
+                }
+                normalize_constant(value, has_legacy_spelling);
+            }
             members.sort_by(|a, b| a.0.cmp(&b.0));
         }
     }
 }
 
 /// Rewrites a number in decimal, without needless digits. Other words stay as they are.
-fn normalize_number(word: &mut String) {
+fn normalize_number(word: &mut String, has_legacy_spelling: bool) {
     let (sign, digits) = word.split_at(usize::from(word.starts_with('-')));
     let integer = match digits.as_bytes() {
         [b'0', b'x' | b'X', ..] => u128::from_str_radix(&digits[2..], 16),
@@ -269,4 +279,11 @@ fn normalize_number(word: &mut String) {
         (_, Ok(float)) if float.is_finite() => format!("{float:E}"),
         _ => return,
     };
+    // `protoc` reads digits alone as an integer, which must fit in 64 bits.
+    if let Ok(integer) = word.parse::<i128>()
+        && !(i128::from(i64::MIN)..=i128::from(u64::MAX)).contains(&integer)
+        && !has_legacy_spelling
+    {
+        *word = format!("{:E}", integer as f64);
+    }
 }

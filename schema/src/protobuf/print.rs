@@ -14,7 +14,8 @@ use crate::limits::SCHEMA_BYTES;
 
 /// Fails if the text would be too long to be parsed again.
 pub(super) fn print(file: &File) -> Result<String, SchemaError> {
-    let mut printer = Printer::default();
+    let mut printer =
+        Printer { has_legacy_spelling: file.has_legacy_spelling, ..Printer::default() };
     printer.file(file);
     match printer.bytes {
         ..=SCHEMA_BYTES => Ok(printer.out),
@@ -30,6 +31,7 @@ struct Printer {
     indent: usize,
     at_line_start: bool,
     is_edition: bool,
+    has_legacy_spelling: bool,
 }
 
 impl Printer {
@@ -92,7 +94,7 @@ impl Printer {
             ("import public", &file.public_imports),
             ("import option", &file.option_imports),
         ] {
-            paths.iter().for_each(|path| self.put(&format!("{keyword} {};\n", quote(path))));
+            paths.iter().for_each(|path| self.put(&format!("{keyword} {};\n", self.quote(path))));
         }
         self.separator(file.options.len());
         file.options.iter().for_each(|option| self.option_statement(option));
@@ -164,7 +166,7 @@ impl Printer {
             Reservation::Numbers(first, Some(FIELD_NUMBER_MAX..)) => format!("{first} to max"),
             Reservation::Numbers(first, Some(last)) => format!("{first} to {last}"),
             Reservation::Name(name) if is_edition && lexer::is_identifier(name) => name.clone(),
-            Reservation::Name(name) => quote(name),
+            Reservation::Name(name) => self.quote(name),
         });
         self.put(&format!("{keyword} {};\n", items.collect::<Vec<_>>().join(", ")));
     }
@@ -229,7 +231,7 @@ impl Printer {
     fn constant(&mut self, constant: &Constant) {
         match constant {
             Constant::Word(word) => self.put(word),
-            Constant::String(text) => self.put(&quote(text)),
+            Constant::String(text) => self.put(&self.quote(text)),
             Constant::List(items) => self.list(["[", "]"], items, Self::constant),
             Constant::Message(members) => {
                 self.list(["{", "}"], members, |printer, (key, value)| {
@@ -239,15 +241,17 @@ impl Printer {
             }
         }
     }
-}
 
-fn quote(text: &str) -> String {
-    let mut quoted = String::from('"');
-    for character in text.chars() {
-        match ESCAPES.iter().find(|escape| escape.1 == character) {
-            Some((letter, _)) => quoted.extend(['\\', *letter]),
-            None => quoted.push(character),
+    fn quote(&self, text: &str) -> String {
+        let mut quoted = String::from('"');
+        for character in text.chars() {
+            match ESCAPES.iter().find(|escape| escape.1 == character) {
+                Some((letter, _)) => quoted.extend(['\\', *letter]),
+                // `protoc` takes a NUL for the end of the file.
+                None if character == '\0' && !self.has_legacy_spelling => quoted.push_str("\\000"),
+                None => quoted.push(character),
+            }
         }
+        quoted + "\""
     }
-    quoted + "\""
 }

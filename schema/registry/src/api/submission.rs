@@ -8,7 +8,7 @@ use serde::Deserialize;
 use super::call::Call;
 use super::view::View;
 use crate::compatibility::Candidate;
-use crate::config::Config;
+use crate::config::{Config, Mode};
 use crate::content::{Content, Reference, Version};
 use crate::equivalence::{self, Tolerance};
 use crate::error::{ApiResult, ErrorCode};
@@ -105,8 +105,6 @@ fn stored_legacy_form(call: &Call<'_>, config: &Config, sent: &Candidate) -> Opt
     let content = (sent.content.format == Format::Protobuf).then(|| sent.content.clone())?;
     let source =
         SchemaSource::resolve(call.state, call.context(), &Arc::new(content.clone())).ok()?;
-    let schema = sent.schema.parse_legacy(&content.text, &source.imports())?;
-    let legacy = printed(call, config, Candidate { content, schema, bytes: sent.bytes }).ok()?;
     let tolerance =
         if normalizes(call, config) { Tolerance::Normalization } else { Tolerance::Printing };
     let subject_has = |Candidate { content, schema, .. }: &Candidate| {
@@ -114,10 +112,19 @@ fn stored_legacy_form(call: &Call<'_>, config: &Config, sent: &Candidate) -> Opt
         versions().any(|version| version.content.text == content.text)
             || equivalence::find(call.state, versions(), content, schema, tolerance).is_some()
     };
-    let completed = complete(&legacy.content, call.state.latest(call.subject), config);
-    let is_stored = subject_has(&legacy)
-        || call.state.id_of(call.context(), &completed).is_some() && !subject_has(sent);
-    is_stored.then_some(legacy)
+    // Escaping it would change the GUID by which the other registry's records may name the schema.
+    let imports_nul =
+        content.text.contains('\0') && call.state.effective_mode(call.subject) == Mode::Import;
+    let is_stored = |legacy: &Candidate| {
+        let completed = complete(&legacy.content, call.state.latest(call.subject), config);
+        let is_elsewhere = call.state.id_of(call.context(), &completed).is_some()
+            || imports_nul && legacy.content.text == content.text;
+        subject_has(legacy) || is_elsewhere && !subject_has(sent)
+    };
+    let forms = sent.schema.legacy_forms(&content.text, &source.imports()).into_iter();
+    let candidates =
+        forms.map(|schema| Candidate { content: content.clone(), schema, bytes: sent.bytes });
+    candidates.filter_map(|legacy| printed(call, config, legacy).ok()).find(is_stored)
 }
 
 /// Resolves version -1. A reference lets its holder read the target, so the caller must be able to already.
