@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use bytes::Buf as _;
 use ottla_coordinator::metadata::MetadataRecord;
 use ottla_offline::records::{OwnedRecord, Query, RecordItem, scan_records};
-use ottla_offline::{FindingKind, OfflineError};
+use ottla_offline::{FindingKind, OfflineError, PathKind, classify};
 use ottla_protocol::model::Offset;
 use ottla_protocol::records::BatchIter;
 use ottla_security::sasl::scram::{ScramCredential, ScramHash};
@@ -36,6 +36,9 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 pub(super) fn read(path: &Path) -> Result<Credentials> {
     let nested = path.join(DIRECTORY);
     let directory = if nested.is_dir() { &nested } else { path };
+    if matches!(classify(&OsFileSystem::new(), directory), Ok(PathKind::DataDirectory)) {
+        return Err(format!("it contains no folder named {DIRECTORY}").into());
+    }
     let mut replay = Replay::default();
     if let Some((end, file)) = newest_snapshot(directory)? {
         replay.apply_snapshot(&file).map_err(|error| format!("{}: {error}", file.display()))?;
@@ -106,7 +109,12 @@ impl Replay {
         match item {
             // Clients write other topics, and could forge a credential there.
             RecordItem::Partition(Some(found)) if found.to_string() != DIRECTORY => {
-                return Err("there is no metadata log".into());
+                return Err(format!(
+                    "a folder's name marks it as partition {} of the topic '{}'; if it is a copy of the \
+                     metadata log, rename it to {DIRECTORY}",
+                    found.partition, found.topic
+                )
+                .into());
             }
             RecordItem::Partition(_) => {}
             RecordItem::Record(record, _) => self.apply_record(&record).ok_or_else(|| {

@@ -203,6 +203,13 @@ fn an_imported_user_logs_in_and_cannot_manage_mirrors() {
     };
     let import = format!("user import {}", source.data_dir().unwrap().display());
     expect(new, &format!("{import} --dry-run"), 0, "would be imported");
+    let copy = dir.path().join("kafka-1");
+    std::fs::create_dir(&copy).unwrap();
+    std::fs::write(copy.join("00000000000000000000.log"), "").unwrap();
+    let rename = "of the topic 'kafka'; if it is a copy of the metadata log, rename it";
+    expect(new, &format!("user import {}", copy.display()), 1, rename);
+    let absent = "contains no folder named __cluster_metadata-0";
+    expect(new, &format!("user import {}", dir.path().display()), 1, absent);
     expect(new, &import, 0, "ann\tSCRAM-SHA-512\timported\nbob\tSCRAM-SHA-512\tkept\nusers who");
     expect(new, &format!("{import} --overwrite"), 2, "CONSENT_NEEDED");
     expect(&login("bob", "c"), "topic list", 0, "");

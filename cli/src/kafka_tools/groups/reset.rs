@@ -119,6 +119,8 @@ fn scenario(options: &Options) -> ToolResult<Scenario> {
 /// The file's rows in order, each with its line number and its group, if it names one.
 fn file_rows(text: &str) -> impl Iterator<Item = (usize, Option<&str>, Vec<&str>)> {
     (1..).zip(text.lines()).filter_map(|(line, row)| {
+        // A spreadsheet pads its rows with empty columns.
+        let row = row.trim_end_matches(|end: char| matches!(end, ',' | '"') || end.is_whitespace());
         // Split from the right, because only the group name can contain a comma.
         let mut fields: Vec<&str> =
             row.rsplitn(4, ',').map(|field| field.trim().trim_matches('"')).collect();
@@ -135,7 +137,7 @@ fn warn_of_other_groups(text: &str, ids: &[String]) {
         let count = 1 + others.count();
         warn(&format!(
             "--from-file: lines of other groups are skipped ({count} in all); \
-             line {line} is for the group '{group}'"
+             line {line} is for the group '{group}' if its columns are group,topic,partition,offset"
         ));
     }
 }
@@ -241,5 +243,12 @@ mod tests {
             offsets_in_file("t,0,5\r\n\n\"a,b\",t,1,6\nother,t,2,7\n", "a,b").expect("valid");
         assert_eq!(offsets, Offsets::from([(("t".to_owned(), 0), 5), (("t".to_owned(), 1), 6)]));
         assert!(offsets_in_file("t,0", "g").is_err());
+    }
+
+    #[test]
+    fn empty_last_columns_are_ignored() {
+        let offsets = offsets_in_file("t,0,3,\ng,t,1,\"4\",\"\", ,\n", "g").expect("valid");
+        assert_eq!(offsets, Offsets::from([(("t".to_owned(), 0), 3), (("t".to_owned(), 1), 4)]));
+        assert!(offsets_in_file("g,t,0,", "g").is_err());
     }
 }
