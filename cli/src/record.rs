@@ -7,4 +7,5 @@ mod dialect;
 pub(crate) mod filter;
 pub(crate) mod format;
 pub(crate) mod json;
+pub(crate) mod number;
 pub(crate) mod parse;

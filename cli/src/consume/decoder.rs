@@ -1,4 +1,5 @@
-//! Decodes keys and values that carry a schema id to JSON, on the writer's thread.
+//! Decodes the records of internal topics, and keys and values that carry a schema id, to JSON. It runs on
+//! the writer's thread.
 //!
 //! Invariant: data that cannot be decoded stays as it is, and causes at most one warning per command.
 
@@ -7,6 +8,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_client::records::RecordView;
+use ottla_coordinator::metadata::topic_name;
+use ottla_offline::internal_topics::InternalDecoder;
 use ottla_schema::Schema;
 use ottla_schema::wire::{Framed, KEY_HEADER, SchemaId, VALUE_HEADER};
 use tokio::runtime::Handle;
@@ -16,6 +19,7 @@ use crate::context::warn;
 use crate::escape;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::record::json;
 use crate::registry::version::Version;
 use crate::registry::{NO_REGISTRY, Registry, encode};
 
@@ -75,6 +79,9 @@ pub(super) struct Decoder {
     /// `None` once the cluster is known to have no registry.
     registry: Option<Registry>,
     runtime: Handle,
+    internal: InternalDecoder,
+    /// Whether keys, and values, are numbers, which can look like a schema id.
+    pub(super) numeric_parts: [bool; 2],
     preferred_messages: Arc<[String]>,
     /// By subject, because the subject selects the context of an id.
     caches: BTreeMap<String, SubjectCache>,
@@ -87,6 +94,8 @@ impl Decoder {
         Self {
             registry: Some(registry),
             runtime,
+            internal: InternalDecoder::new(),
+            numeric_parts: [false; 2],
             preferred_messages: preferred_messages.into(),
             caches: BTreeMap::new(),
             unavailable_at: None,
@@ -95,8 +104,15 @@ impl Decoder {
     }
 
     pub(super) fn decode(&mut self, record: &RecordView<'_>) -> Option<Decoded> {
+        if topic_name::is_internal(record.topic) {
+            return self.decode_internal(record);
+        }
         self.registry.as_ref()?;
-        let parts = [("key", KEY_HEADER, record.key), ("value", VALUE_HEADER, record.value)];
+        let [is_key_numeric, is_value_numeric] = self.numeric_parts;
+        let parts = [
+            ("key", KEY_HEADER, record.key.filter(|_| !is_key_numeric)),
+            ("value", VALUE_HEADER, record.value.filter(|_| !is_value_numeric)),
+        ];
         let [key, value] = parts.map(|(part, header, data)| {
             let header = record
                 .headers
@@ -116,6 +132,22 @@ impl Decoder {
             })
         });
         (key.is_some() || value.is_some()).then_some(Decoded { key, value })
+    }
+
+    /// These records start with a type or a version, which looks like the start of a schema id.
+    fn decode_internal(&mut self, record: &RecordView<'_>) -> Option<Decoded> {
+        let Some(decoded) = self.internal.decode(record.topic, record.key, record.value) else {
+            self.warn_once(record, "record", "its type or version is unknown");
+            return None;
+        };
+        let part = |value: serde_json::Value| DecodedPart {
+            json: escape::json(&value.to_string()).into_owned(),
+            message: None,
+        };
+        let key =
+            serde_json::json!({decoded.name: json::internal_field(&decoded.key, json::bytes)});
+        let value = decoded.value.map(|value| part(json::internal_field(&value, json::bytes)));
+        Some(Decoded { key: Some(part(key)), value })
     }
 
     fn warn_once(&mut self, record: &RecordView<'_>, part: &str, cause: &str) {

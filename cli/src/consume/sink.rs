@@ -282,7 +282,10 @@ impl Writer {
         Self { max_write_bytes: ATOMIC_WRITE_BYTES, ..self }
     }
 
-    pub(super) fn enable_decoding(&mut self, decoder: Decoder) {
+    pub(super) fn enable_decoding(&mut self, mut decoder: Decoder) {
+        if let OutputFormat::Text(format) = &self.output_format {
+            decoder.numeric_parts = format.numeric_parts();
+        }
         self.decoder = Some(decoder);
     }
 

@@ -6,6 +6,7 @@
 //! Invariant: an offline partition does not block the others.
 
 mod formatter;
+mod internal_formatter;
 mod plan;
 mod printer;
 
@@ -31,7 +32,6 @@ use printer::Printer;
 pub(super) const SPEC: Spec = Spec {
     values: "topic include partition offset group max-messages timeout-ms isolation-level command-property \
              formatter formatter-property formatter-config key-deserializer value-deserializer",
-    // No formatter here can fail, so there is never a message to skip.
     flags: "from-beginning skip-message-on-error",
     aliases: &[
         ("whitelist", "include"),
@@ -58,7 +58,11 @@ pub(super) async fn run(options: &Options) -> ToolResult {
     let settings = options.settings(isolation.into_iter().collect())?;
     let plan = plan(options, &settings)?;
     let limit = options.number::<i64>("max-messages")?.and_then(|limit| u64::try_from(limit).ok());
-    let printer = Printer::new(Formatter::new(options)?, limit.unwrap_or(u64::MAX));
+    let printer = Printer::new(
+        Formatter::new(options)?,
+        limit.unwrap_or(u64::MAX),
+        options.has("skip-message-on-error"),
+    );
     let interrupt = Interrupt::install()?;
     let connected = interrupt.until_signal(connect(&settings)).await;
     let client = connected.unwrap_or(Err(ToolError::Interrupted))?;

@@ -3,14 +3,14 @@
 //! Invariant: the JSON of an item has its kind in the field `item`.
 
 use ottla_offline::dump::{CrcState, Item};
-use ottla_offline::internal_topics::{InternalDecoder, Value as Field};
+use ottla_offline::internal_topics::InternalDecoder;
 use ottla_offline::records::{Control, OwnedRecord};
 use ottla_protocol::model::kafka_uuid_text;
 use ottla_protocol::records::BatchHeader;
 use ottla_storage::checkpoint::CheckpointKind;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
-use crate::record::json::bytes;
+use crate::record::json::{bytes, internal_field};
 
 /// The JSON of an item. `topic` is the topic whose directory is being read.
 pub(super) fn item_json(item: &Item, topic: Option<&str>, decoder: &InternalDecoder) -> Value {
@@ -148,8 +148,8 @@ pub(super) fn decoded_json(
     let decoded = decoder.decode(topic, record.key.as_deref(), record.value.as_deref())?;
     Some(json!({
         "type": decoded.name,
-        "key": field_json(&decoded.key),
-        "value": decoded.value.as_ref().map(field_json),
+        "key": internal_field(&decoded.key, bytes),
+        "value": decoded.value.as_ref().map(|value| internal_field(value, bytes)),
     }))
 }
 
@@ -163,24 +163,6 @@ fn control_json(control: &Control) -> Value {
         }
         Control::Other(kind) => json!({ "type": kind }),
         Control::Damaged => json!({ "type": "damaged" }),
-    }
-}
-
-fn field_json(field: &Field) -> Value {
-    match field {
-        Field::Null => Value::Null,
-        Field::Bool(value) => json!(value),
-        Field::Int(value) => json!(value),
-        Field::Text(text) => json!(text),
-        Field::Bytes(value) => bytes(Some(value)),
-        Field::Id(id) => json!(kafka_uuid_text(*id)),
-        Field::List(list) => list.iter().map(field_json).collect(),
-        Field::Struct(fields) => Value::Object(
-            fields
-                .iter()
-                .map(|(name, value)| (name.clone(), field_json(value)))
-                .collect::<Map<String, Value>>(),
-        ),
     }
 }
 

@@ -7,6 +7,7 @@ use std::io::{self, Write};
 
 use ottla_client::records::RecordView;
 
+use super::number::NumberType;
 use super::{base64, json};
 use crate::{escape, units};
 
@@ -14,6 +15,7 @@ use crate::{escape, units};
 const TOKENS: &str = "%t topic, %p partition, %o offset, %d time, %k key, %v value, %h headers; \
     %K key size, %s value size, %H number of headers, %% a percent sign; \
     {hex}, {base64} or {json} after %k %v %h, {iso} after %d; \
+    {int16}, {int32}, {int64}, {float32} or {float64} after %k %v %h for big-endian numbers; \
     %h{FORMAT} writes each header, with its own %k and %v: %h{%k=%v }; \
     \\n \\t \\r \\0 \\\\ \\xNN";
 
@@ -31,6 +33,8 @@ enum Encoding {
     Base64,
     Json,
     TerminalJson,
+    /// Data of another size is written in hexadecimal, after `0x`.
+    Number(NumberType),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -114,6 +118,14 @@ impl RecordFormat {
         })
     }
 
+    /// Whether the format reads the key, and the value, as a number.
+    pub(crate) fn numeric_parts(&self) -> [bool; 2] {
+        [
+            self.0.iter().any(|token| matches!(token, Token::Key(Encoding::Number(_)))),
+            self.0.iter().any(|token| matches!(token, Token::Value(Encoding::Number(_)))),
+        ]
+    }
+
     pub(crate) fn write(&self, record: &RecordView<'_>, out: &mut impl Write) -> io::Result<()> {
         for token in &self.0 {
             match token {
@@ -162,7 +174,9 @@ fn parse_token(rest: &mut &str) -> Result<Token, String> {
         Some("hex") => Ok(Encoding::Hex),
         Some("base64") => Ok(Encoding::Base64),
         Some("json") => Ok(Encoding::Json),
-        Some(other) => Err(format!("{{{other}}} is not a modifier of %{letter}: {TOKENS}")),
+        Some(other) => NumberType::from_modifier(other)
+            .map(Encoding::Number)
+            .ok_or_else(|| format!("{{{other}}} is not a modifier of %{letter}: {TOKENS}")),
     };
     Ok(match letter {
         't' => Token::Topic,
@@ -228,6 +242,10 @@ fn write_bytes(value: Option<&[u8]>, encoding: Encoding, out: &mut impl Write) -
         (Encoding::Plain, Some(value)) => out.write_all(value),
         (Encoding::Hex, Some(value)) => out.write_all(base64::hex(value).as_bytes()),
         (Encoding::Base64, Some(value)) => out.write_all(base64::encode(value).as_bytes()),
+        (Encoding::Number(ty), Some(value)) => match ty.text(value) {
+            Some(number) => out.write_all(number.as_bytes()),
+            None => write!(out, "0x{}", base64::hex(value)),
+        },
     }
 }
 
@@ -288,6 +306,7 @@ mod tests {
         assert_eq!(written("%t/%p/%o 100%%\\n"), "t/3/42 100%\n");
         assert_eq!(written("%k{hex} %k{base64}"), "6bff a/8=");
         assert_eq!(written("%k{json} %v{json}"), "{\"base64\":\"a/8=\"} null");
+        assert_eq!(written("%k{int16} %k{int64} [%v{int64}]"), "27647 0x6bff []");
         assert_eq!(written("[%v] %s %K %H"), "[] -1 2 2");
         assert_eq!(written("%h"), "a=1,b=");
         assert_eq!(written("%h{%k=%v }|%H"), "a=1 b= |2", "the same output as rpk");

@@ -5,6 +5,8 @@
 //! Invariant: [`super::parse`] reads back the same partition, timestamp, key, value and headers.
 
 use ottla_client::records::RecordView;
+use ottla_offline::internal_topics::Value as Field;
+use ottla_protocol::model::kafka_uuid_text;
 use serde_json::{Value, json};
 
 use super::base64;
@@ -17,6 +19,23 @@ pub(crate) fn bytes(value: Option<&[u8]>) -> Value {
             Ok(text) => Value::String(text.to_owned()),
             Err(_) => json!({ "base64": base64::encode(bytes) }),
         },
+    }
+}
+
+/// A part of an internal topic's record. `binary` converts its byte strings.
+pub(crate) fn internal_field(field: &Field, binary: fn(Option<&[u8]>) -> Value) -> Value {
+    match field {
+        Field::Null => Value::Null,
+        Field::Bool(value) => json!(value),
+        Field::Int(value) => json!(value),
+        Field::Text(text) => json!(text),
+        Field::Bytes(value) => binary(Some(value)),
+        Field::Id(id) => json!(kafka_uuid_text(*id)),
+        Field::List(list) => list.iter().map(|item| internal_field(item, binary)).collect(),
+        Field::Struct(fields) => fields
+            .iter()
+            .map(|(name, value)| (name.clone(), internal_field(value, binary)))
+            .collect(),
     }
 }
 

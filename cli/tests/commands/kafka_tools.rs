@@ -199,3 +199,76 @@ fn a_consumer_waits_for_its_topic_and_commits_at_a_signal() {
     let row: Vec<&str> = offsets.lines().last().unwrap().split_whitespace().collect();
     assert_eq!(row, ["g", "late", "0", "1", "1", "0", "-", "-", "-"]);
 }
+
+#[test]
+fn the_counts_of_the_streams_quick_start_can_be_read() {
+    let broker = Broker::start();
+    let create = "kafka-topics --create @ --replication-factor 1 --partitions 1 --topic counts";
+    broker.ok(&format!("{create} --config cleanup.policy=compact"), "");
+    broker.ok("kafka-topics @ --describe --exclude-internal", "");
+    // The second number starts like schema id 1.
+    let records = r#"{"key":"all","value":{"base64":"AAAAAAAAAAE="}}
+        {"key":"many","value":{"base64":"AAAAAAEAAAA="}}
+        {"key":"gone"}
+        {"key":"text","value":"x"}
+        {"key":"last","value":{"base64":"//////////8="}}"#;
+    broker.ok("produce counts --input json @", records);
+    let package = "org.apache.kafka.common.serialization";
+    let consume = format!(
+        "kafka-console-consumer @ --topic counts --from-beginning --max-messages 5 \
+         --formatter-property print.key=true --formatter-property print.value=true \
+         --formatter-property key.deserializer={package}.StringDeserializer \
+         --formatter-property value.deserializer={package}.LongDeserializer"
+    );
+    let valid = "all\t1\nmany\t16777216\ngone\tnull\n";
+    let (out, err, code) = broker.run(&format!("{consume} --group g"), "");
+    assert_eq!((out.as_str(), code), (valid, 1), "{err}");
+    assert!(err.contains("offset 3 of counts-0: the size of the value is 1"), "{err}");
+    let committed = broker.ok("kafka-consumer-groups @ --describe --group g", "");
+    assert_eq!(committed.lines().last().unwrap().split_whitespace().nth(3), Some("3"));
+    assert_eq!(
+        broker.ok(&format!("{consume} --skip-message-on-error"), ""),
+        format!("{valid}last\t-1\n")
+    );
+    let expected = "all=1;many=16777216;gone=;text=0x78;last=-1;".to_owned();
+    assert_eq!(
+        broker.run("consume counts -e -f %k=%v{int64}; @", ""),
+        (expected, String::new(), 0)
+    );
+}
+
+#[test]
+fn commits_can_be_read_from_their_topic() {
+    let broker = Broker::start();
+    broker.ok("kafka-console-producer @ --topic t", "one\n");
+    broker.ok(
+        "kafka-consumer-groups @ --reset-offsets --group g --topic t --to-latest --execute",
+        "",
+    );
+    broker.ok("kafka-consumer-groups @ --delete --group g", "");
+    let key = r#"{"group":"g","topic":"t","partition":0}"#;
+    let (out, err, _) = broker.run(r"consume __consumer_offsets -e -f %k=%v\n @", "");
+    assert!(out.contains(&format!(r#"{{"OffsetCommit":{key}}}={{"offset":1,"#)), "{out}");
+    assert_eq!(err, "");
+
+    let records = out.lines().count();
+    let formatted = |name: &str| {
+        let consume = format!(
+            "kafka-console-consumer @ --topic __consumer_offsets --from-beginning --max-messages {records} \
+             --formatter org.apache.kafka.tools.consumer.{name}MessageFormatter"
+        );
+        broker.ok(&consume, "")
+    };
+    let (commits, start) =
+        (formatted("Offsets"), format!(r#"{{"key":{{"type":1,"data":{key}}},"value":"#));
+    let values: Vec<&str> =
+        commits.lines().map(|line| line.strip_prefix(&start).expect(line)).collect();
+    let commit =
+        r#"{"version":4,"data":{"offset":1,"leaderEpoch":-1,"metadata":"","commitTimestamp":"#;
+    assert!(matches!(values[..], [first, "null}"] if first.starts_with(commit)), "{commits}");
+    let groups = formatted("GroupMetadata");
+    assert!(
+        groups.ends_with("{\"key\":{\"type\":2,\"data\":{\"group\":\"g\"}},\"value\":null}\n"),
+        "{groups}"
+    );
+}

@@ -16,6 +16,7 @@ use tokio::task::JoinHandle;
 
 use super::formatter::Formatter;
 use crate::kafka_tools::error::{ToolError, ToolResult};
+use crate::kafka_tools::output::err;
 
 /// `PIPE_BUF`: a pipe accepts a write of up to this size whole or not at all.
 const ATOMIC_WRITE_BYTES: usize = 4096;
@@ -25,6 +26,8 @@ pub(super) struct Printer {
     formatter: Formatter,
     /// `--max-messages`.
     limit: u64,
+    /// `--skip-message-on-error`.
+    skips_errors: bool,
     /// The number of records formatted, including those that are still being written.
     count: u64,
     printed: Arc<AtomicUsize>,
@@ -35,10 +38,11 @@ pub(super) struct Printer {
 }
 
 impl Printer {
-    pub(super) fn new(formatter: Formatter, limit: u64) -> Self {
+    pub(super) fn new(formatter: Formatter, limit: u64, skips_errors: bool) -> Self {
         Self {
             formatter,
             limit,
+            skips_errors,
             count: 0,
             printed: Arc::default(),
             positions: BTreeMap::new(),
@@ -66,14 +70,21 @@ impl Printer {
         let stamped: Vec<_> =
             stamped.map(|header| header.base_offset.0..header.next_offset().0).collect();
         let (mut bytes, mut position) = (Vec::new(), FetchPosition::at(chunk.from));
-        let mut ends = Vec::new();
+        let (mut ends, mut failure) = (Vec::new(), None);
         let visited = chunk.visit(|record| {
             let batch = stamped.get(stamped.partition_point(|batch| batch.end <= record.offset));
-            self.formatter.write(
-                record,
-                batch.is_some_and(|batch| batch.contains(&record.offset)),
-                &mut bytes,
-            );
+            let is_append_time = batch.is_some_and(|batch| batch.contains(&record.offset));
+            let start = bytes.len();
+            if let Err(cause) = self.formatter.write(record, is_append_time, &mut bytes) {
+                bytes.truncate(start);
+                let (topic, partition, offset) = (record.topic, record.partition, record.offset);
+                let text = format!("cannot format offset {offset} of {topic}-{partition}: {cause}");
+                if !self.skips_errors {
+                    failure = Some(format!("{text}; --skip-message-on-error skips such records"));
+                    return Step::Stop;
+                }
+                err(format!("warning: {text}"));
+            }
             position = FetchPosition { offset: record.offset + 1, epoch: record.epoch };
             ends.push(bytes.len());
             self.count += 1;
@@ -86,7 +97,8 @@ impl Printer {
         let write = tokio::task::spawn_blocking(move || write_records(&bytes, &ends, &printed));
         self.writing = Some((write, (chunk.topic.to_string(), chunk.partition), position));
         self.flush().await?;
-        visited.map(|_| ()).map_err(ToolError::failed)
+        visited.map_err(ToolError::failed)?;
+        failure.map_or(Ok(()), |text| Err(ToolError::failed(text)))
     }
 
     /// Waits for the write in progress.
