@@ -5,6 +5,7 @@
 
 pub mod background;
 pub mod clock;
+pub mod failures;
 pub mod host;
 pub mod http_server;
 pub mod interruptible;

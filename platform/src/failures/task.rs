@@ -1,0 +1,108 @@
+//! The tasks whose failures are reported: their stable names, severities, grace periods and usual fixes.
+
+use std::time::Duration;
+
+/// Whether a failure makes the cluster unhealthy.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Severity {
+    /// Clients are affected, or records lack the protection that their topic asks for.
+    Error,
+    Warning,
+}
+
+const SEE_LOG: &str = "fix the cause, which the broker's log has too; the broker retries";
+const CHECK_STORE: &str = "fix the object store, or the broker's access to it; the broker retries";
+const CHECK_DISK: &str = "check the broker's disk and its free space; the broker retries";
+
+/// Declares [`Task`] from one list, so that no task lacks a property.
+macro_rules! tasks {
+    ($($task:ident = $name:literal, $severity:ident, $grace:literal, $action:literal, $advice:expr;)*) => {
+        /// A kind of read, load or background work.
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+        pub enum Task {
+            $($task,)*
+        }
+
+        impl Task {
+            pub const ALL: &[Self] = &[$(Self::$task,)*];
+
+            /// The name in JSON and metric labels.
+            #[must_use]
+            pub const fn name(self) -> &'static str {
+                match self { $(Self::$task => $name,)* }
+            }
+
+            /// Whether its failure makes the cluster unhealthy.
+            #[must_use]
+            pub fn is_error(self) -> bool {
+                Severity::Error == match self { $(Self::$task => Severity::$severity,)* }
+            }
+
+            /// How long its attempts must fail before they are reported. Zero for a task that is not retried,
+            /// or whose every attempt includes retries.
+            #[must_use]
+            pub const fn grace(self) -> Duration {
+                Duration::from_secs(match self { $(Self::$task => $grace,)* })
+            }
+
+            /// What it does, to follow "cannot".
+            #[must_use]
+            pub const fn action(self) -> &'static str {
+                match self { $(Self::$task => $action,)* }
+            }
+
+            /// What to do, unless the failure has its own advice.
+            #[must_use]
+            pub const fn advice(self) -> &'static str {
+                match self { $(Self::$task => $advice,)* }
+            }
+        }
+    };
+}
+
+tasks! {
+    Background = "background", Error, 0, "run a background task",
+        "restart the broker, and report its log as a bug";
+    MetadataLog = "metadata_log", Error, 30, "apply the metadata log", CHECK_DISK;
+    BrokerConfig = "broker_config", Warning, 0, "apply its dynamic settings",
+        "correct them with `ottla config set`";
+    TopicLoad = "topic_load", Error, 0, "load a topic",
+        "fix the cause, and restart the broker if this remains";
+    CoordinatorLoad = "coordinator_load", Error, 0, "load a coordinator",
+        "repair the partition, or move its leadership to another replica";
+    StoreCheck = "store_check", Error, 0, "take writes",
+        "see docs/disaster-recovery.md#tiered-topics-after-a-restore-of-the-disks; with several \
+         replicas, an election continues after the uploaded records";
+    RemoteRead = "remote_read", Error, 0, "read from tiered storage",
+        "fix the object store and put missing or damaged objects back, or give up those records \
+         with `ottla topic trim`";
+    RemoteUpload = "remote_upload", Error, 30, "upload to tiered storage", CHECK_STORE;
+    RemoteDeletion = "remote_deletion", Warning, 30, "delete from tiered storage", CHECK_STORE;
+    TopicPurge = "topic_purge", Warning, 30, "delete the objects of a deleted topic", CHECK_STORE;
+    MetadataBackup = "metadata_backup", Warning, 0, "write the metadata backup", CHECK_STORE;
+    // A change of leader can fail an attempt or two.
+    CompactedBackup = "compacted_backup", Warning, 2, "access the backup of records", CHECK_STORE;
+    Retention = "retention", Warning, 30, "apply retention", CHECK_DISK;
+    // The cleaner retries after a minute.
+    Compaction = "compaction", Warning, 120, "compact a log",
+        "fix the cause, and retry with `ottla topic compact`";
+    Scrub = "scrub", Warning, 0, "verify its replicas",
+        "fix the cause, and retry with `ottla cluster scrub`";
+    FileRemoval = "file_removal", Warning, 30, "remove deleted files", CHECK_DISK;
+    RecoveryCheckpoint = "recovery_checkpoint", Warning, 30, "save its recovery points", CHECK_DISK;
+    LogStartCheckpoint = "log_start_checkpoint", Warning, 30, "save its log start offsets", CHECK_DISK;
+    Flush = "flush", Warning, 30, "flush its logs", CHECK_DISK;
+    DiskProbe = "disk_probe", Warning, 30, "check its disks", SEE_LOG;
+    ProducerExpiry = "producer_expiry", Warning, 30, "expire producers", SEE_LOG;
+    TransactionCheck = "transaction_check", Warning, 30, "look for late transactions", SEE_LOG;
+    TransactionMarkers = "transaction_markers", Warning, 30, "send transaction markers", SEE_LOG;
+    ShareStatePruning = "share_state_pruning", Warning, 30, "prune the state of share groups", SEE_LOG;
+    SchemaLoad = "schema_load", Warning, 30, "read the schemas", SEE_LOG;
+    AuditLog = "audit_log", Warning, 30, "write the audit log", SEE_LOG;
+    SigningKeys = "signing_keys", Warning, 30, "update the keys that sign OAuth tokens",
+        "check sasl.oauthbearer.jwks.endpoint.url; the broker keeps its previous keys";
+    TokenExpiry = "token_expiry", Warning, 30, "remove expired delegation tokens", SEE_LOG;
+    DirectoryAssignment = "directory_assignment", Warning, 30,
+        "report its replicas' log directories", SEE_LOG;
+    Balancing = "balancing", Warning, 30, "balance the cluster", SEE_LOG;
+}
