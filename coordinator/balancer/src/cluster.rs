@@ -116,6 +116,25 @@ pub struct SetAsideLog {
     pub is_accepted: bool,
 }
 
+/// A read, load or background task that keeps failing on a broker, for one topic or for none.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FailingTask {
+    /// Its stable name. The broker sends the texts too, so that a controller shows tasks that it does not know.
+    pub task: String,
+    /// What it does, to follow "cannot".
+    pub action: String,
+    /// It makes the cluster unhealthy.
+    pub is_error: bool,
+    pub topic: Option<String>,
+    pub partitions: u64,
+    pub cause: String,
+    pub advice: String,
+    /// The command for `advice`, if there is one.
+    pub command: Option<String>,
+    pub failing_ms: Millis,
+}
+
 /// A registered broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Broker {
@@ -158,6 +177,7 @@ pub struct Broker {
     pub outdated_directories: Vec<String>,
     /// A second process has recently tried to use its id.
     pub has_duplicate: bool,
+    pub failing_tasks: Vec<FailingTask>,
     /// Its release, only for the report.
     pub version: Option<String>,
     /// Client traffic, only for the report.

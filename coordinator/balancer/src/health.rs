@@ -5,6 +5,7 @@ mod context;
 mod fixes;
 mod integrity_risks;
 mod moves;
+mod task_risks;
 mod topic_risks;
 
 use std::collections::BTreeMap;
@@ -45,6 +46,7 @@ pub fn report(
     moves::describe(&context, &mut report);
     report.risks = cluster_risks::find(&context, &report);
     report.risks.extend(topic_risks::find(&context));
+    report.risks.extend(cluster.brokers.iter().flat_map(|one| task_risks::find(&context, one)));
     report.risks.sort_by_key(|risk| (risk.severity, risk.kind));
     report
 }

@@ -156,6 +156,7 @@ risk_kinds! {
     MoveStalled = "move_stalled",
     BalancingBlocked = "balancing_blocked",
     BalancingOff = "balancing_off",
+    TaskFailing = "task_failing",
     MirrorFailed = "mirror_failed",
     MirrorError = "mirror_error",
     MirrorLagUnknown = "mirror_lag_unknown",
@@ -181,6 +182,9 @@ pub struct Risk {
     /// The topics that this entry sums up, without the hidden ones.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub other_topics: Vec<String>,
+    /// The task of a [`RiskKind::TaskFailing`], such as `remote_read`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub task: Option<String>,
     /// How many partitions it affects; 0 if it is not about partitions.
     pub partitions: u64,
     pub message: String,
@@ -193,7 +197,8 @@ pub struct Risk {
 
 impl Risk {
     /// Whether it makes the cluster unhealthy: a partition lacks a replica, refuses clients, or has lost
-    /// records without an operator's consent; or a mirror or an Iceberg table is not known to work.
+    /// records without an operator's consent; or a mirror or an Iceberg table is not known to work; or
+    /// a task that clients depend on keeps failing.
     #[must_use]
     pub fn is_failure(&self) -> bool {
         match self.kind {
@@ -207,7 +212,7 @@ impl Risk {
             | RiskKind::MirrorLagUnknown
             | RiskKind::TableFailing
             | RiskKind::TableUnknown => true,
-            RiskKind::RecordsSetAside => self.severity == Severity::Error,
+            RiskKind::RecordsSetAside | RiskKind::TaskFailing => self.severity == Severity::Error,
             _ => false,
         }
     }

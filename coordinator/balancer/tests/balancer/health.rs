@@ -92,11 +92,47 @@ fn every_risk_is_found_and_has_its_fix() {
     let add = "serve -c server.properties --set node.id=4 --set broker.rack=RACK";
     check(BalancingBlocked, add, |one| one.brokers[1].state = BrokerState::Leaving);
     check(BalancingOff, enable, |_| ());
+    check(TaskFailing, "cluster health --watch", |one| {
+        one.brokers[0].failing_tasks = vec![failing(Some("orders"), "no object")];
+    });
     // `ottla_mirroring_model::health` finds and tests these.
     kinds.extend(RiskKind::ALL.iter().filter(|kind| kind.name().starts_with("mirror_")));
     // And `ottla_iceberg_model::health` these.
     kinds.extend(RiskKind::ALL.iter().filter(|kind| kind.name().starts_with("table_")));
     assert_eq!(kinds, RiskKind::ALL);
+}
+
+fn failing(topic: Option<&str>, cause: &str) -> ottla_balancer::FailingTask {
+    ottla_balancer::FailingTask {
+        task: "remote_read".to_owned(),
+        action: "read".to_owned(),
+        is_error: true,
+        topic: topic.map(str::to_owned),
+        partitions: 1,
+        cause: cause.to_owned(),
+        advice: "fix it".to_owned(),
+        command: None,
+        failing_ms: 0,
+    }
+}
+
+#[test]
+fn a_failing_task_is_a_failure_that_names_only_visible_topics() {
+    let mut cluster = healthy();
+    cluster.topics.push(cluster.topics[0].clone());
+    cluster.topics[1].name = "secret".to_owned();
+    cluster.brokers[0].failing_tasks = vec![
+        failing(None, "cannot get secret-1/0.log"),
+        failing(Some("orders"), "no object"),
+        failing(Some("secret"), "no object secret-1/0.log"),
+    ];
+    let mut risks = health(&cluster).risks;
+    risks.retain(|risk| risk.kind == RiskKind::TaskFailing);
+    assert!(!format!("{risks:?}").contains("secret"), "{risks:?}");
+    let subjects: Vec<_> = risks.iter().map(|risk| risk.subject.as_str()).collect();
+    assert_eq!(subjects, ["broker 0", "topic orders", "1 other topic"]);
+    assert_eq!(risks[1].message, "broker 0 cannot read: no object");
+    assert!(risks.iter().all(ottla_balancer::Risk::is_failure));
 }
 
 fn lost(topic: &str) -> ottla_balancer::DamagedRange {
