@@ -35,6 +35,7 @@ use self::exposition::{Exposition, Labels, MetricType};
 pub(crate) use self::exposition::{Format, quality};
 pub(crate) use self::lag::GroupLag;
 use self::rate_window::RateWindow;
+use crate::platform::failures::Task;
 use crate::platform::sockets::join_host_port;
 use crate::services::Services;
 
@@ -128,6 +129,7 @@ fn encode_broker(out: &mut Exposition, services: &Services) {
     let labels = Labels::new(&[("listener", &"all")]);
     out.family(name, MetricType::Gauge, "Open client connections").series(&labels, connections);
     encode_security(out, services);
+    encode_failing_tasks(out, services);
     out.gauge(
         "kafka_log_logmanager_offlinelogdirectorycount",
         "Log directories that failed",
@@ -146,6 +148,17 @@ fn encode_broker(out: &mut Exposition, services: &Services) {
         "Partitions in incremental fetch sessions",
         partitions,
     );
+}
+
+/// Every task has a series even at 0, so that alerts resolve.
+fn encode_failing_tasks(out: &mut Exposition, services: &Services) {
+    let help = "Partitions, topics or directories on which a task of this broker keeps failing";
+    let mut family = out.family("ottla_task_failing", MetricType::Gauge, help);
+    for task in Task::ALL {
+        let severity = if task.is_error() { "error" } else { "warning" };
+        let labels = Labels::new(&[("task", &task.name()), ("severity", &severity)]);
+        family.series(&labels, services.task_failures.of(*task).failing().len());
+    }
 }
 
 fn encode_security(out: &mut Exposition, services: &Services) {

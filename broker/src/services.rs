@@ -42,6 +42,7 @@ use crate::net::client_state::rejected_batches::RejectedBatches;
 use crate::net::limits::ConnectionTable;
 use crate::platform::background::BackgroundThread;
 use crate::platform::clock::Clock;
+use crate::platform::failures::TaskFailures;
 use crate::platform::host::Host;
 use crate::platform::live_config::{Configuration, LiveConfig};
 use crate::platform::log_limiter::LogLimiter;
@@ -75,6 +76,7 @@ pub(crate) struct Services {
     pub(crate) quotas: ClientQuotas,
     pub connections: Arc<ConnectionTable>,
     pub metrics: Arc<Metrics>,
+    pub task_failures: TaskFailures,
     pub topics: Arc<Topics>,
     pub replicas: Arc<Replicas>,
     pub metadata: Arc<MetadataService>,

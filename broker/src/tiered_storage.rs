@@ -5,6 +5,7 @@
 //! storage is disabled, none of its components exist.
 
 mod deleted_topics;
+mod failed_reads;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,13 +17,17 @@ use ottla_replication::partition::{Partition, PartitionRead, ReadPlan};
 use ottla_storage::TimestampedOffset;
 use ottla_tiering::{RemoteReadError, RemoteReader, Tiering};
 
+use self::failed_reads::Request;
 use crate::coordinators::share_partitions::RemoteRecords;
 use crate::platform::clock::Clock;
+use crate::platform::failures::TaskReporter;
 use crate::platform::live_config::LiveConfig;
 use crate::platform::log_limiter::LogLimiter;
 use crate::platform::metrics::Metrics;
+use crate::platform::stop::StopSignal;
 
 pub(crate) use deleted_topics::DeletedTieredTopics;
+pub(crate) use failed_reads::FailedReads;
 
 /// The reader and the upload scheduler of a broker with tiered storage.
 #[derive(Clone, Debug)]
@@ -41,6 +46,7 @@ pub(crate) struct TieredStorage {
     pub(crate) metrics: Arc<Metrics>,
     /// By topic.
     pub(crate) read_errors: LogLimiter<Arc<str>>,
+    pub(crate) failed_reads: FailedReads,
 }
 
 impl TieredStorage {
@@ -71,6 +77,13 @@ impl TieredStorage {
         code
     }
 
+    /// Repeats failed reads until the broker stops, and reports those that keep failing.
+    pub(crate) async fn retry_reads(self: Arc<Self>, failures: TaskReporter, stopping: StopSignal) {
+        if let Ok(reader) = self.reader() {
+            self.failed_reads.run((reader, &self.clock), &failures, stopping).await;
+        }
+    }
+
     fn reader(&self) -> Result<&RemoteReader, ErrorCode> {
         // Tiered topics are rejected if tiered storage is disabled.
         let handles = self.handles.as_ref().ok_or(ErrorCode::OffsetMovedToTieredStorage)?;
@@ -95,6 +108,11 @@ impl TieredStorage {
             Ok(found) => counters.bytes.inc_by(found.read.bytes.into()),
             Err(_) => counters.errors.inc(),
         };
+        match &found {
+            Ok(found) if !found.is_timed_out => self.failed_reads.on_fetched(name, &plan),
+            Err(error) if !error.is_failure() => {}
+            _ => self.failed_reads.add(partition, Request::Fetch(plan), self.clock.now().mono),
+        }
         let found = found.map_err(|error| {
             tracing::debug!(partition = %name, offset = %plan.from, %error, "cannot read from tiered storage");
             self.client_error(partition, &error)
@@ -118,6 +136,9 @@ impl TieredStorage {
     ) -> Result<Option<TimestampedOffset>, ErrorCode> {
         let lookup = self.reader()?.offset_for_time(partition, time, deadline);
         Box::pin(lookup).await.map_err(|error| {
+            if error.is_failure() {
+                self.failed_reads.add(partition, Request::Lookup(time), self.clock.now().mono);
+            }
             if matches!(error, RemoteReadError::Timeout) {
                 self.metrics.tiers.expired_lookups.inc();
             }

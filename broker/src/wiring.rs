@@ -7,6 +7,7 @@
 //!   listeners ──> bootstrap ──> layers ──> Services ──> connections and handlers
 //! ```
 
+mod background;
 mod bootstrap;
 mod layers;
 mod lazy_store;
@@ -72,6 +73,7 @@ use crate::net::frame_pool::FramePool;
 use crate::net::limits::ConnectionTable;
 use crate::platform::background::{BackgroundThread, ThreadPriority};
 use crate::platform::clock::{Clock, SystemClock};
+use crate::platform::failures::{Supervisor, Task, TaskFailures};
 use crate::platform::host::Host;
 use crate::platform::live_config::{Configuration, LiveConfig};
 use crate::platform::log_limiter::LogLimiter;
@@ -315,7 +317,8 @@ impl Broker {
         let metrics = Arc::new(Metrics::new(&api::names()));
         let config = Arc::new(LiveConfig::new(configuration));
         let tier = tier.map(|tier| tier.open(&config, &host_env, &replicas)).transpose()?;
-        let base = BaseLayer { node_id, config, host, clock, random, metrics, stopping };
+        let failures = TaskFailures::new(&clock);
+        let base = BaseLayer { node_id, config, host, clock, random, metrics, failures, stopping };
         let cluster = member.as_ref().map(|member| Arc::clone(&member.cluster));
         let layers = Layers::new(base, (replicas, metadata), cluster, tier, &access);
         let tables = tables::create(&layers, table_store);
@@ -352,7 +355,8 @@ impl Broker {
     /// Starts the schema registry. A broker without its listener takes part too, if another broker has one.
     fn with_registry(mut self, listener: Option<BoundListener>) -> Self {
         let registry = Arc::clone(&self.services.registry);
-        self.tasks.spawn(movable(Arc::clone(&registry).run()));
+        Supervisor::new(&mut self.tasks, &self.services.task_failures)
+            .spawn(Task::SchemaLoad, |failures| movable(Arc::clone(&registry).run(failures)));
         if let Some(listener) = listener {
             self.registry = Some(listener.address);
             let authenticators = self.services.access.authenticators();
@@ -419,38 +423,14 @@ impl Broker {
         services.groups.runtime().start().await;
         services.transactions.runtime().start().await;
         services.share_state.runtime().start().await;
+        if let Some(tiered) = &services.tiered_storage.handles {
+            tiered.tiering.check_replicas().await;
+        }
         for bound in ports {
             tasks.spawn(movable(listener::serve(bound, Arc::clone(services), stopped.clone())));
         }
-        tasks.spawn(movable(Arc::clone(services.groups.runtime()).run_timers(stopped.clone())));
-        tasks.spawn(movable(
-            Arc::clone(services.transactions.runtime()).run_timers(stopped.clone()),
-        ));
-        tasks
-            .spawn(movable(Arc::clone(services.share_state.runtime()).run_timers(stopped.clone())));
-        tasks.spawn(Arc::clone(&services.share_state).prune(stopped.clone()));
-        tasks.spawn(movable(Arc::clone(&services.share_partitions).run(stopped.clone())));
-        tasks.spawn(movable(layers.markers().run(stopped.clone())));
-        tasks.spawn(movable(Arc::clone(&services.balancer).run(stopped.clone())));
-        tasks.spawn(movable(Arc::clone(&services.mirroring).run(stopped.clone())));
-        tasks.spawn(layers.token_expiry().run(stopped.clone()));
-        if let (Some(tiered), Some(backup)) = (&services.tiered_storage.handles, &services.backup) {
-            tiered.tiering.set_purge_queue(Arc::new(layers.deleted_topics(backup)));
-            tiered.tiering.suspend();
-            tasks.spawn(Arc::clone(&tiered.tiering).run(stopped.clone()));
-            tasks.spawn(Arc::clone(backup).run(stopped.clone()));
-        }
-        if let Some(writer) = services.access.take_audit_writer() {
-            let parts = layers.audit_parts(&services.connections);
-            tasks.spawn(writer.run(parts, stopped.clone()));
-        }
-        maintenance::spawn(tasks, layers.maintenance(services.tables.clone()));
-        let (halt, halted) = watch::channel(None);
-        let directories = Arc::new(layers.replica_directories());
-        tasks.spawn(layers.log_dir_moves(&directories).run(stopped.clone()));
-        tasks.spawn(directories.run(stopped.clone()));
-        tasks.spawn(movable(layers.directory_failures().run(halt, early)));
-        self.halted = halted;
+        let mut tasks = Supervisor::new(tasks, &layers.base.failures);
+        self.halted = background::spawn_all(&mut tasks, layers, services, early);
         self.log_start();
         self
     }
@@ -704,6 +684,7 @@ fn services(
         quotas: ClientQuotas::new(config),
         connections: Arc::new(ConnectionTable::new(quotas::windows(config))),
         metrics: Arc::clone(&base.metrics),
+        task_failures: base.failures.clone(),
         topics: Arc::clone(&layers.topics),
         replicas: Arc::clone(&layers.replicas),
         metadata: Arc::clone(&layers.metadata),

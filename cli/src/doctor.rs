@@ -8,6 +8,7 @@
 mod config_drift;
 mod connectivity;
 mod controllers;
+mod failing_tasks;
 mod handshake;
 mod identity;
 mod object_store;
@@ -110,7 +111,7 @@ impl StepTimer {
 impl Step {
     /// Whether clients fail if this step does.
     fn is_needed_by_clients(&self) -> bool {
-        !self.is_stale && self.step != object_store::BACKUP_STEP
+        !self.is_stale && ![object_store::BACKUP_STEP, failing_tasks::STEP].contains(&self.step)
     }
 
     fn fix(mut self, fix: impl Into<String>) -> Self {
@@ -151,6 +152,7 @@ pub(crate) async fn run(context: &Context, args: &DoctorArgs) -> Result<Report, 
                 steps.extend(settings::check(&client, &view).await);
                 steps.extend(object_store::check_access(&client).await);
                 steps.extend(object_store::check_backup(&client, &view).await);
+                steps.extend(Box::pin(failing_tasks::check(&client)).await);
                 if let Some(topic) = &args.write {
                     steps.push(Box::pin(check_round_trip(&client, topic, &context.settings)).await);
                 }

@@ -12,6 +12,7 @@ use ottla_broker_metadata::service::MetadataService;
 use ottla_broker_metadata::topics::Topics;
 use ottla_coordinator::metadata::{LOST_DIRECTORY, MetadataDelta, MetadataImage};
 use ottla_platform::clock::Clock;
+use ottla_platform::failures::{Subject, TaskReporter};
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::{NodeId, PartitionId, TopicPartition, Uuid};
 use ottla_replication::replicas::Replicas;
@@ -35,6 +36,7 @@ pub struct ReplicaDirectories {
     pub topics: Arc<Topics>,
     pub controller_client: Arc<ControllerClient>,
     pub clock: Clock,
+    pub failures: TaskReporter,
 }
 
 impl ReplicaDirectories {
@@ -78,7 +80,9 @@ impl ReplicaDirectories {
         }
         let command = ControllerCommand::AssignDirectories { replicas };
         loop {
-            match self.controller_client.submit(&command, COMMAND_TIMEOUT).await {
+            let response = self.controller_client.submit(&command, COMMAND_TIMEOUT).await;
+            self.failures.record(&Subject::Broker, &response);
+            match response {
                 Ok(CommandResponse::Refused { code, message }) => {
                     tracing::error!(
                         code,

@@ -62,6 +62,9 @@ pub(crate) struct ReplicaReport {
     pub(crate) voters: Vec<i32>,
     /// The replica's own key, and those of the voters. Earlier releases send neither.
     pub(crate) keys: Option<(u128, Vec<u128>)>,
+    /// The end of the records in tiered storage, if the replica found that it lacks some of them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) missing_up_to: Option<i64>,
     /// During a change of voters: the two sets, as positions in `voters`. Earlier releases do not send it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) joint: Vec<Vec<usize>>,
@@ -81,6 +84,10 @@ impl ReplicaReport {
             last: status.last,
             last_epoch: last_epoch.ok().flatten().map(LeaderEpoch::get),
             log_end: status.log_end.get(),
+            missing_up_to: group
+                .partition()
+                .newer_list()
+                .and_then(|list| Some(list.missing_up_to?.get())),
             committed: status.committed.get(),
             is_complete: status.is_complete,
             voters: voters.iter().map(|voter| voter.node.0).collect(),
@@ -119,6 +126,13 @@ impl Reports {
     /// The running replica with the latest entry. What is left of a truncated log is as good as any other.
     pub(crate) fn best(&self, state: &PartitionImage) -> Option<(NodeId, &ReplicaReport)> {
         self.running(state).max_by_key(|(_, replica)| (replica.last, replica.is_complete))
+    }
+
+    /// The end of the records in tiered storage, if even the best replica lacks some of them.
+    pub(crate) fn missing_up_to(&self, state: &PartitionImage) -> Option<i64> {
+        let last = self.best(state)?.1.last;
+        let mut best = self.running(state).filter(|(_, replica)| replica.last == last);
+        best.find_map(|(_, replica)| replica.missing_up_to)
     }
 
     /// The voters that the best replica knows.

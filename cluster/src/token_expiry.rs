@@ -8,6 +8,7 @@ use std::sync::Arc;
 use ottla_broker_metadata::service::MetadataService;
 use ottla_coordinator::metadata::RemoveExpiredTokens;
 use ottla_platform::clock::Clock;
+use ottla_platform::failures::{Subject, TaskReporter};
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::stop::StopSignal;
 
@@ -25,7 +26,7 @@ pub struct TokenExpiry {
 
 impl TokenExpiry {
     /// Checks periodically until the broker stops.
-    pub async fn run(self, mut stopping: StopSignal) {
+    pub async fn run(self, failures: TaskReporter, mut stopping: StopSignal) {
         let settings = self.config.get().broker.security.delegation.clone();
         let Some(interval) = settings.map(|settings| settings.check_interval) else { return };
         while stopping.pause(&self.clock, interval).await.is_continue() {
@@ -36,9 +37,12 @@ impl TokenExpiry {
             if !is_controller
                 || !image.security().tokens().values().any(|token| token.is_expired(now))
             {
+                failures.clear(&Subject::Broker);
                 continue;
             }
-            match self.metadata.submit(RemoveExpiredTokens { now }).await {
+            let removed = self.metadata.submit(RemoveExpiredTokens { now }).await;
+            failures.record(&Subject::Broker, &removed);
+            match removed {
                 Ok(count) => tracing::info!(count, "removed expired delegation tokens"),
                 Err(code) => tracing::warn!(%code, "cannot remove expired delegation tokens yet"),
             }

@@ -4,6 +4,7 @@
 //! which topics exist. A log that cannot be opened is reported and returns KAFKA_STORAGE_ERROR; the other
 //! logs are served.
 
+mod failures;
 mod missed_removals;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +20,7 @@ use ottla_coordinator::group::DeletedTopic;
 use ottla_coordinator::metadata::{
     ConfigResource, MetadataDelta, MetadataImage, PartitionImage, TopicImage, topic_name,
 };
+use ottla_platform::failures::{Subject, Task, TaskFailures};
 use ottla_platform::host::Host;
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::metrics::Metrics;
@@ -47,6 +49,7 @@ pub struct TopicLoader {
     pub host: Host,
     pub random: Arc<RandomSource>,
     pub metrics: Arc<Metrics>,
+    pub failures: TaskFailures,
     pub replicas: Arc<Replicas>,
     pub topics: Arc<Topics>,
     /// `None` on a standalone node.
@@ -94,6 +97,7 @@ impl TopicLoader {
     /// Applies a metadata change.
     async fn apply(self: Arc<Self>, change: ImageChange<'_>) {
         let ImageChange { image, delta, unseen, before_restart, now } = change;
+        self.forget_removed_failures(image, delta);
         for removed in &delta.deleted_topics {
             self.remove(removed.id, now).await;
         }
@@ -129,6 +133,8 @@ impl TopicLoader {
                 tracing::error!(
                     "opening partition logs panicked; the topics concerned are not served"
                 );
+                let subject = Subject::Other("topic_load".to_owned());
+                self.failures.of(Task::Background).fail(&subject, &"it has panicked");
                 return;
             };
             loaded
@@ -188,7 +194,9 @@ impl TopicLoader {
         }
         let values =
             |resource| image.configs(resource).map(|values| (**values).clone()).unwrap_or_default();
-        if let Err(error) = self.config.set_dynamic(values(&default), values(&own)) {
+        let applied = self.config.set_dynamic(values(&default), values(&own));
+        self.failures.of(Task::BrokerConfig).record(&Subject::Broker, &applied);
+        if let Err(error) = applied {
             tracing::error!(%error, "cannot apply all dynamic broker configs");
         }
         if let Some(cluster) = &self.cluster {
@@ -203,7 +211,9 @@ impl TopicLoader {
         let mut topics = Vec::new();
         for topic in changed.iter().filter_map(|id| image.topic_by_id(*id)) {
             let overrides = image.topic_configs(&topic.name).map(|configs| (**configs).clone());
-            match configuration.topic(&overrides.unwrap_or_default()) {
+            let config = configuration.topic(&overrides.unwrap_or_default());
+            self.load_failures().record(&Subject::Topic(Arc::clone(&topic.name)), &config);
+            match config {
                 Ok(mut config) => {
                     self.report_conflicts(topic, &config);
                     // As in Kafka, internal topics are not tiered: coordinators read them from the disk.
@@ -308,7 +318,7 @@ impl TopicLoader {
         let known = self.topics.by_id(topic.id);
         let settings = log_settings(&config, &self.config.get().broker);
         let may_have_backup = self.config.get().broker.remote.store.is_some()
-            && config.cleanup_policy.compact
+            && (config.cleanup_policy.compact || config.tier.is_some())
             && !topic_name::is_internal(&topic.name);
         let mut slots = Vec::with_capacity(topic.partitions.len());
         let (mut specs, mut removed) = (Vec::new(), Vec::new());
@@ -394,13 +404,16 @@ impl TopicLoader {
                 .is_some_and(|before| used_page_cache(before, &name.topic, self.me));
         if was_unsynced && let Err(error) = self.replicas.check_unsynced_records(&name, topic) {
             tracing::error!(partition = %name, %error, "partition is not served yet: cannot write to the replica journal");
+            self.load_failures().fail(&Subject::partition(&name), &error);
             return PartitionSlot::Waiting;
         }
         if let Some(unassigned) = self.replicas.partition(&name) {
             // It is assigned again before its removal.
             unassigned.reconfigure(new.settings.clone(), new.durability, new.epoch);
         }
-        let partition = match self.replicas.open_unflushed(new, now) {
+        let opened = self.replicas.open_unflushed(new, now);
+        self.record_open(&name, &opened);
+        let partition = match opened {
             Ok(partition) => partition,
             Err(error) => return failed_slot(&name, known, &error),
         };
@@ -410,6 +423,7 @@ impl TopicLoader {
             Ok(false) => PartitionSlot::Waiting,
             Err(error) => {
                 tracing::error!(partition = %name, %error, "partition is not served");
+                self.load_failures().fail(&Subject::partition(&name), &error);
                 PartitionSlot::Offline
             }
         }

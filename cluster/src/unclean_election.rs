@@ -95,7 +95,7 @@ pub async fn elect(
     .collect()
 }
 
-/// Whether the partition has a leader that a majority of its voters can follow.
+/// Whether the partition has a leader that a majority of its voters can follow, and that takes writes.
 fn has_working_leader(
     leaders: &Leaders,
     key: PartitionRef,
@@ -105,6 +105,7 @@ fn has_working_leader(
     let id = group_of(key);
     let has_no_group = state.replicas.len() == 1 && reports.best(state).is_none();
     leaders.view(id.topic, id.partition, state).leader.is_some()
+        && reports.missing_up_to(state).is_none()
         && (has_no_group || reports.quorum(state).can_have_leader(true))
 }
 

@@ -10,7 +10,7 @@ impl KafkaError for PartitionError {
         match self {
             // The client refreshes its metadata on this code and learns that the topic is gone.
             Self::Deleted(_) | Self::NotLeader(_) => ErrorCode::NotLeaderOrFollower,
-            Self::Offline(_) | Self::Suspended(_) | Self::Repairing(_) => {
+            Self::Offline(_) | Self::Suspended(_) | Self::Repairing(_) | Self::BehindStore(_) => {
                 ErrorCode::KafkaStorageError
             }
             Self::FencedEpoch { .. } => ErrorCode::FencedLeaderEpoch,

@@ -16,6 +16,7 @@ mod damage;
 mod flushing;
 pub(crate) mod group;
 mod health;
+mod newer_list;
 mod read;
 mod rebuild;
 pub(crate) mod relocation;
@@ -48,6 +49,7 @@ use parking_lot::RwLock;
 
 pub use acknowledged::PendingFlush;
 pub use damage::UnrepairedRange;
+pub use newer_list::NewerList;
 pub use remote::{RemoteState, RemoteStateError, UploadLag, UploadRange, UploadSource};
 pub use submission::{AckLevel, Outcome, Proposal, Submission};
 pub use watches::WatchGuard;
@@ -112,6 +114,11 @@ pub enum PartitionError {
     /// `KAFKA_STORAGE_ERROR` (56), which clients retry.
     #[error("{0}; they are being repaired from another replica")]
     Repairing(Box<Damage>),
+    #[error(
+        "{0} takes no writes, because tiered storage is ahead of it, as after a restore of its disks; \
+         see `ottla cluster health`"
+    )]
+    BehindStore(TopicPartition),
     /// `NOT_LEADER_OR_FOLLOWER` (6).
     #[error("this broker does not lead {0}")]
     NotLeader(TopicPartition),
@@ -147,6 +154,7 @@ struct State {
     watches: Watches,
     /// The remote state that the replicas agree on.
     remote: Option<RemoteState>,
+    newer_list: Option<NewerList>,
 }
 
 /// A partition of which this node has a replica.
@@ -246,6 +254,7 @@ impl Partition {
                 commit_rule,
                 watches: Watches::default(),
                 remote: None,
+                newer_list: None,
             }),
             leader: Mutex::new(leader),
             stall: stall::Stall::default(),

@@ -45,7 +45,7 @@ pub(crate) use group_log::GroupLog;
 pub use group_log::{Clock, LeadershipListener, OnDamage};
 pub use journal::Journal;
 pub use membership::RemovedVoters;
-pub use reidentify::{BackupCheck, ElectedLog, LocalLog, NewFormation};
+pub use reidentify::{BackupCheck, ElectedLog, LocalLog, NewFormation, UploadedLog};
 pub use replica_state::EntryId;
 pub use role::Leadership;
 pub use rpc::notify_driver_of_changes;

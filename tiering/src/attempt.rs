@@ -18,7 +18,6 @@ use crate::error::TieringError;
 use crate::orphans::read_deadline;
 use crate::partition_view::PartitionView;
 use crate::policy::TieringPolicy;
-use crate::segment_lists::ListLoader;
 use crate::upload::{Uploaded, check_length, upload};
 
 /// A step that this task has announced, and its progress.
@@ -171,13 +170,8 @@ async fn append_to_list(
     step: Step,
     segment: &Segment,
 ) -> Result<PreparedList, TieringError> {
-    let lists = ListLoader {
-        store: &*context.store,
-        topic_id: current.topic_id(),
-        partition: current.partition(),
-    };
     let mut list = match current.upload_state.list {
-        Some(id) => lists.list(id).await?,
+        Some(id) => current.lists(context).list(id).await?,
         None => SegmentList { start: segment.from, ..SegmentList::default() },
     };
     let page = list.push(segment.clone(), step.id)?;

@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicBool;
 
 use ottla_object_store::ObjectStore;
 use ottla_platform::clock::Clock;
+use ottla_platform::failures::TaskFailures;
 use ottla_platform::host::{BlockingTaskFailed, Host};
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::metrics::{Metrics, TopicTierMetrics};
@@ -16,12 +17,15 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::rate_limit::RateLimiter;
+use crate::reader::RemoteReader;
 use crate::stats::TieringStats;
 
 /// Shared by all partitions.
 #[derive(Debug)]
 pub(crate) struct TieringContext {
     pub(crate) store: Arc<dyn ObjectStore>,
+    pub(crate) reader: RemoteReader,
+    pub(crate) failures: TaskFailures,
     pub(crate) config: Arc<LiveConfig>,
     pub(crate) clock: Clock,
     pub(crate) host: Host,

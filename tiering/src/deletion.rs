@@ -19,7 +19,7 @@ use crate::context::TieringContext;
 use crate::error::TieringError;
 use crate::partition_view::PartitionView;
 use crate::policy::TieringPolicy;
-use crate::segment_lists::{ListLoader, SegmentCursor};
+use crate::segment_lists::SegmentCursor;
 use crate::stats::DeleteLag;
 
 /// The maximum number of segments removed by one change of the list. It drops at most one page.
@@ -38,11 +38,8 @@ pub(crate) struct SegmentDeleter {
     retry_at: MonoTime,
     /// When to check again after there was nothing to delete.
     idle_until: MonoTime,
-}
-
-fn lists<'a>(context: &'a TieringContext, current: &PartitionView) -> ListLoader<'a> {
-    let (topic_id, partition) = (current.topic_id(), current.partition());
-    ListLoader { store: &*context.store, topic_id, partition }
+    /// Why the store rejected the last delete, if it did.
+    rejection: Option<StoreError>,
 }
 
 /// The offset below which records can no longer be read.
@@ -81,6 +78,11 @@ impl SegmentDeleter {
         retention.evaluate(oldest.bytes, oldest.max_timestamp) != RetentionOutcome::Keep
     }
 
+    /// Why expired segments stay in the store, although the rounds succeed.
+    pub(crate) const fn rejection(&self) -> Option<&StoreError> {
+        self.rejection.as_ref()
+    }
+
     fn may_delete(&self, now: MonoTime, current: &PartitionView) -> bool {
         now >= self.retry_at && current.upload_state.can_free_capacity()
     }
@@ -105,10 +107,10 @@ impl SegmentDeleter {
         else {
             return Ok(None);
         };
-        let list = lists(context, current).list(id).await?;
+        let list = current.lists(context).list(id).await?;
         let lag = delete_lag(&list, below);
         context.stats.set_delete_lag(current.leader.name(), lag);
-        let mut cursor = SegmentCursor::new(&list, lists(context, current));
+        let mut cursor = SegmentCursor::new(&list, current.lists(context));
         let (mut removed, mut first_kept) = (Vec::new(), cursor.next().await?);
         while let Some(segment) =
             first_kept.take_if(|segment| segment.to <= below && removed.len() < SEGMENTS_PER_STEP)
@@ -149,9 +151,9 @@ impl SegmentDeleter {
         else {
             return Ok(None);
         };
-        let list = lists(context, current).list(id).await?;
+        let list = current.lists(context).list(id).await?;
         // Expired segments that could not be deleted do not count.
-        let mut cursor = SegmentCursor::starting_at(&list, lists(context, current), current.start);
+        let mut cursor = SegmentCursor::starting_at(&list, current.lists(context), current.start);
         let bytes = current.source.bytes + cursor.remaining_bytes().await?;
         let mut retention = Retention::new(rules.limits, bytes, context.wall());
         let mut start = None;
@@ -181,6 +183,7 @@ impl SegmentDeleter {
             let all = join_all(batch.iter().map(|segment| delete(context, segment))).await;
             let Some(error) = all.into_iter().find_map(Result::err) else {
                 deleted += batch.len();
+                self.rejection = None;
                 continue;
             };
             counters.errors.inc();
@@ -192,6 +195,7 @@ impl SegmentDeleter {
                 partition = %current.leader.name(), %error,
                 "the object store rejects deleting expired segments; uploads and reads continue"
             );
+            self.rejection = Some(error);
             break;
         }
         Ok(deleted)

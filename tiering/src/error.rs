@@ -4,6 +4,7 @@
 
 use ottla_object_store::{StoreError, StoreErrorKind};
 use ottla_platform::host::BlockingTaskFailed;
+use ottla_protocol::model::Offset;
 use ottla_replication::partition::{PartitionError, RemoteStateError};
 use ottla_tiering_model::segment_list::OutOfOrder;
 use ottla_tiering_model::{FormatError, ManifestError};
@@ -32,6 +33,11 @@ pub enum TieringError {
     Vanished(String),
     #[error("the segment list does not match the partition's remote state: {0}")]
     Order(#[from] OutOfOrder),
+    #[error(
+        "the object store has records up to offset {0} that this log lacks, as after a restore of its \
+         disks; writes would reuse their offsets"
+    )]
+    BehindStore(Offset),
     #[error("the segment is too large for an index: {0}")]
     Size(#[from] std::num::TryFromIntError),
     #[error(transparent)]

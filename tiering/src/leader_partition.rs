@@ -7,8 +7,9 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use ottla_protocol::model::{Now, Offset, TopicPartition, Uuid};
 use ottla_replication::partition::{
-    Partition, PartitionError, RemoteState, RemoteStateError, UploadRange, UploadSource,
+    NewerList, Partition, PartitionError, RemoteState, RemoteStateError, UploadRange, UploadSource,
 };
+use ottla_storage::{LogRead, Verification};
 
 /// A partition that this broker leads, or led a moment ago. Methods that may block on disk I/O are called on
 /// a disk thread.
@@ -18,6 +19,12 @@ pub(crate) trait LeaderPartition: Send + Sync {
     fn is_leader(&self) -> bool;
     /// The first offset on this disk.
     fn local_start(&self) -> Offset;
+    fn log_end(&self) -> Offset;
+    /// The first batch with records in `from..to`, committed or not. Blocks on disk I/O.
+    fn first_batch(&self, from: Offset, to: Offset) -> Result<LogRead, PartitionError>;
+    fn newer_list(&self) -> Option<NewerList>;
+    /// See [`Partition::set_newer_list`]. Blocks on disk I/O.
+    fn set_newer_list(&self, list: Option<NewerList>);
     /// Rolls the active segment if it is as old as `age` or `segment.ms`. Blocks on disk I/O.
     fn roll_for_upload(&self, age: Option<Duration>, now: Now) -> Result<(), PartitionError>;
     /// The segments that may be uploaded. Blocks on disk I/O.
@@ -46,6 +53,22 @@ impl LeaderPartition for Partition {
 
     fn local_start(&self) -> Offset {
         self.watermarks().local_start
+    }
+
+    fn log_end(&self) -> Offset {
+        Self::log_end(self)
+    }
+
+    fn first_batch(&self, from: Offset, to: Offset) -> Result<LogRead, PartitionError> {
+        self.read_stored(from, to.min(Self::log_end(self)), 1, Verification::Load)
+    }
+
+    fn newer_list(&self) -> Option<NewerList> {
+        Self::newer_list(self)
+    }
+
+    fn set_newer_list(&self, list: Option<NewerList>) {
+        Self::set_newer_list(self, list);
     }
 
     fn roll_for_upload(&self, age: Option<Duration>, now: Now) -> Result<(), PartitionError> {

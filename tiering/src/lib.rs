@@ -14,6 +14,8 @@
 //! with a random id, the step's objects and a new segment list are written, and the next remote state refers
 //! to that list. A new leader that finds another leader's step deletes its orphans. So a broker may crash or
 //! pause at any moment, and list and store eventually agree.
+//!
+//! Before its first step, a leader makes sure that the store has no newer list than its remote state knows.
 
 mod attempt;
 mod context;
@@ -32,6 +34,7 @@ mod scheduler;
 mod segment_lists;
 mod stats;
 mod status;
+mod store_check;
 mod upload;
 mod worker;
 
@@ -44,3 +47,4 @@ pub use reader::{RemoteRead, RemoteReadError, RemoteReader, RemoteReaderParts};
 pub use scheduler::{Tiering, TieringParts};
 pub use stats::{DeleteLag, ThrottleStats};
 pub use status::{TierStatus, tier_status};
+pub use store_check::Continuation;

@@ -7,13 +7,14 @@ use std::sync::Arc;
 
 use ottla_platform::host::Host;
 use ottla_protocol::model::{Offset, PartitionId, Uuid};
-use ottla_replication::partition::{RemoteState, UploadSource};
+use ottla_replication::partition::{NewerList, RemoteState, UploadSource};
 use ottla_tiering_model::UploadState;
 use ottla_tiering_model::names;
 
 use crate::context::TieringContext;
 use crate::error::TieringError;
 use crate::leader_partition::LeaderPartition;
+use crate::segment_lists::ListLoader;
 
 /// The partition's state as the current round sees it.
 pub(crate) struct PartitionView {
@@ -75,6 +76,23 @@ impl PartitionView {
         self.leader.name().partition
     }
 
+    pub(crate) fn lists<'a>(&self, context: &'a TieringContext) -> ListLoader<'a> {
+        let (topic_id, partition) = (self.topic_id(), self.partition());
+        ListLoader { store: &*context.store, topic_id, partition }
+    }
+
+    /// Tells the partition how it compares with the store.
+    pub(crate) async fn set_newer_list(&self, list: Option<NewerList>) -> Result<(), TieringError> {
+        let leader = Arc::clone(&self.leader);
+        Ok(self.host.run_blocking(move || leader.set_newer_list(list)).await?)
+    }
+
+    /// The working copy as a remote state of this generation.
+    pub(crate) fn to_state(&self, generation: u64) -> RemoteState {
+        let upload_state = self.upload_state.encode();
+        RemoteState { generation, start: self.start, uploaded: self.uploaded, upload_state }
+    }
+
     /// The store directory for new segments.
     pub(crate) fn segments_dir(&self) -> String {
         names::segments_dir(&self.leader.name().topic, self.topic_id(), self.partition())
@@ -84,12 +102,7 @@ impl PartitionView {
     ///
     /// After an error the outcome is unknown; the next round reloads the state.
     pub(crate) async fn commit(&mut self) -> Result<(), TieringError> {
-        let state = RemoteState {
-            generation: self.next_generation(),
-            start: self.start,
-            uploaded: self.uploaded,
-            upload_state: self.upload_state.encode(),
-        };
+        let state = self.to_state(self.next_generation());
         let (leader, local) = (Arc::clone(&self.leader), state.clone());
         match self.host.run_blocking(move || leader.commit_state_locally(&local)).await? {
             Some(done) => done?,

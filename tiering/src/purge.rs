@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 
 use futures_util::future::{BoxFuture, join_all};
 use ottla_object_store::ObjectStore;
+use ottla_platform::failures::{Subject, Task};
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{MonoTime, PartitionId, TopicName, Uuid};
@@ -147,6 +148,7 @@ async fn purge_due(
     let (pending, mut done) = (queue.pending(), Vec::new());
     let ids: BTreeSet<Uuid> = pending.iter().map(|topic| topic.id).collect();
     empty.retain(|id, _| ids.contains(id));
+    let mut failed = Vec::new();
     for topic in pending {
         let now = context.clock.now().mono;
         let since = empty.get(&topic.id).copied();
@@ -161,6 +163,7 @@ async fn purge_due(
             }
             Err(error) => {
                 tracing::warn!(topic = %topic.name, %error, "cannot purge the objects of a deleted topic; will retry");
+                failed.push((Subject::Topic(topic.name), error.to_string()));
             }
         }
     }
@@ -168,5 +171,7 @@ async fn purge_due(
         && let Err(error) = queue.mark_purged(done).await
     {
         tracing::debug!(?error, "cannot record that deleted topics were purged; will retry");
+        failed.push((Subject::Broker, error.to_string()));
     }
+    context.failures.of(Task::TopicPurge).record_round(failed);
 }

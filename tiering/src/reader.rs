@@ -35,11 +35,11 @@ use ottla_object_store::ObjectStore;
 use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
 use ottla_platform::live_config::LiveConfig;
-use ottla_protocol::model::{MonoTime, Offset, Timestamp, Uuid};
+use ottla_protocol::model::{MonoTime, Offset, PartitionId, Timestamp, Uuid};
 use ottla_replication::partition::{Isolation, Partition, ReadPlan};
 use ottla_storage::fs::FileSystem;
 use ottla_storage::{AbortedTxn, LogRead, LogSlice, MinOneBatch, TimestampedOffset};
-use ottla_tiering_model::Segment;
+use ottla_tiering_model::{ListId, Segment};
 
 use crate::stats::ThrottleStats;
 use block_cache::{Block, BlockCache, BlockId};
@@ -184,6 +184,19 @@ impl RemoteReader {
         }
     }
 
+    /// The first batch in `offsets` according to `list`, which need not be the partition's current list.
+    pub(crate) async fn first_batch(
+        &self,
+        (topic_id, partition): (Uuid, PartitionId),
+        list: ListId,
+        offsets: Range<Offset>,
+    ) -> Result<LogRead, RemoteReadError> {
+        let Range { start, end: uploaded } = offsets;
+        let remote = RemoteLog { topic_id, partition, start, uploaded, list: Some(list) };
+        let (isolation, min_one) = (Isolation::ReadUncommitted, MinOneBatch::Yes);
+        self.0.read(&remote, &ReadPlan { from: start, bytes_max: 1, isolation, min_one }).await
+    }
+
     /// The number of store requests that are in flight or waiting for a permit.
     #[must_use]
     pub fn requests(&self) -> usize {
@@ -222,6 +235,10 @@ impl ReaderInner {
                 break;
             }
             let Some(segment) = self.segment(remote, at).await? else { break };
+            if segment.from >= remote.uploaded {
+                // A newer list, whose earlier segments have expired.
+                break;
+            }
             let end = segment.to;
             let min_one = if read.is_empty() { plan.min_one } else { MinOneBatch::No };
             let Some((batches, found)) =

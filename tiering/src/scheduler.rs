@@ -4,6 +4,9 @@
 //! concurrently up to a limit for each kind, with backoff after failures. `crate::worker` implements a round.
 //! Invariants: a partition runs one round at a time; shutdown does not wait for running rounds.
 
+mod replicas;
+mod reporting;
+
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -14,6 +17,7 @@ use ottla_broker_metadata::topics::{TopicEntry, Topics};
 use ottla_config::tiered_storage::RetryConfig;
 use ottla_object_store::ObjectStore;
 use ottla_platform::clock::Clock;
+use ottla_platform::failures::TaskFailures;
 use ottla_platform::host::Host;
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::metrics::Metrics;
@@ -33,16 +37,23 @@ use crate::outage::OutageBackoff;
 use crate::policy::TieringPolicy;
 use crate::purge::{self, PurgeQueue};
 use crate::rate_limit::RateLimiter;
+use crate::reader::RemoteReader;
 use crate::stats::{DeleteLag, ThrottleStats, TieringStats};
 use crate::worker::{PartitionWorker, RoundKind, RoundOutcome};
 
 /// The number of partitions checked concurrently. A check needs brief disk I/O.
 const CHECKS_MAX: usize = 8;
+/// The number of partitions that are compared with the store concurrently, which takes one small request.
+const VERIFICATIONS_MAX: usize = 32;
+/// How soon a replica that is behind the store is looked at again: it takes no writes as the leader.
+const BEHIND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The constructor arguments of `Tiering`.
 #[derive(Debug)]
 pub struct TieringParts {
     pub store: Arc<dyn ObjectStore>,
+    pub reader: RemoteReader,
+    pub failures: TaskFailures,
     pub topics: Arc<Topics>,
     pub config: Arc<LiveConfig>,
     pub host: Host,
@@ -59,15 +70,30 @@ pub struct Tiering {
     topics: Arc<Topics>,
     purge_queue: OnceLock<Arc<dyn PurgeQueue>>,
     wake: Notify,
+    /// The replicas that were behind the store at startup, and have not caught up yet.
+    behind: parking_lot::Mutex<Vec<Arc<Partition>>>,
 }
 
 impl Tiering {
     #[must_use]
     pub fn new(parts: TieringParts) -> Arc<Self> {
-        let TieringParts { store, topics, config, host, clock, random, node, metrics } = parts;
+        let TieringParts {
+            store,
+            reader,
+            failures,
+            topics,
+            config,
+            host,
+            clock,
+            random,
+            node,
+            metrics,
+        } = parts;
         let (rate_limiter, stats) = (RateLimiter::default(), TieringStats::default());
         let context = TieringContext {
             store,
+            reader,
+            failures,
             config,
             clock,
             host,
@@ -83,6 +109,7 @@ impl Tiering {
             topics,
             purge_queue: OnceLock::new(),
             wake: Notify::new(),
+            behind: parking_lot::Mutex::default(),
         })
     }
 
@@ -164,6 +191,7 @@ impl Tiering {
             let limit = |kind| match kind {
                 _ if self.is_suspended() => 0,
                 RoundKind::Check => CHECKS_MAX,
+                RoundKind::Verify => VERIFICATIONS_MAX,
                 RoundKind::Upload => remote.uploads_max as usize,
                 RoundKind::Delete => remote.deletions_max as usize,
             };
@@ -185,6 +213,7 @@ impl Tiering {
                     let now = self.context.clock.now().mono;
                     match ended {
                         Ok((id, (worker, result))) => {
+                            scheduler.report(&self.context.failures, id, &worker, &result);
                             scheduler.on_finished(id, worker, result, now, backoff)
                         }
                         Err(error) if error.is_cancelled() => scheduler.on_aborted(error.id(), now),
@@ -223,7 +252,10 @@ impl Tiering {
         // Their new leader reports the delete lag from now on.
         scheduler
             .retain(&found, |name| self.context.stats.set_delete_lag(name, DeleteLag::default()));
-        interval
+        scheduler.forget_failures(&self.context.failures);
+        let mut behind = self.behind.lock();
+        behind.retain(|one| one.health().may_read() && one.newer_list().is_some());
+        if behind.is_empty() { interval } else { interval.min(BEHIND_INTERVAL) }
     }
 }
 
@@ -233,6 +265,9 @@ fn key_of(topic: &TopicEntry, partition: &Partition) -> PartitionKey {
 
 /// Whether a partition with tiered storage disabled still has objects in the store.
 fn has_remote_objects(partition: &Partition) -> bool {
+    if partition.newer_list().is_some() {
+        return true;
+    }
     let state = partition.remote_state();
     state.is_some_and(|state| {
         UploadState::decode(&state.upload_state)
@@ -352,7 +387,7 @@ impl Scheduler {
         now: MonoTime,
         limit: impl Fn(RoundKind) -> usize,
     ) -> Option<ScheduledRound> {
-        let kinds = [RoundKind::Check, RoundKind::Delete, RoundKind::Upload];
+        let kinds = [RoundKind::Check, RoundKind::Verify, RoundKind::Delete, RoundKind::Upload];
         let free = kinds.into_iter().filter(|kind| self.has_free_slot(*kind, &limit));
         free.collect::<Vec<_>>().into_iter().find_map(|kind| self.next_of_kind(kind, now))
     }
@@ -423,7 +458,8 @@ impl Scheduler {
         self.track_outage((id, kind), &key, &result, now, &backoff);
         let Some(entry) = self.entries.get_mut(&key) else { return };
         entry.worker = Some(worker);
-        if kind != RoundKind::Check && result.is_ok() {
+        let is_idle = matches!(result, Ok(RoundOutcome::Idle | RoundOutcome::Finished));
+        if is_idle || (kind != RoundKind::Check && result.is_ok()) {
             entry.failures = 0;
         }
         let next = match result {

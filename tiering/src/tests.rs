@@ -9,6 +9,7 @@ mod failing;
 mod leaders;
 mod paging;
 mod partition;
+mod restored;
 
 use std::future::Future;
 use std::pin::pin;
@@ -21,12 +22,14 @@ use futures_util::poll;
 use ottla_config::ConfigLayers;
 use ottla_object_store::memory::MemoryStore;
 use ottla_platform::clock::{Clock, ManualClock};
+use ottla_platform::failures::TaskFailures;
 use ottla_platform::host::{Host, NetworkFuture, SimulatedListener, SimulatedNetwork};
 use ottla_platform::live_config::{Configuration, LiveConfig};
 use ottla_platform::metrics::Metrics;
 use ottla_platform::random::RandomSource;
 use ottla_platform::stream::ByteStream;
 use ottla_protocol::model::NodeId;
+use ottla_storage::fs::memory::MemoryFileSystem;
 use ottla_tiering_model::retention::RetentionLimits;
 use ottla_tiering_model::upload_policy::UploadPolicy;
 
@@ -35,6 +38,7 @@ use crate::error::TieringError;
 use crate::leader_partition::LeaderPartition;
 use crate::policy::TieringPolicy;
 use crate::rate_limit::RateLimiter;
+use crate::reader::{RemoteReader, RemoteReaderParts};
 use crate::stats::TieringStats;
 use crate::worker::{PartitionWorker, RoundKind, RoundOutcome};
 
@@ -65,11 +69,23 @@ impl SimulatedNetwork for NoNetwork {
 /// The context of a broker that uses this store client.
 fn test_context(store: &Arc<MemoryStore>, clock: &Arc<ManualClock>, seed: u64) -> TieringContext {
     let configuration = Configuration::from_layers(ConfigLayers::default()).expect("defaults");
+    let (config, clock) = (Arc::new(LiveConfig::new(configuration)), Arc::clone(clock) as Clock);
+    let host = Host::Simulated(Arc::new(NoNetwork));
+    let reader = RemoteReader::new(RemoteReaderParts {
+        store: Arc::clone(store) as _,
+        clock: Arc::clone(&clock),
+        host: host.clone(),
+        config: Arc::clone(&config),
+        files: Arc::new(MemoryFileSystem::new()),
+        cache_dir: "/cache".into(),
+    });
     TieringContext {
         store: Arc::clone(store) as _,
-        config: Arc::new(LiveConfig::new(configuration)),
-        clock: Arc::clone(clock) as Clock,
-        host: Host::Simulated(Arc::new(NoNetwork)),
+        reader: reader.expect("a cache in memory"),
+        failures: TaskFailures::new(&clock),
+        config,
+        clock,
+        host,
         random: Arc::new(RandomSource::seeded(seed)),
         node: NodeId(1),
         metrics: Arc::new(Metrics::new(&[])),
@@ -86,11 +102,12 @@ async fn step(
     leader: &Arc<dyn LeaderPartition>,
     rules: &TieringPolicy,
 ) -> Result<bool, TieringError> {
-    let RoundOutcome::Next(kind) =
-        worker.run_round(context, leader, rules, RoundKind::Check).await?
-    else {
-        return Ok(false);
-    };
+    let mut checked = worker.run_round(context, leader, rules, RoundKind::Check).await?;
+    if checked == RoundOutcome::Next(RoundKind::Verify) {
+        worker.run_round(context, leader, rules, RoundKind::Verify).await?;
+        checked = worker.run_round(context, leader, rules, RoundKind::Check).await?;
+    }
+    let RoundOutcome::Next(kind) = checked else { return Ok(false) };
     assert_ne!(kind, RoundKind::Check, "the check has just run");
     worker
         .run_round(context, leader, rules, kind)

@@ -2,10 +2,12 @@
 //!
 //! A check round rolls the active segment if that is due, and picks the next round. Upload rounds and delete
 //! rounds alternate. The scheduler decides when rounds run.
+//! Invariant: a worker writes and deletes no object until it has compared its remote state with the store.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_object_store::StoreError;
 use ottla_protocol::model::MonoTime;
 use ottla_tiering_model::UploadState;
 use ottla_tiering_model::upload_state::StepKind;
@@ -18,6 +20,7 @@ use crate::leader_partition::LeaderPartition;
 use crate::orphans::{OrphanCleaner, upload_deadline};
 use crate::partition_view::PartitionView;
 use crate::policy::TieringPolicy;
+use crate::store_check::{LogMatch, find_newer};
 use crate::upload::validate_local;
 
 /// How long to wait before rereading corrupt local records.
@@ -28,6 +31,8 @@ const CORRUPTION_BACKOFF: Duration = Duration::from_secs(10 * 60);
 pub(crate) enum RoundKind {
     /// Determines which work is due, without store requests.
     Check,
+    /// Compares the remote state with the store's newest segment list.
+    Verify,
     Upload,
     /// Deletes objects, and reads the segment list to find expired segments.
     Delete,
@@ -51,6 +56,15 @@ pub(crate) enum RoundOutcome {
     Finished,
 }
 
+/// Whether this leader has compared its remote state with the store.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Verification {
+    #[default]
+    Pending,
+    Failed,
+    Done,
+}
+
 /// A partition's in-memory state between rounds. It may be lost at any time.
 #[derive(Debug, Default)]
 pub(crate) struct PartitionWorker {
@@ -61,6 +75,7 @@ pub(crate) struct PartitionWorker {
     corrupt_retry_at: Option<MonoTime>,
     /// Uploads and deletions alternate when both are due.
     has_deleted: bool,
+    verification: Verification,
 }
 
 impl PartitionWorker {
@@ -85,6 +100,11 @@ impl PartitionWorker {
         result
     }
 
+    /// See [`SegmentDeleter::rejection`].
+    pub(crate) const fn rejected_deletion(&self) -> Option<&StoreError> {
+        self.deleter.rejection()
+    }
+
     async fn try_round(
         &mut self,
         context: &TieringContext,
@@ -99,12 +119,26 @@ impl PartitionWorker {
             roll(context, leader, rules).await?;
         }
         let mut current = PartitionView::load(context, leader).await?;
-        if !rules.is_tiered && !current.has_remote_state() {
+        let is_behind = leader.newer_list().is_some();
+        if !rules.is_tiered && !current.has_remote_state() && !is_behind {
             return Ok(RoundOutcome::Finished);
+        }
+        if kind == RoundKind::Verify {
+            self.verification = Verification::Failed;
+            verify(context, &mut current, rules).await?;
+            self.verification = Verification::Done;
+            return Ok(RoundOutcome::Next(RoundKind::Check));
+        }
+        if is_behind || self.verification != Verification::Done {
+            if !is_behind && self.verification == Verification::Failed {
+                // An outage must not keep retention from freeing the disks.
+                expire_all(context, &mut current, rules).await?;
+            }
+            return Ok(RoundOutcome::Next(RoundKind::Verify));
         }
         self.reconcile(context, &mut current, rules).await?;
         match kind {
-            RoundKind::Check => self.check(context, &mut current, rules).await,
+            RoundKind::Check | RoundKind::Verify => self.check(context, &mut current, rules).await,
             RoundKind::Upload => self.upload(context, &mut current, rules).await,
             RoundKind::Delete => self.delete(context, &mut current, rules).await,
         }
@@ -117,10 +151,7 @@ impl PartitionWorker {
         rules: &TieringPolicy,
     ) -> Result<RoundOutcome, TieringError> {
         let is_ending = !rules.is_tiered || current.upload_state.is_disabling;
-        if !is_ending && current.start < current.uploaded && all_expired(context, current, rules) {
-            current.start = current.uploaded;
-            current.commit().await?;
-        }
+        expire_all(context, current, rules).await?;
         if let Some(attempt) = &self.attempt {
             return Ok(RoundOutcome::Next(RoundKind::for_step(&attempt.step.kind)));
         }
@@ -260,6 +291,59 @@ impl PartitionWorker {
         self.attempt = None;
         Ok(RoundOutcome::Next(RoundKind::Check))
     }
+}
+
+/// Advances the start offset past all remote segments if they have expired, without a store request.
+async fn expire_all(
+    context: &TieringContext,
+    current: &mut PartitionView,
+    rules: &TieringPolicy,
+) -> Result<(), TieringError> {
+    let is_ending = !rules.is_tiered || current.upload_state.is_disabling;
+    if !is_ending && current.start < current.uploaded && all_expired(context, current, rules) {
+        current.start = current.uploaded;
+        current.commit().await?;
+    }
+    Ok(())
+}
+
+/// Adopts a newer segment list if the log has its records, and otherwise stops the partition's writes.
+async fn verify(
+    context: &TieringContext,
+    current: &mut PartitionView,
+    rules: &TieringPolicy,
+) -> Result<(), TieringError> {
+    let Some(stored) = find_newer(context, current).await? else {
+        return current.set_newer_list(None).await;
+    };
+    if current.leader.newer_list().is_none() {
+        // First, so that the log does not grow while it is compared.
+        current.set_newer_list(Some(stored.as_newer_list(None))).await?;
+    }
+    let log = stored.compare(context, current).await?;
+    if log != LogMatch::Complete && rules.is_tiered {
+        current.set_newer_list(Some(stored.as_newer_list(Some(log)))).await?;
+        return Err(TieringError::BehindStore(stored.last.to));
+    }
+    // The list may be that of a cluster that has replaced this one.
+    context.store.verify().await?;
+    let start = current.start;
+    stored.apply_to(context, current).await?;
+    if !rules.is_tiered {
+        // The operator has asked to delete the uploaded records, and to keep the local ones.
+        current.start = current.leader.local_start().max(start);
+        current.uploaded = current.start;
+        current.upload_state.is_disabling = true;
+    }
+    // Only a commit on top of the loaded generation shows that this is still the leader, so there is no jump.
+    // Later lists must sort after this one.
+    current.commit().await?;
+    while current.next_generation() <= stored.id.generation {
+        current.commit().await?;
+    }
+    tracing::warn!(partition = %current.leader.name(), uploaded = %current.uploaded,
+        "continuing from a newer segment list in the object store");
+    Ok(())
 }
 
 /// Closes the active segment once its records are due in the object store.

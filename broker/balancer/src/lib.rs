@@ -12,6 +12,7 @@
 
 mod admin;
 mod compaction;
+mod failing_tasks;
 mod history;
 mod integrity;
 mod probes;
@@ -38,6 +39,7 @@ use ottla_broker_metadata::topics::Topics;
 use ottla_iceberg_model::status::TableStatus;
 use ottla_mirroring_model::admin::MirrorStatus;
 use ottla_platform::clock::Clock;
+use ottla_platform::failures::TaskFailures;
 use ottla_platform::host::Host;
 use ottla_platform::live_config::LiveConfig;
 use ottla_protocol::error_code::ErrorCode;
@@ -78,6 +80,7 @@ pub struct BalancerParts {
     pub backup_age_max: Duration,
     pub mirrors: MirrorStatuses,
     pub tables: TableStatuses,
+    pub failures: TaskFailures,
     pub config: Arc<LiveConfig>,
     pub clock: Clock,
     pub host: Host,

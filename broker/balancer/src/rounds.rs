@@ -12,6 +12,7 @@ use ottla_balancer::{Blocker, BlockerKind, BrokerId, add_leaderless_names};
 use ottla_broker_cluster::Cluster;
 use ottla_config::balance::BalanceMode;
 use ottla_coordinator::metadata::{AdminState, CompleteRemoval, MetadataImage};
+use ottla_platform::failures::{Subject, TaskReporter};
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::NodeId;
@@ -49,11 +50,16 @@ fn log_new_blockers(blockers: &[Blocker], logged: &mut LoggedBlockers) {
 
 impl Balancer {
     /// Runs until the broker stops. On a standalone broker it ends at once.
-    pub fn run(self: Arc<Self>, mut stopping: StopSignal) -> BoxFuture<'static, ()> {
+    pub fn run(
+        self: Arc<Self>,
+        failures: TaskReporter,
+        mut stopping: StopSignal,
+    ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let Some(cluster) = &self.parts.cluster else { return };
             let mut changes = cluster.controller_changes();
             loop {
+                failures.clear(&Subject::Broker);
                 let term = *changes.borrow_and_update();
                 let term_ended = async { changes.wait_for(|now| *now != term).await.is_ok() };
                 // A step may be cancelled: commands run to their end, and the groups finish voter changes.
@@ -61,13 +67,13 @@ impl Balancer {
                     biased;
                     () = stopping.stopped() => return,
                     goes_on = term_ended => if !goes_on { return },
-                    () = Box::pin(self.run_term(cluster)), if term.is_local => {}
+                    () = Box::pin(self.run_term(cluster, &failures)), if term.is_local => {}
                 }
             }
         })
     }
 
-    async fn run_term(self: &Arc<Self>, cluster: &Cluster) {
+    async fn run_term(self: &Arc<Self>, cluster: &Cluster, failures: &TaskReporter) {
         let (clock, metadata) = (&self.parts.clock, &self.parts.metadata);
         *self.history.lock().await = History::new(planner_time(clock));
         *self.report.lock() = None;
@@ -81,6 +87,9 @@ impl Balancer {
             let interval =
                 if is_busy { config.interval.min(BUSY_INTERVAL) } else { config.interval };
             let is_due = has_acted || (is_busy && planned_for != Some(image.end()));
+            if !is_enabled {
+                failures.clear(&Subject::Broker);
+            }
             if !is_due {
                 tokio::select! {
                     biased;
@@ -89,7 +98,9 @@ impl Balancer {
                 }
             }
             let began = clock.now().mono;
-            has_acted = self.round(cluster, &mut logged).await.unwrap_or_else(|code| {
+            let result = self.round(cluster, &mut logged).await;
+            failures.record(&Subject::Broker, &result);
+            has_acted = result.unwrap_or_else(|code| {
                 tracing::debug!(%code, "a round of balancing failed");
                 false
             });

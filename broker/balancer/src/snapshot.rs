@@ -140,6 +140,11 @@ impl<'a> Sources<'a> {
                 .map(|status| status.outdated_directories.clone())
                 .unwrap_or_default(),
             has_duplicate: self.statuses.values().any(|status| status.duplicates.contains(&id.0)),
+            failing_tasks: self
+                .statuses
+                .get(&id)
+                .map(|status| status.failing_tasks.clone())
+                .unwrap_or_default(),
             relays_for: self
                 .statuses
                 .iter()

@@ -10,7 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use ottla_balancer::{
-    DamagedRange, Disk, DiskFault, Millis, Quorum, ScrubStatus, SetAsideLog, Voter, VoterProblem,
+    DamagedRange, Disk, DiskFault, FailingTask, Millis, Quorum, ScrubStatus, SetAsideLog, Voter,
+    VoterProblem,
 };
 use ottla_broker_cluster::{Cluster, NODE_STATUS};
 use ottla_coordinator::metadata::{PartitionImage, Release};
@@ -23,7 +24,7 @@ use ottla_replication::raft::{EntryId, FollowerProgress, Group, GroupId, Replica
 use ottla_storage::log_dir::SetAsideCause;
 use serde::{Deserialize, Serialize};
 
-use crate::{Balancer, BalancerParts, integrity, millis};
+use crate::{Balancer, BalancerParts, failing_tasks, integrity, millis};
 
 const MEASURE_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The body of a status call that first tests the disks. Earlier releases ignore it.
@@ -69,6 +70,8 @@ pub(crate) struct NodeStatus {
     pub(crate) outdated_directories: Vec<String>,
     /// The node ids for which it has rejected a second process.
     pub(crate) duplicates: BTreeSet<i32>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) failing_tasks: Vec<FailingTask>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -145,6 +148,7 @@ impl NodeStatus {
                 .collect(),
             alive: alive.into_iter().map(|node| node.0).collect(),
             backup_age_ms: parts.backup_age.as_ref().map(|age| millis(age())),
+            failing_tasks: failing_tasks::summarize(&parts.failures, parts.clock.now().mono),
             hanging_directories: parts.replicas.hanging_directories(),
             failed_directories: parts.replicas.offline_directories().len(),
             lists_only_itself: parts

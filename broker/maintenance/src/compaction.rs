@@ -6,6 +6,7 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use ottla_platform::failures::RoundFailures;
 use ottla_platform::memory::MemoryBudgets;
 use ottla_protocol::model::{MonoTime, Now, TopicPartition};
 use ottla_storage::cleaner::range::CompactionSettings;
@@ -21,6 +22,16 @@ pub(super) fn run(context: &Maintenance, is_backoff_over: bool) {
         is_backoff_over
             && context.replicas.compact_one(settings, memory, context.clock.now(), budget)
     });
+}
+
+/// The logs of compacted topics that the cleaner skips after an error.
+pub(super) fn failures(context: &Maintenance) -> RoundFailures {
+    let mut failed = context.replicas.compaction_failures();
+    failed.retain(|(subject, _)| {
+        let topic = subject.topic().and_then(|name| context.topics.by_name(name));
+        topic.is_some_and(|topic| topic.config.cleanup_policy.compact)
+    });
+    failed
 }
 
 /// Cleans the selected logs as if the time were `then`, ignoring the minimum dirty ratio and tables.

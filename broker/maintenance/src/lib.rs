@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use ottla_broker_metadata::topics::Topics;
 use ottla_platform::clock::Clock;
+use ottla_platform::failures::{RoundFailures, Subject, Supervisor, Task, TaskReporter};
 use ottla_platform::host::Host;
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::random::RandomSource;
@@ -31,6 +32,9 @@ const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How soon a requested compaction that had to wait is attempted again.
 const REQUEST_RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How soon a step that failed runs again, so that health shows its current state.
+const FAILED_STEP_INTERVAL: Duration = Duration::from_secs(15);
 
 /// How often the log directories are probed.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -61,40 +65,52 @@ pub struct Maintenance {
     pub stopping: StopSignal,
 }
 
-/// A step of maintenance: blocking work.
-type Step = fn(&Maintenance);
+/// A step of maintenance: blocking work, which returns everything that failed.
+type Step = fn(&Maintenance) -> RoundFailures;
 
 /// Starts all periodic work; it ends with the broker.
-pub fn spawn(tasks: &mut JoinSet<()>, context: Maintenance) {
+pub fn spawn(tasks: &mut Supervisor<'_>, context: Maintenance) {
     let context = Arc::new(context);
     if !context.replicas.is_volatile() {
-        tasks.spawn(movable(monitor_disks(Arc::clone(&context))));
+        tasks.spawn_self_reporting("disk_monitor", movable(monitor_disks(Arc::clone(&context))));
     }
-    tasks.spawn(movable(scrubber::run(Arc::clone(&context))));
+    tasks.spawn(Task::Scrub, |failures| movable(scrubber::run(Arc::clone(&context), failures)));
     let config = context.config.get();
     let log = &config.broker.log;
     context.replicas.set_min_free(log.min_free_bytes);
     let interval = log.recovery_checkpoint_interval;
     let schedule = Schedule { first: interval.min(FIRST_CHECKPOINT_DELAY), interval };
-    tasks.spawn(periodic(Arc::clone(&context), schedule, checkpoint_recovery_points));
-    let steps: Vec<(Duration, Step)> = vec![
-        (log.start_offset_checkpoint_interval, checkpoint_log_starts),
-        (log.producer_id_expiration_check_interval, expire_producers),
-        (REMOVAL_INTERVAL, remove_deleted),
-        (FLUSH_INTERVAL, flush_due),
-        (PROBE_INTERVAL, probe_directories),
-        (LATE_TRANSACTION_INTERVAL, late_transactions::report),
+    spawn_step(tasks, &context, Task::RecoveryCheckpoint, schedule, checkpoint_recovery_points);
+    let steps: Vec<(Task, Duration, Step)> = vec![
+        (Task::LogStartCheckpoint, log.start_offset_checkpoint_interval, checkpoint_log_starts),
+        (Task::ProducerExpiry, log.producer_id_expiration_check_interval, expire_producers),
+        (Task::FileRemoval, REMOVAL_INTERVAL, remove_deleted),
+        (Task::Flush, FLUSH_INTERVAL, flush_due),
+        (Task::DiskProbe, PROBE_INTERVAL, probe_directories),
+        (Task::TransactionCheck, LATE_TRANSACTION_INTERVAL, check_transactions),
     ];
     if log.cleaner.enabled {
-        tasks.spawn(compact_periodically(Arc::clone(&context)));
+        tasks.spawn(Task::Compaction, |failures| {
+            compact_periodically(Arc::clone(&context), failures)
+        });
     }
-    for (interval, step) in steps {
+    for (task, interval, step) in steps {
         let schedule = Schedule { first: interval, interval };
-        tasks.spawn(periodic(Arc::clone(&context), schedule, step));
+        spawn_step(tasks, &context, task, schedule, step);
     }
     let first = log.initial_task_delay.min(log.retention_check_interval);
     let schedule = Schedule { first, interval: log.retention_check_interval };
-    tasks.spawn(periodic(context, schedule, apply_retention));
+    spawn_step(tasks, &context, Task::Retention, schedule, apply_retention);
+}
+
+fn spawn_step(
+    tasks: &mut Supervisor<'_>,
+    context: &Arc<Maintenance>,
+    task: Task,
+    schedule: Schedule,
+    step: Step,
+) {
+    tasks.spawn(task, |failures| periodic(Arc::clone(context), schedule, step, failures));
 }
 
 /// When a step runs.
@@ -123,7 +139,7 @@ async fn await_new_hang(replicas: &Replicas, known: usize) {
 
 /// Starts the idle cleaner threads after each backoff. `log.cleaner.backoff.ms` is dynamic, so it is read
 /// while waiting.
-async fn compact_periodically(context: Arc<Maintenance>) {
+async fn compact_periodically(context: Arc<Maintenance>, failures: TaskReporter) {
     let (mut stopping, mut last) = (context.stopping.clone(), context.clock.now().mono);
     let left = |last| {
         context
@@ -151,7 +167,7 @@ async fn compact_periodically(context: Arc<Maintenance>) {
         if is_due || is_requested() {
             while running.try_join_next().is_some() {}
             for _ in running.len()..compaction::threads(&context) {
-                running.spawn(compact(Arc::clone(&context), is_due));
+                running.spawn(compact(Arc::clone(&context), is_due, failures.clone()));
             }
             running.join_next().await;
         }
@@ -163,26 +179,41 @@ async fn compact_periodically(context: Arc<Maintenance>) {
     while running.join_next().await.is_some() {}
 }
 
-async fn compact(context: Arc<Maintenance>, is_due: bool) {
+async fn compact(context: Arc<Maintenance>, is_due: bool, failures: TaskReporter) {
     let host = context.host.clone();
-    if host.run_blocking(move || compaction::run(&context, is_due)).await.is_err() {
+    let run = move || {
+        compaction::run(&context, is_due);
+        compaction::failures(&context)
+    };
+    failures.record_round(host.run_blocking(run).await.unwrap_or_else(|_| {
         tracing::error!("the log cleaner panicked; it runs again after its backoff");
-    }
+        panicked()
+    }));
+}
+
+fn panicked() -> RoundFailures {
+    vec![(Subject::Broker, "it has panicked".to_owned())]
 }
 
 /// The next run may begin, for the other disks, while one waits for a hanging disk.
-async fn periodic(context: Arc<Maintenance>, schedule: Schedule, step: Step) {
+async fn periodic(
+    context: Arc<Maintenance>,
+    schedule: Schedule,
+    step: Step,
+    failures: TaskReporter,
+) {
     let mut stopping = context.stopping.clone();
     let mut pause = schedule.first;
     let mut blocked = JoinSet::new();
     while stopping.pause(&context.clock, pause).await.is_continue() {
-        pause = schedule.interval;
-        let worker = Arc::clone(&context);
+        let (worker, reporter) = (Arc::clone(&context), failures.clone());
         let (host, hanging) = (context.host.clone(), context.replicas.hanging_directories());
         let mut run = Box::pin(async move {
-            if host.run_blocking(move || step(&worker)).await.is_err() {
+            let failed = host.run_blocking(move || step(&worker)).await;
+            reporter.record_round(failed.unwrap_or_else(|_| {
                 tracing::error!("a maintenance task panicked; it runs again at its next interval");
-            }
+                panicked()
+            }));
         });
         tokio::select! {
             biased;
@@ -192,41 +223,54 @@ async fn periodic(context: Arc<Maintenance>, schedule: Schedule, step: Step) {
             }
         }
         while blocked.try_join_next().is_some() {}
+        pause = schedule.interval;
+        if failures.has_failures() {
+            pause = pause.min(FAILED_STEP_INTERVAL);
+        }
     }
     // Logs are closed only after every run has ended.
     while blocked.join_next().await.is_some() {}
 }
 
-fn apply_retention(context: &Maintenance) {
+fn apply_retention(context: &Maintenance) -> RoundFailures {
     context.replicas.ensure_space_to_delete();
-    context.replicas.apply_retention(context.clock.now());
+    context.replicas.apply_retention(context.clock.now())
 }
 
-fn checkpoint_recovery_points(context: &Maintenance) {
-    context.replicas.checkpoint_recovery_points();
+fn checkpoint_recovery_points(context: &Maintenance) -> RoundFailures {
+    context.replicas.checkpoint_recovery_points()
 }
 
-fn checkpoint_log_starts(context: &Maintenance) {
-    context.replicas.checkpoint_log_starts();
+fn checkpoint_log_starts(context: &Maintenance) -> RoundFailures {
+    context.replicas.checkpoint_log_starts()
 }
 
-fn expire_producers(context: &Maintenance) {
+fn check_transactions(context: &Maintenance) -> RoundFailures {
+    late_transactions::report(context);
+    Vec::new()
+}
+
+fn expire_producers(context: &Maintenance) -> RoundFailures {
     context.replicas.expire_producers(context.clock.now());
+    Vec::new()
 }
 
-fn remove_deleted(context: &Maintenance) {
-    context.replicas.remove_deleted_segments(context.clock.now());
-    remove_deleted_partitions(context);
+fn remove_deleted(context: &Maintenance) -> RoundFailures {
+    let mut failed = context.replicas.remove_deleted_segments(context.clock.now());
+    failed.extend(remove_deleted_partitions(context));
+    failed
 }
 
-fn remove_deleted_partitions(context: &Maintenance) {
+fn remove_deleted_partitions(context: &Maintenance) -> RoundFailures {
     let default_delay = context.config.get().broker.log.delete_delay;
-    context.replicas.remove_deleted_partitions(context.clock.now(), default_delay);
+    context.replicas.remove_deleted_partitions(context.clock.now(), default_delay)
 }
 
-fn probe_directories(context: &Maintenance) {
+/// A directory that fails the probe goes offline, which health reports.
+fn probe_directories(context: &Maintenance) -> RoundFailures {
     context.replicas.probe_directories();
     refresh_free_space(context);
+    Vec::new()
 }
 
 fn refresh_free_space(context: &Maintenance) {
@@ -240,6 +284,6 @@ fn refresh_free_space(context: &Maintenance) {
     context.replicas.refresh_space();
 }
 
-fn flush_due(context: &Maintenance) {
-    context.replicas.flush_due(context.clock.now());
+fn flush_due(context: &Maintenance) -> RoundFailures {
+    context.replicas.flush_due(context.clock.now())
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_platform::background::{BackgroundThread, ThreadPriority};
+use ottla_platform::failures::{Subject, TaskReporter};
 use ottla_platform::host::Host;
 use ottla_protocol::model::Offset;
 use ottla_replication::partition::Partition;
@@ -26,15 +27,17 @@ struct Scrubber {
     context: Arc<Maintenance>,
     thread: BackgroundThread,
     saved: Instant,
+    failures: TaskReporter,
 }
 
 /// Runs until the broker stops.
-pub(crate) async fn run(context: Arc<Maintenance>) {
+pub(crate) async fn run(context: Arc<Maintenance>, failures: TaskReporter) {
     let mut stopping = context.stopping.clone();
     let mut scrubber = Scrubber {
         context,
         thread: BackgroundThread::new(ThreadPriority::Low),
         saved: Instant::now(),
+        failures,
     };
     tokio::select! {
         biased;
@@ -49,6 +52,15 @@ impl Scrubber {
         let scrub = context.replicas.scrub();
         context.replicas.load_scrub_state();
         loop {
+            self.failures.retain(|subject| match subject {
+                Subject::Partition(name) => {
+                    context.replicas.partition(name).is_some_and(|one| one.health().may_read())
+                }
+                _ => true,
+            });
+            if self.failures.failure(&Subject::Broker).is_some() {
+                self.save().await;
+            }
             let interval = context.config.get().broker.log.scrub_interval;
             let wait = scrub.state.lock().time_to_next(
                 interval,
@@ -79,8 +91,9 @@ impl Scrubber {
             let Some(partition) = replicas.partition(&name) else { continue };
             // Later records are for the next pass, or a busy partition would never end.
             let end = partition.log_end();
+            self.failures.clear(&Subject::partition(&name));
             while offset < end
-                && let Some(next) = self.verify_segment(&partition, offset, &mut pass).await
+                && let Some(next) = self.verify_or_report(&partition, offset, &mut pass).await
             {
                 offset = next.max(offset.next());
                 pass.position = Some((name.clone(), offset));
@@ -110,7 +123,9 @@ impl Scrubber {
     }
 
     async fn save(&mut self) {
-        self.on_disk(Replicas::save_scrub_state).await;
+        if let Some(saved) = self.on_disk(Replicas::save_scrub_state).await {
+            self.failures.record(&Subject::Broker, &saved);
+        }
         self.saved = Instant::now();
     }
 
@@ -122,17 +137,42 @@ impl Scrubber {
         self.context.host.run_blocking(move || work(&replicas)).await.ok()
     }
 
-    /// Returns where the next segment begins; `None` if the replica is out of service, which health reports.
-    async fn verify_segment(
+    /// Returns where the next segment begins. The next pass is days away, so an error is retried at once.
+    async fn verify_or_report(
         &self,
         partition: &Arc<Partition>,
         offset: Offset,
         pass: &mut ScrubPass,
     ) -> Option<Offset> {
+        let mut verified = self.verify_segment(partition, offset, pass).await?;
+        if verified.is_err() {
+            verified = self.verify_segment(partition, offset, pass).await?;
+        }
+        // Health has its own report of a replica that is out of service or damaged.
+        let is_reported = || partition.known_damage().is_none_or(|damage| !damage.is_empty());
+        if let Err(cause) = &verified
+            && partition.health().may_write()
+            && !is_reported()
+        {
+            self.failures.fail(&Subject::partition(partition.name()), cause);
+        }
+        verified.ok()
+    }
+
+    /// `None` if the pass has been replaced, or the broker stops.
+    async fn verify_segment(
+        &self,
+        partition: &Arc<Partition>,
+        offset: Offset,
+        pass: &mut ScrubPass,
+    ) -> Option<Result<Offset, String>> {
         let (first, last) = (Arc::clone(partition), Arc::clone(partition));
         let begin =
             move |_: &Replicas| first.begin_inspection(offset).inspect(Inspection::drop_page_cache);
-        let mut inspection = self.on_disk(begin).await?.ok()?;
+        let mut inspection = match self.on_disk(begin).await? {
+            Ok(inspection) => inspection,
+            Err(error) => return Some(Err(error.to_string())),
+        };
         self.throttle(SEGMENT_BYTES_MIN, Instant::now()).await;
         while !inspection.is_done() {
             let (began, step) =
@@ -141,7 +181,10 @@ impl Scrubber {
                 Host::System => self.thread.execute(step).await?,
                 Host::Simulated(_) => step(),
             };
-            let bytes = bytes.inspect_err(|error| partition.report_log_error(error)).ok()?;
+            let bytes = match bytes.inspect_err(|error| partition.report_log_error(error)) {
+                Ok(bytes) => bytes,
+                Err(error) => return Some(Err(error.to_string())),
+            };
             inspection = rest;
             pass.verified_bytes += bytes;
             self.publish(pass)?;
@@ -153,7 +196,7 @@ impl Scrubber {
             // The replica's health or the repair task reports the result.
             drop(last.finish_inspection(inspection));
         };
-        self.on_disk(finish).await.map(|()| end)
+        self.on_disk(finish).await.map(|()| Ok(end))
     }
 
     async fn throttle(&self, bytes: u64, began: Instant) {

@@ -27,6 +27,7 @@ use crate::cluster::controller_client::ControllerClient;
 use crate::cluster::leaders::Leaders;
 use crate::net::limits::ConnectionTable;
 use crate::platform::clock::Clock;
+use crate::platform::failures::{Subject, TaskReporter};
 use crate::platform::stop::StopSignal;
 
 /// The maximum number of lines per write. As records they are far below a topic's batch size limit.
@@ -57,6 +58,7 @@ pub(crate) enum OpenSink {
 /// The services that the writer needs, mainly to produce to a topic.
 #[derive(Debug)]
 pub(crate) struct WriterParts {
+    pub(crate) failures: TaskReporter,
     pub(crate) leaders: Arc<Leaders>,
     pub(crate) commands: Arc<ControllerClient>,
     pub(crate) requests: Arc<BrokerClient>,
@@ -173,6 +175,7 @@ impl AuditWriter {
                 topic.append(lines, stop).await
             }
         };
+        parts.failures.record(&Subject::Broker, &written);
         self.record_write(written, count, lost);
         lines.clear();
     }
@@ -224,6 +227,7 @@ impl Topic<'_> {
         let mut has_warned = false;
         loop {
             let Err(reason) = self.send(lines).await else { return Ok(()) };
+            self.means.failures.fail(&Subject::Broker, &reason);
             if stop.pause(self.clock, RETRY_BACKOFF).await.is_break() {
                 return Err(reason);
             }

@@ -34,6 +34,7 @@ use crate::cluster::start::{self, JoinParts, JoinedCluster};
 use crate::cluster::{Cluster, groups, unassigned};
 use crate::metadata::service::{MetadataParts, MetadataService};
 use crate::platform::clock::flush_options;
+use crate::platform::failures::{Supervisor, Task};
 use crate::platform::host::Host;
 use crate::platform::live_config::Configuration;
 use crate::platform::memory::{self, MemoryBudgets};
@@ -260,7 +261,8 @@ fn spawn_repairer(layers: &Layers, tasks: &mut JoinSet<()>) {
         host: layers.base.host.clone(),
         clock: Arc::clone(&layers.base.clock),
     };
-    tasks.spawn(movable(repairer.run(layers.base.stopping.clone())));
+    Supervisor::new(tasks, &layers.base.failures)
+        .spawn_self_reporting("repair", movable(repairer.run(layers.base.stopping.clone())));
 }
 
 async fn start_standalone(
@@ -311,7 +313,8 @@ async fn join_cluster(
     // is loaded.
     let clients: Arc<Services> = Arc::clone(services);
     let _first = edge.set(clients);
-    tasks.spawn(movable(Arc::clone(&membership).run()));
+    Supervisor::new(tasks, &layers.base.failures)
+        .spawn_self_reporting("membership", movable(Arc::clone(&membership).run()));
     Ok(Some(membership))
 }
 
@@ -319,39 +322,65 @@ async fn join_cluster(
 fn spawn_cluster_tasks(layers: &Layers, cluster: &Arc<Cluster>, tasks: &mut JoinSet<()>) {
     let (metadata, commands) = (&layers.metadata, &layers.commands);
     let (clock, stopping) = (&layers.base.clock, &layers.base.stopping);
-    tasks.spawn(movable(Arc::clone(metadata).follow(stopping.clone())));
-    tasks.spawn(movable(Arc::clone(&layers.controller).run(stopping.clone())));
-    tasks.spawn(movable(groups::run_members(
-        Arc::clone(cluster),
-        Arc::clone(metadata),
-        Arc::clone(commands),
-        Arc::clone(clock),
-        stopping.clone(),
-    )));
-    tasks.spawn(movable(groups::lost_entries::run(
-        Arc::clone(cluster),
-        Arc::clone(metadata),
-        Arc::clone(clock),
-        stopping.clone(),
-    )));
-    tasks.spawn(movable(unassigned::run(Arc::clone(cluster), Arc::clone(clock), stopping.clone())));
+    let mut tasks = Supervisor::new(tasks, &layers.base.failures);
+    tasks.spawn(Task::MetadataLog, |failures| {
+        movable(Arc::clone(metadata).follow(failures, stopping.clone()))
+    });
+    tasks.spawn_self_reporting(
+        "controller",
+        movable(Arc::clone(&layers.controller).run(stopping.clone())),
+    );
+    tasks.spawn_self_reporting(
+        "replica_sets",
+        movable(groups::run_members(
+            Arc::clone(cluster),
+            Arc::clone(metadata),
+            Arc::clone(commands),
+            Arc::clone(clock),
+            stopping.clone(),
+        )),
+    );
+    tasks.spawn_self_reporting(
+        "lost_entries",
+        movable(groups::lost_entries::run(
+            Arc::clone(cluster),
+            Arc::clone(metadata),
+            Arc::clone(clock),
+            stopping.clone(),
+        )),
+    );
+    tasks.spawn_self_reporting(
+        "unassigned_replicas",
+        movable(unassigned::run(Arc::clone(cluster), Arc::clone(clock), stopping.clone())),
+    );
     let leaderships = cluster.peers.leaderships().subscribe();
     let groups_here = Arc::clone(layers.groups.runtime());
-    tasks.spawn(movable(groups_here.follow_leadership(leaderships.clone(), stopping.clone())));
+    tasks.spawn_self_reporting(
+        "group_leadership",
+        movable(groups_here.follow_leadership(leaderships.clone(), stopping.clone())),
+    );
     let transactions_here = Arc::clone(layers.transactions.runtime());
-    tasks
-        .spawn(movable(transactions_here.follow_leadership(leaderships.clone(), stopping.clone())));
+    tasks.spawn_self_reporting(
+        "transaction_leadership",
+        movable(transactions_here.follow_leadership(leaderships.clone(), stopping.clone())),
+    );
     let shares_here = Arc::clone(layers.share_state.runtime());
-    tasks.spawn(movable(shares_here.follow_leadership(leaderships, stopping.clone())));
+    tasks.spawn_self_reporting(
+        "share_leadership",
+        movable(shares_here.follow_leadership(leaderships, stopping.clone())),
+    );
     if let Some(every) = layers.base.config.get().broker.node.leader_rebalance {
         let (cluster, leaders) = (Arc::clone(cluster), Arc::clone(&layers.leaders));
-        tasks.spawn(movable(groups::rebalance_leaders(
-            cluster,
-            leaders,
-            Arc::clone(clock),
-            every,
-            stopping.clone(),
-        )));
+        tasks.spawn_self_reporting(
+            "leader_rebalance",
+            movable(groups::rebalance_leaders(
+                cluster,
+                leaders,
+                Arc::clone(clock),
+                every,
+                stopping.clone(),
+            )),
+        );
     }
 }
 

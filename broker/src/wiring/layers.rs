@@ -40,6 +40,7 @@ use crate::metadata::service::MetadataService;
 use crate::metadata::topics::Topics;
 use crate::net::limits::ConnectionTable;
 use crate::platform::clock::Clock;
+use crate::platform::failures::{Task, TaskFailures, TaskReporter};
 use crate::platform::host::Host;
 use crate::platform::live_config::LiveConfig;
 use crate::platform::log_limiter::LogLimiter;
@@ -47,7 +48,7 @@ use crate::platform::metrics::Metrics;
 use crate::platform::random::RandomSource;
 use crate::platform::stop::StopSignal;
 use crate::tables::Tables;
-use crate::tiered_storage::{DeletedTieredTopics, TieredStorage, TieringHandles};
+use crate::tiered_storage::{DeletedTieredTopics, FailedReads, TieredStorage, TieringHandles};
 
 /// The config and platform services that all layers share.
 #[derive(Debug)]
@@ -58,6 +59,7 @@ pub(super) struct BaseLayer {
     pub(super) clock: Clock,
     pub(super) random: Arc<RandomSource>,
     pub(super) metrics: Arc<Metrics>,
+    pub(super) failures: TaskFailures,
     pub(super) stopping: StopSignal,
 }
 
@@ -119,6 +121,8 @@ impl BaseLayer {
             let reader = reader?;
             let tiering = Tiering::new(TieringParts {
                 store: bucket.leased,
+                reader: reader.clone(),
+                failures: self.failures.clone(),
                 topics: Arc::clone(topics),
                 config: Arc::clone(&self.config),
                 host: self.host.clone(),
@@ -131,6 +135,7 @@ impl BaseLayer {
         });
         TieredStorage {
             read_errors: LogLimiter::default(),
+            failed_reads: FailedReads::default(),
             handles,
             config: Arc::clone(&self.config),
             clock: Arc::clone(&self.clock),
@@ -227,6 +232,7 @@ impl Layers {
             host: self.base.host.clone(),
             random: Arc::clone(&self.base.random),
             metrics: Arc::clone(&self.base.metrics),
+            failures: self.base.failures.clone(),
             replicas: Arc::clone(&self.replicas),
             topics: Arc::clone(&self.topics),
             cluster: self.cluster.clone(),
@@ -246,6 +252,7 @@ impl Layers {
 
     pub(super) fn replica_directories(&self) -> ReplicaDirectories {
         ReplicaDirectories {
+            failures: self.base.failures.of(Task::DirectoryAssignment).clone(),
             me: self.base.node_id,
             metadata: Arc::clone(&self.metadata),
             replicas: Arc::clone(&self.replicas),
@@ -329,6 +336,7 @@ impl Layers {
             clock: Arc::clone(&self.base.clock),
             host: self.base.host.clone(),
             raft_groups: self.cluster.as_ref().map(|cluster| Arc::clone(&cluster.groups)),
+            failures: self.base.failures.clone(),
             backup_state: Arc::new(backup::BackupState::load(&self.replicas)),
         }))
     }
@@ -355,6 +363,7 @@ impl Layers {
             backups,
             backup_age_max: backup::status::BACKUP_AGE_MAX,
             mirrors: Box::new(move || mirroring.latest()),
+            failures: self.base.failures.clone(),
             tables: Box::new(move || tables.statuses()),
             config: Arc::clone(&self.base.config),
             clock: Arc::clone(&self.base.clock),
@@ -374,8 +383,13 @@ impl Layers {
         }
     }
 
-    pub(super) fn audit_parts(&self, connections: &Arc<ConnectionTable>) -> audit::WriterParts {
+    pub(super) fn audit_parts(
+        &self,
+        connections: &Arc<ConnectionTable>,
+        failures: TaskReporter,
+    ) -> audit::WriterParts {
         audit::WriterParts {
+            failures,
             leaders: Arc::clone(&self.leaders),
             commands: Arc::clone(&self.commands),
             requests: Arc::clone(&self.requests),

@@ -37,6 +37,13 @@ fn add_risk(found: &mut Vec<Finding>, risk: &Risk) {
         ("", None) => String::new(),
         (advice, None) => format!("; {advice}"),
     };
+    // The client reads the same failure from each broker's backup status, which adds the backup's age.
+    let is_repeated = |one: &Finding| one.severity != "note" && one.finding.contains(&risk.advice);
+    if risk.task.as_deref().is_some_and(|task| task.ends_with("_backup"))
+        && found.iter().any(is_repeated)
+    {
+        return;
+    }
     // The client has usually seen these itself, with the partitions' numbers.
     let same =
         found.iter_mut().filter(|one| one.subject == risk.subject).find(|one| match risk.kind {

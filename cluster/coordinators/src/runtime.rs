@@ -33,6 +33,7 @@ use ottla_broker_metadata::topics::{TopicEntry, Topics};
 use ottla_coordinator::shard::{
     CoordinatorError, Producer, ReplyToken, Shard, TransactionMarker, partition_for,
 };
+use ottla_platform::failures::{RoundFailures, Subject};
 use ottla_platform::host::Host;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::{LeaderEpoch, Now, ProducerId};
@@ -83,8 +84,8 @@ enum Slot<S: Shard> {
     Loading(Loading<S>),
     Ready(Arc<Driver<S>>),
     /// The replay failed in this leader epoch, after so many repairs of the log. It is retried only when one
-    /// of them has changed.
-    Failed(Arc<Partition>, LeaderEpoch, u64),
+    /// of them has changed. The text is the cause.
+    Failed(Arc<Partition>, LeaderEpoch, u64, String),
 }
 
 struct Loading<S: Shard> {
@@ -108,7 +109,7 @@ impl<S: Shard> Slot<S> {
             Self::Loading(loading) => {
                 Arc::ptr_eq(&loading.partition, partition).then_some(Err(CoordinatorError::Loading))
             }
-            Self::Failed(failed, epoch, repairs) => {
+            Self::Failed(failed, epoch, repairs, _) => {
                 let same = partition.repairs() == *repairs
                     && Arc::ptr_eq(failed, partition)
                     && partition.leader_epoch() == *epoch;
@@ -193,6 +194,23 @@ impl<S: Shard> Runtime<S> {
                 let _loaded_or_loading = self.driver(index, partition);
             }
         }
+    }
+
+    /// Returns the partitions led here that could not be loaded, and reloads those that were repaired since.
+    pub fn retry_failed_loads(self: &Arc<Self>) -> RoundFailures {
+        let mut failed = Vec::new();
+        for slot in self.slots.lock().values() {
+            if let Slot::Failed(partition, _, _, cause) = slot
+                && partition.is_leader()
+                && partition.health().may_read()
+            {
+                failed.push((Subject::partition(partition.name()), cause.clone()));
+            }
+        }
+        if !failed.is_empty() {
+            self.sync_with_leadership();
+        }
+        failed
     }
 
     /// Submits a request to the shard that owns `key`. The shard has applied the request when this returns;
@@ -536,7 +554,7 @@ impl<S: Shard> Runtime<S> {
             Err(error) => {
                 tracing::error!(partition = %partition.name(), %error,
                     "cannot load a coordinator partition; its coordinator is unavailable");
-                Err(repairs)
+                Err((repairs, error.to_string()))
             }
         };
         self.install(index, partition, epoch, loaded, || clock.now());
@@ -548,7 +566,7 @@ impl<S: Shard> Runtime<S> {
         index: i32,
         partition: &Arc<Partition>,
         epoch: LeaderEpoch,
-        loaded: Result<Arc<Driver<S>>, u64>,
+        loaded: Result<Arc<Driver<S>>, (u64, String)>,
         now: impl Fn() -> Now,
     ) {
         loop {
@@ -565,7 +583,9 @@ impl<S: Shard> Runtime<S> {
                         index,
                         match &loaded {
                             Ok(driver) => Slot::Ready(Arc::clone(driver)),
-                            Err(repairs) => Slot::Failed(Arc::clone(partition), epoch, *repairs),
+                            Err((repairs, cause)) => {
+                                Slot::Failed(Arc::clone(partition), epoch, *repairs, cause.clone())
+                            }
                         },
                     );
                     break;

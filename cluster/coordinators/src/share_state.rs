@@ -14,6 +14,7 @@ use ottla_coordinator::group::DeletedTopic;
 use ottla_coordinator::metadata::MetadataImage;
 use ottla_coordinator::shard::{CoordinatorError, ReplyToken};
 use ottla_platform::clock::Clock;
+use ottla_platform::failures::{Subject, TaskReporter};
 use ottla_platform::host::Host;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::{Now, Offset};
@@ -79,7 +80,7 @@ impl ShareStateService {
 
     /// Periodically deletes old records, until the broker stops. The topic is not compacted, because a share
     /// partition's state is spread over many updates until the next snapshot.
-    pub async fn prune(self: Arc<Self>, mut stopping: StopSignal) {
+    pub async fn prune(self: Arc<Self>, failures: TaskReporter, mut stopping: StopSignal) {
         loop {
             let next = self.clock.now().mono.plus(self.prune_interval);
             tokio::select! {
@@ -87,38 +88,48 @@ impl ShareStateService {
                 () = stopping.stopped() => return,
                 () = self.clock.sleep_until(next) => {}
             }
-            let Some(topic) = self.topics.by_name(SHARE_GROUP_STATE) else { continue };
-            for (index, partition) in topic.partitions() {
+            let (topic, mut failed) = (self.topics.by_name(SHARE_GROUP_STATE), Vec::new());
+            let partitions: Vec<_> = topic.iter().flat_map(|topic| topic.partitions()).collect();
+            for (index, partition) in partitions {
                 let marks = partition.watermarks();
                 let records = marks.high_watermark.since(marks.log_start);
-                if partition.is_leader() && records >= PRUNE_RECORDS_MIN {
-                    self.prune_one(index, partition, marks.high_watermark).await;
+                if partition.is_leader()
+                    && records >= PRUNE_RECORDS_MIN
+                    && let Err(cause) = self.prune_one(index, partition, marks.high_watermark).await
+                {
+                    tracing::debug!(partition = %partition.name(), cause, "cannot prune old share state records; will retry");
+                    failed.push((Subject::partition(partition.name()), cause));
                 }
             }
+            failures.record_round(failed);
         }
     }
 
     /// Snapshots every share partition of a shard, then deletes the records before `end`.
-    async fn prune_one(&self, index: i32, partition: &Arc<Partition>, end: Offset) {
+    async fn prune_one(
+        &self,
+        index: i32,
+        partition: &Arc<Partition>,
+        end: Offset,
+    ) -> Result<(), String> {
         let round = self.clock.now().mono.since_start().as_millis();
         let round = u64::try_from(round).unwrap_or(u64::MAX);
         loop {
             let now = self.clock.now();
             let snapshot = |token| Input::SnapshotAll { token, round };
-            let Ok(reply) = self.runtime.submit_to(index, now, snapshot) else { return };
+            let reply =
+                self.runtime.submit_to(index, now, snapshot).map_err(|error| error.to_string())?;
             match reply.wait::<CoordinatorError>().await {
                 Ok(Reply::Snapshotted { all: true }) => break,
                 Ok(Reply::Snapshotted { all: false }) => {}
-                _ => return,
+                _ => return Err("the snapshots were not committed".to_owned()),
             }
         }
         let deleted = match partition.group() {
             Some(group) => group.delete_records(end).await.map_err(|error| error.to_string()),
             None => partition.delete_records(end).map_err(|error| error.to_string()),
         };
-        if let Err(error) = deleted {
-            tracing::debug!(partition = %partition.name(), %error, "cannot prune old share state records; will retry");
-        }
+        deleted.map(drop)
     }
 }
 

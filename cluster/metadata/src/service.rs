@@ -24,6 +24,7 @@ use ottla_coordinator::metadata::{
     MetadataRecord, RecordError, RegisterBroker,
 };
 use ottla_platform::clock::Clock;
+use ottla_platform::failures::{Subject, TaskReporter};
 use ottla_platform::random::RandomSource;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
@@ -285,7 +286,7 @@ impl MetadataService {
     }
 
     /// Applies the records that the group commits, until the broker stops.
-    pub async fn follow(self: Arc<Self>, mut stopping: StopSignal) {
+    pub async fn follow(self: Arc<Self>, failures: TaskReporter, mut stopping: StopSignal) {
         /// The delay after a failed read of the log.
         const RETRY: Duration = Duration::from_secs(1);
         tokio::select! {
@@ -294,7 +295,9 @@ impl MetadataService {
             () = self.await_loadable() => {}
         }
         loop {
-            if let Err(error) = self.catch_up().await {
+            let applied = self.catch_up().await;
+            failures.record(&Subject::Broker, &applied);
+            if let Err(error) = applied {
                 tracing::error!(%error, "cannot apply the metadata log");
                 tokio::time::sleep(RETRY).await;
             }

@@ -2,9 +2,9 @@
 //!
 //! Nothing is lost if the absent replicas are not a majority by themselves, as with one of two.
 //!
-//! Invariants: no leader is chosen while enough replicas for a normal election are available, or while an
-//! unresponsive replica still has a session with the controller. Among the responding replicas, the one with
-//! the latest entry wins, unless a damaged one has later records.
+//! Invariants: no leader is chosen while enough replicas for a normal election are available and have all
+//! uploaded records, or while an unresponsive replica still has a session with the controller. Among the
+//! responding replicas, the one with the latest entry wins, unless a damaged one has later records.
 
 use std::collections::BTreeSet;
 
@@ -76,6 +76,9 @@ fn choose(
     let Some((leader, best)) = reports.best(state) else {
         return Err(no_replica_message(&present, &absent));
     };
+    if let Some(end) = reports.missing_up_to(state) {
+        return Ok(after_uploaded(state, reports, (leader, best), end));
+    }
     let quorum = reports.quorum(state);
     let voting: BTreeSet<_> = quorum
         .voters()
@@ -125,6 +128,29 @@ pub(super) fn choose_with_backup(
     match choose_empty(state, reports).filter(|_| !is_empty) {
         Some(choice) => choice.with_backup(reports, backup),
         None => choose(state, reports, is_unfenced)?.with_backup(reports, backup),
+    }
+}
+
+/// Restarts a group that has stopped because tiered storage has records up to `end`, which its log lacks.
+fn after_uploaded(
+    state: &PartitionImage,
+    reports: &Reports,
+    (leader, best): (NodeId, &ReplicaReport),
+    end: i64,
+) -> Choice {
+    let term = best.last.map_or(0, |(term, _)| term);
+    Choice {
+        leader,
+        log_end: end,
+        epoch: latest_epoch(state, reports),
+        loss: ElectionLoss::After { term, end: best.log_end, committed: best.committed },
+        replica: best.keys.as_ref().map(|(own, _)| *own),
+        uses_backup: true,
+        message: format!(
+            "broker {leader} continues after the records in tiered storage, and aborts the \
+             transactions that are open there. Any acknowledged records from offset {end} on are \
+             LOST: their number is unknown"
+        ),
     }
 }
 

@@ -158,6 +158,12 @@ impl Authenticator {
         self.tls.as_ref().is_some_and(TlsServer::has_failed_reload)
     }
 
+    /// Why the keys that sign OAuth tokens could not be updated the last time, if so.
+    #[must_use]
+    pub fn signing_key_error(&self) -> Option<String> {
+        self.sasl.try_lock()?.as_ref()?.1.signing_key_error()
+    }
+
     /// How many logins and TLS handshakes were rejected.
     #[must_use]
     pub fn failures(&self) -> u64 {

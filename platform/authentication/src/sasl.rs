@@ -73,6 +73,10 @@ impl std::fmt::Debug for SaslServer {
 }
 
 impl SaslServer {
+    pub(crate) fn signing_key_error(&self) -> Option<String> {
+        self.tokens.error()
+    }
+
     /// # Errors
     /// A setting is invalid.
     pub fn new(

@@ -58,7 +58,8 @@ impl RemoteState {
     const HEADER_BYTES: usize = 3 * 8;
 
     /// The part of the state that the log needs.
-    pub(crate) const fn tier(&self) -> TieredRange {
+    #[must_use]
+    pub const fn tier(&self) -> TieredRange {
         TieredRange { start: self.start, uploaded: self.uploaded }
     }
 

@@ -13,14 +13,13 @@ impl Partition {
     /// Accounts for a producer's batch. This runs before Raft, where even a rejected batch takes an entry.
     ///
     /// # Errors
-    /// The disk is full or hangs.
+    /// The disk is full or hangs, or tiered storage is ahead of the partition.
     pub fn admit_produce(&self, bytes: usize) -> Result<(), PartitionError> {
-        let admitted = self
-            .lock_unless_suspended()?
-            .dir_handle
-            .health
-            .space()
-            .admit(WriterKind::Producer, bytes);
+        let state = self.lock_unless_suspended()?;
+        if state.newer_list().is_some() {
+            return Err(PartitionError::BehindStore(self.name.clone()));
+        }
+        let admitted = state.dir_handle.health.space().admit(WriterKind::Producer, bytes);
         admitted.map_err(|error| AppendError::DiskFull(error).into())
     }
 

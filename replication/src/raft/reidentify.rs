@@ -29,7 +29,8 @@ use super::journal::{
 };
 use super::role::epoch_of;
 use super::{Group, GroupError, GroupId, Journal, Membership, ReplicaId, StoredMembership, Vote};
-use crate::partition::Partition;
+use crate::partition::remote::write_remote_state_file;
+use crate::partition::{Partition, RemoteState};
 
 /// The maximum number of records in one journal frame.
 const RECORDS_PER_FRAME: usize = 1_024;
@@ -69,6 +70,16 @@ pub enum BackupCheck {
     Unknown,
     /// Its batches, which replace the log.
     Ahead(Box<IncomingLog>),
+    /// Tiered storage has them. The log is replaced by this empty one, which begins after them.
+    Uploaded(Box<IncomingLog>, UploadedLog),
+}
+
+/// The records in tiered storage after which a formation continues.
+#[derive(Debug)]
+pub struct UploadedLog {
+    pub state: RemoteState,
+    /// The replica's records from this offset on may differ from them, and are set aside.
+    pub diverged_from: Option<Offset>,
 }
 
 /// A local log that is, or will become, a replica.
@@ -252,12 +263,13 @@ async fn start_formation(
     // Uploaded records that this replica lacks are in tiered storage, so the log restarts after them.
     let uploaded = log.partition.remote_state().map_or(Offset::ZERO, |remote| remote.uploaded);
     drop(log);
-    let mut backup = match backup {
+    let (mut backup, stored) = match backup {
         BackupCheck::Unknown if new_formation.elected != Some(ElectedLog::Complete) => {
             return Err(GroupError::AwaitsBackup(local.id));
         }
-        BackupCheck::Unknown | BackupCheck::NotAhead => None,
-        BackupCheck::Ahead(log) => Some(log),
+        BackupCheck::Unknown | BackupCheck::NotAhead => (None, None),
+        BackupCheck::Ahead(log) => (Some(log), None),
+        BackupCheck::Uploaded(log, stored) => (Some(log), Some(stored)),
     };
     let end = backup.as_ref().map_or_else(|| end.max(uploaded), |log| log.manifest().next);
     let backup_epoch = backup.as_ref().and_then(|log| log.epoch_at(end.plus(-1)));
@@ -284,19 +296,36 @@ async fn start_formation(
     let (vote, identity) =
         (Record::Vote(local.id, Vote::new(term, me)), Record::Identity(local.id, identity));
     match backup {
-        Some(log) => {
-            install_backup(
-                local,
-                log,
-                &[Record::Installed(local.id, point, members), vote, identity],
-            )
-            .await
+        Some(mut log) => {
+            let mut records = vec![Record::Installed(local.id, point, members), vote];
+            records
+                .extend(stored.map(|stored| follow_uploaded(local, &mut log, stored)).transpose()?);
+            records.push(identity);
+            install_backup(local, log, &records).await
         }
         None => Ok(local
             .journal
             .commit(&[Record::Purge(local.id, point, members), vote, identity])
             .await?),
     }
+}
+
+/// Prepares the log that continues after the uploaded records. Returns the journal record of their state.
+fn follow_uploaded(
+    local: &LocalLog,
+    log: &mut IncomingLog,
+    UploadedLog { state, diverged_from }: UploadedLog,
+) -> io::Result<Record> {
+    // A restored controller gives out their ids again, and a new batch must not pass for a duplicate.
+    log.forget_producers();
+    // After a crash, startup opens this log before the journal has its remote state.
+    write_remote_state_file(&log.remote_state_file(), local.id, &state)
+        .map_err(io::Error::other)?;
+    if let Some(from) = diverged_from {
+        let (cause, now) = (SetAsideCause::UncleanElection, (local.clock)());
+        local.partition.set_log_aside(from, cause, now).map_err(io::Error::other)?;
+    }
+    Ok(Record::Remote(local.id, Arc::new(state)))
 }
 
 /// Higher than any known term, so that earlier votes no longer bind any replica.

@@ -12,6 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_platform::failures::{RoundFailures, Subject};
 use ottla_protocol::model::{MonoTime, Now, Offset, TopicPartition};
 use ottla_storage::checkpoint::CheckpointKind;
 use ottla_storage::cleaner::range::{CleanableRange, CompactionSettings};
@@ -150,7 +151,7 @@ impl Replicas {
                     due.hosted.partition.report_log_error(error);
                 }
                 let until = error.is_transient().then(|| now.mono.plus(RETRY_AFTER));
-                due.hosted.directory.mark_uncleanable(&name, until);
+                due.hosted.directory.mark_uncleanable(&name, until, error.to_string());
             }
         }
         result
@@ -313,7 +314,16 @@ impl Replicas {
         let at = self.cleaner_scan().at;
         let directories = self.directories.all().iter();
         directories
-            .map(move |directory| (directory.log_dir().path(), directory.uncleanable_count(at)))
+            .map(move |directory| (directory.log_dir().path(), directory.uncleanable(at).len()))
+    }
+
+    /// The logs of [`Self::uncleanable_counts`] that are in service, with the causes.
+    #[must_use]
+    pub fn compaction_failures(&self) -> RoundFailures {
+        let at = self.cleaner_scan().at;
+        let online = self.directories.all().iter().filter(|directory| directory.is_online());
+        let failed = online.flat_map(|directory| directory.uncleanable(at));
+        failed.map(|(name, cause)| (Subject::Partition(name), cause)).collect()
     }
 
     /// How far a partition was compacted.

@@ -45,8 +45,8 @@ pub(super) struct Directory {
     /// How far logs were compacted.
     cleaned: Mutex<PartitionOffsets>,
     /// Logs whose compaction failed, and until when they are skipped. As in Kafka that is until the next
-    /// startup, unless the error was transient.
-    uncleanable: Mutex<BTreeMap<TopicPartition, Option<MonoTime>>>,
+    /// startup, unless the error was transient. The text is the cause.
+    uncleanable: Mutex<BTreeMap<TopicPartition, (Option<MonoTime>, String)>>,
     /// The partitions with a live directory here.
     partition_dirs: Mutex<BTreeSet<TopicPartition>>,
     /// The partitions that had records at the last checkpoint, and no directory of any stage at startup.
@@ -210,17 +210,23 @@ impl Directory {
     }
 
     pub(super) fn is_uncleanable(&self, partition: &TopicPartition, now: MonoTime) -> bool {
-        let until = self.uncleanable.lock().get(partition).copied();
+        let until = self.uncleanable.lock().get(partition).map(|(until, _)| *until);
         until.is_some_and(|until| until.is_none_or(|until| now < until))
     }
 
-    pub(super) fn uncleanable_count(&self, now: MonoTime) -> usize {
+    pub(super) fn uncleanable(&self, now: MonoTime) -> Vec<(TopicPartition, String)> {
         let marks = self.uncleanable.lock();
-        marks.values().filter(|until| until.is_none_or(|until| now < until)).count()
+        let current = marks.iter().filter(|(_, (until, _))| until.is_none_or(|until| now < until));
+        current.map(|(name, (_, cause))| (name.clone(), cause.clone())).collect()
     }
 
-    pub(super) fn mark_uncleanable(&self, partition: &TopicPartition, until: Option<MonoTime>) {
-        self.uncleanable.lock().insert(partition.clone(), until);
+    pub(super) fn mark_uncleanable(
+        &self,
+        partition: &TopicPartition,
+        until: Option<MonoTime>,
+        cause: String,
+    ) {
+        self.uncleanable.lock().insert(partition.clone(), (until, cause));
     }
 
     pub(super) fn mark_cleanable(&self, partition: &TopicPartition) {

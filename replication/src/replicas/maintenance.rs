@@ -1,7 +1,7 @@
 //! Periodic maintenance of all partitions, and clean shutdown: retention, removal of deleted files,
 //! checkpoints and closing.
 //!
-//! The caller schedules these steps.
+//! The caller schedules these steps, and reports the failures that they return.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_platform::failures::{RoundFailures, Subject};
 use ottla_protocol::model::{Now, Offset, TopicPartition};
 use ottla_storage::checkpoint::{CheckpointKind, PartitionOffsets};
 use ottla_storage::log_dir::SpaceLevel;
@@ -100,21 +101,28 @@ fn record_first_offsets(journal: &Journal, logs: &[Arc<Partition>]) {
     }
 }
 
+fn directory_subject(directory: &Directory) -> Subject {
+    Subject::Other(directory.log_dir().path().display().to_string())
+}
+
 impl Replicas {
     /// Rolls and deletes segments according to each topic's retention.
-    pub fn apply_retention(&self, now: Now) {
+    pub fn apply_retention(&self, now: Now) -> RoundFailures {
+        let mut failed = Vec::new();
         for partition in self.responsive_partitions() {
             match partition.apply_retention(now) {
                 Ok(deleted) if !deleted.is_empty() => {
                     tracing::info!(partition = %partition.name(), segments = deleted.len(),
                         "retention deleted segments");
                 }
-                Err(PartitionError::Deleted(_)) | Ok(_) => {}
+                Err(PartitionError::Deleted(_) | PartitionError::Offline(_)) | Ok(_) => {}
                 Err(error) => {
                     tracing::error!(partition = %partition.name(), %error, "retention failed");
+                    failed.push((Subject::partition(partition.name()), error.to_string()));
                 }
             }
         }
+        failed
     }
 
     /// Forgets producers that wrote nothing for `producer.id.expiration.ms`.
@@ -127,7 +135,8 @@ impl Replicas {
 
     /// Requests the flushes that `flush.ms` and `flush.messages` require; with durability `fsync` there are
     /// none. Also retries flushes that ran out of space.
-    pub fn flush_due(&self, now: Now) {
+    pub fn flush_due(&self, now: Now) -> RoundFailures {
+        let mut failed = Vec::new();
         for partition in self.responsive_partitions() {
             // A Raft replica reopens its log when it is restarted.
             if partition.is_full()
@@ -135,6 +144,7 @@ impl Replicas {
                 && let Err(error) = partition.reopen_if_full(now)
             {
                 tracing::debug!(partition = %partition.name(), %error, "cannot reopen the log after a full disk yet");
+                failed.push((Subject::partition(partition.name()), error.to_string()));
             }
             partition.flush_if_due(now.mono);
         }
@@ -143,21 +153,26 @@ impl Replicas {
                 journal.retry_flush();
             }
         }
+        failed
     }
 
     /// Removes the segment files that are due for deletion.
-    pub fn remove_deleted_segments(&self, now: Now) {
+    pub fn remove_deleted_segments(&self, now: Now) -> RoundFailures {
+        let mut failed = Vec::new();
         for partition in self.responsive_partitions() {
             if let Ok(Err(error)) = partition.maintain(|log, _| log.remove_deleted(now.mono)) {
                 tracing::warn!(partition = %partition.name(), %error, "cannot remove deleted segment files");
                 partition.report_log_error(&error);
+                failed.push((Subject::partition(partition.name()), error.to_string()));
             }
         }
+        failed
     }
 
     /// Removes the partition directories that are due for deletion, and all deleted ones on a disk that is
     /// short of space. `default_delay` applies to those that were found at startup.
-    pub fn remove_deleted_partitions(&self, now: Now, default_delay: Duration) {
+    pub fn remove_deleted_partitions(&self, now: Now, default_delay: Duration) -> RoundFailures {
+        let mut failed = Vec::new();
         for directory in self.directories.all().iter().filter(|dir| dir.is_responsive()) {
             // An operator cannot copy a directory that is only in memory.
             let may_wait = !self.fs.is_volatile()
@@ -171,23 +186,29 @@ impl Replicas {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => {
                         tracing::warn!(path = %removal.path.display(), %error,
                             "cannot remove the directory of a deleted partition");
+                        failed.push((directory_subject(directory), error.to_string()));
                         directory.schedule_removal(removal);
                     }
                     _ => {}
                 }
             }
         }
+        failed
     }
 
     /// Writes each log's recovery point and a producer snapshot, which keep crash recovery short.
-    pub fn checkpoint_recovery_points(&self) {
+    pub fn checkpoint_recovery_points(&self) -> RoundFailures {
         // Evaluated once: a directory that was skipped must not be marked as recovered.
         let responding = self.directories.all().iter().filter(|dir| dir.is_responsive());
         let responding: Vec<_> = responding.map(|dir| dir.id()).collect();
-        self.checkpoint_recovery_points_of(|dir| responding.contains(&dir.id()));
+        self.checkpoint_recovery_points_of(|dir| responding.contains(&dir.id()))
     }
 
-    fn checkpoint_recovery_points_of(&self, wanted: impl Fn(&Directory) -> bool + Copy) {
+    fn checkpoint_recovery_points_of(
+        &self,
+        wanted: impl Fn(&Directory) -> bool + Copy,
+    ) -> RoundFailures {
+        let mut failed = Vec::new();
         for partition in self.responsive_partitions() {
             let taken = partition.maintain(|log, _| match log.producer_snapshot_due() {
                 true => log.take_producer_snapshot(),
@@ -196,20 +217,23 @@ impl Replicas {
             if let Ok(Err(error)) = taken {
                 tracing::warn!(partition = %partition.name(), %error, "cannot write a producer snapshot");
                 partition.report_log_error(&error);
+                failed.push((Subject::partition(partition.name()), error.to_string()));
             }
         }
-        self.write_recovery_points(wanted);
-        self.checkpoint(CheckpointKind::Replication, wanted, |hosted| {
+        failed.extend(self.write_recovery_points(wanted));
+        failed.extend(self.checkpoint(CheckpointKind::Replication, wanted, |hosted| {
             Some(hosted.partition.high_watermark())
-        });
+        }));
         for directory in self.directories.all().iter().filter(|dir| dir.is_online() && wanted(dir))
         {
             if self.is_recovered(directory)
                 && let Err(error) = directory.log_dir().mark_recovered()
             {
                 tracing::warn!(%error, "cannot record the boot id in a log directory");
+                failed.push((directory_subject(directory), error.to_string()));
             }
         }
+        failed
     }
 
     /// Whether every log that a crash left in the directory has been opened.
@@ -224,14 +248,14 @@ impl Replicas {
         here.map(|replica| Arc::clone(&replica.partition)).collect()
     }
 
-    fn write_recovery_points(&self, wanted: impl Fn(&Directory) -> bool) {
+    fn write_recovery_points(&self, wanted: impl Fn(&Directory) -> bool) -> RoundFailures {
         for directory in self.directories.all().iter().filter(|dir| dir.is_online() && wanted(dir))
         {
             save_epochs(directory, self.partitions_in(directory));
         }
         self.checkpoint(CheckpointKind::RecoveryPoint, wanted, |hosted| {
             hosted.partition.inspect(|log, _| checkpoint_offset(log)).ok()
-        });
+        })
     }
 
     /// Called before a partition is created. After a crash, the checkpoints of an earlier log with the same
@@ -245,8 +269,8 @@ impl Replicas {
     }
 
     /// Writes log starts that DeleteRecords moved beyond their segments.
-    pub fn checkpoint_log_starts(&self) {
-        self.write_log_starts(Directory::is_responsive);
+    pub fn checkpoint_log_starts(&self) -> RoundFailures {
+        self.write_log_starts(Directory::is_responsive)
     }
 
     /// Makes a log start durable that [`Partition::delete_records`] has set, and returns whether it may be
@@ -264,12 +288,12 @@ impl Replicas {
         is_saved() || directory.log_dir().health().space().level() == SpaceLevel::Full
     }
 
-    pub(super) fn write_log_starts(&self, wanted: impl Fn(&Directory) -> bool) {
+    pub(super) fn write_log_starts(&self, wanted: impl Fn(&Directory) -> bool) -> RoundFailures {
         self.checkpoint(CheckpointKind::LogStart, wanted, |hosted| {
             let start = hosted.partition.inspect(|log, _| log.log_start_to_checkpoint());
             let start = start.unwrap_or_else(|_| hosted.partition.watermarks().local_start);
             (start > Offset::ZERO).then_some(start)
-        });
+        })
     }
 
     /// Writes a checkpoint file. Logs that are not open yet keep their previous entries.
@@ -278,7 +302,8 @@ impl Replicas {
         kind: CheckpointKind,
         wanted: impl Fn(&Directory) -> bool,
         value: impl Fn(&HostedPartition) -> Option<Offset>,
-    ) {
+    ) -> RoundFailures {
+        let mut failed = Vec::new();
         for directory in self.directories.all().iter().filter(|dir| dir.is_online() && wanted(dir))
         {
             let _one_writer = directory.checkpointing.lock();
@@ -291,10 +316,12 @@ impl Replicas {
             offsets
                 .extend(here.filter_map(|(name, replica)| Some((name.clone(), value(replica)?))));
             drop(partitions);
-            if self.write_checkpoint(directory, kind, &offsets) {
-                directory.set_checkpointed(kind, offsets);
+            match Self::try_write_checkpoint(directory, kind, &offsets) {
+                Ok(()) => directory.set_checkpointed(kind, offsets),
+                Err(cause) => failed.push((directory_subject(directory), cause)),
             }
         }
+        failed
     }
 
     /// Updates the checkpoints of both directories after a replica has moved.
@@ -314,6 +341,14 @@ impl Replicas {
         kind: CheckpointKind,
         offsets: &PartitionOffsets,
     ) -> bool {
+        Self::try_write_checkpoint(directory, kind, offsets).is_ok()
+    }
+
+    fn try_write_checkpoint(
+        directory: &Directory,
+        kind: CheckpointKind,
+        offsets: &PartitionOffsets,
+    ) -> Result<(), String> {
         let written = directory.log_dir().write_checkpoint(kind, offsets);
         if let Err(error) = &written {
             let path: &Path = directory.log_dir().path();
@@ -322,7 +357,7 @@ impl Replicas {
                 directory.dir_handle().fail(&error.to_string());
             }
         }
-        written.is_ok()
+        written.map_err(|error| error.to_string())
     }
 
     /// Closes a log and leaves its folder, as if it had never been opened. Its group must have stopped here.

@@ -119,11 +119,14 @@ impl Replicas {
         *state = ScrubState { completed, pass: state.pass.take().or(pass) };
     }
 
-    pub fn save_scrub_state(&self) {
+    /// # Errors
+    /// The state cannot be written.
+    pub fn save_scrub_state(&self) -> Result<(), String> {
         let text = self.scrub.state.lock().to_text();
-        if let Err(error) = self.write_state_file(SCRUB_FILE, Some(&text)) {
+        self.write_state_file(SCRUB_FILE, Some(&text)).map_err(|error| {
             tracing::warn!(%error, "cannot save the scrubber's progress");
-        }
+            format!("cannot save the scrubber's progress: {error}")
+        })
     }
 
     /// Rewrites the journals from memory, which repairs any damage in their files.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use ottla_platform::failures::{Subject, TaskReporter};
 use ottla_protocol::records::BatchIter;
 use ottla_registry::State;
 use tokio::sync::{Mutex, watch};
@@ -148,15 +149,18 @@ impl Follower {
     }
 
     /// Follows the log until the future is dropped. Sleeps while there is no registry or no topic.
-    pub(crate) async fn follow(&self) {
+    pub(crate) async fn follow(&self, failures: &TaskReporter) {
         let (parts, mut reported) = (&*self.parts, None);
         loop {
             let seen = parts.metadata.image().end();
             if self.clear_if_unused().await {
+                failures.clear(&Subject::Broker);
                 parts.metadata.await_change_after(seen).await;
                 continue;
             }
-            let error = self.catch_up_and_wait().await.err();
+            let result = self.catch_up_and_wait().await;
+            failures.record(&Subject::Broker, &result);
+            let error = result.err();
             if let Some(new @ RegistryError::Store(_)) = &error
                 && error != reported
             {

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_config::schema_registry::Takeover;
+use ottla_platform::failures::TaskReporter;
 use ottla_platform::log_limiter::LogLimiter;
 use ottla_protocol::model::MonoTime;
 use ottla_registry::{Record, Request, RequestKind, SchemaRef, State, TOPIC};
@@ -80,12 +81,12 @@ impl Registry {
     }
 
     /// Follows `_schemas` until the broker stops.
-    pub async fn run(self: Arc<Self>) {
+    pub async fn run(self: Arc<Self>, failures: TaskReporter) {
         let mut stopping = self.parts.stopping.clone();
         tokio::select! {
             biased;
             () = stopping.stopped() => {}
-            () = self.follower.follow() => {}
+            () = self.follower.follow(&failures) => {}
         }
     }
 

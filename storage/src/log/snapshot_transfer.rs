@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use ottla_protocol::model::{LeaderEpoch, Now, Offset};
+use ottla_protocol::model::{LeaderEpoch, Now, Offset, Timestamp};
 use ottla_protocol::records::{
     BatchBuilder, BatchHeader, Compression, ControlType, EndTxnMarker, HEADER,
 };
@@ -540,6 +540,15 @@ impl IncomingLog {
     /// # Errors
     /// An I/O error, or the data does not match the manifest.
     pub fn finish(&mut self, marker: &[u8], now: Now) -> Result<(), IncomingLogError> {
+        self.apply_state(now)?;
+        self.finish_from_batches(marker, now)
+    }
+
+    /// Gives the log the producer state and leader epochs of the stream, which must have ended.
+    ///
+    /// # Errors
+    /// As [`Self::finish`].
+    pub fn apply_state(&mut self, now: Now) -> Result<(), IncomingLogError> {
         let LogManifest { log_start, next, producer_bytes, epoch_bytes, log_bytes, .. } =
             self.manifest;
         let Some(log) = &mut self.log else {
@@ -579,7 +588,12 @@ impl IncomingLog {
             true
         });
         log.producers = producers;
-        self.finish_from_batches(marker, now)
+        Ok(())
+    }
+
+    /// Forgets the producers without an open transaction.
+    pub fn forget_producers(&mut self) {
+        self.log.iter_mut().for_each(|log| log.expire_producers(Timestamp(i64::MAX)));
     }
 
     /// Appends an abort marker in `epoch` for each open transaction, and extends the manifest by them.

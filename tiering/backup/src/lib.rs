@@ -39,6 +39,7 @@ pub mod status;
 mod store_marker;
 mod stored_copies;
 mod successor;
+mod tiered_refill;
 mod versions;
 mod writer;
 

@@ -293,7 +293,10 @@ impl PartitionScan {
 }
 
 /// The leader epochs of all records up to the end of a segment, according to its indexes.
-async fn epochs(store: &dyn ObjectStore, last: &Segment) -> Result<Vec<RestoredEpoch>, StoreError> {
+pub(crate) async fn epochs(
+    store: &dyn ObjectStore,
+    last: &Segment,
+) -> Result<Vec<RestoredEpoch>, StoreError> {
     let bytes = markers::read_index(store, last, |spans| Some(spans.leader_epoch)).await?;
     let is_damaged = markers::has_damaged_indexes(store, last).await?;
     let text = String::from_utf8_lossy(if is_damaged { &[] } else { &bytes });
@@ -305,6 +308,14 @@ async fn epochs(store: &dyn ObjectStore, last: &Segment) -> Result<Vec<RestoredE
     }
     let entries = cache.entries().iter().filter(|entry| entry.epoch >= LeaderEpoch::ZERO);
     Ok(entries.map(|entry| RestoredEpoch { epoch: entry.epoch, start: entry.start }).collect())
+}
+
+/// The producer state at the end of a segment, encoded; empty if it has none.
+pub(crate) async fn producer_snapshot(
+    store: &dyn ObjectStore,
+    segment: &Segment,
+) -> Result<bytes::Bytes, StoreError> {
+    markers::read_index(store, segment, |spans| Some(spans.producer_snapshot)).await
 }
 
 fn unreadable(name: &str, error: &dyn std::fmt::Display) -> StoreError {

@@ -26,6 +26,7 @@ use ottla_broker_metadata::topics::Topics;
 use ottla_coordinator::metadata::{Backup, MetadataImage, topic_name};
 use ottla_object_store::{LeasedStore, ObjectStore as _, StoreError, StoreErrorKind};
 use ottla_platform::clock::Clock;
+use ottla_platform::failures::{Subject, Task, TaskFailures, TaskReporter};
 use ottla_platform::host::Host;
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::random::RandomSource;
@@ -87,6 +88,7 @@ pub struct BackupWriter {
     pub clock: Clock,
     pub host: Host,
     pub backup_state: Arc<BackupState>,
+    pub failures: TaskFailures,
 }
 
 /// This broker's backup and lease state, shared with other tasks.
@@ -100,8 +102,8 @@ pub struct BackupState {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Why the last attempt failed. It is logged once, and shutdown does not wait for a failing store.
-    failure: Option<StoreError>,
+    /// Whether the last attempt failed because this is not the cluster's store.
+    is_wrong_store: bool,
     /// The successor that has replaced this cluster.
     replaced_by: Option<String>,
     /// When the store last had the current metadata, or this broker was last not responsible for writing it.
@@ -137,10 +139,6 @@ impl BackupState {
         let state =
             State { stale_since, has_stale_file: stale_since.is_some(), ..State::default() };
         Self { state: Mutex::new(state), ..Self::default() }
-    }
-
-    fn is_failing(&self) -> bool {
-        self.state.lock().failure.is_some()
     }
 
     /// Whether this broker is the lease renewer, which does the cluster-wide work in the store. Two renewers
@@ -229,9 +227,10 @@ impl BackupWriter {
         loop {
             progress.request = requests.pending();
             let result = self.tick(&mut progress).await;
-            let failure = result.clone().err();
-            let was_failing =
-                std::mem::replace(&mut self.backup_state.state.lock().failure, failure).is_some();
+            let was_failing = self.is_failing();
+            self.backup_state.state.lock().is_wrong_store =
+                result.as_ref().is_err_and(|error| error.kind == StoreErrorKind::WrongStore);
+            record(self.metadata_failures(), &Subject::Broker, result.as_ref().err());
             let written = result.clone().unwrap_or(BackupResult::Failed);
             self.record_staleness(written).await;
             if let Some(request) = progress.request {
@@ -262,7 +261,7 @@ impl BackupWriter {
             }
         }
         self.save_schemas_at_shutdown().await;
-        if !self.backup_state.is_failing()
+        if !self.is_failing()
             && let Ok(Err(error)) =
                 timeout(SHUTDOWN_TIMEOUT, self.write_final_backup(&mut progress)).await
         {
@@ -270,12 +269,22 @@ impl BackupWriter {
         }
     }
 
+    fn metadata_failures(&self) -> &TaskReporter {
+        self.failures.of(Task::MetadataBackup)
+    }
+
+    /// Whether the last attempt failed. That is logged once, and shutdown does not wait for a failing store.
+    fn is_failing(&self) -> bool {
+        self.metadata_failures().failure(&Subject::Broker).is_some()
+    }
+
     /// Writes the [`stale_file`] when the backup begins to fail, and removes it when the backup resumes.
     async fn record_staleness(&self, written: BackupResult) {
         let now = self.clock.now();
         let since = {
             let mut state = self.backup_state.state.lock();
-            let is_stale = written == BackupResult::Failed || state.schemas.failure.is_some();
+            let is_stale =
+                written == BackupResult::Failed || self.metadata_failures().has_failures();
             if !is_stale {
                 state.stale_since = None;
             }
@@ -301,13 +310,14 @@ impl BackupWriter {
         // In this order, the status covers all topics up to `metadata_end`.
         let (metadata_end, records) = (self.metadata.image().end().0, self.records_status());
         let state = self.backup_state.state.lock();
-        let failure = state.failure.as_ref().or(state.schemas.failure.as_ref());
+        let failure = self.metadata_failures().failing().into_iter().next();
         BackupStatus {
             backup_age_seconds: state.age(now).as_secs(),
             has_lease,
             replaced_by: state.replaced_by.clone(),
-            failure: failure.map(|error| (error.cause.clone(), error.hint.clone())),
-            is_wrong_store: failure.is_some_and(|error| error.kind == StoreErrorKind::WrongStore),
+            failure: failure
+                .map(|(_, failure)| (failure.cause, failure.advice.unwrap_or_default())),
+            is_wrong_store: state.is_wrong_store,
             metadata_end,
             records,
             written: None,
@@ -330,7 +340,7 @@ impl BackupWriter {
         self.save_schemas_at_shutdown().await;
         let (image, now, mut progress) =
             (self.metadata.image(), self.clock.now(), WriterProgress::default());
-        let may_write = self.store.lease().is_ok() && !self.backup_state.is_failing();
+        let may_write = self.store.lease().is_ok() && !self.is_failing();
         if may_write && has_topics(&image, &progress) {
             let writing = async {
                 let before = self.read_node_backup(&paths::backup_name(&image)).await?;
@@ -528,6 +538,14 @@ impl BackupWriter {
         let result =
             self.host.run_blocking(work).await.map_err(|_| encode_error(&"encoding panicked"))?;
         result.map_err(|error| encode_error(&error))
+    }
+}
+
+/// Records the outcome of an attempt, with the hint apart from the cause, as [`BackupStatus`] has them.
+fn record(failures: &TaskReporter, subject: &Subject, error: Option<&StoreError>) {
+    match error {
+        Some(error) => failures.fail_with_advice(subject, &error.cause, Some(&error.hint)),
+        None => failures.clear(subject),
     }
 }
 

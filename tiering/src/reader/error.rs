@@ -49,6 +49,12 @@ impl RemoteReadError {
         Self::Disk(Arc::new(error))
     }
 
+    /// Whether records that should be readable are not.
+    #[must_use]
+    pub const fn is_failure(&self) -> bool {
+        !matches!(self, Self::OutOfRange { .. } | Self::Partition(_) | Self::Stopped)
+    }
+
     /// Whether a retry may succeed. An object may become visible late.
     pub(super) fn is_retriable(&self) -> bool {
         match self {

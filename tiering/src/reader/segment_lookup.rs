@@ -29,13 +29,17 @@ pub(super) struct RemoteLog {
     pub(super) start: Offset,
     /// The first offset that is not in the store.
     pub(super) uploaded: Offset,
-    list: Option<ListId>,
+    pub(super) list: Option<ListId>,
 }
 
 impl RemoteLog {
     pub(super) fn from_partition(partition: &Partition) -> Result<Self, RemoteReadError> {
         let state = partition.remote_state();
-        Self::new(partition.topic_id(), partition.name().partition, state.as_ref())
+        let remote = Self::new(partition.topic_id(), partition.name().partition, state.as_ref())?;
+        // The state's own list may have been deleted, and a newer one has the same segments.
+        let newer = partition.newer_list();
+        let newer = newer.map(|list| ListId { generation: list.generation, id: list.id });
+        Ok(Self { list: newer.or(remote.list), ..remote })
     }
 
     /// Without a remote state, the range is empty.

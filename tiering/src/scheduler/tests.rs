@@ -3,7 +3,7 @@
 use ottla_object_store::{StoreError, StoreErrorKind};
 use ottla_protocol::model::{Offset, TopicPartition};
 use ottla_replication::partition::{
-    PartitionError, RemoteState, RemoteStateError, UploadRange, UploadSource,
+    NewerList, PartitionError, RemoteState, RemoteStateError, UploadRange, UploadSource,
 };
 
 use super::*;
@@ -26,6 +26,20 @@ impl LeaderPartition for MockPartition {
     fn local_start(&self) -> Offset {
         Offset::ZERO
     }
+
+    fn log_end(&self) -> Offset {
+        Offset::ZERO
+    }
+
+    fn first_batch(&self, _: Offset, _: Offset) -> Result<ottla_storage::LogRead, PartitionError> {
+        Err(PartitionError::Deleted(self.0.clone()))
+    }
+
+    fn newer_list(&self) -> Option<NewerList> {
+        None
+    }
+
+    fn set_newer_list(&self, _: Option<NewerList>) {}
 
     fn roll_for_upload(
         &self,
@@ -248,5 +262,38 @@ fn backoff_doubles_up_to_a_limit() {
         for (found, expected) in millis.into_iter().zip([500, 1_000, 2_000, 30_000]) {
             assert!((expected * 8 / 10..=expected * 12 / 10).contains(&found), "{millis:?}");
         }
+    }
+}
+
+#[tokio::test]
+async fn a_failing_upload_is_reported_until_it_succeeds_or_its_partition_leaves() {
+    use ottla_platform::clock::ManualClock;
+    use ottla_platform::failures::{Subject, Task};
+
+    let lost = || Err(TieringError::Vanished("a segment".to_owned()));
+    let partition = Subject::Partition(TopicPartition::new("t", 0));
+    type Failing = fn() -> Result<RoundOutcome, TieringError>;
+    let cases: [(Failing, _); 2] = [(store_unavailable, Subject::Broker), (lost, partition)];
+    for ((error, subject), leaves) in cases.iter().flat_map(|case| [(case, false), (case, true)]) {
+        let (mut scheduler, clock) = (scheduler_with(1), Arc::new(ManualClock::default()));
+        let failures = TaskFailures::new(&(Arc::clone(&clock) as Clock));
+        let mut upload = async |seconds, result| {
+            run_check(&mut scheduler, at(seconds), RoundKind::Upload).await;
+            let (_, _, id, worker) = begin(&mut scheduler, at(seconds)).await.expect("an upload");
+            scheduler.report(&failures, id, &worker, &result);
+            scheduler.on_finished(id, worker, result, at(seconds), backoff_for);
+            scheduler.forget_failures(&failures);
+            clock.advance(Duration::from_secs(100));
+            Vec::from_iter(failures.failing().into_iter().map(|(task, on, _)| (task, on)))
+        };
+        assert_eq!(upload(0, error()).await, []);
+        assert_eq!(upload(100, error()).await, [(Task::RemoteUpload, subject.clone())]);
+        if leaves {
+            scheduler.retain(&HashSet::new(), |_| ());
+            scheduler.forget_failures(&failures);
+        } else {
+            upload(200, Ok(RoundOutcome::Next(RoundKind::Check))).await;
+        }
+        assert_eq!(failures.failing(), []);
     }
 }

@@ -11,10 +11,10 @@ use ottla_object_store::memory::MemoryStore;
 use ottla_protocol::model::{LeaderEpoch, Offset, Timestamp, TopicPartition, Uuid};
 use ottla_protocol::records::{BatchBuilder, Compression, NewRecord};
 use ottla_replication::partition::{
-    PartitionError, RemoteState, RemoteStateError, UploadRange, UploadSource,
+    NewerList, PartitionError, RemoteState, RemoteStateError, UploadRange, UploadSource,
 };
 use ottla_storage::leader_epoch::EpochEntry;
-use ottla_storage::{ClosedRange, LogSlice};
+use ottla_storage::{ClosedRange, LogRead, LogSlice};
 use ottla_tiering_model::checksums::HeaderChecksums;
 use ottla_tiering_model::{Manifest, ObjectKind, Page, Segment, SegmentList, UploadState, names};
 use parking_lot::Mutex;
@@ -29,7 +29,8 @@ pub(super) struct MockLog {
     state: Mutex<State>,
 }
 
-struct State {
+#[derive(Clone)]
+pub(super) struct State {
     /// All segments ever written. The last one is active.
     segments: Vec<(ClosedRange, Bytes)>,
     local_start: Offset,
@@ -37,6 +38,7 @@ struct State {
     term: u32,
     /// Whether the check at each commit is skipped.
     skips_checks: bool,
+    newer_list: Option<NewerList>,
 }
 
 /// The number of records per segment.
@@ -63,6 +65,7 @@ impl MockLog {
             remote_state: None,
             term: 0,
             skips_checks: false,
+            newer_list: None,
         };
         Arc::new(Self {
             name: TopicPartition::new("orders", 3),
@@ -109,6 +112,32 @@ impl MockLog {
     /// Sets the modification time of all segments, regardless of their record timestamps.
     pub(super) fn close_at(&self, time: Timestamp) {
         self.state.lock().segments.iter_mut().for_each(|(range, _)| range.max_timestamp = time);
+    }
+
+    /// A copy of the replicas' disks.
+    pub(super) fn save(&self) -> State {
+        self.state.lock().clone()
+    }
+
+    /// Puts a copy back, with only its first `segments`.
+    pub(super) fn restore(&self, mut copy: State, segments: usize) {
+        copy.segments.truncate(segments);
+        *self.state.lock() = copy;
+    }
+
+    /// Replaces the records that are not uploaded by others with the same offsets and leader epoch.
+    pub(super) fn rewrite(&self, time: Timestamp) {
+        let mut state = self.state.lock();
+        let other = Self::new(self.store.new_client(0), &vec![time; state.segments.len()]).save();
+        let kept = state.segments.partition_point(|(range, _)| range.to <= state.local_start);
+        state.segments[kept..].clone_from_slice(&other.segments[kept..]);
+    }
+
+    /// Producers are refused while there is one.
+    pub(super) fn newer_list(&self) -> Option<NewerList> {
+        let state = self.state.lock();
+        let known = state.remote_state.as_ref().map_or(0, |remote| remote.generation);
+        state.newer_list.filter(|list| list.generation > known)
     }
 
     /// DeleteRecords.
@@ -270,6 +299,29 @@ impl LeaderPartition for MockLeader {
 
     fn local_start(&self) -> Offset {
         self.log.state.lock().local_start
+    }
+
+    fn log_end(&self) -> Offset {
+        self.log.state.lock().segments.last().map_or(Offset::ZERO, |(range, _)| range.to)
+    }
+
+    fn first_batch(&self, from: Offset, _: Offset) -> Result<LogRead, PartitionError> {
+        let state = self.log.state.lock();
+        let (range, bytes) = state.segments.iter().find(|(range, _)| range.to > from).unwrap();
+        Ok(LogRead {
+            slices: vec![LogSlice::Memory(bytes.clone())],
+            first_offset: range.from,
+            next_offset: range.to,
+            bytes: bytes.len() as u32,
+        })
+    }
+
+    fn newer_list(&self) -> Option<NewerList> {
+        self.log.newer_list()
+    }
+
+    fn set_newer_list(&self, list: Option<NewerList>) {
+        self.log.state.lock().newer_list = list;
     }
 
     fn roll_for_upload(

@@ -16,7 +16,7 @@ fn same_id(store: &Path) -> Builder {
     brokers(store).config("ottla.cluster.id", CLUSTER_ID)
 }
 
-fn with_orders(store: &Path) -> TestCluster {
+pub(super) fn with_orders(store: &Path) -> TestCluster {
     let builder = same_id(store).topic_with("orders", |topic| {
         topic
             .config("remote.storage.enable", "true")
@@ -28,7 +28,7 @@ fn with_orders(store: &Path) -> TestCluster {
     builder.start_blocking().unwrap()
 }
 
-fn produce(cluster: &TestCluster, values: &[String]) {
+pub(super) fn produce(cluster: &TestCluster, values: &[String]) {
     for ten in values.chunks(10) {
         let records: Vec<(&[u8], &[u8])> =
             ten.iter().map(|value| (&b"k"[..], value.as_bytes())).collect();
@@ -36,7 +36,7 @@ fn produce(cluster: &TestCluster, values: &[String]) {
     }
 }
 
-fn await_upload(cluster: &TestCluster) {
+pub(super) fn await_upload(cluster: &TestCluster) {
     let is_segment = |path: &PathBuf| {
         path.extension().is_some_and(|ext| ext == "log")
             && path.parent().is_some_and(|dir| dir.ends_with("orders-0"))
@@ -45,14 +45,14 @@ fn await_upload(cluster: &TestCluster) {
     wait_until("closed segments to leave the disk", || local() == 1);
 }
 
-fn await_unhealthy(bootstrap: &str, finding: &str) {
+pub(super) fn await_unhealthy(bootstrap: &str, finding: &str) {
     wait_until(finding, || {
         let output = run(bootstrap, "cluster health", "");
         output.status.code() == Some(3) && String::from_utf8_lossy(&output.stdout).contains(finding)
     });
 }
 
-fn files_with_prefix(store: &Path, prefix: &str) -> Vec<PathBuf> {
+pub(super) fn files_with_prefix(store: &Path, prefix: &str) -> Vec<PathBuf> {
     let has_prefix =
         |path: &PathBuf| path.file_name().unwrap().to_string_lossy().starts_with(prefix);
     files(store).into_iter().filter(has_prefix).collect()
@@ -133,4 +133,46 @@ fn an_unmounted_store_gets_no_records_and_a_replaced_cluster_reports_it() {
     await_unhealthy(cluster.bootstrap(), "this cluster was replaced");
     let doctor = run(cluster.bootstrap(), "doctor", "");
     assert!(String::from_utf8_lossy(&doctor.stdout).contains("this cluster was replaced"));
+}
+
+#[test]
+fn an_unreadable_segment_is_reported_until_it_is_repaired_or_given_up() {
+    let store = TempDir::new().unwrap();
+    let cluster = with_orders(store.path());
+    let bootstrap = cluster.bootstrap();
+    produce(&cluster, &expected(120));
+    await_upload(&cluster);
+    let mut indexes = files_with_prefix(store.path(), "0");
+    indexes.retain(|path| path.extension().is_some_and(|ext| ext == "indexes"));
+    indexes.sort();
+    let is_healthy = || run(bootstrap, "cluster health", "").status.success();
+    // Damage is an error at once. A missing object is one after the reader's 30 s of retries.
+    let damage = |path: &Path, offset: &str| {
+        let intact = fs::read(path).unwrap();
+        fs::write(path, [&[!intact[0]], &intact[1..]].concat()).unwrap();
+        expect_failure(bootstrap, &format!("consume orders -o {offset} -n 1"));
+        await_unhealthy(bootstrap, "cannot read from tiered storage");
+        intact
+    };
+
+    let intact = damage(&indexes[0], "start");
+    let doctor = run(bootstrap, "doctor", "");
+    let name = indexes[0].file_name().unwrap().to_str().unwrap();
+    assert!(!doctor.status.success() && String::from_utf8_lossy(&doctor.stderr).contains(name));
+    fs::write(&indexes[0], intact).unwrap();
+    wait_until("health after the repair", is_healthy);
+
+    // Later than the reader's prefetching of the first segment's successors can have cached.
+    let before = files_with_prefix(store.path(), "0");
+    produce(&cluster, &expected(60));
+    await_upload(&cluster);
+    let mut later = files_with_prefix(store.path(), "0");
+    later.retain(|path| {
+        !before.contains(path) && path.extension().is_some_and(|ext| ext == "indexes")
+    });
+    let last = later.iter().max().unwrap();
+    let offset: u64 = last.file_name().unwrap().to_str().unwrap()[..20].parse().unwrap();
+    damage(last, &offset.to_string());
+    ok(bootstrap, &format!("topic trim orders --before {} --yes", offset + 1));
+    wait_until("health after the records are given up", is_healthy);
 }

@@ -49,7 +49,7 @@ async fn a_log_that_could_not_be_read_is_read_again_in_the_next_epoch() {
     let group = fixture.lead().await;
     service.runtime().slots.lock().insert(0, Slot::loading(&fixture.partition));
     let epoch = fixture.partition.leader_epoch();
-    service.runtime().install(0, &fixture.partition, epoch, Err(0), now);
+    service.runtime().install(0, &fixture.partition, epoch, Err((0, "damaged".to_owned())), now);
     assert_eq!(
         slot(service.runtime(), &fixture.partition),
         Some(Err(CoordinatorError::NotCoordinator))

@@ -24,6 +24,7 @@ use ottla_coordinator::transaction::{
     MarkerTracker, MarkersAction,
 };
 use ottla_platform::clock::Clock;
+use ottla_platform::failures::{Subject, TaskReporter};
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::{
@@ -56,7 +57,7 @@ pub struct MarkerSender {
 
 impl MarkerSender {
     /// Sends the markers of all shards, until the broker stops.
-    pub async fn run(self, mut stopping: StopSignal) {
+    pub async fn run(self, failures: TaskReporter, mut stopping: StopSignal) {
         let Some(mut actions) = self.transactions.take_actions() else { return };
         let mut tracker = MarkerTracker::default();
         let mut in_flight = FuturesUnordered::new();
@@ -78,6 +79,9 @@ impl MarkerSender {
             }
             self.complete(&mut tracker);
             self.transactions.markers_deferred.store(tracker.deferred(), Ordering::Relaxed);
+            if in_flight.is_empty() && tracker.deferred() == 0 {
+                failures.retain(|_| false);
+            }
             if retry_at.is_none() && tracker.deferred() > 0 {
                 retry_at = Some(self.clock.now().mono.plus(RETRY_BACKOFF));
             }
@@ -90,7 +94,7 @@ impl MarkerSender {
             tokio::select! {
                 biased;
                 () = stopping.stopped() => return,
-                Some(finished) = in_flight.next() => on_response(&mut tracker, finished),
+                Some(finished) = in_flight.next() => on_response(&mut tracker, &failures, finished),
                 Some(synced) = syncing.next() => match synced {
                     Ok(sync) => tracker.on_metadata_synced(sync),
                     Err(code) => {
@@ -147,7 +151,10 @@ fn drain_actions(
     }
 }
 
-fn on_response(tracker: &mut MarkerTracker, (batch, result): BatchResult) {
+fn on_response(tracker: &mut MarkerTracker, failures: &TaskReporter, (batch, result): BatchResult) {
+    if result.is_err() || failures.has_failures() {
+        failures.record(&Subject::Other(format!("broker {}", batch.node)), &result);
+    }
     match result {
         Ok(response) => tracker.on_response(batch, outcomes(&response)),
         Err(error) => {

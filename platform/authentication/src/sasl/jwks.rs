@@ -39,6 +39,8 @@ pub(super) struct FileKeys {
     rules: Arc<TokenRules>,
     stamps: FileStamps,
     checked_at: MonoTime,
+    /// Why the last reload failed, if it did.
+    error: Option<String>,
 }
 
 impl JwksSource {
@@ -67,8 +69,18 @@ impl JwksSource {
         let stamps = FileStamps::new([path.clone()]);
         let keys = read_keys(&path).map_err(SaslSetupError::Jwks)?;
         let rules = Arc::new(TokenRules { keys, ..rules });
-        let cached = FileKeys { rules, stamps, checked_at: MonoTime::default() };
+        let cached = FileKeys { rules, stamps, checked_at: MonoTime::default(), error: None };
         Ok(Self::File(path, Mutex::new(cached)))
+    }
+
+    /// Why the keys could not be updated the last time, if so. A file is checked when a client logs in.
+    pub(super) fn error(&self) -> Option<String> {
+        match self {
+            Self::Unconfigured => None,
+            Self::Server(keys) => keys.fetch_error(),
+            // The lock is taken while the file is read.
+            Self::File(_, cached) => cached.try_lock()?.error.clone(),
+        }
     }
 
     /// The current keys and validation rules for tokens.
@@ -83,7 +95,9 @@ impl JwksSource {
             cached.checked_at = now;
             if cached.stamps.have_changed() {
                 cached.stamps = FileStamps::new([path.clone()]);
-                match read_keys(path) {
+                let keys = read_keys(path);
+                cached.error = keys.as_ref().err().cloned();
+                match keys {
                     Ok(keys) => {
                         cached.rules = Arc::new(TokenRules { keys, ..(*cached.rules).clone() })
                     }

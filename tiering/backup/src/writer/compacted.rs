@@ -15,6 +15,7 @@ use ottla_broker_cluster::restored::pending_download;
 use ottla_broker_cluster::unclean_election::CompactedBackups;
 use ottla_broker_metadata::topics::TopicEntry;
 use ottla_object_store::StoreError;
+use ottla_platform::failures::{Failure, Subject, Task, TaskReporter};
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::backoff::Backoff;
 use ottla_protocol::model::{MonoTime, PartitionId, TopicPartition, Uuid};
@@ -24,15 +25,14 @@ use ottla_storage::BackupEnd;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::{BackupWriter, REFRESH_INTERVAL};
+use super::{BackupWriter, REFRESH_INTERVAL, record};
 use crate::compacted::PartitionBackup;
 use crate::compacted::upload::{LogState, Uploader};
 use crate::status::{CompactedLag, RecordsStatus, TopicNames};
+use crate::tiered_refill;
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 const BACKOFF: Backoff = Backoff::new(SCAN_INTERVAL, Duration::from_secs(60));
-/// A change of leader can fail an attempt or two.
-const FAILURES_UNREPORTED: u32 = 2;
 const REFILL_HINT: &str = "fix the cause, or continue without the backup's records: \
     `ottla config set --broker default ottla.backup.compacted=false`";
 
@@ -52,10 +52,18 @@ enum Work {
     Download,
     /// An unclean election has chosen this replica.
     Refill {
-        is_backed_up: bool,
+        source: RefillSource,
     },
     /// The topic is no longer compacted.
     Delete,
+}
+
+/// What may have later records than an elected replica.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum RefillSource {
+    Nothing,
+    Backup,
+    TieredStorage,
 }
 
 impl Work {
@@ -76,7 +84,6 @@ struct Job {
     requested: u64,
     answered: u64,
     failures: u32,
-    failure: Option<StoreError>,
     retry_at: MonoTime,
 }
 
@@ -90,7 +97,6 @@ impl Job {
             requested: 0,
             answered: 0,
             failures: 0,
-            failure: None,
             retry_at: now,
         }
     }
@@ -106,15 +112,15 @@ impl Job {
         now >= self.retry_at && now.since(self.current_at) >= interval
     }
 
-    fn reported_failure(&self) -> Option<&StoreError> {
-        self.failure.as_ref().filter(|_| self.failures > FAILURES_UNREPORTED)
+    fn subject(&self) -> Subject {
+        Subject::partition(self.partition.name())
     }
 
     /// Whether the upload is late or keeps failing.
-    fn is_behind(&self, now: MonoTime) -> bool {
+    fn is_behind(&self, failures: &TaskReporter, now: MonoTime) -> bool {
         let lag = now.since(self.current_at).saturating_sub(SCAN_INTERVAL);
         matches!(self.work, Work::Upload(Some(bound)) if lag > bound)
-            || self.reported_failure().is_some()
+            || failures.failure(&self.subject()).is_some()
     }
 }
 
@@ -147,6 +153,10 @@ impl BackupWriter {
         }
     }
 
+    fn compacted_failures(&self) -> &TaskReporter {
+        self.failures.of(Task::CompactedBackup)
+    }
+
     fn backs_up_compacted(&self) -> bool {
         let configured = self.config.get().broker.remote.backs_up_compacted;
         configured.unwrap_or_else(|| self.metadata.image().backs_up_compacted_by_default())
@@ -166,8 +176,12 @@ impl BackupWriter {
     fn refills(&self) -> Vec<(Arc<Partition>, Work)> {
         let Some(groups) = &self.raft_groups else { return Vec::new() };
         let refill = |id: GroupId| {
-            let is_backed_up = self.backs_up(&*self.topics.by_id(id.topic)?);
-            Some((groups.awaiting_backup(&id)?.partition, Work::Refill { is_backed_up }))
+            let source = match self.topics.by_id(id.topic)? {
+                topic if topic.config.tier.is_some() => RefillSource::TieredStorage,
+                topic if self.backs_up(&topic) => RefillSource::Backup,
+                _ => RefillSource::Nothing,
+            };
+            Some((groups.awaiting_backup(&id)?.partition, Work::Refill { source }))
         };
         groups.failed_to_start().into_iter().filter_map(refill).collect()
     }
@@ -175,18 +189,27 @@ impl BackupWriter {
     async fn refill(
         &self,
         id: GroupId,
-        backup: Option<PartitionBackup<'_>>,
+        source: RefillSource,
+        backup: PartitionBackup<'_>,
     ) -> Result<(), StoreError> {
         let Some(groups) = &self.raft_groups else { return Ok(()) };
         let Some(replica) = groups.awaiting_backup(&id) else { return Ok(()) };
-        let mut check = BackupCheck::NotAhead;
-        if let Some(backup) = backup
-            && let Some(reader) = backup.reader().await?
-            && let Some(log) =
-                reader.download_if_ahead(&replica.partition, self.clock.now()).await?
-        {
-            check = BackupCheck::Ahead(log);
-        }
+        let (partition, now) = (&Arc::clone(&replica.partition), self.clock.now());
+        let download = async {
+            let Some(reader) = backup.reader().await? else { return Ok(None) };
+            reader.download_if_ahead(partition, now).await
+        };
+        let check = match source {
+            RefillSource::Nothing => BackupCheck::NotAhead,
+            RefillSource::Backup => Box::pin(download)
+                .await
+                .map_err(|error| StoreError { hint: REFILL_HINT.to_owned(), ..error })?
+                .map_or(BackupCheck::NotAhead, BackupCheck::Ahead),
+            RefillSource::TieredStorage => {
+                let parts = (&*self.store as _, &*self.tiering, &self.host);
+                Box::pin(tiered_refill::check(parts, partition, now)).await?
+            }
+        };
         groups.start_elected(replica, check).await;
         Ok(())
     }
@@ -228,14 +251,19 @@ impl BackupWriter {
             };
             jobs.insert(key, job);
         }
-        before.retain(|(id, _), _| {
-            self.topics.by_id(*id).is_some_and(|topic| !topic.config.cleanup_policy.compact)
+        before.retain(|(id, _), job| {
+            job.work != Work::Refill { source: RefillSource::TieredStorage }
+                && self.topics.by_id(*id).is_some_and(|topic| !topic.config.cleanup_policy.compact)
         });
         jobs.extend(
             before
                 .into_iter()
                 .map(|(key, job)| (key, Job { work: Work::Delete, stored: None, ..job })),
         );
+        if self.compacted_failures().has_failures() {
+            let subjects: BTreeSet<_> = jobs.values().map(Job::subject).collect();
+            self.compacted_failures().retain(|subject| subjects.contains(subject));
+        }
         let has_lease = self.store.lease().is_ok();
         let mut due: Vec<_> = jobs
             .iter()
@@ -251,20 +279,23 @@ impl BackupWriter {
         let result = Box::pin(self.attempt(key, &begun)).await;
         let mut jobs = jobs.lock();
         let Some(job) = jobs.get_mut(&key) else { return };
+        let (failures, subject) = (self.compacted_failures(), job.subject());
+        let was_reported = failures.failure(&subject).is_some();
+        record(failures, &subject, result.as_ref().err());
         match result {
             Ok(None) if job.work == begun.work => drop(jobs.remove(&key)),
             Ok(None) => {}
             Ok(stored) => {
                 (job.stored, job.current_at, job.answered) = (stored, started, begun.requested);
-                (job.failures, job.failure) = (0, None);
+                job.failures = 0;
             }
             Err(error) => {
-                if job.failures == FAILURES_UNREPORTED {
+                if !was_reported && failures.failure(&subject).is_some() {
                     tracing::warn!(partition = %job.partition.name(), work = ?job.work, %error,
                         "cannot access the backup of a compacted partition; will retry");
                 }
                 job.retry_at = self.clock.now().mono.plus(BACKOFF.delay_after(job.failures));
-                (job.failures, job.failure) = (job.failures.saturating_add(1), Some(error));
+                job.failures = job.failures.saturating_add(1);
                 job.stored = None;
             }
         }
@@ -288,13 +319,9 @@ impl BackupWriter {
                 // The broker checks its waiting logs every second, and serves this one then.
                 Ok(None)
             }
-            Work::Refill { is_backed_up } => {
+            Work::Refill { source } => {
                 let id = GroupId { topic: key.0, partition: key.1 };
-                let refill = Box::pin(self.refill(id, is_backed_up.then_some(backup)));
-                refill
-                    .await
-                    .map(|()| None)
-                    .map_err(|error| StoreError { hint: REFILL_HINT.to_owned(), ..error })
+                Box::pin(self.refill(id, source, backup)).await.map(|()| None)
             }
             Work::Upload(_) => {
                 let known = job.stored.filter(|(_, at)| {
@@ -314,7 +341,9 @@ impl BackupWriter {
         self.scan_compacted(now);
         for job in self.backup_state.compacted.jobs.lock().values_mut() {
             job.requested += 1;
-            (job.failures, job.retry_at) = (job.failures.min(FAILURES_UNREPORTED), now);
+            (job.failures, job.retry_at) = (0, now);
+            // The request fails only if its own attempts do.
+            self.compacted_failures().clear(&job.subject());
         }
         self.backup_state.compacted.wake.notify_one();
     }
@@ -327,7 +356,7 @@ impl BackupWriter {
         for job in jobs.values().filter(|job| matches!(job.work, Work::Upload(_))) {
             let topic = topics.entry(Arc::clone(&job.partition.name().topic)).or_default();
             topic.lag = topic.lag.max(now.since(job.current_at));
-            topic.partitions_behind += usize::from(job.is_behind(now));
+            topic.partitions_behind += usize::from(job.is_behind(self.compacted_failures(), now));
         }
         topics
     }
@@ -343,10 +372,11 @@ impl BackupWriter {
         restoring.extend(self.refills().into_iter().map(|(partition, _)| partition));
         let jobs = self.backup_state.compacted.jobs.lock();
         let uploads = || jobs.values().filter(|job| matches!(job.work, Work::Upload(_)));
-        let behind = uploads().filter(|job| job.is_behind(now));
+        let behind = uploads().filter(|job| job.is_behind(self.compacted_failures(), now));
         let failure = jobs.values().filter(|job| job.work != Work::Delete).find_map(|job| {
-            let StoreError { cause, hint, .. } = job.reported_failure()?;
-            Some((format!("{}: {cause}", job.partition.name()), hint.clone()))
+            let Failure { cause, advice, .. } =
+                self.compacted_failures().failure(&job.subject())?;
+            Some((format!("{}: {cause}", job.partition.name()), advice.unwrap_or_default()))
         });
         RecordsStatus {
             uncovered: TopicNames::new(uncovered.iter().map(|topic| &*topic.name)),

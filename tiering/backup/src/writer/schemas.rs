@@ -3,7 +3,8 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ottla_object_store::{StoreError, StoreErrorKind};
+use ottla_object_store::StoreError;
+use ottla_platform::failures::Subject;
 use ottla_protocol::model::{MonoTime, Timestamp};
 use ottla_registry::State;
 use tokio::time::timeout;
@@ -18,8 +19,6 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct SchemaProgress {
     /// When the store last had the current registry, or this broker was last not responsible for it.
     pub(super) saved: MonoTime,
-    /// Why the registry cannot be read. This does not stop the rest of the backup.
-    pub(super) failure: Option<StoreError>,
     /// The state in the last backup, and when it was written. Every change makes a new state.
     written: Option<(Weak<State>, MonoTime)>,
     /// The last object has this time in its name, or a later one.
@@ -33,6 +32,10 @@ impl SchemaProgress {
             !written.ptr_eq(&Arc::downgrade(state)) || now.since(*at) >= REFRESH_INTERVAL
         })
     }
+}
+
+fn subject() -> Subject {
+    Subject::Other("the schemas".to_owned())
 }
 
 impl BackupWriter {
@@ -62,21 +65,21 @@ impl BackupWriter {
                 Ok(state) => self.write_schemas(state).await?,
                 Err(error) => {
                     let hint = "check `ottla topic describe _schemas`";
-                    let failure = StoreError::new(StoreErrorKind::Source, error.to_string(), hint);
-                    self.backup_state.state.lock().schemas.failure = Some(failure);
+                    // This does not stop the rest of the backup.
+                    self.metadata_failures().fail_with_advice(&subject(), &error, Some(hint));
                     return Ok(());
                 }
             }
         }
+        self.metadata_failures().clear(&subject());
         let mut state = self.backup_state.state.lock();
-        (state.schemas.saved, state.schemas.failure) = (now, None);
+        state.schemas.saved = now;
         state.schemas.is_backed_up_here = is_responsible;
         Ok(())
     }
 
     pub(super) async fn save_schemas_at_shutdown(&self) {
-        if !self.backs_up_schemas() || self.store.lease().is_err() || self.backup_state.is_failing()
-        {
+        if !self.backs_up_schemas() || self.store.lease().is_err() || self.is_failing() {
             return;
         }
         // If all brokers stop at once, none is left to confirm the leadership.

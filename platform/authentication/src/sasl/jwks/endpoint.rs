@@ -31,6 +31,8 @@ pub(crate) struct JwksEndpoint {
     refresh: Arc<Notify>,
     clock: Clock,
     task: AbortHandle,
+    /// Why the last fetch failed, if it did.
+    error: watch::Receiver<Option<String>>,
 }
 
 impl Drop for JwksEndpoint {
@@ -57,6 +59,7 @@ impl JwksEndpoint {
         }
         let (publish, rules) = watch::channel(None);
         let refresh = Arc::new(Notify::new());
+        let (publish_error, error) = watch::channel(None);
         let fetcher = KeyFetcher {
             address,
             trust,
@@ -68,10 +71,15 @@ impl JwksEndpoint {
                 retry_max: config.jwks_retry_max,
             },
             publish,
+            publish_error,
             refresh: Arc::clone(&refresh),
         };
         let task = tokio::spawn(fetcher.run()).abort_handle();
-        Ok(Self { rules, refresh, clock: Arc::clone(&host_env.clock), task })
+        Ok(Self { rules, refresh, clock: Arc::clone(&host_env.clock), task, error })
+    }
+
+    pub(super) fn fetch_error(&self) -> Option<String> {
+        self.error.borrow().clone()
     }
 
     pub(super) fn current(&self) -> Option<Arc<TokenRules>> {
@@ -105,6 +113,7 @@ struct KeyFetcher {
     host_env: HostEnv,
     intervals: FetchIntervals,
     publish: watch::Sender<Option<Arc<TokenRules>>>,
+    publish_error: watch::Sender<Option<String>>,
     refresh: Arc<Notify>,
 }
 
@@ -120,6 +129,7 @@ impl KeyFetcher {
                 () = clock.sleep_until(deadline) => Err("the request timed out".to_owned()),
             };
             let failed = fetched.is_err();
+            self.publish_error.send_replace(fetched.as_ref().err().cloned());
             let is_new = match fetched {
                 Ok(keys) => self.publish(keys),
                 Err(error) => {

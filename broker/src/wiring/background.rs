@@ -1,0 +1,107 @@
+//! Spawns the background tasks of a broker that serves clients.
+//!
+//! Invariant: every task goes through the [`Supervisor`], so health shows its failures.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_replication::movable::movable;
+use tokio::sync::watch;
+
+use super::layers::Layers;
+use crate::cluster::directory_failures::StartupFailures;
+use crate::maintenance;
+use crate::platform::failures::{RoundFailures, Subject, Supervisor, Task, TaskReporter};
+use crate::services::Services;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Returns the channel that tells why the broker has halted.
+pub(super) fn spawn_all(
+    tasks: &mut Supervisor<'_>,
+    layers: &Layers,
+    services: &Arc<Services>,
+    early: StartupFailures,
+) -> watch::Receiver<Option<String>> {
+    let stopping = || layers.base.stopping.clone();
+    spawn_coordinators(tasks, layers, services);
+    let balancer = Arc::clone(&services.balancer);
+    tasks.spawn(Task::Balancing, |failures| movable(balancer.run(failures, stopping())));
+    let mirroring = Arc::clone(&services.mirroring).run(stopping());
+    tasks.spawn_self_reporting("mirroring", movable(mirroring));
+    tasks.spawn(Task::TokenExpiry, |failures| layers.token_expiry().run(failures, stopping()));
+    if let (Some(tiered), Some(backup)) = (&services.tiered_storage.handles, &services.backup) {
+        tiered.tiering.set_purge_queue(Arc::new(layers.deleted_topics(backup)));
+        tiered.tiering.suspend();
+        tasks.spawn_self_reporting("tiering", Arc::clone(&tiered.tiering).run(stopping()));
+        tasks.spawn_self_reporting("backup", Arc::clone(backup).run(stopping()));
+        let storage = Arc::clone(&services.tiered_storage);
+        tasks.spawn(Task::RemoteRead, |failures| storage.retry_reads(failures, stopping()));
+    }
+    if let Some(writer) = services.access.take_audit_writer() {
+        tasks.spawn(Task::AuditLog, |failures| {
+            writer.run(layers.audit_parts(&services.connections, failures), stopping())
+        });
+    }
+    tasks.spawn(Task::SigningKeys, |failures| {
+        movable(poll(Arc::clone(services), failed_signing_keys, failures))
+    });
+    maintenance::spawn(tasks, layers.maintenance(services.tables.clone()));
+    let (halt, halted) = watch::channel(None);
+    let directories = Arc::new(layers.replica_directories());
+    tasks.spawn_self_reporting("log_dir_moves", layers.log_dir_moves(&directories).run(stopping()));
+    tasks.spawn_self_reporting("directory_assignment", directories.run(stopping()));
+    let failed = layers.directory_failures().run(halt, early);
+    tasks.spawn_self_reporting("directory_failures", movable(failed));
+    halted
+}
+
+fn spawn_coordinators(tasks: &mut Supervisor<'_>, layers: &Layers, services: &Arc<Services>) {
+    let stopping = || layers.base.stopping.clone();
+    let timers = Arc::clone(services.groups.runtime()).run_timers(stopping());
+    tasks.spawn_self_reporting("group_timers", movable(timers));
+    let timers = Arc::clone(services.transactions.runtime()).run_timers(stopping());
+    tasks.spawn_self_reporting("transaction_timers", movable(timers));
+    let timers = Arc::clone(services.share_state.runtime()).run_timers(stopping());
+    tasks.spawn_self_reporting("share_state_timers", movable(timers));
+    let share_state = Arc::clone(&services.share_state);
+    tasks.spawn(Task::ShareStatePruning, |failures| share_state.prune(failures, stopping()));
+    let shares = Arc::clone(&services.share_partitions).run(stopping());
+    tasks.spawn_self_reporting("share_partitions", movable(shares));
+    tasks.spawn(Task::TransactionMarkers, |failures| {
+        movable(layers.markers().run(failures, stopping()))
+    });
+    let services = Arc::clone(services);
+    tasks.spawn(Task::CoordinatorLoad, |failures| movable(poll(services, failed_loads, failures)));
+}
+
+/// Reports for a component that keeps its last errors itself.
+async fn poll(
+    services: Arc<Services>,
+    read: fn(&Services) -> RoundFailures,
+    failures: TaskReporter,
+) {
+    let mut stopping = services.stopping.clone();
+    loop {
+        failures.record_round(read(&services));
+        if stopping.pause(&services.clock, POLL_INTERVAL).await.is_break() {
+            return;
+        }
+    }
+}
+
+fn failed_loads(services: &Services) -> RoundFailures {
+    let mut failed = services.groups.runtime().retry_failed_loads();
+    failed.extend(services.transactions.runtime().retry_failed_loads());
+    failed.extend(services.share_state.runtime().retry_failed_loads());
+    failed
+}
+
+fn failed_signing_keys(services: &Services) -> RoundFailures {
+    let mut failed = Vec::new();
+    for (name, authenticator) in services.access.authenticators() {
+        let subject = || Subject::Other(format!("listener {name}"));
+        failed.extend(authenticator.signing_key_error().map(|cause| (subject(), cause)));
+    }
+    failed
+}
