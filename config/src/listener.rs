@@ -88,6 +88,9 @@ pub enum AdvertisedListeners {
 pub struct Listeners {
     pub listeners: Vec<Listener>,
     pub advertised: AdvertisedListeners,
+    /// The addresses at which other nodes reach the controller listeners. A listener without one announces the
+    /// address that it is bound to.
+    pub advertised_to_peers: Vec<AdvertisedListener>,
     /// In a container, the host port that is mapped to the first listener, if it differs from the listener's
     /// port.
     pub published_port: Option<u16>,
@@ -117,7 +120,7 @@ impl Listeners {
             .collect::<Result<_, _>>()?;
         let is_broker = typed.list("process.roles")?.iter().any(|role| role == "broker");
         check_roles(is_broker, &listeners)?;
-        let advertised = advertised(typed, &listeners, &protocols, &controllers)?;
+        let (advertised, explicit) = advertised(typed, &listeners, &protocols, &controllers)?;
         let inter_broker = match is_broker {
             true => inter_broker(typed, &listeners, &advertised, &protocols)?,
             // A controller-only node has no inter-broker listener.
@@ -125,7 +128,8 @@ impl Listeners {
         };
         let published_port = u16::try_from(typed.int("ottla.published.port")?).ok();
         let published_port = published_port.filter(|port| *port != 0);
-        Ok(Self { listeners, advertised, published_port, inter_broker })
+        let advertised_to_peers = to_peers(&listeners, &explicit, &advertised, &inter_broker);
+        Ok(Self { listeners, advertised, advertised_to_peers, published_port, inter_broker })
     }
 
     /// The listeners that clients use.
@@ -286,16 +290,17 @@ fn is_ipv4(host: Option<&str>) -> Option<bool> {
     host?.parse::<IpAddr>().ok().map(|address| address.is_ipv4())
 }
 
+/// The addresses for clients, and those that `advertised.listeners` gives the controller listeners.
 fn advertised(
     typed: TypedValues<'_>,
     listeners: &[Listener],
     protocols: &BTreeMap<String, SecurityProtocol>,
     controllers: &BTreeSet<String>,
-) -> Result<AdvertisedListeners, ConfigError> {
+) -> Result<(AdvertisedListeners, Vec<AdvertisedListener>), ConfigError> {
     const KEY: &str = "advertised.listeners";
     let texts = typed.list(KEY)?;
     if texts == [ADVERTISED_AUTO] {
-        return Ok(AdvertisedListeners::Auto);
+        return Ok((AdvertisedListeners::Auto, Vec::new()));
     }
     let endpoints: Vec<Endpoint> = if texts.is_empty() {
         let broker = listeners.iter().filter(|l| l.role == ListenerRole::Broker);
@@ -323,13 +328,44 @@ fn advertised(
             )));
         }
     }
-    // Kafka's sample configuration also lists the controller's address here; only the quorum uses it.
-    let fixed = endpoints
+    let (for_peers, for_clients) = endpoints
         .into_iter()
-        .filter(|endpoint| !controllers.contains(&endpoint.name))
         .map(|e| AdvertisedListener { name: e.name, host: e.host, port: e.port })
-        .collect();
-    Ok(AdvertisedListeners::Fixed(fixed))
+        .partition(|endpoint| controllers.contains(&endpoint.name));
+    Ok((AdvertisedListeners::Fixed(for_clients), for_peers))
+}
+
+/// A controller listener announces its `explicit` address. Without one, a listener on all interfaces takes the
+/// inter-broker listener's host, which other nodes must be able to reach in Kafka too.
+///
+/// A loopback host does not count: Kafka's sample file advertises `CONTROLLER://localhost:9093`, and that line
+/// often stays in a cluster's files.
+fn to_peers(
+    listeners: &[Listener],
+    explicit: &[AdvertisedListener],
+    advertised: &AdvertisedListeners,
+    inter_broker: &str,
+) -> Vec<AdvertisedListener> {
+    let AdvertisedListeners::Fixed(for_clients) = advertised else { return Vec::new() };
+    let is_wildcard = |host: &str| host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
+    let is_loopback = |host: &str| {
+        host.eq_ignore_ascii_case("localhost")
+            || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+    };
+    let reachable = |name: &str| {
+        let found = explicit.iter().chain(for_clients).find(|address| address.name == name)?;
+        let host = found.host.as_deref()?;
+        (!is_wildcard(host) && !is_loopback(host)).then_some(found)
+    };
+    let address = |listener: &Listener| {
+        reachable(&listener.name).cloned().or_else(|| {
+            let host = reachable(inter_broker)?.host.clone();
+            let address = AdvertisedListener { name: listener.name.clone(), host, port: 0 };
+            listener.host.as_deref().is_none_or(is_wildcard).then_some(address)
+        })
+    };
+    let controllers = listeners.iter().filter(|l| l.role == ListenerRole::Controller);
+    controllers.filter_map(address).collect()
 }
 
 fn inter_broker(

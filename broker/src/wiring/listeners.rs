@@ -338,7 +338,8 @@ pub(super) fn advertised(config: &BrokerConfig, bound: &[BoundListener]) -> Vec<
         AdvertisedListeners::Auto => &[],
     };
     let endpoint = |bound: &BoundListener| {
-        let fixed = advertised.iter().find(|fixed| fixed.name == *bound.name);
+        let mut all = advertised.iter().chain(&config.listeners.advertised_to_peers);
+        let fixed = all.find(|fixed| fixed.name == *bound.name);
         let host = fixed.and_then(|fixed| fixed.host.clone());
         let port = fixed.map_or(0, |fixed| fixed.port);
         Endpoint {

@@ -70,6 +70,32 @@ fn controllers_are_plain_text_without_a_map_and_never_advertised() {
 }
 
 #[test]
+fn peers_get_the_controller_listeners_address_or_else_the_inter_broker_host() {
+    let to_peers = |bound: &str, advertised: &str| {
+        let listeners = check(&[
+            ("listeners", &format!("EXT://:1,INT://:2,CTRL://{bound}:3")),
+            ("advertised.listeners", &format!("EXT://public:1,{advertised}")),
+            ("listener.security.protocol.map", "EXT:PLAINTEXT,INT:PLAINTEXT,CTRL:PLAINTEXT"),
+            ("controller.listener.names", "CTRL"),
+            ("inter.broker.listener.name", "INT"),
+        ]);
+        let all = listeners.unwrap().advertised_to_peers.into_iter();
+        all.map(|l| format!("{}://{}:{}", l.name, l.host.unwrap(), l.port)).collect::<String>()
+    };
+    for (bound, advertised, expected) in [
+        ("", "INT://int:2,CTRL://ctrl:33", "CTRL://ctrl:33"),
+        ("10.0.0.1", "INT://int:2,CTRL://ctrl:3", "CTRL://ctrl:3"),
+        ("", "INT://int:2", "CTRL://int:0"),
+        ("0.0.0.0", "INT://int:2,CTRL://:3", "CTRL://int:0"),
+        ("", "INT://int:2,CTRL://localhost:3", "CTRL://int:0"),
+        ("", "INT://127.0.0.1:2", ""),
+        ("10.0.0.1", "INT://int:2", ""),
+    ] {
+        assert_eq!(to_peers(bound, advertised), expected, "{bound} {advertised}");
+    }
+}
+
+#[test]
 fn advertised_ports_may_repeat_and_auto_is_accepted() {
     let pairs = [
         ("listeners", "PLAINTEXT://:1,B://:2"),
