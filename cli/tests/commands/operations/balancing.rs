@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
+use std::time::Instant;
 
 use ottla_harness::blocking::TestCluster;
 use ottla_storage::fs::{FileSystem, SimFileSystem, SimOptions};
@@ -178,6 +179,7 @@ fn a_rebalance_that_needs_several_rounds_succeeds_only_when_it_has_run_them() {
 
 #[test]
 fn a_dedicated_controller_is_suggested_as_a_voter_and_added_without_its_listener() {
+    const DOWN_FOR: &str = "down for at least ";
     let free_address = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let first = free_address().to_string();
     let start = |id: &str, roles: &str, listeners: &str| {
@@ -191,12 +193,18 @@ fn a_dedicated_controller_is_suggested_as_a_voter_and_added_without_its_listener
             .unwrap()
     };
     let _voter = start("101", "controller", &format!("CONTROLLER://{first}"));
-    let _observer = start("104", "controller", &format!("CONTROLLER://{}", free_address()));
+    let observer = start("104", "controller", &format!("CONTROLLER://{}", free_address()));
     let broker = start("1", "broker", "PLAINTEXT://127.0.0.1:0");
     run_until(&broker, "cluster health", |output| output.out.contains("quorum add 104"));
     assert_eq!(items(&broker, "cluster info")[0]["controller"], 101);
     assert_eq!(items(&broker, "broker list")[0]["controller"], false);
     await_success(&broker, "cluster quorum add 104");
+    // Its absence counts from its stop, not from the broker's start.
+    let stopped = Instant::now();
+    observer.stop();
+    let health = run_until(&broker, "cluster health", |output| output.out.contains(DOWN_FOR)).out;
+    let seconds = health.split_once(DOWN_FOR).unwrap().1.split(' ').next().unwrap();
+    assert!(seconds.parse::<u64>().unwrap() <= stopped.elapsed().as_secs() + 1, "{health}");
 }
 
 #[test]
