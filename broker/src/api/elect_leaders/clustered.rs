@@ -63,12 +63,14 @@ pub(super) async fn elect(
     }
     let mut topics: BTreeMap<String, Vec<PartitionResult>> = BTreeMap::new();
     for ((topic, partition), (code, message)) in results {
+        // As in Kafka, a topic is listed even if none of its partitions is.
+        let partitions = topics.entry(topic).or_default();
         if all && code == ErrorCode::ElectionNotNeeded {
             continue;
         }
         let result =
             partition_result(partition, code.code()).with_error_message(wire::message(message));
-        topics.entry(topic).or_default().push(result);
+        partitions.push(result);
     }
     let topics = topics.into_iter().map(|(topic, partitions)| topic_result(&topic, partitions));
     ElectLeadersResponse::default().with_replica_election_results(topics.collect())
