@@ -2,7 +2,7 @@
 import asyncio, sys, time
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient
-from check import payloads, run, same, unique
+from check import REPLICAS, payloads, run, same, unique
 
 try:
     from aiokafka.admin import NewPartitions, NewTopic
@@ -22,7 +22,7 @@ async def until(reached, what):
 async def new_topic(name, partitions=1):
     admin, topic = AIOKafkaAdminClient(bootstrap_servers=BOOTSTRAP), unique(name)
     await admin.start()
-    await admin.create_topics([NewTopic(topic, partitions, 1)])
+    await admin.create_topics([NewTopic(topic, partitions, REPLICAS)])
     await admin.close()
     return topic
 

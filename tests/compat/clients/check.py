@@ -2,8 +2,17 @@
 
 A driver prints one JSON line per case on standard output: {"case": name, "ok": bool, "seconds": s, "detail": text}.
 `restart_broker()` asks the runner to restart the broker and returns when the new one answers.
+On the production layout the environment has COMPAT_REPLICAS, and for a driver that logs in, its settings (`secured_environment` in ../run).
 """
-import json, sys, time, traceback, uuid
+import json, os, sys, time, traceback, uuid
+
+REPLICAS = int(os.environ.get("COMPAT_REPLICAS", 1))
+
+
+def librdkafka_settings(bootstrap: str) -> dict[str, str]:
+    """The bootstrap servers, and the settings in the file that kcat reads."""
+    lines = open(os.environ["KCAT_CONFIG"]).read().splitlines() if "KCAT_CONFIG" in os.environ else []
+    return {"bootstrap.servers": bootstrap} | dict(line.split("=", 1) for line in lines)
 
 
 def unique(prefix):

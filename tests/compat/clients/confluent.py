@@ -1,26 +1,26 @@
 """The scripted confluent-kafka (librdkafka) client. Usage: confluent.py BOOTSTRAP [CASE...]"""
 import sys, time
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewPartitions, NewTopic
-from check import payloads, restart_broker, run, same, unique
+from check import REPLICAS, librdkafka_settings, payloads, restart_broker, run, same, unique, until
 
-BOOTSTRAP = sys.argv[1]
+CLUSTER = librdkafka_settings(sys.argv[1])
 LIMIT = 60
 
 
 def producer(**settings):
-    return Producer({"bootstrap.servers": BOOTSTRAP, "acks": "all"} | settings)
+    return Producer(CLUSTER | {"acks": "all"} | settings)
 
 
 def consumer(group, **settings):
-    return Consumer({"bootstrap.servers": BOOTSTRAP, "group.id": group, "auto.offset.reset": "earliest",
+    return Consumer(CLUSTER | {"group.id": group, "auto.offset.reset": "earliest",
                      "enable.auto.commit": False, "session.timeout.ms": 6000} | settings)
 
 
 def new_topic(name, partitions=1, **configs):
-    admin = AdminClient({"bootstrap.servers": BOOTSTRAP})
+    admin = AdminClient(CLUSTER)
     topic = unique(name)
-    for future in admin.create_topics([NewTopic(topic, partitions, 1, config=configs)]).values():
+    for future in admin.create_topics([NewTopic(topic, partitions, REPLICAS, config=configs)]).values():
         future.result(LIMIT)
     return topic
 
@@ -133,7 +133,7 @@ def cooperative():
 def consumer_protocol():
     """The coordinator tells what to consume (KIP-848)."""
     topic, group = new_topic("cc-consumer-protocol", 4), unique("g")
-    settings = {"bootstrap.servers": BOOTSTRAP, "group.id": group, "auto.offset.reset": "earliest", "enable.auto.commit": False,
+    settings = CLUSTER | {"group.id": group, "auto.offset.reset": "earliest", "enable.auto.commit": False,
                 "group.protocol": "consumer"}
     one, two = Consumer(settings), Consumer(settings)
     one.subscribe([topic])
@@ -189,10 +189,20 @@ def commits():
 
 
 def admin():
-    admin = AdminClient({"bootstrap.servers": BOOTSTRAP})
+    admin = AdminClient(CLUSTER)
     topic = new_topic("cc-admin", 2, **{"retention.ms": "3600000"})
     resource = ConfigResource(ConfigResource.Type.TOPIC, topic)
-    same(list(admin.describe_configs([resource]).values())[0].result(LIMIT)["retention.ms"].value, "3600000", "retention.ms")
+    configs = {}
+
+    def is_described():
+        """A broker of a cluster may not know the new topic yet."""
+        try:
+            configs.update(admin.describe_configs([resource])[resource].result(LIMIT))
+        except KafkaException as e:
+            same(e.args[0].code(), KafkaError.UNKNOWN_TOPIC_OR_PART, "error of DescribeConfigs")
+        return configs
+    until(is_described, lambda: "the topic is unknown")
+    same(configs["retention.ms"].value, "3600000", "retention.ms")
     list(admin.create_partitions([NewPartitions(topic, 5)]).values())[0].result(LIMIT)
     deadline = time.monotonic() + LIMIT
     while len(admin.list_topics(topic, timeout=LIMIT).topics[topic].partitions) != 5:

@@ -5,6 +5,7 @@ from check import payloads, restart_broker, run, same, unique
 
 BOOTSTRAP = sys.argv[1]
 LIMIT = 90
+LOGIN = ["--command-config", os.environ["COMPAT_JAVA_CONFIG"]] if "COMPAT_JAVA_CONFIG" in os.environ else []
 TOOLS = {"producer": "org.apache.kafka.tools.ConsoleProducer",
          "consumer": "org.apache.kafka.tools.consumer.ConsoleConsumer",
          "groups": "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
@@ -12,7 +13,7 @@ TOOLS = {"producer": "org.apache.kafka.tools.ConsoleProducer",
 
 
 def tool(name, *args, stdin=""):
-    command = [*shlex.split(os.environ["COMPAT_JAVA"]), TOOLS[name], "--bootstrap-server", BOOTSTRAP, *args]
+    command = [*shlex.split(os.environ["COMPAT_JAVA"]), TOOLS[name], "--bootstrap-server", BOOTSTRAP, *LOGIN, *args]
     done = subprocess.run(command, input=stdin.encode(), capture_output=True, timeout=LIMIT)
     assert done.returncode == 0, f"{name} {' '.join(args)}: exit {done.returncode}: {done.stderr.decode()[-800:]}"
     return done.stdout.decode()

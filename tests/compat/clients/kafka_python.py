@@ -3,7 +3,7 @@ import sys, threading
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import ConfigResource, ConfigResourceType, KafkaAdminClient, NewPartitions, NewTopic
 from kafka.structs import OffsetAndMetadata
-from check import payloads, run, same, unique, until
+from check import REPLICAS, payloads, run, same, unique, until
 
 BOOTSTRAP = sys.argv[1]
 POLL_MS = 500
@@ -11,7 +11,7 @@ POLL_MS = 500
 
 def new_topic(name, partitions=1):
     admin, topic = KafkaAdminClient(bootstrap_servers=BOOTSTRAP), unique(name)
-    admin.create_topics([NewTopic(topic, partitions, 1, topic_configs={"retention.ms": "3600000"})])
+    admin.create_topics([NewTopic(topic, partitions, REPLICAS, topic_configs={"retention.ms": "3600000"})])
     admin.close()
     return topic
 

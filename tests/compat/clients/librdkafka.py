@@ -4,7 +4,7 @@ The environment's LIBRDKAFKA is the library: the wheels of old releases have it,
 """
 import ctypes, os, sys
 from ctypes import byref, c_char_p, c_int, c_int32, c_int64, c_size_t, c_void_p, create_string_buffer
-from check import payloads, run, same, unique, until
+from check import REPLICAS, librdkafka_settings, payloads, run, same, unique, until
 
 BOOTSTRAP, LIMIT_MS = sys.argv[1], 60_000
 LIB = ctypes.CDLL(os.environ["LIBRDKAFKA"])
@@ -34,7 +34,7 @@ def fine(error, what):
 
 def client(kind, settings):
     conf, why = call("conf_new"), create_string_buffer(512)
-    for key, value in ({"bootstrap.servers": BOOTSTRAP, "topic.metadata.refresh.interval.ms": "500"} | settings).items():
+    for key, value in (librdkafka_settings(BOOTSTRAP) | {"topic.metadata.refresh.interval.ms": "500"} | settings).items():
         same(call("conf_set", conf, key, value, why, c_size_t(512), gives=c_int), 0, why.value)
     made = call("new", c_int(kind), conf, why, c_size_t(512))
     assert made, why.value
@@ -60,7 +60,7 @@ def asked(request, options, names):
 
 def new_topic(name, partitions=1):
     topic, why = unique(name), create_string_buffer(512)
-    asked("CreateTopics", call("NewTopic_new", topic, c_int(partitions), c_int(1), why, c_size_t(512)), "CreateTopics")
+    asked("CreateTopics", call("NewTopic_new", topic, c_int(partitions), c_int(REPLICAS), why, c_size_t(512)), "CreateTopics")
     return topic
 
 

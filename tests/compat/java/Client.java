@@ -3,12 +3,17 @@
 // One JSON line per case on standard output; see check.py for the protocol with the runner.
 
 import java.io.BufferedReader;
+import java.io.FileReader;
+import java.io.IOException;
 import java.io.InputStreamReader;
 import java.io.PrintWriter;
 import java.io.StringWriter;
+import java.io.UncheckedIOException;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.*;
+import java.util.concurrent.Callable;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import java.util.function.BooleanSupplier;
 import java.util.stream.*;
@@ -17,6 +22,7 @@ import org.apache.kafka.clients.consumer.*;
 import org.apache.kafka.clients.producer.*;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.config.ConfigResource;
+import org.apache.kafka.common.errors.UnknownTopicOrPartitionException;
 import org.apache.kafka.common.serialization.*;
 
 public class Client {
@@ -25,6 +31,7 @@ public class Client {
     static final Duration TICK = Duration.ofMillis(50);
     static final long LIMIT_MS = 60_000;
     static final BufferedReader ANSWERS = new BufferedReader(new InputStreamReader(System.in));
+    static final short REPLICAS = Short.parseShort(System.getenv().getOrDefault("COMPAT_REPLICAS", "1"));
     static String bootstrap;
 
     public static void main(String[] args) {
@@ -68,6 +75,14 @@ public class Client {
 
     static Properties settings(String... pairs) {
         Properties p = new Properties();
+        String file = System.getenv("COMPAT_JAVA_CONFIG");
+        if (file != null) {
+            try (FileReader reader = new FileReader(file)) {
+                p.load(reader);
+            } catch (IOException e) {
+                throw new UncheckedIOException(e);
+            }
+        }
         p.put("bootstrap.servers", bootstrap);
         for (int i = 0; i < pairs.length; i += 2) p.put(pairs[i], pairs[i + 1]);
         return p;
@@ -111,10 +126,22 @@ public class Client {
         }
     }
 
+    /** Repeats a request while it meets a broker that does not know a new topic yet. */
+    static <T> T onceKnown(Callable<T> request) throws Exception {
+        long deadline = System.currentTimeMillis() + LIMIT_MS;
+        while (true) {
+            try {
+                return request.call();
+            } catch (ExecutionException e) {
+                if (!(e.getCause() instanceof UnknownTopicOrPartitionException) || System.currentTimeMillis() > deadline) throw e;
+            }
+        }
+    }
+
     static String newTopic(String name, int partitions) throws Exception {
         String topic = unique(name);
         try (AdminClient admin = AdminClient.create(settings())) {
-            admin.createTopics(Collections.singleton(new NewTopic(topic, partitions, (short) 1))).all().get();
+            admin.createTopics(Collections.singleton(new NewTopic(topic, partitions, REPLICAS))).all().get();
         }
         return topic;
     }
@@ -291,11 +318,11 @@ public class Client {
         String topic = newTopic("java-admin", 2);
         try (AdminClient admin = AdminClient.create(settings())) {
             ConfigResource resource = new ConfigResource(ConfigResource.Type.TOPIC, topic);
-            Config before = admin.describeConfigs(Collections.singleton(resource)).all().get().get(resource);
+            Config before = onceKnown(() -> admin.describeConfigs(Collections.singleton(resource)).all().get().get(resource));
             same(before.get("retention.ms").value(), "604800000", "retention.ms");
             admin.createPartitions(Collections.singletonMap(topic, NewPartitions.increaseTo(5))).all().get();
             long deadline = System.currentTimeMillis() + LIMIT_MS;
-            while (partitions(admin, topic) != 5) {
+            while (onceKnown(() -> partitions(admin, topic)) != 5) {
                 if (System.currentTimeMillis() > deadline) throw new AssertionError("five partitions were never seen");
             }
             if (admin.describeCluster().nodes().get().isEmpty()) throw new AssertionError("no nodes");

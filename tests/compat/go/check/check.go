@@ -6,17 +6,31 @@ package check
 import (
 	"bufio"
 	"crypto/rand"
+	"crypto/tls"
 	"encoding/json"
 	"fmt"
 	"os"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 )
 
 // Limit is how long anything may take that a case waits for.
 const Limit = 60 * time.Second
+
+// User is empty unless the cluster wants TLS and SASL/PLAIN. The password is the name.
+var User = os.Getenv("COMPAT_USER")
+
+// TLS trusts the CA that the runner names in SSL_CERT_FILE.
+func TLS() *tls.Config { return &tls.Config{} }
+
+// Replicas is the replication factor of new topics.
+func Replicas() int16 {
+	n, _ := strconv.Atoi(os.Getenv("COMPAT_REPLICAS"))
+	return int16(max(n, 1))
+}
 
 var answers = bufio.NewReader(os.Stdin)
 
@@ -52,6 +66,15 @@ func Until(what string, reached func() bool) {
 			Fail("not within %v: %s", Limit, what)
 		}
 	}
+}
+
+// Retry repeats a request about a new topic, which a broker of a cluster may not know yet. Old clients give that error no type.
+func Retry(what string, request func() error) {
+	err := request()
+	for deadline := time.Now().Add(Limit); err != nil && Replicas() > 1 && time.Now().Before(deadline); err = request() {
+		time.Sleep(20 * time.Millisecond)
+	}
+	Must(err, what)
 }
 
 // Unique makes a name that nobody else has.

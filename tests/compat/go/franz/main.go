@@ -15,11 +15,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
 )
 
 var seeds = kgo.SeedBrokers(strings.Split(os.Args[1], ",")...)
 
 func client(options ...kgo.Opt) *kgo.Client {
+	if check.User != "" {
+		options = append(options, kgo.DialTLSConfig(check.TLS()), kgo.SASL(plain.Auth{User: check.User, Pass: check.User}.AsMechanism()))
+	}
 	// Cases wait for changes of topics, which a client that asks every few seconds sees late.
 	c, err := kgo.NewClient(append([]kgo.Opt{seeds, kgo.MetadataMinAge(50 * time.Millisecond)}, options...)...)
 	check.Must(err, "client")
@@ -47,7 +51,7 @@ func withAdmin(work func(context.Context, *kadm.Client)) {
 func newTopic(name string, partitions int32, configs map[string]*string) string {
 	topic := check.Unique(name)
 	withAdmin(func(ctx context.Context, a *kadm.Client) {
-		made, err := a.CreateTopics(ctx, partitions, 1, configs, topic)
+		made, err := a.CreateTopics(ctx, partitions, check.Replicas(), configs, topic)
 		check.Must(err, "create topic")
 		check.Must(made[topic].Err, "create topic")
 	})
@@ -278,8 +282,13 @@ func admin() {
 	hour := "3600000"
 	topic := newTopic("go-admin", 2, map[string]*string{"retention.ms": &hour})
 	withAdmin(func(ctx context.Context, a *kadm.Client) {
-		described, err := a.DescribeTopicConfigs(ctx, topic)
-		check.Must(err, "describe configs")
+		var described kadm.ResourceConfigs
+		var err error
+		check.Until("the broker knows the topic", func() bool {
+			described, err = a.DescribeTopicConfigs(ctx, topic)
+			check.Must(err, "describe configs")
+			return described[0].Err != kerr.UnknownTopicOrPartition
+		})
 		_, err = described.On(topic, func(r *kadm.ResourceConfig) error {
 			at := slices.IndexFunc(r.Configs, func(c kadm.Config) bool { return c.Key == "retention.ms" })
 			check.Same(r.Configs[at].MaybeValue(), hour, "retention.ms")

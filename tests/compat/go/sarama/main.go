@@ -18,6 +18,11 @@ var seeds = strings.Split(os.Args[1], ",")
 func settings() *sarama.Config {
 	c := sarama.NewConfig()
 	c.Version = sarama.MaxVersion
+	if check.User != "" {
+		c.Net.TLS.Enable, c.Net.TLS.Config = true, check.TLS()
+		c.Net.SASL.Enable, c.Net.SASL.Version = true, sarama.SASLHandshakeV1
+		c.Net.SASL.User, c.Net.SASL.Password = check.User, check.User
+	}
 	c.Metadata.RefreshFrequency = time.Second
 	c.Producer.RequiredAcks = sarama.WaitForAll
 	c.Producer.Return.Successes = true
@@ -42,7 +47,7 @@ func withAdmin(work func(sarama.ClusterAdmin)) {
 func newTopic(name string, partitions int32) string {
 	topic := check.Unique(name)
 	withAdmin(func(a sarama.ClusterAdmin) {
-		detail := &sarama.TopicDetail{NumPartitions: partitions, ReplicationFactor: 1}
+		detail := &sarama.TopicDetail{NumPartitions: partitions, ReplicationFactor: check.Replicas()}
 		check.Must(a.CreateTopic(topic, detail, false), "create topic")
 	})
 	return topic
@@ -166,15 +171,21 @@ func commits() {
 func admin() {
 	topic := newTopic("sarama-admin", 2)
 	withAdmin(func(a sarama.ClusterAdmin) {
-		found, err := a.DescribeConfig(sarama.ConfigResource{Type: sarama.TopicResource, Name: topic, ConfigNames: []string{"retention.ms"}})
-		check.Must(err, "describe configs")
+		var found []sarama.ConfigEntry
+		check.Retry("describe configs", func() (err error) {
+			found, err = a.DescribeConfig(sarama.ConfigResource{Type: sarama.TopicResource, Name: topic, ConfigNames: []string{"retention.ms"}})
+			if err == nil && len(found) == 0 {
+				return sarama.ErrUnknownTopicOrPartition
+			}
+			return err
+		})
 		check.Same(found[0].Value, "604800000", "retention.ms")
 		check.Must(a.CreatePartitions(topic, 5, nil, false), "create partitions")
 		c, err := sarama.NewClient(seeds, settings())
 		check.Must(err, "client")
 		defer c.Close()
 		check.Until("five partitions", func() bool {
-			check.Must(c.RefreshMetadata(topic), "metadata")
+			check.Retry("metadata", func() error { return c.RefreshMetadata(topic) })
 			parts, err := c.Partitions(topic)
 			return err == nil && len(parts) == 5
 		})

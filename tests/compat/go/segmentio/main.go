@@ -10,18 +10,20 @@ import (
 	"ottla/compat/check"
 
 	"github.com/segmentio/kafka-go"
+	"github.com/segmentio/kafka-go/sasl/plain"
 )
 
 var (
 	seeds  = strings.Split(os.Args[1], ",")
 	client = &kafka.Client{Addr: kafka.TCP(seeds...), Timeout: check.Limit}
 	ctx    = context.Background()
+	dialer *kafka.Dialer
 )
 
 func newTopic(name string, partitions int) string {
 	topic := check.Unique(name)
 	answer, err := client.CreateTopics(ctx, &kafka.CreateTopicsRequest{Topics: []kafka.TopicConfig{
-		{Topic: topic, NumPartitions: partitions, ReplicationFactor: 1}}})
+		{Topic: topic, NumPartitions: partitions, ReplicationFactor: int(check.Replicas())}}})
 	check.Must(err, "create topic")
 	check.Must(answer.Errors[topic], "create topic")
 	return topic
@@ -29,7 +31,7 @@ func newTopic(name string, partitions int) string {
 
 func send(topic string, list []string) {
 	w := &kafka.Writer{Addr: kafka.TCP(seeds...), Topic: topic, RequiredAcks: kafka.RequireAll, Balancer: &kafka.Hash{},
-		BatchTimeout: 5 * time.Millisecond}
+		BatchTimeout: 5 * time.Millisecond, Transport: client.Transport}
 	records := make([]kafka.Message, len(list))
 	for i, value := range list {
 		records[i] = kafka.Message{Key: []byte("k"), Value: []byte(value), Headers: []kafka.Header{{Key: "h", Value: []byte("\x00\xff")}}}
@@ -41,7 +43,7 @@ func send(topic string, list []string) {
 func join(group, topic string) *kafka.Reader {
 	return kafka.NewReader(kafka.ReaderConfig{Brokers: seeds, GroupID: group, Topic: topic, StartOffset: kafka.FirstOffset,
 		MaxWait: 200 * time.Millisecond, SessionTimeout: 6 * time.Second, HeartbeatInterval: 300 * time.Millisecond,
-		RebalanceTimeout: 6 * time.Second, JoinGroupBackoff: 100 * time.Millisecond})
+		RebalanceTimeout: 6 * time.Second, JoinGroupBackoff: 100 * time.Millisecond, Dialer: dialer})
 }
 
 func read(r *kafka.Reader, count int) []kafka.Message {
@@ -83,11 +85,17 @@ func commits() {
 
 func admin() {
 	topic := newTopic("segmentio-admin", 2)
-	described, err := client.DescribeConfigs(ctx, &kafka.DescribeConfigsRequest{Resources: []kafka.DescribeConfigRequestResource{
-		{ResourceType: kafka.ResourceTypeTopic, ResourceName: topic, ConfigNames: []string{"retention.ms"}}}})
-	check.Must(err, "describe configs")
+	var described *kafka.DescribeConfigsResponse
+	check.Retry("describe configs", func() (err error) {
+		described, err = client.DescribeConfigs(ctx, &kafka.DescribeConfigsRequest{Resources: []kafka.DescribeConfigRequestResource{
+			{ResourceType: kafka.ResourceTypeTopic, ResourceName: topic, ConfigNames: []string{"retention.ms"}}}})
+		if err != nil {
+			return err
+		}
+		return described.Resources[0].Error
+	})
 	check.Same(described.Resources[0].ConfigEntries[0].ConfigValue, "604800000", "retention.ms")
-	_, err = client.CreatePartitions(ctx, &kafka.CreatePartitionsRequest{Topics: []kafka.TopicPartitionsConfig{{Name: topic, Count: 5}}})
+	_, err := client.CreatePartitions(ctx, &kafka.CreatePartitionsRequest{Topics: []kafka.TopicPartitionsConfig{{Name: topic, Count: 5}}})
 	check.Must(err, "create partitions")
 	count := func() int {
 		metadata, err := client.Metadata(ctx, &kafka.MetadataRequest{Topics: []string{topic}})
@@ -101,5 +109,10 @@ func admin() {
 }
 
 func main() {
+	if check.User != "" {
+		login := plain.Mechanism{Username: check.User, Password: check.User}
+		client.Transport = &kafka.Transport{TLS: check.TLS(), SASL: login}
+		dialer = &kafka.Dialer{TLS: check.TLS(), SASLMechanism: login, Timeout: check.Limit}
+	}
 	check.Run([]check.Case{{"produce-consume", produceConsume}, {"commits", commits}, {"admin", admin}})
 }
