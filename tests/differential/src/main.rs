@@ -18,7 +18,7 @@ const SHOWN_PER_API: usize = 12;
 struct Options {
     a: String,
     b: String,
-    differences: PathBuf,
+    differences: Vec<PathBuf>,
     only: Vec<String>,
     all: bool,
     intended: bool,
@@ -26,19 +26,40 @@ struct Options {
     guarded: bool,
     /// Both brokers have tiered storage.
     tiered: bool,
+    /// `None` leaves each administration scenario with the brokers that it was written for.
+    administration: Option<Administration>,
+}
+
+/// Whether the scenarios of [`scenario::administration`] run.
+#[derive(Clone, Copy)]
+enum Administration {
+    No,
+    Too,
+    Only,
+}
+
+impl Administration {
+    fn parse(text: &str) -> Result<Self> {
+        Ok(match text {
+            "no" => Self::No,
+            "too" => Self::Too,
+            "only" => Self::Only,
+            other => bail!("--administration {other}: known are no, too and only"),
+        })
+    }
 }
 
 fn parse_options() -> Result<Options> {
-    let default_path = concat!(env!("CARGO_MANIFEST_DIR"), "/differences.json");
     let mut options = Options {
         a: String::new(),
         b: String::new(),
-        differences: default_path.into(),
+        differences: Vec::new(),
         only: Vec::new(),
         all: false,
         intended: false,
         guarded: false,
         tiered: false,
+        administration: None,
     };
     let mut args = std::env::args().skip(1);
     while let Some(arg) = args.next() {
@@ -46,12 +67,13 @@ fn parse_options() -> Result<Options> {
         match arg.as_str() {
             "--a" => options.a = value()?,
             "--b" => options.b = value()?,
-            "--differences" => options.differences = value()?.into(),
+            "--differences" => options.differences.push(value()?.into()),
             "--only" => options.only.push(value()?),
             "--all" => options.all = true,
             "--intended" => options.intended = true,
             "--guarded" => options.guarded = true,
             "--tiered" => options.tiered = true,
+            "--administration" => options.administration = Some(Administration::parse(&value()?)?),
             // Prints the users in the format of a SASL/PLAIN JAAS config.
             "--users" => {
                 let users = authorization::users()
@@ -62,7 +84,7 @@ fn parse_options() -> Result<Options> {
             }
             other => {
                 bail!(
-                    "{other}: known are --a, --b, --differences FILE, --only SCENARIO, --all, --intended, --guarded, --tiered, --users"
+                    "{other}: known are --a, --b, --differences FILE, --only SCENARIO, --all, --intended, --guarded, --tiered, --administration no|too|only, --users"
                 )
             }
         }
@@ -70,17 +92,31 @@ fn parse_options() -> Result<Options> {
     if options.a.is_empty() || options.b.is_empty() {
         bail!("--a HOST:PORT (the reference) and --b HOST:PORT are needed");
     }
+    if options.differences.is_empty() {
+        let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
+        let names = ["differences.json", "administration.json", "standalone.json"];
+        options.differences = names.iter().map(|name| folder.join(name)).collect();
+    }
     Ok(options)
 }
 
 fn run_scenarios(address: &str, options: &Options) -> (Vec<Entry>, Vec<String>) {
     let mut session = Session::new(address);
     let mut errors = Vec::new();
-    let scenarios = match (options.guarded, options.tiered) {
+    let mut scenarios = match (options.guarded, options.tiered) {
         (true, _) => scenario::secured(),
         (_, true) => scenario::tiered(),
         _ => scenario::unsecured(),
     };
+    if let Some(choice) = options.administration {
+        let administration = scenario::administration();
+        scenarios.retain(|(name, _)| administration.iter().all(|(other, _)| other != name));
+        match choice {
+            Administration::No => {}
+            Administration::Too => scenarios.extend(administration),
+            Administration::Only => scenarios = administration,
+        }
+    }
     if options.guarded {
         session.set_user(authorization::ADMIN);
         if let Err(e) = scenario::prepare(&mut session) {
@@ -102,10 +138,12 @@ fn run_scenarios(address: &str, options: &Options) -> (Vec<Entry>, Vec<String>) 
 
 fn main() -> Result<()> {
     let options = parse_options()?;
-    let list = std::fs::read(&options.differences)
-        .with_context(|| options.differences.display().to_string())?;
-    let intended: Vec<IntendedDifference> =
-        serde_json::from_slice(&list).context("the list of differences")?;
+    let mut intended: Vec<IntendedDifference> = Vec::new();
+    for file in &options.differences {
+        let name = || file.display().to_string();
+        let list = std::fs::read(file).with_context(name)?;
+        intended.append(&mut serde_json::from_slice(&list).with_context(name)?);
+    }
     let intended: Vec<IntendedDifference> =
         intended.into_iter().flat_map(IntendedDifference::alternatives).collect();
     let ((a, errors_a), (b, errors_b)) = std::thread::scope(|scope| {

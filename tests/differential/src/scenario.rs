@@ -68,6 +68,30 @@ pub fn secured() -> Vec<(String, ScenarioFn)> {
     all
 }
 
+/// The scenarios of [`unsecured`] and [`secured`] that depend most on the cluster's layout: a controller answers
+/// them, or they name one. Call [`prepare`] first.
+#[must_use]
+pub fn administration() -> Vec<(String, ScenarioFn)> {
+    // One broker's settings name its host, and the voter requests assume a quorum of one.
+    const STANDALONE: [&str; 2] = ["describe-configs-broker", "raft-voters"];
+    // The other rows take minutes on a cluster, because each case waits for several metadata commits.
+    const ROWS: [&str; 8] = [
+        "rights-Metadata",
+        "rights-CreateTopics-anywhere",
+        "rights-DescribeCluster",
+        "rights-ElectLeaders",
+        "rights-AlterPartitionReassignments",
+        "rights-CreateAcls",
+        "rights-DeleteAcls",
+        "rights-AlterUserScramCredentials",
+    ];
+    let mut all = authorization::scenarios();
+    all.retain(|(name, _)| ROWS.contains(&name.as_str()));
+    all.extend(boxed(&[topics::SCENARIOS, configs::SCENARIOS, admin::SCENARIOS]));
+    all.retain(|(name, _)| !STANDALONE.contains(&name.as_str()));
+    all
+}
+
 /// The scenarios for brokers with tiered storage.
 #[must_use]
 pub fn tiered() -> Vec<(String, ScenarioFn)> {
@@ -84,8 +108,48 @@ fn boxed(lists: &[&[Scenario]]) -> Vec<(String, ScenarioFn)> {
 /// # Errors
 /// The broker rejects a request.
 pub fn prepare(s: &mut Session) -> Result<()> {
+    cordon_other_brokers(s)?;
     create_topic(s, BARRIER, 1)?;
     authorization::prepare(s)
+}
+
+/// The broker that a session talks to: the one with the lowest id.
+fn own_broker(s: &mut Session) -> Result<i64> {
+    let ids = brokers(s)?.into_iter().filter_map(|broker| broker["NodeId"].as_i64());
+    ids.min().context("no broker is listed")
+}
+
+fn brokers(s: &mut Session) -> Result<Vec<Value>> {
+    let metadata = s.call_unrecorded("Metadata", 1, &json!({"Topics": []}))?;
+    metadata["Brokers"].as_array().cloned().context("no list of brokers")
+}
+
+/// Puts all later partitions of a cluster on the session's broker. Otherwise leaders and coordinators would
+/// be chosen at random, and the responses could not be compared.
+fn cordon_other_brokers(s: &mut Session) -> Result<()> {
+    const INVALID_REPLICATION_FACTOR: i16 = 38;
+    let own = own_broker(s)?;
+    for broker in brokers(s)?.iter().filter(|broker| broker["NodeId"] != own) {
+        let host = broker["Host"].as_str().context("a host")?;
+        let mut other = Session::new(&format!("{host}:{}", broker["Port"]));
+        other.set_user(authorization::ADMIN);
+        let config = json!({"Name": "cordoned.log.dirs", "ConfigOperation": 0, "Value": "*"});
+        let resource = json!({"ResourceType": 4, "ResourceName": broker["NodeId"].to_string(), "Configs": [config]});
+        let response = other.call_unrecorded(
+            "IncrementalAlterConfigs",
+            1,
+            &json!({"Resources": [resource]}),
+        )?;
+        if response["Responses"][0]["ErrorCode"] != 0 {
+            bail!("{broker} was not cordoned: {response}");
+        }
+    }
+    let topic = json!({"Name": "cordoned", "NumPartitions": 1, "ReplicationFactor": 2});
+    let request = json!({"Topics": [topic], "validateOnly": true});
+    wait_until("the controller to know the cordoned brokers", || {
+        let response = s.call_unrecorded("CreateTopics", 7, &request)?;
+        Ok(response["Topics"][0]["ErrorCode"] == INVALID_REPLICATION_FACTOR)
+    })
 }
 
 /// A topic whose config is changed to detect how far a broker has applied the metadata log.

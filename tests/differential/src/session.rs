@@ -295,6 +295,13 @@ impl Session {
                         "HighWatermark" | "LogEndOffset" | "LeaderEpoch" if quorum => {
                             (k.clone(), (v.as_i64() >= Some(0)).into())
                         }
+                        // Which node it is differs from run to run, but clients must find it in the list.
+                        "ControllerId" if is_listed(v, map.get("Brokers")) => {
+                            (k.clone(), "<a listed broker>".into())
+                        }
+                        "LeaderId" if is_listed(v, map.get("CurrentVoters")) => {
+                            (k.clone(), "<a voter>".into())
+                        }
                         _ if quorum && (v.is_array() || v.is_object()) => {
                             (k.clone(), self.normalize("quorum", v))
                         }
@@ -322,12 +329,26 @@ impl Session {
                 text.bytes().any(|b| b != b'0')
             }
             "MemberId" | "Leader" | "ClusterId" | "LogDir" => !text.is_empty(),
-            "ErrorMessage" => !self.compares_messages,
-            "BatchIndexErrorMessage" | "Documentation" | "Host" => true,
+            "ErrorMessage" if self.compares_messages => return without_controller_id(text).into(),
+            // Each cluster of the production layout has its own subnet.
+            "ClientHost" => text.starts_with("/10."),
+            "ErrorMessage" | "BatchIndexErrorMessage" | "Documentation" | "Host" => true,
             _ => false,
         };
         if varies { format!("<{field}>").into() } else { text.into() }
     }
+}
+
+/// Any controller may be the active one.
+fn without_controller_id(message: &str) -> String {
+    const BEFORE: &str = "Local controller ";
+    let Some((head, tail)) = message.split_once(BEFORE) else { return message.to_owned() };
+    format!("{head}{BEFORE}<id>{}", tail.trim_start_matches(|c: char| c.is_ascii_digit()))
+}
+
+fn is_listed(id: &Value, nodes: Option<&Value>) -> bool {
+    let has_id = |node: &Value| ["NodeId", "BrokerId", "ReplicaId"].iter().any(|k| node[k] == *id);
+    nodes.and_then(Value::as_array).is_some_and(|nodes| nodes.iter().any(has_id))
 }
 
 /// Replaces numbers that a broker chooses. All others, including throttle times, must be equal.

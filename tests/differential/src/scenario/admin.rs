@@ -4,7 +4,7 @@
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
-use super::{Scenario, append, create_topic, latest_version, versions};
+use super::{Scenario, append, create_topic, latest_version, own_broker, versions};
 use crate::batch::Batch;
 use crate::session::Session;
 
@@ -74,8 +74,7 @@ fn elections(s: &mut Session) -> Result<()> {
 
 fn reassignments(s: &mut Session) -> Result<()> {
     create_topic(s, "re", 2)?;
-    let node =
-        s.call_unrecorded("Metadata", 1, &json!({"Topics": []}))?["Brokers"][0]["NodeId"].clone();
+    let node = own_broker(s)?;
     for v in versions("AlterPartitionReassignments").iter() {
         let to = |name: &str, partition: i32, replicas: Value| {
             json!({"TimeoutMs": 5000, "Topics": [

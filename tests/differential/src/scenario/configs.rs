@@ -5,7 +5,7 @@
 use anyhow::Result;
 use serde_json::{Value, json};
 
-use super::{Scenario, create_topic_with, latest_version, versions, wait_until};
+use super::{Scenario, create_topic_with, latest_version, own_broker, versions, wait_until};
 use crate::session::Session;
 
 pub(super) const SCENARIOS: &[Scenario] = &[
@@ -64,13 +64,8 @@ fn describe(s: &mut Session) -> Result<()> {
     Ok(())
 }
 
-fn node(s: &mut Session) -> Result<String> {
-    let response = s.call_unrecorded("Metadata", 1, &json!({"Topics": []}))?;
-    Ok(response["Brokers"][0]["NodeId"].to_string())
-}
-
 fn describe_broker(s: &mut Session) -> Result<()> {
-    let node = node(s)?;
+    let node = own_broker(s)?.to_string();
     for v in [1, latest_version("DescribeConfigs")] {
         for (label, name) in [("this broker", node.as_str()), ("all brokers", "")] {
             let body =
@@ -139,7 +134,7 @@ fn describe_topic(s: &mut Session, label: &str, topic: &str) -> Result<()> {
 fn incremental(s: &mut Session) -> Result<()> {
     let (set, delete, append, subtract) = (0, 1, 2, 3);
     let op = |key: &str, operation: i8, value: Value| json!({"Name": key, "ConfigOperation": operation, "Value": value});
-    let node = node(s)?;
+    let node = own_broker(s)?.to_string();
     for v in versions("IncrementalAlterConfigs").iter() {
         let name = format!("iac-v{v}");
         create_topic_with(s, &name, 1, &[("retention.ms", "1234567")])?;

@@ -5,7 +5,8 @@ use anyhow::Result;
 use serde_json::{Value, json};
 
 use super::{
-    Scenario, append, create_topic, create_topic_with, latest_version, versions, wait_until,
+    Scenario, append, create_topic, create_topic_with, latest_version, own_broker, versions,
+    wait_until,
 };
 use crate::batch::Batch;
 use crate::session::Session;
@@ -108,10 +109,7 @@ fn assignments(s: &mut Session) -> Result<()> {
             .collect();
         json!({"Name": name, "NumPartitions": -1, "ReplicationFactor": -1, "Assignments": list})
     };
-    let node = s.call_unrecorded("Metadata", 1, &json!({"Topics": []}))?["Brokers"][0]["NodeId"]
-        .as_i64()
-        .unwrap_or(0);
-    let node = i32::try_from(node)?;
+    let node = i32::try_from(own_broker(s)?)?;
     let v = latest_version("CreateTopics");
     for (label, t) in [
         ("good", assigned("cta-good", &[(0, &[node]), (1, &[node])])),
