@@ -44,6 +44,20 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/evidence/engines --binary {release}"),
     },
     Step {
+        name: "production-suites",
+        about: "the clients' suites on the production layout, against Kafka there; takes suite names",
+        tools: &[PYTHON, JDK, MAVEN, KCAT, CXX, IP, OPENSSL, ROOT],
+        action: Action::Script(
+            "tests/evidence/suites --layout production --kafka --binary {release}",
+        ),
+    },
+    Step {
+        name: "production-engines",
+        about: "the engines on the production layout; takes engine names",
+        tools: &[PYTHON, JDK, MAVEN, IP, OPENSSL, ROOT],
+        action: Action::Script("tests/evidence/engines --layout production --binary {release}"),
+    },
+    Step {
         name: "bench-kafka",
         about: "the published comparisons with Apache Kafka; rewrites results; takes part names",
         tools: &[PYTHON, JDK, MAVEN, CXX],

@@ -54,9 +54,9 @@ pub(super) const STEPS: &[Step] = &[
     },
     Step {
         name: "clients",
-        about: "every scripted client",
-        tools: &[PYTHON, JDK, MAVEN, NPM, KCAT, CXX],
-        action: Action::Script("tests/compat/run {start}"),
+        about: "every scripted client, on one broker or on the production layout",
+        tools: &[PYTHON, JDK, MAVEN, NPM, KCAT, CXX, IP, OPENSSL, ROOT],
+        action: Action::Script("tests/compat/run --layout mixed {start}"),
     },
     Step {
         name: "crash",
@@ -67,8 +67,8 @@ pub(super) const STEPS: &[Step] = &[
     Step {
         name: "differential",
         about: "the same requests to Apache Kafka, compared field by field",
-        tools: &[PYTHON, JDK, MAVEN],
-        action: Action::Script("tests/differential/run {start}"),
+        tools: &[PYTHON, JDK, MAVEN, IP, OPENSSL, ROOT],
+        action: Action::Script("tests/differential/run --layout mixed {start}"),
     },
     Step {
         name: "racks",
