@@ -44,6 +44,8 @@ pub struct BrokerConfig {
     pub listeners: Listeners,
     pub connections: ConnectionsConfig,
     pub http: Option<HttpListener>,
+    /// Whether the HTTP listener takes a free port if its own is in use.
+    pub http_port_fallback: bool,
     pub console: ConsoleConfig,
     pub balance: BalanceConfig,
     pub mirror: MirrorConfig,
@@ -276,6 +278,7 @@ impl BrokerConfig {
             connections: ConnectionsConfig::from_typed(typed, &listeners.listeners)?,
             listeners,
             http: HttpListener::parse("ottla.http.listener", &typed.text("ottla.http.listener")?)?,
+            http_port_fallback: typed.boolean("ottla.http.port.fallback")?,
             console: ConsoleConfig::from_typed(typed)?,
             balance: BalanceConfig::from_typed(typed)?,
             mirror: MirrorConfig::from_typed(typed)?,

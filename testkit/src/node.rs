@@ -210,6 +210,7 @@ impl Node {
         if let Some((address, configured)) = http {
             let scheme = configured.split_once("://").map(|(scheme, _)| format!("{scheme}://"));
             *configured = scheme.unwrap_or_default() + address;
+            values.remove("ottla.http.port.fallback");
         }
         for (service, url) in [
             (SCHEMA_REGISTRY, &self.started.schema_registry),

@@ -102,16 +102,9 @@ pub(super) fn check_addresses(
         all.push((Arc::<str>::from(listener.name.as_str()), local(BindTarget::new(listener))?));
     }
     let mut taken: Vec<SocketAddr> = all.iter().map(|(_, address)| *address).collect();
-    let http = config.http.as_ref().map(|http| BindTarget {
-        listener: HTTP,
-        host: &http.host,
-        port: http.port,
-    });
-    let services = service_listeners(config).into_iter().flatten().map(|service| {
-        let target = BindTarget::for_service(service);
-        if service.port_fallback { BindTarget { port: 0, ..target } } else { target }
-    });
-    for target in http.into_iter().chain(services) {
+    let services = service_listeners(config).into_iter().flatten().map(BindTarget::for_service);
+    for target in BindTarget::for_http(config).into_iter().chain(services) {
+        let target = if target.port_fallback { BindTarget { port: 0, ..target } } else { target };
         let address = local(target)?;
         let overlaps =
             |ip: IpAddr| ip == address.ip() || ip.is_unspecified() || address.ip().is_unspecified();
@@ -131,10 +124,8 @@ pub(super) async fn bind_http(
     host: &Host,
     config: &BrokerConfig,
 ) -> Result<Option<BoundListener>, StartError> {
-    let (Some(http), Host::System) = (&config.http, host) else { return Ok(None) };
-    let target = BindTarget { listener: HTTP, host: &http.host, port: http.port };
-    let bound = sockets::bind(host, HTTP, target.addresses()?, SocketOptions::default()).await;
-    bound.map(Some).map_err(|error| target.bind_error(error))
+    let target = BindTarget::for_http(config).filter(|_| matches!(host, Host::System));
+    bind_optional(host, target).await
 }
 
 /// The listeners of the schema registry and the Iceberg catalog.
@@ -147,24 +138,24 @@ pub(super) async fn bind_services(
     host: &Host,
     config: &BrokerConfig,
 ) -> Result<[Option<BoundListener>; 2], StartError> {
-    let [registry, catalog] = service_listeners(config);
-    Ok([bind_service(host, registry).await?, bind_service(host, catalog).await?])
+    let [registry, catalog] =
+        service_listeners(config).map(|service| service.map(BindTarget::for_service));
+    Ok([bind_optional(host, registry).await?, bind_optional(host, catalog).await?])
 }
 
-async fn bind_service(
+async fn bind_optional(
     host: &Host,
-    service: Option<&ServiceListener>,
+    target: Option<BindTarget<'_>>,
 ) -> Result<Option<BoundListener>, StartError> {
-    let Some(service) = service else { return Ok(None) };
-    let mut target = BindTarget::for_service(service);
-    if service.port_fallback && has_wildcard_listener(target.port) {
+    let Some(mut target) = target else { return Ok(None) };
+    if target.port_fallback && has_wildcard_listener(target.port) {
         target.port = 0;
     }
     loop {
         match sockets::bind(host, target.listener, target.addresses()?, SocketOptions::default())
             .await
         {
-            Err(_) if service.port_fallback && target.port != 0 => target.port = 0,
+            Err(_) if target.port_fallback && target.port != 0 => target.port = 0,
             bound => return bound.map(Some).map_err(|error| target.bind_error(error)),
         }
     }
@@ -196,18 +187,26 @@ struct BindTarget<'a> {
     listener: &'a str,
     host: &'a str,
     port: u16,
+    /// Whether a free port replaces one that is in use.
+    port_fallback: bool,
 }
 
 impl<'a> BindTarget<'a> {
     fn new(listener: &'a Listener) -> Self {
         let host = listener.host.as_deref().unwrap_or("0.0.0.0");
-        Self { listener: &listener.name, host, port: listener.port }
+        Self { listener: &listener.name, host, port: listener.port, port_fallback: false }
+    }
+
+    fn for_http(config: &'a BrokerConfig) -> Option<Self> {
+        let (http, port_fallback) = (config.http.as_ref()?, config.http_port_fallback);
+        Some(Self { listener: HTTP, host: &http.host, port: http.port, port_fallback })
     }
 
     fn for_service(service: &'a ServiceListener) -> Self {
         let (host, port) = (service.listener.host.as_str(), service.listener.port);
         let listener = if service.service == ICEBERG_CATALOG { CATALOG } else { REGISTRY };
-        Self { listener, host: if host.is_empty() { "0.0.0.0" } else { host }, port }
+        let host = if host.is_empty() { "0.0.0.0" } else { host };
+        Self { listener, host, port, port_fallback: service.port_fallback }
     }
 
     /// The addresses to bind. The wildcard and `localhost` bind both IPv4 and IPv6, because many clients try

@@ -53,7 +53,6 @@ pub(super) struct ServerConfig {
     /// Reserves the controller's port until the broker binds it.
     #[expect(dead_code, reason = "only held to keep the socket open")]
     pub(super) port_reservation: Option<Arc<OwnedFd>>,
-    #[expect(dead_code, reason = "only held to remove the directory at exit")]
     pub(super) temporary_tables: Option<Arc<TemporaryTables>>,
 }
 
@@ -85,6 +84,10 @@ pub(super) fn dev(
     default("listeners", format!("PLAINTEXT://localhost:{}", args.port));
     if args.port == 0 {
         default("ottla.http.listener", "127.0.0.1:0".to_owned());
+    }
+    if !loaded.values.contains_key("ottla.http.listener") {
+        let fallback = loaded.values.entry("ottla.http.port.fallback".to_owned());
+        fallback.or_insert_with(|| "true".to_owned());
     }
     let has_log_dirs =
         loaded.origins.contains_key("log.dirs") || loaded.origins.contains_key("log.dir");
@@ -271,6 +274,16 @@ mod tests {
         assert_eq!(free.value("ottla.http.listener"), Some("127.0.0.1:0"));
         assert_eq!(free.value("log.dirs"), Some("/x"));
         assert!(!dev_with(None, 0, &["log.dirs=/y"]).in_memory);
+    }
+
+    #[test]
+    fn only_the_default_http_port_falls_back_to_a_free_one() {
+        let falls_back = |settings| {
+            dev_with(None, 1, settings).loaded.broker_config().expect("valid").http_port_fallback
+        };
+        assert!(falls_back(&[]));
+        assert!(!falls_back(&["ottla.http.listener=127.0.0.1:2"]));
+        assert!(!falls_back(&["ottla.http.port.fallback=false"]));
     }
 
     #[test]

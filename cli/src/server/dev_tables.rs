@@ -26,6 +26,10 @@ impl TemporaryTables {
         let name = format!("ottla-tables-{:016x}", RandomState::new().hash_one(std::process::id()));
         Self(parent.unwrap_or_else(std::env::temp_dir).join(name))
     }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.0
+    }
 }
 
 impl Drop for TemporaryTables {

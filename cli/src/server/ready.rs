@@ -36,6 +36,13 @@ pub(super) struct ReadyMessage {
     /// The URL of the first broker's Iceberg catalog.
     #[serde(skip_serializing_if = "Option::is_none")]
     iceberg_catalog: Option<String>,
+    /// The catalog URL of every broker.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    iceberg_catalogs: Vec<String>,
+    /// Holds the tables of in-memory brokers, and exists only with a table. The server removes it at exit; a
+    /// caller that kills the server has to remove it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    temporary_directory: Option<String>,
     /// The URL of the test control API, including its key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) control: Option<String>,
@@ -87,11 +94,7 @@ impl ReadyMessage {
         };
         let bootstrap =
             brokers.iter().map(|broker| &*broker.bootstrap).collect::<Vec<_>>().join(",");
-        let options = match &config.client_config {
-            Some(file) => format!(" --command-config {}", file.display()),
-            None if bootstrap.ends_with(":9092") => String::new(),
-            None => format!(" -b {bootstrap}"),
-        };
+        let options = connection_flags(config, &bootstrap);
         let bound = broker
             .listeners
             .iter()
@@ -104,16 +107,19 @@ impl ReadyMessage {
             let directories = config.value("log.dirs").or_else(|| config.value("log.dir"));
             directories.unwrap_or_default().to_owned()
         };
+        let urls = |url: fn(&StartedBroker) -> Option<String>| -> Vec<String> {
+            brokers.iter().filter_map(url).collect()
+        };
+        let temporary = config.temporary_tables.as_ref();
         Self {
             bootstrap,
             http: broker.http.as_ref().map(|address| format!("{scheme}://{address}")),
             console: broker.console.clone(),
             schema_registry: broker.schema_registry.clone(),
-            schema_registries: brokers
-                .iter()
-                .filter_map(|broker| broker.schema_registry.clone())
-                .collect(),
+            schema_registries: urls(|broker| broker.schema_registry.clone()),
             iceberg_catalog: broker.iceberg_catalog.clone(),
+            iceberg_catalogs: urls(|broker| broker.iceberg_catalog.clone()),
+            temporary_directory: temporary.map(|tables| tables.path().display().to_string()),
             control: None,
             mirror: None,
             pid: std::process::id(),
@@ -205,6 +211,14 @@ pub(super) fn notify_service_manager() {
     let sent = UnixDatagram::unbound().and_then(|from| from.send_to(b"READY=1", &socket));
     if let Err(error) = sent {
         tracing::warn!(%error, "cannot notify the service manager that this node is ready");
+    }
+}
+
+fn connection_flags(config: &ServerConfig, bootstrap: &str) -> String {
+    match &config.client_config {
+        Some(file) => format!(" --command-config {}", file.display()),
+        None if bootstrap.ends_with(":9092") => String::new(),
+        None => format!(" -b {bootstrap}"),
     }
 }
 

@@ -244,6 +244,18 @@ fn a_taken_http_port_names_its_setting() {
 }
 
 #[test]
+fn a_taken_http_port_falls_back_to_a_free_one_if_that_is_allowed() {
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = taken.local_addr().unwrap().to_string();
+    let mut command = Command::new(OTTLA);
+    command.args(["dev", "--port=0", "--set=ottla.http.port.fallback=true"]).env_clear();
+    let broker = Broker::start(command.arg(format!("--set=ottla.http.listener={address}")));
+    let http = broker.ready["http"].as_str().unwrap().strip_prefix("http://").unwrap();
+    assert_ne!(http, address);
+    std::net::TcpStream::connect(http).unwrap();
+}
+
+#[test]
 fn brokers_of_one_process_do_not_wait_for_one_that_cannot_start() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port().to_string();

@@ -103,6 +103,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
          picks a free port, empty disables it. The prefix `https://` enables TLS, configured by \
          the `ssl.` keys or their `listener.name.http.` overrides.",
     ),
+    broker("ottla.http.port.fallback", Boolean).default("false").used(
+        "Whether the HTTP listener takes a free port if its own is in use. `ottla dev` sets it \
+         unless a listener is given.",
+    ),
     broker("ottla.log.dir.min.free.bytes", Long).default("-1").at_least(-1).cluster_wide().used(
         "Minimum free disk space in a log directory; below it, produce requests are rejected. \
          -1 means 256 MiB or 10% of the disk, whichever is less.",
