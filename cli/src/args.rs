@@ -40,6 +40,7 @@ use crate::{bench, consume, doctor, produce};
     name = "ottla",
     version,
     about = "A Kafka-compatible log broker and its tools",
+    after_help = "The topic setting ottla.iceberg.mode keeps an Iceberg table of a topic, for SQL.",
     disable_help_subcommand = true,
     max_term_width = 100
 )]

@@ -20,6 +20,7 @@ const EXAMPLES: &[&str] = &[
     "ottla topic describe orders",
     "ottla topic delete orders --dry-run",
     "ottla topic set orders retention.ms=604800000",
+    "ottla topic set orders ottla.iceberg.mode=json",
     "ottla topic unset orders retention.ms",
     "ottla topic grow orders 6",
     "ottla topic trim orders:0 --before end --dry-run",

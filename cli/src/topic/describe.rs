@@ -110,9 +110,17 @@ struct Item {
 }
 
 impl Item {
+    fn config(&self, name: &str) -> Option<&str> {
+        self.configs.iter().find(|config| config.name == name)?.value.as_deref()
+    }
+
     fn table_mode(&self) -> Option<&str> {
-        let config = self.configs.iter().find(|config| config.name == "ottla.iceberg.mode")?;
-        config.value.as_deref().filter(|mode| !mode.trim().eq_ignore_ascii_case("off"))
+        self.config("ottla.iceberg.mode").filter(|mode| !mode.trim().eq_ignore_ascii_case("off"))
+    }
+
+    fn is_tiered(&self) -> bool {
+        let enabled = self.config("remote.storage.enable");
+        enabled.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     }
 }
 
@@ -208,7 +216,34 @@ pub(super) async fn run(context: &Context, args: &DescribeArgs) -> Result<Report
     if !failures.is_empty() || items.iter().any(|item| item.table_mode().is_some()) {
         Box::pin(add_tables(&client, &mut items)).await;
     }
-    Ok(report(&items, &args.section).with_errors(failures))
+    let mut report = report(&items, &args.section);
+    // After a failure, it is unknown whether a topic has the setting.
+    if failures.is_empty() {
+        report.notes.extend(args.section.iter().filter_map(|section| why_empty(*section, &items)));
+    }
+    Ok(report.with_errors(failures))
+}
+
+/// Explains a section that was asked for by name, and that none of the topics has.
+fn why_empty(section: Section, items: &[Item]) -> Option<String> {
+    let (lacks, name) = match items {
+        [] => return None,
+        [only] => (format!("{} has no", only.name), only.name.as_str()),
+        _ => ("these topics have no".to_owned(), "TOPIC"),
+    };
+    let has_tier = |item: &Item| item.partitions.iter().any(|partition| partition.tier.is_some());
+    let (what, setting) = match section {
+        Section::Iceberg if items.iter().all(|item| item.iceberg.is_none()) => {
+            ("Iceberg table", "ottla.iceberg.mode=json")
+        }
+        Section::Tiers if items.iter().any(has_tier) => return None,
+        Section::Tiers if items.iter().any(Item::is_tiered) => {
+            return Some("warning: no broker has reported the status of tiered storage".to_owned());
+        }
+        Section::Tiers => ("tiered storage", "remote.storage.enable=true"),
+        _ => return None,
+    };
+    Some(format!("note: {lacks} {what}; `ottla topic set {name} {setting}` turns it on"))
 }
 
 /// Adds nothing with Kafka, or for a user who may not describe the cluster.

@@ -81,6 +81,20 @@ fn config_list_refers_a_pattern_to_topic_describe() {
 }
 
 #[test]
+fn an_empty_section_and_the_help_name_the_setting() {
+    let cluster = TestCluster::builder().topic("t", 1).topic("u", 1).start_blocking().unwrap();
+    for (line, part) in [
+        ("topic describe t --section iceberg", "`ottla topic set t ottla.iceberg.mode=json`"),
+        ("topic describe t u --section tiers", "set TOPIC remote.storage.enable=true"),
+        ("--help", "ottla.iceberg.mode"),
+    ] {
+        let (code, text) = run(&cluster, line);
+        assert!(code == 0 && text.contains(part), "{line}: {text}");
+    }
+    assert!(!run(&cluster, "topic describe t").1.contains("note"));
+}
+
+#[test]
 fn a_read_only_key_is_refused_with_its_dynamic_synonym() {
     let cluster = TestCluster::builder().topic("t", 1).start_blocking().unwrap();
     for stem in ["log.retention", "log.roll", "log.roll.jitter"] {
