@@ -1,6 +1,7 @@
 //! Logs why batches are rejected, because many clients hide the error message, and counts the invalid ones.
 //!
-//! The log line is rate limited. Other modules decide to reject.
+//! The log line is rate limited. Other modules decide to reject. The brokers' own writes, such as dead
+//! letters, are left out: their sender may succeed with a smaller batch, and logs what it finally loses.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ pub(super) fn report(
     partition: i32,
     rejection: &Rejection,
 ) {
-    if !is_invalid_batch(rejection.code) {
+    if !is_invalid_batch(rejection.code) || ctx.from_broker.is_some() {
         return;
     }
     ctx.services.metrics.count_rejected_batch(rejection.code);
@@ -42,7 +43,7 @@ pub(super) fn report_failure(
     let reason = rejection.message.as_deref().unwrap_or(cause);
     // An older producer gets this whenever it is faster than the markers of its previous transaction.
     let is_routine = reason.ends_with(ErrorCode::ConcurrentTransactions.name());
-    if let Some(topic) = topic.filter(|_| !is_routine) {
+    if let Some(topic) = topic.filter(|_| !is_routine && ctx.from_broker.is_none()) {
         log(ctx, topic, partition, rejection.code, reason);
     }
 }

@@ -105,6 +105,7 @@ impl SharePartitionManager {
         let count =
             pending.partition_point(|entry| originals.full_at.is_none_or(|end| entry.offset < end));
         let mut attempt = Attempt::first(count, target.copy_records);
+        let mut last_rejection = String::new();
         loop {
             let now = self.clock.now().wall;
             let build = || build_batch(handle, pending, &originals, attempt, config, now);
@@ -119,8 +120,18 @@ impl SharePartitionManager {
             };
             match written {
                 Err(WriteError::Rejected(rejection, reason)) => {
+                    last_rejection.clone_from(&reason);
                     attempt =
                         attempt.after(rejection).ok_or(WriteError::Rejected(rejection, reason))?;
+                }
+                Ok(())
+                    if matches!(attempt.contents, Contents::WithoutValue | Contents::Omitted) =>
+                {
+                    let (group, partition) = (&handle.key().group, handle.partition().name());
+                    let offset = pending.first().map(|letter| letter.offset);
+                    tracing::warn!(%group, %partition, offset, reason = last_rejection,
+                        "a dead letter is written without the record's value");
+                    return Ok(attempt.count);
                 }
                 written => return written.map(|()| attempt.count),
             }
@@ -148,7 +159,10 @@ impl SharePartitionManager {
             response.responses.first().and_then(|topic| topic.partition_responses.first());
         let code = written
             .map_or(ErrorCode::UnknownServerError, |entry| ErrorCode::from_code(entry.error_code));
-        let reason = format!("{}: {code}", target.topic);
+        let mut reason = format!("{}: {code}", target.topic);
+        if let Some(message) = written.and_then(|entry| entry.error_message.as_deref()) {
+            reason = format!("{reason}: {message}");
+        }
         match code {
             ErrorCode::None => Ok(()),
             ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge => {

@@ -3,6 +3,9 @@
 
 use std::collections::BTreeSet;
 
+use ottla_integration::log_capture;
+use tracing_subscriber::filter::LevelFilter;
+
 use super::*;
 
 const DELETE_GROUPS: i16 = 42;
@@ -133,6 +136,35 @@ async fn scattered_dead_letters_reach_a_compacted_topic_in_one_batch_with_keys()
     assert_eq!(keys, expected);
     let timestamps: BTreeSet<i64> = letters.iter().map(|letter| letter.timestamp).collect();
     assert_eq!(timestamps.len(), 1, "each batch has its own timestamp");
+}
+
+#[tokio::test]
+async fn an_oversized_dead_letter_is_logged_only_if_it_loses_its_value() {
+    log_capture::init(LevelFilter::WARN);
+    let builder = TestCluster::builder().topic("t", 1).topic_with("dlq.t", |topic| {
+        let topic = topic.config("errors.deadletterqueue.group.enable", "true");
+        topic.config("max.message.bytes", "1000")
+    });
+    let cluster = builder.config("ottla.http.listener", "127.0.0.1:0").start().await.unwrap();
+    let bootstrap = cluster.bootstrap();
+    start_at_earliest(bootstrap);
+    configure(bootstrap, "errors.deadletterqueue.topic.name", "dlq.t");
+    configure(bootstrap, "errors.deadletterqueue.copy.record.enable", "true");
+    let incompressible: String = (0..2000_u64).map(|number| number.pow(5).to_string()).collect();
+    let records = [(&b"k"[..], &[b'x'; 5000][..]), (b"k", incompressible.as_bytes())];
+    cluster.produce("t", 0, &records).await.unwrap();
+    let mut member = Member::join(bootstrap, "m");
+    assert_eq!(next_records(&mut member, 2), [0, 1]);
+    member.fetch(1, &[(0, 1, REJECT)]);
+    log_capture::wait_for_line(&["without the record's value", "offset=1", "TOO_LARGE"]).await;
+    let letters = cluster.records("dlq.t").await.unwrap();
+    let sizes: Vec<_> = letters.iter().map(|letter| letter.value.as_ref().map(Vec::len)).collect();
+    assert_eq!(sizes, [Some(5000), None]);
+    let log = log_capture::text();
+    assert_eq!(log.matches("without the record's value").count(), 1, "{log}");
+    assert!(!log.contains("rejected produced records topic=\"dlq.t\""), "{log}");
+    let metrics = get(cluster.http_address().unwrap(), "/metrics");
+    assert!(!metrics.contains("ottla_produce_batches_refused_total{"));
 }
 
 #[tokio::test]
