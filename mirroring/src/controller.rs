@@ -86,6 +86,7 @@ struct State {
     partitions: BTreeMap<Uuid, Vec<Observed>>,
     waiting_for: BTreeMap<Uuid, String>,
     source_problem: Option<Problem>,
+    source_bootstrap: Option<String>,
     share: Option<f64>,
 }
 
@@ -134,6 +135,9 @@ impl Controller {
             state.source_problem = source.as_ref().err().cloned();
             state.waiting_for.clear();
             let source = source.as_ref().ok();
+            if let Some((view, _)) = source {
+                state.source_bootstrap = Some(view.client.options().bootstrap.join(","));
+            }
             for (topic, old) in operations::select(&image, &self.name, &[]).unwrap_or_default() {
                 let mut partitions = known.remove(&topic.id).unwrap_or_default();
                 partitions.resize_with(old.partitions.len(), Observed::default);
@@ -279,7 +283,8 @@ impl Controller {
         {
             findings.notes.extend(findings.problems.drain(..).map(|problem| problem.cause));
         }
-        Some(Arc::new(MirrorStatus { name: self.name.clone(), definition, topics, findings }))
+        let (name, source_bootstrap) = (self.name.clone(), state.source_bootstrap.clone());
+        Some(Arc::new(MirrorStatus { name, definition, source_bootstrap, topics, findings }))
     }
 }
 

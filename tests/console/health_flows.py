@@ -39,6 +39,15 @@ def cluster_health(stage: Stage) -> None:
     expect(risk).to_have_count(0)
 
 
+def single_broker_risks(stage: Stage) -> None:
+    """The topics of a single broker share one risk, as in `ottla cluster health`."""
+    broker = stage.broker()
+    stage.run(broker, "topic", "create", "a", "b", "c")
+    page = stage.page(broker.link)
+    page.get_by_role("link", name="See 2 risks", exact=True).click()
+    expect(page.get_by_role("region", name="Risks").get_by_role("listitem")).to_contain_text(["All topics: one replica", "only 1 voter"])
+
+
 def total_outage(stage: Stage) -> None:
     """The overview leads with what stops clients, not with the first broker that is down."""
     broker = stage.broker(brokers=3, control=True)
@@ -55,6 +64,9 @@ def total_outage(stage: Stage) -> None:
     expect(page.locator(".figures")).to_contain_text("1 of 3")
     expect(page.get_by_role("row").filter(has_text="t0")).to_contain_text("2 offline", timeout=60_000)
     expect(page.get_by_text(re.compile(r"and \d+ other topics"))).to_be_visible()
+    # The heading and the figure both count the partitions of internal topics.
+    total = page.locator(".figures div").filter(has_text=re.compile(r"Partitions \(\d+ internal\)")).locator("dd").inner_text()
+    expect(page.get_by_role("heading", name=f"No controller; {total} partitions offline")).to_be_visible()
     expect(group).to_contain_text(re.compile("Empty, stale.*at least 1"))
     expect(page.get_by_text("groups may be missing")).to_be_visible()
     _, topics = broker.ask("topics", {"find": "t0"})
@@ -93,4 +105,4 @@ def manual_wording(stage: Stage) -> None:
     expect(quorum).to_contain_text(re.compile("1 entry behind.*2 entries behind"))
 
 
-HEALTH_FLOWS = [cluster_health, total_outage, advertised_addresses, manual_wording]
+HEALTH_FLOWS = [cluster_health, single_broker_risks, total_outage, advertised_addresses, manual_wording]

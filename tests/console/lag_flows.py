@@ -35,6 +35,8 @@ def uncommitted_partition(stage: Stage) -> None:
     expect(page.get_by_text("1 with unknown lag")).to_be_visible()
     row.get_by_role("link").click()
     expect(page.locator(".why")).to_contain_text("no active consumers")
+    expect(page.locator(".bar")).to_contain_text("lag unknown")
+    expect(page.get_by_text("The lag of the last hour is unknown.")).to_be_visible()
     page.goto(f"{broker.link}#/topics/orders?from=group&at=billing")
     expect(page.locator("td.partition")).to_have_text(["1"] * 5)
 

@@ -27,6 +27,7 @@ def mirrors(stage: Stage) -> None:
     mirror = page.get_by_role("region", name="Mirror old")
     orders, payments = (page.get_by_role("row").filter(has_text=topic) for topic in ("orders", "payments"))
     expect(mirror).to_contain_text(re.compile("2 topics.*Lag in records: 0;"))
+    expect(mirror).to_contain_text(f"at {source.bootstrap}")
     assert re.search(r"Mirror of orders\n.*\nold +mirroring +0 ", stage.run(broker, "topic", "describe", "orders"))
 
     stage.run(broker, "mirror", "pause", "old", "payments")

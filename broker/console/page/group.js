@@ -63,22 +63,24 @@ function Status({ answer }) {
   return html`<${GroupState} group=${answer} late=${answer.places.some(isLate)} />`;
 }
 
-/** The last hour. @param {{name: string}} props */
-function Past({ name }) {
+/** The last hour. If `partial`, the points omit partitions, so they are lower bounds. @param {{name: string, partial: boolean}} props */
+function Past({ name, partial }) {
   const { answer, problem } = useAnswer('group-history', { name }, 30000);
   if (!answer) return html`<${Trouble} problem=${problem} />`;
   const known = answer.points.filter((/** @type {any} */ [, lag]) => lag != null);
   const top = Math.max(...known.map((/** @type {any} */ [, lag]) => lag), 0);
-  if (known.length < 2) return html`<p class="dim">The lag of the last hour is unknown.</p>`;
+  if (known.length < 2 || (partial && !top)) return html`<p class="dim">The lag of the last hour is unknown.</p>`;
   const [begin, end] = [answer.points[0][0], answer.points.at(-1)[0]];
   const x = (/** @type {number} */ at) => ((at - begin) / (end - begin)) * WIDE;
   const y = (/** @type {number} */ lag) => HIGH - 4 - (lag / (top || 1)) * (HIGH - 12);
   const line = known.map((/** @type {any} */ [at, lag]) => `${x(at).toFixed(1)},${y(lag).toFixed(1)}`).join(' ');
   const [from, last] = [known[0], known.at(-1)];
-  const says = `Lag in the last hour: ${number(from[1])} records at first, ${number(top)} at most, ${number(last[1])} now`;
+  const [bound, isComplete] = [partial ? 'at least ' : '', !partial && known.length === answer.points.length];
+  const peak = `${isComplete ? 'lag of at most' : 'peak lag of at least'} ${short(top)} records`;
+  const says = `The last hour: ${peak}; ${bound}${number(from[1])} at first, ${bound}${number(last[1])} now`;
   return html`<figure><svg viewBox=${`0 0 ${WIDE} ${HIGH}`} role="img" aria-label=${says} preserveAspectRatio="none">
       <polygon points=${`${x(from[0])},${HIGH} ${line} ${x(last[0])},${HIGH}`} /><polyline points=${line} /></svg>
-    <figcaption><span>${time(begin, false).slice(0, -7)}</span><span>lag of at most ${short(top)} records</span><span>${time(end, false).slice(0, -7)} ${zone(false)}</span></figcaption></figure>`;
+    <figcaption><span>${time(begin, false).slice(0, -7)}</span><span>${peak}</span><span>${time(end, false).slice(0, -7)} ${zone(false)}</span></figcaption></figure>`;
 }
 
 /** @param {{answer: any}} props */
@@ -118,7 +120,7 @@ export function Group({ name, session }) {
   return html`<div class="bar"><h1>${name}</h1><${Status} answer=${answer} /><span class="dim">${answer.kind}${isPartial(answer) && !answer.lag ? ', lag unknown' : answer.lag == null ? '' : `, lag of ${isPartial(answer) ? 'at least ' : ''}${count(answer.lag, 'record')}`}</span></div>
     <${Trouble} problem=${problem} />
     <div class="halves"><section><h2>${answer.lag ? 'Why it has lag' : 'Status'}</h2><${Why} answer=${answer} may=${session.may_change} again=${again} skip=${skip} /></section>
-      ${hasCommits && answer.places.some((/** @type {any} */ of) => of.committed != null) && html`<section><h2>The last hour</h2><${Past} name=${name} /></section>`}</div>
+      ${hasCommits && answer.places.some((/** @type {any} */ of) => of.committed != null) && html`<section><h2>The last hour</h2><${Past} name=${name} partial=${isPartial(answer)} /></section>`}</div>
     ${answer.places.length > 0 && html`<h2>Partitions</h2>${isShare ? html`<${SharePlaces} places=${answer.places} />` : html`<${Places} answer=${answer} />`}`}
     <h2>Members</h2>${answer.members?.length ? html`<${Members} members=${answer.members} />` : html`<p class="dim">${answer.members ? 'The group has no active consumers.' : 'The members are unknown.'}</p>`}
     ${session.may_change && hasCommits && html`<h2>Reset offsets</h2><${Reset} answer=${answer} wish=${wish} done=${again} />`}

@@ -42,7 +42,7 @@ function ProblemItem({ problem: { cause, fix, partitions = [] } }) {
 /** @param {{mirror: any, warnings: import('./health.js').Risk[]}} props */
 const Mirror = ({ mirror, warnings }) => html`<section aria-label=${`Mirror ${mirror.name}`}>
   <h2>${mirror.name} <span class="tag">${mirror.state.replace('-', ' ')}</span></h2>
-  <p>${count(mirror.topics, 'topic')} from the cluster <code>${mirror.source}</code>${mirror.throttle != null && `, at up to ${bytes(mirror.throttle)}/s`}.
+  <p>${count(mirror.topics, 'topic')} from the cluster <code>${mirror.source}</code>${mirror.source_bootstrap && html` at <code>${mirror.source_bootstrap}</code>`}${mirror.throttle != null && `, at up to ${bytes(mirror.throttle)}/s`}.
     ${mirror.lag && ` Lag in records: ${records(mirror.lag)}; in time: ${time(mirror.lag)}.`}</p>
   <ul class="why">${mirror.problems.map((/** @type {Problem} */ problem) => html`<${ProblemItem} problem=${problem} />`)}
     ${warnings.map((risk) => html`<${RiskItem} risk=${risk} />`)}</ul>

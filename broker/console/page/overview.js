@@ -65,7 +65,8 @@ function Figures({ answer, health }) {
     ['Records/s', answer.rate == null ? '–' : short(answer.rate)],
     ['Records', recordCount(short(answer.records), answer.unavailable)],
     ['Topics', number(answer.topic_count)],
-    ['Partitions', number(answer.partitions)],
+    // The heading counts the offline partitions of internal topics too.
+    [answer.internal_partitions ? `Partitions (${number(answer.internal_partitions)} internal)` : 'Partitions', number(answer.partitions + answer.internal_partitions)],
     ['Groups', number(answer.group_count)],
     ['Brokers', up < brokers.length ? `${number(up)} of ${number(brokers.length)}` : number(answer.brokers.length)],
     ...(disks ? [['Size', `${up < brokers.length ? 'at least ' : ''}${bytes(disks.used)}`]] : []),

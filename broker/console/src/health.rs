@@ -29,7 +29,10 @@ pub(crate) async fn show(context: &QueryContext) -> Result<Value, ConsoleError> 
     };
     let response = response.map(|body| serde_json::from_slice::<Response>(&body));
     let report = match response.transpose().map_err(invalid)? {
-        Some(Response::Report(report)) => Some(report),
+        Some(Response::Report(mut report)) => {
+            report.risks = report.merged_risks();
+            Some(report)
+        }
         Some(Response::Refused { code, message })
             if code != ErrorCode::ClusterAuthorizationFailed.code() =>
         {

@@ -70,6 +70,7 @@ fn summary(mirror: &MirrorStatus, page: &[(&MirrorStatus, &TopicStatus)]) -> Val
         "name": mirror.name,
         "state": mirror.definition.state,
         "source": mirror.definition.source_cluster,
+        "source_bootstrap": mirror.source_bootstrap,
         "throttle": mirror.definition.bytes_per_second,
         "topics": mirror.topics.len(),
         "lag": mirror.dependent_topics().next().map(|_| mirror.lag()),

@@ -45,12 +45,14 @@ pub(crate) async fn show(context: &QueryContext) -> Result<Value, ConsoleError> 
         .map(|(name, topic)| json!({ "name": **name, "partitions": topic.unhealthy_count() }))
         .take(GROUPS_MAX)
         .collect();
+    let internal_topics = sample.topics.values().filter(|topic| topic.is_internal);
     let has_rates = user_topics().any(|(_, topic)| topic.records_per_second.is_some());
     Ok(json!({
         "brokers": sample.brokers.iter().map(|broker| brokers::row(broker, &sample)).collect::<Vec<_>>(),
         "topics": busy,
         "topic_count": user_topics().count(),
         "partitions": user_topics().map(|(_, topic)| topic.partitions.len()).sum::<usize>(),
+        "internal_partitions": internal_topics.map(|topic| topic.partitions.len()).sum::<usize>(),
         "records": user_topics().map(|(_, topic)| topic.records()).sum::<i64>(),
         "unavailable": user_topics().map(|(_, topic)| topic.unavailable_count()).sum::<usize>(),
         "rate": has_rates.then(|| user_topics().map(|(_, topic)| rate(topic)).sum::<f64>()),

@@ -70,26 +70,13 @@ fn add_risk(found: &mut Vec<Finding>, risk: &Risk) {
     }
 }
 
-/// Merges the one-replica risks of a single broker, which every topic has and which share their fix.
-fn merge_single_broker_risks(risks: &[Risk]) -> Vec<Risk> {
-    let (same, mut merged): (Vec<Risk>, Vec<Risk>) = risks
-        .iter()
-        .cloned()
-        .partition(|risk| risk.kind == RiskKind::OneReplica && risk.severity == Severity::Info);
-    // The entry that sums up the unlisted topics has another fix.
-    let Some(listed) = same.iter().find(|risk| risk.topic.is_some()) else { return risks.to_vec() };
-    let message = "one replica: offline without the broker, lost with its disk".to_owned();
-    merged.insert(0, Risk { subject: "all topics".to_owned(), message, ..listed.clone() });
-    merged
-}
-
 pub(super) fn build(
     mut found: Vec<Finding>,
     cluster: Option<&ClusterReport>,
     args: HealthArgs,
     style: TableStyle,
 ) -> Report {
-    for risk in cluster.iter().flat_map(|cluster| merge_single_broker_risks(&cluster.risks)) {
+    for risk in cluster.iter().flat_map(|cluster| cluster.merged_risks()) {
         add_risk(&mut found, &risk);
     }
     // A note describes a choice of the operator, so it fails no check.

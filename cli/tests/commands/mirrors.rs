@@ -93,6 +93,33 @@ fn a_topic_moves_to_another_cluster_and_back() {
 }
 
 #[test]
+fn the_status_has_the_sources_address_only_for_an_administrator() {
+    let (source, dir) = (source(), tempfile::tempdir().unwrap());
+    let text = format!("bootstrap.servers={}", source.bootstrap());
+    std::fs::write(dir.path().join("old.properties"), text).unwrap();
+    let target = builder()
+        .config("ottla.mirror.config.dir", dir.path().to_str().unwrap())
+        .config("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+        .config("allow.everyone.if.no.acl.found", "true")
+        .start_blocking()
+        .unwrap();
+    let new = target.bootstrap();
+    let has_address = || {
+        let output = command(&format!("mirror status -b {new} --format json")).output().unwrap();
+        let text = String::from_utf8(output.stdout).unwrap();
+        assert!(text.contains("source_cluster"), "{text}");
+        text.contains(source.bootstrap())
+    };
+    for line in ["mirror create old", "mirror status --wait"] {
+        expect(new, line, 0, "");
+    }
+    assert!(has_address());
+    // With this ACL, nobody may alter the cluster any more.
+    expect(new, "acl grant ANONYMOUS describe cluster", 0, "");
+    assert!(!has_address());
+}
+
+#[test]
 fn a_source_with_late_records_is_not_reversed() {
     let (source, dir) = (source(), tempfile::tempdir().unwrap());
     let target = target(&source, dir.path());

@@ -195,6 +195,33 @@ pub struct Risk {
     pub command: Option<String>,
 }
 
+impl Report {
+    /// The risks as the command line and the console show them. The one-replica risks of a single broker are
+    /// merged, because every topic has one and they share their fix.
+    #[must_use]
+    pub fn merged_risks(&self) -> Vec<Risk> {
+        let (same, mut merged): (Vec<Risk>, Vec<Risk>) =
+            self.risks.iter().cloned().partition(|risk| {
+                risk.kind == RiskKind::OneReplica && risk.severity == Severity::Info
+            });
+        // The entry that sums up the unlisted topics has another fix.
+        let Some(listed) = same.iter().find(|risk| risk.topic.is_some()) else {
+            return self.risks.clone();
+        };
+        let all = Risk {
+            subject: "all topics".to_owned(),
+            topic: None,
+            partitions: same.iter().map(|risk| risk.partitions).sum(),
+            message: "one replica: offline without the broker, lost with its disk".to_owned(),
+            ..listed.clone()
+        };
+        // The most severe risks stay first.
+        let at = merged.iter().take_while(|risk| risk.severity != Severity::Info).count();
+        merged.insert(at, all);
+        merged
+    }
+}
+
 impl Risk {
     /// Whether it makes the cluster unhealthy: a partition lacks a replica, refuses clients, or has lost
     /// records without an operator's consent; or a mirror or an Iceberg table is not known to work; or

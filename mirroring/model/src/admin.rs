@@ -172,6 +172,9 @@ pub struct PlannedTopic {
 pub struct MirrorStatus {
     pub name: String,
     pub definition: Mirror,
+    /// The bootstrap servers at which the source last responded to this controller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_bootstrap: Option<String>,
     pub topics: Vec<TopicStatus>,
     /// Those that concern no single partition.
     #[serde(flatten)]

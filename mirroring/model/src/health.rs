@@ -233,7 +233,8 @@ mod tests {
         };
         let topics =
             vec![TopicStatus { name: "orders".into(), phase, waiting_for: None, partitions }];
-        MirrorStatus { name: "old".into(), definition, topics, findings: Findings::default() }
+        let findings = Findings::default();
+        MirrorStatus { name: "old".into(), definition, source_bootstrap: None, topics, findings }
     }
 
     fn risks(status: &MirrorStatus, visible: Option<&BTreeSet<String>>) -> Vec<Risk> {

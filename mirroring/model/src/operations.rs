@@ -369,6 +369,7 @@ mod tests {
             let theirs = MirrorStatus {
                 name: "old".into(),
                 definition: Mirror::of_everything(source.into()),
+                source_bootstrap: None,
                 topics: vec![topic],
                 findings: Findings::default(),
             };

@@ -80,12 +80,14 @@ fn authorize(ctx: &RequestContext, field: &[u8]) -> Result<Request, Refusal> {
     Ok(request)
 }
 
-/// The mirror's own findings may name any topic or group of the source.
+/// The mirror's own findings may name any topic or group of the source, and its address comes from the
+/// administrator's client file.
 fn restrict(status: &mut MirrorStatus, viewer: &Permissions) {
     let describe = 1 << Operation::Describe.id();
     status.topics.retain(|topic| {
         viewer.authorized_operations(describe, ResourceKind::Topic, &topic.name) != 0
     });
+    status.source_bootstrap = None;
     status.findings.notes.clear();
     status.findings.problems.truncate(1);
     status.findings.problems.fill(Problem::new(
