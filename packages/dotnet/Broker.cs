@@ -13,6 +13,7 @@ public sealed class Broker : IAsyncDisposable
     private readonly Child child;
     private readonly Channel channel;
     private readonly LastException last;
+    private readonly string? temporaryDirectory;
     private int disposed;
 
     private Broker(Child child, JsonElement addresses, LastException last)
@@ -22,11 +23,16 @@ public sealed class Broker : IAsyncDisposable
         Bootstrap = addresses.Text("bootstrap");
         Http = addresses.GetProperty("http").GetString() ?? "";
         SchemaRegistries = addresses.TryGetProperty("schema_registries", out _) ? addresses.Texts("schema_registries") : [];
+        IcebergCatalogs = addresses.TryGetProperty("iceberg_catalogs", out _) ? addresses.Texts("iceberg_catalogs") : [];
+        temporaryDirectory = addresses.TryGetProperty("temporary_directory", out var path) ? path.GetString() : null;
         channel = new Channel(addresses.Text("control"));
     }
 
     /// <summary>For <c>BootstrapServers</c>.</summary>
     public string Bootstrap { get; }
+
+    /// <summary>The same addresses as a list.</summary>
+    public IReadOnlyList<string> Brokers => Bootstrap.Split(',');
 
     /// <summary>The address that serves <c>/metrics</c>. Empty if the HTTP listener is off.</summary>
     public string Http { get; }
@@ -36,6 +42,12 @@ public sealed class Broker : IAsyncDisposable
 
     /// <summary>The registry URL of every broker, for tests that stop brokers.</summary>
     public IReadOnlyList<string> SchemaRegistries { get; }
+
+    /// <summary>The URL of the first broker's Iceberg catalog. Empty if the catalog is off.</summary>
+    public string IcebergCatalog => IcebergCatalogs.Count > 0 ? IcebergCatalogs[0] : "";
+
+    /// <summary>The catalog URL of every broker.</summary>
+    public IReadOnlyList<string> IcebergCatalogs { get; }
 
     /// <summary>Starts one broker with the default settings.</summary>
     /// <exception cref="OttlaException">The broker did not start.</exception>
@@ -72,12 +84,18 @@ public sealed class Broker : IAsyncDisposable
     }
 
     /// <summary>Creates a topic, with configs such as <c>cleanup.policy</c>, and returns its name.</summary>
-    public async Task<string> TopicAsync(
+    public Task<string> TopicAsync(
         string name, int partitions = 1, int? replicas = null, IReadOnlyDictionary<string, string>? settings = null,
+        CancellationToken cancellationToken = default) =>
+        TopicAsync(name, keep: false, partitions, replicas, settings, cancellationToken);
+
+    /// <summary>The same. With <paramref name="keep"/>, an existing topic is left unchanged instead of failing.</summary>
+    public async Task<string> TopicAsync(
+        string name, bool keep, int partitions = 1, int? replicas = null, IReadOnlyDictionary<string, string>? settings = null,
         CancellationToken cancellationToken = default)
     {
         var own = new JsonObject(settings?.Select(of => KeyValuePair.Create(of.Key, (JsonNode?)of.Value)) ?? []);
-        JsonObject asked = new() { ["name"] = name, ["partitions"] = partitions, ["replicas"] = replicas, ["settings"] = own };
+        JsonObject asked = new() { ["name"] = name, ["partitions"] = partitions, ["replicas"] = replicas, ["settings"] = own, ["keep"] = keep };
         await channel.AskAsync("topic", asked, cancellationToken).ConfigureAwait(false);
         return name;
     }
@@ -172,6 +190,11 @@ public sealed class Broker : IAsyncDisposable
         {
             channel.Dispose();
             await child.DisposeAsync().ConfigureAwait(false);
+            // A killed broker cannot remove its tables.
+            if (Directory.Exists(temporaryDirectory))
+            {
+                Directory.Delete(temporaryDirectory, recursive: true);
+            }
         }
     }
 

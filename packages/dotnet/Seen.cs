@@ -78,6 +78,9 @@ public sealed record SeenRecord
     /// <summary>The headers. If a name repeats, the last value wins.</summary>
     public required IReadOnlyDictionary<string, byte[]?> Headers { get; init; }
 
+    /// <summary>All headers, in order.</summary>
+    public IReadOnlyList<KeyValuePair<string, byte[]?>> HeaderList { get; init; } = [];
+
     /// <summary>The key, read as UTF-8.</summary>
     public string? KeyText => Key is null ? null : Encoding.UTF8.GetString(Key);
 
@@ -91,6 +94,10 @@ public sealed record SeenRecord
         Key = Bytes(seen.GetProperty("key")),
         Value = Bytes(seen.GetProperty("value")),
         Headers = seen.GetProperty("headers").EnumerateObject().ToDictionary(header => header.Name, header => Bytes(header.Value)),
+        // OTTLA_PROGRAM may name a release that has no list.
+        HeaderList = seen.TryGetProperty("header_list", out _)
+            ? seen.List("header_list", header => KeyValuePair.Create(header.Text("name"), Bytes(header.GetProperty("value"))))
+            : [.. seen.GetProperty("headers").EnumerateObject().Select(header => KeyValuePair.Create(header.Name, Bytes(header.Value)))],
     };
 
     private static byte[]? Bytes(JsonElement of) => of.ValueKind switch

@@ -2,7 +2,7 @@
 //
 //	func TestOrders(t *testing.T) {
 //		broker := ottla.Start(t)
-//		producer := newProducer(broker.Bootstrap)
+//		producer := newProducer(broker.Brokers)
 //	}
 //
 // A broker ends with its test, and in any case with the test's process.
@@ -14,6 +14,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"os"
 	"os/exec"
@@ -27,7 +28,9 @@ const Always = -1
 
 // Broker is a broker, or several that form a cluster.
 type Broker struct {
-	// Bootstrap is for bootstrap.servers.
+	// Brokers has the address of each broker, for clients that take a list, such as franz-go, Sarama and kafka-go.
+	Brokers []string
+	// Bootstrap has the same addresses with commas between them, for bootstrap.servers.
 	Bootstrap string
 	// HTTP serves /metrics.
 	HTTP string
@@ -35,6 +38,10 @@ type Broker struct {
 	SchemaRegistry string
 	// SchemaRegistries has the registry URL of every broker, for tests that stop brokers.
 	SchemaRegistries []string
+	// IcebergCatalog is the URL of the first broker's Iceberg catalog. It is empty if the catalog is off.
+	IcebergCatalog string
+	// IcebergCatalogs has the catalog URL of every broker.
+	IcebergCatalogs []string
 
 	control string
 	t       testing.TB
@@ -81,28 +88,47 @@ func Start(t testing.TB, options ...Option) *Broker {
 	if err := command.Start(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() {
-		parent.Close()
-		// At once: there is nothing to keep.
-		command.Process.Kill()
-		command.Wait()
-	})
-	ready, err := bufio.NewReader(output).ReadBytes('\n')
-	if err != nil {
-		t.Fatal("the broker did not start; it says why on stderr")
-	}
 	var addresses struct {
 		Bootstrap, HTTP, Control string
 
 		Registry   string   `json:"schema_registry"`
 		Registries []string `json:"schema_registries"`
+		Catalog    string   `json:"iceberg_catalog"`
+		Catalogs   []string `json:"iceberg_catalogs"`
+		Temporary  string   `json:"temporary_directory"`
+	}
+	t.Cleanup(func() {
+		parent.Close()
+		// At once: there is nothing to keep.
+		command.Process.Kill()
+		command.Wait()
+		// A killed broker cannot remove its tables. An empty path removes nothing.
+		os.RemoveAll(addresses.Temporary)
+	})
+	ready, err := bufio.NewReader(output).ReadBytes('\n')
+	if err != nil {
+		t.Fatal("the broker did not start; it says why on stderr")
 	}
 	if err := json.Unmarshal(ready, &addresses); err != nil {
 		t.Fatal(err)
 	}
-	broker := &Broker{addresses.Bootstrap, addresses.HTTP, addresses.Registry, addresses.Registries, addresses.Control, t}
-	t.Cleanup(broker.EndTest)
-	return broker
+	broker := Broker{
+		Brokers: strings.Split(addresses.Bootstrap, ","), Bootstrap: addresses.Bootstrap, HTTP: addresses.HTTP,
+		SchemaRegistry: addresses.Registry, SchemaRegistries: addresses.Registries,
+		IcebergCatalog: addresses.Catalog, IcebergCatalogs: addresses.Catalogs,
+		control: addresses.Control,
+	}
+	return broker.For(t)
+}
+
+// For gives the same brokers to a subtest: failures are reported to t, and EndTest runs when t ends.
+// Subtests that share faults and Seen cannot run in parallel.
+func (b *Broker) For(t testing.TB) *Broker {
+	t.Helper()
+	bound := *b
+	bound.t = t
+	t.Cleanup(bound.EndTest)
+	return &bound
 }
 
 // Which are certain requests; whatever is left out is any.
@@ -121,7 +147,7 @@ type Which struct {
 	Broker int `json:"broker,omitempty"`
 }
 
-// Number is for Partition, where 0 is one of them.
+// Number is for Partition and Lag, where 0 differs from no value.
 func Number(number int) *int { return &number }
 
 // Fault has requests go wrong: once unless Times says otherwise.
@@ -189,8 +215,17 @@ func (b *Broker) milliseconds(name string, span time.Duration) int64 {
 	return span.Milliseconds()
 }
 
-func (p parameters) add(which Which) {
-	text, _ := json.Marshal(which)
+// within adds a timeout; 0 leaves the default of 30 s.
+func (b *Broker) within(timeout time.Duration, asked parameters) parameters {
+	b.t.Helper()
+	if timeout != 0 {
+		asked["within"] = b.milliseconds("the timeout", timeout)
+	}
+	return asked
+}
+
+func (p parameters) add(fields any) {
+	text, _ := json.Marshal(fields)
 	_ = json.Unmarshal(text, &p)
 }
 
@@ -213,7 +248,13 @@ func (f *FaultHandle) WantHits(want int) {
 // Wait waits until it was hit so often.
 func (f *FaultHandle) Wait(hits int) {
 	f.broker.t.Helper()
-	f.broker.ask("hits", parameters{"fault": f.number, "wait": hits}, nil)
+	f.WaitWithin(hits, 0)
+}
+
+// WaitWithin is Wait with a timeout other than 30 s.
+func (f *FaultHandle) WaitWithin(hits int, timeout time.Duration) {
+	f.broker.t.Helper()
+	f.broker.ask("hits", f.broker.within(timeout, parameters{"fault": f.number, "wait": hits}), nil)
 }
 
 // Release lets go of the requests that it holds.
@@ -252,7 +293,16 @@ type Record struct {
 	Partition int
 	Key       Bytes
 	Value     Bytes
-	Headers   map[string]Bytes
+	// Headers has the last value of each name.
+	Headers map[string]Bytes
+	// HeaderList has all headers, in order.
+	HeaderList []Header `json:"header_list"`
+}
+
+// Header is one of a record.
+type Header struct {
+	Name  string
+	Value Bytes
 }
 
 // Bytes are those of a key, a value or a header; nil where there is none.
@@ -282,7 +332,13 @@ func (b *Broker) Seen(which Which) []Request {
 // WaitSeen is the same, once so many are answered.
 func (b *Broker) WaitSeen(which Which, requests int) []Request {
 	b.t.Helper()
-	return b.seen(which, parameters{"wait": requests})
+	return b.WaitSeenWithin(which, requests, 0)
+}
+
+// WaitSeenWithin is WaitSeen with a timeout other than 30 s.
+func (b *Broker) WaitSeenWithin(which Which, requests int, timeout time.Duration) []Request {
+	b.t.Helper()
+	return b.seen(which, b.within(timeout, parameters{"wait": requests}))
 }
 
 func (b *Broker) seen(which Which, asked parameters) []Request {
@@ -295,29 +351,59 @@ func (b *Broker) seen(which Which, asked parameters) []Request {
 
 // Settled is what a group shall be like.
 type Settled struct {
-	// Members are exactly so many; at least one where it is 0.
+	// Members are exactly so many. 0 is the same as leaving it out: at least one. For none, set Empty.
 	Members int
 	// ReadToEnd waits until all records are read and committed.
 	ReadToEnd bool
+	// Empty waits until all consumers have left.
+	Empty bool
+	// Lag is the most records that may be uncommitted in each partition; see Number.
+	Lag *int
+	// Within is the timeout; 30 s where it is 0.
+	Within time.Duration
+}
+
+// Member is one of a settled group.
+type Member struct {
+	// Client is its client id.
+	Client string
+	// Partitions are such as orders-0.
+	Partitions []string
 }
 
 // Settled waits until a group's members have their partitions and fetch them. It logs a warning if one does not fetch.
 func (b *Broker) Settled(group string, expected ...Settled) {
 	b.t.Helper()
+	b.SettledMembers(group, expected...)
+}
+
+// SettledMembers is the same, and gives the members.
+func (b *Broker) SettledMembers(group string, expected ...Settled) []Member {
+	b.t.Helper()
 	asked := parameters{"group": group}
 	for _, of := range expected {
-		if of.Members > 0 {
-			asked["members"] = of.Members
+		if of.Empty && of.Members > 0 || of.ReadToEnd && of.Lag != nil {
+			b.t.Fatalf("settled: set at most one of Empty and Members, and of ReadToEnd and Lag")
+		}
+		if of.Members > 0 || of.Empty {
+			asked["members"] = max(of.Members, 0)
 		}
 		if of.ReadToEnd {
 			asked["lag"] = 0
+		} else if of.Lag != nil {
+			asked["lag"] = *of.Lag
 		}
+		b.within(of.Within, asked)
 	}
-	var answer struct{ Warning string }
+	var answer struct {
+		Members []Member
+		Warning string
+	}
 	b.ask("settled", asked, &answer)
 	if answer.Warning != "" {
 		b.t.Log("ottla:", answer.Warning)
 	}
+	return answer.Members
 }
 
 // Rebalance begins one now.
@@ -387,17 +473,38 @@ func (b *Broker) Load(name string) {
 // Topic makes one, with settings such as cleanup.policy; gives its name.
 func (b *Broker) Topic(name string, partitions int, settings ...map[string]string) string {
 	b.t.Helper()
-	asked := parameters{"name": name, "partitions": partitions}
+	all := map[string]string{}
 	for _, of := range settings {
-		asked["settings"] = of
+		maps.Copy(all, of)
 	}
+	b.ask("topic", parameters{"name": name, "partitions": partitions, "settings": all}, nil)
+	return name
+}
+
+// TopicOptions describe a new topic.
+type TopicOptions struct {
+	// Partitions is 1 where it is 0.
+	Partitions int `json:"partitions,omitempty"`
+	// Replicas is the broker's default where it is 0.
+	Replicas int               `json:"replicas,omitempty"`
+	Settings map[string]string `json:"settings,omitempty"`
+	// Keep leaves an existing topic unchanged instead of failing.
+	Keep bool `json:"keep,omitempty"`
+}
+
+// TopicWith is Topic with all options.
+func (b *Broker) TopicWith(name string, options TopicOptions) string {
+	b.t.Helper()
+	asked := parameters{"name": name}
+	asked.add(options)
 	b.ask("topic", asked, nil)
 	return name
 }
 
 // EndTest removes all faults, starts Seen anew, and fails the test if a fault was never hit.
-// It runs when the test ends; call it yourself between subtests that share a broker.
+// It runs when the test ends, and when a subtest that called For ends.
 func (b *Broker) EndTest() {
+	b.t.Helper()
 	var answer struct {
 		NeverHit []string `json:"never_hit"`
 	}

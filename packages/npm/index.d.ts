@@ -60,7 +60,10 @@ export interface SeenRecord {
   partition: number;
   key: Bytes;
   value: Bytes;
+  /** The last value of each name. */
   headers: Record<string, Bytes>;
+  /** All headers, in order. */
+  header_list: { name: string; value: Bytes }[];
 }
 
 /** A request as it came. */
@@ -116,10 +119,10 @@ export interface Controls {
   save(name?: string): Promise<void>;
   /** Goes back to what was saved, at the same address. */
   load(name?: string): Promise<void>;
-  /** Makes a topic; gives its name. */
+  /** Makes a topic; gives its name. With `keep`, it may exist. */
   topic(
     name: string,
-    options?: { partitions?: number; replicas?: number; settings?: Record<string, string | number | boolean> },
+    options?: { partitions?: number; replicas?: number; keep?: boolean; settings?: Record<string, string | number | boolean> },
   ): Promise<string>;
   /** Removes all faults and starts `seen` anew; rejects if a fault was never hit. The helpers for test runners call it. */
   endTest(): Promise<void>;
@@ -136,6 +139,10 @@ export interface Broker extends Controls {
   schemaRegistry: string;
   /** The registry URL of every broker, for tests that stop brokers. */
   schemaRegistries: string[];
+  /** The URL of the first broker's Iceberg catalog. Empty if the catalog is off. */
+  icebergCatalog: string;
+  /** The catalog URL of every broker. */
+  icebergCatalogs: string[];
   /** Warns if a fault was never hit. */
   stop(): Promise<void>;
   /** `await using broker = await start()` stops it at the end of the block, which fails if a fault was never hit. */

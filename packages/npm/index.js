@@ -3,6 +3,7 @@
 
 const { spawn } = require('node:child_process');
 const { once } = require('node:events');
+const { rm } = require('node:fs/promises');
 const { request } = require('node:http');
 const { createInterface } = require('node:readline');
 const program = require('./program');
@@ -74,7 +75,9 @@ async function start({ settings = {}, brokers = 1 } = {}) {
   const ended = once(child, 'exit');
   const ready = await Promise.race([once(createInterface({ input: child.stdout }), 'line'), ended.then(() => null)]);
   if (!ready) throw new Error('the broker did not start; it says why on stderr');
-  const { bootstrap, http, control, schema_registry: schemaRegistry = '', schema_registries: schemaRegistries = [] } = JSON.parse(ready[0]);
+  const addresses = JSON.parse(ready[0]);
+  const { bootstrap, http, control, schema_registry: schemaRegistry = '', schema_registries: schemaRegistries = [] } = addresses;
+  const { iceberg_catalog: icebergCatalog = '', iceberg_catalogs: icebergCatalogs = [], temporary_directory: temporary } = addresses;
   // It ends with this process, which must not wait for it.
   for (const handle of [child, child.stdin, child.stdout]) handle.unref();
 
@@ -89,11 +92,14 @@ async function start({ settings = {}, brokers = 1 } = {}) {
       // At once: there is nothing to keep.
       child.kill('SIGKILL');
       await ended;
+      // A killed broker cannot remove its tables.
+      if (temporary) await rm(temporary, { recursive: true, force: true });
     }
   }
   // It often stands in a `finally`, where a rejection would hide the test's own error.
   const stop = () => dispose().catch((error) => process.emitWarning(error.message, 'OttlaWarning'));
-  return { bootstrap, brokers: bootstrap.split(','), http, schemaRegistry, schemaRegistries, stop, [Symbol.asyncDispose]: dispose, ...api };
+  const urls = { http, schemaRegistry, schemaRegistries, icebergCatalog, icebergCatalogs };
+  return { bootstrap, brokers: bootstrap.split(','), ...urls, stop, [Symbol.asyncDispose]: dispose, ...api };
 }
 
 module.exports = { start };

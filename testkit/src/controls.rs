@@ -1,4 +1,5 @@
-//! Test controls that use only ordinary Kafka requests: create a topic, move a leader, expire a transaction.
+//! Test controls that use only ordinary Kafka requests (create a topic, move a leader, expire a transaction),
+//! and those that wait for a client's requests.
 //!
 //! They implement no broker logic. The controls for group members are in `members`.
 //! Invariant: a control returns only after it has taken effect, or with an error that says why it has not.
@@ -11,7 +12,7 @@ use ottla_client::error::ClientError;
 use ottla_client::offsets::Partition;
 use ottla_client::replicas::{self, ElectionType};
 use ottla_client::{Client, ClientOptions, transactions};
-use ottla_faults::TESTKIT_CLIENT_ID;
+use ottla_faults::{FaultHandle, Faults, InvalidFault, RequestFilter, Seen, TESTKIT_CLIENT_ID};
 use ottla_protocol::error_code::ErrorCode;
 
 /// The default timeout of a control.
@@ -37,6 +38,37 @@ pub(crate) async fn connect(bootstrap: &str) -> Result<Arc<Client>, ControlError
     TESTKIT_CLIENT_ID.clone_into(&mut options.client_id);
     options.api_timeout = CONTROL_TIMEOUT;
     Ok(Client::connect(options).await?)
+}
+
+/// Waits until a fault has been hit `wanted` times.
+///
+/// # Errors
+/// It has not after `within`.
+pub async fn wait_for_hits(
+    fault: &FaultHandle,
+    wanted: u64,
+    within: Duration,
+) -> Result<(), ControlError> {
+    let waited = tokio::time::timeout(within, fault.wait(wanted)).await;
+    waited.map_err(|_| rejected(format!("{} hits within {within:?}, not {wanted}", fault.hits())))
+}
+
+/// Waits until `count` matching requests have a response, and returns all matching requests.
+///
+/// # Errors
+/// There are fewer after `within`, or the filter can never match.
+pub async fn wait_for_requests(
+    faults: &Faults,
+    which: &RequestFilter,
+    count: usize,
+    within: Duration,
+) -> Result<Vec<Seen>, ControlError> {
+    let invalid = |error: InvalidFault| rejected(error.to_string());
+    if let Ok(found) = tokio::time::timeout(within, faults.wait_for(which, count)).await {
+        return found.map_err(invalid);
+    }
+    let found = faults.seen(which).map_err(invalid)?.len();
+    Err(rejected(format!("{found} requests within {within:?}, not {count}")))
 }
 
 /// Creates a topic, waits until it has leaders, and returns its partition count. With `keep`, an existing

@@ -2,12 +2,15 @@
 //!
 //! This is the only place that names the controls for other languages. The HTTP transport is not here.
 //! Invariant: an unknown parameter is rejected, because the test would otherwise assume that it took effect.
+//! Every control, parameter and response field needs a case in `tests/packages/project/cases.json`, which all
+//! languages' helpers run.
 
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ottla_client::admin::NewTopic;
+use ottla_client::groups::GroupMemberView;
 use ottla_client::records::{Chunk, RecordView, Step};
 use ottla_faults::{Batch, End, Fault, FaultHandle, RequestFilter, Seen};
 use serde::Deserialize;
@@ -39,6 +42,10 @@ pub const NAMES: [&str; 15] = [
     "topic",
     "end",
 ];
+
+/// The parameters with which `fault` and `seen` select requests.
+pub const FILTER_PARAMS: [&str; 7] =
+    ["api", "topic", "group", "transaction", "client", "partition", "broker"];
 
 type ControlResult = Result<Value, ControlError>;
 
@@ -231,22 +238,27 @@ struct SeenParams {
 
 /// Removes the parameters that select requests, and returns them as a filter.
 fn take_request_filter(params: &mut Map<String, Value>) -> Result<RequestFilter, ControlError> {
-    let mut text = |key: &str| match params.remove(key) {
-        None | Some(Value::Null) => Ok(None),
-        Some(Value::String(text)) => Ok(Some(text)),
-        Some(other) => Err(rejected(format!("{key} must be a string, not {other}"))),
+    let [api, topic, group, transaction, client, partition, broker] =
+        FILTER_PARAMS.map(|key| (key, params.remove(key).unwrap_or_default()));
+    let text = |(key, value): (&str, Value)| match value {
+        Value::Null => Ok(None),
+        Value::String(text) => Ok(Some(text)),
+        other => Err(rejected(format!("{key} must be a string, not {other}"))),
     };
-    let (api, topic, group) = (text("api")?, text("topic")?, text("group")?);
-    let (transaction, client) = (text("transaction")?, text("client")?);
-    let mut number = |key: &str| match params.remove(key) {
-        None | Some(Value::Null) => Ok(None),
-        Some(other) => match other.as_i64().and_then(|number| i32::try_from(number).ok()) {
-            Some(number) => Ok(Some(number)),
-            None => Err(rejected(format!("{key} must be an integer, not {other}"))),
-        },
+    let number = |(key, value): (&str, Value)| match value.as_i64().map(i32::try_from) {
+        Some(Ok(number)) => Ok(Some(number)),
+        _ if value.is_null() => Ok(None),
+        _ => Err(rejected(format!("{key} must be an integer, not {value}"))),
     };
-    let (partition, broker) = (number("partition")?, number("broker")?);
-    Ok(RequestFilter { api, topic, partition, group, transaction, client, broker })
+    Ok(RequestFilter {
+        api: text(api)?,
+        topic: text(topic)?,
+        group: text(group)?,
+        transaction: text(transaction)?,
+        client: text(client)?,
+        partition: number(partition)?,
+        broker: number(broker)?,
+    })
 }
 
 fn fault(cluster: &EmbeddedCluster, mut params: Map<String, Value>) -> ControlResult {
@@ -287,10 +299,7 @@ async fn hits(cluster: &EmbeddedCluster, params: HitsParams) -> ControlResult {
     let fault = find_fault(cluster, params.fault)?;
     if let Some(wanted) = params.wait {
         let within = params.within.map_or(CONTROL_TIMEOUT, |span| span.0);
-        if tokio::time::timeout(within, fault.wait(wanted)).await.is_err() {
-            let hits = fault.hits();
-            return Err(rejected(format!("{hits} hits within {within:?}, not {wanted}")));
-        }
+        controls::wait_for_hits(&fault, wanted, within).await?;
     }
     Ok(json!({ "hits": fault.hits() }))
 }
@@ -298,19 +307,9 @@ async fn hits(cluster: &EmbeddedCluster, params: HitsParams) -> ControlResult {
 async fn seen(cluster: &EmbeddedCluster, mut params: Map<String, Value>) -> ControlResult {
     let which = take_request_filter(&mut params)?;
     let SeenParams { wait, within } = parse_params(params)?;
-    let invalid = |error: ottla_faults::InvalidFault| rejected(error.to_string());
-    let faults = cluster.faults();
     let within = within.map_or(CONTROL_TIMEOUT, |span| span.0);
-    let found = match wait {
-        None => faults.seen(&which).map_err(invalid)?,
-        Some(count) => match tokio::time::timeout(within, faults.wait_for(&which, count)).await {
-            Ok(found) => found.map_err(invalid)?,
-            Err(_) => {
-                let found = faults.seen(&which).map_err(invalid)?.len();
-                return Err(rejected(format!("{found} requests within {within:?}, not {count}")));
-            }
-        },
-    };
+    let found =
+        controls::wait_for_requests(cluster.faults(), &which, wait.unwrap_or(0), within).await?;
     Ok(json!({ "requests": found.iter().map(request_json).collect::<Vec<_>>() }))
 }
 
@@ -320,14 +319,20 @@ async fn settled(cluster: &EmbeddedCluster, params: SettledParams) -> ControlRes
     let (wanted, within) =
         (Settled { group, members, lag }, within.map_or(CONTROL_TIMEOUT, |timeout| timeout.0));
     let outcome = settled::wait(cluster.bootstrap(), cluster.faults(), &wanted, within).await?;
-    let members = outcome.view.members.into_iter().map(|member| {
-        let partitions = member.partitions.iter().map(|(name, index)| format!("{name}-{index}"));
-        json!({ "client": member.client_id, "partitions": partitions.collect::<Vec<_>>() })
-    });
-    Ok(json!({ "members": members.collect::<Vec<_>>(), "warning": outcome.warning }))
+    let members = Vec::from_iter(outcome.view.members.iter().map(member_json));
+    Ok(json!({ "members": members, "warning": outcome.warning }))
 }
 
-fn request_json(seen: &Seen) -> Value {
+/// A member as `settled` shows it.
+#[must_use]
+pub fn member_json(member: &GroupMemberView) -> Value {
+    let partitions = member.partitions.iter().map(|(name, index)| format!("{name}-{index}"));
+    json!({ "client": member.client_id, "partitions": partitions.collect::<Vec<_>>() })
+}
+
+/// A request as `seen` shows it.
+#[must_use]
+pub fn request_json(seen: &Seen) -> Value {
     let topics: Vec<&str> = seen.names.topics.iter().map(|topic| &*topic.name).collect();
     json!({
         "api": seen.api,
@@ -364,16 +369,19 @@ fn records_json(batch: &Batch) -> Vec<Value> {
 }
 
 fn record_json(record: &RecordView<'_>) -> Value {
-    let headers = record
-        .headers
-        .iter()
-        .map(|(name, value)| (String::from_utf8_lossy(name).into_owned(), bytes_json(*value)));
+    let headers = || {
+        let all = record.headers.iter();
+        all.map(|(name, value)| (String::from_utf8_lossy(name).into_owned(), bytes_json(*value)))
+    };
+    let header_list = headers().map(|(name, value)| json!({ "name": name, "value": value }));
     json!({
         "topic": record.topic,
         "partition": record.partition,
         "key": bytes_json(record.key),
         "value": bytes_json(record.value),
-        "headers": headers.collect::<Map<_, _>>(),
+        // The last value of each name.
+        "headers": headers().collect::<Map<_, _>>(),
+        "header_list": header_list.collect::<Vec<_>>(),
     })
 }
 

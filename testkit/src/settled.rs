@@ -117,7 +117,11 @@ async fn check(
     let state = if expected.members == Some(0) { "Empty" } else { "Stable" };
     if view.state != state || expected.members.map_or(members == 0, |expected| expected != members)
     {
-        return Ok(Progress::Unsettled(format!("{} with {members} members", view.state)));
+        let hint = match (members, expected.members) {
+            (0, None) => "; if its consumers have finished, ask for 0 members (`Empty` in Go)",
+            _ => "",
+        };
+        return Ok(Progress::Unsettled(format!("{} with {members} members{hint}", view.state)));
     }
     let hidden = HiddenSubscriptions::infer(faults, &view);
     let partitions = topics::consumed_partitions(client, &view, &hidden).await?;

@@ -96,7 +96,7 @@ func TestMany(t *testing.T) {
 			t.Parallel()
 			broker := ottla.Start(t)
 			fault := broker.Fault(ottla.Fault{API: "Produce", Error: "NOT_LEADER_OR_FOLLOWER"})
-			client, err := kgo.NewClient(kgo.SeedBrokers(broker.Bootstrap), kgo.AllowAutoTopicCreation(),
+			client, err := kgo.NewClient(kgo.SeedBrokers(broker.Brokers...), kgo.AllowAutoTopicCreation(),
 				kgo.MetadataMinAge(10*time.Millisecond), kgo.RetryBackoffFn(func(int) time.Duration { return 10 * time.Millisecond }))
 			if err != nil {
 				t.Fatal(err)

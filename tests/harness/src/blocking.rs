@@ -9,9 +9,9 @@ use std::time::Duration;
 use ottla_faults::{Fault, FaultHandle, Seen};
 use ottla_testkit::disk::Health;
 use ottla_testkit::embedded_cluster::State;
-use ottla_testkit::settled::Settled;
+use ottla_testkit::settled::{Outcome, Settled};
 
-use crate::builder::Builder;
+use crate::builder::{Builder, TopicBuilder};
 use crate::client::TestRecord;
 use crate::error::HarnessError;
 
@@ -172,6 +172,64 @@ impl TestCluster {
     #[must_use]
     pub fn seen(&self, which: &Fault) -> Vec<Seen> {
         self.0.seen(which)
+    }
+
+    /// See [`crate::TestCluster::topic`].
+    ///
+    /// # Errors
+    /// The broker's error.
+    pub fn topic(
+        &self,
+        name: &str,
+        make: impl FnOnce(TopicBuilder) -> TopicBuilder,
+    ) -> Result<(), HarnessError> {
+        block_on(self.0.topic(name, make))
+    }
+
+    /// See [`crate::TestCluster::wait_seen`].
+    ///
+    /// # Errors
+    /// There are fewer requests after `within`.
+    pub fn wait_seen(
+        &self,
+        which: &Fault,
+        count: usize,
+        within: Duration,
+    ) -> Result<Vec<Seen>, HarnessError> {
+        block_on(self.0.wait_seen(which, count, within))
+    }
+
+    /// See [`crate::TestCluster::wait_hits`].
+    ///
+    /// # Errors
+    /// There are fewer hits after `within`.
+    pub fn wait_hits(
+        &self,
+        fault: &FaultHandle,
+        hits: u64,
+        within: Duration,
+    ) -> Result<(), HarnessError> {
+        block_on(self.0.wait_hits(fault, hits, within))
+    }
+
+    /// See [`crate::TestCluster::end_test`].
+    ///
+    /// # Errors
+    /// A fault was never hit.
+    pub fn end_test(&self) -> Result<(), HarnessError> {
+        self.0.end_test()
+    }
+
+    /// See [`crate::TestCluster::settled_group`].
+    ///
+    /// # Errors
+    /// The group has not settled after `within`.
+    pub fn settled_group(
+        &self,
+        expected: &Settled,
+        within: Duration,
+    ) -> Result<Outcome, HarnessError> {
+        block_on(self.0.settled_group(expected, within))
     }
 
     /// See [`crate::TestCluster::settled`].

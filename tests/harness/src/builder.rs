@@ -55,9 +55,21 @@ pub struct TopicBuilder {
     pub(crate) partitions: i32,
     pub(crate) replicas: i16,
     pub(crate) configs: Vec<(String, String)>,
+    pub(crate) keep: bool,
 }
 
 impl TopicBuilder {
+    pub(crate) fn new(name: &str) -> Self {
+        Self { name: name.to_owned(), partitions: 1, replicas: 1, configs: Vec::new(), keep: false }
+    }
+
+    /// Leaves an existing topic unchanged instead of failing.
+    #[must_use]
+    pub fn keep(mut self) -> Self {
+        self.keep = true;
+        self
+    }
+
     /// Sets the number of partitions. The default is 1.
     #[must_use]
     pub fn partitions(mut self, partitions: i32) -> Self {
@@ -137,9 +149,7 @@ impl Builder {
         name: &str,
         make: impl FnOnce(TopicBuilder) -> TopicBuilder,
     ) -> Self {
-        let topic =
-            TopicBuilder { name: name.to_owned(), partitions: 1, replicas: 1, configs: Vec::new() };
-        self.topics.push(make(topic));
+        self.topics.push(make(TopicBuilder::new(name)));
         self
     }
 

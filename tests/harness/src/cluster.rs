@@ -14,11 +14,11 @@ use ottla_testkit::disk::{Health, TestDisk};
 use ottla_testkit::embedded_cluster::{self, State};
 use ottla_testkit::members;
 use ottla_testkit::node::{self, Node, StopMode};
-use ottla_testkit::settled::{self, Settled};
+use ottla_testkit::settled::{self, Outcome, Settled};
 
 use tempfile::TempDir;
 
-use crate::builder::{Builder, LaunchPlan};
+use crate::builder::{Builder, LaunchPlan, TopicBuilder};
 use crate::client::{self, TestRecord};
 use crate::error::HarnessError;
 use crate::topics;
@@ -305,6 +305,18 @@ impl TestCluster {
         client::records(self.any_running(), topic).await
     }
 
+    /// Creates a topic in the running cluster, as [`Builder::topic_with`] does at the start.
+    ///
+    /// # Errors
+    /// The broker's error.
+    pub async fn topic(
+        &self,
+        name: &str,
+        make: impl FnOnce(TopicBuilder) -> TopicBuilder,
+    ) -> Result<(), HarnessError> {
+        topics::create(self.any_running(), &[make(TopicBuilder::new(name))]).await
+    }
+
     /// Suspends a broker like SIGSTOP. [`Self::start_node`] resumes it.
     pub fn freeze(&mut self, node: i32) {
         self.node_mut(node).freeze();
@@ -338,6 +350,45 @@ impl TestCluster {
         seen.unwrap_or_else(|error| panic!("{error}"))
     }
 
+    /// Like [`Self::seen`], after waiting until `count` matching requests have a response.
+    ///
+    /// # Errors
+    /// There are fewer after `within`, or no request could ever match the filter.
+    pub async fn wait_seen(
+        &self,
+        which: &Fault,
+        count: usize,
+        within: Duration,
+    ) -> Result<Vec<Seen>, HarnessError> {
+        Ok(controls::wait_for_requests(&self.faults, &which.which, count, within).await?)
+    }
+
+    /// Waits until a fault has been hit `hits` times.
+    ///
+    /// # Errors
+    /// It has not after `within`.
+    pub async fn wait_hits(
+        &self,
+        fault: &FaultHandle,
+        hits: u64,
+        within: Duration,
+    ) -> Result<(), HarnessError> {
+        Ok(controls::wait_for_hits(fault, hits, within).await?)
+    }
+
+    /// Removes all faults and starts [`Self::seen`] anew, for the next test on this cluster.
+    ///
+    /// # Errors
+    /// A fault was never hit.
+    pub fn end_test(&self) -> Result<(), HarnessError> {
+        let never_hit = self.never_hit();
+        self.faults.end_test();
+        if never_hit.is_empty() {
+            return Ok(());
+        }
+        Err(ControlError::Refused(format!("never hit: {}", never_hit.join("; "))).into())
+    }
+
     /// The descriptions of faults that were added but never hit.
     #[must_use]
     pub fn never_hit(&self) -> Vec<String> {
@@ -365,7 +416,19 @@ impl TestCluster {
         expected: &Settled,
         within: Duration,
     ) -> Result<Option<String>, HarnessError> {
-        Ok(settled::wait(self.any_running(), &self.faults, expected, within).await?.warning)
+        Ok(self.settled_group(expected, within).await?.warning)
+    }
+
+    /// Like [`Self::settled_within`], and also returns the group's members with their partitions.
+    ///
+    /// # Errors
+    /// The group has not settled after `within`. The error describes its state.
+    pub async fn settled_group(
+        &self,
+        expected: &Settled,
+        within: Duration,
+    ) -> Result<Outcome, HarnessError> {
+        Ok(settled::wait(self.any_running(), &self.faults, expected, within).await?)
     }
 
     /// Triggers a rebalance of a group. The members of a streams group must have joined after request

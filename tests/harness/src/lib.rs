@@ -30,4 +30,4 @@ pub use ottla_faults::{Fault, FaultHandle, Seen, on};
 pub use ottla_protocol::ErrorCode;
 pub use ottla_testkit::disk::Health;
 pub use ottla_testkit::embedded_cluster::State;
-pub use ottla_testkit::settled::Settled;
+pub use ottla_testkit::settled::{Outcome, Settled};

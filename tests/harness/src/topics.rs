@@ -1,4 +1,4 @@
-//! Creates the builder's topics before the test begins, with one ordinary CreateTopics request.
+//! Creates a test's topics with one ordinary CreateTopics request.
 
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
@@ -22,7 +22,9 @@ pub(crate) async fn create(bootstrap: &str, topics: &[TopicBuilder]) -> Result<(
     let response = send_request(bootstrap, VERSION, &request).await?;
     for result in response.topics {
         let code = ErrorCode::from_code(result.error_code);
-        if code != ErrorCode::None {
+        let is_kept = code == ErrorCode::TopicAlreadyExists
+            && topics.iter().any(|topic| topic.keep && topic.name == result.name.as_str());
+        if code != ErrorCode::None && !is_kept {
             let message = result.error_message.map(|text| text.to_string()).unwrap_or_default();
             return Err(HarnessError::Topic { name: result.name.to_string(), code, message });
         }

@@ -5,6 +5,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic on an unexpected error")]
 
+#[path = "controls/cases.rs"]
+mod cases;
 #[path = "controls/documented.rs"]
 mod documented;
 #[path = "controls/settled.rs"]
@@ -29,7 +31,6 @@ use ottla_protocol::model::{Timestamp, Uuid};
 use ottla_protocol::records::NewRecord;
 use serde_json::Value;
 
-const CASES: &str = include_str!("../../packages/project/cases.json");
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 #[test]
@@ -63,53 +64,12 @@ fn now() -> i64 {
     i64::try_from(now.as_millis()).unwrap()
 }
 
-fn fault(spec: &Value) -> Fault {
-    let mut fault = on(spec["api"].as_str().unwrap());
-    for (key, value) in spec.as_object().unwrap() {
-        fault = match key.as_str() {
-            "api" => fault,
-            "topic" => fault.topic(value.as_str().unwrap()),
-            "error" => fault.error(Fault::code_of(value.as_str().unwrap()).unwrap()),
-            "times" => fault.times(value.as_u64().unwrap()),
-            "delay" => fault.delay(Duration::from_millis(50)),
-            "disconnect" => fault.disconnect(),
-            "after" => fault.after(),
-            other => panic!("{other}"),
-        };
-    }
-    fault
-}
-
 #[tokio::test]
-async fn the_cases_shared_by_all_languages_pass() {
-    for case in serde_json::from_str::<Vec<Value>>(CASES).unwrap() {
-        let name = case["name"].as_str().unwrap();
-        let mut cluster = TestCluster::builder().topic("orders", 1).start().await.unwrap();
-        let (mut made, mut saved) = (None, None);
-        for step in case["do"].as_array().unwrap() {
-            let value = &step[1];
-            match step[0].as_str().unwrap() {
-                "fault" => made = Some(cluster.fault(fault(value))),
-                "produce" => produce(&cluster, value.as_str().unwrap()).await.unwrap(),
-                "refused" => {
-                    let refused = produce(&cluster, value.as_str().unwrap()).await;
-                    assert_eq!(refused, Err(ErrorCode::TopicAuthorizationFailed), "{name}");
-                }
-                "broker" if value == "kill" => cluster.kill(1),
-                "broker" => cluster.start_node(1).await.unwrap(),
-                "disk" if value == "slow" => cluster.disk(1, Health::Slow),
-                "disk" => cluster.disk(1, Health::Well),
-                "later" => cluster.later(8 * DAY, "orders").await.unwrap(),
-                "save" => saved = Some(cluster.save().await.unwrap()),
-                "load" => cluster.load(saved.as_ref().unwrap()).await.unwrap(),
-                other => panic!("{other}"),
-            }
-        }
-        assert_eq!(made.map(|fault| fault.hits()), case["hits"].as_u64(), "{name}");
-        let records = cluster.records("orders").await.unwrap().len();
-        assert_eq!(Some(records as u64), case["records"].as_u64(), "{name}");
-        assert_eq!(cluster.never_hit(), Vec::<String>::new(), "{name}");
-    }
+async fn the_first_example_of_the_docs_works_with_three_brokers() {
+    let cluster = TestCluster::builder().brokers(3).topic("orders", 3).start().await.unwrap();
+    cluster.produce("orders", 0, &[(b"alice", b"3 apples")]).await.unwrap();
+    cluster.later(8 * DAY, "orders").await.unwrap();
+    assert!(cluster.records("orders").await.unwrap().is_empty());
 }
 
 /// Such a test has not exercised the failure that it claims to test.

@@ -20,6 +20,11 @@ final class Json {
     return (Map<String, Object>) new Json(text).value();
   }
 
+  /** A field that is a list of strings; empty if it is missing. */
+  static List<String> strings(Map<?, ?> object, String key) {
+    return object.get(key) instanceof List<?> list ? list.stream().map(String.class::cast).toList() : List.of();
+  }
+
   static String text(Object value) {
     if (value instanceof Map<?, ?> map) {
       return map.entrySet().stream()

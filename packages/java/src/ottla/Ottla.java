@@ -9,8 +9,11 @@ import java.net.HttpURLConnection;
 import java.net.Proxy;
 import java.net.URI;
 import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
@@ -26,6 +29,8 @@ public final class Ottla implements AutoCloseable {
   private final String bootstrap;
   private final String http;
   private final List<String> schemaRegistries;
+  private final List<String> icebergCatalogs;
+  private final String temporaryDirectory;
   private final String control;
 
   /** What a broker is started with. */
@@ -84,13 +89,20 @@ public final class Ottla implements AutoCloseable {
     this.process = process;
     bootstrap = (String) addresses.get("bootstrap");
     http = (String) addresses.get("http");
-    schemaRegistries = ((List<?>) addresses.getOrDefault("schema_registries", List.of())).stream().map(String.class::cast).toList();
+    schemaRegistries = Json.strings(addresses, "schema_registries");
+    icebergCatalogs = Json.strings(addresses, "iceberg_catalogs");
+    temporaryDirectory = (String) addresses.get("temporary_directory");
     control = (String) addresses.get("control");
   }
 
   /** For {@code bootstrap.servers}. */
   public String bootstrap() {
     return bootstrap;
+  }
+
+  /** The same addresses as a list. */
+  public List<String> brokers() {
+    return List.of(bootstrap.split(","));
   }
 
   /** Serves {@code /metrics}. */
@@ -108,6 +120,16 @@ public final class Ottla implements AutoCloseable {
     return schemaRegistries;
   }
 
+  /** The URL of the first broker's Iceberg catalog. Empty if the catalog is off. */
+  public String icebergCatalog() {
+    return icebergCatalogs.isEmpty() ? "" : icebergCatalogs.get(0);
+  }
+
+  /** The catalog URL of every broker. */
+  public List<String> icebergCatalogs() {
+    return icebergCatalogs;
+  }
+
   /** Has requests go wrong: {@code fault(on("Produce").error("NOT_LEADER_OR_FOLLOWER").times(2))}. */
   public FaultHandle fault(Fault fault) {
     return new FaultHandle(this, (Number) ask("fault", fault.parameters).get("fault"));
@@ -120,8 +142,21 @@ public final class Ottla implements AutoCloseable {
 
   /** The same, once so many are answered. */
   public List<SeenRequest> seen(Fault which, int wait) {
+    return seen(which, Map.of("wait", wait));
+  }
+
+  /** The same, with a timeout other than 30 s. */
+  public List<SeenRequest> seen(Fault which, int wait, String within) {
+    return seen(which, Map.of("wait", wait, "within", within));
+  }
+
+  public List<SeenRequest> seen(Fault which, int wait, Duration within) {
+    return seen(which, Map.of("wait", wait, "within", within.toMillis()));
+  }
+
+  private List<SeenRequest> seen(Fault which, Map<String, ?> waiting) {
     var asked = new TreeMap<>(which.parameters);
-    asked.put("wait", wait);
+    asked.putAll(waiting);
     return SeenRequest.all(ask("seen", asked));
   }
 
@@ -135,9 +170,14 @@ public final class Ottla implements AutoCloseable {
     ask("settled", Map.of("group", group, "members", members));
   }
 
-  /** Waits until a group has read and committed all but so many records of each of its partitions. */
+  /** Waits until a group with members has read and committed all but so many records of each of its partitions. */
   public void settledWithLag(String group, long lag) {
     ask("settled", Map.of("group", group, "lag", lag));
+  }
+
+  /** Waits with any conditions, and gives the members: {@code settled(Settled.group("billing").members(0).lag(0))}. */
+  public List<Settled.Member> settled(Settled expected) {
+    return Settled.membersIn(ask("settled", expected.parameters));
   }
 
   /** Begins a rebalance now. */
@@ -208,6 +248,15 @@ public final class Ottla implements AutoCloseable {
     return name;
   }
 
+  /** Makes a topic with any options; gives its name. */
+  public String topic(String name, TopicOptions options) {
+    var asked = new TreeMap<>(options.parameters);
+    asked.put("name", name);
+    asked.put("settings", options.settings);
+    ask("topic", asked);
+    return name;
+  }
+
   /** Removes all faults and starts {@link #seen} anew. A fault that was never hit is an error. */
   public void endTest() {
     var neverHit = (List<?>) ask("end", Map.of()).get("never_hit");
@@ -234,6 +283,19 @@ public final class Ottla implements AutoCloseable {
       process.waitFor();
     } catch (InterruptedException error) {
       Thread.currentThread().interrupt();
+    }
+    removeTables();
+  }
+
+  /** A killed broker cannot do that itself. */
+  private void removeTables() {
+    if (temporaryDirectory == null || !Files.exists(Path.of(temporaryDirectory))) {
+      return;
+    }
+    try (var paths = Files.walk(Path.of(temporaryDirectory))) {
+      paths.sorted(Comparator.reverseOrder()).forEach(path -> path.toFile().delete());
+    } catch (IOException | UncheckedIOException error) {
+      System.err.println("ottla: cannot remove " + temporaryDirectory + ": " + error);
     }
   }
 
@@ -319,6 +381,15 @@ public final class Ottla implements AutoCloseable {
     /** Waits until so many did. */
     public void await(int hits) {
       cluster.ask("hits", Map.of("fault", number, "wait", hits));
+    }
+
+    /** The same, with a timeout other than 30 s. */
+    public void await(int hits, String within) {
+      cluster.ask("hits", Map.of("fault", number, "wait", hits, "within", within));
+    }
+
+    public void await(int hits, Duration within) {
+      cluster.ask("hits", Map.of("fault", number, "wait", hits, "within", within.toMillis()));
     }
 
     /** Lets go of the requests that it holds. */

@@ -120,12 +120,19 @@ class Broker:
 
     #: For `bootstrap.servers`.
     bootstrap: str
+    #: The same addresses as a list.
+    brokers: list[str]
     #: Serves `/metrics`.
     http: str
     #: For `schema.registry.url`: the first broker's schema registry. Empty if the registry is off.
     schema_registry: str
     #: The registry URL of every broker, for tests that stop brokers.
     schema_registries: list[str]
+    #: The URL of the first broker's Iceberg catalog. Empty if the catalog is off.
+    iceberg_catalog: str
+    #: The catalog URL of every broker.
+    iceberg_catalogs: list[str]
+    _temporary_directory: str | None = None
 
     def __init__(self, settings: Mapping[str, object] | None = None, brokers: int = 1) -> None:
         command = [program(), "dev", "--port=0", "--print=json", "--exit-with-parent", "--control"]
@@ -143,6 +150,10 @@ class Broker:
         self.bootstrap, self.http = addresses["bootstrap"], addresses["http"]
         self.schema_registry = addresses.get("schema_registry", "")
         self.schema_registries = addresses.get("schema_registries", [])
+        self.brokers = self.bootstrap.split(",")
+        self.iceberg_catalog = addresses.get("iceberg_catalog", "")
+        self.iceberg_catalogs = addresses.get("iceberg_catalogs", [])
+        self._temporary_directory = addresses.get("temporary_directory")
         self._control = urlsplit(addresses["control"])
 
     def stop(self) -> None:
@@ -159,11 +170,16 @@ class Broker:
         self._process.kill()
         # Also closes the pipes.
         self._process.communicate()
+        # A killed broker cannot remove its tables.
+        if self._temporary_directory:
+            shutil.rmtree(self._temporary_directory, ignore_errors=True)
 
-    def topic(self, name: str, partitions: int = 1, replicas: int | None = None, **settings: object) -> str:
-        """Makes a topic, with settings such as `cleanup_policy="compact"`; gives its name."""
+    def topic(
+        self, name: str, partitions: int = 1, replicas: int | None = None, *, keep: bool = False, **settings: object
+    ) -> str:
+        """Makes a topic, with settings such as `cleanup_policy="compact"`; gives its name. With `keep`, it may exist."""
         plain = {key.replace("_", "."): str(value) for key, value in settings.items()}
-        self._ask("topic", name=name, partitions=partitions, replicas=replicas, settings=plain)
+        self._ask("topic", name=name, partitions=partitions, replicas=replicas, keep=keep, settings=plain)
         return name
 
     def fault(
@@ -217,7 +233,7 @@ class Broker:
     ) -> list[dict[str, Any]]:
         """Waits until a group's members have their partitions and fetch them; with `lag=0` until these are read to the end.
 
-        Warns if a member does not fetch."""
+        `members=0` waits until the consumers have left. Warns if a member does not fetch."""
         return self._ask("settled", group=group, members=members, lag=lag, within=within)["members"]
 
     def rebalance(self, group: str) -> None:

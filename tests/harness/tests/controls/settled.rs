@@ -11,7 +11,7 @@ use kafka_protocol::messages::{ApiVersionsRequest, ConsumerGroupHeartbeatRequest
 use ottla_client::fetcher::FetchPosition;
 use ottla_client::member::{Member, MemberSettings};
 use ottla_client::producer::{Producer, ProducerSettings, Target, TransactionSettings};
-use ottla_client::text;
+use ottla_client::{Client, text};
 use ottla_harness::{Settled, TestCluster, on};
 use ottla_protocol::model::{Timestamp, Uuid};
 use ottla_protocol::records::NewRecord;
@@ -20,7 +20,10 @@ use super::{await_partitions, client, consumer_heartbeat, member, now, streams_h
 
 /// Fetches partitions of `orders` once, on a new connection.
 pub(super) async fn fetch(cluster: &TestCluster, id: &str, partitions: &[i32]) {
-    let client = client(cluster, id).await;
+    fetch_with(&*client(cluster, id).await, partitions).await;
+}
+
+pub(super) async fn fetch_with(client: &Client, partitions: &[i32]) {
     let topic_id = client.metadata(Some(&["orders"])).await.unwrap().topics[0].id;
     let build = |version| {
         let partitions =

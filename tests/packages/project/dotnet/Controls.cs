@@ -1,4 +1,4 @@
-// The controls and parameters that the common cases leave out.
+// The effects of controls on librdkafka that the common cases leave out, and cancellation.
 using System.Diagnostics;
 
 static class Controls
@@ -9,10 +9,7 @@ static class Controls
     public static readonly Test[] All =
     [
         new("a group settles, rebalances and loses a member", Group),
-        new("a leader elsewhere, and a broker that stops", Leader),
         new("what a client sent", Sent),
-        new("a request is held until it is released", Held),
-        new("a fault is for chosen requests until it is removed", Chosen),
         new("a request is late, or never answered", Late),
         new("a frozen broker answers once it is started", Frozen),
         new("a disk that is full or fails takes nothing", Disks),
@@ -48,21 +45,6 @@ static class Controls
         await broker.SeenAsync(syncs, wait: before.Count + 1);
     }
 
-    private static async Task Leader()
-    {
-        await using var cluster = await Broker.StartAsync(new BrokerOptions { Brokers = 3 });
-        await cluster.TopicAsync("orders", partitions: 2, replicas: 3);
-        foreach (var leader in new[] { 3, 2 })
-        {
-            await cluster.LeadAsync("orders", 1, leader);
-            await Kcat.Produce(cluster, "a", "-p1");
-            Equal(leader, (await cluster.SeenAsync(Produce))[^1].Broker);
-        }
-        await cluster.Node(2).StopAsync();
-        await Kcat.Produce(cluster, "b", "-p1");
-        Equal("a", (await cluster.SeenAsync(Produce with { Broker = 2 }))[^1].Records.Single().ValueText);
-    }
-
     private static async Task Sent()
     {
         await using var broker = await Broker.StartAsync();
@@ -82,38 +64,6 @@ static class Controls
         await Kcat.Produce(broker, "a", "-Xtransactional.id=copier");
         Equal("copier", (await broker.SeenAsync(new() { Transaction = "copier" }))[^1].Transactions.Single());
         await Refused("copier", () => broker.LaterAsync(TimeSpan.FromHours(1), transaction: "copier"));
-    }
-
-    private static async Task Held()
-    {
-        await using var broker = await Broker.StartAsync();
-        await broker.TopicAsync("orders");
-        foreach (var (after, records) in new[] { (false, 0), (true, 2) })
-        {
-            var fault = await broker.FaultAsync(new() { Api = "Produce", Hold = true, After = after });
-            var sending = Kcat.Produce(broker, "a");
-            await fault.WaitAsync();
-            await Throws<TimeoutException>(() => sending.WaitAsync(Moment));
-            Equal(records, await Kcat.Records(broker));
-            await fault.ReleaseAsync();
-            await sending;
-        }
-    }
-
-    private static async Task Chosen()
-    {
-        await using var broker = await Broker.StartAsync();
-        await broker.TopicAsync("orders", 2);
-        var fault = await broker.FaultAsync(
-            new() { Api = "Produce", Partition = 0, Skip = 1, Times = Fault.Always, Error = "TOPIC_AUTHORIZATION_FAILED" });
-        await Kcat.Produce(broker, "skipped", "-p0");
-        await Kcat.Produce(broker, "elsewhere", "-p1");
-        await Throws<IOException>(() => Kcat.Produce(broker, "a", "-p0"));
-        await Throws<IOException>(() => Kcat.Produce(broker, "b", "-p0"));
-        Equal(2, await fault.HitsAsync());
-        await fault.RemoveAsync();
-        await Kcat.Produce(broker, "c", "-p0");
-        Equal(0, (await broker.SeenAsync(new() { Topic = "payments" })).Count);
     }
 
     private static async Task Late()

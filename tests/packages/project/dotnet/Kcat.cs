@@ -46,6 +46,14 @@ sealed class Kcat : IDisposable
         return process.ExitCode == 0 ? await printed : throw new IOException(await complained);
     }
 
+    /// <summary>Stops a consumer as Ctrl-C does, so that it leaves its group.</summary>
+    public async Task Interrupt()
+    {
+        using var kill = Process.Start("sh", ["-c", $"kill -INT {process.Id}"]);
+        await kill.WaitForExitAsync();
+        await End();
+    }
+
     public void Dispose()
     {
         process.Kill();

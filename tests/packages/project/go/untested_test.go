@@ -4,6 +4,7 @@ package orders
 import (
 	"fmt"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 
@@ -23,6 +24,36 @@ func (r *recorder) Fatalf(format string, args ...any) {
 	runtime.Goexit()
 }
 
+// capture runs a function that may end with Fatalf, and gives its failures.
+func (r *recorder) capture(call func()) string {
+	r.failures = ""
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		call()
+	}()
+	<-done
+	return r.failures
+}
+
+func TestSubtestsThatShareABrokerHaveTheirOwnFailures(t *testing.T) {
+	parent := &recorder{TB: t}
+	shared := ottla.Start(parent)
+	var unhit, misspelt recorder
+	t.Run("leaves a fault unhit", func(t *testing.T) {
+		unhit.TB = t
+		shared.For(&unhit).Fault(ottla.Fault{API: "Produce", Disconnect: true})
+	})
+	t.Run("misspells an error", func(t *testing.T) {
+		misspelt.TB = t
+		misspelt.capture(func() { shared.For(&misspelt).Fault(ottla.Fault{Error: "TPYO"}) })
+	})
+	got := []string{unhit.failures, misspelt.failures, parent.capture(shared.EndTest)}
+	if !slices.Equal(got, []string{"never hit: Produce: disconnect", `fault: Kafka has no error "TPYO"`, ""}) {
+		t.Errorf("the failures are %q", got)
+	}
+}
+
 func TestUntested(t *testing.T) {
 	cases := map[string]func(*ottla.Broker){
 		"never hit: Produce, topic tpyo": func(b *ottla.Broker) {
@@ -30,18 +61,14 @@ func TestUntested(t *testing.T) {
 			b.EndTest()
 		},
 		"Delay is 2ns": func(b *ottla.Broker) { b.Fault(ottla.Fault{API: "Produce", Delay: 2, Disconnect: true}) },
+		"at most one":  func(b *ottla.Broker) { b.Settled("g", ottla.Settled{Members: 1, Empty: true}) },
 		"span is 8ns":  func(b *ottla.Broker) { b.Later(8, ottla.Which{Topic: b.Topic("orders", 1)}) },
 	}
 	for want, misuse := range cases {
 		t.Run(want, func(t *testing.T) {
-			test, done := &recorder{TB: t}, make(chan struct{})
+			test := &recorder{TB: t}
 			broker := ottla.Start(test)
-			go func() {
-				defer close(done)
-				misuse(broker)
-			}()
-			<-done
-			if !strings.Contains(test.failures, want) {
+			if !strings.Contains(test.capture(func() { misuse(broker) }), want) {
 				t.Errorf("the failures are %q", test.failures)
 			}
 		})
