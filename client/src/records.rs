@@ -4,11 +4,11 @@
 //! are reported. Keys and values are never copied. Invariant: records are visited in offset order, each at
 //! most once.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_protocol::records::{Batch, BatchIter, ControlRecord, ControlType};
+use ottla_protocol::model::{Offset, ProducerId};
+use ottla_protocol::records::{Batch, BatchIter, ReadCommittedFilter, Visibility};
 
 use crate::position::FetchPosition;
 
@@ -79,27 +79,13 @@ impl Chunk {
         &self,
         mut visit: impl FnMut(&RecordView<'_>) -> Step,
     ) -> Result<Step, CorruptBatch> {
-        let mut aborted: Vec<(i64, i64)> = self.aborted.clone();
-        aborted.sort_by_key(|(_, first)| std::cmp::Reverse(*first));
-        let mut open: BTreeSet<i64> = BTreeSet::new();
+        let aborted = self.aborted.iter().map(|(id, first)| (ProducerId(*id), Offset(*first)));
+        let mut filter = ReadCommittedFilter::new(aborted);
         for batch in BatchIter::new(&self.records) {
             let batch = batch.map_err(|error| self.corrupt(self.from, &error))?;
-            let header = *batch.header();
-            while let Some((producer, first)) = aborted.last().copied()
-                && first <= header.last_offset().0
+            let header = batch.header();
+            if filter.classify(header) != Visibility::Visible || header.last_offset().0 < self.from
             {
-                open.insert(producer);
-                aborted.pop();
-            }
-            if header.attributes.is_control() {
-                if is_abort(&batch) {
-                    open.remove(&header.producer_id.0);
-                }
-                continue;
-            }
-            let is_aborted =
-                header.attributes.is_transactional() && open.contains(&header.producer_id.0);
-            if is_aborted || header.last_offset().0 < self.from {
                 continue;
             }
             if self.visit_batch(&batch, &mut visit)? == Step::Stop {
@@ -152,20 +138,13 @@ impl Chunk {
     }
 }
 
-fn is_abort(batch: &Batch<'_>) -> bool {
-    let Ok(records) = batch.records(MAX_DECOMPRESSED_BYTES) else { return false };
-    let Some(Ok(record)) = records.iter().next() else { return false };
-    matches!(
-        ControlRecord::decode(record.key, record.value),
-        Ok(ControlRecord::EndTxn(marker)) if marker.kind == ControlType::Abort
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ottla_protocol::model::{Offset, ProducerEpoch, ProducerId, Timestamp};
-    use ottla_protocol::records::{BatchBuilder, Compression, EndTxnMarker, NewRecord};
+    use ottla_protocol::model::{ProducerEpoch, Timestamp};
+    use ottla_protocol::records::{
+        BatchBuilder, Compression, ControlType, EndTxnMarker, NewRecord,
+    };
 
     fn batch(base: i64, values: &[&str]) -> BatchBuilder {
         let mut builder = BatchBuilder::new(Compression::NONE).with_base_offset(Offset(base));

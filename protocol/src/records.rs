@@ -14,6 +14,7 @@ mod cursor;
 pub mod decompress;
 pub mod header;
 pub mod legacy;
+pub mod read_committed;
 pub mod record;
 pub mod validate;
 
@@ -23,6 +24,7 @@ pub use builder::{BatchBuilder, BuildError, NewRecord};
 pub use codec::{Codec, Compression};
 pub use control::{ControlRecord, ControlType, EndTxnMarker};
 pub use header::{BatchError, BatchHeader};
+pub use read_committed::{ReadCommittedFilter, Visibility};
 pub use record::{HeaderIter, MalformedRecord, Record, RecordIter};
 pub use validate::{ValidatedBatch, ValidationError, ValidationRules, validate};
 

@@ -5,14 +5,15 @@
 //!
 //! This module does not fetch or authorize: its input is the response to the user's own Fetch.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::messages::FetchResponse;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use ottla_platform::background::BackgroundThread;
-use ottla_protocol::records::{Batch, BatchIter, ControlRecord, ControlType, EndTxnMarker};
+use ottla_protocol::model::{Offset, ProducerId};
+use ottla_protocol::records::{BatchIter, ReadCommittedFilter, Visibility};
 use serde::{Deserialize, Serialize};
 
 use crate::cursor::Span;
@@ -34,7 +35,6 @@ const FOUND_BYTES_MAX: usize = 1024 * 1024;
 const PARTITION_ROWS_MIN: usize = 4;
 /// The maximum decompressed size of a batch.
 pub(crate) const BATCH_BYTES_MAX: usize = 256 * 1024 * 1024;
-const MARKER_BYTES_MAX: usize = 64 * 1024;
 
 /// Selects records from a Fetch response.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -185,14 +185,22 @@ impl SearchFilter {
         let partition = data.partition_index;
         let span = self.spans.get(&partition).ok_or("the partition was not requested")?;
         let (matcher, bytes) = (Matcher::new(&self.find), data.records.clone().unwrap_or_default());
-        let mut aborted = AbortedTxns::new(data);
+        let aborted = data.aborted_transactions.iter().flatten();
+        let mut filter = ReadCommittedFilter::new(
+            aborted.map(|txn| (ProducerId(txn.producer_id.0), Offset(txn.first_offset))),
+        );
         let mut result = ScanResult { next: span.next, ..ScanResult::default() };
         let mut matches = Matches::new(self.limit, sharing);
         for batch in BatchIter::new(&bytes) {
             let batch = batch.map_err(|error| error.to_string())?;
             let header = batch.header();
             let last = header.base_offset.get() + i64::from(header.last_offset_delta);
-            let status = aborted.status_of(&batch, last, self.is_open);
+            let status = match filter.classify(header) {
+                _ if !header.attributes.is_transactional() => None,
+                _ if self.is_open => Some(TxnStatus::Open),
+                Visibility::Aborted => Some(TxnStatus::Aborted),
+                Visibility::Visible | Visibility::Control => Some(TxnStatus::Committed),
+            };
             if header.attributes.is_control() || last < result.next {
                 result.next = result.next.max(last + 1);
                 continue;
@@ -226,52 +234,6 @@ impl SearchFilter {
         }
         Ok(ScanResult { records: matches.rows.into(), next: result.next.min(span.high), ..result })
     }
-}
-
-/// Tracks aborted transactions during a scan.
-struct AbortedTxns {
-    /// The first offset and producer id of the aborted transactions that the scan has not reached yet.
-    upcoming: Vec<(i64, i64)>,
-    active: BTreeSet<i64>,
-}
-
-impl AbortedTxns {
-    fn new(data: &PartitionData) -> Self {
-        let all = data.aborted_transactions.iter().flatten();
-        let mut upcoming: Vec<_> = all.map(|txn| (txn.first_offset, txn.producer_id.0)).collect();
-        upcoming.sort_unstable_by(|one, other| other.cmp(one));
-        Self { upcoming, active: BTreeSet::new() }
-    }
-
-    /// The status of the batch's transaction; `None` for a control batch or a non-transactional one.
-    fn status_of(&mut self, batch: &Batch<'_>, last: i64, is_open: bool) -> Option<TxnStatus> {
-        while let Some((_, producer)) = self.upcoming.pop_if(|(first, _)| *first <= last) {
-            self.active.insert(producer);
-        }
-        let (header, producer) = (batch.header(), batch.header().producer_id.get());
-        if header.attributes.is_control() {
-            if is_abort(batch) {
-                self.active.remove(&producer);
-            }
-            return None;
-        }
-        let status = if is_open {
-            TxnStatus::Open
-        } else if self.active.contains(&producer) {
-            TxnStatus::Aborted
-        } else {
-            TxnStatus::Committed
-        };
-        header.attributes.is_transactional().then_some(status)
-    }
-}
-
-fn is_abort(batch: &Batch<'_>) -> bool {
-    let Ok(records) = batch.records(MARKER_BYTES_MAX) else { return false };
-    records.iter().map_while(Result::ok).any(|record| {
-        let control = ControlRecord::decode(record.key, record.value);
-        matches!(control, Ok(ControlRecord::EndTxn(EndTxnMarker { kind: ControlType::Abort, .. })))
-    })
 }
 
 #[cfg(test)]

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow::{self, Break, Continue};
 
-use ottla_protocol::model::Timestamp;
+use ottla_protocol::model::{Offset, ProducerId, Timestamp};
 use ottla_protocol::records::{
-    Batch, BatchError, BatchHeader, BatchIter, HeaderIter, ValidationRules,
+    Batch, BatchError, BatchIter, HeaderIter, ReadCommittedFilter, ValidationRules, Visibility,
 };
 
 use crate::position::Position;
@@ -41,15 +41,6 @@ pub struct Chunk {
     pub aborted: BTreeMap<(i64, i64), i64>,
     /// The log has no other batch below this offset.
     pub next: i64,
-}
-
-impl Chunk {
-    fn is_aborted(&self, header: &BatchHeader) -> bool {
-        let (producer, offset) = (header.producer_id.0, header.base_offset.0);
-        let next = self.aborted.range((producer, offset)..=(producer, i64::MAX)).next();
-        header.attributes.is_transactional()
-            && next.is_some_and(|(_, first)| *first <= header.last_offset().0)
-    }
 }
 
 #[derive(Clone, Debug)]
@@ -135,6 +126,11 @@ impl Cursor {
         chunk: &Chunk,
         sink: &mut Sink<'_>,
     ) -> Result<ControlFlow<()>, BatchError> {
+        // The batches before the position are skipped, and so are the transactions that end there.
+        let aborted = chunk.aborted.iter().filter(|((_, marker), _)| *marker >= self.position.next);
+        let mut filter = ReadCommittedFilter::new(
+            aborted.map(|((id, _), first)| (ProducerId(*id), Offset(*first))),
+        );
         for batch in BatchIter::new(&chunk.batches) {
             let batch = batch?;
             let header = batch.header();
@@ -145,15 +141,13 @@ impl Cursor {
             if next <= self.position.next {
                 continue;
             }
+            let visibility = filter.classify(header);
             if header.records_count == 0 {
                 self.skip_removed(next);
                 continue;
             }
             self.skip_removed(base);
-            if !header.attributes.is_control()
-                && !chunk.is_aborted(header)
-                && self.read_batch(&batch, sink).is_break()
-            {
+            if visibility == Visibility::Visible && self.read_batch(&batch, sink).is_break() {
                 return Ok(Break(()));
             }
             self.position.advance(header.leader_epoch.0, next);

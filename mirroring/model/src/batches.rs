@@ -2,14 +2,12 @@
 //!
 //! Invariant: any input gives an error, or batches with valid checksums and ascending offsets.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use ottla_protocol::records::{
     Batch, BatchBuilder, BatchHeader, Compression, ControlType, EndTxnMarker, HEADER, LOG_OVERHEAD,
-    Records, legacy,
+    ReadCommittedFilter, Records, Visibility, legacy,
 };
 
 const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
@@ -141,19 +139,9 @@ impl Fetched {
     pub(crate) fn committed(&self, from: Offset) -> Result<(Vec<RawBatch>, Offset), String> {
         let mut batches = self.batches(from)?;
         let next = batches.last().map_or(from, |last| last.header.next_offset());
-        let mut upcoming = BTreeSet::from_iter(&self.aborted).into_iter().peekable();
-        let mut aborting = BTreeSet::new();
-        batches.retain(|RawBatch { header, .. }| {
-            while let Some((_, id)) = upcoming.next_if(|(first, _)| *first <= header.last_offset())
-            {
-                aborting.insert(*id);
-            }
-            if header.attributes.is_control() {
-                aborting.remove(&header.producer_id);
-                return false;
-            }
-            !(header.attributes.is_transactional() && aborting.contains(&header.producer_id))
-        });
+        let mut filter =
+            ReadCommittedFilter::new(self.aborted.iter().map(|(first, id)| (*id, *first)));
+        batches.retain(|batch| filter.classify(&batch.header) == Visibility::Visible);
         Ok((batches, next))
     }
 }

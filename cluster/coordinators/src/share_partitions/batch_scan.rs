@@ -3,16 +3,12 @@
 //! Finds each batch's byte range and whether it is deliverable, and trims the read to the acquired batches.
 //! It never decodes records.
 
-use std::collections::BTreeSet;
 use std::io;
-use std::iter::Peekable;
-use std::vec::IntoIter;
 
-use ottla_protocol::model::ProducerId;
-use ottla_protocol::records::{BatchHeader, HEADER};
+use ottla_protocol::records::{BatchHeader, HEADER, ReadCommittedFilter, Visibility};
 use ottla_replication::partition::PartitionRead;
 use ottla_share::partition::LogBatch;
-use ottla_storage::{AbortedTxn, LogSlice};
+use ottla_storage::LogSlice;
 
 /// A batch and its byte range in the read.
 #[derive(Clone, Copy, Debug)]
@@ -27,9 +23,7 @@ pub(super) struct ScannedBatch {
 #[derive(Debug)]
 pub(super) struct BatchScanner<'a> {
     read: &'a PartitionRead,
-    aborted: Peekable<IntoIter<AbortedTxn>>,
-    /// The producers that are inside an aborted transaction at the next batch.
-    open: BTreeSet<ProducerId>,
+    filter: ReadCommittedFilter,
     position: usize,
     scanned: Vec<ScannedBatch>,
     error: Option<io::Error>,
@@ -37,11 +31,10 @@ pub(super) struct BatchScanner<'a> {
 
 impl<'a> BatchScanner<'a> {
     pub(super) fn new(read: &'a PartitionRead) -> Self {
-        let mut aborted = read.aborted.clone().unwrap_or_default();
-        aborted.sort_by_key(|txn| txn.first_offset);
-        let aborted = aborted.into_iter().peekable();
-        let (open, scanned) = (BTreeSet::new(), Vec::new());
-        Self { read, aborted, open, position: 0, scanned, error: None }
+        let aborted = read.aborted.iter().flatten();
+        let filter =
+            ReadCommittedFilter::new(aborted.map(|txn| (txn.producer_id, txn.first_offset)));
+        Self { read, filter, position: 0, scanned: Vec::new(), error: None }
     }
 
     /// Returns the batches scanned so far.
@@ -61,15 +54,7 @@ impl<'a> BatchScanner<'a> {
         let header = BatchHeader::parse(&head)
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         let (first, last) = (header.base_offset, header.last_offset());
-        while let Some(txn) = self.aborted.next_if(|txn| txn.first_offset <= last) {
-            self.open.insert(txn.producer_id);
-        }
-        let (producer, attributes) = (header.producer_id, header.attributes);
-        let is_aborted = attributes.is_transactional() && self.open.contains(&producer);
-        if attributes.is_control() {
-            self.open.remove(&producer);
-        }
-        let is_deliverable = !attributes.is_control() && !is_aborted;
+        let is_deliverable = self.filter.classify(&header) == Visibility::Visible;
         let batch = LogBatch { first: first.get(), last: last.get(), is_deliverable };
         let to = self.position + header.size();
         self.scanned.push(ScannedBatch { batch, from: self.position, to });
