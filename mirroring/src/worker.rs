@@ -215,9 +215,6 @@ impl Worker {
 }
 
 fn open_transactions(log: &PartitionLog) -> Vec<(ProducerId, ProducerEpoch)> {
-    if log.producers().oldest_open().is_none() {
-        return Vec::new();
-    }
-    let open = log.producers().iter().filter(|(_, entry)| entry.txn_first.is_some());
-    open.map(|(id, entry)| (id, entry.epoch)).collect()
+    let open = log.producers().open_transactions();
+    open.iter().map(|txn| (txn.producer_id, txn.producer_epoch)).collect()
 }

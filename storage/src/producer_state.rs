@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_protocol::model::{Offset, ProducerEpoch, ProducerId, Timestamp};
-use ottla_protocol::records::{BatchHeader, NO_SEQUENCE, decrement_sequence};
+use ottla_protocol::records::{BatchHeader, NO_SEQUENCE, OpenTransaction, decrement_sequence};
 use thiserror::Error;
 
 use crate::planted_bugs::PlantedStorageBug;
@@ -255,6 +255,19 @@ impl ProducerState {
     pub fn oldest_open(&self) -> Option<(ProducerId, &ProducerEntry)> {
         let id = self.ongoing.values().next()?;
         self.producers.get_key_value(id).map(|(id, entry)| (*id, entry))
+    }
+
+    /// The open transactions, by producer id.
+    #[must_use]
+    pub fn open_transactions(&self) -> Vec<OpenTransaction> {
+        let open = self.ongoing.values().filter_map(|id| {
+            let entry = self.get(*id)?;
+            let txn = OpenTransaction::new(*id, entry.epoch, entry.txn_first?);
+            Some(OpenTransaction { coordinator_epoch: entry.coordinator_epoch, ..txn })
+        });
+        let mut open: Vec<_> = open.collect();
+        open.sort_unstable_by_key(|txn| txn.producer_id);
+        open
     }
 
     /// Whether a producer has a transaction open in this epoch.

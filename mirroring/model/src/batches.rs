@@ -4,10 +4,10 @@
 
 use bytes::Bytes;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::model::{Offset, ProducerEpoch, ProducerId, Timestamp};
+use ottla_protocol::model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use ottla_protocol::records::{
-    Batch, BatchBuilder, BatchHeader, Compression, ControlType, EndTxnMarker, HEADER, LOG_OVERHEAD,
-    ReadCommittedFilter, Records, Visibility, legacy,
+    Batch, BatchBuilder, BatchHeader, Compression, HEADER, LOG_OVERHEAD, OpenTransaction,
+    ReadCommittedFilter, Records, Visibility, end_transactions, legacy,
 };
 
 const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
@@ -67,13 +67,11 @@ impl RawBatch {
         producers: &[(ProducerId, ProducerEpoch)],
         now: Timestamp,
     ) -> Result<Vec<Self>, String> {
-        let marker = EndTxnMarker { kind: ControlType::Abort, coordinator_epoch: 0 };
-        let build = |(index, (id, epoch)): (i64, &(ProducerId, ProducerEpoch))| {
-            let bytes = marker.batch(*id, *epoch, now).map_err(|error| error.to_string())?;
-            let offset = from.plus(index).0.to_be_bytes();
-            Self::parse([&offset, &bytes[offset.len()..]].concat().into())
-        };
-        (0..).zip(producers).map(build).collect()
+        let open =
+            producers.iter().map(|(id, epoch)| OpenTransaction::new(*id, *epoch, Offset::NONE));
+        // The append sets the leader epoch.
+        let markers = end_transactions(&Vec::from_iter(open), from, |_| LeaderEpoch::NONE, now);
+        markers.map_err(|error| error.to_string())?.into_iter().map(Self::parse).collect()
     }
 
     #[must_use]

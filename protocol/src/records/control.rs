@@ -107,11 +107,21 @@ impl EndTxnMarker {
         producer_epoch: ProducerEpoch,
         timestamp: Timestamp,
     ) -> Result<Bytes, BuildError> {
+        self.build(BatchBuilder::new(Compression::NONE), producer_id, producer_epoch, timestamp)
+    }
+
+    pub(super) fn build(
+        self,
+        builder: BatchBuilder,
+        producer_id: ProducerId,
+        producer_epoch: ProducerEpoch,
+        timestamp: Timestamp,
+    ) -> Result<Bytes, BuildError> {
         let mut key = [0; 4];
         key[2..4].copy_from_slice(&(self.kind as i16).to_be_bytes());
         let mut value = [0; 6];
         value[2..6].copy_from_slice(&self.coordinator_epoch.to_be_bytes());
-        let mut builder = BatchBuilder::new(Compression::NONE)
+        let mut builder = builder
             .with_producer(producer_id, producer_epoch, super::NO_SEQUENCE)
             .with_transactional()
             .with_control();

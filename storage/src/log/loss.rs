@@ -1,7 +1,7 @@
 //! Gives up a damaged range that has no intact copy, once an operator has accepted the loss.
 //!
 //! Empty batches take the range's offsets, as after compaction, so none is used again. A transaction whose
-//! marker may have been in the range gets a new one.
+//! marker may have been in the range gets a new one, as does one that is open where a log has lost its end.
 //!
 //! Invariant: no aborted record becomes committed. A transaction whose outcome is unknown is aborted.
 
@@ -9,13 +9,13 @@ use std::io::{self, IoSlice};
 use std::ops::Range;
 
 use bytes::Bytes;
-use ottla_protocol::model::{LeaderEpoch, Now, Offset, ProducerEpoch, ProducerId};
-use ottla_protocol::records::{BatchHeader, BatchIter, ControlType, EndTxnMarker, HEADER};
+use ottla_protocol::model::{LeaderEpoch, Now, Offset, ProducerId};
+use ottla_protocol::records::{BatchIter, HEADER, OpenTransaction, end_transactions};
 
 use super::append::parse_end_marker;
 use super::snapshot_transfer::empty_batch;
 use super::{DamagedRange, PartitionLog};
-use crate::error::LogError;
+use crate::error::{AppendError, LogError};
 use crate::file_name::{FileKind, FileStage, SegmentFileName};
 use crate::fs::{File, OpenMode};
 use crate::index::AbortedTxn;
@@ -23,6 +23,7 @@ use crate::index::entries::IndexEntry as _;
 use crate::producer_state::snapshot::Expiry;
 use crate::producer_state::{ProducerState, StagedBatch, TxnOutcome};
 use crate::segment::Segment;
+use crate::settings::MirrorRole;
 
 const COPY_BYTES: u64 = 1 << 20;
 
@@ -33,11 +34,37 @@ pub struct AffectedTransaction {
     pub first_offset: Offset,
     /// Its outcome is unknown, so accepting the loss aborts its records before the range.
     pub loses_outcome: bool,
-    epoch: ProducerEpoch,
-    new_marker: Option<EndTxnMarker>,
+    /// Set if it needs a new marker.
+    to_end: Option<OpenTransaction>,
 }
 
 impl PartitionLog {
+    /// The transactions that [`Self::abort_open_transactions`] would abort. An active mirror has none,
+    /// because it copies the lost markers from its source again.
+    #[must_use]
+    pub fn abortable_transactions(&self) -> Vec<OpenTransaction> {
+        match self.settings.mirror {
+            MirrorRole::Active => Vec::new(),
+            _ => self.producers.open_transactions(),
+        }
+    }
+
+    /// For a log that has lost its end: appends an abort marker in `epoch` for each open transaction.
+    ///
+    /// # Errors
+    /// The log cannot be written. Some of the markers may have been appended.
+    pub fn abort_open_transactions(
+        &mut self,
+        epoch: LeaderEpoch,
+        now: Now,
+    ) -> Result<(), AppendError> {
+        let open = self.abortable_transactions();
+        let markers = end_transactions(&open, self.log_end, |_| epoch, now.wall)
+            .map_err(|error| LogError::io("append to", &self.dir.root)(io::Error::other(error)))?;
+        // One at a time, because an index entry needs the last stable offset right after its marker.
+        markers.iter().try_for_each(|marker| self.append_as_follower(marker, now).map(drop))
+    }
+
     /// # Errors
     /// The disk fails, or the batches before the range are damaged too.
     pub fn affected_transactions(
@@ -63,8 +90,8 @@ impl PartitionLog {
         let (aborted, may_have_markers) =
             (self.aborted_in_segment(range), !self.is_one_data_batch(range));
         let before = self.producers_before_loss(range)?;
-        let open = before.iter().filter_map(|(producer_id, entry)| {
-            let first_offset = entry.txn_first?;
+        let open = before.open_transactions().into_iter().map(|txn| {
+            let OpenTransaction { producer_id, first_offset, .. } = txn;
             let is_open = |state: &ProducerState| {
                 state.iter().any(|(id, later)| {
                     id == producer_id && later.txn_first.is_some_and(|first| first <= first_offset)
@@ -77,21 +104,17 @@ impl PartitionLog {
                         && txn.last_offset >= start
                 })
             });
-            let (outcome, kind) = match was_aborted {
-                Some(false) => (TxnOutcome::Committed, ControlType::Commit),
-                _ => (TxnOutcome::Aborted, ControlType::Abort),
-            };
+            let was_committed = was_aborted == Some(false);
+            let outcome = if was_committed { TxnOutcome::Committed } else { TxnOutcome::Aborted };
             let needs_marker = may_have_markers
                 && !at_segment_end.is_some_and(is_open)
                 && range.next_markers.get(&producer_id) != Some(&outcome);
-            Some(AffectedTransaction {
+            AffectedTransaction {
                 producer_id,
                 first_offset,
                 loses_outcome: needs_marker && was_aborted.is_none(),
-                epoch: entry.epoch,
-                new_marker: needs_marker
-                    .then_some(EndTxnMarker { kind, coordinator_epoch: entry.coordinator_epoch }),
-            })
+                to_end: needs_marker.then_some(OpenTransaction { was_committed, ..txn }),
+            }
         });
         Ok(open.collect())
     }
@@ -158,26 +181,25 @@ impl PartitionLog {
         let (Range { start: mut next, end }, epochs) =
             (range.lost_offsets(), &range.expected.epochs);
         let first = epochs.entries().first().map_or(LeaderEpoch::ZERO, |entry| entry.epoch);
+        let epoch_at = |offset| epochs.epoch_at(offset).unwrap_or(first);
+        let affected = self.affected_transactions(range)?;
+        let open: Vec<_> = affected.iter().filter_map(|txn| txn.to_end).collect();
+        let markers = end_transactions(&open, next, epoch_at, now.wall)
+            .map_err(|error| invalid(error.to_string()))?;
         let mut out = range.salvaged().to_vec();
-        for txn in self.affected_transactions(range)? {
-            let Some(marker) = txn.new_marker else { continue };
+        for marker in markers {
             if next >= end {
                 return Err(invalid(
                     "it is unknown which transactions ended in the range".to_owned(),
                 ));
             }
-            let batch = marker
-                .batch(txn.producer_id, txn.epoch, now.wall)
-                .map_err(|error| invalid(error.to_string()))?;
-            let header = BatchHeader::parse(&batch).map_err(|error| invalid(error.to_string()))?;
-            out.extend(header.encode_at(next, epochs.epoch_at(next).unwrap_or(first)));
-            out.extend(&batch[HEADER..]);
+            out.extend(marker);
             next = next.next();
         }
         while next < end {
             let later = epochs.entries().iter().find(|entry| entry.start > next);
             let to = later.map_or(end, |entry| entry.start.min(end));
-            let epoch = epochs.epoch_at(next).or(Some(first));
+            let epoch = Some(epoch_at(next));
             out.extend(empty_batch(next, to, epoch).map_err(|error| invalid(error.to_string()))?);
             next = to;
         }

@@ -20,9 +20,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use ottla_protocol::model::{LeaderEpoch, Now, Offset, Timestamp};
-use ottla_protocol::records::{
-    BatchBuilder, BatchHeader, Compression, ControlType, EndTxnMarker, HEADER,
-};
+use ottla_protocol::records::{BatchBuilder, BatchHeader, Compression, HEADER};
 use parking_lot::Mutex;
 use thiserror::Error;
 
@@ -605,21 +603,11 @@ impl IncomingLog {
         epoch: LeaderEpoch,
         now: Now,
     ) -> Result<(), IncomingLogError> {
-        let invalid = |error: &dyn std::fmt::Display| IncomingLogError::Invalid(error.to_string());
-        let log = self.log.as_mut().ok_or_else(|| invalid(&"the transfer was already finished"))?;
+        let Some(log) = &mut self.log else {
+            return Err(IncomingLogError::Invalid("the transfer was already finished".to_owned()));
+        };
         fill_up_to(log, self.manifest.next, log.epochs.latest(), now)?;
-        for (id, entry) in
-            log.producers.clone().iter().filter(|(_, entry)| entry.txn_first.is_some())
-        {
-            let marker = EndTxnMarker {
-                kind: ControlType::Abort,
-                coordinator_epoch: entry.coordinator_epoch.max(0),
-            };
-            let batch = marker.batch(id, entry.epoch, now.wall).map_err(|error| invalid(&error))?;
-            let header = BatchHeader::parse(&batch).map_err(|error| invalid(&error))?;
-            let header = header.encode_at(log.log_end, epoch);
-            log.append_as_follower(&[&header, &batch[HEADER..]].concat().into(), now)?;
-        }
+        log.abort_open_transactions(epoch, now)?;
         self.manifest.next = log.log_end;
         Ok(())
     }

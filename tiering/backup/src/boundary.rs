@@ -18,7 +18,7 @@ use ottla_coordinator::metadata::RestoredEpoch;
 use ottla_protocol::model::{
     LeaderEpoch, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp, Uuid,
 };
-use ottla_protocol::records::{Batch, ControlType, EndTxnMarker, HEADER};
+use ottla_protocol::records::{OpenTransaction, end_transactions};
 use ottla_storage::leader_epoch::LeaderEpochCache;
 use ottla_storage::planted_bugs::PlantedStorageBug;
 use ottla_storage::producer_state::{ProducerState, snapshot};
@@ -37,9 +37,10 @@ pub(crate) const EPOCHS_UNSEEN_MAX: i32 = 1_000;
 
 /// The first half of the id of every marker segment.
 const MARKER_SEGMENT: u64 = u64::from_be_bytes(*b"restored");
-/// A fetch in the gap needs a later batch to advance. If there is nothing to abort, that batch is a marker
-/// with this producer id, which is never allocated.
-pub(crate) const NO_PRODUCER: ProducerId = ProducerId(i64::MAX);
+/// A fetch in the gap needs a later batch to advance. If there is nothing to abort, that batch is the marker
+/// of this transaction, whose producer id is never allocated.
+pub(crate) const NO_TRANSACTION: OpenTransaction =
+    OpenTransaction::new(ProducerId(i64::MAX), ProducerEpoch(0), Offset::NONE);
 /// The chunk size in the manifest, as in uploaded segments.
 const CHUNK_BYTES: u32 = 4 << 20;
 
@@ -57,14 +58,6 @@ impl Default for OffsetGap {
     fn default() -> Self {
         Self::Fixed(0)
     }
-}
-
-/// A transaction with records in the object store and no marker there.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct OpenTransaction {
-    pub producer_id: ProducerId,
-    pub producer_epoch: ProducerEpoch,
-    pub first_offset: Offset,
 }
 
 /// The state of a partition at the end of its remote segments.
@@ -220,22 +213,12 @@ impl Boundary {
 
     fn markers(&self, now: Timestamp) -> Result<Markers, Box<dyn std::error::Error>> {
         let open = &self.tail.open;
-        let base = self.next.plus(-i64::try_from(open.len().max(1))?);
-        let mut log = Vec::new();
-        let mut put = |offset, producer_id, producer_epoch| {
-            let marker = EndTxnMarker { kind: ControlType::Abort, coordinator_epoch: 0 };
-            let batch = marker.batch(producer_id, producer_epoch, now)?;
-            log.extend_from_slice(&Batch::parse(&batch)?.header().encode_at(offset, self.epoch));
-            log.extend_from_slice(&batch[HEADER..]);
-            Ok::<_, Box<dyn std::error::Error>>(())
-        };
-        if open.is_empty() {
-            put(base, NO_PRODUCER, ProducerEpoch(0))?;
-        }
+        let ended = if open.is_empty() { &[NO_TRANSACTION] } else { open.as_slice() };
+        let base = self.next.plus(-i64::try_from(ended.len())?);
+        let log = end_transactions(ended, base, |_| self.epoch, now)?.concat();
         let mut aborted = Vec::with_capacity(open.len());
         for (index, txn) in open.iter().enumerate() {
             let last_offset = base.plus(i64::try_from(index)?);
-            put(last_offset, txn.producer_id, txn.producer_epoch)?;
             let still_open = open[index + 1..].iter().map(|later| later.first_offset).min();
             aborted.push(AbortedEntry {
                 producer_id: txn.producer_id,
@@ -256,10 +239,8 @@ pub(crate) mod tests {
     use super::*;
 
     pub(crate) fn tail(start: i64, end: i64, open: &[(i64, i64)]) -> RemoteTail {
-        let open = open.iter().map(|(producer, first)| OpenTransaction {
-            producer_id: ProducerId(*producer),
-            producer_epoch: ProducerEpoch(3),
-            first_offset: Offset(*first),
+        let open = open.iter().map(|(producer, first)| {
+            OpenTransaction::new(ProducerId(*producer), ProducerEpoch(3), Offset(*first))
         });
         let (start, end) = (Offset(start), Offset(end));
         RemoteTail { start, uploaded: end, end, open: open.collect(), ..RemoteTail::default() }

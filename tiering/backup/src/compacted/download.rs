@@ -5,19 +5,23 @@
 
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use ottla_coordinator::metadata::{RestorePoint, RestoredEpoch};
 use ottla_object_store::StoreError;
 use ottla_protocol::model::{LeaderEpoch, Now, Offset, ProducerEpoch, ProducerId, Timestamp};
-use ottla_protocol::records::{BatchHeader, ControlType, EndTxnMarker, HEADER};
+use ottla_protocol::records::{
+    BatchError, BatchHeader, BatchIter, OpenTransaction, end_transactions,
+};
 use ottla_replication::partition::Partition;
 
-use super::{Index, PartitionBackup, local_error, version_of};
-use crate::boundary::{NO_PRODUCER, OpenTransaction, RemoteTail};
+use super::{Index, PartitionBackup, version_of};
+use crate::boundary::{NO_TRANSACTION, RemoteTail};
 use crate::plan::StoredPartition;
 
 /// A segment spans less than 2^31 offsets, so a longer gap needs batches at which the log can roll.
 const STEP_OFFSETS: usize = 1 << 30;
+
+type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
 impl PartitionBackup<'_> {
     /// The newest readable index. An upload that tore its index has not deleted the previous one.
@@ -50,11 +54,9 @@ impl PartitionBackup<'_> {
         for part in index.parts.iter().filter(|_| !dry_run) {
             self.read_part(part).await??;
         }
-        let open = index.open.iter().map(|(id, first)| OpenTransaction {
-            producer_id: ProducerId(*id),
-            // The markers get their epochs from the restored log.
-            producer_epoch: ProducerEpoch(0),
-            first_offset: Offset(*first),
+        // The markers get their epochs from the restored log.
+        let open = index.open.iter().map(|(id, first)| {
+            OpenTransaction::new(ProducerId(*id), ProducerEpoch(0), Offset(*first))
         });
         let (end, epoch) = (Offset(index.end), LeaderEpoch(index.leader_epoch));
         let tail = RemoteTail {
@@ -75,7 +77,7 @@ impl PartitionBackup<'_> {
 
     /// Fills the log up to the restore point's end.
     pub(crate) async fn download(
-        &self,
+        self,
         partition: &Arc<Partition>,
         point: &RestorePoint,
         now: Now,
@@ -88,34 +90,31 @@ impl PartitionBackup<'_> {
             }
             index => index??,
         };
-        let append = |restart_at: Option<Offset>, batches: Vec<Bytes>| {
+        let mut reader = self.reader_of(index);
+        let (mut batches, mut at) = reader.read_batches(point.start..point.end, 1).await?;
+        let first = BatchHeader::parse(&batches).map_or(point.start, |first| first.base_offset);
+        let mut restart_at = Some(first.min(point.start));
+        loop {
             let (partition, offsets) = (Arc::clone(partition), point.start..point.end);
-            self.blocking(move || partition.restore_batches(restart_at, &batches, offsets, now))
+            let (restart_at, is_last) = (restart_at.take(), batches.is_empty());
+            let append = move || -> Result<(), AnyError> {
+                // One append for each batch, so that segments roll at the configured size.
+                let each = BatchIter::new(&batches).map(|one| Ok(batches.slice_ref(one?.bytes())));
+                let each = each.collect::<Result<Vec<_>, BatchError>>()?;
+                Ok(partition.restore_batches(restart_at, &each, offsets, now)?)
+            };
+            reader.backup.blocking(append).await?;
+            if is_last {
+                break;
+            }
+            (batches, at) = reader.read_batches(at..point.end, 1).await?;
+        }
+        let (partition, offsets) = (Arc::clone(partition), point.start..point.end);
+        let finish = move || -> Result<(), AnyError> {
+            let markers = abort_markers(&partition, offsets.end, now.wall)?;
+            Ok(partition.restore_batches(None, &markers, offsets, now)?)
         };
-        let (mut buffer, mut restart_at) = (BytesMut::new(), Some(point.start));
-        for part in &index.parts {
-            buffer.extend_from_slice(&self.read_part(part).await??);
-            let mut batches = Vec::new();
-            while let Some(header) =
-                BatchHeader::parse(&buffer).ok().filter(|header| header.size() <= buffer.len())
-            {
-                let batch = buffer.split_to(header.size()).freeze();
-                if header.next_offset() > point.start {
-                    restart_at = restart_at.map(|start| start.min(header.base_offset));
-                    batches.push(batch);
-                }
-            }
-            if !batches.is_empty() {
-                append(restart_at.take(), batches).await?;
-            }
-        }
-        if !buffer.is_empty() {
-            return Err(self.damaged("", "its last batch is incomplete"));
-        }
-        append(restart_at, Vec::new()).await?;
-        let (restored, end) = (Arc::clone(partition), point.end);
-        let markers = self.blocking(move || abort_markers(&restored, end, now.wall)).await?;
-        append(None, markers).await
+        reader.backup.blocking(finish).await
     }
 }
 
@@ -124,25 +123,16 @@ fn abort_markers(
     partition: &Partition,
     end: Offset,
     now: Timestamp,
-) -> Result<Vec<Bytes>, StoreError> {
-    let open = partition.inspect(|log, _| {
-        let open = log.producers().iter().filter(|(_, entry)| entry.txn_first.is_some());
-        open.map(|(id, entry)| (id, entry.epoch, entry.coordinator_epoch.max(0))).collect()
-    });
-    let mut open: Vec<_> = open.map_err(local_error)?;
-    let nobody = (NO_PRODUCER, ProducerEpoch(0), 0);
+) -> Result<Vec<Bytes>, AnyError> {
+    let mut open = partition.inspect(|log, _| log.producers().open_transactions())?;
     if open.is_empty() {
-        open.push(nobody);
+        open.push(NO_TRANSACTION);
     }
-    let first = partition.log_end().max(end.plus(-i64::try_from(open.len()).map_err(local_error)?));
+    let first = partition.log_end().max(end.plus(-i64::try_from(open.len())?));
     let steps = (partition.log_end().0..first.0).step_by(STEP_OFFSETS).skip(1);
-    let all = steps.map(|offset| (offset, nobody)).chain((first.0..).zip(open));
-    let markers = all.map(|(offset, (id, epoch, coordinator_epoch))| {
-        let marker = EndTxnMarker { kind: ControlType::Abort, coordinator_epoch };
-        let batch = marker.batch(id, epoch, now).map_err(local_error)?;
-        let header = BatchHeader::parse(&batch).map_err(local_error)?;
-        let header = header.encode_at(Offset(offset), partition.leader_epoch());
-        Ok([&header, &batch[HEADER..]].concat().into())
-    });
-    markers.collect()
+    let mut markers = Vec::new();
+    for (from, open) in steps.map(|at| (at, &[NO_TRANSACTION][..])).chain([(first.0, &*open)]) {
+        markers.extend(end_transactions(open, Offset(from), |_| partition.leader_epoch(), now)?);
+    }
+    Ok(markers)
 }

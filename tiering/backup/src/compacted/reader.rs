@@ -1,4 +1,5 @@
-//! Reads one version of a compacted partition's backup in order, for the repair of a damaged log.
+//! Reads one version of a compacted partition's backup in order, for a restore, an unclean election or
+//! the repair of a damaged log.
 //!
 //! It holds one part at a time. Parts have no offsets, so it starts at the first.
 
@@ -28,11 +29,20 @@ pub(crate) struct VersionReader<'a> {
 }
 
 impl<'a> PartitionBackup<'a> {
+    pub(super) fn reader_of(self, index: Index) -> VersionReader<'a> {
+        VersionReader {
+            backup: self,
+            index,
+            next_part: 0,
+            buffer: BytesMut::new(),
+            at: Offset::ZERO,
+        }
+    }
+
     /// `None` if there is no backup.
     pub(crate) async fn reader(self) -> Result<Option<VersionReader<'a>>, StoreError> {
         let (version, index) = self.readable_index(&mut Vec::new()).await?;
-        let (buffer, at) = (BytesMut::new(), Offset::ZERO);
-        Ok((version > 0).then_some(VersionReader { backup: self, index, next_part: 0, buffer, at }))
+        Ok((version > 0).then(|| self.reader_of(index)))
     }
 }
 

@@ -13,7 +13,7 @@ use ottla_tiering_model::manifest::{IndexSpans, Span};
 use ottla_tiering_model::{DataKey, Manifest, ObjectKind, Segment};
 
 use super::{PartitionScan, RemotePartition, unreadable};
-use crate::boundary::{Boundary, MarkerSegment, OpenTransaction, RemoteTail, is_marker_segment};
+use crate::boundary::{Boundary, MarkerSegment, RemoteTail, is_marker_segment};
 
 impl PartitionScan {
     /// How the partition ends. `known_epoch` is the last leader epoch that the lost cluster recorded: marker
@@ -64,10 +64,9 @@ impl PartitionScan {
             if entry.txn_first.is_some() || entry.coordinator_epoch >= 0 {
                 tail.producers.push(producer_id);
             }
-            if let Some(first_offset) = entry.txn_first.filter(|_| left_over.is_empty()) {
-                let producer_epoch = entry.epoch;
-                tail.open.push(OpenTransaction { producer_id, producer_epoch, first_offset });
-            }
+        }
+        if left_over.is_empty() {
+            tail.open = state.open_transactions();
         }
         Ok(tail)
     }
