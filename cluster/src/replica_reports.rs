@@ -68,6 +68,10 @@ pub(crate) struct ReplicaReport {
     /// During a change of voters: the two sets, as positions in `voters`. Earlier releases do not send it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) joint: Vec<Vec<usize>>,
+    /// Producer and first offset of the transactions that it would abort if it were elected with a loss.
+    /// `None` from an earlier release, which aborts none, or if its log cannot tell.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) open_transactions: Option<Vec<(i64, i64)>>,
 }
 
 impl ReplicaReport {
@@ -80,7 +84,12 @@ impl ReplicaReport {
         let keys = voters.iter().map(|voter| voter.directory.as_u128()).collect();
         let last_epoch =
             group.partition().try_inspect(|log, _| log.epochs().epoch_at(status.log_end.plus(-1)));
+        let uploaded = group.partition().remote_state().map(|remote| remote.uploaded);
+        let open = group.partition().try_inspect(|log, _| log.abortable_transactions()).ok();
+        let open = open.filter(|_| uploaded.is_none_or(|uploaded| uploaded <= status.log_end));
         Self {
+            open_transactions: open
+                .map(|all| all.iter().map(|txn| (txn.producer_id.0, txn.first_offset.0)).collect()),
             last: status.last,
             last_epoch: last_epoch.ok().flatten().map(LeaderEpoch::get),
             log_end: status.log_end.get(),

@@ -172,7 +172,7 @@ pub async fn preview(
             .filter(|state| !has_working_leader(leaders, key, state, &reports))?;
         let backup = backups.end_of(group_of(key)).await;
         let text = match choose_with_backup(state, &reports, is_unfenced, backup) {
-            Ok(Choice { leader, log_end, loss, uses_backup, .. }) => {
+            Ok(Choice { leader, log_end, loss, uses_backup, transactions, .. }) => {
                 let (source, lost) = match loss {
                     ElectionLoss::Nothing => ("", "nothing"),
                     _ if uses_backup => {
@@ -182,7 +182,7 @@ pub async fn preview(
                 };
                 format!(
                     "broker {leader} would lead with the records before offset {log_end}{source}; \
-                     {lost} would be lost"
+                     {lost} would be lost{transactions}"
                 )
             }
             Err(rejection) => format!("the election would be refused: {rejection}"),

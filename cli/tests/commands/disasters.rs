@@ -20,6 +20,7 @@ mod last_copy;
 mod missed_removals;
 mod missing_segments;
 mod old_copies;
+mod open_transactions;
 mod rebuilds;
 mod repairs;
 mod returning_disks;

@@ -16,7 +16,7 @@ use ottla_broker_cluster::coordinators::Coordinator;
 use ottla_broker_metadata::topics::Topics;
 use ottla_config::BrokerConfig;
 use ottla_coordinator::group::DeletedTopic;
-use ottla_coordinator::metadata::{MetadataImage, TRANSACTION_VERSION};
+use ottla_coordinator::metadata::{MetadataImage, TRANSACTION_VERSION, TopicsVersion};
 use ottla_coordinator::shard::ReplyToken;
 use ottla_coordinator::transaction::{
     Action, Input, Reply, TransactionError, TransactionSettings, TransactionShard, TransactionState,
@@ -46,6 +46,8 @@ pub struct TransactionService {
     /// The receiver of the shards' actions, until the marker sender takes it.
     actions: Mutex<Option<mpsc::UnboundedReceiver<ShardAction<Action>>>>,
     markers_deferred: AtomicUsize,
+    /// The topics that were last searched for unclean elections.
+    searched: Mutex<Option<TopicsVersion>>,
 }
 
 impl fmt::Debug for TransactionService {
@@ -78,6 +80,7 @@ impl TransactionService {
             settings,
             actions: Mutex::new(Some(actions)),
             markers_deferred: AtomicUsize::new(0),
+            searched: Mutex::new(None),
         }
     }
 
@@ -137,14 +140,20 @@ impl Coordinator for TransactionService {
         }
     }
 
-    /// The cluster may have finalized another `transaction.version`.
+    /// The cluster may have finalized another `transaction.version`, or had an unclean election.
     fn image_changed(&self, image: &MetadataImage, now: Now) {
         let version = image.feature_level(TRANSACTION_VERSION);
+        let searched = self.searched.lock().replace(image.topics_version());
+        let is_same = searched.is_some_and(|topics| image.has_topics_version(&topics));
+        let elections = (!is_same).then(|| Arc::new(image.lossy_elections()));
         let changed = {
             let mut settings = self.settings.lock();
-            let changed = settings.version != version;
+            let before = settings.clone();
             settings.version = version;
-            changed.then(|| settings.clone())
+            if let Some(elections) = elections {
+                settings.lossy_elections = elections;
+            }
+            (*settings != before).then(|| settings.clone())
         };
         if let Some(settings) = changed {
             self.runtime.notify_all(now, || Input::Settings(settings.clone()));
@@ -164,5 +173,6 @@ fn settings(config: &BrokerConfig) -> TransactionSettings {
         id_expiration: config.id_expiration,
         expiration_check_interval: config.expiration_check_interval,
         version: 0,
+        lossy_elections: Arc::default(),
     }
 }

@@ -27,6 +27,8 @@ pub(super) struct Choice {
     pub(super) replica: Option<u128>,
     pub(super) uses_backup: bool,
     pub(super) message: String,
+    /// The end of `message`, which names the open transactions. Empty if there is nothing to say.
+    pub(super) transactions: String,
 }
 
 impl Choice {
@@ -49,7 +51,13 @@ impl Choice {
              Broker {leader} downloads the earlier ones from the backup before it leads, and \
              aborts the transactions that are open there"
         );
-        Ok(Self { log_end: offset.get(), uses_backup: true, message, ..self })
+        Ok(Self {
+            log_end: offset.get(),
+            uses_backup: true,
+            message,
+            transactions: String::new(),
+            ..self
+        })
     }
 }
 
@@ -104,16 +112,17 @@ fn choose(
     }
     check_damaged_logs(&current, leader, best.log_end)?;
     let committed = reports.running(state).map(|(_, replica)| replica.committed).max().unwrap_or(0);
-    let (loss, message) =
+    let (loss, message, transactions) =
         if quorum.has_all_commits() && committed <= best.log_end && !is_outdated(state, best) {
-            (ElectionLoss::Nothing, no_loss_message(leader))
+            (ElectionLoss::Nothing, no_loss_message(leader), String::new())
         } else {
             let term = best.last.map_or(0, |(term, _)| term);
             let loss = ElectionLoss::After { term, end: best.log_end, committed: best.committed };
-            (loss, loss_message(state, leader, best, committed, &lost))
+            (loss, loss_message(state, leader, best, committed, &lost), transactions_message(best))
         };
     let (replica, epoch) = (best.keys.as_ref().map(|(own, _)| *own), latest_epoch(state, reports));
-    Ok(Choice { leader, log_end: best.log_end, epoch, loss, replica, uses_backup: false, message })
+    let (log_end, message) = (best.log_end, message + &transactions);
+    Ok(Choice { leader, log_end, epoch, loss, replica, uses_backup: false, message, transactions })
 }
 
 /// As [`choose`]. With a backup, an empty replica may be elected even while others are down.
@@ -174,6 +183,7 @@ fn choose_empty(state: &PartitionImage, reports: &Reports) -> Option<Choice> {
             replica: Some(0),
             uses_backup: false,
             message: format!("all records are LOST: the partition starts empty on broker {leader}"),
+            transactions: String::new(),
         },
     )
 }
@@ -301,6 +311,25 @@ fn loss_message(
     message
 }
 
+/// Names the transactions that the elected replica aborts.
+fn transactions_message(best: &ReplicaReport) -> String {
+    const SHOWN_MAX: usize = 20;
+    let Some(open) = &best.open_transactions else {
+        return ". Transactions that are open there may have lost their outcome, and are not \
+            aborted: check `ottla txn hanging` before their producers continue"
+            .to_owned();
+    };
+    if open.is_empty() {
+        return String::new();
+    }
+    let name = |(id, first): &(i64, i64)| format!("producer {id} from offset {first}");
+    let mut names = open.iter().take(SHOWN_MAX).map(name).collect::<Vec<_>>().join(", ");
+    if let Some(earliest) = open.iter().skip(SHOWN_MAX).map(|(_, first)| first).min() {
+        names += &format!(" and {} more from offset {earliest}", open.len() - SHOWN_MAX);
+    }
+    format!(". The election ABORTS the open transactions, even if they were committed: {names}")
+}
+
 #[cfg(test)]
 mod tests {
     use ottla_protocol::model::Uuid;
@@ -338,6 +367,7 @@ mod tests {
             committed,
             is_complete: true,
             voters: vec![1, 2, 3],
+            open_transactions: Some(Vec::new()),
             ..ReplicaReport::default()
         })
     }
@@ -414,6 +444,23 @@ mod tests {
         ] {
             assert!(choice.message.contains(message), "{message}: {}", choice.message);
         }
+    }
+
+    #[test]
+    fn open_transactions_are_named_unless_nothing_is_lost() {
+        let message = |open_transactions, voters: &[i32]| {
+            let voters = voters.to_vec();
+            let replica =
+                has(4, 9, 30, 30).map(|one| ReplicaReport { open_transactions, voters, ..one });
+            choose(&state(0), &answers(&[(1, replica)]), all_fenced).unwrap().message
+        };
+        let many = Some((0..22).map(|id| (id, 29 - id)).collect::<Vec<_>>());
+        let named = message(many.clone(), &[1, 2, 3]);
+        assert!(named.contains("committed: producer 0 from offset 29, producer 1 "), "{named}");
+        assert!(named.ends_with("from offset 10 and 2 more from offset 8"), "{named}");
+        assert_eq!(message(many, &[1, 2]), no_loss_message(NodeId(1)));
+        assert!(!message(Some(Vec::new()), &[1, 2, 3]).contains("ransactions"));
+        assert!(message(None, &[1, 2, 3]).contains("are not aborted"));
     }
 
     /// Otherwise brokers and clients that know a later epoch would ignore the new leader.

@@ -5,6 +5,9 @@
 //! Invariant: every replica gets a new key, so no member of the old group belongs to the new group,
 //! communicates with it or votes in it. A returning member starts with an empty log.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use ottla_protocol::model::{LeaderEpoch, NodeId, PartitionId, Uuid};
 use serde::{Deserialize, Serialize};
 
@@ -46,6 +49,24 @@ impl MetadataImage {
         let (number, election): (u32, _) =
             serde_json::from_str(self.topic_fact(topic, &election_key(partition))?).ok()?;
         (number == current).then_some(election)
+    }
+
+    /// By topic and partition, a number that rises with each election or recovery that may have lost
+    /// records. Partitions without one are omitted.
+    #[must_use]
+    pub fn lossy_elections(&self) -> BTreeMap<(Arc<str>, i32), u32> {
+        let mut found = BTreeMap::new();
+        for topic in self.topics() {
+            for (partition, state) in topic.iter().filter(|(_, state)| state.formation_count() > 0)
+            {
+                // Only the last election is recorded, so all earlier ones count.
+                let last = self.election(topic.id, partition);
+                let is_lossless = last.is_some_and(|last| last.loss == ElectionLoss::Nothing);
+                let count = state.formation_count() - u32::from(is_lossless);
+                found.extend((count > 0).then(|| ((Arc::clone(&topic.name), partition.0), count)));
+            }
+        }
+        found
     }
 
     /// Whether the partition's only replica is assigned to a directory that its running broker lacks.
@@ -167,6 +188,18 @@ mod tests {
         let again = cluster.run(start_formation(&cluster, id, 2)).unwrap();
         assert_eq!(again.number, 2);
         assert!(keys(&state(&cluster)).is_disjoint(&new));
+    }
+
+    #[test]
+    fn an_election_that_loses_nothing_is_not_counted_as_lossy() {
+        let (mut cluster, id) = cluster();
+        let lossy = ElectionLoss::After { term: 1, end: 5, committed: 5 };
+        let counts = [ElectionLoss::Nothing, lossy, ElectionLoss::Nothing].map(|loss| {
+            let election = Some(Election { loss, replica: None });
+            cluster.run(StartFormation { election, ..start_formation(&cluster, id, 1) }).unwrap();
+            cluster.image.lossy_elections().get(&("t".into(), 0)).copied()
+        });
+        assert_eq!(counts, [None, Some(2), Some(2)]);
     }
 
     #[test]

@@ -54,6 +54,7 @@ impl TransactionShard {
             return Ok(());
         }
         transaction.add_partitions(now, request.partitions, request.version);
+        transaction.lossy_elections = self.settings.lossy_elections_of(&transaction.partitions);
         self.store(&id, effects);
         Ok(())
     }

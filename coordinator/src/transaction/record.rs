@@ -1,6 +1,6 @@
 //! Encodes and decodes the records of `__transaction_state`.
 //!
-//! Writes `TransactionLogKey/Value` as Kafka 4.4 does, with one tagged field that Kafka ignores, and reads
+//! Writes `TransactionLogKey/Value` as Kafka 4.4 does, with two tagged fields that Kafka ignores, and reads
 //! every version that Kafka reads. It does not apply them.
 
 use std::sync::Arc;
@@ -23,6 +23,9 @@ const VERSION_TAG: usize = 2;
 /// An Ottla-specific tag: the epoch before a producer's recovery from an error, so that its retry is
 /// recognised after a failover too. Kafka skips unknown tags, and fences such a producer.
 const LAST_EPOCH_TAG: usize = 10_000;
+/// Another one, so that a new coordinator knows whether an unclean election came after the transaction began.
+/// If it is missing, every election counts as later.
+const LOSSY_ELECTIONS_TAG: usize = 10_001;
 
 pub(super) fn tombstone(id: &str) -> ShardRecord {
     ShardRecord { key: encode_key(id), value: None }
@@ -75,6 +78,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Transaction, RecordError> {
         updated,
         started,
         version: EndVersion::SameEpoch,
+        lossy_elections: 0,
     };
     fields.tags(|tag, field| {
         let long = <[u8; 8]>::try_from(field).map(i64::from_be_bytes);
@@ -84,6 +88,9 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Transaction, RecordError> {
             (Ok(NEXT_ID_TAG), Ok(id), _) => transaction.next_id = ProducerId(id),
             (Ok(VERSION_TAG), _, Ok(2..)) => transaction.version = EndVersion::NewEpoch,
             (Ok(LAST_EPOCH_TAG), _, Ok(epoch)) => transaction.last_epoch = ProducerEpoch(epoch),
+            (Ok(LOSSY_ELECTIONS_TAG), Ok(count), _) => {
+                transaction.lossy_elections = count.cast_unsigned()
+            }
             _ => {}
         }
     })?;
@@ -158,6 +165,12 @@ fn put_tags(out: &mut BytesMut, transaction: &Transaction) {
         long(NEXT_ID_TAG, transaction.next_id),
         new_epoch.then(|| short(VERSION_TAG, 2)),
         has_last_epoch.then(|| short(LAST_EPOCH_TAG, transaction.last_epoch.get())),
+        (transaction.lossy_elections > 0).then(|| {
+            (
+                LOSSY_ELECTIONS_TAG,
+                Bytes::copy_from_slice(&transaction.lossy_elections.to_be_bytes()),
+            )
+        }),
     ];
     put_varint(out, tags.iter().flatten().count());
     for (tag, field) in tags.into_iter().flatten() {

@@ -23,7 +23,7 @@ pub enum Input {
         transactional_id: Arc<str>,
         producer: Producer,
     },
-    /// `transaction.*` or `transaction.version` has changed.
+    /// `transaction.*` or `transaction.version` has changed, or there was an unclean election.
     Settings(super::TransactionSettings),
 }
 

@@ -1,6 +1,6 @@
 //! The transaction coordinator's shard: the transactional ids of one partition of `__transaction_state`.
 //!
-//! Holds the ids, scans them for timeouts and expiry, and provides the entry points `step` and `replay`. It
+//! Holds the ids, scans them for timeouts, losses and expiry, and provides the entry points `step` and `replay`. It
 //! never appends or sends.
 //!
 //! Invariant: `replay` rebuilds the state that `step` had when it wrote the records.
@@ -96,6 +96,21 @@ impl TransactionShard {
         }
     }
 
+    /// An unclean election may have lost a transaction's records, or aborted them in its partition. The
+    /// producer need not write there again, so only its coordinator can keep it from committing the rest.
+    fn abort_after_losses(&mut self, now: Now, effects: &mut TransactionEffects) {
+        let has_loss = |id: &&Arc<str>| {
+            let transaction = &self.transactions[*id];
+            self.settings.lossy_elections_of(&transaction.partitions) > transaction.lossy_elections
+        };
+        let affected: Vec<Arc<str>> = self.ongoing.iter().filter(has_loss).cloned().collect();
+        for id in affected {
+            tracing::warn!(transactional_id = %id,
+                "aborted a transaction, because one of its partitions had an unclean election");
+            self.abort(now, &id, effects);
+        }
+    }
+
     fn fire_timers(&mut self, now: Now, effects: &mut TransactionEffects) {
         for token in self.deferred.take_expired(now.mono) {
             let concurrent = Err(TransactionError::ConcurrentTransactions);
@@ -151,7 +166,10 @@ impl TransactionShard {
             Input::MarkersWritten { transactional_id, producer } => {
                 self.on_markers_written(now, &transactional_id, producer, effects);
             }
-            Input::Settings(settings) => self.settings = settings,
+            Input::Settings(settings) => {
+                self.settings = settings;
+                self.abort_after_losses(now, effects);
+            }
         }
     }
 }
@@ -184,6 +202,7 @@ impl Shard for TransactionShard {
         self.next_timeout_check = Some(now.mono.plus(self.settings.timeout_check_interval));
         self.next_expiration_check = Some(now.mono.plus(self.settings.expiration_check_interval));
         self.resume(now, &mut effects);
+        self.abort_after_losses(now, &mut effects);
         effects
     }
 

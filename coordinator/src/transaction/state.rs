@@ -91,6 +91,8 @@ pub(crate) struct Transaction {
     pub(crate) updated: Timestamp,
     pub(crate) started: Timestamp,
     pub(crate) version: EndVersion,
+    /// Of an ongoing transaction: the lossy elections that its partitions had when they were added.
+    pub(crate) lossy_elections: u64,
 }
 
 impl Producer {
@@ -117,6 +119,7 @@ impl Transaction {
             updated: now.wall,
             started: Timestamp::NONE,
             version: EndVersion::SameEpoch,
+            lossy_elections: 0,
         }
     }
 
@@ -160,6 +163,7 @@ impl Transaction {
         };
         self.updated = now.wall;
         self.version = version;
+        self.lossy_elections = 0;
         if version == EndVersion::NewEpoch && !PlantedTransactionBug::NoNewEpoch.is_active() {
             self.last_epoch = self.producer.epoch;
             self.producer.epoch = ProducerEpoch(self.producer.epoch.get().saturating_add(1));

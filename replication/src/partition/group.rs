@@ -14,6 +14,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use ottla_config::topic::Durability;
 use ottla_protocol::model::{LeaderEpoch, NodeId, Now, Offset};
+use ottla_protocol::records::OpenTransaction;
 use ottla_storage::{DeletedSegment, LeaderBatch, LogError, LogSlice, Verification};
 use parking_lot::MutexGuard;
 
@@ -182,6 +183,26 @@ impl Partition {
         state.bytes_appended += taken.iter().map(|batch| batch.header.size() as u64).sum::<u64>();
         self.publish_watermarks(&state);
         Ok(taken)
+    }
+
+    /// Aborts the open transactions and returns them, before a group runs on the log. Durable on return.
+    pub(crate) fn abort_open_transactions(
+        &self,
+        epoch: LeaderEpoch,
+        now: Now,
+    ) -> Result<Vec<OpenTransaction>, PartitionError> {
+        let mut state = self.state.lock();
+        let open = state.log.abortable_transactions();
+        if open.is_empty() {
+            return Ok(open);
+        }
+        self.check_writable(&state)?;
+        let appended = state.log.abort_open_transactions(epoch, now).map_err(PartitionError::from);
+        self.publish_watermarks(&state);
+        match appended.and_then(|()| Ok(state.log.flush_now()?)) {
+            Ok(()) => Ok(open),
+            Err(error) => Err(self.handle_error(state, error)),
+        }
     }
 
     /// Whether an append counts as durable at once. With `force_sync`, external state depends on the append,

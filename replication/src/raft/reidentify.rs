@@ -12,7 +12,8 @@
 //! without its votes.
 //!
 //! In a new formation all replicas have new ids. One of them starts the group from its log, or from the
-//! backup if that is ahead. The others discard theirs, except for the records that it lacks.
+//! backup if that is ahead. The others discard theirs, except for the records that it lacks. Unless it has
+//! every committed record, the group's first entries abort the transactions that are open at its end.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -169,11 +170,13 @@ pub async fn identify(
         local.journal.commit(&[Record::Moved(local.id, MoveStage::Cancelled)]).await?;
     }
     let (key, formation) = identity_of(&local.journal, local.id, local.directory);
-    let Some(new_formation) =
-        new_formation.filter(|new_formation| new_formation.number > formation)
-    else {
+    let Some(new_formation) = new_formation.filter(|new| new.number >= formation) else {
         return Ok(local.replica(key));
     };
+    if new_formation.number == formation {
+        abort_open_transactions(local, local.replica(key), new_formation).await?;
+        return Ok(local.replica(key));
+    }
     let is_blank = known.has_no_history() && empty;
     local.partition.require_group();
     let is_elected = |elected: Uuid| if elected.is_nil() { empty } else { elected == key };
@@ -195,6 +198,7 @@ pub async fn identify(
         new_formation.leader == local.node && (new_formation.key.is_some() || !is_blank);
     if is_initial_voter {
         start_formation(local, key, (new, new_formation), backup).await?;
+        abort_open_transactions(local, local.replica(new), new_formation).await?;
     } else if is_blank {
         local.set_identity(new, new_formation.number).await?;
     } else {
@@ -263,7 +267,7 @@ async fn start_formation(
     // Uploaded records that this replica lacks are in tiered storage, so the log restarts after them.
     let uploaded = log.partition.remote_state().map_or(Offset::ZERO, |remote| remote.uploaded);
     drop(log);
-    let (mut backup, stored) = match backup {
+    let (backup, stored) = match backup {
         BackupCheck::Unknown if new_formation.elected != Some(ElectedLog::Complete) => {
             return Err(GroupError::AwaitsBackup(local.id));
         }
@@ -277,12 +281,7 @@ async fn start_formation(
         next_term(local, last, backup_epoch.unwrap_or(LeaderEpoch::NONE).max(new_formation.epoch));
     // An install marker counts only if it is past the purge point.
     let index = last.map_or(0, |last| last.index) + u64::from(backup.is_some());
-    let mut point = EntryPosition { index, term, end };
-    if let Some(log) = &mut backup {
-        // Their markers are lost, so a producer's next commit would commit aborted records too.
-        log.abort_open_transactions(epoch_of(term), (local.clock)()).map_err(io::Error::other)?;
-        point.end = log.manifest().next;
-    }
+    let point = EntryPosition { index, term, end };
     let me = local.replica(key);
     let voters = Membership::new_with_defaults(vec![BTreeSet::from([me])], []);
     let members = StoredMembership::new(Some(point.log_id()), voters);
@@ -326,6 +325,47 @@ fn follow_uploaded(
         local.partition.set_log_aside(from, cause, now).map_err(io::Error::other)?;
     }
     Ok(Record::Remote(local.id, Arc::new(state)))
+}
+
+/// Aborts the transactions that are open at the end of the elected log, whose markers may be lost.
+///
+/// The markers are entries of the formation's own term, in which no replica leads. They are durable before
+/// the group starts, so no client's batch precedes them, and the other replicas receive them like any entry.
+/// After a crash this continues with the transactions that are still open.
+async fn abort_open_transactions(
+    local: &LocalLog,
+    me: ReplicaId,
+    formation: NewFormation,
+) -> Result<(), GroupError> {
+    let is_lossy = formation.elected != Some(ElectedLog::Complete);
+    let Some(term) = unstarted_term(&local.journal_state(), me).filter(|_| is_lossy) else {
+        return Ok(());
+    };
+    if local.partition.inspect(|log, _| log.abortable_transactions().is_empty()).unwrap_or(false) {
+        return Ok(());
+    }
+    // Reconciles the log with the purge point, which may be past its end.
+    let recovered = GroupLog::recover(local.log_parts(me)).await;
+    drop(recovered.map_err(|error| GroupError::Recover(local.id, error))?);
+    let aborted = local.partition.abort_open_transactions(epoch_of(term), (local.clock)());
+    for txn in aborted.map_err(|error| GroupError::Recover(local.id, error.into()))? {
+        tracing::error!(
+            partition = %local.partition.name(),
+            producer_id = txn.producer_id.get(),
+            first_offset = %txn.first_offset,
+            "UNCLEAN ELECTION: aborted an open transaction, because its outcome may be lost"
+        );
+    }
+    Ok(())
+}
+
+/// The term that [`start_formation`] chose, until the group holds its first election in a later one.
+fn unstarted_term(known: &GroupRecords, me: ReplicaId) -> Option<u64> {
+    let (point, members) = known.purged.as_ref()?;
+    let is_unstarted = known.vote == Some(Vote::new(point.term, me))
+        && *members.log_id() == Some(point.log_id())
+        && known.recordless.is_empty();
+    is_unstarted.then_some(point.term)
 }
 
 /// Higher than any known term, so that earlier votes no longer bind any replica.

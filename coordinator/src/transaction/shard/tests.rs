@@ -5,5 +5,6 @@ mod end_txn;
 mod expiry_and_queries;
 mod fixture;
 mod init_producer_id;
+mod losses;
 mod records;
 mod simulation;

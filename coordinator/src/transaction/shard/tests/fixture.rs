@@ -107,6 +107,12 @@ impl Fixture {
         self.apply_effects(effects);
     }
 
+    /// Passes [`Self::settings`] to the running shard.
+    pub(super) fn apply_settings(&mut self) {
+        let effects = self.shard.step(self.now(), Input::Settings(self.settings.clone()));
+        self.apply_effects(effects);
+    }
+
     /// Reports all requested markers as written.
     pub(super) fn write_markers(&mut self) {
         for action in std::mem::take(&mut self.actions) {

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use ottla_protocol::model::{
     LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Timestamp, Uuid,
 };
-use ottla_protocol::records::{BatchBuilder, Compression, NewRecord};
-use ottla_storage::LogManifest;
+use ottla_protocol::records::{BatchBuilder, BatchHeader, Compression, HEADER, NewRecord};
 use ottla_storage::fs::FileSystem;
 use ottla_storage::fs::sim::{SimFileSystem, SimOptions};
+use ottla_storage::{AppendOrigin, LeaderAppend, LeaderBatch, LogManifest};
 
 use super::{MOVE, STEP, directory, name, new_partition, now, open, other_dir, prepared};
 use crate::partition::{Partition, RemoteState};
@@ -73,9 +73,15 @@ pub(super) fn start_replica(
 
 /// A disk with a replica of a group that has entries, and has voted for another one.
 pub(super) fn disk_with_replica(seed: u64) -> (SimFileSystem, Uuid) {
+    disk_with_transactions(seed, &[])
+}
+
+/// The same, and each of these producers has a transaction open, from offset 20 on.
+fn disk_with_transactions(seed: u64, producers: &[i64]) -> (SimFileSystem, Uuid) {
     let sim = SimFileSystem::new(seed, SimOptions::default());
     let replicas = prepared(&sim);
     let partition = replicas.partition(&name()).unwrap();
+    producers.iter().for_each(|producer| begin_transaction(&partition, *producer));
     let local = local_of(&replicas, &partition);
     let parts = GroupParts {
         id: local.id,
@@ -91,6 +97,18 @@ pub(super) fn disk_with_replica(seed: u64) -> (SimFileSystem, Uuid) {
     });
     replicas.close(now(2_000));
     (sim, local.directory)
+}
+
+fn begin_transaction(partition: &Arc<Partition>, producer: i64) {
+    let mut builder = BatchBuilder::new(Compression::NONE)
+        .with_producer(ProducerId(producer), ProducerEpoch(0), 0)
+        .with_transactional();
+    builder.push(NewRecord::at(Timestamp(1_000))).unwrap();
+    let bytes = builder.build().unwrap();
+    let header = BatchHeader::parse(&bytes).unwrap();
+    let batches = &[LeaderBatch { header, payload: bytes.slice(HEADER..) }];
+    let append = LeaderAppend { batches, origin: AppendOrigin::Client, frame_bytes: 0 };
+    partition.append(&append, now(1_000)).unwrap();
 }
 
 /// Runs the move as the broker does, until the disk fails. Returns whether the replica has moved.
@@ -242,6 +260,52 @@ fn a_new_formation_keeps_the_surviving_log_through_any_power_cut() {
         }
     }
     panic!("the group never starts");
+}
+
+#[test]
+fn a_new_formation_aborts_each_open_transaction_once_through_any_power_cut() {
+    let (base, _) = disk_with_transactions(29, &[5, 6]);
+    for call in 0..10_000 {
+        let sim = base.fork(call);
+        let replicas = open(&sim);
+        let (partition, here) = local(&replicas, 1);
+        let before = start_replica(&here, None).unwrap().1.unwrap();
+        sim.power_off_at(sim.calls() + call);
+        let is_done = start_replica(&here, new_formation(1)).is_ok();
+        drop((partition, here, replicas));
+        sim.crash();
+        let replicas = open(&sim);
+        let (partition, here) = local(&replicas, 2);
+        assert!(!is_done || partition.log_end() == Offset(24), "call {call}: not durable");
+        let (_, last) = start_replica(&here, new_formation(1)).unwrap();
+        assert_eq!(last, Some(before + 2), "call {call}: each marker is an entry");
+        let found = partition.inspect(|log, _| {
+            let aborted = log.aborted_transactions(Offset(3), log.log_end()).unwrap();
+            let aborted = aborted.iter().map(|txn| (txn.first_offset.0, txn.last_offset.0));
+            (aborted.collect::<Vec<_>>(), log.epoch_end_offset(LeaderEpoch(17)).1)
+        });
+        // Consumers that have read lost records find the truncation before the markers.
+        assert_eq!(found.unwrap(), (vec![(20, 22), (21, 23)], Offset(22)), "call {call}");
+        if is_done {
+            return;
+        }
+    }
+    panic!("the group never starts");
+}
+
+#[test]
+fn transactions_stay_open_if_nothing_is_lost_or_the_group_has_started() {
+    let replicas = open(&disk_with_transactions(30, &[5]).0);
+    let (partition, here) = local(&replicas, 1);
+    let elected = Some(ElectedLog::Complete);
+    let lossless = new_formation(1).map(|formed| NewFormation { elected, ..formed });
+    let (me, _) = start_replica(&here, lossless).unwrap();
+    assert_eq!(partition.log_end(), Offset(21));
+
+    let first_election = Vote::new(stored_vote(&here.journal).unwrap().leader_id.term + 1, me);
+    block_on(here.journal.commit(&[Record::Vote(group(), first_election)])).unwrap();
+    start_replica(&here, new_formation(1)).unwrap();
+    assert_eq!(partition.log_end(), Offset(21));
 }
 
 /// A compacted backup with the offsets 10, 20 and 30, of a transaction that is still open.

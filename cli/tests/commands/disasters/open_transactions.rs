@@ -1,0 +1,75 @@
+//! Tests the transactions that are open on a replica when the partition continues from it.
+
+use super::*;
+use crate::process::Process;
+
+const COMMITTED: &str = "consume s -e --isolation read-committed -f %v";
+
+impl Cluster {
+    /// Starts a producer whose transaction has one record in `s` and lasts until its input ends.
+    fn begin_transaction(&self, id: &str) -> Process {
+        let line = format!("produce s --transactional-id {id} -X transaction.timeout.ms=600000");
+        let mut command = self.command(&line);
+        command.env("OTTLA_BOOTSTRAP_SERVERS", &self.addresses[0]).stderr(Stdio::null());
+        let mut producer = Process(command.spawn().unwrap());
+        writeln!(producer.0.stdin.as_mut().unwrap(), "{id}").unwrap();
+        self.await_output("consume s -e --isolation read-uncommitted -f %v", id);
+        producer
+    }
+
+    fn segment_of(&self, id: usize) -> Vec<u8> {
+        fs::read(self.segment(id, 0)).unwrap_or_default()
+    }
+}
+
+#[test]
+fn an_election_aborts_the_transactions_of_a_stale_replica_here_and_at_their_coordinator() {
+    let mut cluster = Cluster::stopped();
+    cluster.start(&ALL);
+    cluster.await_success("topic create s:1:3 -c min.insync.replicas=1");
+    cluster.await_success("cluster health");
+    let _aborted = cluster.begin_transaction("aborted");
+    let mut running = cluster.begin_transaction("running");
+    cluster.poll("both records on node 2", || {
+        (cluster.segment_of(2).windows(7).any(|bytes| bytes == b"running"), String::new())
+    });
+    cluster.stop(2);
+    cluster.await_success("txn abort aborted --yes");
+    cluster.await_output("txn list aborted", "Empty");
+
+    // The only replicas with the abort marker are lost. The metadata and the coordinators stay.
+    for id in [0, 1] {
+        cluster.stop(id);
+    }
+    for id in [0, 1] {
+        fs::remove_dir_all(cluster.folder(id)).unwrap();
+    }
+    cluster.start(&ALL);
+    let names_both = |text: &str| {
+        ["ABORTS", "from offset 0, producer", "from offset 1"].iter().all(|one| text.contains(one))
+            || ["ABORTS", "from offset 1, producer", "from offset 0"]
+                .iter()
+                .all(|one| text.contains(one))
+    };
+    for option in ["--dry-run", "--yes"] {
+        cluster.poll("the election", || {
+            let (_, text) = cluster.run(&format!("partition elect s --unclean {option}"), "");
+            (names_both(&text), text)
+        });
+    }
+    cluster.await_output("txn list running", "CompleteAbort");
+    drop(running.0.stdin.take());
+    assert!(!running.0.wait().unwrap().success(), "the commit must fail");
+
+    let (is_done, text) = cluster.run("produce s --transactional-id aborted", "next");
+    assert!(is_done, "{text}");
+    cluster.await_output(COMMITTED, "next");
+    assert_eq!(cluster.await_success(COMMITTED), "next");
+    cluster.poll("identical replicas", || {
+        let logs = ALL.map(|id| {
+            let line = format!("log dump {} --format tsv", cluster.folder(id).display());
+            cluster.run(&line, "").1
+        });
+        (logs[0] == logs[2] && logs[1] == logs[2], logs.join("\n"))
+    });
+}
