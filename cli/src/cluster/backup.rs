@@ -26,6 +26,8 @@ const FAILED: &str = "BACKUP_FAILED";
 const INCOMPLETE: &str = "BACKUP_INCOMPLETE";
 /// Another broker takes over the metadata backup of a stopped one within this time.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(120);
+/// Markers take milliseconds, unless a partition has no leader.
+const MARKERS_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -33,11 +35,45 @@ const OFFSETS_TOPIC: &str = "__consumer_offsets";
 pub(super) async fn run(context: &Context) -> Result<Report, Failure> {
     let client = context.client().await?;
     let (started, timeout) = (Instant::now(), context.settings.timeout.unwrap_or(DEFAULT_TIMEOUT));
+    let unmarked = await_markers(&client, started, timeout.min(MARKERS_TIMEOUT)).await?;
+    let mut report = write_all(&client, started, timeout).await?;
+    report.errors.extend(unmarked);
+    Ok(report)
+}
+
+/// A commit is acknowledged before its markers are written, and a restore aborts a transaction without one.
+/// So this waits for the commits from before `started`, and returns a failure if they take too long.
+async fn await_markers(
+    client: &Client,
+    started: Instant,
+    timeout: Duration,
+) -> Result<Option<Failure>, Failure> {
+    let view = client.metadata(Some(&[])).await?;
     loop {
-        let report = attempt(&client).await?;
+        let waited = started.elapsed();
+        let statuses = store_status::fetch_all(client, &view).await;
+        let mut ages = statuses.iter().filter_map(|(_, status)| status.unmarked_commit_ms);
+        if ages.all(|age| u128::from(age) < waited.as_millis()) {
+            return Ok(None);
+        }
+        if waited >= timeout {
+            let cause = "a commit has not reached all its partitions, so a restore may abort it";
+            return Ok(Some(incomplete("transactions", cause)));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn write_all(
+    client: &Client,
+    started: Instant,
+    timeout: Duration,
+) -> Result<Report, Failure> {
+    loop {
+        let report = attempt(client).await?;
         let is_final = report.errors.iter().any(|failure| failure.code != INCOMPLETE);
         if report.errors.is_empty() {
-            let uploads = await_compacted(&client, |records| records.requested == 0);
+            let uploads = await_compacted(client, |records| records.requested == 0);
             let left = timeout.saturating_sub(started.elapsed()).max(RETRY_AFTER);
             let result = tokio::time::timeout(left, uploads).await;
             let late = |_| Err(incomplete("compacted topics", "they are still being uploaded"));

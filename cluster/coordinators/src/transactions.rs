@@ -119,6 +119,18 @@ impl TransactionService {
         Ok(self.runtime.submit_to_all(now, input)?)
     }
 
+    /// For how many milliseconds the oldest commit has lacked a marker. The maximum while a shard is loading.
+    #[must_use]
+    pub fn unmarked_commit_ms(&self, now: Now) -> Option<u64> {
+        if self.runtime.counts().loading > 0 {
+            return Some(u64::MAX);
+        }
+        let decided = self.runtime.inspect(TransactionShard::oldest_unmarked_commit);
+        // After the clock was set back, the commit may be of any age.
+        let age = |at| u64::try_from(now.wall.millis_since(at)).unwrap_or(u64::MAX);
+        decided.into_iter().flatten().map(age).max()
+    }
+
     /// The number of open transactions, and of markers that wait for a retry.
     #[must_use]
     pub fn counts(&self) -> (usize, usize) {

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ottla_protocol::model::{MonoTime, Now};
+use ottla_protocol::model::{MonoTime, Now, Timestamp};
 
 use super::deferred::DeferredAdds;
 use super::record;
@@ -52,6 +52,13 @@ impl TransactionShard {
     #[must_use]
     pub fn count_in(&self, state: TransactionState) -> usize {
         self.transactions.values().filter(|transaction| transaction.state == state).count()
+    }
+
+    /// When the oldest commit whose markers are not all written was decided.
+    #[must_use]
+    pub fn oldest_unmarked_commit(&self) -> Option<Timestamp> {
+        let all = self.transactions.values();
+        all.filter(|txn| txn.state == TransactionState::PrepareCommit).map(|txn| txn.updated).min()
     }
 
     /// Checks the invariants. Scans all state, so use it only in tests and debug builds.

@@ -47,6 +47,8 @@ pub struct BackupStatus {
     /// Whether its last backup included the schemas.
     pub has_schemas: bool,
     pub records: RecordsStatus,
+    /// The age of the oldest commit that this broker coordinates and that still lacks a marker.
+    pub unmarked_commit_ms: Option<u64>,
 }
 
 /// The backup of the records of topics that are not tiered.

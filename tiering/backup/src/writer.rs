@@ -321,6 +321,7 @@ impl BackupWriter {
             metadata_end,
             records,
             written: None,
+            unmarked_commit_ms: None,
             is_age_since_start: state.stale_since.is_none() && state.saved() == state.started,
             covered: Some(state.covered.keys().copied().collect()),
             has_schemas: state.schemas.is_backed_up_here,

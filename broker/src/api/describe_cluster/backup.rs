@@ -8,7 +8,7 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::extensions::BACKUP_NOW;
 
 use crate::api::handler::{Reply, RequestContext};
-use crate::backup_status::BackupRequest;
+use crate::backup_status::{BackupRequest, BackupStatus};
 
 pub(super) fn respond(
     ctx: &RequestContext,
@@ -17,7 +17,9 @@ pub(super) fn respond(
 ) -> Reply<DescribeClusterResponse> {
     let Some(backup) = ctx.services.backup.clone() else { return Reply::message(response) };
     let BackupRequest::Write { metadata_end } = request else {
-        backup.status().add_to(&mut response);
+        let unmarked_commit_ms =
+            ctx.services.transactions.unmarked_commit_ms(ctx.services.clock.now());
+        BackupStatus { unmarked_commit_ms, ..backup.status() }.add_to(&mut response);
         return Reply::message(response);
     };
     if !ctx.may_use(&BACKUP_NOW) {

@@ -73,3 +73,20 @@ fn an_election_aborts_the_transactions_of_a_stale_replica_here_and_at_their_coor
         (logs[0] == logs[2] && logs[1] == logs[2], logs.join("\n"))
     });
 }
+
+#[test]
+fn a_backup_is_incomplete_until_an_acknowledged_commit_has_its_markers() {
+    let mut cluster = Cluster::stopped();
+    cluster.configure_store();
+    cluster.start(&ALL);
+    cluster.await_success("topic create s --assignment 2");
+    let mut producer = cluster.begin_transaction("late");
+    cluster.await_success("cluster health");
+    cluster.stop(2);
+    drop(producer.0.stdin.take());
+    assert!(producer.0.wait().unwrap().success());
+    cluster.await_output("cluster backup --timeout 1s", "a commit has not reached");
+    cluster.start(&[2]);
+    cluster.await_success("cluster backup");
+    assert_eq!(cluster.await_success(COMMITTED), "late");
+}
