@@ -46,4 +46,5 @@ use ottla_platform as platform;
 pub use ottla_platform::stream::{ByteStream, Stream};
 pub use ottla_platform::{clock, host, http_server, live_config};
 pub use ottla_replication::workers::runtime;
+pub use wiring::{BackupEnds, backups_for_recovery};
 pub use wiring::{Broker, BrokerOptions, StartError, Storage, check, machine_limits, peer_dial};

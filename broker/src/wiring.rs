@@ -12,6 +12,7 @@ mod bootstrap;
 mod layers;
 mod lazy_store;
 mod listeners;
+mod offline_backups;
 mod peer_auth;
 mod preflight;
 mod remote_store;
@@ -47,6 +48,7 @@ use self::listeners::{
     advertised, bind_all, bind_http, bind_services, endpoints, gateways, is_for_peers,
     local_peer_address,
 };
+pub use self::offline_backups::{BackupEnds, backups_for_recovery};
 use self::preflight::Preflight;
 pub use self::preflight::{check, peer_dial};
 use crate::access_control::{AccessControl, AccessError};

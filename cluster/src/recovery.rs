@@ -17,7 +17,7 @@ use ottla_broker_metadata::service::{METADATA_TOPIC, MetadataError, image_at_log
 use ottla_coordinator::formation::Recovery;
 pub use ottla_coordinator::metadata::PartitionRecovery;
 use ottla_coordinator::metadata::{MetadataImage, NO_LEADER};
-use ottla_protocol::model::{NodeId, Now, Offset, TopicPartition, Uuid};
+use ottla_protocol::model::{LeaderEpoch, NodeId, Now, Offset, TopicPartition, Uuid};
 use ottla_protocol::records::{BatchHeader, HEADER};
 use ottla_replication::raft::journal::{self, GroupRecords, JournalError, RecordlessKind};
 use ottla_replication::replicas::{NodeIdentity, OpenError, Replicas};
@@ -175,11 +175,20 @@ impl SurvivingNode {
     /// Where this node's log of a partition ends, by the batch headers of its last segment.
     #[must_use]
     pub fn log_end(&self, partition: &TopicPartition) -> Option<Offset> {
+        self.log_end_and_epoch(partition).map(|(end, _)| end)
+    }
+
+    /// As [`Self::log_end`], with the leader epoch of the last batch if that segment has one.
+    #[must_use]
+    pub fn log_end_and_epoch(
+        &self,
+        partition: &TopicPartition,
+    ) -> Option<(Offset, Option<LeaderEpoch>)> {
         let mut log_paths = self.dirs.iter().map(|dir| dir.join(partition.to_string()));
         let (entries, log_path) =
             log_paths.find_map(|path| Some((self.fs.list(&path).ok()?, path)))?;
         let last = entries.iter().rfind(|entry| entry.name.ends_with(".log"))?;
-        let mut end = Offset(last.name.strip_suffix(".log")?.parse().ok()?);
+        let mut end = (Offset(last.name.strip_suffix(".log")?.parse().ok()?), None);
         let file = self.fs.open(&log_path.join(&last.name), OpenMode::Read).ok()?;
         let (mut position, mut bytes) = (0, [0; HEADER]);
         while file.read_exact_at(&mut bytes, position).is_ok()
@@ -187,7 +196,7 @@ impl SurvivingNode {
             && position + header.size() as u64 <= last.len
         {
             position += header.size().max(HEADER) as u64;
-            end = header.next_offset();
+            end = (header.next_offset(), Some(header.leader_epoch));
         }
         Some(end)
     }

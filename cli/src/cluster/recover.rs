@@ -4,6 +4,8 @@
 //! This file has the safety checks, the confirmation, and the report of possible data loss.
 //! `ottla_broker::recovery` decides the outcome for each partition.
 
+mod partition_loss;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +14,7 @@ use clap::Args;
 use futures_util::future::join_all;
 use ottla_broker::clock::SystemClock;
 use ottla_broker::recovery::{PartitionRecovery, SurvivingNode};
+use ottla_broker::{BackupEnds, backups_for_recovery};
 use ottla_config::BrokerConfig;
 use ottla_protocol::model::{NodeId, TopicPartition};
 use ottla_storage::fs::OsFileSystem;
@@ -89,7 +92,8 @@ pub(super) async fn run(context: &Context, args: &RecoverArgs) -> Result<Report,
         None => failed(error),
     })?;
     let names = if lost.is_empty() { "(none)".to_owned() } else { join(&lost) };
-    let rows = collapse_internal(rows(&survivor, &lost), context.format);
+    let backups = backups_for_recovery(&config, &survivor.image, &lost).await;
+    let rows = collapse_internal(rows(&survivor, &lost, &backups), context.format);
     let plan = || {
         let report = Report::table(NAME, COLUMNS, rows.clone()).note(format!(
             "node {node} becomes the only metadata voter. Nodes {names} are treated as lost; if they \
@@ -164,7 +168,7 @@ async fn check_majority_is_down(
 }
 
 /// One row for the metadata log, and one for each partition that has lost its majority.
-fn rows(survivor: &SurvivingNode, lost: &[NodeId]) -> Vec<Value> {
+fn rows(survivor: &SurvivingNode, lost: &[NodeId], backups: &BackupEnds) -> Vec<Value> {
     let row = |topic: &str, partition: i32, outcome: &str, lost: &str| json!({ "topic": topic, "partition": partition, "outcome": outcome, "lost": lost });
     let (image, here) = (&survivor.image, format!("continues from node {}", survivor.node));
     let (source, end) = survivor.metadata_source();
@@ -175,17 +179,15 @@ fn rows(survivor: &SurvivingNode, lost: &[NodeId]) -> Vec<Value> {
         for (partition, state) in topic.iter() {
             let mut add =
                 |outcome: &str, lost: &str| rows.push(row(&topic.name, partition.0, outcome, lost));
+            let backup = backups.get(&(topic.id, partition));
             match image.recovery_of(state, lost) {
                 PartitionRecovery::Intact => {}
                 PartitionRecovery::From(node) if node == survivor.node => {
                     let name = TopicPartition { topic: Arc::clone(&topic.name), partition };
-                    match survivor.log_end(&name) {
-                        Some(end) => add(&here, &format!("records from offset {end} on")),
-                        None => add(&here, "all records: its log was not found here"),
-                    }
+                    add(&here, &partition_loss::here(survivor.log_end_and_epoch(&name), backup));
                 }
                 PartitionRecovery::From(node) => {
-                    add(&format!("continues from node {node}"), "records which that node lacks")
+                    add(&format!("continues from node {node}"), &partition_loss::elsewhere(backup))
                 }
                 PartitionRecovery::NeedsElection => add(
                     "needs `partition elect --unclean`",

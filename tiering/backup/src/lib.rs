@@ -43,6 +43,7 @@ mod tiered_refill;
 mod versions;
 mod writer;
 
+pub use compacted::reader::compacted_backup_end;
 pub use listing::list_all;
 pub use restorer::{Restorer, RestorerParts};
 pub use stored_copies::StoreReader;

@@ -63,8 +63,14 @@ fn an_election_waits_for_the_backup_even_across_a_restart() {
 
 #[test]
 fn an_election_without_a_readable_backup_is_refused_until_that_is_switched_off() {
-    let cluster = Cluster::behind_its_backup(3);
+    const RECOVER: &str = "cluster recover -c 0.properties --dry-run --format tsv";
+    let mut cluster = Cluster::behind_its_backup(3);
+    cluster.stop(0);
+    cluster.await_output(RECOVER, "records from offset 4 on (from the backup)");
     cluster.invert_backup("index-");
+    cluster.await_output(RECOVER, "its backup may have more, but cannot be read");
+    cluster.start(&[0]);
+    cluster.await_output(&format!("{ELECT} --dry-run"), "the backup may have later records");
     let (is_done, text) = cluster.run(&format!("{ELECT} --yes"), "");
     assert!(!is_done && text.contains("the backup may have later records"), "{text}");
     cluster.await_success("config set --broker default ottla.backup.compacted=false");

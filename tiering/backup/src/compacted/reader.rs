@@ -8,8 +8,9 @@ use std::ops::Range;
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use ottla_broker_cluster::repair::BackupReader;
-use ottla_object_store::StoreError;
-use ottla_protocol::model::{LeaderEpoch, Offset};
+use ottla_object_store::{ObjectStore, StoreError};
+use ottla_platform::host::Host;
+use ottla_protocol::model::{LeaderEpoch, Offset, PartitionId, Uuid};
 use ottla_protocol::records::BatchHeader;
 use ottla_storage::{BackupEnd, IntactRead};
 
@@ -26,6 +27,20 @@ pub(crate) struct VersionReader<'a> {
     buffer: BytesMut,
     /// The end of the last read.
     at: Offset,
+}
+
+/// Where the backup of a compacted partition ends; `None` if it has none.
+///
+/// # Errors
+/// The store fails, or no index is readable.
+pub async fn compacted_backup_end(
+    store: &dyn ObjectStore,
+    host: &Host,
+    topic: Uuid,
+    partition: PartitionId,
+) -> Result<Option<BackupEnd>, StoreError> {
+    let reader = PartitionBackup::new(store, host, topic, partition).reader().await?;
+    Ok(reader.map(|reader| reader.end()))
 }
 
 impl<'a> PartitionBackup<'a> {

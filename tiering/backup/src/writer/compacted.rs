@@ -10,7 +10,6 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use ottla_broker_cluster::repair::BackupReader as _;
 use ottla_broker_cluster::restored::pending_download;
 use ottla_broker_cluster::unclean_election::CompactedBackups;
 use ottla_broker_metadata::topics::TopicEntry;
@@ -27,6 +26,7 @@ use tokio::sync::Notify;
 
 use super::{BackupWriter, REFRESH_INTERVAL, record};
 use crate::compacted::PartitionBackup;
+use crate::compacted::reader::compacted_backup_end;
 use crate::compacted::upload::{LogState, Uploader};
 use crate::status::{CompactedLag, RecordsStatus, TopicNames};
 use crate::tiered_refill;
@@ -396,8 +396,8 @@ impl CompactedBackups for BackupWriter {
 
     fn end_of(&self, id: GroupId) -> BoxFuture<'_, Result<Option<BackupEnd>, String>> {
         Box::pin(async move {
-            let backup = PartitionBackup::new(&*self.store, &self.host, id.topic, id.partition);
-            Ok(backup.reader().await.map_err(|error| error.cause)?.map(|reader| reader.end()))
+            let end = compacted_backup_end(&*self.store, &self.host, id.topic, id.partition);
+            end.await.map_err(|error| error.cause)
         })
     }
 }
