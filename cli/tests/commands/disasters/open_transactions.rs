@@ -17,8 +17,13 @@ impl Cluster {
         producer
     }
 
-    fn segment_of(&self, id: usize) -> Vec<u8> {
-        fs::read(self.segment(id, 0)).unwrap_or_default()
+    /// The contents of all segments of a node's replica.
+    fn batches_of(&self, id: usize) -> Vec<u8> {
+        let files = fs::read_dir(self.folder(id)).into_iter().flatten().flatten();
+        let mut paths: Vec<_> = files.map(|file| file.path()).collect();
+        paths.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
+        paths.sort();
+        paths.iter().flat_map(|path| fs::read(path).unwrap_or_default()).collect()
     }
 }
 
@@ -31,11 +36,14 @@ fn an_election_aborts_the_transactions_of_a_stale_replica_here_and_at_their_coor
     let _aborted = cluster.begin_transaction("aborted");
     let mut running = cluster.begin_transaction("running");
     cluster.poll("both records on node 2", || {
-        (cluster.segment_of(2).windows(7).any(|bytes| bytes == b"running"), String::new())
+        (cluster.batches_of(2).windows(7).any(|bytes| bytes == b"running"), String::new())
     });
     cluster.stop(2);
     cluster.await_success("txn abort aborted --yes");
-    cluster.await_output("txn list aborted", "Empty");
+    cluster.poll("the abort marker", || {
+        let (is_done, text) = cluster.run("txn producers s --open --format tsv", "");
+        (is_done && text.lines().count() == 1, text)
+    });
 
     // The only replicas with the abort marker are lost. The metadata and the coordinators stay.
     for id in [0, 1] {
@@ -45,16 +53,11 @@ fn an_election_aborts_the_transactions_of_a_stale_replica_here_and_at_their_coor
         fs::remove_dir_all(cluster.folder(id)).unwrap();
     }
     cluster.start(&ALL);
-    let names_both = |text: &str| {
-        ["ABORTS", "from offset 0, producer", "from offset 1"].iter().all(|one| text.contains(one))
-            || ["ABORTS", "from offset 1, producer", "from offset 0"]
-                .iter()
-                .all(|one| text.contains(one))
-    };
     for option in ["--dry-run", "--yes"] {
         cluster.poll("the election", || {
             let (_, text) = cluster.run(&format!("partition elect s --unclean {option}"), "");
-            (names_both(&text), text)
+            let named = text.split_once("ABORTS").map_or("", |(_, named)| named);
+            (named.contains("from offset 0") && named.contains("from offset 1"), text)
         });
     }
     cluster.await_output("txn list running", "CompleteAbort");
@@ -65,12 +68,10 @@ fn an_election_aborts_the_transactions_of_a_stale_replica_here_and_at_their_coor
     assert!(is_done, "{text}");
     cluster.await_output(COMMITTED, "next");
     assert_eq!(cluster.await_success(COMMITTED), "next");
+    cluster.await_success("cluster health");
     cluster.poll("identical replicas", || {
-        let logs = ALL.map(|id| {
-            let line = format!("log dump {} --format tsv", cluster.folder(id).display());
-            cluster.run(&line, "").1
-        });
-        (logs[0] == logs[2] && logs[1] == logs[2], logs.join("\n"))
+        let [a, b, c] = ALL.map(|id| cluster.batches_of(id));
+        (a == c && b == c, format!("{} {} {} bytes", a.len(), b.len(), c.len()))
     });
 }
 

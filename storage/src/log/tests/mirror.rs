@@ -287,6 +287,17 @@ fn only_the_mirror_appends_before_the_cutover_and_only_others_after_it() {
 }
 
 #[test]
+fn a_loss_aborts_open_transactions_only_after_the_cutover() {
+    let mut log = Fixture::new(settings()).create();
+    copy(&mut log, at(3, from_producer(1, 0, 0, true))).unwrap();
+    log.abort_open_transactions(LeaderEpoch(1), now(3_000)).unwrap();
+    assert_eq!(log.log_end(), Offset(5), "the next offset is the source's");
+    cut_over(&mut log, false);
+    log.abort_open_transactions(LeaderEpoch(1), now(3_000)).unwrap();
+    assert_eq!((log.log_end(), log.last_stable(Offset(6))), (Offset(6), Offset(6)));
+}
+
+#[test]
 fn a_mirrored_batch_must_continue_the_log_that_it_was_fetched_for() {
     let mut log = Fixture::new(settings()).create();
     copy_all(&mut log, &[3]);

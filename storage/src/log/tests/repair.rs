@@ -3,7 +3,7 @@
 use std::io::IoSlice;
 
 use super::compaction_gaps::{clean, compacted};
-use super::producers::{end, from_producer};
+use super::producers::{append_error, end, from_producer};
 use super::*;
 use crate::fs::OpenMode;
 
@@ -218,6 +218,30 @@ fn a_transaction_keeps_its_outcome_when_its_marker_is_given_up() {
             (Offset(36), None)
         );
     }
+}
+
+/// Nothing else tells the producer that its transaction lacks records.
+#[test]
+fn a_producer_cannot_continue_after_its_latest_batch_was_given_up() {
+    let fixture = Fixture::new(LogSettings::default());
+    let mut log = fixture.create();
+    for sequence in [0, 2] {
+        append(&mut log, from_producer(1, 0, sequence, true));
+    }
+    append(&mut log, batch(0, &[b"later"]));
+    log.flush_now().unwrap();
+    log.clear_tail_cache();
+    let last = log.segments[0].locate(&log.dir, Offset(2)).unwrap().unwrap().end() as usize - 1;
+    fixture.change(&path(Offset::ZERO, FileKind::Log), |bytes| bytes[last] ^= 1);
+    let range = inspect(&mut log, Offset(2)).remove(0);
+    let batches = log.batches_for_loss(&range, now(3_000)).unwrap();
+    let mut log = log.replace_range(&range, &batches, now(3_000)).unwrap();
+    let error = append_error(&mut log, from_producer(1, 0, 4, true), AppendOrigin::Client);
+    assert!(
+        matches!(error, ProducerError::OutOfOrderSequence { expected_after: 1, .. }),
+        "{error}"
+    );
+    append(&mut log, from_producer(1, 1, 0, true));
 }
 
 #[test]

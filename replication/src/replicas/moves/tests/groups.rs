@@ -333,6 +333,17 @@ fn download(partition: &Partition) -> BackupCheck {
 }
 
 #[test]
+fn a_download_can_abort_its_transactions_before_it_is_installed() {
+    let replicas = open(&disk_with_replica(31).0);
+    let BackupCheck::Ahead(mut log) = download(&local(&replicas, 1).0) else { panic!("no log") };
+    log.abort_open_transactions(LeaderEpoch(41), now(0)).unwrap();
+    assert_eq!(
+        (log.manifest().next, log.epoch_at(Offset(31))),
+        (Offset(32), Some(LeaderEpoch(41)))
+    );
+}
+
+#[test]
 fn a_new_formation_has_the_old_log_or_the_whole_backup_after_any_power_cut() {
     let (base, _) = disk_with_replica(28);
     for call in 0..10_000 {
