@@ -20,7 +20,6 @@ use ottla_protocol::ErrorCode;
 use uuid::Uuid;
 
 use super::ledger::announces_loss;
-use super::setup::TopicKind;
 use super::world::World;
 use crate::client::{Connection, Target, text};
 use crate::workload::Workload;
@@ -216,7 +215,7 @@ pub(super) async fn elect(
         }
         if let Some(topic) = world.mirror_topic(&view.topic) {
             topic.accept_loss(is_over);
-        } else if partition.is_none_or(|one| one.spec.kind == TopicKind::Transactional) {
+        } else if view.topic == "__transaction_state" {
             world.transactions_damaged.set(true);
         }
     }

@@ -40,6 +40,8 @@ pub(super) struct Ledger {
     trimmed_before: i64,
     /// The first offset and the last value of each loss that an unclean election announced.
     accepted_losses: Vec<(i64, u64)>,
+    /// The same for the transactions that it aborted, which may have been committed.
+    aborted_by_elections: Vec<(i64, u64)>,
 }
 
 impl Ledger {
@@ -102,6 +104,11 @@ impl Ledger {
             let from = rest.and_then(|rest| rest.split(' ').next()?.parse().ok());
             let from = from.filter(|_| !message.contains("more records may be missing"));
             self.accepted_losses.push((from.unwrap_or(0), last_value));
+            let named = message.split_once("ABORTS").map_or("", |(_, named)| named);
+            let firsts = named.split("from offset ").skip(1);
+            let firsts =
+                firsts.filter_map(|rest| rest.split([',', ' ']).next()?.parse::<i64>().ok());
+            self.aborted_by_elections.extend(firsts.map(|first| (first, last_value)));
         }
     }
 
@@ -140,8 +147,12 @@ impl Ledger {
     }
 
     pub(super) fn may_be_lost(&self, value: u64, offset: i64) -> bool {
-        self.records.get(&value).is_none_or(|record| record.has_no_copy)
-            || self.accepted_losses.iter().any(|(from, last)| offset >= *from && value <= *last)
+        let Some(record) = self.records.get(&value) else { return true };
+        let covers = |(from, last): &(i64, u64)| offset >= *from && value <= *last;
+        record.has_no_copy
+            || self.accepted_losses.iter().any(covers)
+            || (record.transaction != Transaction::None
+                && self.aborted_by_elections.iter().any(covers))
     }
 
     /// Whether compaction may have removed the record. The later record is checked in its turn.
@@ -239,6 +250,18 @@ mod tests {
         ledger.accept_loss(message, 13);
         assert!(failed(&mut ledger, &LOG[..2]).is_empty());
         assert_eq!(failed(&mut ledger, &LOG[..1]), ["safety-lost"]);
+    }
+
+    #[test]
+    fn an_election_excuses_only_the_transactions_that_it_names() {
+        let mut ledger = acknowledged();
+        for value in [1, 2] {
+            ledger.set_transaction(value, Transaction::Committed);
+        }
+        ledger.accept_loss("records from offset 3 on. It ABORTS: producer 7 from offset 1", 99);
+        assert!(failed(&mut ledger, &[LOG[0], LOG[2]]).is_empty());
+        assert_eq!(failed(&mut ledger, &LOG[1..]), ["safety-lost"]);
+        assert_eq!(failed(&mut ledger, &LOG[..2]), ["safety-lost"]);
     }
 
     #[test]

@@ -41,7 +41,7 @@ pub(super) struct World {
     /// Metadata replicas whose disks were destroyed.
     pub destroyed_voters: RefCell<Vec<Voter>>,
     pub corruptions: RefCell<Vec<Corruption>>,
-    /// An accepted loss may have left transactions without their outcome.
+    /// An unclean election may have lost a coordinator's decisions, so some markers may never be written.
     pub transactions_damaged: Cell<bool>,
     /// Whether the balancer has ever been allowed to move replicas.
     pub balancer_may_move: Cell<bool>,
