@@ -78,6 +78,9 @@ pub(crate) fn warning_for_name(name: &str, values: &Values) -> Option<Warning> {
         let found = warning_for_key(key, values.get(name).map_or("", String::as_str))?;
         return Some(warning(found.impact, &found.reason));
     }
+    if name == unknown::ZOOKEEPER && combinations::is_cluster(values) {
+        return None;
+    }
     if !catalog::is_plugin_key(name) {
         return unknown::warning(name);
     }

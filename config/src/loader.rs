@@ -22,7 +22,9 @@ use crate::providers::{self, Lookup, Providers};
 use crate::secret::{RedactedValues, key_part};
 use crate::{ignored, listener, units};
 
+mod accounts;
 mod environment;
+mod jaas_file;
 mod toml;
 mod unknown_keys;
 
@@ -299,7 +301,11 @@ pub fn load(sources: &Sources) -> Result<LoadedConfig, LoadError> {
         }
     }
     loader.resolve_placeholders(sources.lookup);
-    loader.finish()
+    let mut loaded = loader.finish()?;
+    if sources.environment_kind == EnvironmentKind::Broker {
+        accounts::derive(&mut loaded, sources);
+    }
+    Ok(loaded)
 }
 
 fn read_file(file: &SourceFile) -> Result<Vec<Setting>, LoadProblem> {

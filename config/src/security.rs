@@ -18,6 +18,9 @@ use crate::value::Value;
 
 /// The Kafka class name that selects the built-in authorizer.
 const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+/// Its predecessors for ZooKeeper, which have the same ACLs and settings.
+const ZOOKEEPER_AUTHORIZERS: [&str; 2] =
+    ["kafka.security.authorizer.AclAuthorizer", "kafka.security.auth.SimpleAclAuthorizer"];
 /// Kafka's store type for certificates and keys in PEM format.
 const PEM: &str = "PEM";
 /// The listener name of the HTTP port, for per-listener overrides and lookups.
@@ -284,7 +287,7 @@ impl AuthorizerConfig {
         if class.is_empty() {
             return Ok(None);
         }
-        if class != STANDARD_AUTHORIZER {
+        if class != STANDARD_AUTHORIZER && !ZOOKEEPER_AUTHORIZERS.contains(&class.as_str()) {
             let reason = format!(
                 "Ottla runs no Java classes; use the built-in {STANDARD_AUTHORIZER}, or leave \
                  the value empty"

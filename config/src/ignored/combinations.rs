@@ -101,7 +101,7 @@ fn is_set(values: &Values, name: &str) -> bool {
     values.get(name).is_some_and(|text| !text.trim().is_empty())
 }
 
-fn is_cluster(values: &Values) -> bool {
+pub(super) fn is_cluster(values: &Values) -> bool {
     is_set(values, "controller.quorum.voters")
         || is_set(values, "controller.quorum.bootstrap.servers")
 }

@@ -55,11 +55,28 @@ const DATA: &[&str] = &[
 
 /// Names whose words do not show their impact, with what to write instead.
 const REPLACED: &[(&str, Impact, &str)] = &[
+    ("client.passwords", Impact::Security, UNUSED_ACCOUNT),
+    ("client.users", Impact::Security, UNUSED_ACCOUNT),
+    ("controller.password", Impact::Security, UNUSED_ACCOUNT),
+    ("controller.user", Impact::Security, UNUSED_ACCOUNT),
     ("data.dir", Impact::Data, "data is stored in log.dirs."),
     ("host.name", Impact::Security, "the broker binds the addresses in listeners."),
+    ("inter.broker.password", Impact::Security, UNUSED_ACCOUNT),
+    ("inter.broker.user", Impact::Security, UNUSED_ACCOUNT),
     ("quota.consumer.default", Impact::Security, "set a default quota with `ottla quota`."),
     ("quota.producer.default", Impact::Security, "set a default quota with `ottla quota`."),
+    (
+        ZOOKEEPER,
+        Impact::Data,
+        "this node runs alone, as a cluster of one broker. To join several brokers, give each the same \
+         controller.quorum.voters (ID@HOST:PORT,...), and a listener on that port that \
+         controller.listener.names names.",
+    ),
 ];
+
+pub(super) const ZOOKEEPER: &str = "zookeeper.connect";
+const UNUSED_ACCOUNT: &str = "Bitnami's variables for accounts need a password for each user, and a SASL \
+    listener of their kind without a sasl.jaas.config.";
 
 /// The group keys that decide which records a share group receives, and where rejected ones go.
 const GROUP_DATA: &[&str] = &[
@@ -142,7 +159,8 @@ pub(super) fn warning(name: &str) -> Option<Warning> {
     };
     let reason = match intended {
         _ if name == catalog::JAAS_FILE_PROPERTY => {
-            "JAAS files are not read; set listener.name.LISTENER.MECHANISM.sasl.jaas.config."
+            "the JAAS file cannot be read or parsed; correct it, or set \
+             listener.name.LISTENER.MECHANISM.sasl.jaas.config."
                 .to_owned()
         }
         Some(key) => format!("no key has this name; did you mean {key}?"),

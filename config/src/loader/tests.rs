@@ -271,7 +271,7 @@ fn ignored_security_settings_are_warnings_with_their_origin() {
     let option = "-Djava.security.auth.login.config=/jaas.conf";
     sources.environment = vec![("KAFKA_OPTS".to_owned(), option.to_owned())];
     let loaded = load(&sources).unwrap();
-    assert_eq!(loaded.notes, Vec::<String>::new());
+    assert!(matches!(&loaded.notes[..], [note] if note.contains("cannot use the JAAS file")));
     let warnings = loaded.warnings();
     let origins: Vec<&str> = warnings.iter().filter_map(|line| line.split(": ").next()).collect();
     assert_eq!(
@@ -279,6 +279,19 @@ fn ignored_security_settings_are_warnings_with_their_origin() {
         ["s.properties:1", "environment KAFKA_OPTS", "s.properties:2", "s.properties:3"]
     );
     assert_eq!(loaded.misspelt().map(|(name, _)| name).collect::<Vec<_>>(), ["authorizer.class"]);
+}
+
+#[test]
+fn zookeeper_variables_are_a_warning_unless_the_node_has_a_quorum() {
+    for variable in ["KAFKA_ZOOKEEPER_CONNECT", "KAFKA_CFG_ZOOKEEPER_CONNECT"] {
+        let warnings = |text| {
+            let environment = vec![(variable.to_owned(), "z:2181".to_owned())];
+            load(&Sources { environment, ..sources("s.properties", text) }).unwrap().warnings()
+        };
+        let alone = warnings("").concat();
+        assert!(alone.contains("runs alone") && alone.contains("controller.quorum.voters"));
+        assert_eq!(warnings("controller.quorum.voters=1@a:9093"), Vec::<String>::new());
+    }
 }
 
 #[test]

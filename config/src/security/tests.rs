@@ -82,6 +82,9 @@ fn the_authorizer_is_kafkas_standard_one_or_none() {
     let found = authorizer(&[class, ("allow.everyone.if.no.acl.found", "True")]).unwrap();
     let expected = AuthorizerConfig { super_users: String::new(), allow_without_acl: true };
     assert_eq!(found, Some(expected));
+    for class in ZOOKEEPER_AUTHORIZERS {
+        assert!(authorizer(&[("authorizer.class.name", class)]).unwrap().is_some(), "{class}");
+    }
     let other = authorizer(&[("authorizer.class.name", "com.example.Mine")]).unwrap_err();
     assert!(other.contains("runs no Java classes"), "{other}");
 }
