@@ -16,7 +16,7 @@ use ottla_platform::live_config::LiveConfig;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{MonoTime, Offset};
-use ottla_replication::peer::{HandshakeRejection, PeerProblem};
+use ottla_replication::peer::{AddressBook as _, HandshakeRejection, PeerProblem};
 
 use crate::command::{
     CommandResponse, CommandResult, ControllerCommand, HeartbeatIntent, HeartbeatRequest,
@@ -154,7 +154,7 @@ impl BrokerLifecycle {
         let mut rejected = ConditionTimer::default();
         while self.parts.metadata.image().cluster_id().is_empty() {
             self.check_rejected(&mut rejected)?;
-            self.log_waiting(&mut last_logged, self.wait_reason());
+            self.log_waiting(&mut last_logged, &self.wait_reason());
             self.pause().await;
         }
         self.await_voter_status().await;
@@ -186,7 +186,7 @@ impl BrokerLifecycle {
             }
             let command = serde_json::to_vec(&ControllerCommand::AddLearner(follower.clone()))
                 .unwrap_or_default();
-            for node in ottla_replication::peer::AddressBook::nodes(&*cluster.addresses) {
+            for node in cluster.addresses.nodes() {
                 let body = bytes::Bytes::from(command.clone());
                 let called = cluster.peers.call(node, COMMAND, body, COMMAND_TIMEOUT).await;
                 if let Ok(response) = called {
@@ -248,7 +248,7 @@ impl BrokerLifecycle {
                 }
                 Ok(_) | Err(_) => {
                     self.check_rejected(&mut rejected)?;
-                    self.log_waiting(&mut last_logged, self.wait_reason());
+                    self.log_waiting(&mut last_logged, &self.wait_reason());
                 }
             }
             if self.parts.stopping.is_triggered() {
@@ -350,8 +350,25 @@ impl BrokerLifecycle {
         }
     }
 
-    fn wait_reason(&self) -> &'static str {
-        if self.parts.cluster.controller().node.is_some() { CONTROLLER_BUSY } else { NO_MAJORITY }
+    fn wait_reason(&self) -> String {
+        let cluster = &self.parts.cluster;
+        if cluster.controller().node.is_some() {
+            return CONTROLLER_BUSY.to_owned();
+        }
+        let mut reached = cluster.addresses.nodes();
+        reached.retain(|node| cluster.peers.is_connected(*node));
+        // A node learns who the controller is only over the connections that others open to it.
+        if reached.is_empty() || reached.iter().any(|node| cluster.peers.has_claims_from(*node)) {
+            return NO_MAJORITY.to_owned();
+        }
+        let reached: Vec<String> = reached.iter().map(ToString::to_string).collect();
+        format!(
+            "this node reaches node {}, but gets no connection back at {}, the address that it \
+             announced: the other nodes must be able to resolve and reach it; check \
+             advertised.listeners, controller.quorum.voters and the firewall",
+            reached.join(", "),
+            self.follower.address
+        )
     }
 
     /// Logs the reason for waiting and any peer link problems, at a limited rate.
