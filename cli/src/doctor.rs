@@ -5,6 +5,7 @@
 //! and the brokers' test object in their object store.
 //! Invariant: a step that cannot run because an earlier one failed is not reported as failed.
 
+mod bootstrap_clusters;
 mod config_drift;
 mod connectivity;
 mod controllers;
@@ -12,6 +13,7 @@ mod failing_tasks;
 mod handshake;
 mod identity;
 mod object_store;
+mod replication_factor;
 mod settings;
 mod stale_addresses;
 
@@ -125,7 +127,7 @@ pub(crate) async fn run(context: &Context, args: &DoctorArgs) -> Result<Report, 
     let security = security::client_security(&context.settings).await?;
     let security = security.as_ref();
     let mut steps = Vec::new();
-    let mut reached = None;
+    let (mut reached, mut connections) = (None, Vec::new());
     let probes = options
         .bootstrap
         .iter()
@@ -134,11 +136,12 @@ pub(crate) async fn run(context: &Context, args: &DoctorArgs) -> Result<Report, 
     for (address, (found, connection)) in options.bootstrap.iter().zip(probes) {
         steps.extend(found);
         if let Some(connection) = connection {
-            reached.get_or_insert_with(|| (address.clone(), connection));
+            reached.get_or_insert_with(|| address.clone());
+            connections.push(connection);
         }
     }
-    if let Some((address, connection)) = reached {
-        drop(connection);
+    steps.extend(Box::pin(bootstrap_clusters::check(connections, options.connect_timeout)).await);
+    if let Some(address) = reached {
         let timer = StepTimer::start("metadata", address.as_str());
         let timeout = options.connect_timeout;
         match Client::connect(options).await {

@@ -2,7 +2,7 @@
 //!
 //! This module fetches the configs, and `ottla_config::ignored` classifies them. It skips Apache Kafka, where
 //! they do have an effect, and resources that the client may not describe.
-//! It also passes the brokers' configs to `config_drift`, on any cluster.
+//! It also passes the brokers' configs to `config_drift`, on any cluster, and to `replication_factor`.
 
 use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -16,7 +16,7 @@ use ottla_config::ignored;
 use ottla_config::key::Scope;
 use ottla_config::layers::Values;
 
-use super::{Outcome, Step, StepTimer, config_drift};
+use super::{Outcome, Step, StepTimer, config_drift, replication_factor};
 
 /// Keeps each DescribeConfigs request small.
 const TOPICS_PER_REQUEST: usize = 1_000;
@@ -26,6 +26,7 @@ pub(super) async fn check(client: &Client, view: &ClusterView) -> Vec<Step> {
     let described: Vec<(i32, Vec<ConfigEntry>)> =
         futures_util::future::join_all(described).await.into_iter().flatten().collect();
     let mut steps = config_drift::check(&described);
+    steps.extend(Box::pin(replication_factor::check(client, &described)).await);
     let broker_steps: Vec<Vec<Step>> =
         described.into_iter().filter_map(|(id, entries)| check_broker(id, entries)).collect();
     if broker_steps.is_empty() {

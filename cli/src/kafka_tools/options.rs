@@ -87,6 +87,11 @@ impl Options {
                 Some(value.ok_or_else(|| ToolError::usage(format!("--{name} needs a value")))?)
             } else if list_contains(spec.optional, name) {
                 value.or_else(|| arguments.next_if(|next| !next.starts_with('-')).cloned())
+            } else if name == "zookeeper" {
+                return Err(ToolError::usage(
+                    "--zookeeper is not supported, because there is no ZooKeeper: give a broker's \
+                     address in --bootstrap-server, once that broker runs",
+                ));
             } else if !list_contains(spec.flags, name) && !list_contains(COMMON_FLAGS, name) {
                 return Err(ToolError::usage(format!(
                     "--{name} is not supported. {}",

@@ -10,10 +10,11 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_client::{Client, ClientOptions, text};
+use ottla_harness::blocking::TestCluster;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use crate::process::Broker;
+use crate::process::{Broker, Process};
 
 const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
 
@@ -225,4 +226,40 @@ fn a_static_value_that_the_cluster_overrides_is_reported_with_its_fix() {
     server.run(fix, "");
     assert_eq!(mentions(server, fix), 1);
     assert_eq!(mentions(start("min.insync.replicas=2"), "overrides it"), 0);
+}
+
+/// Reads a log up to its first line that contains one of `parts`.
+fn line_with(log: &mut Lines<BufReader<ChildStderr>>, parts: &[&str]) -> String {
+    log.map(Result::unwrap).find(|line| parts.iter().any(|part| line.contains(part))).unwrap()
+}
+
+#[test]
+fn too_few_brokers_for_an_auto_created_topic_are_a_warning() {
+    let mut server = Server::start(&["--log", "info", "--set", "default.replication.factor=2"]);
+    let mut command = Command::new(OTTLA);
+    command.args(["produce", "orders", "-b", &server.broker.bootstrap]).env_clear();
+    let mut producer = Process(command.stdin(Stdio::piped()).spawn().unwrap());
+    producer.0.stdin.take().unwrap().write_all(b"one\n").unwrap();
+    let line = line_with(&mut server.log, &["cannot auto-create"]);
+    assert!(line.contains("\"WARN\"") && line.contains("default.replication.factor"), "{line}");
+}
+
+#[test]
+fn a_node_that_gets_no_connection_back_names_its_address() {
+    let cluster = TestCluster::builder().brokers(2).start_blocking().unwrap();
+    let controllers = [1, 2].map(|node| cluster.listener_of(node, "CONTROLLER").unwrap());
+    // Nothing accepts the connections to this address.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let (announced, data) = (silent.local_addr().unwrap(), tempfile::tempdir().unwrap());
+    let mut command = Command::new(OTTLA);
+    command.args(["serve", "--port", "0", "--print", "json"]).env_clear();
+    command.env("KAFKA_NODE_ID", "7").env("KAFKA_PROCESS_ROLES", "broker");
+    command.env("KAFKA_LOG_DIRS", data.path()).env("KAFKA_LISTENERS", "PLAINTEXT://127.0.0.1:0");
+    command.env("KAFKA_ADVERTISED_LISTENERS", format!("PLAINTEXT://{announced}"));
+    command.env("KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS", controllers.join(","));
+    let mut node = Process(command.stderr(Stdio::piped()).spawn().unwrap());
+    let mut log = BufReader::new(node.0.stderr.take().unwrap()).lines();
+    let line = line_with(&mut log, &["no connection back", "no majority"]);
+    assert!(line.contains(&format!("no connection back at {announced}")), "{line}");
+    assert!(!line.contains("recover"), "{line}");
 }

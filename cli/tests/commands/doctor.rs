@@ -249,3 +249,30 @@ fn an_address_that_leads_to_another_broker_fails() {
         }
     }
 }
+
+#[test]
+fn bootstrap_addresses_of_different_clusters_fail() {
+    let clusters = [(); 2].map(|()| TestCluster::start().unwrap());
+    let doctor = |other: usize| {
+        run(&format!("{},{}", clusters[0].bootstrap(), clusters[other].bootstrap()), "doctor", &[])
+    };
+    let (exit, printed) = doctor(1);
+    assert_eq!(exit, Some(3), "{printed}");
+    assert!(printed.contains("2 different clusters"), "{printed}");
+    assert!(clusters.iter().all(|cluster| printed.contains(cluster.cluster_id())), "{printed}");
+    assert_eq!(doctor(0).0, Some(0));
+}
+
+#[test]
+fn a_default_replication_factor_above_the_number_of_brokers_is_reported() {
+    for (auto_create, code) in [("true", 3), ("false", 0)] {
+        let cluster = TestCluster::builder()
+            .config("default.replication.factor", "3")
+            .config("auto.create.topics.enable", auto_create)
+            .start_blocking()
+            .unwrap();
+        let (exit, printed) = run(cluster.bootstrap(), "doctor", &[]);
+        assert_eq!(exit, Some(code), "{printed}");
+        assert!(printed.contains("factor is 3, but the cluster has 1 broker"), "{printed}");
+    }
+}

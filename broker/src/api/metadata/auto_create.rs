@@ -37,8 +37,14 @@ async fn create(services: Arc<Services>, names: Vec<String>) {
     let failed = services.commands.create_missing(names.clone()).await;
     services.creations.end(&names);
     for (topic, code) in failed {
-        let reason = ErrorCode::name(code);
-        tracing::info!(topic, reason, "cannot auto-create a topic");
+        if code == ErrorCode::InvalidReplicationFactor {
+            // The client is only told that the topic does not exist.
+            let cause = "cannot auto-create the topic with so few brokers: add brokers, or lower \
+                         default.replication.factor";
+            services.log_failure(&topic, code, cause);
+        } else {
+            tracing::info!(topic, reason = code.name(), "cannot auto-create a topic");
+        }
     }
 }
 
