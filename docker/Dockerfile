@@ -14,16 +14,21 @@ COPY docker/image/ /
 COPY --from=build /src/target/release/ottla /usr/local/bin/ottla
 # Group 0 gets the user's permissions, because some platforms assign an arbitrary uid.
 RUN useradd --uid 1000 --gid 0 --home-dir /var/lib/ottla ottla \
- && mkdir -p /opt/kafka/bin /opt/kafka/config /opt/bitnami /mnt/shared/config /etc/kafka/secrets \
+ && mkdir -p /opt/kafka/bin /opt/kafka/config/kraft /mnt/shared/config /etc/kafka/secrets \
         /var/lib/ottla /var/lib/kafka/data /bitnami/kafka/data \
+ && mkdir -m 777 /tmp/kraft-combined-logs /tmp/kafka-logs \
  && for script in acls broker-api-versions cluster configs console-consumer console-producer consumer-groups \
         get-offsets metadata-quorum server-start storage topics; do \
         ln -s /usr/local/bin/kafka-script /usr/local/bin/kafka-$script; \
         ln -s /usr/local/bin/kafka-script /usr/local/bin/kafka-$script.sh; \
+        ln -s /usr/local/bin/kafka-script /usr/bin/kafka-$script; \
         ln -s /usr/local/bin/kafka-script /opt/kafka/bin/kafka-$script.sh; \
     done \
  && ln -s /usr/local/bin/kafka-script /usr/local/bin/zookeeper-server-start \
  && ln -s /opt/kafka /opt/bitnami/kafka \
+ && ln -s /usr/local/bin/ottla-entrypoint /opt/bitnami/scripts/kafka/entrypoint.sh \
+ && ln -s /opt/bitnami/scripts/kafka/entrypoint.sh /opt/bitnami/scripts/kafka/run.sh / \
+ && ln -s /etc/ottla/image.properties /opt/kafka/config/kraft/server.properties \
  && ln -s /etc/ottla/image.properties /opt/kafka/config/server.properties \
  && ln -s /etc/ottla/image.properties /etc/kafka/kafka.properties \
  && owned="/opt/kafka /mnt/shared/config /etc/kafka /etc/confluent /var/lib/ottla /var/lib/kafka /bitnami" \

@@ -1,6 +1,7 @@
 """Runs the compose files beside it as an engine would: variables, commands, volumes, ports, health checks, who waits for whom.
 
 Of a file `x-bootstrap` says where clients go, on the host or in the container `x-inside`, and `x-data` in which volume the data has to be.
+`x-clients` has the settings of each client to try, `x-refused` those of clients that must fail, and a service's `x-log` a pattern for its log.
 """
 import shlex, time
 
@@ -56,6 +57,10 @@ def container_of(image, service, folder):
     return container
 
 
+def with_settings(client, settings):
+    return lambda words, text=None: client([*words, *(word for setting in settings for word in ("-X", setting))], text)
+
+
 def check(image, client, file, serves):
     """Starts the services of a file, waits until they are healthy, and uses them."""
     said = yaml.safe_load(file.read_text())
@@ -81,8 +86,15 @@ def check(image, client, file, serves):
                 assert code == service["x-ends"], f"{name} ended with {code}: {started[name].said()}"
             else:
                 becomes_healthy(name, started[name], health(service, image))
+            if "x-log" in service:
+                started[name].wait_for(service["x-log"])
         try:
-            serves(containers[said["x-inside"]].execute if "x-inside" in said else client, said["x-bootstrap"])
+            client = containers[said["x-inside"]].execute if "x-inside" in said else client
+            for number, settings in enumerate(said.get("x-clients", [[]])):
+                serves(with_settings(client, settings), said["x-bootstrap"], f"things{number or ''}")
+            for settings in said.get("x-refused", []):
+                code, text = with_settings(client, settings)(["ottla", "topic", "list", "-b", said["x-bootstrap"]])
+                assert code and "uthentication" in text, f"{settings}: exit {code}, {text}"
         except Exception as error:
             logs = "\n".join(f"--- {name}\n{container.said()[-3000:]}" for name, container in containers.items())
             raise AssertionError(f"{error}\n{logs}") from error

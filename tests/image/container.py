@@ -78,7 +78,7 @@ class Container:
         # As with an engine, an entrypoint of one's own also takes the image's command away.
         own = entrypoint is not None
         self.words = (entrypoint if own else image.entrypoint) + (command or ([] if own else image.command))
-        self.volumes, self.memory = list(volumes), memory
+        self.volumes, self.memory, self.user = list(volumes), memory, image.user
         self.log, self.grown, self.process, self.ports, self.servers = [], threading.Condition(), None, {}, []
         self.folder = Path(tempfile.mkdtemp(prefix="container-"))
         self.root = self.folder / "root"
@@ -124,8 +124,8 @@ class Container:
         return self
 
     def _inside(self, namespaces, words, **options):
-        """Runs words as the image's user in the container's namespaces."""
-        enter = f'mount -t proc proc "{self.root}/proc" && exec chroot --userspec={self.image.user} --groups= "{self.root}" /usr/bin/env -C {self.image.folder} "$@"'
+        """Runs words as the container's user in the container's namespaces."""
+        enter = f'mount -t proc proc "{self.root}/proc" && exec chroot --userspec={self.user} --groups= "{self.root}" /usr/bin/env -C {self.image.folder} "$@"'
         command = ["nsenter", "--net", "--uts", "-t", str(self.holder.pid), "unshare", "--mount", *namespaces, "sh", "-c", enter, "sh", *words]
         options = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "stdin": subprocess.DEVNULL, **options}
         return subprocess.Popen(command, env=self.environment, **options)

@@ -1,0 +1,3 @@
+#!/bin/sh
+# How Bitnami's image starts its server.
+exec ottla-server

@@ -1,0 +1,2 @@
+#!/bin/sh
+# The server reads the environment itself, so nothing has to be prepared.
