@@ -155,6 +155,7 @@ fn after_uploaded(
         loss: ElectionLoss::After { term, end: best.log_end, committed: best.committed },
         replica: best.keys.as_ref().map(|(own, _)| *own),
         uses_backup: true,
+        transactions: String::new(),
         message: format!(
             "broker {leader} continues after the records in tiered storage, and aborts the \
              transactions that are open there. Any acknowledged records from offset {end} on are \
