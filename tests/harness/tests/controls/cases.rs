@@ -11,7 +11,7 @@ use ottla_testkit::controls::CONTROL_TIMEOUT;
 use ottla_testkit::{EmbeddedCluster, duration, json_api};
 use serde_json::{Map, json};
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, LocalSet, spawn_local};
 
 use super::*;
 
@@ -164,7 +164,7 @@ impl Run {
                 let sending = send(client(&self.cluster, "shop").await, record);
                 match name {
                     "produce" => sending.await?,
-                    _ => self.sending = Some(tokio::spawn(sending)),
+                    _ => self.sending = Some(spawn_local(sending)),
                 }
             }
             "sent" => self.sending.take().unwrap().await.unwrap()?,
@@ -173,7 +173,7 @@ impl Run {
                 let member = member(&self.cluster, "till", "billing", 30).await;
                 let (client, end) = (client(&self.cluster, "till").await, self.records().await);
                 let (stop, stopped) = oneshot::channel();
-                self.consumer = Some((stop, tokio::spawn(consume(member, client, end, stopped))));
+                self.consumer = Some((stop, spawn_local(consume(member, client, end, stopped))));
             }
             "leave" => {
                 let (stop, task) = self.consumer.take().unwrap();
@@ -298,11 +298,11 @@ fn add_fields(value: &Value, path: &str, fields: &mut BTreeSet<String>) {
 async fn the_shared_cases_pass_and_check_every_field_of_a_result() {
     let (mut returned, mut checked) = (BTreeSet::new(), BTreeSet::new());
     for case in cases().iter().filter(|case| case["needs_process"] != true) {
-        let mut run = Run::start(case).await;
+        let (mut run, clients) = (Run::start(case).await, LocalSet::new());
         for step in steps(case) {
             let (name, expected) = (step[0].as_str().unwrap(), &step[2]);
             let mut params = Params(step[1].as_object().unwrap().clone());
-            let result = Box::pin(run.step(name, &mut params)).await;
+            let result = clients.run_until(Box::pin(run.step(name, &mut params))).await;
             let passes = match (&result, expected["fails"].as_str()) {
                 (Err(error), Some(part)) => error.contains(part),
                 (Ok(found), None) => expected.is_null() || is_match(expected, found),
