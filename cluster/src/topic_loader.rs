@@ -236,25 +236,6 @@ impl TopicLoader {
         loaded
     }
 
-    /// Reports a change in the conflicts of a topic that has a replica here.
-    fn report_conflicts(&self, topic: &TopicImage, config: &TopicConfig) {
-        let is_here = |(_, image): (_, &PartitionImage)| image.replicas.contains(&self.me);
-        let known = self.topics.by_id(topic.id).filter(|known| known.partitions().next().is_some());
-        let reported = known.as_ref().map_or(&[][..], |known| &known.config.conflicts);
-        if config.conflicts == reported || !topic.iter().any(is_here) {
-            return;
-        }
-        if config.conflicts.is_empty() {
-            tracing::info!(topic = %topic.name, "topic configs no longer conflict");
-        } else {
-            tracing::warn!(
-                topic = %topic.name,
-                conflicts = config.conflicts.join("; "),
-                "topic configs conflict with this broker's defaults; change either of them"
-            );
-        }
-    }
-
     /// Opens the existing logs of topics that are not loaded yet, in parallel. New logs are created in order
     /// afterwards, because each one changes where the next belongs.
     fn recover(&self, source: &Source, topics: &[(&TopicImage, TopicConfig)]) -> Recovered {

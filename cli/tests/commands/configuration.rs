@@ -267,7 +267,11 @@ fn a_topic_that_conflicts_with_the_defaults_is_served_and_reported() {
     let ok = |address: &str, line: &str| {
         let (exit, printed) = run(dir, &format!("{line} -b {address}"));
         assert_eq!(exit, Some(0), "{line}: {printed}");
+        printed
     };
+    let fallback = "(using retention.ms=345600000)";
+    let is_reported =
+        |address: &str| ok(address, "cluster health --format json").contains(fallback);
     let (mut server, mut address) = start("log.retention.hours=120");
     ok(&address, "topic create t -c remote.storage.enable=true -c local.retention.ms=4d");
     let short_file = "log.retention.hours=72";
@@ -282,7 +286,16 @@ fn a_topic_that_conflicts_with_the_defaults_is_served_and_reported() {
         drop(server);
         (server, address) = start(file);
         ok(&address, "consume t -e");
-        let warnings = log(dir).matches("(using retention.ms=345600000)").count();
+        let warnings = log(dir).matches(fallback).count();
         assert_eq!(warnings, usize::from(has_conflict), "{change}: {}", log(dir));
+        assert_eq!(is_reported(&address), has_conflict, "{change}");
     }
+    ok(&address, "topic set t retention.ms=4d");
+    assert!(!is_reported(&address));
+    ok(&address, "config set --broker default log.retention.ms=5d");
+    ok(&address, "config unset --topic t retention.ms");
+    ok(&address, "config set --broker default log.retention.ms=3d");
+    assert!(is_reported(&address));
+    ok(&address, "topic delete t --yes");
+    assert!(!is_reported(&address));
 }

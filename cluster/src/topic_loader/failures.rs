@@ -1,6 +1,10 @@
-//! Records why replicas are not served, and forgets that for those that this broker no longer has.
+//! Records why replicas are not served and which topics have conflicting configs, and forgets that for those
+//! that this broker no longer has.
 
-use ottla_coordinator::metadata::{MetadataDelta, MetadataImage};
+use std::sync::Arc;
+
+use ottla_config::TopicConfig;
+use ottla_coordinator::metadata::{MetadataDelta, MetadataImage, TopicImage};
 use ottla_platform::failures::{Subject, Task, TaskReporter};
 use ottla_protocol::model::TopicPartition;
 use ottla_replication::replicas::OpenError;
@@ -20,9 +24,34 @@ impl TopicLoader {
         }
     }
 
+    /// Only a broker with a replica reports a topic's conflicts. It logs them when they change.
+    pub(super) fn report_conflicts(&self, topic: &TopicImage, config: &TopicConfig) {
+        let reporter = self.failures.of(Task::TopicConfig);
+        let subject = Subject::Topic(Arc::clone(&topic.name));
+        if config.conflicts.is_empty()
+            || !topic.iter().any(|(_, one)| one.replicas.contains(&self.me))
+        {
+            return reporter.clear(&subject);
+        }
+        let cause = || reporter.failure(&subject).map(|failure| failure.cause);
+        let (before, conflicts) = (cause(), config.conflicts.join("; "));
+        reporter.fail(&subject, &conflicts);
+        if cause() != before {
+            tracing::warn!(
+                topic = %topic.name,
+                conflicts,
+                "topic configs conflict with this broker's defaults; change either of them"
+            );
+        }
+    }
+
     pub(super) fn forget_removed_failures(&self, image: &MetadataImage, delta: &MetadataDelta) {
+        let is_deleted = |subject: &Subject| {
+            delta.deleted_topics.iter().any(|old| subject.topic() == Some(&old.name))
+        };
+        self.failures.of(Task::TopicConfig).retain(|subject| !is_deleted(subject));
         self.load_failures().retain(|subject| match subject {
-            _ if delta.deleted_topics.iter().any(|old| subject.topic() == Some(&old.name)) => false,
+            _ if is_deleted(subject) => false,
             Subject::Partition(name) => {
                 image.partition(name).is_some_and(|state| state.replicas.contains(&self.me))
             }

@@ -66,6 +66,8 @@ tasks! {
     MetadataLog = "metadata_log", Error, 30, "apply the metadata log", CHECK_DISK;
     BrokerConfig = "broker_config", Warning, 0, "apply its dynamic settings",
         "correct them with `ottla config set`";
+    TopicConfig = "topic_config", Warning, 0, "apply a topic's configs as they are set",
+        "change the topic's config with `ottla topic set`, or the broker's default that it conflicts with";
     TopicLoad = "topic_load", Error, 0, "load a topic",
         "fix the cause, and restart the broker if this remains";
     CoordinatorLoad = "coordinator_load", Error, 0, "load a coordinator",
