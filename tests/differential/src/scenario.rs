@@ -72,8 +72,10 @@ pub fn secured() -> Vec<(String, ScenarioFn)> {
 /// them, or they name one. Call [`prepare`] first.
 #[must_use]
 pub fn administration() -> Vec<(String, ScenarioFn)> {
-    // One broker's settings name its host, and the voter requests assume a quorum of one.
-    const STANDALONE: [&str; 2] = ["describe-configs-broker", "raft-voters"];
+    // One broker's settings name its host, the voter requests assume a quorum of one, and a partition's disk
+    // depends on the timing of earlier deletions.
+    const STANDALONE: [&str; 4] =
+        ["describe-configs-broker", "raft-voters", "describe-log-dirs", "alter-replica-log-dirs"];
     // The other rows take minutes on a cluster, because each case waits for several metadata commits.
     const ROWS: [&str; 8] = [
         "rights-Metadata",
