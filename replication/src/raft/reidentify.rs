@@ -20,6 +20,7 @@ use std::io;
 use std::sync::Arc;
 
 use ottla_protocol::model::{LeaderEpoch, NodeId, Offset, Uuid};
+use ottla_protocol::records::OpenTransaction;
 use ottla_storage::IncomingLog;
 use ottla_storage::log_dir::SetAsideCause;
 
@@ -267,7 +268,7 @@ async fn start_formation(
     // Uploaded records that this replica lacks are in tiered storage, so the log restarts after them.
     let uploaded = log.partition.remote_state().map_or(Offset::ZERO, |remote| remote.uploaded);
     drop(log);
-    let (backup, stored) = match backup {
+    let (mut backup, stored) = match backup {
         BackupCheck::Unknown if new_formation.elected != Some(ElectedLog::Complete) => {
             return Err(GroupError::AwaitsBackup(local.id));
         }
@@ -281,7 +282,14 @@ async fn start_formation(
         next_term(local, last, backup_epoch.unwrap_or(LeaderEpoch::NONE).max(new_formation.epoch));
     // An install marker counts only if it is past the purge point.
     let index = last.map_or(0, |last| last.index) + u64::from(backup.is_some());
-    let point = EntryPosition { index, term, end };
+    let mut point = EntryPosition { index, term, end };
+    if let Some(log) = backup.as_mut().filter(|_| stored.is_some()) {
+        // `follow_uploaded` can forget only the producers without an open transaction.
+        let open = log.abortable_transactions();
+        log.abort_open_transactions(epoch_of(term), (local.clock)()).map_err(io::Error::other)?;
+        log_aborted(local, &open);
+        point.end = log.manifest().next;
+    }
     let me = local.replica(key);
     let voters = Membership::new_with_defaults(vec![BTreeSet::from([me])], []);
     let members = StoredMembership::new(Some(point.log_id()), voters);
@@ -348,7 +356,12 @@ async fn abort_open_transactions(
     let recovered = GroupLog::recover(local.log_parts(me)).await;
     drop(recovered.map_err(|error| GroupError::Recover(local.id, error))?);
     let aborted = local.partition.abort_open_transactions(epoch_of(term), (local.clock)());
-    for txn in aborted.map_err(|error| GroupError::Recover(local.id, error.into()))? {
+    log_aborted(local, &aborted.map_err(|error| GroupError::Recover(local.id, error.into()))?);
+    Ok(())
+}
+
+fn log_aborted(local: &LocalLog, aborted: &[OpenTransaction]) {
+    for txn in aborted {
         tracing::error!(
             partition = %local.partition.name(),
             producer_id = txn.producer_id.get(),
@@ -356,7 +369,6 @@ async fn abort_open_transactions(
             "UNCLEAN ELECTION: aborted an open transaction, because its outcome may be lost"
         );
     }
-    Ok(())
 }
 
 /// The term that [`start_formation`] chose, until the group holds its first election in a later one.

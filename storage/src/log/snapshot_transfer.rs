@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use ottla_protocol::model::{LeaderEpoch, Now, Offset, Timestamp};
-use ottla_protocol::records::{BatchBuilder, BatchHeader, Compression, HEADER};
+use ottla_protocol::records::{BatchBuilder, BatchHeader, Compression, HEADER, OpenTransaction};
 use parking_lot::Mutex;
 use thiserror::Error;
 
@@ -592,6 +592,12 @@ impl IncomingLog {
     /// Forgets the producers without an open transaction.
     pub fn forget_producers(&mut self) {
         self.log.iter_mut().for_each(|log| log.expire_producers(Timestamp(i64::MAX)));
+    }
+
+    /// See [`PartitionLog::abortable_transactions`].
+    #[must_use]
+    pub fn abortable_transactions(&self) -> Vec<OpenTransaction> {
+        self.log.as_ref().map(PartitionLog::abortable_transactions).unwrap_or_default()
     }
 
     /// Appends an abort marker in `epoch` for each open transaction, and extends the manifest by them.

@@ -15,7 +15,7 @@ use super::{MOVE, STEP, directory, name, new_partition, now, open, other_dir, pr
 use crate::partition::{Partition, RemoteState};
 use crate::raft::journal::{Journal, MoveStage, Record};
 use crate::raft::reidentify::{
-    BackupCheck, ElectedLog, LocalLog, NewFormation, identify, identity_of,
+    BackupCheck, ElectedLog, LocalLog, NewFormation, UploadedLog, identify, identity_of,
 };
 use crate::raft::{
     Group, GroupError, GroupId, GroupLog, GroupParts, GroupSettings, OnDamage, ReplicaId, Vote,
@@ -333,14 +333,20 @@ fn download(partition: &Partition) -> BackupCheck {
 }
 
 #[test]
-fn a_download_can_abort_its_transactions_before_it_is_installed() {
+fn a_formation_after_the_uploaded_records_aborts_and_forgets_their_producers() {
     let replicas = open(&disk_with_replica(31).0);
-    let BackupCheck::Ahead(mut log) = download(&local(&replicas, 1).0) else { panic!("no log") };
-    log.abort_open_transactions(LeaderEpoch(41), now(0)).unwrap();
-    assert_eq!(
-        (log.manifest().next, log.epoch_at(Offset(31))),
-        (Offset(32), Some(LeaderEpoch(41)))
-    );
+    let (partition, here) = local(&replicas, 1);
+    let BackupCheck::Ahead(log) = download(&partition) else { panic!("no log") };
+    let upload_state = bytes::Bytes::new();
+    let state = RemoteState { generation: 1, start: Offset(3), uploaded: Offset(31), upload_state };
+    let uploaded = BackupCheck::Uploaded(log, UploadedLog { state, diverged_from: None });
+    block_on(identify(&here, new_formation(1), uploaded)).unwrap();
+    start_replica(&here, new_formation(1)).unwrap();
+    let found = partition.inspect(|log, _| {
+        let aborted = log.aborted_transactions(Offset(3), log.log_end()).unwrap();
+        (log.log_end(), aborted.len(), log.producers().len())
+    });
+    assert_eq!(found.unwrap(), (Offset(32), 1, 0));
 }
 
 #[test]
