@@ -4,6 +4,7 @@
 //! `recovery` chooses the copy. The encoding is a line with a header, and one line for each record.
 
 use std::io;
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -11,7 +12,8 @@ use bytes::Bytes;
 use ottla_broker_metadata::service::committed_image;
 use ottla_coordinator::metadata::{MetadataImage, MetadataRecord};
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::model::{LeaderEpoch, Offset};
+use ottla_protocol::model::Offset;
+use ottla_protocol::records::BatchHeader;
 use ottla_replication::partition::Partition;
 use ottla_replication::peer::ControlError;
 use ottla_storage::checkpoint::replace_file;
@@ -25,24 +27,55 @@ const FILE: &str = "ottla-recovered-metadata";
 /// The body of a call for the whole copy. Any other call gets only the position.
 pub(crate) const WITH_RECORDS: &[u8] = b"records";
 
-/// The end of a metadata log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The end of a batch in a metadata log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Position {
-    /// Of its last record.
-    pub(crate) epoch: i32,
     pub(crate) end: i64,
+    /// Of that batch. Epochs do not tell logs apart, because a restored controller uses them again.
+    crc: u32,
 }
 
 impl Position {
-    pub(crate) fn at(log: &Partition, end: Offset) -> Self {
-        let epoch = log.inspect(|log, _| log.epochs().epoch_at(end.plus(-1))).ok().flatten();
-        Self { epoch: epoch.unwrap_or(LeaderEpoch::NONE).get(), end: end.get() }
+    /// The positions from the batch that has offset `from` up to `end`.
+    fn list(log: &Partition, from: Offset, end: Offset) -> io::Result<Vec<Self>> {
+        let mut found = Vec::new();
+        let visit = |header: &BatchHeader| {
+            if header.next_offset() > end {
+                return ControlFlow::Break(());
+            }
+            found.push(Self { end: header.next_offset().get(), crc: header.crc });
+            ControlFlow::Continue(())
+        };
+        if from < end {
+            let read = log.inspect(|log, _| log.for_each_header(from, visit));
+            read.map_err(io::Error::other)?.map_err(io::Error::other)?;
+        }
+        Ok(found)
     }
 
-    /// Whether a log that is committed up to here has records that the survivor's lacks. A later epoch shows
-    /// it if the survivor has uncommitted records, and a later end if it was restored and has led since.
-    pub(crate) const fn is_ahead_of(self, survivor: Self) -> bool {
-        self.epoch > survivor.epoch || self.end > survivor.end
+    fn at(log: &Partition, end: Offset) -> io::Result<Self> {
+        let last = Self::list(log, end.plus(-1).max(Offset::ZERO), end)?.pop();
+        Ok(last.unwrap_or(Self { end: 0, crc: 0 }))
+    }
+}
+
+/// The batches of the survivor's own metadata log.
+#[derive(Debug)]
+pub(crate) struct OwnLog {
+    start: i64,
+    pub(crate) end: Offset,
+    batches: Vec<Position>,
+}
+
+impl OwnLog {
+    pub(crate) fn read(log: &Partition, end: Offset) -> io::Result<Self> {
+        let start = log.watermarks().log_start;
+        Ok(Self { start: start.get(), end, batches: Position::list(log, start, end)? })
+    }
+
+    /// Whether it lacks records of a log that is committed up to `position`.
+    pub(crate) fn lacks(&self, position: Position) -> bool {
+        position.end > self.start && self.batches.binary_search(&position).is_err()
     }
 }
 
@@ -116,10 +149,10 @@ impl MetadataCopy {
 pub(crate) fn serve(node: i32, log: &Arc<Partition>, body: &[u8]) -> Result<Bytes, ControlError> {
     let respond = || {
         if body != WITH_RECORDS {
-            return Ok(serde_json::to_vec(&Position::at(log, log.high_watermark()))?);
+            return Ok(serde_json::to_vec(&Position::at(log, log.high_watermark())?)?);
         }
         let image = committed_image(log).map_err(io::Error::other)?;
-        MetadataCopy { node, position: Position::at(log, image.end()), image }.encode()
+        MetadataCopy { node, position: Position::at(log, image.end())?, image }.encode()
     };
     respond()
         .map(Bytes::from)
@@ -132,11 +165,17 @@ mod tests {
 
     #[test]
     fn a_broker_is_ahead_unless_the_survivor_has_all_that_it_has_committed() {
-        let survivor = Position { epoch: 5, end: 100 };
-        for (epoch, end, is_ahead) in
-            [(5, 100, false), (4, 90, false), (5, 101, true), (6, 95, true), (4, 120, true)]
-        {
-            assert_eq!(Position { epoch, end }.is_ahead_of(survivor), is_ahead, "{epoch} {end}");
+        let batches = [(60, 1), (100, 2)].map(|(end, crc)| Position { end, crc }).to_vec();
+        let survivor = OwnLog { start: 50, end: Offset(100), batches };
+        for (end, crc, is_ahead) in [
+            (100, 2, false),
+            (60, 1, false),
+            (40, 9, false),
+            (101, 9, true),
+            (60, 9, true),
+            (70, 1, true),
+        ] {
+            assert_eq!(survivor.lacks(Position { end, crc }), is_ahead, "{end} {crc}");
         }
     }
 
@@ -144,7 +183,7 @@ mod tests {
     fn a_truncated_copy_is_rejected() {
         let mut image = MetadataImage::default();
         image.apply_all(&[MetadataRecord::Cluster { id: "x".to_owned() }]).unwrap();
-        let position = Position { epoch: 1, end: 1 };
+        let position = Position { end: 1, crc: 1 };
         let text = MetadataCopy { node: 1, position, image }.encode().unwrap();
         assert_eq!(MetadataCopy::decode(&text).unwrap().image.cluster_id(), "x");
         assert!((0..text.len()).all(|len| MetadataCopy::decode(&text[..len]).is_err()));

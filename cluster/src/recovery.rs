@@ -30,7 +30,7 @@ use ottla_storage::log_dir::LOCK_FILE;
 pub use self::metadata_loss::MetadataLoss;
 use crate::groups::METADATA_GROUP;
 use crate::identity::{IdentityError, IdentityFile};
-use crate::metadata_copy::{MetadataCopy, Position};
+use crate::metadata_copy::{MetadataCopy, OwnLog, Position};
 
 /// Why a cluster cannot be recovered from this node.
 #[derive(Debug, thiserror::Error)]
@@ -70,8 +70,7 @@ pub struct SurvivingNode {
     /// The metadata that the cluster would continue with.
     pub image: MetadataImage,
     pub voters: BTreeSet<NodeId>,
-    /// The end of its own metadata log.
-    position: Position,
+    own_log: OwnLog,
     /// The node that `image` is from, and where that node's log ends, unless it is this one.
     newer: Option<(NodeId, Position)>,
     link_id: Option<String>,
@@ -112,7 +111,7 @@ impl SurvivingNode {
             .is_some_and(|known| known.lost_term.is_some() || known.synced > image.end())
             || fs.exists(&dir.join(log.to_string()).join(ACCEPT_DATA_LOSS))?;
         let own_log = replicas.partition(&log).ok_or_else(no_metadata)?;
-        let (position, link_id) = (Position::at(&own_log, image.end()), file.link_id()?);
+        let (own_log, link_id) = (OwnLog::read(&own_log, image.end())?, file.link_id()?);
         // An earlier run of the command may have stored newer metadata, which no start has applied yet.
         let recoveries = file.recoveries()?;
         let is_pending = recoveries > 0 && !image.has_recovery(recoveries);
@@ -121,7 +120,7 @@ impl SurvivingNode {
             node,
             image,
             voters,
-            position,
+            own_log,
             newer: None,
             link_id,
             has_loss,
@@ -143,8 +142,8 @@ impl SurvivingNode {
     /// The node whose metadata the cluster would continue with, and the end offset of that node's log.
     #[must_use]
     pub fn metadata_source(&self) -> (NodeId, Offset) {
-        let (node, position) = self.newer.unwrap_or((self.node, self.position));
-        (node, Offset(position.end))
+        let own = (self.node, self.own_log.end);
+        self.newer.map_or(own, |(node, position)| (node, Offset(position.end)))
     }
 
     fn named_or_other_voters(&self, named: &[i32]) -> Vec<NodeId> {

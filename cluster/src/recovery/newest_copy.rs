@@ -87,13 +87,14 @@ impl SurvivingNode {
         for (node, position) in nodes.iter().zip(join_all(positions).await) {
             match position {
                 None => silent.push(*node),
-                Some(found) if found.is_ahead_of(self.position) && found.end > end => {
-                    (best, end) = (Some(*node), found.end);
-                }
+                Some(found) if found.end > end => (best, end) = (Some((*node, found)), found.end),
                 Some(_) => {}
             }
         }
-        let Some(node) = best else { return Ok(()) };
+        // Only the furthest broker counts: any other may have diverged long ago.
+        let Some((node, _)) = best.filter(|(_, found)| self.own_log.lacks(*found)) else {
+            return Ok(());
+        };
         let copy = call(peers, addresses, node, WITH_RECORDS, COPY_TIMEOUT)
             .await
             .and_then(|bytes| MetadataCopy::decode(&bytes).map_err(|error| error.to_string()))

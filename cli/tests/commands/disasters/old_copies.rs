@@ -135,6 +135,11 @@ fn brokers_keep_their_metadata_from_a_restored_controller_until_a_recovery_takes
     cluster.kill(&[2]);
     cluster.copy("old", "2");
     cluster.spawn(&[2]);
+    // The brokers notice with the next change. This one makes the restored log the longer one.
+    cluster.poll("a change", || {
+        let (_, text) = cluster.run("topic create abandoned:40:1 --timeout 2s", "");
+        (fs::read_to_string(cluster.path("0.log")).unwrap().contains(ERROR), text)
+    });
     cluster.await_exit(0, ERROR);
     cluster.await_exit(1, ERROR);
     // A supervisor restarts them.
