@@ -45,17 +45,6 @@ impl TopicLoader {
         }
     }
 
-    /// A topic whose configs conflict with the broker's defaults is served, but not as configured.
-    pub(super) fn record_conflicts(&self, topic: &TopicImage, conflicts: &[String]) {
-        let failures = self.failures.of(Task::BrokerConfig);
-        let subject = Subject::Topic(Arc::clone(&topic.name));
-        if conflicts.is_empty() || !topic.iter().any(|(_, one)| one.replicas.contains(&self.me)) {
-            return failures.clear(&subject);
-        }
-        let advice = "change the topic's config or the broker's default";
-        failures.fail_with_advice(&subject, &conflicts.join("; "), Some(advice));
-    }
-
     pub(super) fn forget_removed_failures(&self, image: &MetadataImage, delta: &MetadataDelta) {
         let is_deleted = |subject: &Subject| {
             delta.deleted_topics.iter().any(|old| subject.topic() == Some(&old.name))
