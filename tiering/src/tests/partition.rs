@@ -14,6 +14,7 @@ use ottla_replication::partition::{
     NewerList, PartitionError, RemoteState, RemoteStateError, UploadRange, UploadSource,
 };
 use ottla_storage::leader_epoch::EpochEntry;
+use ottla_storage::producer_state::{ProducerState, snapshot};
 use ottla_storage::{ClosedRange, LogRead, LogSlice};
 use ottla_tiering_model::checksums::HeaderChecksums;
 use ottla_tiering_model::{Manifest, ObjectKind, Page, Segment, SegmentList, UploadState, names};
@@ -361,7 +362,7 @@ impl LeaderPartition for MockLeader {
             batches: within.map(|(_, bytes)| LogSlice::Memory(bytes.clone())).collect(),
             epochs: vec![EpochEntry { epoch: LeaderEpoch::ZERO, start: Offset::ZERO }],
             last_epoch: LeaderEpoch::ZERO,
-            producers: Bytes::from_static(b"producers"),
+            producers: snapshot::encode(&ProducerState::default()).into(),
             aborted: Vec::new(),
         })
     }

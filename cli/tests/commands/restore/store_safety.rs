@@ -147,22 +147,22 @@ fn an_unreadable_segment_is_reported_until_it_is_repaired_or_given_up() {
     indexes.sort();
     let is_healthy = || run(bootstrap, "cluster health", "").status.success();
     // Damage is an error at once. A missing object is one after the reader's 30 s of retries.
-    let damage = |path: &Path, offset: &str| {
+    let damage = |path: &Path| {
         let intact = fs::read(path).unwrap();
         fs::write(path, [&[!intact[0]], &intact[1..]].concat()).unwrap();
-        expect_failure(bootstrap, &format!("consume orders -o {offset} -n 1"));
+        assert!(cluster.records("orders").is_err());
         await_unhealthy(bootstrap, "cannot read from tiered storage");
         intact
     };
 
-    let intact = damage(&indexes[0], "start");
+    let intact = damage(&indexes[0]);
     let doctor = run(bootstrap, "doctor", "");
     let name = indexes[0].file_name().unwrap().to_str().unwrap();
     assert!(!doctor.status.success() && String::from_utf8_lossy(&doctor.stderr).contains(name));
     fs::write(&indexes[0], intact).unwrap();
     wait_until("health after the repair", is_healthy);
 
-    // Later than the reader's prefetching of the first segment's successors can have cached.
+    // A new segment, because the reader may have prefetched the others.
     let before = files_with_prefix(store.path(), "0");
     produce(&cluster, &expected(60));
     await_upload(&cluster);
@@ -172,7 +172,7 @@ fn an_unreadable_segment_is_reported_until_it_is_repaired_or_given_up() {
     });
     let last = later.iter().max().unwrap();
     let offset: u64 = last.file_name().unwrap().to_str().unwrap()[..20].parse().unwrap();
-    damage(last, &offset.to_string());
+    damage(last);
     ok(bootstrap, &format!("topic trim orders --before {} --yes", offset + 1));
     wait_until("health after the records are given up", is_healthy);
 }
