@@ -1,4 +1,4 @@
-//! The handles that all rounds share (store, clock, disk threads, rate limiter), and a resizable semaphore.
+//! The handles that all rounds share: store, reader, clock, disk threads and rate limiter.
 //!
 //! This module does not decide what work is done.
 
@@ -13,8 +13,6 @@ use ottla_platform::live_config::LiveConfig;
 use ottla_platform::metrics::{Metrics, TopicTierMetrics};
 use ottla_platform::random::RandomSource;
 use ottla_protocol::model::{NodeId, Timestamp};
-use parking_lot::Mutex;
-use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::rate_limit::RateLimiter;
 use crate::reader::RemoteReader;
@@ -62,37 +60,6 @@ impl TieringContext {
         let waited = self.rate_limiter.wait(bytes, &self.clock, rate).await;
         if !waited.is_zero() {
             self.stats.throttled(waited);
-        }
-    }
-}
-
-/// A concurrency limit that can change at runtime.
-#[derive(Debug)]
-pub(crate) struct ResizableSemaphore {
-    free: Semaphore,
-    size: Mutex<usize>,
-}
-
-impl ResizableSemaphore {
-    pub(crate) fn new(limit: u32) -> Self {
-        let limit = limit as usize;
-        Self { free: Semaphore::new(limit), size: Mutex::new(limit) }
-    }
-
-    pub(crate) async fn acquire(&self) -> Option<SemaphorePermit<'_>> {
-        // Acquiring fails only on a closed semaphore, and this one is never closed.
-        self.free.acquire().await.ok()
-    }
-
-    /// Changes the limit. Permits in use stay valid.
-    pub(crate) fn resize(&self, limit: u32) {
-        let (limit, mut size) = (limit as usize, self.size.lock());
-        if limit > *size {
-            self.free.add_permits(limit - *size);
-            *size = limit;
-        } else if limit < *size {
-            // Permits that are in use are removed by a later call.
-            *size -= self.free.forget_permits(*size - limit);
         }
     }
 }

@@ -32,6 +32,7 @@ mod rate_limit;
 mod reader;
 mod scheduler;
 mod segment_lists;
+mod semaphore;
 mod stats;
 mod status;
 mod store_check;

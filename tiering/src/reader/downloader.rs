@@ -21,8 +21,8 @@ use parking_lot::Mutex;
 use tokio::sync::SemaphorePermit;
 
 use super::RemoteReadError;
-use crate::context::ResizableSemaphore;
 use crate::rate_limit::RateLimiter;
+use crate::semaphore::ResizableSemaphore;
 use crate::stats::ThrottleStats;
 
 /// How long to retry an object that is not visible yet, or that arrives corrupt.
