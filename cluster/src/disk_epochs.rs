@@ -168,7 +168,8 @@ impl DiskEpochs {
             let sole = if is_old { self.unprotected_in(replicas, &image, id) } else { Vec::new() };
             if sole.is_empty() || has_consent {
                 if is_old {
-                    tracing::warn!(path = %path.display(), partitions_with_accepted_loss = sole.len(),
+                    tracing::warn!(path = %path.display(),
+                        partitions_with_accepted_loss = sole.len(),
                         "the log directory is an old copy; continuing with it");
                 }
                 current.insert(

@@ -88,8 +88,8 @@ pub enum AdvertisedListeners {
 pub struct Listeners {
     pub listeners: Vec<Listener>,
     pub advertised: AdvertisedListeners,
-    /// The addresses at which other nodes reach the controller listeners. A listener without one announces the
-    /// address that it is bound to.
+    /// The addresses at which other nodes reach the controller listeners. A listener without one announces
+    /// the address that it is bound to.
     pub advertised_to_peers: Vec<AdvertisedListener>,
     /// In a container, the host port that is mapped to the first listener, if it differs from the listener's
     /// port.
@@ -335,8 +335,8 @@ fn advertised(
     Ok((AdvertisedListeners::Fixed(for_clients), for_peers))
 }
 
-/// A controller listener announces its `explicit` address. Without one, a listener on all interfaces takes the
-/// inter-broker listener's host, which other nodes must be able to reach in Kafka too.
+/// A controller listener announces its `explicit` address. Without one, a listener on all interfaces takes
+/// the inter-broker listener's host, which other nodes must be able to reach in Kafka too.
 ///
 /// A loopback host does not count: Kafka's sample file advertises `CONTROLLER://localhost:9093`, and that line
 /// often stays in a cluster's files.

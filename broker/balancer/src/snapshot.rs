@@ -122,41 +122,9 @@ impl<'a> Sources<'a> {
             self.statuses.iter().filter(|(id, status)| status.may_vote && !nodes.contains(*id));
         let observer_controllers = observers.map(|(id, _)| id.0).collect();
         let brokers = nodes.into_iter().map(|id| Broker {
-            version: self.statuses.get(&id).and_then(|status| status.version.clone()),
-            damage: self.statuses.get(&id).map(|status| status.damage.clone()).unwrap_or_default(),
-            scrub: self.statuses.get(&id).and_then(|status| status.scrub),
-            set_aside: self
-                .statuses
-                .get(&id)
-                .map(|status| status.set_aside.clone())
-                .unwrap_or_default(),
-            lists_only_itself: self
-                .statuses
-                .get(&id)
-                .is_some_and(|status| status.lists_only_itself),
-            outdated_directories: self
-                .statuses
-                .get(&id)
-                .map(|status| status.outdated_directories.clone())
-                .unwrap_or_default(),
-            has_duplicate: self.statuses.values().any(|status| status.duplicates.contains(&id.0)),
-            failing_tasks: self
-                .statuses
-                .get(&id)
-                .map(|status| status.failing_tasks.clone())
-                .unwrap_or_default(),
-            relays_for: self
-                .statuses
-                .iter()
-                .filter(|(_, status)| status.relays.contains(&id.0))
-                .map(|(node, _)| node.0)
-                .collect(),
-            is_too_old: self.statuses.get(&id).is_some_and(|status| {
-                Release::from_level(status.release) < self.image.finalized_release()
-            }),
             never_voter: !voters.contains(&id) && !self.may_become_voter(id),
             metadata_lagging: !self.has_current_metadata(id, controller),
-            ..self.broker(id, history)
+            ..self.with_reports(self.broker(id, history))
         });
         let brokers = brokers.collect();
         let backup_age = self.statuses.values().filter_map(|status| status.backup_age_ms).max();
@@ -183,6 +151,26 @@ impl<'a> Sources<'a> {
         let joining = joining.map(|one| one.id).collect();
         let Self { settings, now, image, .. } = self;
         Snapshot { cluster, settings, now, image, has_outdated_node, joining }
+    }
+
+    /// Adds what the node says about itself, and what the others say about it.
+    fn with_reports(&self, mut broker: Broker) -> Broker {
+        let id = broker.id;
+        broker.has_duplicate = self.statuses.values().any(|status| status.duplicates.contains(&id));
+        let relayed = self.statuses.iter().filter(|(_, status)| status.relays.contains(&id));
+        broker.relays_for = relayed.map(|(node, _)| node.0).collect();
+        let Some(status) = self.statuses.get(&NodeId(id)) else { return broker };
+        Broker {
+            version: status.version.clone(),
+            damage: status.damage.clone(),
+            scrub: status.scrub,
+            set_aside: status.set_aside.clone(),
+            lists_only_itself: status.lists_only_itself,
+            outdated_directories: status.outdated_directories.clone(),
+            failing_tasks: status.failing_tasks.clone(),
+            is_too_old: Release::from_level(status.release) < self.image.finalized_release(),
+            ..broker
+        }
     }
 
     fn may_become_voter(&self, id: NodeId) -> bool {

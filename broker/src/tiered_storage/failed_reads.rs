@@ -1,7 +1,8 @@
 //! Repeats remote reads that failed or timed out, and reports those that keep failing.
 //!
-//! A consumer may give up after one error, and its reads of other offsets prove nothing. So the broker retries
-//! by itself, and only that retry sets or clears the failure. Invariant: a partition has one read here.
+//! A consumer may give up after one error, and its reads of other offsets prove nothing. So the broker
+//! retries by itself, and only that retry sets or clears the failure.
+//! Invariant: a partition has one read here.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -94,8 +95,9 @@ impl FailedReads {
             loop {
                 let mut reads = Vec::from_iter(self.reads.lock().clone());
                 reads.sort_by_key(|(_, read)| read.due);
-                failures.retain(|subject| {
-                    matches!(subject, Subject::Partition(name) if self.reads.lock().contains_key(name))
+                failures.retain(|subject| match subject {
+                    Subject::Partition(name) => self.reads.lock().contains_key(name),
+                    _ => false,
                 });
                 let now = clock.now().mono;
                 match reads.first().map(|(_, read)| read.due) {

@@ -123,7 +123,7 @@ fn join(nodes: &[NodeId]) -> String {
     nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// Takes the newest metadata of the running brokers. Returns a warning if one that is not lost may have newer.
+/// Takes the newest metadata of the running brokers. Returns a warning if some could not be asked.
 async fn ask_brokers(
     config: &BrokerConfig,
     survivor: &mut SurvivingNode,

@@ -583,8 +583,8 @@ impl MetadataService {
         self.parts.settings.auto_creation_values()
     }
 
-    /// On the controller, auto-creates missing topics that a client named, with the `values` of the broker that
-    /// it asked. Returns those that failed.
+    /// On the controller, auto-creates missing topics that a client named, with the `values` of the broker
+    /// that it asked. Returns those that failed.
     ///
     /// # Errors
     /// As [`Self::submit`].

@@ -120,7 +120,7 @@ pub struct SetAsideLog {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FailingTask {
-    /// Its stable name. The broker sends the texts too, so that a controller shows tasks that it does not know.
+    /// Its stable name. The broker sends the texts too, so that a controller can show unknown tasks.
     pub task: String,
     /// What it does, to follow "cannot".
     pub action: String,

@@ -1,4 +1,4 @@
-//! The latest epoch that each log directory is known to have stored. A directory with a lower one is an old copy.
+//! The latest epoch that each log directory is known to have stored. A lower one shows an old copy.
 //!
 //! They are config records (see `identity_records`). A broker or controller of an earlier release leaves them
 //! as they are, which can only hide an old copy.

@@ -13,8 +13,8 @@ use super::image::{ConfigResource, MetadataImage};
 use super::new_topic::NewTopic;
 use super::topic_name;
 
-/// The keys that shape an auto-created topic, or their prefixes. Kafka takes them from the broker that a client
-/// asked, so its users do not set them on dedicated controllers.
+/// The keys that shape an auto-created topic, or their prefixes. Kafka takes them from the broker that a
+/// client asked, so its users do not set them on dedicated controllers.
 const AUTO_CREATION_KEYS: [&str; 5] = [
     "num.partitions",
     "default.replication.factor",

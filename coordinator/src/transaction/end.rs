@@ -1,4 +1,5 @@
-//! Ends transactions: on EndTxn of either version, on timeout, after a loss, or when a new producer instance starts.
+//! Ends transactions: on EndTxn of either version, on timeout, after a loss, or when a new producer
+//! instance starts.
 //!
 //! A transaction has one outcome, which never changes once it is decided.
 

@@ -1,7 +1,7 @@
 //! The transaction coordinator's shard: the transactional ids of one partition of `__transaction_state`.
 //!
-//! Holds the ids, scans them for timeouts, losses and expiry, and provides the entry points `step` and `replay`. It
-//! never appends or sends.
+//! Holds the ids, scans them for timeouts, losses and expiry, and provides the entry points `step` and
+//! `replay`. It never appends or sends.
 //!
 //! Invariant: `replay` rebuilds the state that `step` had when it wrote the records.
 

@@ -16,7 +16,10 @@ const CHECK_DISK: &str = "check the broker's disk and its free space; the broker
 
 /// Declares [`Task`] from one list, so that no task lacks a property.
 macro_rules! tasks {
-    ($($task:ident = $name:literal, $severity:ident, $grace:literal, $action:literal, $advice:expr;)*) => {
+    ($(
+        $task:ident = $name:literal,
+        $severity:ident, $grace:literal, $action:literal, $advice:expr;
+    )*) => {
         /// A kind of read, load or background work.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
         pub enum Task {

@@ -1,7 +1,7 @@
 //! The marker that protects the source folder of a move between log directories until the target is live.
 //!
 //! The source is renamed to `-delete` before the target gets the live name, as in Kafka and earlier releases.
-//! The marker tells it from a deleted replica. It has the move's id, and counts only in a folder with that id.
+//! The marker tells it from a deleted replica. It has the move's id, and counts only in that move's folder.
 //!
 //! Invariant: a process removes the marker durably before it appends to the target or votes there, unless the
 //! source's disk is unavailable at its start.

@@ -5,8 +5,8 @@
 //!
 //! A move creates a future log in `topic-0.<id>-future` in the target log directory. Once that is complete,
 //! the source is renamed to `topic-0.<id>-delete` and the future log gets the live name. If startup finds
-//! both of these and no live directory, it finishes the move; otherwise it resumes copying. A marker keeps the
-//! source until the target is live, and `moves/interrupted.rs` restores it if the target is missing.
+//! both of these and no live directory, it finishes the move; otherwise it resumes copying. A marker keeps
+//! the source until the target is live, and `moves/interrupted.rs` restores it if the target is missing.
 //!
 //! Invariant: a partition has at most one live directory.
 //!
