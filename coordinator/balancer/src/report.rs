@@ -225,7 +225,7 @@ impl Report {
 impl Risk {
     /// Whether it makes the cluster unhealthy: a partition lacks a replica, refuses clients, or has lost
     /// records without an operator's consent; or a mirror or an Iceberg table is not known to work; or
-    /// a task that clients depend on keeps failing.
+    /// a task that clients depend on keeps failing; or a controller could not work if it were elected.
     #[must_use]
     pub fn is_failure(&self) -> bool {
         match self.kind {
@@ -233,6 +233,7 @@ impl Risk {
             | RiskKind::WritesRefused
             | RiskKind::DamagedRecords
             | RiskKind::OutdatedDisk
+            | RiskKind::ReleaseTooOld
             | RiskKind::UnderReplicated
             | RiskKind::MirrorFailed
             | RiskKind::MirrorError

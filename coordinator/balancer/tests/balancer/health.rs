@@ -368,3 +368,11 @@ fn a_move_to_fewer_replicas_does_not_hide_refused_writes() {
     first(&mut cluster).reassignment = Some(Box::new(moving));
     assert!(health(&cluster).risks.iter().any(|risk| risk.kind == RiskKind::WritesRefused));
 }
+
+#[test]
+fn a_node_before_the_finalized_release_makes_the_cluster_unhealthy() {
+    let mut cluster = healthy();
+    cluster.brokers[0].is_too_old = true;
+    let failures = health(&cluster).risks.into_iter().filter(ottla_balancer::Risk::is_failure);
+    assert_eq!(Vec::from_iter(failures.map(|risk| risk.kind)), [RiskKind::ReleaseTooOld]);
+}
