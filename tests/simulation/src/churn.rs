@@ -153,7 +153,7 @@ impl ChurnTask {
     /// earlier, abandoned reassignment arrives late and overrides this one.
     async fn settle(&mut self, partition: i32) {
         let is_alive = |node: &i32| Some(*node) != self.lost_node;
-        let all: Vec<i32> = self.workload.nodes.iter().copied().filter(is_alive).collect();
+        let all: Vec<i32> = self.workload.nodes().iter().copied().filter(is_alive).collect();
         loop {
             match self.reassign(partition, all.clone()).await {
                 Ok(ErrorCode::None) if self.converges(&all, partition).await => return,
@@ -189,7 +189,7 @@ impl ChurnTask {
 
     /// Two or more nodes, in any order.
     fn random_replicas(&mut self) -> Vec<i32> {
-        let mut left: Vec<i32> = self.workload.nodes.to_vec();
+        let mut left: Vec<i32> = self.workload.nodes();
         let most = left.len() as u64;
         let count = 2 + self.random.below(most.saturating_sub(1));
         let mut chosen = Vec::new();
@@ -205,7 +205,7 @@ impl ChurnTask {
     }
 
     async fn open(&mut self) -> io::Result<Connection> {
-        let node = self.random.pick(&self.workload.nodes).copied();
+        let node = self.random.pick(&self.workload.nodes()).copied();
         Connection::open(&Workload::host(node.unwrap_or(1)), TIMEOUT).await
     }
 

@@ -77,6 +77,7 @@ impl CopierTask {
     }
 
     async fn run_session(&mut self) -> Result<(), RequestError> {
+        self.input.rest().await;
         let timeout = self.random.millis(700..8_000);
         let id = self.id.clone();
         let mut connection = self.coordinator(&id, CoordinatorType::Transaction).await?;
@@ -84,6 +85,7 @@ impl CopierTask {
         let next = self.committed().await?.max(0);
         let mut session = ProducerSession { producer, sequences: BTreeMap::new(), next };
         loop {
+            self.input.rest().await;
             let last = self.input.is_finishing() && self.input.producers_done();
             let (offsets, next) = self.read(session.next).await?;
             if !offsets.is_empty() {
@@ -235,7 +237,7 @@ impl CopierTask {
         key: &str,
         kind: CoordinatorType,
     ) -> Result<Connection, RequestError> {
-        let bootstrap = self.random.pick(&self.input.nodes).copied();
+        let bootstrap = self.random.pick(&self.input.nodes()).copied();
         let mut connection = self.open(bootstrap).await?;
         let node = connection.find_coordinator(key, kind).await?;
         self.connect(Some(node)).await
@@ -328,6 +330,7 @@ impl CommittedReaderTask {
     pub async fn run(mut self) {
         let mut from = 0;
         while !self.workload.producers_done() {
+            self.workload.rest().await;
             match self.read(from).await {
                 Ok(poll) => {
                     from = poll.high_watermark;

@@ -68,6 +68,7 @@ impl MemberTask {
         let mut member = StrBytes::default();
         let mut previous: Option<Assignment> = None;
         while !self.workload.is_finishing() {
+            self.workload.rest().await;
             if let Err(error) = self.run_generation(&mut member, &mut previous).await {
                 tracing::debug!(name = self.name, %error, "member restarts");
                 let pause = self.random.millis(10..150);
@@ -105,7 +106,7 @@ impl MemberTask {
     }
 
     async fn coordinator(&mut self) -> io::Result<Connection> {
-        let bootstrap = *self.random.pick(&self.workload.nodes).ok_or(ErrorKind::NotFound)?;
+        let bootstrap = *self.random.pick(&self.workload.nodes()).ok_or(ErrorKind::NotFound)?;
         let mut connection = Connection::open(&Workload::host(bootstrap), TIMEOUT).await?;
         let request = FindCoordinatorRequest::default().with_key(text(&self.group));
         let found = connection.call(2, &request, TIMEOUT).await?;
@@ -201,6 +202,7 @@ impl MemberTask {
             positions.push(Position { partition: *partition, next });
         }
         while !self.workload.is_finishing() {
+            self.workload.rest().await;
             let request = HeartbeatRequest::default()
                 .with_group_id(GroupId(text(&self.group)))
                 .with_generation_id(assignment.generation)

@@ -358,11 +358,12 @@ struct Recorded {
     events: Vec<Event>,
     hash: u64,
     prints: bool,
+    has_ended: bool,
 }
 
 impl Default for Recorded {
     fn default() -> Self {
-        Self { events: Vec::new(), hash: 0xcbf2_9ce4_8422_2325, prints: false }
+        Self { events: Vec::new(), hash: 0xcbf2_9ce4_8422_2325, prints: false, has_ended: false }
     }
 }
 
@@ -386,7 +387,18 @@ impl History {
             // A closed pipe stops the printing, but not the run.
             inner.prints = writeln!(out, "{line}").is_ok();
         }
-        inner.events.push(event);
+        if !inner.has_ended || matches!(event.op, Op::Note { .. }) {
+            inner.events.push(event);
+        }
+    }
+
+    /// Keeps only notes after the first `len` events, now and in future.
+    pub fn end_at(&self, len: usize) {
+        let mut inner = self.inner.lock();
+        let len = len.min(inner.events.len());
+        let later = inner.events.split_off(len);
+        inner.events.extend(later.into_iter().filter(|event| matches!(event.op, Op::Note { .. })));
+        inner.has_ended = true;
     }
 
     pub fn note(&self, text: impl Into<String>) {

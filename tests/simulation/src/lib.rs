@@ -11,6 +11,7 @@
 //! It does not reimplement anything under test, and a run uses no threads. A process runs only one seed,
 //! because tokio and other crates keep counters that outlive a run.
 
+mod applications;
 pub mod check;
 pub mod churn;
 pub mod client;

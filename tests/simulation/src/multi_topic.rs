@@ -54,7 +54,8 @@ impl MultiTopicReader {
         let Some(workload) = self.workloads.first().cloned() else { return };
         let mut ranges = BTreeMap::new();
         while !workload.is_finishing() {
-            let node = self.random.pick(&workload.nodes).copied().unwrap_or(1);
+            workload.rest().await;
+            let node = self.random.pick(&workload.nodes()).copied().unwrap_or(1);
             let read = match self.api {
                 Api::Fetch => self.fetch(node, &mut ranges).await,
                 Api::ShareFetch => self.share_fetch(node).await,

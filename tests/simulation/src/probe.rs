@@ -137,8 +137,8 @@ impl Probe {
         let (name, partition, broker) = (&self.name, self.partition, self.broker);
         tracing::info!(name, partition, broker, %error, "the client retries");
         if error.kind() != ErrorKind::Other {
-            let next = self.workload.nodes.iter().find(|node| **node > broker);
-            self.broker = *next.unwrap_or(&self.workload.nodes[0]);
+            let nodes = self.workload.nodes();
+            self.broker = *nodes.iter().find(|node| **node > broker).unwrap_or(&nodes[0]);
         }
         tokio::time::sleep(BACKOFF).await;
     }

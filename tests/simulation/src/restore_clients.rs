@@ -167,7 +167,8 @@ impl Writer {
 }
 
 async fn connect_any(workload: &Workload, random: &mut Random) -> io::Result<Connection> {
-    let node = random.pick(&workload.nodes).ok_or(ErrorKind::NotFound)?;
+    let nodes = workload.nodes();
+    let node = random.pick(&nodes).ok_or(ErrorKind::NotFound)?;
     Connection::open(&Workload::host(*node), TIMEOUT).await
 }
 

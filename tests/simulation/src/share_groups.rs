@@ -128,6 +128,7 @@ impl ShareConsumerTask {
             self.back_off("settings", &error).await;
         }
         loop {
+            self.workload.rest().await;
             match self.is_done().await {
                 Ok(true) => break,
                 Ok(false) => {}
@@ -167,7 +168,7 @@ impl ShareConsumerTask {
     }
 
     async fn connect_any(&mut self) -> io::Result<Connection> {
-        let node = *self.random.pick(&self.workload.nodes).ok_or(ErrorKind::NotFound)?;
+        let node = *self.random.pick(&self.workload.nodes()).ok_or(ErrorKind::NotFound)?;
         Connection::open(&Workload::host(node), TIMEOUT).await
     }
 
@@ -428,7 +429,7 @@ impl ShareConsumerTask {
     /// Records every dead letter. If the topic was never created, there are none.
     async fn read_dead_letters(&mut self) -> io::Result<()> {
         let mut exists = false;
-        for node in self.workload.nodes.iter() {
+        for node in self.workload.nodes().iter() {
             let mut connection = Connection::open(&Workload::host(*node), TIMEOUT).await?;
             let metadata = connection.metadata(DEAD_LETTER_TOPIC).await?;
             let code = metadata.topics.first().ok_or(ErrorKind::UnexpectedEof)?.error_code;

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use ottla_protocol::ErrorCode;
+use parking_lot::Mutex;
 
 use crate::client::{self, Connection, Fetched, Keys, Producer, Target, with_timeout};
 use crate::history::{History, Kind, Op, Poll, Produce};
@@ -43,7 +44,7 @@ pub enum Replays {
 #[derive(Clone, Debug)]
 pub struct Workload {
     pub history: History,
-    pub nodes: Arc<Vec<i32>>,
+    nodes: Arc<Mutex<Vec<i32>>>,
     pub topic: Arc<str>,
     pub partitions: i32,
     pub retention: Retention,
@@ -53,6 +54,7 @@ pub struct Workload {
     /// Set once the faults are over. Clients then finish their pending work, and producers send one more
     /// batch.
     finishing: Arc<AtomicBool>,
+    resting: Arc<AtomicBool>,
     next_value: Arc<AtomicU64>,
     /// Producers that are not done yet.
     active_producers: Arc<AtomicU64>,
@@ -63,13 +65,14 @@ impl Workload {
     pub fn new(history: History, nodes: Vec<i32>, topic: &str, partitions: i32) -> Self {
         Self {
             history,
-            nodes: Arc::new(nodes),
+            nodes: Arc::new(Mutex::new(nodes)),
             topic: Arc::from(topic),
             partitions,
             retention: Retention::Unlimited,
             replays: Replays::Never,
             tiered: false,
             finishing: Arc::default(),
+            resting: Arc::default(),
             next_value: Arc::new(AtomicU64::new(1)),
             active_producers: Arc::default(),
         }
@@ -80,6 +83,33 @@ impl Workload {
     pub fn for_topic(&self, topic: &str, partitions: i32, retention: Retention) -> Self {
         let (topic, active_producers) = (Arc::from(topic), Arc::default());
         Self { topic, partitions, retention, active_producers, ..self.clone() }
+    }
+
+    /// The workload for the same topic in another cluster.
+    #[must_use]
+    pub fn for_cluster(&self, nodes: Vec<i32>) -> Self {
+        Self { nodes: Arc::new(Mutex::new(nodes)), ..self.clone() }
+    }
+
+    /// The brokers that clients start from.
+    #[must_use]
+    pub fn nodes(&self) -> Vec<i32> {
+        self.nodes.lock().clone()
+    }
+
+    pub fn set_nodes(&self, nodes: Vec<i32>) {
+        *self.nodes.lock() = nodes;
+    }
+
+    /// Makes the clients wait in [`Self::rest`], where their requests would only cost CPU time.
+    pub fn set_resting(&self, is_resting: bool) {
+        self.resting.store(is_resting, Ordering::Relaxed);
+    }
+
+    pub(crate) async fn rest(&self) {
+        while self.resting.load(Ordering::Relaxed) && !self.is_finishing() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
     }
 
     pub fn finish(&self) {
@@ -118,15 +148,16 @@ impl Workload {
 
     /// Gets the partition's leader from a random node. A single-node cluster needs no request.
     pub async fn leader(&self, partition: i32, random: &mut Random) -> Option<i32> {
-        if let [only] = self.nodes.as_slice() {
+        let nodes = self.nodes();
+        if let [only] = nodes.as_slice() {
             return Some(*only);
         }
-        let bootstrap = *random.pick(&self.nodes)?;
+        let bootstrap = *random.pick(&nodes)?;
         let mut connection = Connection::open(&Self::host(bootstrap), TIMEOUT).await.ok()?;
         let metadata = connection.metadata(&self.topic).await.ok()?;
         let topic = metadata.topics.first()?;
         let found = topic.partitions.iter().find(|found| found.partition_index == partition)?;
-        self.nodes.contains(&found.leader_id.0).then_some(found.leader_id.0)
+        nodes.contains(&found.leader_id.0).then_some(found.leader_id.0)
     }
 }
 
@@ -157,6 +188,7 @@ impl ProducerTask {
         let mut producer = None;
         let mut last_sent = false;
         while !(last_sent && unacked.is_empty()) {
+            self.workload.rest().await;
             let attempt =
                 self.run_connection(&mut producer, &mut unacked, &mut sequence, &mut last_sent);
             if let Err(error) = attempt.await {
@@ -204,6 +236,7 @@ impl ProducerTask {
                 }
                 let pause = self.random.below(self.pause_millis.max(1));
                 tokio::time::sleep(Duration::from_millis(pause)).await;
+                self.workload.rest().await;
                 continue;
             }
             let (code, offset) = connection.receive_ack(TIMEOUT).await?;
@@ -293,6 +326,7 @@ impl ReaderTask {
     pub async fn run(mut self) {
         let mut from = 0;
         while !self.workload.is_finishing() {
+            self.workload.rest().await;
             if let Err(error) = self.run_connection(&mut from).await {
                 tracing::debug!(name = self.name, %error, "reader restarts");
                 let pause = self.random.millis(10..200);
@@ -304,13 +338,14 @@ impl ReaderTask {
     async fn run_connection(&mut self, from: &mut i64) -> io::Result<()> {
         let mut node = self.workload.leader(self.partition, &mut self.random).await;
         if self.reads_followers && self.random.one_in(3) {
-            node = self.random.pick(&self.workload.nodes).copied();
+            node = self.random.pick(&self.workload.nodes()).copied();
         }
         let node = node.ok_or(io::ErrorKind::HostUnreachable)?;
         let mut connection = Connection::open(&Workload::host(node), TIMEOUT).await?;
         let topic = Arc::clone(&self.workload.topic);
         let target = Target { topic: &topic, partition: self.partition };
         while !self.workload.is_finishing() {
+            self.workload.rest().await;
             let bytes = i32::try_from(self.random.between(200..8_000)).unwrap_or(200);
             let fetched = connection.fetch(target, *from, bytes).await?;
             match fetched.error {

@@ -13,10 +13,9 @@ use std::time::Duration;
 use turmoil::Sim;
 
 use self::placement::{Latest, Placement};
-use super::brokers::{
-    Machine, ScenarioConfig, build_sim, create_topic, serve, spawn_clients, step,
-};
+use super::brokers::{Machine, ScenarioConfig, build_sim, serve, spawn_clients, step};
 use super::{Outcome, RunOptions, RunStats, replicas};
+use crate::applications::create_topic;
 use crate::check::Violation;
 use crate::clock;
 use crate::history::History;

@@ -17,35 +17,20 @@ use super::lasting_faults::{self, Fault};
 use super::restore::{self, Loss};
 use super::tiered_storage::EvictionMonitor;
 use super::{Outcome, RunOptions, RunStats, balancing, replicas};
+use crate::applications::{Applications, Client, OUTPUT_TOPIC, TOPIC, partitions};
 use crate::check::Violation;
 use crate::churn::{Churn, ChurnTask};
-use crate::client::{Connection, PORT};
+use crate::client::PORT;
 use crate::clock::{self, HostClock, WallSkew};
 use crate::disk::{HostDisk, UnsyncedBlocks};
-use crate::exactly_once::{CommittedReaderTask, CopierTask};
 use crate::faults::{FaultConfig, FaultPattern, Nemesis, Node};
 use crate::firewall::Firewall;
-use crate::groups::MemberTask;
-use crate::history::{History, Kind, Op};
-use crate::multi_topic::{Api, MultiTopicReader};
+use crate::history::History;
 use crate::network::TurmoilNetwork;
 use crate::object_store::Bucket;
 use crate::random::Random;
-use crate::share_groups::{self, ShareConsumerTask};
-use crate::transactions::Protocol;
-use crate::workload::{ProducerTask, ReaderTask, Replays, Retention, Workload, final_read};
+use crate::workload::{Replays, Workload};
 
-const TOPIC: &str = "log";
-/// An additional compacted topic, in scenarios that delete old records.
-const COMPACTED_TOPIC: &str = "table";
-/// An additional tiered topic with size-based retention. The main topic keeps everything.
-const RECENT_TOPIC: &str = "recent";
-/// Its `retention.bytes` and `local.retention.bytes`.
-const RECENT_BYTES: u64 = 48_000;
-const RECENT_LOCAL_BYTES: u64 = 24_000;
-/// The topic to which transactions copy the main topic.
-const OUTPUT_TOPIC: &str = "copies";
-const PARTITIONS: i32 = 2;
 const CONTROLLER_PORT: u16 = 9093;
 /// The replicas must be equal this long after the clients have finished.
 const CONVERGE_MILLIS: u64 = 6_000;
@@ -125,6 +110,20 @@ impl ScenarioConfig {
             40_000
         } else {
             20_000
+        }
+    }
+
+    fn applications(self) -> Applications {
+        Applications {
+            replicas: self.voters(),
+            groups: self.groups,
+            transactions: self.transactions,
+            share_group: self.share_group,
+            multi_topic_share: self.multi_topic_share,
+            tiered_storage: self.tiered_storage,
+            deletes_old_records: self.deletes_old_records,
+            replays: self.replays,
+            pause_millis: (1, if self.spares { 10 } else { 120 }),
         }
     }
 
@@ -208,16 +207,9 @@ pub fn run(plan: &RunOptions, config: ScenarioConfig) -> Outcome {
     }
     let disk_hashes: Vec<HostDisk> = nodes.iter().map(|node| node.disk.clone()).collect();
     let ids = (1..=config.brokers).collect();
-    let mut workload = Workload::new(plan.history.clone(), ids, TOPIC, PARTITIONS);
-    (workload.replays, workload.tiered) = (config.replays, config.tiered_storage);
-    let workloads = match config {
-        ScenarioConfig { deletes_old_records: true, .. } => cleanup_workloads(&workload),
-        ScenarioConfig { tiered_storage: true, transactions: false, .. } => {
-            tiered_workloads(&workload)
-        }
-        _ => vec![workload.clone()],
-    };
-    let lost_node = config.loses_node.then(|| random.pick(&workload.nodes).copied()).flatten();
+    let workloads = config.applications().workloads(plan.history.clone(), ids);
+    let workload = workloads[0].clone();
+    let lost_node = config.loses_node.then(|| random.pick(&workload.nodes()).copied()).flatten();
     let done = Rc::new(Cell::new(0));
     let clients = spawn_clients(&mut sim, &workloads, &mut random, (config, lost_node, &done));
     let total = clients.len();
@@ -262,38 +254,6 @@ fn topic_to_corrupt(config: ScenarioConfig, random: &mut Random) -> &'static str
     const REPLICATED: [&str; 4] = [TOPIC, TOPIC, "__consumer_offsets", "__cluster_metadata"];
     let any = if config.brokers > 1 { random.pick(&REPLICATED) } else { None };
     any.copied().unwrap_or(TOPIC)
-}
-
-/// Two topics that delete old records: one by size, one by compaction.
-fn cleanup_workloads(workload: &Workload) -> Vec<Workload> {
-    for partition in 0..PARTITIONS {
-        // Retention may delete anything.
-        let (topic, before) = (TOPIC.to_owned(), i64::MAX);
-        let op = Op::DeleteRecords { topic, partition, before };
-        workload.history.record("retention", Kind::Invoke, op);
-    }
-    workload.history.record(
-        "cleaner",
-        Kind::Info,
-        Op::Compacted { topic: COMPACTED_TOPIC.to_owned() },
-    );
-    vec![
-        workload.for_topic(TOPIC, PARTITIONS, Retention::BySize),
-        workload.for_topic(COMPACTED_TOPIC, 1, Retention::Compact),
-    ]
-}
-
-/// Two tiered topics: one keeps everything, and one deletes old records from both tiers.
-fn tiered_workloads(workload: &Workload) -> Vec<Workload> {
-    let (topic, bytes) = (RECENT_TOPIC.to_owned(), RECENT_BYTES);
-    workload.history.record(
-        "retention",
-        Kind::Info,
-        Op::RetentionBytes { topic: topic.clone(), bytes },
-    );
-    let op = Op::DeleteRecords { topic, partition: 0, before: i64::MAX };
-    workload.history.record("retention", Kind::Invoke, op);
-    vec![workload.clone(), workload.for_topic(RECENT_TOPIC, 1, Retention::BySize)]
 }
 
 /// A network with the seed's latencies.
@@ -348,12 +308,6 @@ pub(super) fn step(sim: &mut Sim<'_>) -> Result<(), Violation> {
     }
 }
 
-fn partitions(workloads: &[Workload]) -> impl Iterator<Item = (&Workload, i32)> {
-    workloads
-        .iter()
-        .flat_map(|workload| (0..workload.partitions).map(move |partition| (workload, partition)))
-}
-
 /// Runs until every replica has all committed records, then records each replica's contents.
 pub(super) fn wait_for_replicas(
     sim: &mut Sim<'_>,
@@ -380,231 +334,29 @@ pub(super) fn wait_for_replicas(
     missing.into_iter().map(|message| Violation { check: "liveness", message }).collect()
 }
 
-/// Starts the producers, readers, group members and final reads, each client on a separate host.
+/// Starts the clients, each on a separate host.
 pub(super) fn spawn_clients(
     sim: &mut Sim<'_>,
     workloads: &[Workload],
     random: &mut Random,
     (config, lost_node, done): (ScenarioConfig, Option<i32>, &Rc<Cell<usize>>),
 ) -> Vec<String> {
-    let mut names = Vec::new();
-    let keeps_all = config.deletes_old_records
-        || config.transactions
-        || config.share_group
-        || config.tiered_storage;
-    let deletes = random.one_in(2) && !keeps_all;
-    for (workload, partition) in partitions(workloads) {
-        for number in 0..2 {
-            names.push(spawn_producer(sim, (workload, partition, number), random, (config, done)));
-        }
-        let name = format!("r{}", host_suffix(workload, partition));
-        let reader = ReaderTask {
-            workload: workload.clone(),
-            name: name.clone(),
-            partition,
-            random: random.split(),
-            reads_followers: config.brokers > 1,
-            deletes,
-        };
-        names.push(spawn_client(sim, name, done, reader.run()));
-    }
-    let apis = [
-        (workloads.len() > 1, Api::Fetch, "m0"),
-        (config.multi_topic_share, Api::ShareFetch, "m1"),
-    ];
-    for (_, api, name) in apis.into_iter().filter(|(runs, ..)| *runs) {
-        let (workloads, name) = (workloads.to_vec(), name.to_owned());
-        let reader =
-            MultiTopicReader { workloads, name: name.clone(), api, random: random.split() };
-        names.push(spawn_client(sim, name, done, reader.run()));
-    }
-    let Some(workload) = workloads.first() else { return names };
+    let mut clients = config.applications().clients(workloads, random);
     if config.churn != Churn::Nothing {
-        let (workload, random, churn) = (workload.clone(), random.split(), config.churn);
+        let (workload, random, churn) = (workloads[0].clone(), random.split(), config.churn);
         let operator = ChurnTask { workload, random, churn, lost_node };
-        names.push(spawn_client(sim, "operator".to_owned(), done, operator.run()));
+        clients.push(("operator".to_owned(), Box::pin(operator.run())));
     }
-    for number in 0..if config.groups { 2 } else { 0 } {
-        let name = format!("g{number}");
-        let member = MemberTask {
-            workload: workload.clone(),
-            group: Arc::from("group"),
-            name: name.clone(),
-            random: random.split(),
-        };
-        names.push(spawn_client(sim, name, done, member.run()));
-    }
-    if config.transactions {
-        names.extend(spawn_copiers(sim, workload, random, (config, done)));
-    }
-    if config.share_group {
-        names.extend(spawn_share_consumers(sim, workload, random, done));
-    }
-    names
-}
-
-/// Three members of a share group.
-fn spawn_share_consumers(
-    sim: &mut Sim<'_>,
-    workload: &Workload,
-    random: &mut Random,
-    done: &Rc<Cell<usize>>,
-) -> Vec<String> {
-    let group_config = share_groups::ShareGroupConfig::random(random);
-    let (topic, deliveries_max) = (workload.topic.to_string(), group_config.deliveries_max);
-    let op = Op::ShareConfig { topic, lock_millis: share_groups::LOCK_MILLIS, deliveries_max };
-    workload.history.record("run", Kind::Info, op);
-    let names = (0..3).map(|number| {
-        let name = format!("q{number}");
-        let worker = ShareConsumerTask {
-            workload: workload.clone(),
-            name: name.clone(),
-            config: group_config,
-            random: random.split(),
-            reads_dead_letters: number == 0,
-        };
-        spawn_client(sim, name, done, worker.run())
-    });
-    names.collect()
-}
-
-/// Starts two copiers per input partition, which share a transactional id, and one reader per output
-/// partition.
-fn spawn_copiers(
-    sim: &mut Sim<'_>,
-    input: &Workload,
-    random: &mut Random,
-    (config, done): (ScenarioConfig, &Rc<Cell<usize>>),
-) -> Vec<String> {
-    let mut names = Vec::new();
-    let output = input.for_topic(OUTPUT_TOPIC, PARTITIONS, Retention::Unlimited);
-    let replicas = i16::try_from(config.voters()).unwrap_or(1);
-    for partition in 0..PARTITIONS {
-        // Protocol v1 uses one epoch for many transactions, so a replayed request could end the next one.
-        let uses_v1 = config.replays == Replays::Never && random.one_in(3);
-        let protocol = if uses_v1 { Protocol::V1 } else { Protocol::V2 };
-        for number in 0..2 {
-            let name = format!("c{number}p{partition}");
-            let copier = CopierTask {
-                input: input.clone(),
-                output: output.clone(),
-                partition,
-                name: name.clone(),
-                id: format!("copy-{partition}"),
-                group: Arc::from("copiers"),
-                protocol,
-                random: random.split(),
-            };
-            output.producer_started();
-            let (workload, mut random) = (output.clone(), random.split());
-            names.push(spawn_client(sim, name, done, async move {
-                create_topic(&workload, replicas, &mut random).await;
-                copier.run().await;
-            }));
-        }
-        let name = format!("s{partition}");
-        let (workload, random) = (output.clone(), random.split());
-        let reader = CommittedReaderTask { workload, partition, name: name.clone(), random };
-        names.push(spawn_client(sim, name, done, reader.run()));
-    }
-    names
-}
-
-/// A partition as part of a host's name.
-fn host_suffix(workload: &Workload, partition: i32) -> String {
-    let prefix = match &*workload.topic {
-        TOPIC => "",
-        RECENT_TOPIC => "n",
-        _ => "t",
+    let spawn = |(name, work): Client| {
+        let done = Rc::clone(done);
+        sim.client(name.clone(), async move {
+            work.await;
+            done.set(done.get() + 1);
+            Ok(())
+        });
+        name
     };
-    format!("{prefix}{partition}")
-}
-
-/// Starts one producer. A partition's first producer also does the final read.
-fn spawn_producer(
-    sim: &mut Sim<'_>,
-    (workload, partition, number): (&Workload, i32, i32),
-    random: &mut Random,
-    (config, done): (ScenarioConfig, &Rc<Cell<usize>>),
-) -> String {
-    let name = format!("w{number}p{}", host_suffix(workload, partition));
-    let pause_millis = random.between(1..if config.spares { 10 } else { 120 });
-    let producer = ProducerTask {
-        workload: workload.clone(),
-        name: name.clone(),
-        partition,
-        random: random.split(),
-        pause_millis,
-    };
-    workload.producer_started();
-    let replicas = i16::try_from(config.voters()).unwrap_or(1);
-    let (workload, mut random) = (workload.clone(), random.split());
-    spawn_client(sim, name, done, async move {
-        create_topic(&workload, replicas, &mut random).await;
-        producer.run().await;
-        if number == 0 {
-            final_read(&workload, partition, random).await;
-        }
-    })
-}
-
-fn spawn_client(
-    sim: &mut Sim<'_>,
-    name: String,
-    done: &Rc<Cell<usize>>,
-    work: impl Future<Output = ()> + 'static,
-) -> String {
-    let done = Rc::clone(done);
-    sim.client(name.clone(), async move {
-        work.await;
-        done.set(done.get() + 1);
-        Ok(())
-    });
-    name
-}
-
-/// Creates the topic unless another client already has.
-pub(super) async fn create_topic(workload: &Workload, replicas: i16, random: &mut Random) {
-    let mut configs = vec![
-        ("internal.segment.bytes", "6000".to_owned()),
-        ("index.interval.bytes", "512".to_owned()),
-        // Clocks jump by hours.
-        ("message.timestamp.after.max.ms", i64::MAX.to_string()),
-    ];
-    if workload.tiered {
-        configs.push(("remote.storage.enable", "true".to_owned()));
-        // When the clocks jump by a day, all uploaded segments are deleted locally.
-        configs.push(("local.retention.ms", "3600000".to_owned()));
-    }
-    match workload.retention {
-        Retention::Unlimited if workload.tiered => {
-            configs.push(("local.retention.bytes", "9000".to_owned()))
-        }
-        Retention::Unlimited => {}
-        Retention::BySize if workload.tiered => {
-            configs.push(("retention.bytes", RECENT_BYTES.to_string()));
-            configs.push(("local.retention.bytes", RECENT_LOCAL_BYTES.to_string()));
-        }
-        Retention::BySize => configs.push(("retention.bytes", "12000".to_owned())),
-        Retention::Compact => {
-            configs.push(("cleanup.policy", "compact".to_owned()));
-            configs.push(("min.cleanable.dirty.ratio", "0.01".to_owned()));
-        }
-    }
-    loop {
-        let node = random.pick(&workload.nodes).copied().unwrap_or(1);
-        let created = async {
-            let mut connection =
-                Connection::open(&Workload::host(node), Duration::from_secs(2)).await?;
-            connection
-                .create_topic(&workload.topic, (workload.partitions, replicas), &configs)
-                .await
-        };
-        match created.await {
-            Ok(code) if matches!(code.code(), 0 | 36) => return,
-            _ => tokio::time::sleep(Duration::from_millis(50)).await,
-        }
-    }
+    clients.into_iter().map(spawn).collect()
 }
 
 /// Runs the broker while its host is up. A failed start is retried, as by a supervisor.
@@ -644,10 +396,6 @@ fn broker_options(machine: &Machine) -> Result<BrokerOptions, Box<dyn std::error
         "log.retention.check.interval.ms=1100".to_owned(),
         "log.retention.ms=-1".to_owned(),
         "log.initial.task.delay.ms=500".to_owned(),
-        "offsets.topic.num.partitions=2".to_owned(),
-        "group.min.session.timeout.ms=100".to_owned(),
-        "group.initial.rebalance.delay.ms=100".to_owned(),
-        format!("offsets.topic.replication.factor={}", config.voters()),
         "transaction.state.log.num.partitions=2".to_owned(),
         format!("transaction.state.log.replication.factor={}", config.voters()),
         "transaction.state.log.min.isr=1".to_owned(),
@@ -655,6 +403,7 @@ fn broker_options(machine: &Machine) -> Result<BrokerOptions, Box<dyn std::error
         format!("ottla.replica.gather.ms={gather}"),
     ];
     settings.extend(balancing::settings(config));
+    settings.extend(config.applications().settings());
     if config.deletes_old_records {
         settings.push("log.retention.check.interval.ms=300".to_owned());
         settings.push("log.cleaner.backoff.ms=300".to_owned());
@@ -663,9 +412,6 @@ fn broker_options(machine: &Machine) -> Result<BrokerOptions, Box<dyn std::error
     }
     if config.loss.is_some() {
         settings.push(format!("ottla.remote.copy.max.lag.ms={UPLOAD_BOUND_MILLIS}"));
-    }
-    if config.share_group || config.multi_topic_share {
-        settings.extend(share_group_settings(config));
     }
     if config.tiered_storage {
         settings.extend(tiered_storage_settings(machine));
@@ -698,25 +444,6 @@ fn broker_options(machine: &Machine) -> Result<BrokerOptions, Box<dyn std::error
         host: Host::Simulated(Arc::new(network)),
         log_filter: None,
     })
-}
-
-/// Short locks, frequent snapshots and pruning of the share state, and an auto-created dead letter topic.
-fn share_group_settings(config: ScenarioConfig) -> Vec<String> {
-    let (lock, voters) = (share_groups::LOCK_MILLIS, config.voters());
-    vec![
-        "share.coordinator.state.topic.num.partitions=2".to_owned(),
-        format!("share.coordinator.state.topic.replication.factor={voters}"),
-        "share.coordinator.state.topic.min.isr=1".to_owned(),
-        "share.coordinator.snapshot.update.records.per.snapshot=5".to_owned(),
-        "share.coordinator.state.topic.prune.interval.ms=800".to_owned(),
-        format!("group.share.min.record.lock.duration.ms={lock}"),
-        format!("group.share.record.lock.duration.ms={lock}"),
-        "group.share.initialize.retry.interval.ms=1000".to_owned(),
-        "errors.deadletterqueue.auto.create.topics.enable=true".to_owned(),
-        // Clocks jump by hours, and a dead letter has the timestamp of the broker that wrote it.
-        format!("log.message.timestamp.after.max.ms={}", i64::MAX),
-        format!("default.replication.factor={voters}"),
-    ]
 }
 
 /// Tiered storage with short task intervals.

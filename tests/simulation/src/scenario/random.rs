@@ -10,6 +10,7 @@
 mod accepted_loss;
 mod actions;
 mod admin;
+mod applications;
 mod clients;
 mod combined_damage;
 mod copies;
@@ -40,6 +41,7 @@ use self::setup::{Event, Setup};
 use self::world::{CLIENTS, World, now, sleep, wait_until};
 use super::brokers::{build_sim, step};
 use super::{Outcome, RunOptions, RunStats};
+use crate::check::Counts;
 use crate::client::with_timeout;
 use crate::clock;
 use crate::random::Random;
@@ -61,6 +63,8 @@ pub fn run(plan: &RunOptions) -> (Outcome, String) {
         setup.add_mirror(&mut random);
     } else if plan.seed % 16 == 7 {
         setup.add_tables(&mut random);
+    } else if plan.seed % 8 == 1 {
+        setup.add_applications(&mut random);
     }
     simulate(plan, setup, random, None)
 }
@@ -99,6 +103,7 @@ fn simulate(
     let mut stats = RunStats::default();
     while !world.done.get() && stats.violations.is_empty() {
         hosts::step(&world, &mut sim);
+        applications::step(&world);
         stats.violations.extend(step(&mut sim).err());
         stats.violations.extend(clock::take_panics());
         if now() > RUN_TIMEOUT {
@@ -120,7 +125,14 @@ fn simulate(
         stats.disk_hashes.push(machine.disk.sim().trace_hash());
     }
     let mut outcome = Outcome::new(plan, stats);
-    outcome.counts = *world.counts.borrow();
+    let (counts, recorded) = (*world.counts.borrow(), outcome.counts);
+    outcome.counts = Counts {
+        acknowledged: counts.acknowledged + recorded.acknowledged,
+        commits: counts.commits + recorded.commits,
+        taken: recorded.taken,
+        evicted: recorded.evicted,
+        ..counts
+    };
     (outcome, world.describe())
 }
 
@@ -133,6 +145,11 @@ async fn run_phases(world: &Rc<World>, commit_case: Option<u64>) {
         return world.fail("progress-start", format!("the mirror does not start: {error}"));
     }
     tables::start(world).await;
+    if let Some(wanted) = world.setup.applications
+        && tokio::time::timeout(timeout, applications::start(world, wanted)).await.is_err()
+    {
+        return world.fail("progress-start", "the applications' topics are not created");
+    }
     if let Some(case) = commit_case {
         return tables::commits::run(world, case).await;
     }
@@ -147,6 +164,7 @@ async fn run_phases(world: &Rc<World>, commit_case: Option<u64>) {
     }
     if recover(world).await {
         clients::check_final_state(world).await;
+        applications::finish(world).await;
         corruption::check_repaired(world).await;
         let has_corruption = world.setup.has_fault(|kind| kind == faults::FaultKind::BitRot);
         if has_corruption && last_copy::run(world).await.is_some() && recover(world).await {

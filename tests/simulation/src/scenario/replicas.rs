@@ -32,8 +32,10 @@ fn read_batches(
     partition: i32,
     committed: i64,
 ) -> io::Result<Vec<StoredBatch>> {
-    let dir = PathBuf::from(format!("/data/{}-{partition}", workload.topic));
-    let mut names: Vec<String> = disk.list(&dir)?.into_iter().map(|entry| entry.name).collect();
+    let dirs = ["/data", "/disk2"]
+        .map(|dir| PathBuf::from(format!("{dir}/{}-{partition}", workload.topic)));
+    let dir = dirs.iter().find(|dir| disk.exists(dir).unwrap_or(false)).unwrap_or(&dirs[0]);
+    let mut names: Vec<String> = disk.list(dir)?.into_iter().map(|entry| entry.name).collect();
     names.retain(|name| Path::new(name).extension().is_some_and(|kind| kind == "log"));
     names.sort();
     let mut stored = Vec::new();

@@ -16,10 +16,9 @@ use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::sleep;
 use turmoil::Sim;
 
-use super::brokers::{
-    Machine, ScenarioConfig, UPLOAD_BOUND_MILLIS, build_sim, create_topic, serve, step,
-};
+use super::brokers::{Machine, ScenarioConfig, UPLOAD_BOUND_MILLIS, build_sim, serve, step};
 use super::{Outcome, RunOptions, RunStats};
+use crate::applications::create_topic;
 use crate::check::Violation;
 use crate::clock;
 use crate::disk::HostDisk;
@@ -68,8 +67,7 @@ pub fn run(plan: &RunOptions, config: ScenarioConfig, loss: Loss) -> Outcome {
     let ids = |machines: &[Machine]| machines.iter().map(|machine| machine.id).collect::<Vec<_>>();
     let mut workload = Workload::new(plan.history.clone(), ids(&old), "log", PARTITIONS);
     workload.tiered = true;
-    let mut new_workload = workload.clone();
-    new_workload.nodes = ids(&new).into();
+    let new_workload = workload.for_cluster(ids(&new));
     let actions = Rc::new(RefCell::new(Vec::new()));
     let mut clients = Clients {
         old: workload,
@@ -163,7 +161,7 @@ impl Writers {
 
 impl Clients {
     async fn run(&mut self) {
-        let replicas = i16::try_from(self.old.nodes.len()).unwrap_or(1);
+        let replicas = i16::try_from(self.old.nodes().len()).unwrap_or(1);
         create_topic(&self.old, replicas, &mut self.random).await;
         let writers = self.start_writers(Cluster::Old);
         // The first backup of the metadata is written within five seconds.

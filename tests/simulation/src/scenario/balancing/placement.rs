@@ -46,7 +46,7 @@ pub(super) struct Placement {
 /// another broker's view may be older.
 pub(super) async fn poll(workload: &Workload, latest: &Latest) {
     let mut previous: Option<Placement> = None;
-    for node in workload.nodes.iter().cycle() {
+    for node in workload.nodes().iter().cycle() {
         tokio::time::sleep(POLL_INTERVAL).await; // Paces a poll
         let Ok(mut connection) = Connection::open(&Workload::host(*node), TIMEOUT).await else {
             continue;
@@ -135,7 +135,8 @@ impl Placement {
             check_even(name, partitions, live)?;
         }
         for (pool, is_internal) in [("the internal topics", true), ("users' topics", false)] {
-            let topics = self.topics.iter().filter(|(name, _)| name.starts_with("__") == is_internal);
+            let topics =
+                self.topics.iter().filter(|(name, _)| name.starts_with("__") == is_internal);
             let partitions: Vec<Partition> = topics.flat_map(|(_, all)| all.clone()).collect();
             check_even(pool, &partitions, live)?;
         }

@@ -11,12 +11,12 @@ use kafka_protocol::messages::MetadataResponse;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
+use crate::applications::create_topic;
 use crate::client::{Connection, with_timeout};
 use crate::disk::HostDisk;
 use crate::history::{Kind, Op};
 use crate::probe::Probe;
 use crate::random::Random;
-use crate::scenario::brokers::create_topic;
 use crate::scenario::replicas;
 use crate::workload::{Workload, final_read};
 
@@ -60,7 +60,7 @@ impl Clients {
             });
         }
         // Bootstraps at the brokers round-robin, so that some client starts in each phase of a failover.
-        for (number, bootstrap) in workload.nodes.iter().cycle().enumerate() {
+        for (number, bootstrap) in workload.nodes().iter().cycle().enumerate() {
             if workload.is_finishing() {
                 break;
             }
@@ -109,7 +109,7 @@ impl Clients {
                     };
                     let isr: Vec<i32> = view.isr_nodes.iter().map(|id| id.0).collect();
                     let (node, leader) = (*node, view.leader_id.0);
-                    in_sync += i32::from(leader > 0 && isr.len() == workload.nodes.len());
+                    in_sync += i32::from(leader > 0 && isr.len() == workload.nodes().len());
                     let (topic, log_ends) = (workload.topic.to_string(), log_ends.clone());
                     let op = Op::Isr { topic, partition, node, leader, isr, log_ends };
                     workload.history.record("observer", Kind::Ok, op);
@@ -124,7 +124,7 @@ impl Clients {
 
     async fn metadata(&self) -> Vec<(i32, MetadataResponse)> {
         let mut responses = Vec::new();
-        for node in self.workload.nodes.iter() {
+        for node in self.workload.nodes().iter() {
             let request = async {
                 let mut connection =
                     Connection::open(&Workload::host(*node), SAMPLE_TIMEOUT).await?;

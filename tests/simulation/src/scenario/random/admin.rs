@@ -19,6 +19,7 @@ use ottla_balancer::admin::{Request, Response, TAG};
 use ottla_protocol::ErrorCode;
 use uuid::Uuid;
 
+use super::applications;
 use super::ledger::announces_loss;
 use super::world::World;
 use crate::client::{Connection, Target, text};
@@ -197,6 +198,7 @@ pub(super) async fn elect(
     view: &PartitionView,
     election: Election,
 ) -> io::Result<(ErrorCode, String)> {
+    let events = world.history.len();
     let (code, message) = request_election(world, view, election).await?;
     let is_refused = matches!(
         code,
@@ -212,6 +214,9 @@ pub(super) async fn elect(
         if let Some(partition) = &partition {
             let last_value = if is_over { world.next_value() } else { u64::MAX };
             partition.ledger.borrow_mut().accept_loss(&message, last_value);
+        }
+        if world.setup.topics.iter().all(|spec| spec.name != view.topic) {
+            applications::end_history(world, events);
         }
         if let Some(topic) = world.mirror_topic(&view.topic) {
             topic.accept_loss(is_over);

@@ -113,6 +113,7 @@ fn supervise(world: &World, sim: &mut Sim<'_>, machine: &Machine) {
         }
         Process::Down if !world.has_fault(id, FaultKind::keeps_down) => {
             world.note(format!("n{id} starts"));
+            world.history.started(id, world.setup.brokers.unsigned_abs() as usize);
             world.changed_at.set(now());
             machine.had_disk_fault.set(false);
             set_up_disk(world, machine);

@@ -18,6 +18,7 @@ use super::mirroring::source;
 use super::setup::Setup;
 use super::tables::SNAPSHOT_RETENTION;
 use super::world::{World, now, sleep};
+use crate::applications::Applications;
 use crate::clock::{HostClock, PausableClock, Timers, WallSkew};
 use crate::disk::{HostDisk, UnsyncedBlocks};
 use crate::firewall::Firewall;
@@ -33,6 +34,7 @@ const SETTINGS: &str = "
     log.retention.check.interval.ms=1100 log.initial.task.delay.ms=500 log.retention.ms=-1
     log.cleaner.backoff.ms=1500 log.cleaner.dedupe.buffer.size=2097152 log.index.interval.bytes=512
     log.message.timestamp.after.max.ms=9223372036854775807 producer.id.expiration.ms=2147483647
+    offsets.retention.minutes=2147483647 transactional.id.expiration.ms=2147483647
     transaction.state.log.num.partitions=1 transaction.state.log.min.isr=1
     transaction.abort.timed.out.transaction.cleanup.interval.ms=1000";
 const TIERED_SETTINGS: &str = "
@@ -177,6 +179,7 @@ fn options(world: &World, machine: &Machine) -> Result<BrokerOptions, Box<dyn Er
         let skips_uploaded = machine.seed.is_multiple_of(2);
         settings.push(format!("follower.fetch.last.tiered.offset.enable={skips_uploaded}"));
     }
+    settings.extend(setup.applications.into_iter().flat_map(Applications::settings));
     if world.mirror.is_some() {
         settings.push(format!("ottla.mirror.config.dir={}", source::config_dir().display()));
     }

@@ -9,7 +9,9 @@ use std::fmt;
 use super::actions::Action;
 use super::faults::FaultKind;
 use super::mirroring::actions::MirrorAction;
+use crate::applications::Applications;
 use crate::random::Random;
+use crate::workload::Replays;
 
 /// With an internal topic, may-stop can still name every topic.
 const TOPICS: usize = 4;
@@ -68,6 +70,7 @@ pub(super) struct Setup {
     pub mirror_actions: Vec<MirrorAction>,
     /// `ottla.iceberg.lag.ms`, in a run with tables.
     pub table_lag: Option<u64>,
+    pub applications: Option<Applications>,
 }
 
 fn one_of<T: Copy>(random: &mut Random, values: &[T]) -> T {
@@ -101,6 +104,7 @@ impl Setup {
             events: draw_events(random),
             mirror_actions: Vec::new(),
             table_lag: None,
+            applications: None,
         }
     }
 
@@ -129,6 +133,29 @@ impl Setup {
         for event in actions.into_iter().map(Event::Action).chain(faults.map(Event::Fault)) {
             let weight = scale * one_of(random, &[0_usize, 1, 1, 2]);
             self.events.extend((0..weight).map(|_| event));
+        }
+    }
+
+    /// Their topics take the place of all initial ones but the first.
+    pub(super) fn add_applications(&mut self, random: &mut Random) {
+        let kinds = random.between(1..8);
+        self.applications = Some(Applications {
+            replicas: self.brokers.min(3),
+            groups: kinds & 1 != 0,
+            transactions: kinds & 2 != 0,
+            share_group: kinds & 4 != 0,
+            multi_topic_share: false,
+            tiered_storage: false,
+            deletes_old_records: false,
+            replays: if self.replays { Replays::Sometimes } else { Replays::Never },
+            pause_millis: (600, 2_000),
+        });
+        self.initial_topics = 1;
+        // Only an unclean election may lose their records, so no disk with a sole replica is destroyed.
+        if self.brokers < 3 {
+            self.events.retain(|event| !matches!(event, Event::Fault(kind) if kind.destroys()));
+        } else if self.has_fault(FaultKind::destroys) {
+            self.events.retain(|event| *event != Event::Action(Action::ChangeFactor));
         }
     }
 
@@ -171,6 +198,7 @@ impl Setup {
         let has = |kind| self.topics.iter().any(|topic| topic.kind == kind);
         // A repair may need the backup.
         has(TopicKind::Tiered)
+            || self.applications.is_some_and(|applications| applications.tiered_storage)
             || has(TopicKind::Compacted) && self.has_fault(|kind| kind == FaultKind::BitRot)
     }
 }
@@ -261,6 +289,7 @@ impl fmt::Display for Setup {
              gap.ms={gap_max} focus={focus_percent}%"
         )?;
         self.topics.iter().try_for_each(|topic| writeln!(f, "    {topic:?}"))?;
+        self.applications.iter().try_for_each(|all| writeln!(f, "    {all:?}"))?;
         let mut weights = BTreeMap::<String, u32>::new();
         for event in &self.events {
             let name = match event {

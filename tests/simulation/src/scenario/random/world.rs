@@ -9,6 +9,7 @@ use std::time::Duration;
 use ottla_balancer::{Report, Severity};
 
 use super::admin::{PartitionView, View};
+use super::applications::Running;
 use super::corruption::Corruption;
 use super::faults::{ActiveFault, FaultKind};
 use super::machine::{Machine, Process};
@@ -36,6 +37,7 @@ pub(super) struct World {
     pub bucket: Bucket,
     pub topics: Vec<Topic>,
     pub mirror: Option<Mirror>,
+    pub applications: RefCell<Running>,
     pub table_reader: RefCell<Reader>,
     pub faults: RefCell<Vec<ActiveFault>>,
     /// Metadata replicas whose disks were destroyed.
@@ -94,6 +96,7 @@ impl World {
             setup,
             history,
             random: RefCell::new(random),
+            applications: RefCell::default(),
             table_reader: RefCell::default(),
             faults: RefCell::default(),
             destroyed_voters: RefCell::default(),
