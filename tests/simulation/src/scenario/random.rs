@@ -24,11 +24,14 @@ mod maintenance;
 mod metadata_loss;
 mod mirroring;
 mod moves;
+mod old_copies;
 mod operator;
 mod setup;
+mod stale_election;
 mod tables;
 mod topics;
 mod truth;
+mod vanished_objects;
 mod world;
 
 use std::rc::Rc;
@@ -58,13 +61,22 @@ const RUN_TIMEOUT: u64 = 900_000;
 pub fn run(plan: &RunOptions) -> (Outcome, String) {
     let mut random = Random::new(plan.seed);
     let mut setup = Setup::draw(&mut random);
-    // A run with a mirror takes twice as long.
-    if plan.seed % 8 == 3 {
-        setup.add_mirror(&mut random);
-    } else if plan.seed % 16 == 7 {
-        setup.add_tables(&mut random);
-    } else if plan.seed % 8 == 1 {
-        setup.add_applications(&mut random);
+    // Each class of seeds adds something, so that a new class changes no other seed's run.
+    match plan.seed % 16 {
+        0 => setup.add_controllers(&mut random),
+        1 => setup.add_applications(&mut random),
+        9 => {
+            setup.add_controllers(&mut random);
+            setup.add_applications(&mut random);
+        }
+        2 | 10 => setup.add_defaults_and_old_copy(),
+        // A run with a mirror takes twice as long.
+        3 | 11 => setup.add_mirror(&mut random),
+        4 => setup.add_restore_of_all_disks(),
+        5 => setup.add_stale_elections(&mut random),
+        7 => setup.add_tables(&mut random),
+        12 => setup.add_vanished_objects(),
+        _ => {}
     }
     simulate(plan, setup, random, None)
 }
@@ -171,6 +183,9 @@ async fn run_phases(world: &Rc<World>, commit_case: Option<u64>) {
             clients::check_final_state(world).await;
         }
         if has_corruption && accepted_loss::run(world).await.is_some() && recover(world).await {
+            clients::check_final_state(world).await;
+        }
+        if old_copies::run(world).await.is_some() && recover(world).await {
             clients::check_final_state(world).await;
         }
         if world.one_in(3) && metadata_loss::run(world).await.is_some() && recover(world).await {

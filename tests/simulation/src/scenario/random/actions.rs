@@ -13,7 +13,7 @@ use ottla_protocol::ErrorCode;
 use super::admin::{self, Election, PartitionView, TIMEOUT};
 use super::faults::{self, FaultKind};
 use super::world::{ADDED_BROKERS_MAX, World};
-use super::{clients, maintenance, moves, tables, topics, truth};
+use super::{clients, maintenance, moves, stale_election, tables, topics, truth};
 use crate::churn::voters;
 use crate::client::text;
 
@@ -47,6 +47,9 @@ pub(super) enum Action {
     /// Only runs with tables draw these two.
     SwitchTable,
     RepartitionTable,
+    /// These two have their own classes of seeds.
+    ChangeDefaults,
+    ElectStale,
 }
 
 impl Action {
@@ -132,6 +135,8 @@ async fn try_run(world: &Rc<World>, action: Action) -> io::Result<()> {
         }
         Action::Compact => maintenance::compact(world).await?,
         Action::FinalizeUpgrade => maintenance::finalize_upgrade(world).await?,
+        Action::ChangeDefaults => maintenance::change_defaults(world, &partition().await?).await?,
+        Action::ElectStale => stale_election::run(world).await?,
         Action::SwitchTable => tables::switch(world).await?,
         Action::RepartitionTable => tables::repartition(world).await?,
         Action::StopIfAllowed => {

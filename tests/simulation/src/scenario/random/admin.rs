@@ -33,6 +33,7 @@ const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug, Default)]
 pub(super) struct View {
     pub unfenced: Vec<i32>,
+    pub controller: i32,
     pub partitions: Vec<PartitionView>,
 }
 
@@ -91,10 +92,26 @@ pub(super) async fn connect(world: &World) -> io::Result<Connection> {
     connect_to(node.ok_or(ErrorKind::HostUnreachable)?).await
 }
 
+/// Kafka's admin clients change topics only through the controller that Metadata names among its brokers. With
+/// combined nodes any broker is asked, so that forwarding is tested too.
+pub(super) async fn connect_as_admin(world: &World) -> io::Result<Connection> {
+    let mut connection = connect(world).await?;
+    if !world.setup.has_dedicated_controllers {
+        return Ok(connection);
+    }
+    let View { unfenced, controller, .. } = view(&mut connection).await?;
+    if !unfenced.contains(&controller) {
+        let message = format!("Metadata names controller {controller}, and brokers {unfenced:?}");
+        world.note(&message);
+        return Err(Error::other(message));
+    }
+    connect_to(controller).await
+}
+
 pub(super) async fn view(connection: &mut Connection) -> io::Result<View> {
     let request = MetadataRequest::default().with_topics(None);
     let response = connection.call(12, &request, SHORT_TIMEOUT).await?;
-    let mut view = View::default();
+    let mut view = View { controller: response.controller_id.0, ..View::default() };
     view.unfenced.extend(response.brokers.iter().map(|broker| broker.node_id.0));
     view.unfenced.sort_unstable();
     for topic in &response.topics {

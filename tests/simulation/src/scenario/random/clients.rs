@@ -16,7 +16,7 @@ use super::ledger::Transaction;
 use super::setup::TopicKind;
 use super::topics::Partition;
 use super::world::{World, now, sleep, wait_until};
-use super::{copies, truth};
+use super::{copies, truth, vanished_objects};
 use crate::client::{self, Connection, Isolation, Producer};
 use crate::transactions::{
     CoordinatorType, Protocol, RequestError, TransactionResult, TransactionalProducer,
@@ -115,10 +115,22 @@ impl Client {
         let (world, began, last) = (&self.world, now(), self.partition.last_offset.get());
         if self.is_probed() {
             self.read(connection, Isolation::ReadUncommitted, last).await?;
+            self.read_old_records(connection).await?;
             self.partition.read_at.set(began);
         } else if world.one_in(4) && !world.quiet.get() {
             let from = world.below(last.unsigned_abs()).cast_signed();
             self.read(connection, Isolation::ReadCommitted, from).await?;
+        }
+        Ok(())
+    }
+
+    async fn read_old_records(&self, via: &mut Connection) -> io::Result<()> {
+        if self.world.probes_old_records.get() {
+            for from in vanished_objects::offsets(&self.world, &self.partition) {
+                if from >= via.earliest(self.partition.target()).await? {
+                    self.read(via, Isolation::ReadUncommitted, from).await?;
+                }
+            }
         }
         Ok(())
     }
@@ -197,6 +209,7 @@ async fn run_transaction_session(world: &World, first: &Partition) -> Result<(),
             let batch = client::encode_transactional_batch(to, &[value], producer, 0)?;
             let offset = leader.produce_in_transaction(identity, to, batch).await?;
             partition.ledger.borrow_mut().acknowledge(value, offset, now());
+            partition.transaction_at.set(now());
             written.push((partition, value));
         }
         let set_state = |state| {
@@ -204,7 +217,7 @@ async fn run_transaction_session(world: &World, first: &Partition) -> Result<(),
                 partition.ledger.borrow_mut().set_transaction(*value, state);
             }
         };
-        sleep(world.below(300)).await;
+        sleep(world.below(world.setup.transaction_millis)).await;
         if world.one_in(3) {
             producer = coordinator.end_transaction(identity, TransactionResult::Abort).await?;
         } else {
@@ -239,6 +252,9 @@ pub(super) async fn probe_these(
 /// Ends the remaining disk faults. Every partition must then take writes, and its log pass the safety checks.
 pub(super) async fn check_final_state(world: &World) {
     faults::end(world, |fault| fault.kind != FaultKind::LoseBroker);
+    if let Err(error) = vanished_objects::put_back(world, None).await {
+        world.fail("run", format!("putting an object back failed: {error}"));
+    }
     let stuck = probe(world, PROGRESS_TIMEOUT).await;
     for partition in world.partitions() {
         if stuck.iter().any(|one| one.name == partition.name) {

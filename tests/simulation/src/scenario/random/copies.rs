@@ -35,7 +35,7 @@ pub(super) fn fork(machine: &Machine) -> SimFileSystem {
     fork
 }
 
-fn read_from(disk: &SimFileSystem, path: &Path) -> Option<Bytes> {
+pub(super) fn read_from(disk: &SimFileSystem, path: &Path) -> Option<Bytes> {
     let file = disk.open(path, OpenMode::Read).ok()?;
     file.read_bytes_at(0, usize::try_from(file.len().ok()?).ok()?).ok()
 }

@@ -6,7 +6,7 @@
 use std::fmt;
 
 use super::world::{World, now, sleep};
-use super::{admin, corruption};
+use super::{admin, corruption, vanished_objects};
 use crate::churn::voters::{self, Voter};
 
 /// The duration of a fault that only the operator ends.
@@ -58,6 +58,8 @@ pub(super) enum FaultKind {
     StoreCorruptsReads,
     /// The victim's requests to the store wait until the fault ends.
     StorePause,
+    /// An uploaded segment is deleted, until the operator puts it back.
+    VanishedObject,
 }
 
 impl FaultKind {
@@ -173,7 +175,7 @@ impl fmt::Display for ActiveFault {
 
 /// Starts a fault with the next tick.
 pub(super) fn start(world: &World, kind: FaultKind, node: i32, millis: u64) {
-    let mut others = world.members();
+    let mut others = world.nodes();
     others.retain(|other| *other != node);
     let (peer, level) = (world.pick(&others).unwrap_or(node), world.below(3) as usize);
     let fault = ActiveFault { kind, node, peer, level, millis_left: millis, is_applied: false };
@@ -196,8 +198,19 @@ pub(super) fn draw_duration(world: &World) -> u64 {
     20 + world.below(longest.unwrap_or(30_000))
 }
 
+/// A dedicated controller keeps its disk, because the operator does not add voters.
+fn pick_victim(world: &World, kind: FaultKind) -> i32 {
+    let mut controllers = world.nodes();
+    controllers.retain(|id| !world.machine(*id).is_broker && !kind.destroys());
+    let hits_controller = !controllers.is_empty() && world.one_in(3);
+    hits_controller
+        .then(|| world.pick(&controllers))
+        .flatten()
+        .unwrap_or_else(|| world.pick_broker())
+}
+
 pub(super) async fn inject(world: &World, kind: FaultKind) {
-    let (node, millis) = (world.pick_broker(), draw_duration(world));
+    let (node, millis) = (pick_victim(world, kind), draw_duration(world));
     match kind {
         _ if world.is_lost(node) => {}
         FaultKind::ReplaceSecondDisk if world.setup.log_dirs.len() < 2 => {}
@@ -226,7 +239,7 @@ pub(super) async fn inject(world: &World, kind: FaultKind) {
             }
         }
         FaultKind::Kill | FaultKind::PowerLoss | FaultKind::CleanStop if world.one_in(12) => {
-            for node in world.members() {
+            for node in world.nodes() {
                 start(world, kind, node, 20 + world.below(1_500));
             }
         }
@@ -234,6 +247,9 @@ pub(super) async fn inject(world: &World, kind: FaultKind) {
             let hours = world.pick(&[-2, -1, 1, 2, 24]).unwrap_or(0);
             world.machine(node).skew.jump(hours * 3_600_000 + 17);
             world.note(format!("fault: the clock of n{node} jumps by {hours} h"));
+        }
+        FaultKind::VanishedObject => {
+            vanished_objects::inject(world).await;
         }
         FaultKind::BitRot => {
             corruption::inject(world).await;

@@ -112,6 +112,11 @@ impl Ledger {
         }
     }
 
+    /// Accepts that the log has gone back to this offset, and lost the later values up to `last_value`.
+    pub(super) fn roll_back(&mut self, offset: i64, last_value: u64) {
+        self.accepted_losses.push((offset, last_value));
+    }
+
     fn is_excused(&self, value: u64, offset: i64) -> bool {
         self.is_trimmed(offset) || self.may_be_lost(value, offset)
     }

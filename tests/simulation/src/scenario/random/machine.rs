@@ -17,7 +17,7 @@ use super::faults::FaultKind;
 use super::mirroring::source;
 use super::setup::Setup;
 use super::tables::SNAPSHOT_RETENTION;
-use super::world::{World, now, sleep};
+use super::world::{ADDED_BROKERS_MAX, World, now, sleep};
 use crate::applications::Applications;
 use crate::clock::{HostClock, PausableClock, Timers, WallSkew};
 use crate::disk::{HostDisk, UnsyncedBlocks};
@@ -27,8 +27,7 @@ use crate::random::Random;
 
 /// Short waits keep a run short. Clocks jump by hours, so nothing may expire by the wall clock.
 const SETTINGS: &str = "
-    listeners=PLAINTEXT://0.0.0.0:9092,CONTROLLER://0.0.0.0:9093
-    process.roles=broker,controller controller.listener.names=CONTROLLER ottla.http.listener=
+    controller.listener.names=CONTROLLER ottla.http.listener=
     broker.session.timeout.ms=3000 ottla.balance.interval.ms=500
     log.flush.offset.checkpoint.interval.ms=2300 log.flush.start.offset.checkpoint.interval.ms=2900
     log.retention.check.interval.ms=1100 log.initial.task.delay.ms=500 log.retention.ms=-1
@@ -57,6 +56,8 @@ pub(super) enum Process {
 
 pub(super) struct Machine {
     pub id: i32,
+    /// Otherwise it is a dedicated controller.
+    pub is_broker: bool,
     pub disk: HostDisk,
     pub skew: WallSkew,
     /// Has an effect only in a run with tables.
@@ -85,13 +86,15 @@ impl Machine {
             if random.one_in(2) { UnsyncedBlocks::AnySubset } else { UnsyncedBlocks::AllOrNothing };
         let disk = HostDisk::new(random, unsynced);
         disk.set_flush_poll_millis(TICK);
+        let is_broker = id <= setup.brokers + 2 * ADDED_BROKERS_MAX;
         Self {
             id,
+            is_broker,
             disk,
             skew: WallSkew::default(),
             timers: Timers::default(),
             firewall: Firewall::default(),
-            joined: Cell::new(id <= setup.brokers),
+            joined: Cell::new(id <= setup.brokers || !is_broker),
             process: Cell::new(Process::Down),
             had_disk_fault: Cell::default(),
             had_failed_sync: Cell::default(),
@@ -149,16 +152,35 @@ async fn run_broker(world: &World, machine: &Machine, options: BrokerOptions) {
 
 /// As the manual asks, the list follows the cluster's growth, and a broker that joins does not list itself.
 fn bootstrap_servers(world: &World, id: i32) -> String {
-    let mut nodes = world.members();
-    nodes.retain(|node| *node <= world.setup.voters || (world.formed.get() && *node != id));
+    let mut nodes = world.nodes();
+    nodes.retain(|node| match world.setup.has_dedicated_controllers {
+        true => !world.machine(*node).is_broker,
+        false => *node <= world.setup.voters || (world.formed.get() && *node != id),
+    });
     nodes.iter().map(|node| format!("n{node}:9093")).collect::<Vec<_>>().join(",")
+}
+
+fn role_settings(setup: &Setup, machine: &Machine) -> [String; 3] {
+    let listeners = |host: &str| match machine.is_broker {
+        true => format!("PLAINTEXT://{host}:9092,CONTROLLER://{host}:9093"),
+        false => format!("CONTROLLER://{host}:9093"),
+    };
+    let roles = match (machine.is_broker, setup.has_dedicated_controllers) {
+        (true, false) => "broker,controller",
+        (true, true) => "broker",
+        (false, _) => "controller",
+    };
+    [
+        format!("process.roles={roles}"),
+        format!("listeners={}", listeners("0.0.0.0")),
+        format!("advertised.listeners={}", listeners(&format!("n{}", machine.id))),
+    ]
 }
 
 fn options(world: &World, machine: &Machine) -> Result<BrokerOptions, Box<dyn Error>> {
     let (id, setup) = (machine.id, &world.setup);
     let mut settings = vec![
         format!("node.id={id}"),
-        format!("advertised.listeners=PLAINTEXT://n{id}:9092,CONTROLLER://n{id}:9093"),
         format!("controller.quorum.bootstrap.servers={}", bootstrap_servers(world, id)),
         format!("log.dirs={}", setup.log_dirs.join(",")),
         format!("ottla.balance={}", setup.balance),
@@ -173,6 +195,7 @@ fn options(world: &World, machine: &Machine) -> Result<BrokerOptions, Box<dyn Er
         ),
         format!("num.replica.fetchers={}", 1 + machine.seed % 2),
     ];
+    settings.extend(role_settings(setup, machine));
     settings.extend(SETTINGS.split_whitespace().map(str::to_owned));
     if setup.has_tiered_storage() {
         settings.extend(TIERED_SETTINGS.split_whitespace().map(str::to_owned));

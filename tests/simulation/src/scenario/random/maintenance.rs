@@ -1,4 +1,4 @@
-//! The operator actions that compact a partition now and finalize an upgrade.
+//! The operator actions that compact a partition now, change defaults and finalize an upgrade.
 //!
 //! The ledger and the comparison of replicas find a compaction that removed too much.
 
@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind};
 
 use ottla_balancer::admin::{Compaction, Request, Response};
 
+use super::admin::PartitionView;
 use super::setup::TopicKind;
 use super::world::World;
 use super::{actions, admin};
@@ -24,6 +25,22 @@ pub(super) async fn compact(world: &World) -> io::Result<()> {
         actions::send(world, &Request::Compact(Compaction { id, broker, topic, ends })).await?;
     }
     Ok(())
+}
+
+/// Overrides a config of a topic, and then sets a default of all brokers that may contradict it.
+pub(super) async fn change_defaults(world: &World, view: &PartitionView) -> io::Result<()> {
+    // Both exceed the age of every record, so nothing expires.
+    const SHORT: &str = "3000000000000";
+    const LONG: &str = "4000000000000";
+    let Some(partition) = world.partition(view) else { return Ok(()) };
+    let (of_topic, key, conflicting, harmless) = match partition.spec.kind {
+        TopicKind::Tiered => (("local.retention.ms", LONG), "log.retention.ms", SHORT, "-1"),
+        _ => (("max.compaction.lag.ms", SHORT), "log.cleaner.min.compaction.lag.ms", LONG, "0"),
+    };
+    // This is refused while the default conflicts.
+    let is_refused = admin::set_configs(world, Some(&view.topic), &[of_topic]).await.is_err();
+    let value = if is_refused && world.one_in(3) { harmless } else { conflicting };
+    admin::set_configs(world, None, &[(key, value)]).await
 }
 
 /// A simulated cluster starts finalized, and no fault may undo that.

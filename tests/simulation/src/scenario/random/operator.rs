@@ -15,10 +15,10 @@ use ottla_storage::fs::FileSystem as _;
 use super::actions::{self, Action, UNTHROTTLED};
 use super::admin::{self, Election, PartitionView};
 use super::faults::{self, FaultKind};
-use super::moves;
 use super::setup::Event;
 use super::truth::{DETECTION_MILLIS, is_failure, is_healthy, summarize};
 use super::world::{World, now, sleep};
+use super::{moves, old_copies, vanished_objects};
 
 /// A move counts as stalled after 30 s, and its cancellation may be followed by a removal.
 const TIMEOUT: u64 = 90_000;
@@ -77,7 +77,7 @@ pub(super) async fn restore_health(world: &World) -> bool {
             summary = latest;
         }
         let Some(report) = report else {
-            world.members().into_iter().for_each(|node| operator.repair(node));
+            world.nodes().into_iter().for_each(|node| operator.repair(node));
             continue;
         };
         operator.follow_all(&report).await;
@@ -131,6 +131,16 @@ impl Operator<'_> {
                 faults::end(world, |one| one.node == node && one.kind == FaultKind::FullDisk);
             }
             ("records_set_aside", Some(node)) => delete_stray_logs(world, node)?,
+            ("outdated_disk", Some(node)) => {
+                old_copies::follow_advice(world, node, &risk.advice).await?
+            }
+            ("task_failing", _) if risk.task.as_deref() == Some("remote_read") => {
+                vanished_objects::put_back(world, risk.topic.as_deref()).await?;
+            }
+            ("task_failing", _) if risk.task.as_deref() == Some("store_check") => {
+                self.follow_command(risk, command).await?;
+                old_copies::give_up_uploads_of_sole_replicas(world, risk.topic.as_deref()).await?;
+            }
             ("move_stalled", _) => cancel_stalled_moves(world, report).await?,
             ("offline", _) => self.elect(risk.topic.as_deref()).await?,
             ("balancing_blocked", _) if unfinished(report).is_some() => {
@@ -241,7 +251,7 @@ fn may_have_lost_replica(world: &World, view: &PartitionView) -> bool {
 
 fn named_brokers(world: &World, advice: &str) -> Vec<i32> {
     let numbers = advice.split([' ', ',']).filter_map(|word| word.parse().ok());
-    numbers.filter(|id| world.members().contains(id)).collect()
+    numbers.filter(|id| world.nodes().contains(id)).collect()
 }
 
 async fn end_maintenance(world: &World, report: &Report) -> Option<Response> {

@@ -9,6 +9,7 @@ use std::fmt;
 use super::actions::Action;
 use super::faults::FaultKind;
 use super::mirroring::actions::MirrorAction;
+use super::old_copies::OldCopies;
 use crate::applications::Applications;
 use crate::random::Random;
 use crate::workload::Replays;
@@ -47,6 +48,8 @@ pub(super) struct TopicSpec {
 pub(super) struct Setup {
     pub brokers: i32,
     pub voters: i32,
+    /// The voters are nodes of their own, whose ids follow those of all possible brokers.
+    pub has_dedicated_controllers: bool,
     /// 0 means that brokers have no rack.
     pub racks: i32,
     pub log_dirs: &'static [&'static str],
@@ -71,6 +74,9 @@ pub(super) struct Setup {
     /// `ottla.iceberg.lag.ms`, in a run with tables.
     pub table_lag: Option<u64>,
     pub applications: Option<Applications>,
+    /// The longest time for which a transaction stays open.
+    pub transaction_millis: u64,
+    pub old_copies: Option<OldCopies>,
 }
 
 fn one_of<T: Copy>(random: &mut Random, values: &[T]) -> T {
@@ -105,6 +111,9 @@ impl Setup {
             mirror_actions: Vec::new(),
             table_lag: None,
             applications: None,
+            has_dedicated_controllers: false,
+            transaction_millis: 300,
+            old_copies: None,
         }
     }
 
@@ -157,6 +166,55 @@ impl Setup {
         } else if self.has_fault(FaultKind::destroys) {
             self.events.retain(|event| *event != Event::Action(Action::ChangeFactor));
         }
+    }
+
+    pub(super) fn add_controllers(&mut self, random: &mut Random) {
+        self.has_dedicated_controllers = true;
+        self.voters = one_of(random, &[1, 3, 3]);
+    }
+
+    /// Adds events that together make up about a quarter of all.
+    fn add_events(&mut self, events: &[Event]) {
+        let count = events.len() + self.events.len() / 3;
+        self.events.extend(events.iter().cycle().take(count));
+    }
+
+    /// A conflict with a default shows only when a broker opens the topic again.
+    pub(super) fn add_defaults_and_old_copy(&mut self) {
+        let change = Event::Action(Action::ChangeDefaults);
+        self.add_events(&[change, Event::Fault(FaultKind::Kill), change]);
+        self.old_copies = Some(OldCopies::OneBroker);
+    }
+
+    fn add_busy_tiered_topic(&mut self) {
+        let topic = &mut self.topics[0];
+        (topic.kind, topic.segment_bytes) = (TopicKind::Tiered, 3_000);
+        (topic.partitions, topic.pause_max) = (topic.partitions.min(2), Some(150));
+        self.initial_topics = self.initial_topics.min(2);
+    }
+
+    pub(super) fn add_vanished_objects(&mut self) {
+        self.add_busy_tiered_topic();
+        self.add_events(&[Event::Fault(FaultKind::VanishedObject)]);
+    }
+
+    /// The store does not go back with the disks.
+    pub(super) fn add_restore_of_all_disks(&mut self) {
+        self.add_busy_tiered_topic();
+        self.old_copies = Some(OldCopies::AllNodes);
+    }
+
+    /// Long transactions, and controllers that keep their majority while most brokers are down.
+    pub(super) fn add_stale_elections(&mut self, random: &mut Random) {
+        self.add_controllers(random);
+        self.brokers = self.brokers.clamp(3, 5);
+        let topic = &mut self.topics[0];
+        (topic.kind, topic.page_cache, topic.replicas) = (TopicKind::Transactional, false, 3);
+        self.initial_topics = self.initial_topics.min(2);
+        // The longest exceed the transaction timeout.
+        self.transaction_millis = one_of(random, &[300, 1_500, 5_000]);
+        self.events.retain(|event| *event != Event::Fault(FaultKind::BitRot));
+        self.add_events(&[Event::Action(Action::ElectStale)]);
     }
 
     /// Three brokers, no events, and one table whose topic is written only by probes.
@@ -289,6 +347,9 @@ impl fmt::Display for Setup {
              gap.ms={gap_max} focus={focus_percent}%"
         )?;
         self.topics.iter().try_for_each(|topic| writeln!(f, "    {topic:?}"))?;
+        if self.has_dedicated_controllers {
+            writeln!(f, "    the voters are dedicated controllers")?;
+        }
         self.applications.iter().try_for_each(|all| writeln!(f, "    {all:?}"))?;
         let mut weights = BTreeMap::<String, u32>::new();
         for event in &self.events {

@@ -48,6 +48,8 @@ pub(super) struct Partition {
     /// When the last successful read of that batch began.
     pub read_at: Cell<u64>,
     pub last_error: RefCell<String>,
+    /// When a transaction last wrote to it.
+    pub transaction_at: Cell<u64>,
 }
 
 impl Partition {
@@ -86,6 +88,7 @@ pub(super) fn start_clients(world: &Rc<World>, view: &View) {
                 last_offset: Cell::default(),
                 read_at: Cell::default(),
                 last_error: RefCell::default(),
+                transaction_at: Cell::default(),
             });
             topic.id.set(Some(found.topic_id));
             topic.partitions.borrow_mut().push(Rc::clone(&partition));
@@ -99,7 +102,7 @@ pub(super) fn start_clients(world: &Rc<World>, view: &View) {
 
 pub(super) async fn create(world: &Rc<World>, index: usize) -> io::Result<()> {
     let spec = &world.setup.topics[index];
-    let mut connection = admin::connect(world).await?;
+    let mut connection = admin::connect_as_admin(world).await?;
     connection.request_timeout = Some(TIMEOUT);
     let before = admin::view(&mut connection).await?;
     let size = (spec.partitions, i16::try_from(spec.replicas).unwrap_or(1));
@@ -139,7 +142,7 @@ pub(super) async fn grow(world: &Rc<World>, view: &PartitionView) -> io::Result<
         .with_assignments(None);
     let request =
         CreatePartitionsRequest::default().with_topics(vec![topic]).with_timeout_ms(3_000);
-    let mut connection = admin::connect(world).await?;
+    let mut connection = admin::connect_as_admin(world).await?;
     let response = connection.call(2, &request, TIMEOUT).await?;
     let code = response.results.first().map(|one| ErrorCode::from_code(one.error_code));
     world.note(format!("grow {}: {code:?}", view.topic));
@@ -149,7 +152,7 @@ pub(super) async fn grow(world: &Rc<World>, view: &PartitionView) -> io::Result<
 
 /// Deletes a topic, and usually creates it again at once. The last topic is always recreated.
 pub(super) async fn delete(world: &Rc<World>, view: &PartitionView) -> io::Result<()> {
-    let mut connection = admin::connect(world).await?;
+    let mut connection = admin::connect_as_admin(world).await?;
     let Some(index) = world.setup.topics.iter().position(|one| one.name == view.topic) else {
         return Ok(());
     };

@@ -13,10 +13,12 @@ use super::hosts::SHUTDOWN_TIMEOUT;
 use super::machine::Process;
 use super::topics::{self, Partition};
 use super::world::{World, now, sleep, wait_until};
-use super::{admin, moves};
+use super::{admin, moves, vanished_objects};
 
 /// How long a partition may take no writes or serve no reads before health must say so.
 pub(super) const DETECTION_MILLIS: u64 = 10_000;
+/// A broker retries a missing object for this long, because a store may show it late.
+const OBJECT_RETRY_MILLIS: u64 = 30_000;
 /// The time for a client to find that a partition has recovered: a request timeout and a few retries.
 const CLIENT_RETRY_MILLIS: u64 = 4_000;
 
@@ -110,7 +112,14 @@ async fn wait_for_shutdowns(world: &World) {
     wait_until(2 * SHUTDOWN_TIMEOUT, have_ended).await;
 }
 
-pub(super) async fn check_health(world: &Rc<World>) -> Option<()> {
+pub(super) async fn check_health(world: &Rc<World>) {
+    // May-stop does not promise these reads, which a cache on the stopped broker may have served.
+    world.probes_old_records.set(true);
+    compare_health(world).await;
+    world.probes_old_records.set(false);
+}
+
+async fn compare_health(world: &Rc<World>) -> Option<()> {
     topics::start_clients(world, &admin::refresh_view(world).await?);
     let since = now();
     let mut stuck = probe(world, DETECTION_MILLIS).await;
@@ -118,7 +127,16 @@ pub(super) async fn check_health(world: &Rc<World>) -> Option<()> {
         world.note("every partition works");
         return moves::check_ended(world).await;
     }
-    let report = admin::report(world).await?;
+    let mut report = admin::report(world).await?;
+    let is_retried = |one: &Partition, report: &Report| {
+        !vanished_objects::offsets(world, one).is_empty() && !has_error_for(report, &one.spec.name)
+    };
+    while now() < since + DETECTION_MILLIS + OBJECT_RETRY_MILLIS
+        && stuck.iter().any(|one| is_retried(one, &report))
+    {
+        stuck = probe_these(world, stuck, CLIENT_RETRY_MILLIS).await;
+        report = admin::report(world).await?;
+    }
     let names: Vec<_> = stuck.iter().map(|one| &one.name).collect();
     world.note(format!("{names:?} are unavailable; health: {}", summarize(&report)));
     stuck.retain(|one| violated_check(&report, &one.spec.name).is_some());

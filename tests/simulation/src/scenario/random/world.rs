@@ -14,9 +14,11 @@ use super::corruption::Corruption;
 use super::faults::{ActiveFault, FaultKind};
 use super::machine::{Machine, Process};
 use super::mirroring::{self, Mirror};
+use super::old_copies::OldDisk;
 use super::setup::Setup;
 use super::tables::reader::Reader;
 use super::topics::{Partition, Topic};
+use super::vanished_objects::VanishedObject;
 use crate::check::{Counts, Violation};
 use crate::churn::voters::Voter;
 use crate::history::{History, Op};
@@ -42,6 +44,7 @@ pub(super) struct World {
     pub faults: RefCell<Vec<ActiveFault>>,
     /// Metadata replicas whose disks were destroyed.
     pub destroyed_voters: RefCell<Vec<Voter>>,
+    pub vanished_objects: RefCell<Vec<VanishedObject>>,
     pub corruptions: RefCell<Vec<Corruption>>,
     /// An unclean election may have lost a coordinator's decisions, so some markers may never be written.
     pub transactions_damaged: Cell<bool>,
@@ -58,6 +61,9 @@ pub(super) struct World {
     pub changed_at: Cell<u64>,
     /// When the running probe began.
     pub probe_since: Cell<Option<u64>>,
+    /// Whether that probe also reads at the vanished objects.
+    pub probes_old_records: Cell<bool>,
+    pub old_disk: RefCell<Option<OldDisk>>,
     pub view: RefCell<View>,
     pub report: RefCell<Report>,
     pub counts: RefCell<Counts>,
@@ -86,7 +92,8 @@ pub(super) async fn wait_until(timeout: u64, condition: impl Fn() -> bool) -> bo
 
 impl World {
     pub(super) fn new(setup: Setup, history: History, mut random: Random) -> Self {
-        let ids = 1..=setup.brokers + 2 * ADDED_BROKERS_MAX;
+        let controllers = if setup.has_dedicated_controllers { setup.voters } else { 0 };
+        let ids = 1..=setup.brokers + 2 * ADDED_BROKERS_MAX + controllers;
         Self {
             machines: ids.map(|id| Machine::new(id, &setup, &mut random)).collect(),
             bucket: Bucket::new(&mut random),
@@ -100,6 +107,9 @@ impl World {
             table_reader: RefCell::default(),
             faults: RefCell::default(),
             destroyed_voters: RefCell::default(),
+            vanished_objects: RefCell::default(),
+            probes_old_records: Cell::default(),
+            old_disk: RefCell::default(),
             corruptions: RefCell::default(),
             transactions_damaged: Cell::default(),
             formed: Cell::default(),
@@ -185,13 +195,22 @@ impl World {
 
     /// The brokers that were ever started.
     pub(super) fn members(&self) -> Vec<i32> {
+        self.nodes().into_iter().filter(|id| self.machine(*id).is_broker).collect()
+    }
+
+    /// The members and the dedicated controllers.
+    pub(super) fn nodes(&self) -> Vec<i32> {
         self.machines.iter().filter(|one| one.joined.get()).map(|one| one.id).collect()
     }
 
     /// The brokers that have started and can respond.
     pub(super) fn reachable(&self) -> Vec<i32> {
         let serving = self.machines.iter().filter(|one| one.process.get() == Process::Serving);
-        serving.map(|one| one.id).filter(|id| !self.is_silent(*id)).collect()
+        serving
+            .filter(|one| one.is_broker)
+            .map(|one| one.id)
+            .filter(|id| !self.is_silent(*id))
+            .collect()
     }
 
     /// Clients do not try such a broker, so that their timeouts do not look like an outage.

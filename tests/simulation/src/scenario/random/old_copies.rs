@@ -1,0 +1,220 @@
+//! Copies the disks of stopped nodes, writes more records, and starts the nodes from their copies.
+//!
+//! It runs in a healthy cluster, because an old copy has forgotten its votes. The ledger excuses only what the
+//! manual gives up: after a restore of all nodes the later records that were not uploaded, and after that of
+//! one broker nothing, unless the operator accepts the loss.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind, IoSlice};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use ottla_storage::fs::{EntryKind, FileSystem as _, OpenMode, SimFileSystem};
+
+use super::faults::{self, FOREVER, FaultKind};
+use super::hosts::SHUTDOWN_TIMEOUT;
+use super::machine::Process;
+use super::setup::TopicKind;
+use super::truth::{DETECTION_MILLIS, is_healthy};
+use super::world::{World, now, sleep, wait_until};
+use super::{admin, clients, copies};
+
+/// Whose disks go back.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum OldCopies {
+    AllNodes,
+    OneBroker,
+}
+
+/// Every folder and file of a node's log directories, parents first. A folder has no bytes.
+type DiskCopy = Vec<(PathBuf, Option<Bytes>)>;
+/// The offset below which a copy has all records, by partition.
+type Ends = BTreeMap<String, i64>;
+
+/// A broker that runs on an old copy.
+pub(super) struct OldDisk {
+    current: DiskCopy,
+    /// Of the partitions whose only replica is there.
+    ends: Ends,
+}
+
+/// Returns `None` if no node was stopped.
+pub(super) async fn run(world: &World) -> Option<()> {
+    let result = match world.setup.old_copies? {
+        OldCopies::AllNodes => restore_all(world).await,
+        OldCopies::OneBroker => restore_one(world, pick_broker(world).await?).await,
+    };
+    if let Err(error) = result {
+        world.fail("progress-old-copy", error.to_string());
+    }
+    Some(())
+}
+
+/// A broker without which the metadata keeps its majority, if possible one with a sole replica.
+async fn pick_broker(world: &World) -> Option<i32> {
+    let (report, view) = (admin::report(world).await?, admin::refresh_view(world).await?);
+    let voters: Vec<_> = report.brokers.iter().filter(|one| one.voter).map(|one| one.id).collect();
+    let mut brokers = view.unfenced.clone();
+    brokers.retain(|id| voters.len() >= 3 || !voters.contains(id));
+    let mut with_sole = brokers.clone();
+    with_sole.retain(|id| view.partitions.iter().any(|one| one.replicas == [*id]));
+    world.pick(&with_sole).or_else(|| world.pick(&brokers))
+}
+
+async fn restore_all(world: &World) -> io::Result<()> {
+    let nodes: Vec<_> = world.nodes().into_iter().filter(|id| !world.is_lost(*id)).collect();
+    let (old, mut ends) = copy_and_continue(world, &nodes).await?;
+    for partition in world.partitions().iter().filter(|one| one.spec.kind == TopicKind::Tiered) {
+        let mut leader = clients::connect_to_leader(world, partition).await?;
+        let (_, uploaded) = leader.tier_offsets(partition.target()).await?;
+        ends.entry(partition.name.clone()).and_modify(|end| *end = uploaded.max(*end));
+    }
+    stop(world, &nodes, FaultKind::Kill).await;
+    world.note(format!("fault: all nodes go back to their copies, and must keep {ends:?}"));
+    nodes.iter().zip(&old).try_for_each(|(node, copy)| write_disk(world, *node, copy))?;
+    accept_loss(world, &ends);
+    start(world, &nodes).await;
+    Ok(())
+}
+
+async fn restore_one(world: &World, node: i32) -> io::Result<()> {
+    let (old, mut ends) = copy_and_continue(world, &[node]).await?;
+    let view = admin::refresh_view(world).await.ok_or(ErrorKind::HostUnreachable)?;
+    ends.retain(|name, _| {
+        view.partitions.iter().any(|one| one.name == *name && one.replicas == [node])
+    });
+    stop(world, &[node], FaultKind::Kill).await;
+    world.note(format!("fault: n{node} goes back to its copy, with the sole replicas {ends:?}"));
+    world.old_disk.replace(Some(OldDisk { current: read_disk(world, node)?, ends }));
+    write_disk(world, node, &old[0])?;
+    start(world, &[node]).await;
+    Ok(())
+}
+
+/// Takes a cold backup of the nodes. Afterwards the cluster takes from one record to a dozen segments.
+async fn copy_and_continue(world: &World, nodes: &[i32]) -> io::Result<(Vec<DiskCopy>, Ends)> {
+    let ends = world
+        .partitions()
+        .iter()
+        .map(|one| (one.name.clone(), one.last_offset.get() + 1))
+        .collect();
+    stop(world, nodes, FaultKind::CleanStop).await;
+    let copies = nodes.iter().map(|node| read_disk(world, *node)).collect::<io::Result<_>>()?;
+    start(world, nodes).await;
+    let deadline = now() + 3 * DETECTION_MILLIS;
+    while !admin::report(world).await.is_some_and(|report| is_healthy(&report))
+        || !clients::probe(world, DETECTION_MILLIS).await.is_empty()
+    {
+        if now() > deadline {
+            return Err(io::Error::other(format!(
+                "the cluster does not work after a restart of {nodes:?}"
+            )));
+        }
+        sleep(500).await;
+    }
+    let is_tiered = world.setup.has_tiered_storage();
+    for _ in 0..world.below(if is_tiered { 80 } else { 5 }) {
+        clients::probe(world, DETECTION_MILLIS).await;
+    }
+    // The uploads and the followers catch up.
+    sleep(1_500).await;
+    Ok((copies, ends))
+}
+
+async fn stop(world: &World, nodes: &[i32], how: FaultKind) {
+    nodes.iter().for_each(|node| faults::start(world, how, *node, FOREVER));
+    let are_down = || nodes.iter().all(|node| world.machine(*node).process.get() == Process::Down);
+    wait_until(2 * SHUTDOWN_TIMEOUT, are_down).await;
+}
+
+async fn start(world: &World, nodes: &[i32]) {
+    faults::end(world, |fault| nodes.contains(&fault.node));
+    sleep(1_000).await;
+}
+
+fn accept_loss(world: &World, ends: &Ends) {
+    for partition in world.partitions() {
+        if let Some(end) = ends.get(&partition.name) {
+            partition.ledger.borrow_mut().roll_back(*end, world.next_value());
+        }
+    }
+}
+
+/// For `outdated_disk`: either puts the current disk back, or creates the file that the advice names.
+pub(super) async fn follow_advice(world: &World, node: i32, advice: &str) -> io::Result<()> {
+    let Some(OldDisk { current, ends }) = world.old_disk.take() else {
+        world.fail("truth-outdated", format!("n{node} runs on no old copy"));
+        return Ok(());
+    };
+    let file = advice.split(' ').find(|word| word.starts_with('/')).ok_or(ErrorKind::NotFound)?;
+    stop(world, &[node], FaultKind::Kill).await;
+    if world.one_in(2) {
+        world.note(format!("n{node} gets its current disk"));
+        write_disk(world, node, &current)?;
+    } else {
+        world.note(format!("create {file} on n{node}"));
+        world.machine(node).disk.sim().open(Path::new(file), OpenMode::Create)?;
+        accept_loss(world, &ends);
+        // Health names one log directory at a time.
+        world.old_disk.replace(Some(OldDisk { current, ends }));
+    }
+    start(world, &[node]).await;
+    Ok(())
+}
+
+/// An election needs two replicas, so for a sole one the manual switches the topic's tiered storage off.
+pub(super) async fn give_up_uploads_of_sole_replicas(
+    world: &World,
+    topic: Option<&str>,
+) -> io::Result<()> {
+    let view = admin::refresh_view(world).await.unwrap_or_default();
+    let of_topic = || view.partitions.iter().filter(|one| Some(&*one.topic) == topic);
+    if of_topic().any(|one| one.replicas.len() == 1) {
+        accept_loss(world, &of_topic().map(|one| (one.name.clone(), 0)).collect());
+        let configs =
+            [("remote.storage.enable", "false"), ("remote.log.delete.on.disable", "true")];
+        admin::set_configs(world, topic, &configs).await?;
+    }
+    Ok(())
+}
+
+fn read_disk(world: &World, node: i32) -> io::Result<DiskCopy> {
+    let (disk, mut copy) = (copies::fork(world.machine(node)), DiskCopy::new());
+    world
+        .setup
+        .log_dirs
+        .iter()
+        .try_for_each(|dir| read_folder(&disk, Path::new(dir), &mut copy))?;
+    Ok(copy)
+}
+
+fn read_folder(disk: &SimFileSystem, folder: &Path, copy: &mut DiskCopy) -> io::Result<()> {
+    copy.push((folder.to_owned(), None));
+    for entry in disk.list(folder)? {
+        let path = folder.join(&entry.name);
+        match entry.kind {
+            EntryKind::Directory => read_folder(disk, &path, copy)?,
+            EntryKind::File => {
+                let bytes = copies::read_from(disk, &path).ok_or(ErrorKind::InvalidData)?;
+                copy.push((path, Some(bytes)));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn write_disk(world: &World, node: i32, copy: &DiskCopy) -> io::Result<()> {
+    let machine = world.machine(node);
+    machine.was_erased.set(true);
+    let disk = machine.disk.sim();
+    world.setup.log_dirs.iter().try_for_each(|dir| disk.remove_dir_all(Path::new(dir)))?;
+    for (path, bytes) in copy {
+        match bytes {
+            None => disk.create_dir_all(path)?,
+            Some(bytes) => {
+                disk.open(path, OpenMode::CreateNew)?.write_all_at(&[IoSlice::new(bytes)], 0)?
+            }
+        }
+    }
+    disk.sync_disk(Path::new("/"))
+}
