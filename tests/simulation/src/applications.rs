@@ -53,6 +53,21 @@ pub(crate) struct Applications {
 }
 
 impl Applications {
+    /// Only the producers and readers.
+    pub(crate) const fn new(replicas: i32) -> Self {
+        Self {
+            replicas,
+            groups: false,
+            transactions: false,
+            share_group: false,
+            multi_topic_share: false,
+            tiered_storage: false,
+            deletes_old_records: false,
+            replays: Replays::Never,
+            pause_millis: (1, 120),
+        }
+    }
+
     /// The topics with producers. The first is the main one.
     pub(crate) fn workloads(self, history: History, nodes: Vec<i32>) -> Vec<Workload> {
         let mut workload = Workload::new(history, nodes, TOPIC, PARTITIONS);
@@ -72,6 +87,19 @@ impl Applications {
             "offsets.topic.num.partitions=2 offsets.topic.replication.factor={replicas}
              group.min.session.timeout.ms=100 group.initial.rebalance.delay.ms=100"
         );
+        if self.transactions {
+            settings += " transaction.state.log.num.partitions=2";
+        }
+        if self.deletes_old_records {
+            settings += " log.retention.check.interval.ms=300 log.cleaner.backoff.ms=300
+                replica.lag.time.max.ms=1000";
+        }
+        if self.tiered_storage {
+            settings +=
+                " log.retention.check.interval.ms=300 remote.log.manager.task.interval.ms=100
+                remote.log.manager.task.retry.backoff.ms=50
+                remote.log.manager.task.retry.backoff.max.ms=500";
+        }
         if self.share_group || self.multi_topic_share {
             // Clocks jump by hours, and a dead letter has the timestamp of the broker that wrote it.
             settings += &format!(

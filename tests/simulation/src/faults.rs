@@ -1,27 +1,24 @@
-//! The nemesis: injects host, disk, clock and network faults chosen by the seed.
+//! The nemesis of the scripted scenarios: injects crashes and cuts in one pattern, at times chosen by the seed.
 //!
 //! It decides when each fault starts and ends, and heals all of them on request. It checks nothing.
 //!
-//! Invariants: a disk loses power before its host's tasks are dropped, so that destructors write nothing. A
-//! host whose disk failed a sync is restarted, as an operator would do.
+//! Invariant: a disk loses power before its host's tasks are dropped, so that destructors write nothing.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use ottla_protocol::records::Batch;
 use ottla_replication::planted_bugs::PlantedReplicationBug;
-use ottla_storage::fs::sim::{DiskError, Fault, FaultRates, Op, OpMatcher};
 use ottla_storage::fs::{FileSystem as _, OpenMode};
 use turmoil::Sim;
 
+use crate::applications::{OUTPUT_TOPIC, TOPIC};
 use crate::clock::WallSkew;
 use crate::disk::{HostDisk, SyncLatency, UnsyncedBlocks};
 use crate::firewall::{Firewall, Rule};
 use crate::history::History;
-use crate::object_store::{Bucket, FaultDuration};
 use crate::random::Random;
 
 /// The frequency and duration of faults, in milliseconds.
@@ -59,91 +56,43 @@ pub struct Node {
     pub halted: Arc<AtomicBool>,
     /// The time until which the host is down.
     down_until: Option<u64>,
-    /// The time at which its disk fault is healed.
-    disk_fault_until: Option<u64>,
-    /// The time at which the host is restarted because its disk failed.
-    restart_at: Option<u64>,
-    /// Recent samples of the segment lengths of the log that may be corrupted.
-    lengths: VecDeque<BTreeMap<String, u64>>,
 }
-
-/// The interval between samples of the segment lengths, and the number kept. Data in the oldest sample is
-/// known to be durable, because a broker records that within two seconds. Corruption of newer data looks like
-/// loss from a power cut.
-const SAMPLE_INTERVAL: u64 = 500;
-const SAMPLES: usize = 6;
 
 impl Node {
     #[must_use]
-    pub fn new(id: i32, random: &mut Random, unsynced: UnsyncedBlocks) -> Self {
+    pub fn new(id: i32, random: &mut Random) -> Self {
         Self {
             name: format!("n{id}"),
-            disk: HostDisk::new(random, unsynced),
+            disk: HostDisk::new(random, UnsyncedBlocks::AllOrNothing),
             skew: WallSkew::default(),
             firewall: Firewall::default(),
             halted: Arc::default(),
             down_until: None,
-            disk_fault_until: None,
-            restart_at: None,
-            lengths: VecDeque::new(),
         }
     }
-
-    /// Records the current segment lengths of the topic.
-    fn sample_lengths(&mut self, topic: &str) {
-        let found = self.disk.list(&partition_dir(topic)).unwrap_or_default();
-        let logs = found.into_iter().filter(|entry| entry.name.ends_with(".log"));
-        self.lengths.push_back(logs.map(|entry| (entry.name, entry.len)).collect());
-        if self.lengths.len() > SAMPLES {
-            self.lengths.pop_front();
-        }
-    }
-
-    /// The length of each segment that is old enough to be durable.
-    fn durable_lengths(&self) -> BTreeMap<String, u64> {
-        let oldest = self.lengths.front().filter(|_| self.lengths.len() == SAMPLES);
-        oldest.cloned().unwrap_or_default()
-    }
-}
-
-fn partition_dir(topic: &str) -> PathBuf {
-    PathBuf::from(format!("/data/{topic}-0"))
 }
 
 /// Which faults a run has.
 #[derive(Clone, Debug)]
 pub struct FaultConfig {
-    /// Disk faults other than crashes: slow, full or failing disks.
-    pub disks: bool,
-    pub clocks: bool,
     /// The client hosts that may be partitioned too.
     pub clients: Vec<String>,
-    /// The topic in whose log one bit is flipped while a host is down.
-    pub corrupt_topic: Option<String>,
+    /// One bit of the main topic is flipped while a host is down.
+    pub corrupts: bool,
     pub pattern: FaultPattern,
-    /// Also pauses a host's links and then delivers all messages at once, as if the process had been
-    /// suspended.
-    pub pauses: bool,
-    /// The topic that transactions write to. With [`FaultPattern::TransactionEnds`], hosts lose power just
-    /// after a write to it.
-    pub output_topic: &'static str,
 }
 
 /// The dominant pattern of a run's faults.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FaultPattern {
-    #[default]
-    Mixed,
-    /// Mixed faults, and one host is isolated once for long enough that the others elect a new leader.
-    Isolation,
+    /// Power cuts and process crashes.
+    Crashes,
     /// Power cuts that end before the node is suspected, with slow disks and frequent isolation. A leader
     /// loses entries that it had sent but not synced, at the worst time.
     Restarts,
     /// All nodes restart on slow disks. A voter loses power after voting and before syncing its vote. It
     /// restarts at once and can reach only the other candidate, which does not know of the first.
     Elections,
-    /// One host is down for a long time, and crashes again soon after it restarts.
-    LongOutages,
     /// A host loses power within milliseconds of writing a transaction's marker or records, and one other
     /// host misses that write.
     TransactionEnds,
@@ -174,27 +123,16 @@ enum ScheduledFault {
     },
 }
 
-/// The time at which a host fails permanently, in milliseconds.
-pub const NODE_LOSS_AT: u64 = 2_000;
-const FOREVER: u64 = u64::MAX / 2;
-const DAY: i64 = 24 * 3_600_000;
-
 /// The fault injector.
 #[derive(Debug)]
 pub struct Nemesis {
-    /// The index of the host that fails permanently.
-    pub lost_node: Option<usize>,
     pub nodes: Vec<Node>,
     random: Random,
     timing: FaultTiming,
     config: FaultConfig,
     history: History,
-    /// The object store, where there is one.
-    pub bucket: Option<Bucket>,
     /// Partitioned links, each with the time of its repair.
     cuts: Vec<(u64, String, String)>,
-    /// Paused links, each with the time of its release.
-    paused: Vec<(u64, String, String)>,
     /// Scheduled faults with their times, the earliest last.
     script: Vec<(u64, ScheduledFault)>,
     /// The voter whose next vote is awaited, and the two candidates.
@@ -228,20 +166,13 @@ impl Nemesis {
             PlantedReplicationBug::NoRelay.activate_too();
         }
         let slow = match config.pattern {
-            FaultPattern::Mixed
-            | FaultPattern::Isolation
-            | FaultPattern::Markers
-            | FaultPattern::Elections => None,
+            FaultPattern::Crashes | FaultPattern::Markers | FaultPattern::Elections => None,
             FaultPattern::Restarts | FaultPattern::TransactionEnds => Some(5..60),
-            FaultPattern::LongOutages => Some(1..20),
         };
         match config.pattern {
-            FaultPattern::Mixed | FaultPattern::Isolation | FaultPattern::Markers => {}
+            FaultPattern::Crashes | FaultPattern::Markers => {}
             FaultPattern::Restarts | FaultPattern::Elections => {
                 timing = FaultTiming { interval: 250, down_max: 60, cut_max: 700 };
-            }
-            FaultPattern::LongOutages => {
-                timing = FaultTiming { interval: 400, down_max: 150, cut_max: 500 }
             }
             FaultPattern::TransactionEnds => {
                 timing = FaultTiming { interval: 50, down_max: 300, cut_max: 500 }
@@ -254,15 +185,12 @@ impl Nemesis {
             });
         }
         Self {
-            lost_node: None,
             nodes,
             random,
             timing,
             config,
             history,
-            bucket: None,
             cuts: Vec::new(),
-            paused: Vec::new(),
             script: Vec::new(),
             watched: None,
             write_watch: None,
@@ -274,40 +202,14 @@ impl Nemesis {
     /// Starts and ends the faults of one millisecond.
     pub fn step(&mut self, sim: &mut Sim<'_>, now: u64) {
         self.end_expired_faults(sim, now);
-        if let Some(index) = self.lost_node.filter(|_| now == NODE_LOSS_AT) {
-            self.nodes[index].down_until = None;
-            self.crash_node_for(sim, index, (now, FOREVER), CrashKind::Power);
-        }
-        if now.is_multiple_of(SAMPLE_INTERVAL)
-            && let Some(topic) = &self.config.corrupt_topic
-        {
-            self.nodes.iter_mut().for_each(|node| node.sample_lengths(topic));
-        }
-        if let Some(bucket) = &self.bucket
-            && bucket.step(now, &self.history) == Some(FaultDuration::Day)
-        {
-            self.nodes.iter().for_each(|node| node.skew.jump(DAY));
-        }
         match self.config.pattern {
-            FaultPattern::Elections => return self.run_script(sim, now),
-            FaultPattern::Markers => return self.block_before_markers(now),
-            FaultPattern::TransactionEnds => return self.crash_after_write(sim, now),
-            FaultPattern::Isolation if now == 1_500 => {
-                let index = self.random.below(self.nodes.len() as u64) as usize;
-                for other in (0..self.nodes.len()).filter(|other| *other != index) {
-                    self.cut_for(sim, (index, other), now, 2_000);
+            FaultPattern::Elections => self.run_script(sim, now),
+            FaultPattern::Markers => self.block_before_markers(now),
+            FaultPattern::TransactionEnds => self.crash_after_write(sim, now),
+            FaultPattern::Crashes | FaultPattern::Restarts => {
+                if now > 500 && self.random.one_in(self.timing.interval) {
+                    self.inject_fault(sim, now);
                 }
-            }
-            FaultPattern::Mixed
-            | FaultPattern::Isolation
-            | FaultPattern::Restarts
-            | FaultPattern::LongOutages => {}
-        }
-        if now > 500 && self.random.one_in(self.timing.interval) {
-            self.faults += 1;
-            match self.config.pattern {
-                FaultPattern::LongOutages => self.inject_outage(sim, now),
-                _ => self.inject_fault(sim, now),
             }
         }
     }
@@ -319,7 +221,7 @@ impl Nemesis {
                 let index =
                     usize::try_from(self.random.below(self.nodes.len() as u64)).unwrap_or(0);
                 if self.nodes[index].down_until.is_none() {
-                    self.nodes[index].disk.watch_for_write(self.config.output_topic);
+                    self.nodes[index].disk.watch_for_write(OUTPUT_TOPIC);
                     self.write_watch = Some((index, None));
                 }
             }
@@ -429,47 +331,22 @@ impl Nemesis {
         script
     }
 
-    /// Takes a host down for a long time if none is down, or injects a short fault.
-    fn inject_outage(&mut self, sim: &mut Sim<'_>, now: u64) {
-        let count = u64::try_from(self.nodes.len()).unwrap_or(1);
-        let index = usize::try_from(self.random.below(count)).unwrap_or(0);
-        let any_down = self.nodes.iter().any(|node| node.down_until.is_some());
-        match self.random.below(6) {
-            0..=2 if !any_down => {
-                let millis = self.random.between(1_000..2_500);
-                self.crash_node_for(sim, index, (now, millis), CrashKind::Power);
-            }
-            3 | 4 => self.crash_node(sim, index, now, CrashKind::Power),
-            5 if self.config.disks => self.inject_disk_fault(index, now),
-            _ => self.isolate(sim, index, now),
-        }
-    }
-
     /// Ends all faults and restarts the hosts.
     pub fn heal(&mut self, sim: &mut Sim<'_>) {
         self.history.note("heal");
         self.script.clear();
-        if let Some(bucket) = &self.bucket {
-            bucket.heal();
-        }
         for (_, a, b) in std::mem::take(&mut self.cuts) {
             sim.repair(a, b);
-        }
-        for (_, a, b) in std::mem::take(&mut self.paused) {
-            sim.release(a, b);
         }
         for index in 0..self.nodes.len() {
             self.nodes[index].disk.heal();
             self.nodes[index].firewall.clear();
             let halted = self.nodes[index].halted.swap(false, Ordering::Relaxed);
-            let failed = self.nodes[index].restart_at.take().is_some() || halted;
             let off = !self.nodes[index].disk.has_power();
-            if failed || off {
+            if halted || off {
                 self.crash_node(sim, index, 0, CrashKind::Power);
             }
-            let node = &mut self.nodes[index];
-            node.disk_fault_until = None;
-            if self.lost_node != Some(index) && node.down_until.take().is_some() {
+            if self.nodes[index].down_until.take().is_some() {
                 self.start(sim, index);
             }
         }
@@ -487,9 +364,6 @@ impl Nemesis {
         for (_, a, b) in due {
             sim.repair(a, b);
         }
-        for (_, a, b) in self.paused.extract_if(.., |(end, _, _)| *end <= now) {
-            sim.release(a, b);
-        }
         for index in 0..self.nodes.len() {
             if self.nodes[index].down_until.is_none() && !self.nodes[index].disk.has_power() {
                 self.crash(sim, index, now, CrashKind::Power);
@@ -500,19 +374,6 @@ impl Nemesis {
             if self.nodes[index].down_until.is_some_and(|end| end <= now) {
                 self.nodes[index].down_until = None;
                 self.start(sim, index);
-                if self.config.pattern == FaultPattern::LongOutages && self.random.one_in(2) {
-                    self.nodes[index].disk.cut_power_soon(600);
-                }
-            }
-            let node = &mut self.nodes[index];
-            if node.disk_fault_until.is_some_and(|end| end <= now) {
-                node.disk_fault_until = None;
-                node.disk.heal();
-            }
-            if node.restart_at.is_some_and(|at| at <= now) && node.down_until.is_none() {
-                let kind =
-                    if self.random.one_in(2) { CrashKind::Power } else { CrashKind::Process };
-                self.crash(sim, index, now, kind);
             }
         }
     }
@@ -526,35 +387,12 @@ impl Nemesis {
     fn inject_fault(&mut self, sim: &mut Sim<'_>, now: u64) {
         let count = u64::try_from(self.nodes.len()).unwrap_or(1);
         let index = usize::try_from(self.random.below(count)).unwrap_or(0);
-        if self.config.pattern == FaultPattern::Restarts {
-            match self.random.below(5) {
-                0 => self.isolate(sim, index, now),
-                1 => self.nodes[index].disk.cut_power_soon(30),
-                _ => self.crash(sim, index, now, CrashKind::Power),
-            }
-            return;
-        }
-        if self.config.pauses && self.random.one_in(6) {
-            return self.pause_links(sim, index, now);
-        }
-        match self.random.below(10) {
-            0 | 1 => self.crash(sim, index, now, CrashKind::Power),
-            2 => self.crash(sim, index, now, CrashKind::Process),
-            3 => {
-                let node = &self.nodes[index];
-                node.disk.cut_power_soon(30);
-                self.history.note(format!("{} is about to lose power", node.name));
-            }
-            4 | 5 if self.nodes.len() > 1 => self.isolate(sim, index, now),
-            4..=6 => self.cut_client(sim, index, now),
-            7 | 8 if self.config.disks => self.inject_disk_fault(index, now),
-            9 if self.config.clocks => {
-                let node = &self.nodes[index];
-                let hours = i64::try_from(self.random.below(5)).unwrap_or(0) - 2;
-                node.skew.jump(hours * 3_600_000 + 17);
-                self.history.note(format!("clock of {} jumps by {hours} h", node.name));
-            }
-            _ => {}
+        self.faults += 1;
+        match (self.random.below(5), self.config.pattern) {
+            (0, FaultPattern::Restarts) => self.isolate(sim, index, now),
+            (0, _) => self.crash(sim, index, now, CrashKind::Process),
+            (1, _) => self.nodes[index].disk.cut_power_soon(30),
+            _ => self.crash(sim, index, now, CrashKind::Power),
         }
     }
 
@@ -581,7 +419,6 @@ impl Nemesis {
         (now, millis): (u64, u64),
         kind: CrashKind,
     ) {
-        let replicas = self.nodes.len();
         let node = &mut self.nodes[index];
         if node.down_until.is_some() {
             return;
@@ -593,13 +430,12 @@ impl Nemesis {
         }
         sim.crash(node.name.clone());
         if now > 2_000
-            && let Some(topic) = &self.config.corrupt_topic
-            && let Some(location) = corrupt_bit(node, topic, replicas, &mut self.random)
+            && self.config.corrupts
+            && let Some(location) = corrupt_bit(node, &mut self.random)
         {
             self.history.note(format!("a bit rots on {}: {location}", node.name));
-            self.config.corrupt_topic = None;
+            self.config.corrupts = false;
         }
-        node.restart_at = None;
         node.down_until = Some(now + millis);
         self.crashes += 1;
     }
@@ -624,26 +460,6 @@ impl Nemesis {
         }
     }
 
-    /// Delays all messages from and to a host for a while, then delivers them at once.
-    fn pause_links(&mut self, sim: &Sim<'_>, index: usize, now: u64) {
-        let name = self.nodes[index].name.clone();
-        let end = now + self.random.between(300..2_500);
-        self.history.note(format!("the links of {name} pause for {} ms", end - now));
-        let nodes = self.nodes.iter().map(|node| &node.name).filter(|other| **other != name);
-        for other in nodes.chain(&self.config.clients) {
-            sim.hold(name.clone(), other.clone());
-            self.paused.push((end, name.clone(), other.clone()));
-        }
-    }
-
-    fn cut_client(&mut self, sim: &mut Sim<'_>, index: usize, now: u64) {
-        let Some(client) = self.random.pick(&self.config.clients).cloned() else { return };
-        let name = self.nodes[index].name.clone();
-        let direction = self.random.below(3);
-        self.history.note(format!("{client} is cut off from {name} ({direction})"));
-        self.cut(sim, (&name, &client), now, direction);
-    }
-
     fn cut(&mut self, sim: &mut Sim<'_>, link: (&str, &str), now: u64, direction: u64) {
         let (a, b) = link;
         match direction {
@@ -654,68 +470,23 @@ impl Nemesis {
         let end = now + 50 + self.random.below(self.timing.cut_max);
         self.cuts.push((end, a.to_owned(), b.to_owned()));
     }
-
-    fn inject_disk_fault(&mut self, index: usize, now: u64) {
-        let (kind, millis) = (self.random.below(5), self.random.between(100..1_500));
-        let node = &mut self.nodes[index];
-        let sim = node.disk.sim();
-        let what = match kind {
-            0 => {
-                sim.set_capacity(1);
-                "is full"
-            }
-            1 => {
-                sim.fail_next(OpMatcher::op(Op::SyncData), DiskError::Io);
-                sim.fail_next(OpMatcher::op(Op::SyncDisk), DiskError::Io);
-                node.restart_at = Some(now + millis);
-                "fails a sync"
-            }
-            2 => {
-                let part = if self.random.one_in(2) { ".log" } else { "" };
-                sim.fail_next(OpMatcher::op(Op::Write).on(part), DiskError::Io);
-                node.restart_at = Some(now + millis);
-                "fails a write"
-            }
-            3 => {
-                sim.set_rates(FaultRates { short_read: 200_000, ..FaultRates::default() });
-                sim.fault_next(OpMatcher::op(Op::Read), Fault::Slow(Duration::from_millis(1)));
-                "reads in pieces"
-            }
-            _ => {
-                node.disk
-                    .set_latency(SyncLatency { sync_millis_min: 0, sync_millis_max: 1 + millis });
-                "is slow"
-            }
-        };
-        node.disk_fault_until = Some(now + millis);
-        self.history.note(format!("disk of {} {what} for {millis} ms", node.name));
-    }
 }
 
 /// Flips a bit in a batch that is known to be durable, because corruption elsewhere looks like loss from a
 /// power cut. Returns the location, or `None` if there is no such batch yet.
-fn corrupt_bit(node: &Node, topic: &str, replicas: usize, random: &mut Random) -> Option<String> {
-    let dir = partition_dir(topic);
+fn corrupt_bit(node: &Node, random: &mut Random) -> Option<String> {
+    let dir = PathBuf::from(format!("/data/{TOPIC}-0"));
     let entries = node.disk.list(&dir).ok()?;
     // With one replica, only data below the checkpointed recovery point is known to be durable.
-    let below = if replicas == 1 { recovery_point(&node.disk, topic) } else { i64::MAX };
-    let durable = node.durable_lengths();
-    let logs: Vec<_> = entries
-        .into_iter()
-        .filter(|entry| entry.name.ends_with(".log"))
-        .filter_map(|entry| match replicas {
-            1 => Some((entry.name, entry.len)),
-            _ => durable.get(&entry.name).map(|then| (entry.name, entry.len.min(*then))),
-        })
-        .collect();
+    let below = recovery_point(&node.disk, TOPIC);
     let mut ranges = Vec::new();
-    for (name, len) in logs {
-        let path = dir.join(name);
+    for entry in entries.into_iter().filter(|entry| entry.name.ends_with(".log")) {
+        let (path, len) = (dir.join(entry.name), entry.len);
         let found = batch_ranges(&node.disk, &path, (len, below)).unwrap_or_default();
         ranges.extend(found.into_iter().map(|location| (path.clone(), location)));
     }
     // Of the durable data, startup reads only the last batches.
-    let newest = replicas == 1 && random.one_in(2);
+    let newest = random.one_in(2);
     let location = if newest { ranges.iter().max() } else { random.pick(&ranges) };
     let (path, (from, to)) = location?;
     node.disk.sim().flip_bit(path, random.between(*from * 8..*to * 8)).ok()?;

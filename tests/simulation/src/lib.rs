@@ -13,7 +13,6 @@
 
 mod applications;
 pub mod check;
-pub mod churn;
 pub mod client;
 pub mod clock;
 pub mod disk;
@@ -32,4 +31,5 @@ pub mod restore_clients;
 pub mod scenario;
 pub mod share_groups;
 pub mod transactions;
+mod voters;
 pub mod workload;

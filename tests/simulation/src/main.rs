@@ -21,16 +21,13 @@ use ottla_coordinator::transaction::PlantedTransactionBug;
 use ottla_replication::planted_bugs::PlantedReplicationBug;
 use ottla_share::PlantedShareBug;
 use ottla_simulation::check;
-use ottla_simulation::churn::Churn;
 use ottla_simulation::clock;
-use ottla_simulation::disk::UnsyncedBlocks;
 use ottla_simulation::faults::FaultPattern;
 use ottla_simulation::history::{self, History};
 use ottla_simulation::scenario::brokers::{self, ScenarioConfig};
 use ottla_simulation::scenario::lasting_faults::Fault;
 use ottla_simulation::scenario::restore::Loss;
 use ottla_simulation::scenario::{RunOptions, random};
-use ottla_simulation::workload::Replays;
 use ottla_storage::planted_bugs::PlantedStorageBug;
 use rand::SeedableRng as _;
 use tracing_subscriber::filter::Targets;
@@ -43,11 +40,10 @@ usage: ottla-simulation run  <scenario> <seed> [options]
        ottla-simulation soak <scenario> <first seed> <seeds> [--jobs N] [options]
        ottla-simulation check <history.jsonl>
 scenarios: random, which draws everything from the seed and ignores --millis;
+           its presets single, cluster, repeats, decay, absences, gone, spares,
+           copies, handovers, queue, queues, tier, tiers, archives, topics;
            commits, whose seeds 0 to 540 each interrupt an Iceberg table at another step;
-           single, holes, rot; cluster, decay, restarts,
-           elections, repeats, absences, gone, spares, balancing,
-           copies, handovers, ends, markers; queue, queues;
-           tier, tiers, archives, topics;
+           scripted: rot, restarts, elections, ends, markers, balancing,
            restore, restores, cut-off;
            with one lasting fault, whatever --millis says: isolated, link, one-way,
            no-outbound, blocked-port, hanging-syncs, paused, returning,
@@ -124,50 +120,23 @@ fn usage() -> ExitCode {
     ExitCode::from(2)
 }
 
-/// The configuration of the scenario with this name.
+/// The configuration of the scripted scenario with this name.
 fn scenario_config(scenario: &str) -> Option<ScenarioConfig> {
     let base = ScenarioConfig::new;
     let transactional =
-        |brokers| ScenarioConfig { groups: false, transactions: true, ..base(brokers) };
-    let share_group =
-        |brokers| ScenarioConfig { groups: false, share_group: true, ..base(brokers) };
-    let tiered = |brokers| ScenarioConfig { groups: false, tiered_storage: true, ..base(brokers) };
+        |pattern| ScenarioConfig { groups: false, transactions: true, pattern, ..base(3) };
+    let lost = |loss, brokers| ScenarioConfig { groups: false, loss: Some(loss), ..base(brokers) };
     let lasting = |fault| ScenarioConfig { lasting: Some(fault), ..base(3) };
     let config = match scenario {
-        "single" => base(1),
-        "holes" => ScenarioConfig { unsynced: UnsyncedBlocks::AnySubset, ..base(1) },
         "rot" => ScenarioConfig { groups: false, bit_rot: true, ..base(1) },
-        "cluster" => base(3),
-        "decay" => ScenarioConfig { bit_rot: true, ..base(3) },
         "restarts" => ScenarioConfig { pattern: FaultPattern::Restarts, ..base(3) },
         "elections" => ScenarioConfig { pattern: FaultPattern::Elections, ..base(3) },
-        "gone" => ScenarioConfig { churn: Churn::ReplicasAndVoters, loses_node: true, ..base(4) },
-        "repeats" => ScenarioConfig { replays: Replays::Sometimes, ..base(3) },
-        "absences" => ScenarioConfig {
-            pattern: FaultPattern::LongOutages,
-            deletes_old_records: true,
-            ..base(3)
-        },
-        "spares" => ScenarioConfig {
-            groups: false,
-            spares: true,
-            pattern: FaultPattern::Isolation,
-            ..base(3)
-        },
         "balancing" => ScenarioConfig { balancing: true, ..base(3) },
-        "copies" => transactional(1),
-        "handovers" => ScenarioConfig { replays: Replays::Sometimes, ..transactional(3) },
-        "ends" => ScenarioConfig { pattern: FaultPattern::TransactionEnds, ..transactional(3) },
-        "markers" => ScenarioConfig { pattern: FaultPattern::Markers, ..transactional(3) },
-        "queue" => share_group(1),
-        "queues" => share_group(3),
-        "tier" => tiered(1),
-        "tiers" => ScenarioConfig { churn: Churn::Replicas, ..tiered(3) },
-        "archives" => ScenarioConfig { transactions: true, ..tiered(3) },
-        "topics" => ScenarioConfig { multi_topic_share: true, ..tiered(1) },
-        "restore" => ScenarioConfig { loss: Some(Loss::Power), ..tiered(1) },
-        "restores" => ScenarioConfig { loss: Some(Loss::Power), ..tiered(3) },
-        "cut-off" => ScenarioConfig { loss: Some(Loss::CutOff), ..tiered(1) },
+        "ends" => transactional(FaultPattern::TransactionEnds),
+        "markers" => transactional(FaultPattern::Markers),
+        "restore" => lost(Loss::Power, 1),
+        "restores" => lost(Loss::Power, 3),
+        "cut-off" => lost(Loss::CutOff, 1),
         "isolated" => lasting(Fault::Isolated),
         "link" => lasting(Fault::Link),
         "one-way" => lasting(Fault::OneWay),
@@ -185,8 +154,8 @@ fn scenario_config(scenario: &str) -> Option<ScenarioConfig> {
 }
 
 fn run(scenario: &str, seed: u64, options: &Options) -> ExitCode {
-    let config = scenario_config(scenario);
-    if config.is_none() && scenario != RANDOM && scenario != COMMITS {
+    let (config, preset) = (scenario_config(scenario), random::Preset::named(scenario));
+    if config.is_none() && preset.is_none() && scenario != RANDOM && scenario != COMMITS {
         return usage();
     }
     if let Ok(filter) = std::env::var("OTTLA_SIM_LOG") {
@@ -209,10 +178,11 @@ fn run(scenario: &str, seed: u64, options: &Options) -> ExitCode {
     let clocks = mad_turmoil::time::SimClocksGuard::init();
     let history = if options.print_events { History::printing() } else { History::default() };
     let plan = RunOptions { seed, millis: options.millis.unwrap_or(12_000), history };
-    let (outcome, details) = match config {
-        Some(config) => (brokers::run(&plan, config), String::new()),
-        None if scenario == COMMITS => random::run_commits(&plan, case),
-        None => random::run(&plan),
+    let (outcome, details) = match (preset, config) {
+        (Some(preset), _) => random::run_preset(&plan, preset),
+        (_, Some(config)) => (brokers::run(&plan, config), String::new()),
+        _ if scenario == COMMITS => random::run_commits(&plan, case),
+        _ => random::run(&plan),
     };
     drop(clocks);
     if let Some(path) = &options.history
@@ -360,7 +330,7 @@ fn soak(scenario: &str, (first, seeds): (u64, u64), options: &Options) -> ExitCo
 /// A random run gets one line, with the violated checks and the first violation.
 fn describe_failure(scenario: &str, seed: u64, output: &Output) -> String {
     let text = String::from_utf8_lossy(&output.stdout);
-    if scenario != RANDOM {
+    if scenario != RANDOM && random::Preset::named(scenario).is_none() {
         return format!("{}\n{text}", output.status);
     }
     let violations = text.lines().filter_map(|line| line.strip_prefix("  ")?.split_once(": "));

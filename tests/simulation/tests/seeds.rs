@@ -50,6 +50,7 @@ fn random_actions_and_faults_keep_safety_progress_and_true_health() {
     assert!(summary.contains(" offset gaps"), "no mirror was checked: {summary}");
     assert!(!summary.contains(" 0 promotions"), "no promotion was checked: {summary}");
     assert!(summary.contains(" rows compared"), "no table was checked: {summary}");
+    assert!(!summary.contains(" 0 given to workers"), "no share group got a record: {summary}");
 }
 
 /// Few random runs damage a compacted topic, so these seeds were chosen for it.
@@ -107,14 +108,10 @@ fn one_seed_gives_one_trace() {
     }
 }
 
+/// About half of these disks keep any subset of their unsynced blocks.
 #[test]
 fn one_broker_passes_all_checks() {
-    assert_seeds_pass("single", 5, 8);
-}
-
-#[test]
-fn one_broker_survives_the_loss_of_any_unsynced_blocks() {
-    assert_seeds_pass("holes", 1, 6);
+    assert_seeds_pass("single", 5, 14);
 }
 
 #[test]
@@ -273,13 +270,18 @@ fn assert_found(scenario: &str, bug: &str) {
 
 /// The seeds that last found the bugs that few seeds find. The search starts there and wraps around, so a
 /// stale entry only costs time.
-const LAST_FOUND_BY: [(&str, u64); 3] =
-    [("early-marker", 14), ("held-is-answered", 12), ("truncate-on-bad-checksum", 16)];
+const LAST_FOUND_BY: [(&str, &str, u64); 4] = [
+    ("markers", "early-marker", 14),
+    ("spares", "held-is-answered", 8),
+    ("rot", "truncate-on-bad-checksum", 40),
+    ("cluster", "ack-before-fsync", 6),
+];
 
 fn assert_found_by(scenario: &str, bug: &str, prefixes: &[&str]) {
-    let first = LAST_FOUND_BY.iter().find(|(name, _)| *name == bug).map_or(1, |(_, seed)| *seed);
+    let entry = LAST_FOUND_BY.iter().find(|entry| (entry.0, entry.1) == (scenario, bug));
+    let first = entry.map_or(1, |entry| entry.2);
     for seed in (first..=200).chain(1..first) {
-        let output = simulation(&["run", scenario, &seed.to_string(), "--bug", bug]);
+        let output = simulation(&["run", scenario, &seed.to_string(), "--brief", "--bug", bug]);
         assert_ne!(output.status.code(), Some(2), "{bug} is not known");
         let text = text(&output);
         if text.lines().any(|line| prefixes.iter().any(|prefix| line.starts_with(prefix))) {
@@ -288,7 +290,7 @@ fn assert_found_by(scenario: &str, bug: &str, prefixes: &[&str]) {
                 // The test runner does not capture this, so a run that passes shows it too.
                 writeln!(
                     std::io::stderr(),
-                    "to save time in {scenario}, put ({bug:?}, {seed}) in LAST_FOUND_BY"
+                    "to save time, put ({scenario:?}, {bug:?}, {seed}) in LAST_FOUND_BY"
                 )
                 .expect("stderr is open");
             }
@@ -308,6 +310,7 @@ fn an_acknowledgement_before_the_sync_is_found() {
 fn batches_that_are_appended_again_are_found() {
     assert_found("single", "no-dedup");
     assert_found("cluster", "no-dedup");
+    assert_found_by("random", "no-dedup", &["  safety-duplicate"]);
 }
 
 #[test]
@@ -324,13 +327,13 @@ fn a_marker_that_is_acknowledged_before_it_is_durable_is_found() {
 /// Without the epoch bump, a producer's next transaction is mistaken for the one that has ended.
 #[test]
 fn a_missing_epoch_bump_is_found() {
-    assert_found_by("copies", "no-new-epoch", &["  liveness", "  C"]);
+    assert_found_by("copies", "no-new-epoch", &["  progress-applications", "  C"]);
 }
 
 /// No wrong data is visible: the transaction never ends, and the clients make no progress.
 #[test]
 fn a_decision_that_a_coordinator_forgets_is_found() {
-    assert_found_by("copies", "forget-prepared", &["  liveness"]);
+    assert_found_by("copies", "forget-prepared", &["  progress-applications"]);
 }
 
 #[test]

@@ -102,8 +102,7 @@ impl Script<'_> {
         let log = Workload::new(self.history.clone(), (1..=config.brokers).collect(), "log", 2);
         let workloads = [log.clone(), log.for_topic("events", 1, Retention::Unlimited)];
         let done = Rc::new(Cell::new(0));
-        let clients =
-            spawn_clients(&mut self.sim, &workloads, &mut self.random, (config, None, &done));
+        let clients = spawn_clients(&mut self.sim, &workloads, &mut self.random, (config, &done));
         self.spawn_admin(&log);
         let initial = self.wait_until(|now| now.check_replicated(TOPICS))?;
         // Gives the moves something to copy.

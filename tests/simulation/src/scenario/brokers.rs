@@ -1,4 +1,4 @@
-//! The main scenario: one or more complete brokers with idempotent producers, readers and groups.
+//! The scripted scenarios, whose faults need an order or a timing that the random scenario does not draw.
 //!
 //! This module configures the brokers and starts their clients. `check` checks the history.
 
@@ -15,11 +15,9 @@ use turmoil::{Builder, Sim};
 
 use super::lasting_faults::{self, Fault};
 use super::restore::{self, Loss};
-use super::tiered_storage::EvictionMonitor;
 use super::{Outcome, RunOptions, RunStats, balancing, replicas};
-use crate::applications::{Applications, Client, OUTPUT_TOPIC, TOPIC, partitions};
+use crate::applications::{Applications, Client, TOPIC, partitions};
 use crate::check::Violation;
-use crate::churn::{Churn, ChurnTask};
 use crate::client::PORT;
 use crate::clock::{self, HostClock, WallSkew};
 use crate::disk::{HostDisk, UnsyncedBlocks};
@@ -29,7 +27,7 @@ use crate::history::History;
 use crate::network::TurmoilNetwork;
 use crate::object_store::Bucket;
 use crate::random::Random;
-use crate::workload::{Replays, Workload};
+use crate::workload::Workload;
 
 const CONTROLLER_PORT: u16 = 9093;
 /// The replicas must be equal this long after the clients have finished.
@@ -43,27 +41,14 @@ pub struct ScenarioConfig {
     pub brokers: i32,
     /// A consumer group commits offsets.
     pub groups: bool,
-    /// One bit of a log is flipped. With one replica its clients may block forever, but no offset may be
-    /// reused for another record.
+    /// One bit of a sole replica is flipped. Its clients may block forever, but no offset may be reused for
+    /// another record.
     pub bit_rot: bool,
-    pub unsynced: UnsyncedBlocks,
-    pub churn: Churn,
     pub pattern: FaultPattern,
-    pub replays: Replays,
-    /// Topics delete old records, so that a replica needs a snapshot transfer after an outage.
-    pub deletes_old_records: bool,
     /// One of the hosts goes down early and never comes back.
     pub loses_node: bool,
     /// The log is copied by transactions.
     pub transactions: bool,
-    /// A share group consumes the topic.
-    pub share_group: bool,
-    /// Topics use tiered storage.
-    pub tiered_storage: bool,
-    /// Producers hardly pause, and every leader has a spare follower where possible.
-    pub spares: bool,
-    /// A share consumer reads all topics at once.
-    pub multi_topic_share: bool,
     /// The cluster is lost and restored, instead of all other faults.
     pub loss: Option<Loss>,
     /// One long-lasting fault replaces all others.
@@ -80,50 +65,26 @@ impl ScenarioConfig {
             brokers,
             groups: true,
             bit_rot: false,
-            unsynced: UnsyncedBlocks::AllOrNothing,
-            churn: Churn::Nothing,
-            pattern: FaultPattern::Mixed,
-            replays: Replays::Never,
-            deletes_old_records: false,
+            pattern: FaultPattern::Crashes,
             loses_node: false,
             transactions: false,
-            share_group: false,
-            tiered_storage: false,
-            spares: false,
-            multi_topic_share: false,
             loss: None,
             lasting: None,
             balancing: false,
         }
     }
 
-    /// The time in which the clients must finish after the faults. With a lost host, the others depend on
-    /// links that a partition has broken, which time out after five seconds. Copiers lag far behind the
-    /// producers.
+    /// The time in which the clients must finish after the faults. Copiers lag far behind the producers.
     const fn recovery_millis(self) -> u64 {
-        if self.transactions {
-            60_000
-        } else if self.share_group {
-            // A record's last delivery is not batched.
-            80_000
-        } else if self.loses_node || self.tiered_storage {
-            40_000
-        } else {
-            20_000
-        }
+        if self.transactions { 60_000 } else { 20_000 }
     }
 
-    fn applications(self) -> Applications {
+    const fn applications(self) -> Applications {
         Applications {
-            replicas: self.voters(),
             groups: self.groups,
             transactions: self.transactions,
-            share_group: self.share_group,
-            multi_topic_share: self.multi_topic_share,
-            tiered_storage: self.tiered_storage,
-            deletes_old_records: self.deletes_old_records,
-            replays: self.replays,
-            pause_millis: (1, if self.spares { 10 } else { 120 }),
+            tiered_storage: self.loss.is_some(),
+            ..Applications::new(self.voters())
         }
     }
 
@@ -161,7 +122,7 @@ impl Machine {
             id,
             first_id,
             config,
-            disk: HostDisk::new(random, config.unsynced),
+            disk: HostDisk::new(random, UnsyncedBlocks::AllOrNothing),
             skew: WallSkew::default(),
             halted: Arc::default(),
             firewall: Firewall::default(),
@@ -187,9 +148,8 @@ pub fn run(plan: &RunOptions, config: ScenarioConfig) -> Outcome {
     let mut random = Random::new(plan.seed);
     let mut sim = build_sim(plan, Duration::from_millis(1));
     let mut nodes = Vec::new();
-    let bucket = config.tiered_storage.then(|| Bucket::new(&mut random));
     for id in 1..=config.brokers {
-        let node = Node::new(id, &mut random, config.unsynced);
+        let node = Node::new(id, &mut random);
         let machine = Machine {
             id,
             first_id: 1,
@@ -200,7 +160,7 @@ pub fn run(plan: &RunOptions, config: ScenarioConfig) -> Outcome {
             firewall: node.firewall.clone(),
             history: plan.history.clone(),
             seed: random.next(),
-            bucket: bucket.clone(),
+            bucket: None,
         };
         sim.host(node.name.clone(), move || serve(machine.clone()));
         nodes.push(node);
@@ -208,52 +168,28 @@ pub fn run(plan: &RunOptions, config: ScenarioConfig) -> Outcome {
     let disk_hashes: Vec<HostDisk> = nodes.iter().map(|node| node.disk.clone()).collect();
     let ids = (1..=config.brokers).collect();
     let workloads = config.applications().workloads(plan.history.clone(), ids);
-    let workload = workloads[0].clone();
-    let lost_node = config.loses_node.then(|| random.pick(&workload.nodes()).copied()).flatten();
     let done = Rc::new(Cell::new(0));
-    let clients = spawn_clients(&mut sim, &workloads, &mut random, (config, lost_node, &done));
+    let clients = spawn_clients(&mut sim, &workloads, &mut random, (config, &done));
     let total = clients.len();
-    let corrupt_topic = config.bit_rot.then(|| topic_to_corrupt(config, &mut random).to_owned());
-    let pattern = config.pattern;
-    let pauses = config.share_group || config.tiered_storage;
-    let fault_config = FaultConfig {
-        disks: true,
-        clocks: true,
-        clients,
-        corrupt_topic,
-        pattern,
-        pauses,
-        output_topic: OUTPUT_TOPIC,
-    };
-    if config.bit_rot && config.brokers == 1 {
+    let fault_config = FaultConfig { clients, corrupts: config.bit_rot, pattern: config.pattern };
+    if config.bit_rot {
         plan.history.mark_corrupt(TOPIC, 0);
     }
     let mut nemesis = Nemesis::new(nodes, random.split(), fault_config, plan.history.clone());
-    nemesis.lost_node = lost_node.and_then(|id| usize::try_from(id - 1).ok());
-    nemesis.bucket = bucket.clone();
-    let mut monitor = bucket.map(|bucket| EvictionMonitor::new(&workload, &disk_hashes, &bucket));
-    let (timeout, hooks) = (config.recovery_millis(), (&mut nemesis, monitor.as_mut()));
-    let mut violations = drive(&mut sim, (plan, timeout), &workload, hooks, || done.get() == total);
-    if config.bit_rot && config.brokers == 1 {
+    let limits = (plan, config.recovery_millis());
+    let mut violations =
+        drive(&mut sim, limits, &workloads[0], &mut nemesis, || done.get() == total);
+    if config.bit_rot {
         violations.retain(|violation| violation.check != "liveness");
     }
     if violations.is_empty() && config.brokers > 1 {
-        let mut surviving = disk_hashes.clone();
-        nemesis.lost_node.map(|index| surviving.remove(index));
-        violations = wait_for_replicas(&mut sim, &workloads, &surviving);
+        violations = wait_for_replicas(&mut sim, &workloads, &disk_hashes);
     }
     violations.extend(clock::take_panics());
     let snapshots = disk_hashes.iter().map(HostDisk::snapshots_installed).sum();
     let disk_hashes = disk_hashes.iter().map(|disk| disk.sim().trace_hash()).collect();
     let (crashes, faults) = (nemesis.crashes, nemesis.faults);
     Outcome::new(plan, RunStats { crashes, faults, snapshots, disk_hashes, violations })
-}
-
-/// Chooses the topic to corrupt. Internal topics are candidates if they are replicated.
-fn topic_to_corrupt(config: ScenarioConfig, random: &mut Random) -> &'static str {
-    const REPLICATED: [&str; 4] = [TOPIC, TOPIC, "__consumer_offsets", "__cluster_metadata"];
-    let any = if config.brokers > 1 { random.pick(&REPLICATED) } else { None };
-    any.copied().unwrap_or(TOPIC)
 }
 
 /// A network with the seed's latencies.
@@ -275,7 +211,7 @@ fn drive(
     sim: &mut Sim<'_>,
     (plan, timeout): (&RunOptions, u64),
     workload: &Workload,
-    (nemesis, mut monitor): (&mut Nemesis, Option<&mut EvictionMonitor>),
+    nemesis: &mut Nemesis,
     done: impl Fn() -> bool,
 ) -> Vec<Violation> {
     for now in 0..plan.millis + timeout {
@@ -291,9 +227,6 @@ fn drive(
         }
         if let Err(stopped) = step(sim) {
             return vec![stopped];
-        }
-        if let Some(monitor) = &mut monitor {
-            monitor.poll(now);
         }
     }
     let message = format!("not everything was done {timeout} ms after the last fault");
@@ -339,14 +272,9 @@ pub(super) fn spawn_clients(
     sim: &mut Sim<'_>,
     workloads: &[Workload],
     random: &mut Random,
-    (config, lost_node, done): (ScenarioConfig, Option<i32>, &Rc<Cell<usize>>),
+    (config, done): (ScenarioConfig, &Rc<Cell<usize>>),
 ) -> Vec<String> {
-    let mut clients = config.applications().clients(workloads, random);
-    if config.churn != Churn::Nothing {
-        let (workload, random, churn) = (workloads[0].clone(), random.split(), config.churn);
-        let operator = ChurnTask { workload, random, churn, lost_node };
-        clients.push(("operator".to_owned(), Box::pin(operator.run())));
-    }
+    let clients = config.applications().clients(workloads, random);
     let spawn = |(name, work): Client| {
         let done = Rc::clone(done);
         sim.client(name.clone(), async move {
@@ -384,8 +312,7 @@ pub(super) async fn serve(machine: Machine) -> turmoil::Result {
 
 fn broker_options(machine: &Machine) -> Result<BrokerOptions, Box<dyn std::error::Error>> {
     let (id, config) = (machine.id, machine.config);
-    // Simulated links are slow, so with the default there would never be a spare follower.
-    let gather = if config.spares { 500 } else { [20, 200, 500][(machine.seed % 3) as usize] };
+    let gather = [20, 200, 500][(machine.seed % 3) as usize];
     let mut settings = vec![
         format!("node.id={id}"),
         format!("advertised.listeners=PLAINTEXT://n{id}:{PORT}"),
@@ -404,16 +331,8 @@ fn broker_options(machine: &Machine) -> Result<BrokerOptions, Box<dyn std::error
     ];
     settings.extend(balancing::settings(config));
     settings.extend(config.applications().settings());
-    if config.deletes_old_records {
-        settings.push("log.retention.check.interval.ms=300".to_owned());
-        settings.push("log.cleaner.backoff.ms=300".to_owned());
-        settings.push("log.cleaner.dedupe.buffer.size=2097152".to_owned());
-        settings.push("replica.lag.time.max.ms=1000".to_owned());
-    }
     if config.loss.is_some() {
         settings.push(format!("ottla.remote.copy.max.lag.ms={UPLOAD_BOUND_MILLIS}"));
-    }
-    if config.tiered_storage {
         settings.extend(tiered_storage_settings(machine));
     }
     if config.brokers == 1 {
@@ -429,12 +348,9 @@ fn broker_options(machine: &Machine) -> Result<BrokerOptions, Box<dyn std::error
     let loaded = loader::load(&Sources { settings, ..Sources::default() })?;
     let elapsed = turmoil::sim_elapsed().unwrap_or_default();
     let started_at = u64::try_from(elapsed.as_nanos()).unwrap_or_default();
-    let network = match config.replays {
-        _ if config.lasting.is_some() || config.pattern == FaultPattern::Markers => {
-            TurmoilNetwork::with_firewall(machine.firewall.clone())
-        }
-        Replays::Never => TurmoilNetwork::default(),
-        Replays::Sometimes => TurmoilNetwork::with_replays(Random::new(machine.seed ^ started_at)),
+    let network = match config.lasting.is_some() || config.pattern == FaultPattern::Markers {
+        true => TurmoilNetwork::with_firewall(machine.firewall.clone()),
+        false => TurmoilNetwork::default(),
     };
     Ok(BrokerOptions {
         config: loaded.layers(),
@@ -446,7 +362,6 @@ fn broker_options(machine: &Machine) -> Result<BrokerOptions, Box<dyn std::error
     })
 }
 
-/// Tiered storage with short task intervals.
 fn tiered_storage_settings(machine: &Machine) -> Vec<String> {
     let skip_uploaded = machine.seed.is_multiple_of(2);
     vec![
@@ -456,10 +371,6 @@ fn tiered_storage_settings(machine: &Machine) -> Vec<String> {
         format!("producer.id.expiration.ms={}", i32::MAX),
         // The URL is unused, because the simulated store replaces it.
         "ottla.remote.store=s3://simulated".to_owned(),
-        "remote.log.manager.task.interval.ms=100".to_owned(),
-        "remote.log.manager.task.retry.backoff.ms=50".to_owned(),
-        "remote.log.manager.task.retry.backoff.max.ms=500".to_owned(),
-        "log.retention.check.interval.ms=300".to_owned(),
         format!("follower.fetch.last.tiered.offset.enable={skip_uploaded}"),
     ]
 }
@@ -467,7 +378,7 @@ fn tiered_storage_settings(machine: &Machine) -> Vec<String> {
 /// The settings for a static or a dynamic metadata quorum.
 fn quorum_settings(&Machine { id, first_id, config, .. }: &Machine) -> Vec<String> {
     let voters = first_id..first_id + config.voters();
-    if config.churn == Churn::ReplicasAndVoters || config.lasting.is_some() || config.balancing {
+    if config.lasting.is_some() || config.balancing {
         let all: Vec<String> = voters.map(|id| format!("n{id}:{CONTROLLER_PORT}")).collect();
         let here = format!("PLAINTEXT://n{id}:{PORT},CONTROLLER://n{id}:{CONTROLLER_PORT}");
         vec![

@@ -20,12 +20,12 @@ use self::clients::Clients;
 use super::brokers::{Machine, ScenarioConfig, build_sim, serve, step, wait_for_replicas};
 use super::{Outcome, RunOptions, RunStats};
 use crate::check::Violation;
-use crate::churn::voters;
 use crate::client::Connection;
 use crate::clock;
 use crate::firewall::Rule;
 use crate::history::{Kind, Op};
 use crate::random::Random;
+use crate::voters;
 use crate::workload::Workload;
 
 /// All times here are in milliseconds.

@@ -26,6 +26,7 @@ mod mirroring;
 mod moves;
 mod old_copies;
 mod operator;
+mod presets;
 mod setup;
 mod stale_election;
 mod tables;
@@ -40,6 +41,7 @@ use std::time::Duration;
 use tokio::task::spawn_local;
 
 use self::mirroring::source;
+pub use self::presets::Preset;
 use self::setup::{Event, Setup};
 use self::world::{CLIENTS, World, now, sleep, wait_until};
 use super::brokers::{build_sim, step};
@@ -55,6 +57,15 @@ const TICK: u64 = 5;
 const START_TIMEOUT: u64 = 30_000;
 /// Every phase has its own timeout, so only a fault of the scenario reaches this.
 const RUN_TIMEOUT: u64 = 900_000;
+
+/// What happens once the cluster works.
+#[derive(Clone, Copy)]
+enum Course {
+    Rounds,
+    /// With the length of its burst.
+    Preset(Preset, u64),
+    Commits(u64),
+}
 
 /// Runs one seed. The text has the setup, the timeline and the cluster's last known state.
 #[must_use]
@@ -78,7 +89,14 @@ pub fn run(plan: &RunOptions) -> (Outcome, String) {
         12 => setup.add_vanished_objects(),
         _ => {}
     }
-    simulate(plan, setup, random, None)
+    simulate(plan, setup, random, Course::Rounds)
+}
+
+/// Runs one seed of a preset.
+#[must_use]
+pub fn run_preset(plan: &RunOptions, preset: Preset) -> (Outcome, String) {
+    let mut random = Random::new(plan.seed);
+    simulate(plan, preset.setup(&mut random), random, Course::Preset(preset, plan.millis))
 }
 
 /// Runs one case of the scenario `commits`, which has this scenario's hosts, clients and checks.
@@ -86,16 +104,11 @@ pub fn run(plan: &RunOptions) -> (Outcome, String) {
 pub fn run_commits(plan: &RunOptions, case: u64) -> (Outcome, String) {
     let mut random = Random::new(plan.seed);
     let setup = Setup::for_commits(&mut random);
-    let (outcome, details) = simulate(plan, setup, random, Some(case));
+    let (outcome, details) = simulate(plan, setup, random, Course::Commits(case));
     (Outcome { seed: case, ..outcome }, details)
 }
 
-fn simulate(
-    plan: &RunOptions,
-    setup: Setup,
-    random: Random,
-    commit_case: Option<u64>,
-) -> (Outcome, String) {
+fn simulate(plan: &RunOptions, setup: Setup, random: Random, course: Course) -> (Outcome, String) {
     let world = Rc::new(World::new(setup, plan.history.clone(), random));
     let mut sim = build_sim(plan, Duration::from_millis(TICK));
     for machine in &world.machines {
@@ -108,7 +121,7 @@ fn simulate(
     }
     let shared = Rc::clone(&world);
     sim.client(CLIENTS, async move {
-        run_phases(&shared, commit_case).await;
+        run_phases(&shared, course).await;
         shared.done.set(true);
         Ok(())
     });
@@ -148,7 +161,7 @@ fn simulate(
     (outcome, world.describe())
 }
 
-async fn run_phases(world: &Rc<World>, commit_case: Option<u64>) {
+async fn run_phases(world: &Rc<World>, course: Course) {
     if !start(world).await {
         return world.fail("progress-start", "the cluster does not work before the first fault");
     }
@@ -162,9 +175,14 @@ async fn run_phases(world: &Rc<World>, commit_case: Option<u64>) {
     {
         return world.fail("progress-start", "the applications' topics are not created");
     }
-    if let Some(case) = commit_case {
-        return tables::commits::run(world, case).await;
+    match course {
+        Course::Rounds => run_rounds(world).await,
+        Course::Preset(preset, millis) => preset.run(world, millis).await,
+        Course::Commits(case) => tables::commits::run(world, case).await,
     }
+}
+
+async fn run_rounds(world: &Rc<World>) {
     for _ in 0..world.setup.rounds {
         burst(world).await;
         truth::quiet_period(world).await;
@@ -237,17 +255,24 @@ async fn burst(world: &Rc<World>) {
         let gap_max = if world.one_in(8) { 2_000 } else { world.setup.gap_max };
         sleep(world.below(gap_max)).await;
         mirroring::actions::draw(world);
-        let Some(event) = world.pick(&world.setup.events) else { return };
-        let world = Rc::clone(world);
-        world.events_running.update(|count| count + 1);
-        spawn_local(async move {
-            match event {
-                Event::Action(action) => actions::run(&world, action).await,
-                Event::Fault(kind) => faults::inject(&world, kind).await,
-            }
-            world.events_running.update(|count| count - 1);
-        });
+        if world.setup.events.is_empty() {
+            return;
+        }
+        start_event(world);
     }
     sleep(world.below(1_500)).await;
     wait_until(20_000, || world.events_running.get() == 0).await;
+}
+
+fn start_event(world: &Rc<World>) {
+    let Some(event) = world.pick(&world.setup.events) else { return };
+    let world = Rc::clone(world);
+    world.events_running.update(|count| count + 1);
+    spawn_local(async move {
+        match event {
+            Event::Action(action) => actions::run(&world, action).await,
+            Event::Fault(kind) => faults::inject(&world, kind).await,
+        }
+        world.events_running.update(|count| count - 1);
+    });
 }

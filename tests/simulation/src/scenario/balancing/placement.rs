@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use kafka_protocol::messages::{ListPartitionReassignmentsRequest, MetadataRequest};
 
-use crate::churn::voters;
 use crate::client::{Connection, with_timeout};
+use crate::voters;
 use crate::workload::Workload;
 
 const TIMEOUT: Duration = Duration::from_millis(500);

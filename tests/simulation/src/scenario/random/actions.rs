@@ -14,8 +14,8 @@ use super::admin::{self, Election, PartitionView, TIMEOUT};
 use super::faults::{self, FaultKind};
 use super::world::{ADDED_BROKERS_MAX, World};
 use super::{clients, maintenance, moves, stale_election, tables, topics, truth};
-use crate::churn::voters;
 use crate::client::text;
+use crate::voters;
 
 /// A replication rate that no run reaches.
 pub(super) const UNTHROTTLED: &str = "1000000000";

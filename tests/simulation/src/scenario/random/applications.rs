@@ -92,7 +92,8 @@ async fn record_replicas(world: &World, workloads: &[Workload]) {
         loop {
             let view = admin::refresh_view(world).await.unwrap_or_default();
             let found = view.partitions.into_iter().find(|one| one.name == name);
-            let nodes = found.map(|one| one.replicas).unwrap_or_default();
+            let mut nodes = found.map(|one| one.replicas).unwrap_or_default();
+            nodes.retain(|id| !world.is_lost(*id));
             let disks: Vec<HostDisk> =
                 nodes.iter().map(|id| world.machine(*id).disk.clone()).collect();
             let unknown = || nodes.is_empty().then(|| format!("{name} has no replicas"));

@@ -7,7 +7,7 @@ use std::fmt;
 
 use super::world::{World, now, sleep};
 use super::{admin, corruption, vanished_objects};
-use crate::churn::voters::{self, Voter};
+use crate::voters::{self, Voter};
 
 /// The duration of a fault that only the operator ends.
 pub(super) const FOREVER: u64 = u64::MAX / 2;
@@ -195,7 +195,7 @@ pub(super) fn end(world: &World, matches: impl Fn(&ActiveFault) -> bool) {
 pub(super) fn draw_duration(world: &World) -> u64 {
     let is_lasting = world.below(100) < world.setup.lasting_percent;
     let longest = world.pick(&[100, 600, 600, 2_500, 2_500, 6_000]).filter(|_| !is_lasting);
-    20 + world.below(longest.unwrap_or(30_000))
+    20 + world.below(longest.unwrap_or(u64::MAX).min(world.setup.fault_millis_max))
 }
 
 /// A dedicated controller keeps its disk, because the operator does not add voters.

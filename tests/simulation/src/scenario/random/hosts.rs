@@ -17,6 +17,7 @@ use super::world::{CLIENTS, World, now};
 use super::{TICK, tables};
 use crate::disk::SyncLatency;
 use crate::firewall::Rule;
+use crate::object_store::FaultDuration;
 use crate::workload::Workload;
 
 /// A supervisor kills a broker whose controlled shutdown takes longer.
@@ -52,8 +53,10 @@ pub(super) fn step(world: &World, sim: &mut Sim<'_>) {
     }
     if world.faults.borrow().iter().any(|fault| fault.kind == FaultKind::ObjectStore)
         && !world.quiet.get()
+        && world.bucket.step(now(), &world.history) == Some(FaultDuration::Day)
+        && world.setup.applications.is_some()
     {
-        world.bucket.step(now(), &world.history);
+        world.machines.iter().for_each(|machine| machine.skew.jump(24 * 3_600_000));
     }
     for machine in world.machines.iter().filter(|machine| machine.joined.get()) {
         supervise(world, sim, machine);

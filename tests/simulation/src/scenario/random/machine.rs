@@ -27,7 +27,7 @@ use crate::random::Random;
 
 /// Short waits keep a run short. Clocks jump by hours, so nothing may expire by the wall clock.
 const SETTINGS: &str = "
-    controller.listener.names=CONTROLLER ottla.http.listener=
+    ottla.http.listener=
     broker.session.timeout.ms=3000 ottla.balance.interval.ms=500
     log.flush.offset.checkpoint.interval.ms=2300 log.flush.start.offset.checkpoint.interval.ms=2900
     log.retention.check.interval.ms=1100 log.initial.task.delay.ms=500 log.retention.ms=-1
@@ -160,7 +160,13 @@ fn bootstrap_servers(world: &World, id: i32) -> String {
     nodes.iter().map(|node| format!("n{node}:9093")).collect::<Vec<_>>().join(",")
 }
 
-fn role_settings(setup: &Setup, machine: &Machine) -> [String; 3] {
+fn role_settings(world: &World, machine: &Machine) -> Vec<String> {
+    let setup = &world.setup;
+    if setup.is_standalone {
+        let settings =
+            ["listeners=PLAINTEXT://0.0.0.0:9092", "advertised.listeners=PLAINTEXT://n1:9092"];
+        return settings.map(str::to_owned).into();
+    }
     let listeners = |host: &str| match machine.is_broker {
         true => format!("PLAINTEXT://{host}:9092,CONTROLLER://{host}:9093"),
         false => format!("CONTROLLER://{host}:9093"),
@@ -170,24 +176,25 @@ fn role_settings(setup: &Setup, machine: &Machine) -> [String; 3] {
         (true, true) => "broker",
         (false, _) => "controller",
     };
-    [
+    vec![
         format!("process.roles={roles}"),
+        "controller.listener.names=CONTROLLER".to_owned(),
+        format!("controller.quorum.bootstrap.servers={}", bootstrap_servers(world, machine.id)),
         format!("listeners={}", listeners("0.0.0.0")),
         format!("advertised.listeners={}", listeners(&format!("n{}", machine.id))),
     ]
 }
 
 fn options(world: &World, machine: &Machine) -> Result<BrokerOptions, Box<dyn Error>> {
-    let (id, setup) = (machine.id, &world.setup);
+    let (id, setup, gather) = (machine.id, &world.setup, world.setup.gather_millis);
     let mut settings = vec![
         format!("node.id={id}"),
-        format!("controller.quorum.bootstrap.servers={}", bootstrap_servers(world, id)),
         format!("log.dirs={}", setup.log_dirs.join(",")),
         format!("ottla.balance={}", setup.balance),
         format!("ottla.balance.absent.ms={}", setup.absent_millis),
         format!("replica.lag.time.max.ms={}", setup.lag_millis),
         format!("transaction.state.log.replication.factor={}", setup.brokers.min(3)),
-        format!("ottla.replica.gather.ms={}", [20, 200, 500][(machine.seed % 3) as usize]),
+        format!("ottla.replica.gather.ms={}", gather[machine.seed as usize % gather.len()]),
         // Small enough for these records to change between the connections.
         format!(
             "ottla.replica.priority.bytes={}",
@@ -195,7 +202,7 @@ fn options(world: &World, machine: &Machine) -> Result<BrokerOptions, Box<dyn Er
         ),
         format!("num.replica.fetchers={}", 1 + machine.seed % 2),
     ];
-    settings.extend(role_settings(setup, machine));
+    settings.extend(role_settings(world, machine));
     settings.extend(SETTINGS.split_whitespace().map(str::to_owned));
     if setup.has_tiered_storage() {
         settings.extend(TIERED_SETTINGS.split_whitespace().map(str::to_owned));

@@ -50,12 +50,16 @@ pub(super) struct Setup {
     pub voters: i32,
     /// The voters are nodes of their own, whose ids follow those of all possible brokers.
     pub has_dedicated_controllers: bool,
+    /// The only broker has no controller listener, as by default.
+    pub is_standalone: bool,
     /// 0 means that brokers have no rack.
     pub racks: i32,
     pub log_dirs: &'static [&'static str],
     pub balance: &'static str,
     pub absent_millis: u64,
     pub lag_millis: u64,
+    /// The values of `ottla.replica.gather.ms`, of which each broker has one.
+    pub gather_millis: &'static [u64],
     pub replays: bool,
     pub topics: Vec<TopicSpec>,
     /// Actions create the other topics.
@@ -63,6 +67,7 @@ pub(super) struct Setup {
     pub rounds: u64,
     pub burst_events_max: u64,
     pub gap_max: u64,
+    pub fault_millis_max: u64,
     /// How many faults outlast their burst.
     pub lasting_percent: u64,
     /// How often an event takes the previous event's partition or one of its brokers.
@@ -114,6 +119,9 @@ impl Setup {
             has_dedicated_controllers: false,
             transaction_millis: 300,
             old_copies: None,
+            is_standalone: false,
+            gather_millis: &[20, 200, 500],
+            fault_millis_max: 30_000,
         }
     }
 
@@ -149,15 +157,12 @@ impl Setup {
     pub(super) fn add_applications(&mut self, random: &mut Random) {
         let kinds = random.between(1..8);
         self.applications = Some(Applications {
-            replicas: self.brokers.min(3),
             groups: kinds & 1 != 0,
             transactions: kinds & 2 != 0,
             share_group: kinds & 4 != 0,
-            multi_topic_share: false,
-            tiered_storage: false,
-            deletes_old_records: false,
             replays: if self.replays { Replays::Sometimes } else { Replays::Never },
-            pause_millis: (600, 2_000),
+            pause_millis: (1_000, 3_000),
+            ..Applications::new(self.brokers.min(3))
         });
         self.initial_topics = 1;
         // Only an unclean election may lose their records, so no disk with a sole replica is destroyed.

@@ -20,10 +20,10 @@ use super::tables::reader::Reader;
 use super::topics::{Partition, Topic};
 use super::vanished_objects::VanishedObject;
 use crate::check::{Counts, Violation};
-use crate::churn::voters::Voter;
 use crate::history::{History, Op};
 use crate::object_store::Bucket;
 use crate::random::Random;
+use crate::voters::Voter;
 
 /// The host of all clients and the operator.
 pub(super) const CLIENTS: &str = "clients";
