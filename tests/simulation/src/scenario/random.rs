@@ -87,6 +87,8 @@ pub fn run(plan: &RunOptions) -> (Outcome, String) {
         5 => setup.add_stale_elections(&mut random),
         7 => setup.add_tables(&mut random),
         12 => setup.add_vanished_objects(),
+        13 => setup.add_lost_majority(),
+        15 => setup.add_events(&[Event::Fault(faults::FaultKind::Freeze)]),
         _ => {}
     }
     simulate(plan, setup, random, Course::Rounds)
@@ -204,6 +206,9 @@ async fn run_rounds(world: &Rc<World>) {
             clients::check_final_state(world).await;
         }
         if old_copies::run(world).await.is_some() && recover(world).await {
+            clients::check_final_state(world).await;
+        }
+        if metadata_loss::lose_majority(world).await.is_some() && recover(world).await {
             clients::check_final_state(world).await;
         }
         if world.one_in(3) && metadata_loss::run(world).await.is_some() && recover(world).await {

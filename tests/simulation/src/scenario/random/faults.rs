@@ -1,7 +1,7 @@
 //! The kinds of faults, and the choice of a fault's victim and duration. `hosts` applies the active faults.
 //!
-//! Invariant: a majority of the metadata voters keeps its disks, because only an offline recovery repairs
-//! their loss.
+//! Invariant: in a burst, a majority of the metadata voters keeps its disks, because only an offline recovery
+//! repairs their loss.
 
 use std::fmt;
 
@@ -29,6 +29,8 @@ pub(super) enum FaultKind {
     LoseBroker,
     /// The broker sends, receives and syncs nothing. Its timers keep running.
     Pause,
+    /// A [`Self::Pause`] in which the timers on the broker's clock wait too. Those of Raft do not.
+    Freeze,
     Isolate,
     /// The victim and its peer reach only each other.
     Split,
@@ -110,6 +112,10 @@ impl FaultKind {
         self.destroys() || matches!(self, Self::Kill | Self::PowerLoss | Self::CleanStop)
     }
 
+    pub(super) const fn pauses(self) -> bool {
+        matches!(self, Self::Pause | Self::Freeze)
+    }
+
     pub(super) const fn needs_firewall(self) -> bool {
         matches!(self, Self::NoOutbound | Self::BlockedPort | Self::SlowLinks)
     }
@@ -119,7 +125,7 @@ impl FaultKind {
     }
 
     pub(super) const fn separates_brokers(self) -> bool {
-        self.needs_firewall() || self.has_peer() || matches!(self, Self::Pause | Self::Isolate)
+        self.needs_firewall() || self.has_peer() || self.pauses() || matches!(self, Self::Isolate)
     }
 
     /// Whether disk calls return errors, so that the broker may exit or fail to start.

@@ -46,6 +46,10 @@ pub(super) fn step(world: &World, sim: &mut Sim<'_>) {
     for fault in begun.iter().chain(&ended) {
         set_up_disk(world, world.machine(fault.node));
         set_up_links(world, sim);
+        if fault.kind == FaultKind::Freeze {
+            let is_frozen = world.has_fault(fault.node, |kind| kind == FaultKind::Freeze);
+            world.machine(fault.node).timers.set_paused(is_frozen);
+        }
         set_up_source(world, sim);
         if fault.kind.affects_store() {
             tables::set_up_store(world);
@@ -199,7 +203,7 @@ fn set_up_disk(world: &World, machine: &Machine) {
         machine.had_disk_fault.update(|had| had || fault.kind.fails_disk_calls());
         match fault.kind {
             FaultKind::PowerLossInCall => disk.cut_power_soon([10, 40, 300][fault.level]),
-            FaultKind::Pause | FaultKind::HangingSyncs => disk.hang(),
+            FaultKind::Pause | FaultKind::Freeze | FaultKind::HangingSyncs => disk.hang(),
             FaultKind::SlowSyncs => {
                 let sync_millis_max = [50, 300, 1_500][fault.level];
                 disk.set_latency(SyncLatency { sync_millis_min: 0, sync_millis_max });
@@ -251,7 +255,7 @@ fn set_up_source(world: &World, sim: &mut Sim<'_>) {
 }
 
 fn set_up_links(world: &World, sim: &Sim<'_>) {
-    let is_paused = |node| world.has_fault(node, |kind| kind == FaultKind::Pause);
+    let is_paused = |node| world.has_fault(node, FaultKind::pauses);
     // Releasing a link also repairs it.
     let reset = |from: &str, to: &str, is_held| match is_held {
         true => sim.hold(from, to),

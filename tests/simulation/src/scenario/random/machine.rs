@@ -60,7 +60,7 @@ pub(super) struct Machine {
     pub is_broker: bool,
     pub disk: HostDisk,
     pub skew: WallSkew,
-    /// Has an effect only in a run with tables.
+    /// Has an effect only in a run with tables or freezes.
     pub timers: Timers,
     pub firewall: Firewall,
     pub joined: Cell<bool>,
@@ -230,7 +230,8 @@ fn options(world: &World, machine: &Machine) -> Result<BrokerOptions, Box<dyn Er
         TurmoilNetwork::default()
     };
     let clock = HostClock::new(machine.skew.clone());
-    let clock: Arc<dyn TimeSource> = match setup.has_tables() {
+    let pauses = setup.has_tables() || setup.has_fault(|kind| kind == FaultKind::Freeze);
+    let clock: Arc<dyn TimeSource> = match pauses {
         true => Arc::new(PausableClock { clock, timers: machine.timers.clone() }),
         false => Arc::new(clock),
     };

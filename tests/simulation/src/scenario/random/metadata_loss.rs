@@ -1,13 +1,15 @@
-//! Destroys every copy of the last metadata change, and follows the manual: `ottla cluster accept-loss` on
-//! each node, then `ottla cluster recover` on one.
+//! Destroys metadata, and follows the manual to `ottla cluster recover` on one node.
 //!
-//! The lost change is a config, so every record of a topic must survive.
+//! Either every copy of the last change is damaged, which is a config, so every record must survive. Or most
+//! voters lose their disks, and the ledger excuses what it does for any destroyed disk.
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_broker::recovery::{MetadataLoss, RecoveryError, SurvivingNode};
 use ottla_protocol::model::{MonoTime, NodeId, Now, Timestamp};
+use ottla_storage::fs::SimFileSystem;
 
 use super::corruption::{DURABLE_AFTER, METADATA, batch_ranges, is_log};
 use super::faults::{self, FOREVER, FaultKind};
@@ -16,6 +18,7 @@ use super::{actions, admin, copies};
 
 /// A throttle that limits nothing, and whose digits identify its batch.
 const RATE: &str = "987654321987";
+const NOW: Now = Now { mono: MonoTime::from_start(Duration::ZERO), wall: Timestamp(0) };
 
 /// Returns `None` if no broker was stopped.
 pub(super) async fn run(world: &World) -> Option<()> {
@@ -40,6 +43,27 @@ pub(super) async fn run(world: &World) -> Option<()> {
     Some(())
 }
 
+/// Returns `None` if no broker was stopped.
+pub(super) async fn lose_majority(world: &World) -> Option<()> {
+    world.setup.loses_majority.then_some(())?;
+    let (nodes, report) = (world.reachable(), admin::report(world).await?);
+    let mut lost: Vec<_> =
+        report.brokers.iter().filter(|one| one.voter).map(|one| one.id).collect();
+    lost.sort_by_cached_key(|_| world.below(1_000));
+    let survivor = lost.split_off(lost.len() / 2 + 1).pop().filter(|id| nodes.contains(id))?;
+    for node in &nodes {
+        let kind = if lost.contains(node) { FaultKind::LoseBroker } else { FaultKind::Kill };
+        faults::start(world, kind, *node, FOREVER);
+    }
+    sleep(20).await;
+    world.note(format!("fault: the voters {lost:?} are lost; recover from n{survivor}"));
+    if let Err(error) = recover(world, survivor, &lost) {
+        world.fail("progress-recover", error.to_string());
+    }
+    faults::end(world, |fault| fault.kind == FaultKind::Kill);
+    Some(())
+}
+
 /// The file and position of [`RATE`], unless another change follows it.
 fn find_change(world: &World, node: i32) -> Option<(i32, PathBuf, usize)> {
     let files = copies::files(world, world.machine(node), METADATA);
@@ -55,14 +79,25 @@ fn lose(
     survivor: i32,
 ) -> Result<(), RecoveryError> {
     world.note(format!("fault: the metadata is damaged on all nodes; recover from n{survivor}"));
-    let dirs: Vec<_> = world.setup.log_dirs.iter().map(PathBuf::from).collect();
-    let now = Now { mono: MonoTime::default(), wall: Timestamp(0) };
-    let disk = |node| Arc::new(world.machine(node).disk.sim().clone());
     for (node, path, at) in changes {
-        disk(*node).flip_bit(path, 8 * *at as u64)?;
-        MetadataLoss::preview(disk(*node), &dirs, NodeId(*node), now)?.accept()?;
+        let disk = disk(world, *node);
+        disk.flip_bit(path, 8 * *at as u64)?;
+        MetadataLoss::preview(disk, &log_dirs(world), NodeId(*node), NOW)?.accept()?;
     }
-    let node = SurvivingNode::open(disk(survivor), dirs, NodeId(survivor), now)?;
-    let lost = node.lost(&[])?;
+    recover(world, survivor, &[])
+}
+
+/// Without names, all other voters count as lost.
+fn recover(world: &World, survivor: i32, lost: &[i32]) -> Result<(), RecoveryError> {
+    let node = SurvivingNode::open(disk(world, survivor), log_dirs(world), NodeId(survivor), NOW)?;
+    let lost = node.lost(lost)?;
     node.recover(&lost)
+}
+
+fn disk(world: &World, node: i32) -> Arc<SimFileSystem> {
+    Arc::new(world.machine(node).disk.sim().clone())
+}
+
+fn log_dirs(world: &World) -> Vec<PathBuf> {
+    world.setup.log_dirs.iter().map(PathBuf::from).collect()
 }

@@ -82,6 +82,8 @@ pub(super) struct Setup {
     /// The longest time for which a transaction stays open.
     pub transaction_millis: u64,
     pub old_copies: Option<OldCopies>,
+    /// At the end, most voters lose their disks.
+    pub loses_majority: bool,
 }
 
 fn one_of<T: Copy>(random: &mut Random, values: &[T]) -> T {
@@ -119,6 +121,7 @@ impl Setup {
             has_dedicated_controllers: false,
             transaction_millis: 300,
             old_copies: None,
+            loses_majority: false,
             is_standalone: false,
             gather_millis: &[20, 200, 500],
             fault_millis_max: 30_000,
@@ -179,7 +182,7 @@ impl Setup {
     }
 
     /// Adds events that together make up about a quarter of all.
-    fn add_events(&mut self, events: &[Event]) {
+    pub(super) fn add_events(&mut self, events: &[Event]) {
         let count = events.len() + self.events.len() / 3;
         self.events.extend(events.iter().cycle().take(count));
     }
@@ -207,6 +210,11 @@ impl Setup {
     pub(super) fn add_restore_of_all_disks(&mut self) {
         self.add_busy_tiered_topic();
         self.old_copies = Some(OldCopies::AllNodes);
+    }
+
+    pub(super) fn add_lost_majority(&mut self) {
+        (self.brokers, self.voters) = (self.brokers.max(3), self.voters.max(3));
+        self.loses_majority = true;
     }
 
     /// Long transactions, and controllers that keep their majority while most brokers are down.

@@ -215,8 +215,7 @@ impl World {
 
     /// Clients do not try such a broker, so that their timeouts do not look like an outage.
     pub(super) fn is_silent(&self, node: i32) -> bool {
-        self.machine(node).process.get() == Process::Down
-            || self.has_fault(node, |kind| kind == FaultKind::Pause)
+        self.machine(node).process.get() == Process::Down || self.has_fault(node, FaultKind::pauses)
     }
 
     pub(super) fn has_fault(&self, node: i32, matches: impl Fn(FaultKind) -> bool) -> bool {
