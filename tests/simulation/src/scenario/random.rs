@@ -197,6 +197,7 @@ async fn run_rounds(world: &Rc<World>) {
     if recover(world).await {
         clients::check_final_state(world).await;
         applications::finish(world).await;
+        applications::record_replicas(world).await;
         corruption::check_repaired(world).await;
         let has_corruption = world.setup.has_fault(|kind| kind == faults::FaultKind::BitRot);
         if has_corruption && last_copy::run(world).await.is_some() && recover(world).await {

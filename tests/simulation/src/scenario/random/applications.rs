@@ -67,7 +67,7 @@ pub(super) fn end_history(world: &World, events: usize) {
     }
 }
 
-/// Lets the clients complete their work and read everything, and records the replicas' contents.
+/// Lets the clients complete their work and read everything.
 pub(super) async fn finish(world: &World) {
     let workloads = world.applications.borrow().workloads.clone();
     let Some(workload) = workloads.first() else { return };
@@ -77,23 +77,23 @@ pub(super) async fn finish(world: &World) {
         let tasks = &world.applications.borrow().tasks;
         tasks.iter().filter(|(_, task)| !task.is_finished()).map(|(name, _)| name.clone()).collect()
     };
-    if wait_until(FINISH_TIMEOUT, || unfinished().is_empty()).await {
-        record_replicas(world, &workloads).await;
-    } else {
+    if !wait_until(FINISH_TIMEOUT, || unfinished().is_empty()).await {
         world.fail("progress-applications", format!("{:?} do not finish", unfinished()));
+        world.applications.take().tasks.iter().for_each(|(_, task)| task.abort());
     }
-    world.applications.take().tasks.iter().for_each(|(_, task)| task.abort());
 }
 
-async fn record_replicas(world: &World, workloads: &[Workload]) {
+/// Records the replicas' contents, after [`finish`]. No move may be running: a redirected one lists replicas
+/// that it no longer fills.
+pub(super) async fn record_replicas(world: &World) {
+    let workloads = world.applications.take().workloads;
     let deadline = now() + CONVERGE_TIMEOUT;
-    for (workload, partition) in partitions(workloads) {
+    for (workload, partition) in partitions(&workloads) {
         let name = format!("{}-{partition}", workload.topic);
         loop {
             let view = admin::refresh_view(world).await.unwrap_or_default();
             let found = view.partitions.into_iter().find(|one| one.name == name);
-            let mut nodes = found.map(|one| one.replicas).unwrap_or_default();
-            nodes.retain(|id| !world.is_lost(*id));
+            let nodes = found.map(|one| one.replicas).unwrap_or_default();
             let disks: Vec<HostDisk> =
                 nodes.iter().map(|id| world.machine(*id).disk.clone()).collect();
             let unknown = || nodes.is_empty().then(|| format!("{name} has no replicas"));

@@ -163,6 +163,8 @@ impl Preset {
         .await;
         applications::finish(world).await;
         corruption::check_repaired(world).await;
-        recover(world).await;
+        if recover(world).await {
+            applications::record_replicas(world).await;
+        }
     }
 }
