@@ -46,7 +46,11 @@ fn an_unclean_election_does_not_discard_damaged_replicas_for_an_empty_one() {
     cluster.stop(0);
     File::create(cluster.folder(0).join("accept-data-loss")).unwrap();
     cluster.start(&[0]);
-    cluster.await_output("partition elect s --unclean --yes", "elected a new leader");
+    // Broker 1 may rebuild its log from broker 0's first, and the two then elect a leader by themselves.
+    cluster.poll("a leader", || {
+        let (_, text) = cluster.run("partition elect s --unclean --yes", "");
+        (text.contains("elected a new leader") || text.contains("has a leader"), text)
+    });
     assert_eq!(cluster.keys(), "abc");
 }
 
