@@ -376,7 +376,7 @@ impl TestCluster {
         Ok(controls::wait_for_hits(fault, hits, within).await?)
     }
 
-    /// Removes all faults and starts [`Self::seen`] anew, for the next test on this cluster.
+    /// Removes all faults and clears the requests in [`Self::seen`], for the next test on this cluster.
     ///
     /// # Errors
     /// A fault was never hit.
