@@ -27,7 +27,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use ottla_authentication::HostEnv;
 use ottla_config::security::HTTP;
-use ottla_config::{BrokerConfig, ByteSize, ConfigError, ConfigLayers, ignored};
+use ottla_config::{BrokerConfig, ConfigError, ConfigLayers, ignored};
 use ottla_coordinator::metadata::MetadataImage;
 use ottla_faults::Faults;
 use ottla_object_store::{ObjectStore, StoreError};
@@ -79,7 +79,7 @@ use crate::platform::failures::{Supervisor, Task, TaskFailures};
 use crate::platform::host::Host;
 use crate::platform::live_config::{Configuration, LiveConfig};
 use crate::platform::log_limiter::LogLimiter;
-use crate::platform::memory::MemoryBudgets;
+use crate::platform::memory::{MemoryBudget, Purpose};
 use crate::platform::metrics::Metrics;
 use crate::platform::random::RandomSource;
 use crate::platform::sockets::BoundListener;
@@ -301,6 +301,7 @@ impl Broker {
             random: &random,
             dial: Arc::new(host.clone()),
             host: host.clone(),
+            memory: MemoryBudget::from_config(&configuration.broker, host.usable_memory()),
             auth: None,
             join_only_reason: None,
             controllers: Vec::new(),
@@ -352,6 +353,12 @@ impl Broker {
             halted,
             membership,
         }
+    }
+
+    /// The broker's memory pools.
+    #[must_use]
+    pub fn memory(&self) -> &MemoryBudget {
+        self.services.replicas.memory()
     }
 
     /// Starts the schema registry. A broker without its listener takes part too, if another broker has one.
@@ -680,7 +687,7 @@ fn services(
         host: base.host.clone(),
         supported_apis: api::supported_apis(),
         search_thread: BackgroundThread::new(ThreadPriority::Idle),
-        limits: request_limits(config),
+        limits: request_limits(config, layers.replicas.memory()),
         endpoints,
         access,
         quotas: ClientQuotas::new(config),
@@ -723,14 +730,13 @@ fn services(
     services
 }
 
-fn request_limits(config: &BrokerConfig) -> RequestLimits {
+fn request_limits(config: &BrokerConfig, memory: &MemoryBudget) -> RequestLimits {
     let connections = &config.connections;
-    let queued = connections.queued_bytes_max.map(ByteSize::to_usize);
     RequestLimits {
         frame_bytes_max: connections.request_bytes_max.to_usize(),
         fetch_bytes_max: u32::try_from(config.fetch.bytes_max.to_usize()).unwrap_or(u32::MAX),
         idle_max: connections.idle_max.unwrap_or(Duration::MAX),
-        budget: ByteBudget::new(queued.unwrap_or_else(|| MemoryBudgets::detect().requests)),
+        budget: ByteBudget::new(memory.pool(Purpose::Requests).capacity()),
         frames: FramePool::default(),
     }
 }

@@ -469,7 +469,7 @@ fn error_response(error: &ControllerError) -> CommandResponse {
 async fn remove_stale_learners(group: &Group, current: ReplicaId) {
     let membership = group.membership();
     let former = |id: &ReplicaId| id.node == current.node && *id != current;
-    let former = membership.learner_ids().filter(former).collect::<BTreeSet<_>>();
+    let former = membership.non_write_voter_ids().filter(former).collect::<BTreeSet<_>>();
     if former.is_empty() {
         return;
     }

@@ -14,7 +14,7 @@ use ottla_config::{BrokerConfig, ReplicaSelector};
 use ottla_coordinator::formation::{Formation, FormationStatus, FormingNode, Recovery};
 use ottla_coordinator::metadata::{ControllerSettings, NO_LEADER, recovery_epoch};
 use ottla_platform::clock::{Clock, flush_options};
-use ottla_platform::memory::MemoryBudgets;
+use ottla_platform::memory::MemoryBudget;
 use ottla_platform::random::RandomSource;
 use ottla_platform::sockets::BoundListener;
 use ottla_platform::stop::StopSignal;
@@ -65,6 +65,7 @@ pub struct JoinParts<'a> {
     /// The address at which peers reach this node.
     pub own_address: String,
     pub host: ottla_platform::host::Host,
+    pub memory: MemoryBudget,
 }
 
 impl JoinParts<'_> {
@@ -318,7 +319,7 @@ impl Startup {
         let flush = flush_options(&args.clock);
         let new_id = || ids.next().unwrap_or_default();
         let replicas = Replicas::open(args.fs, &node_identity, args.dirs, flush, new_id)?;
-        let replicas = Arc::new(replicas.with_tail_cache(MemoryBudgets::detect().tail_cache));
+        let replicas = Arc::new(replicas.with_memory(&args.memory));
         local.attach(&peers, &replicas);
         peers.set_append_connections(
             args.config.node.parallelism.append_connections(args.host.cores()),

@@ -214,7 +214,7 @@ impl Voters {
         let removed: BTreeSet<ReplicaId> = cluster
             .metadata
             .membership()
-            .learner_ids()
+            .non_write_voter_ids()
             .filter(|learner| learner.node == node)
             .collect();
         if !removed.is_empty()
@@ -307,7 +307,7 @@ pub(crate) fn replace_disk(cluster: &Cluster) -> Option<impl Future<Output = ()>
     let group = Arc::clone(&cluster.metadata);
     let membership = group.membership();
     let mut voters: BTreeSet<ReplicaId> = membership.voter_ids().collect();
-    let learners: Vec<ReplicaId> = membership.learner_ids().collect();
+    let learners: Vec<ReplicaId> = membership.non_write_voter_ids().collect();
     let caught_up = |ReplicaId { node, directory }| {
         is_caught_up(&group, VoterKey { node, directory }, group.now().mono)
     };

@@ -101,6 +101,8 @@ pub struct NodeConfig {
     pub parallelism: Parallelism,
     /// The maximum number of replicas on this broker; `None` derives it from the machine's limits.
     pub partitions_max: Option<u64>,
+    /// `ottla.memory.bytes`; `None` derives it from the memory of the machine or container.
+    pub memory: Option<ByteSize>,
 }
 
 /// Selects the replica that a consumer fetches from (KIP-392).
@@ -362,6 +364,7 @@ impl NodeConfig {
                 .unsigned_abs(),
             parallelism: Parallelism::read(typed)?,
             partitions_max: u64::try_from(typed.long("ottla.max.partitions.per.broker")?).ok(),
+            memory: typed.bytes_limit("ottla.memory.bytes")?,
             leader_rebalance: typed
                 .boolean("auto.leader.rebalance.enable")?
                 .then(|| typed.long("leader.imbalance.check.interval.seconds"))

@@ -99,6 +99,15 @@ impl Host {
         }
     }
 
+    /// The bytes of memory that this process may use, if that is known.
+    #[must_use]
+    pub fn usable_memory(&self) -> Option<u64> {
+        match self {
+            Self::System => crate::memory::usable_memory(),
+            Self::Simulated(_) => None,
+        }
+    }
+
     /// Applies blocking `work` to each item, on up to `threads` threads including this one.
     pub fn map_blocking<T: Sync, R: Send>(
         &self,

@@ -1,49 +1,18 @@
-//! Detects the memory limit and divides it among the broker's largest buffers.
+//! Detects the memory limit and re-exports the budget that is derived from it.
 //!
 //! The limit comes from cgroups v1 or v2 (Docker, Kubernetes, systemd). This module allocates no buffers. The
 //! cgroup files are read under a root directory that tests can replace.
 
+mod budget;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const MIB: u64 = 1 << 20;
+pub use budget::{MemoryBudget, POOLS, PoolSpec, Purpose, Share};
+pub use ottla_memory::{Pool, PoolUsage, Reservation, Reserve};
+
 /// cgroups v1 represents "unlimited" as a number that no machine reaches.
 const NO_LIMIT: u64 = 1 << 60;
-
-/// The size limit of each kind of buffer, in bytes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct MemoryBudgets {
-    /// Request frames of all connections.
-    pub requests: usize,
-    /// Recent batches, for readers at the end of logs.
-    pub tail_cache: u64,
-    /// Compaction's key map.
-    pub compaction_keys: usize,
-    /// Converting and merging for Iceberg tables, if there are any.
-    pub tables: usize,
-}
-
-impl MemoryBudgets {
-    /// The budgets for this process's current memory limit.
-    #[must_use]
-    pub fn detect() -> Self {
-        Self::from_limit(process_limit(Path::new("/")))
-    }
-
-    /// Below 2 GiB the budgets shrink in proportion and total about half of the limit. The rest is for state
-    /// that grows with topics and clients.
-    #[must_use]
-    pub fn from_limit(limit: Option<u64>) -> Self {
-        let share = |max: u64, divisor: u64| limit.map_or(max, |limit| max.min(limit / divisor));
-        let bytes = |value: u64| usize::try_from(value).unwrap_or(usize::MAX);
-        Self {
-            requests: bytes(share(512 * MIB, 4)),
-            tail_cache: share(64 * MIB, 16),
-            compaction_keys: bytes(share(1 << 40, 8)),
-            tables: bytes(share(256 * MIB, 8).max(64 * MIB)),
-        }
-    }
-}
 
 /// The machine's memory in bytes, or this process's limit if that is lower.
 #[must_use]
@@ -140,14 +109,5 @@ mod tests {
             ];
             assert_eq!(check(&files), Some(1_000), "{max} {high}");
         }
-    }
-
-    #[test]
-    fn a_small_container_gets_small_buffers() {
-        let small = MemoryBudgets::from_limit(Some(256 * MIB));
-        assert_eq!((small.requests, small.tail_cache), (64 << 20, 16 * MIB));
-        let free = MemoryBudgets::from_limit(None);
-        assert_eq!((free.requests, free.tail_cache), (512 << 20, 64 * MIB));
-        assert_eq!(MemoryBudgets::from_limit(Some(64 << 30)).requests, free.requests);
     }
 }

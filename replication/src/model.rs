@@ -1,11 +1,13 @@
 //! The Raft types that groups and peer links share: ids, log entries, votes and openraft's type parameters.
 
+mod append_response;
 mod entry;
 mod identity;
 mod runtime;
 
 use openraft::impls::leader_id_std;
 
+pub use append_response::AppendResponse;
 pub use entry::{Batch, Entry, InFlightProposal, Payload, Probe};
 pub use identity::{GroupId, ReplicaId};
 

@@ -12,8 +12,6 @@ pub enum PlantedReplicationBug {
     VoteNotSynced,
     /// A vote is reported as durable while earlier entries are not.
     VoteOvertakes,
-    /// openraft's `enable_leader_restore`.
-    LeaderRestore,
     /// Batches are written before earlier entries without records are durable.
     RecordlessNotSynced,
     /// A producer's retried batch is appended again.

@@ -33,8 +33,8 @@ mod state_machine;
 mod tests;
 
 pub use crate::model::{
-    Batch, CommittedLeaderId, Entry, GroupId, InFlightProposal, LogId, Membership, Payload, Probe,
-    ReplicaId, SnapshotMeta, StoredMembership, TypeConfig, Vote,
+    AppendResponse, Batch, CommittedLeaderId, Entry, GroupId, InFlightProposal, LogId, Membership,
+    Payload, Probe, ReplicaId, SnapshotMeta, StoredMembership, TypeConfig, Vote,
 };
 pub use crate::partition::Proposal;
 #[cfg(test)]

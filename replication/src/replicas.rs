@@ -30,6 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_config::topic::Durability;
+use ottla_platform::memory::{MemoryBudget, Purpose};
 use ottla_protocol::model::{
     LeaderEpoch, NodeId, Now, Offset, TopicPartition, Uuid, kafka_uuid_text,
 };
@@ -60,8 +61,6 @@ use crate::raft::{GroupId, reidentify};
 
 /// Open files that all logs share; beyond it the least recently used are closed.
 const OPEN_FILES_MAX: usize = 4_096;
-/// The maximum size of the tail cache, which all logs share.
-const TAIL_BYTES_MAX: u64 = 64 << 20;
 
 /// Why the node's storage could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -160,6 +159,7 @@ pub struct DirectoryReport {
 /// All partitions of this node.
 #[derive(Debug)]
 pub struct Replicas {
+    memory: MemoryBudget,
     fs: Arc<dyn FileSystem>,
     node: NodeId,
     directories: Directories,
@@ -204,8 +204,10 @@ impl Replicas {
         let fs = monitored_fs::monitored(fs, paths);
         let directories = Directories::open(&fs, identity, paths, flush, new_id)?;
         let node = identity.node;
-        let resources = LogResources::new(OPEN_FILES_MAX, TAIL_BYTES_MAX);
+        let memory = MemoryBudget::default();
+        let resources = log_resources(&memory);
         Ok(Self {
+            memory,
             fs,
             node,
             directories,
@@ -220,11 +222,15 @@ impl Replicas {
         })
     }
 
-    /// Keeps at most `bytes` of recent batches in memory. To be called before the first log is opened.
+    /// Sets the broker's memory budget. To be called before the first log is opened.
     #[must_use]
-    pub fn with_tail_cache(self, bytes: u64) -> Self {
-        let resources = LogResources::new(OPEN_FILES_MAX, bytes.min(TAIL_BYTES_MAX));
-        Self { resources, ..self }
+    pub fn with_memory(self, memory: &MemoryBudget) -> Self {
+        Self { resources: log_resources(memory), memory: memory.clone(), ..self }
+    }
+
+    #[must_use]
+    pub const fn memory(&self) -> &MemoryBudget {
+        &self.memory
     }
 
     /// The cluster that the directories belong to.
@@ -701,6 +707,10 @@ fn accept_losses(log: &mut PartitionLog, name: &TopicPartition, now: Now) -> Res
             "truncated the log at the damage, as requested");
     }
     log.accept_missing_segments()
+}
+
+fn log_resources(memory: &MemoryBudget) -> Arc<LogResources> {
+    LogResources::new(OPEN_FILES_MAX, memory.pool(Purpose::TailCache).capacity() as u64)
 }
 
 /// Restarts a log that lost its tail at the uploaded offset. The missing records are in tiered storage, and

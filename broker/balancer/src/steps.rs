@@ -169,7 +169,7 @@ fn voter_addition(cluster: &Cluster, node: NodeId) -> Option<VoterAddition> {
     let is_current = |learner: &ReplicaId| {
         learner.node == node && cluster.peers.has_directory(node, learner.directory) == Some(true)
     };
-    let learner = cluster.metadata.membership().learner_ids().find(is_current)?;
+    let learner = cluster.metadata.membership().non_write_voter_ids().find(is_current)?;
     Some(VoterAddition {
         key: voter_key(learner),
         cluster_id: None,

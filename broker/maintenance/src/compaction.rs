@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use ottla_platform::failures::RoundFailures;
-use ottla_platform::memory::MemoryBudgets;
+use ottla_platform::memory::Purpose;
 use ottla_protocol::model::{MonoTime, Now, TopicPartition};
 use ottla_storage::cleaner::range::CompactionSettings;
 use ottla_storage::cleaner::{CleanThrottle, OffsetMapOptions};
@@ -56,7 +56,10 @@ fn clean(context: &Maintenance, step: impl Fn(OffsetMapOptions, &mut dyn CleanTh
     let config = context.config.get();
     let cleaner = &config.broker.log.cleaner;
     let memory = OffsetMapOptions {
-        bytes: cleaner.dedupe_buffer.to_usize().min(MemoryBudgets::detect().compaction_keys)
+        bytes: cleaner
+            .dedupe_buffer
+            .to_usize()
+            .min(context.replicas.memory().pool(Purpose::Compaction).capacity())
             / threads(context),
         seeds: [context.random.next_u64(), context.random.next_u64()],
     };

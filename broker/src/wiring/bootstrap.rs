@@ -37,7 +37,7 @@ use crate::platform::clock::flush_options;
 use crate::platform::failures::{Supervisor, Task};
 use crate::platform::host::Host;
 use crate::platform::live_config::Configuration;
-use crate::platform::memory::{self, MemoryBudgets};
+use crate::platform::memory::{self, MemoryBudget};
 use crate::platform::sockets::BoundListener;
 use crate::platform::stop::StopSignal;
 use crate::services::Services;
@@ -64,7 +64,7 @@ pub(super) async fn open_logs(
                 random: Arc::clone(entry.random),
                 stopping: stopped.clone(),
             };
-            let logs = open_standalone((entry.fs, entry.dirs), entry.config, parts)?;
+            let logs = open_standalone((entry.fs, entry.dirs), entry.config, &entry.memory, parts)?;
             Ok((logs, entry.listeners))
         }
         plan => {
@@ -132,6 +132,7 @@ impl OpenedLogs {
 fn open_standalone(
     (fs, dirs): (Arc<dyn FileSystem>, &[PathBuf]),
     config: &BrokerConfig,
+    memory: &MemoryBudget,
     parts: MetadataParts,
 ) -> Result<OpenedLogs, StartError> {
     let random = Arc::clone(&parts.random);
@@ -143,7 +144,7 @@ fn open_standalone(
     let identity = NodeIdentity { node, cluster_id, new_cluster_id };
     let flush = flush_options(&parts.clock);
     let replicas = Replicas::open(fs, &identity, dirs, flush, || random.next_uuid())?;
-    let replicas = Arc::new(replicas.with_tail_cache(MemoryBudgets::detect().tail_cache));
+    let replicas = Arc::new(replicas.with_memory(memory));
     let metadata = MetadataService::open(&replicas, parts)?;
     Ok(OpenedLogs::Standalone(replicas, metadata))
 }

@@ -181,7 +181,7 @@ fn reconcile(
         let voters = membership.voter_ids().collect();
         // The common case, which avoids querying the followers' progress.
         if !group.is_joint()
-            && membership.learner_ids().next().is_none()
+            && membership.non_write_voter_ids().next().is_none()
             && is_reconciled(group.replica(), &voters, state)
         {
             continue;

@@ -12,6 +12,8 @@ use crate::layers::Values;
 use crate::topic;
 use crate::typed::TypedValues;
 
+const MEMORY_BYTES_MIN: u64 = 32 << 20;
+
 /// In each pair, the value of the first key must not exceed that of the second.
 const ORDERED_KEY_PAIRS: &[(&str, &str)] = &[
     ("group.consumer.min.heartbeat.interval.ms", "group.consumer.max.heartbeat.interval.ms"),
@@ -57,6 +59,11 @@ pub(crate) fn check_relations(
 ) -> Result<(), ConfigError> {
     config.node.quorum.check(config.node.node_id, &config.listeners)?;
     check_connections(config)?;
+    if config.node.memory.is_some_and(|memory| memory.0 < MEMORY_BYTES_MIN) {
+        return reject(format!(
+            "ottla.memory.bytes must be -1, or at least {MEMORY_BYTES_MIN} (32 MiB)"
+        ));
+    }
     check_logs(config, typed)?;
     if config.remote.is_enabled() {
         topic::check_defaults(effective)?;

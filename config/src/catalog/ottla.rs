@@ -116,6 +116,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
          it are rejected. -1 derives the limit from the broker's memory and `vm.max_map_count`, \
          up to 200000.",
     ),
+    broker("ottla.memory.bytes", Long).default("-1").at_least(-1).used(
+        "Memory that the broker divides among state, clients, replication and background work; \
+         at least 33554432. -1 means 70% of the container's or machine's memory.",
+    ),
     broker("ottla.mirror.config.dir", String).default("").used(
         "Directory with a client file `NAME.properties` for each mirror, which has the address \
          and credentials of its source. Every node needs the files, and reloads them when they \

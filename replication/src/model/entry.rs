@@ -11,10 +11,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use openraft::entry::{RaftEntry, RaftPayload};
-use openraft::impls::EmptyNode;
 use ottla_protocol::model::Offset;
 
-use super::{CommittedLeaderId, LogId, Membership, ReplicaId};
+use super::{CommittedLeaderId, LogId, Membership};
 use crate::executor::wait::Countdown;
 use crate::partition::Proposal;
 use crate::partition::remote::RemoteState;
@@ -130,8 +129,7 @@ impl fmt::Display for Entry {
 
 impl RaftPayload for Payload {
     type D = Batch;
-    type NodeId = ReplicaId;
-    type Node = EmptyNode;
+    type Membership = Membership;
 
     fn blank() -> Self {
         Self::Blank
@@ -163,11 +161,6 @@ impl RaftEntry for Entry {
 
     fn log_id_parts(&self) -> (&CommittedLeaderId, u64) {
         (&self.term, self.index)
-    }
-
-    fn set_log_id(&mut self, new: LogId) {
-        self.term = new.leader_id;
-        self.index = new.index;
     }
 
     fn get_membership(&self) -> Option<Membership> {

@@ -123,6 +123,10 @@ impl Mpsc for SmallMpsc {
         let (sender, receiver) = mpsc::channel(buffer);
         (SmallSender(sender), SmallReceiver(receiver))
     }
+
+    fn buffer_size_range() -> std::ops::RangeInclusive<usize> {
+        <TokioRuntime as AsyncRuntime>::Mpsc::buffer_size_range()
+    }
 }
 
 impl<T: OptionalSend> MpscSender<SmallMpsc, T> for SmallSender<T> {

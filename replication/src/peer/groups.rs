@@ -13,8 +13,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use ottla_protocol::model::{LeaderEpoch, NodeId, Offset};
 use ottla_storage::activity::DiskActivity;
@@ -22,7 +22,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use super::raft_codec::SnapshotMeta;
-use crate::model::{GroupId, ReplicaId, TypeConfig, Vote};
+use crate::model::{AppendResponse, GroupId, ReplicaId, TypeConfig, Vote};
 
 /// A group's leader according to its local replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -58,7 +58,7 @@ pub trait GroupRpc: Send + Sync + 'static {
     fn append_entries(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> GroupFuture<AppendEntriesResponse<TypeConfig>>;
+    ) -> GroupFuture<AppendResponse>;
     fn vote(&self, request: VoteRequest<TypeConfig>) -> GroupFuture<VoteResponse<TypeConfig>>;
     fn pre_vote(&self, request: VoteRequest<TypeConfig>) -> GroupFuture<VoteResponse<TypeConfig>>;
     fn transfer_leader(

@@ -22,8 +22,8 @@ use futures_util::{Stream, StreamExt};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::{EmptyNode, RaftNetworkFactory, RaftNetworkV2};
 use ottla_leaders::spare::is_spare;
@@ -107,7 +107,7 @@ impl<S: SnapshotSource> RaftNetworkFactory<TypeConfig> for GroupNetwork<S> {
 }
 
 pub(super) type RpcError = RPCError<TypeConfig>;
-pub(super) type AppendResult = Result<StreamAppendResult<TypeConfig>, RpcError>;
+pub(super) type AppendResult = Result<openraft::raft::AppendResult<TypeConfig>, RpcError>;
 
 /// Converts a failure for openraft, which backs off before retrying. The links reconnect by themselves and
 /// then notify the groups.
@@ -256,12 +256,12 @@ impl<S: SnapshotSource> RaftNetworkV2<TypeConfig> for ReplicaClient<S> {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+    ) -> AppendResult {
         let input = futures_util::stream::iter([request]);
         let mut responses = self.stream_append(input, option).await?;
-        let mut last = AppendEntriesResponse::Success;
+        let mut last = Ok(None);
         while let Some(response) = responses.next().await {
-            last = response?.into();
+            last = response?;
         }
         Ok(last)
     }

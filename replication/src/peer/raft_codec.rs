@@ -15,13 +15,14 @@ use bytes::{Buf, Bytes};
 use openraft::StoredMembership;
 use openraft::impls::{EmptyNode, leader_id_std};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use ottla_protocol::model::Offset;
 
 use crate::model::{
-    Batch, CommittedLeaderId, Entry, LogId, Membership, Payload, ReplicaId, TypeConfig, Vote,
+    AppendResponse, Batch, CommittedLeaderId, Entry, LogId, Membership, Payload, ReplicaId,
+    TypeConfig, Vote,
 };
 use crate::partition::remote::RemoteState;
 
@@ -339,29 +340,23 @@ fn read_entry(read: &mut WireReader, payload: &mut WireReader, index: u64) -> De
     Ok(Entry { term, index, payload })
 }
 
-pub(crate) fn put_append_response(out: &mut Vec<u8>, response: &AppendEntriesResponse<TypeConfig>) {
+pub(crate) fn put_append_response(out: &mut Vec<u8>, response: &AppendResponse) {
     match response {
-        AppendEntriesResponse::Success => out.push(0),
-        AppendEntriesResponse::PartialSuccess(upto) => {
-            out.push(1);
-            put_log_id_option(out, upto.as_ref());
-        }
-        AppendEntriesResponse::Conflict => out.push(2),
-        AppendEntriesResponse::HigherVote(vote) => {
+        AppendResponse::Success => out.push(0),
+        AppendResponse::Conflict => out.push(2),
+        AppendResponse::HigherVote(vote) => {
             out.push(3);
             put_vote(out, vote);
         }
     }
 }
 
-pub(crate) fn read_append_response(
-    read: &mut WireReader,
-) -> Decoded<AppendEntriesResponse<TypeConfig>> {
+pub(crate) fn read_append_response(read: &mut WireReader) -> Decoded<AppendResponse> {
     match read.u8("an answer")? {
-        0 => Ok(AppendEntriesResponse::Success),
-        1 => Ok(AppendEntriesResponse::PartialSuccess(read_log_id_option(read)?)),
-        2 => Ok(AppendEntriesResponse::Conflict),
-        3 => Ok(AppendEntriesResponse::HigherVote(read_vote(read)?)),
+        0 => Ok(AppendResponse::Success),
+        // No release sends 1, which was meant for a partial success.
+        2 => Ok(AppendResponse::Conflict),
+        3 => Ok(AppendResponse::HigherVote(read_vote(read)?)),
         tag => Err(CodecError::Tag { what: "an append response", tag }),
     }
 }
@@ -369,12 +364,13 @@ pub(crate) fn read_append_response(
 pub(crate) fn put_vote_request(out: &mut Vec<u8>, request: &VoteRequest<TypeConfig>) {
     put_vote(out, &request.vote);
     put_log_id_option(out, request.last_log_id.as_ref());
-    out.put_flag(request.leadership_transfer);
+    out.put_flag(request.leadership_transfer_from.is_some());
 }
 
 pub(crate) fn read_vote_request(read: &mut WireReader) -> Decoded<VoteRequest<TypeConfig>> {
     let mut request = VoteRequest::new(read_vote(read)?, read_log_id_option(read)?);
-    request.leadership_transfer = read.flag("a vote request")?;
+    // Only a flag is sent. The receiving group replaces this placeholder with the previous term's leader.
+    request.leadership_transfer_from = read.flag("a vote request")?.then_some(request.vote);
     Ok(request)
 }
 

@@ -33,7 +33,6 @@ use super::{
 use crate::executor::task_group::TaskGroup;
 use crate::partition::Partition;
 use crate::peer::GroupNetwork;
-use crate::planted_bugs::PlantedReplicationBug;
 
 /// The settings of a group.
 #[derive(Clone)]
@@ -78,8 +77,8 @@ impl GroupSettings {
         let lease = millis(self.lease).max(3);
         let config = Config {
             cluster_name: "ottla".to_owned(),
-            // The lease is the election timeout's upper bound. The lower bound only jitters ticks, which are
-            // disabled.
+            // The lease is the election timeout's upper bound. The lower bound only limits how long
+            // the target of a transfer waits for its log.
             election_timeout_min: lease - 1,
             election_timeout_max: lease,
             // The timeout for a round of heartbeats. No periodic ones are sent.
@@ -88,9 +87,8 @@ impl GroupSettings {
             enable_tick: false,
             enable_heartbeat: false,
             enable_elect: false,
-            // A restarted leader that lost unsynced entries would continue in its old term and reuse an
-            // index.
-            enable_leader_restore: Some(PlantedReplicationBug::LeaderRestore.is_active()),
+            // A restarted leader would campaign at once, even if it has lost entries.
+            enable_leader_restore: Some(false),
             enable_pre_vote: Some(true),
             // Resend lost entries to a follower whose log shrank, through damage or a power cut under
             // `ottla.durability=page-cache`. Without this the leader would stop.
@@ -103,9 +101,6 @@ impl GroupSettings {
             api_channel_size: Some(1024),
             notification_channel_size: Some(1024),
             state_machine_channel_size: Some(128),
-            // Six queues of this capacity are preallocated for unused statistics.
-            log_stage_capacity: Some(1),
-            backoff: "100ms".to_owned(),
             ..Config::default()
         };
         config.validate().map(Arc::new).map_err(|error| GroupError::Settings(error.to_string()))
@@ -587,8 +582,7 @@ impl Group {
         &self,
         request: &VoteRequest<TypeConfig>,
     ) -> Option<VoteResponse<TypeConfig>> {
-        let now = self.now().mono;
-        if self.log.with_state(|state, last| state.may_vote(last, request, self.lease, now)) {
+        if self.log.with_state(|state, last| state.may_vote(last, request)) {
             return None;
         }
         let last = self.log.with_map(|map| map.last().map(|point| point.log_id()));

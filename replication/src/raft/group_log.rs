@@ -35,7 +35,7 @@ use super::journal::{
     EntryPosition, GroupRecords, Journal, JournalPosition, Record, Recordless, RecordlessKind,
 };
 use super::replica_state::ReplicaState;
-use super::role::{Leadership, RoleEvent, RoleState, StopCause, epoch_of};
+use super::role::{Leadership, RoleEvent, StopCause, epoch_of};
 use super::{
     Batch, Entry, GroupId, InFlightProposal, LogId, Payload, ReplicaId, StoredMembership,
     TypeConfig, Vote,
@@ -158,15 +158,7 @@ impl GroupLog {
         let GroupLogParts { id, me, partition, journal, clock, .. } = parts;
         let applied = records.applied();
         let membership = membership_at(&map, records.purged.as_ref(), applied.map(|p| p.index));
-        let mut state = ReplicaState::recovered(me, records, clock().mono);
-        if let Some(vote) =
-            records.vote.filter(|_| PlantedReplicationBug::LeaderRestore.is_active())
-        {
-            state.role = RoleState::recovered(me, None);
-            for event in [RoleEvent::Voted(vote), RoleEvent::Committed(vote.leader_id.term)] {
-                let _valid = state.role.on(event);
-            }
-        }
+        let state = ReplicaState::recovered(me, records, clock().mono);
         let announced = state.role.leadership();
         let flushed = partition.inspect(|log, _| log.flushed()).unwrap_or(Offset::ZERO);
         let anchored = applied.map_or((0, Offset::ZERO), |point| (point.index, point.end));

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::ReadPolicy;
+use openraft::raft::WriteOption;
 use parking_lot::Mutex;
 
 use super::group_log::GroupLog;
@@ -123,7 +124,7 @@ impl Proposer {
                     Batch::Proposed(Arc::new(InFlightProposal { proposal, countdown }))
                 })
                 .collect();
-            let sent = self.raft.client_write_many(batches).await;
+            let sent = self.raft.client_write_many(batches, WriteOption::default()).await;
             countdown.done();
             if sent.is_err() {
                 return;

@@ -48,7 +48,7 @@ pub(super) struct ReplicaState {
     /// The replica had acknowledged entries up to here when it was removed from the group. Comparing logs
     /// does not replace them, because the voters that it knows may have been removed too.
     removed_at: Option<EntryPosition>,
-    /// openraft forgets leases on restart, which could make the leader's lease reads stale.
+    /// openraft honours a whole lease after a restart, so an earlier election would fail.
     restarted_as_follower_at: Option<MonoTime>,
     first_campaign_at: Option<MonoTime>,
 }
@@ -125,16 +125,9 @@ impl ReplicaState {
         &self,
         last: Option<EntryPosition>,
         request: &VoteRequest<TypeConfig>,
-        lease: Duration,
-        now: MonoTime,
     ) -> bool {
-        let candidate = request.vote.leader_id.voted_for;
-        let holds_lease = self.saved_vote.is_some_and(|vote| vote.leader_id.voted_for == candidate);
-        let is_free = request.leadership_transfer
-            || holds_lease
-            || self.restart_lease_left(lease, now).is_zero();
         let candidate_last = request.last_log_id.map(|id| (id.leader_id.term, id.index));
-        is_free && !self.role.is_stopped() && self.supports(last, candidate_last)
+        !self.role.is_stopped() && self.supports(last, candidate_last)
     }
 
     /// Whether this replica may start an election without a leadership transfer.

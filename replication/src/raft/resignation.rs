@@ -56,7 +56,7 @@ impl Group {
             vote: abstention(next),
             last_log_id: Some(LogId::new(CommittedLeaderId::new(next), u64::MAX)),
             // Bypasses the lease, which this replica holds itself.
-            leadership_transfer: true,
+            leadership_transfer_from: Some(Vote::new_committed(term, self.replica())),
         };
         self.runtime.spawn(async move {
             if cause == ResignCause::DiskStalled {

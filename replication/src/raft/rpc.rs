@@ -12,8 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::TypeConfigExt as _;
 use ottla_leaders::isr::Follower;
@@ -24,6 +23,7 @@ use super::group::has_voter;
 use super::resignation::ResignCause;
 use super::snapshot_install::SnapshotReceiver;
 use super::{Batch, Group, Payload, ReplicaId, TypeConfig, Vote, check_batch};
+use crate::model::AppendResponse;
 use crate::peer::{
     GroupFault, GroupFuture, GroupLeadership, GroupRpc, IncomingSnapshot, SnapshotSink,
 };
@@ -96,7 +96,7 @@ impl GroupRpc for Group {
     fn append_entries(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> GroupFuture<AppendEntriesResponse<TypeConfig>> {
+    ) -> GroupFuture<AppendResponse> {
         let (raft, log) = (self.raft.clone(), Arc::clone(&self.log));
         Box::pin(async move {
             let previous = request.prev_log_id.map(|id| (id.leader_id.term, id.index));
@@ -112,18 +112,24 @@ impl GroupRpc for Group {
             log.check_resent_entries(&request.vote, &request.entries).map_err(fault)?;
             log.check_offsets(&request).map_err(fault)?;
             let received_at = log.now().mono;
-            let response = raft.append_entries(request).await.map_err(fault)?;
-            if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+            let response = raft.append_entries(request).await.map_err(fault)?.into();
+            if !matches!(response, AppendResponse::HigherVote(_)) {
                 log.record_leader_contact(received_at);
             }
             Ok(response)
         })
     }
 
-    fn vote(&self, request: VoteRequest<TypeConfig>) -> GroupFuture<VoteResponse<TypeConfig>> {
+    fn vote(&self, mut request: VoteRequest<TypeConfig>) -> GroupFuture<VoteResponse<TypeConfig>> {
         if let Some(rejection) = self.vote_rejection(&request) {
             return Box::pin(std::future::ready(Ok(rejection)));
         }
+        // A transfer overrides only the lease of the leader that started it, who led the previous term.
+        request.leadership_transfer_from = request.leadership_transfer_from.and_then(|_| {
+            let previous = self.log.vote()?.leader_id;
+            (previous.term + 1 == request.vote.leader_id.term)
+                .then(|| Vote::new_committed(previous.term, previous.voted_for))
+        });
         let raft = self.raft.clone();
         Box::pin(async move { raft.vote(request).await.map_err(fault) })
     }

@@ -10,7 +10,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse};
+use openraft::raft::{AppendEntriesRequest, SnapshotResponse};
 use ottla_protocol::model::Offset;
 use ottla_storage::LogManifest;
 
@@ -22,6 +22,7 @@ use super::snapshot::{ReceivedLog, SnapshotLog, read_head};
 use super::{
     GroupId, Raft, Snapshot, SnapshotContent, SnapshotMeta, StoredMembership, TypeConfig, Vote,
 };
+use crate::model::AppendResponse;
 use crate::partition::remote::{RemoteState, write_remote_state_file};
 use crate::peer::{GroupFault, GroupFuture, IncomingSnapshot, SnapshotSink, SnapshotSource};
 
@@ -102,13 +103,11 @@ impl GroupLog {
             entries: Vec::new(),
             leader_commit: Some(last),
         };
-        raft.append_entries(committed).await.map(|response| match response {
+        raft.append_entries(committed).await.map(|response| match response.into() {
             // The entry was truncated meanwhile.
-            AppendEntriesResponse::Conflict => None,
-            AppendEntriesResponse::HigherVote(vote) => Some(SnapshotResponse::new(vote)),
-            AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => {
-                Some(SnapshotResponse::new(vote))
-            }
+            AppendResponse::Conflict => None,
+            AppendResponse::HigherVote(vote) => Some(SnapshotResponse::new(vote)),
+            AppendResponse::Success => Some(SnapshotResponse::new(vote)),
         })
     }
 

@@ -37,8 +37,10 @@ impl StateMachine {
     /// The point and membership of the snapshot that covers all entries that are purged or about to be.
     fn current_snapshot_point(&self) -> Option<(EntryPosition, StoredMembership)> {
         let purged = self.log.journal.group(self.log.id).and_then(|records| records.purged);
-        let built = self.log.applied.lock().last_snapshot.clone();
-        purged.into_iter().chain(built).max_by_key(|(point, _)| point.index)
+        let applied = self.log.applied.lock();
+        let purged =
+            purged.filter(|(point, _)| applied.last.is_some_and(|last| last.index >= point.index));
+        purged.into_iter().chain(applied.last_snapshot.clone()).max_by_key(|(point, _)| point.index)
     }
 
     fn snapshot(&self, point: EntryPosition, members: StoredMembership) -> Snapshot {

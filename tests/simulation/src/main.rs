@@ -216,7 +216,6 @@ fn plant_bug(name: &str) -> bool {
         "ack-before-fsync" => Some(PlantedReplicationBug::AckBeforeFsync),
         "vote-not-synced" => Some(PlantedReplicationBug::VoteNotSynced),
         "vote-overtakes" => Some(PlantedReplicationBug::VoteOvertakes),
-        "leader-restore" => Some(PlantedReplicationBug::LeaderRestore),
         "recordless-not-synced" => Some(PlantedReplicationBug::RecordlessNotSynced),
         "held-is-answered" => Some(PlantedReplicationBug::AckDeferredEntries),
         "no-relay" => Some(PlantedReplicationBug::NoRelay),

@@ -348,11 +348,6 @@ fn a_vote_that_is_given_before_it_is_synced_is_found() {
     assert_found("elections", "vote-not-synced");
 }
 
-#[test]
-fn a_leader_that_resumes_its_term_after_a_restart_is_found() {
-    assert_found("restarts", "leader-restore");
-}
-
 /// This also proves that these runs have spare followers, and that a leader dies while it has one.
 #[test]
 fn a_record_that_counts_while_it_waits_for_a_spare_follower_is_found() {

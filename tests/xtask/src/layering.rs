@@ -17,6 +17,7 @@ use crate::{imports, tidy};
 
 const PROTOCOL: &str = "ottla-protocol";
 const DIAL: &str = "ottla-dial";
+const MEMORY: &str = "ottla-memory";
 const CONFIG: &str = "ottla-config";
 const STORAGE: &str = "ottla-storage";
 const CONTROLLER: &str = "ottla-controller";
@@ -60,8 +61,9 @@ const REGISTRY_SERVER: &str = "ottla-registry-server";
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (PROTOCOL, &[]),
     (DIAL, &[]),
+    (MEMORY, &[]),
     (CONFIG, &[REGEX]),
-    (STORAGE, &[PROTOCOL, CONFIG]),
+    (STORAGE, &[PROTOCOL, MEMORY, CONFIG]),
     (TIERING_MODEL, &[PROTOCOL]),
     (REGEX, &[]),
     (BALANCER, &[PROTOCOL]),
@@ -70,7 +72,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (COORDINATOR, &[PROTOCOL, CONTROLLER, REGEX]),
     (SHARE, &[PROTOCOL, COORDINATOR]),
     (LEADERS, &[PROTOCOL]),
-    (PLATFORM, &[PROTOCOL, DIAL, CONFIG, STORAGE]),
+    (PLATFORM, &[PROTOCOL, DIAL, MEMORY, CONFIG, STORAGE]),
     (REPLICATION, &[PROTOCOL, CONFIG, STORAGE, PLATFORM, LEADERS]),
     (NET, &[PROTOCOL, CONFIG, SECURITY, STORAGE, REPLICATION, PLATFORM]),
     (OBJECT_STORE, &[PROTOCOL, CONFIG, AUTHENTICATION, PLATFORM]),
@@ -273,6 +275,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
 /// Crates that must not use a runtime, sockets, a clock or randomness.
 const PURE: &[&str] = &[
     PROTOCOL,
+    MEMORY,
     CONFIG,
     STORAGE,
     TIERING_MODEL,

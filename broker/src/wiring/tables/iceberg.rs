@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use ottla_config::ByteSize;
 use ottla_iceberg::{Iceberg, IcebergParts, TableStore, server};
 use ottla_iceberg_model::status::TableStatus;
 use ottla_protocol::model::{Offset, PartitionId, Uuid};
@@ -12,7 +11,7 @@ use ottla_protocol::model::{Offset, PartitionId, Uuid};
 use super::StoreWithUri;
 use crate::access_control::AccessControl;
 use crate::audit::DecisionLogger;
-use crate::platform::memory::MemoryBudgets;
+use crate::platform::memory::Purpose;
 use crate::platform::sockets::BoundListener;
 use crate::platform::stop::StopSignal;
 use crate::tables::{TableService, Tables};
@@ -20,7 +19,6 @@ use crate::wiring::layers::Layers;
 
 pub(in crate::wiring) fn create(layers: &Layers, store: Option<StoreWithUri>) -> Tables {
     let base = &layers.base;
-    let memory = base.config.get().broker.iceberg.memory;
     let iceberg = Iceberg::new(IcebergParts {
         me: base.node_id,
         metadata: Arc::clone(&layers.metadata),
@@ -31,7 +29,7 @@ pub(in crate::wiring) fn create(layers: &Layers, store: Option<StoreWithUri>) ->
         registry: Arc::clone(&layers.registry),
         store: store.map(|(store, uri_prefix)| TableStore { store, uri_prefix }),
         remote: layers.tiered_storage.handles.as_ref().map(|handles| handles.reader.clone()),
-        memory_bytes: memory.map_or_else(|| MemoryBudgets::detect().tables, ByteSize::to_usize),
+        memory_bytes: layers.replicas.memory().pool(Purpose::Tables).capacity().max(64 << 20),
         config: Arc::clone(&base.config),
         clock: Arc::clone(&base.clock),
         host: base.host.clone(),

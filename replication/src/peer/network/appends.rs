@@ -16,10 +16,8 @@
 //!
 //! **Commit notifications.** openraft creates an empty request for each commit that no other request carried.
 //! Under sparse load that is a second round trip per record and follower. So a notification waits for the
-//! next entries, at most for `commit_notify_delay`. openraft takes the next response as the response to both
-//! requests, and counts the lease from when it *created* the later one. A notification must therefore not be
-//! created while an earlier request is in flight, because that response would be credited to the
-//! notification. So the input is not polled meanwhile, unless there are entries to send ahead.
+//! next entries, at most for `commit_notify_delay`. While a request is in flight, the input is polled only if
+//! there are entries to send ahead, so that openraft creates no notification meanwhile.
 
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -31,7 +29,7 @@ use std::time::Duration;
 use crate::wire::error::PeerError;
 use crate::wire::primitives::WireReader;
 use futures_util::{Stream, StreamExt};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError};
+use openraft::raft::AppendEntriesRequest;
 use ottla_leaders::spare::{LeaderProgress, SpareFollower};
 use ottla_protocol::model::MonoTime;
 use tokio::time::Sleep;
@@ -414,23 +412,11 @@ where
         let read = response
             .unwrap_or(Err(PeerError::Stopping))
             .and_then(|head| Ok(codec::read_append_response(&mut WireReader::new(head))?));
-        let result = match read {
-            Ok(AppendEntriesResponse::Success) => Ok(Ok(sent.last)),
-            Ok(AppendEntriesResponse::PartialSuccess(upto)) => {
-                self.end();
-                Ok(Ok(upto))
-            }
-            Ok(AppendEntriesResponse::HigherVote(vote)) => {
-                Ok(Err(StreamAppendError::HigherVote(vote)))
-            }
-            Ok(AppendEntriesResponse::Conflict) => match sent.prev {
-                Some(prev) => Ok(Err(StreamAppendError::Conflict(prev))),
-                None => Err(rpc_error(&PeerError::Unsendable(
-                    "the follower lacks an entry that cannot be read".to_owned(),
-                ))),
-            },
-            Err(error) => Err(rpc_error(&error)),
-        };
+        let unreadable =
+            || PeerError::Unsendable("the follower lacks an entry that cannot be read".to_owned());
+        let result = read
+            .and_then(|response| response.into_result(sent.prev, sent.last).ok_or_else(unreadable))
+            .map_err(|error| rpc_error(&error));
         if !matches!(result, Ok(Ok(_))) {
             self.end();
         } else if let Some(probe) = &self.probe {

@@ -202,19 +202,18 @@ proptest! {
         vote in any_vote(), last in prop::option::of(any_log_id()), flag: bool,
     ) {
         let mut request = VoteRequest::new(vote, last);
-        request.leadership_transfer = flag;
+        request.leadership_transfer_from = flag.then_some(vote);
         assert_round_trip(&request, put_vote_request, read_vote_request)?;
         let response = VoteResponse { vote, vote_granted: flag, last_log_id: last };
         assert_round_trip(&response, put_vote_response, read_vote_response)?;
     }
 
     #[test]
-    fn append_responses_round_trip(vote in any_vote(), upto in prop::option::of(any_log_id())) {
+    fn append_responses_round_trip(vote in any_vote()) {
         for response in [
-            AppendEntriesResponse::Success,
-            AppendEntriesResponse::PartialSuccess(upto),
-            AppendEntriesResponse::Conflict,
-            AppendEntriesResponse::HigherVote(vote),
+            AppendResponse::Success,
+            AppendResponse::Conflict,
+            AppendResponse::HigherVote(vote),
         ] {
             assert_round_trip(&response, put_append_response, read_append_response)?;
         }

@@ -9,12 +9,12 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use openraft::errors::RPCError;
 use openraft::network::RPCOption;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, AppendError, VoteRequest};
 use openraft::{EmptyNode, RaftNetworkFactory, RaftNetworkV2};
 use ottla_protocol::model::Offset;
 
 use super::fixture::*;
-use crate::model::{Batch, CommittedLeaderId, Entry, LogId, Payload, TypeConfig};
+use crate::model::{AppendResponse, Batch, CommittedLeaderId, Entry, LogId, Payload, TypeConfig};
 use crate::peer::network::ReplicaClient;
 
 pub(super) async fn client(node: &Node, group: i32, target: i32) -> ReplicaClient<FakeSource> {
@@ -172,7 +172,7 @@ async fn a_large_append_is_sent_in_parts() {
     assert_eq!(*follower.appended.lock(), [1, 8, 15, 21]);
     assert_eq!(follower.bytes.load(Ordering::Relaxed), 21 * BATCH_BYTES as usize);
     let whole = client.append_entries(append(22, 40), option()).await;
-    assert!(matches!(whole, Ok(AppendEntriesResponse::Success)));
+    assert!(matches!(whole, Ok(Ok(Some(_)))));
 }
 
 #[tokio::test(start_paused = true)]
@@ -180,10 +180,10 @@ async fn conflicts_and_higher_votes_end_a_stream() {
     let net = Arc::default();
     let (nodes, _) = pair(&net, 0).await;
     let mut conflicting = fake_group(2, &[1, 2]);
-    conflicting.response = AppendEntriesResponse::Conflict;
+    conflicting.response = AppendResponse::Conflict;
     nodes[1].groups.insert(group_id(0), Arc::new(conflicting));
     let mut newer = fake_group(2, &[1, 2]);
-    newer.response = AppendEntriesResponse::HigherVote(vote_of(2, 9));
+    newer.response = AppendResponse::HigherVote(vote_of(2, 9));
     nodes[1].groups.insert(group_id(1), Arc::new(newer));
     for n in 0..2 {
         nodes[0].groups.insert(group_id(n), Arc::new(fake_group(1, &[1, 2])));
@@ -199,12 +199,12 @@ async fn conflicts_and_higher_votes_end_a_stream() {
     };
     let conflict = responses(0).await;
     assert!(
-        matches!(&conflict[..], [Ok(Err(StreamAppendError::Conflict(prev)))] if *prev == log_id(4)),
+        matches!(&conflict[..], [Ok(Err(AppendError::Conflict { log_id: prev, .. }))] if *prev == log_id(4)),
         "{conflict:?}"
     );
     let higher = responses(1).await;
     assert!(
-        matches!(&higher[..], [Ok(Err(StreamAppendError::HigherVote(vote)))] if *vote == vote_of(2, 9)),
+        matches!(&higher[..], [Ok(Err(AppendError::HigherVote(vote)))] if *vote == vote_of(2, 9)),
         "{higher:?}"
     );
 }

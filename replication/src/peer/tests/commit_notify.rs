@@ -81,8 +81,6 @@ async fn eager_commit_notifications_are_sent_at_once() {
     assert!(began.elapsed() < Duration::from_millis(20), "{:?}", began.elapsed());
 }
 
-/// The response to entries must not be credited to a notification created meanwhile: the leader would extend
-/// its lease too far.
 #[tokio::test(start_paused = true)]
 async fn the_input_is_not_polled_while_only_a_response_is_pending() {
     let (nodes, followers) = pair(&Arc::default(), 1).await;

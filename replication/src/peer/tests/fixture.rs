@@ -10,8 +10,8 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use openraft::impls::leader_id_std::LeaderId;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use ottla_protocol::model::{LeaderEpoch, NodeId, Offset, PartitionId, Timestamp, Uuid};
 use parking_lot::Mutex;
@@ -19,7 +19,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 use tokio::sync::watch;
 
 use super::super::*;
-use crate::model::{ReplicaId, TypeConfig, Vote};
+use crate::model::{AppendResponse, ReplicaId, TypeConfig, Vote};
 
 /// The condition of the network from one node to another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -342,7 +342,7 @@ pub(super) struct FakeGroup {
     pub(super) elections: AtomicUsize,
     pub(super) peer_ups: AtomicUsize,
     pub(super) snapshots: Arc<Mutex<Vec<Vec<u8>>>>,
-    pub(super) response: AppendEntriesResponse<TypeConfig>,
+    pub(super) response: AppendResponse,
     pub(super) last_index: Option<u64>,
     pub(super) in_sync: Vec<NodeId>,
 }
@@ -358,7 +358,7 @@ pub(super) fn fake_group(node: i32, preference: &[i32]) -> FakeGroup {
         elections: AtomicUsize::new(0),
         peer_ups: AtomicUsize::new(0),
         snapshots: Arc::default(),
-        response: AppendEntriesResponse::Success,
+        response: AppendResponse::Success,
         last_index: None,
         in_sync: vec![NodeId(node)],
     }
@@ -414,9 +414,9 @@ impl GroupRpc for FakeGroup {
     fn append_entries(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> GroupFuture<AppendEntriesResponse<TypeConfig>> {
+    ) -> GroupFuture<AppendResponse> {
         let (appended, bytes) = (Arc::clone(&self.appended), Arc::clone(&self.bytes));
-        let (mut responding, response) = (self.responding.subscribe(), self.response.clone());
+        let (mut responding, response) = (self.responding.subscribe(), self.response);
         Box::pin(async move {
             appended.lock().push(request.entries.first().map_or(0, |entry| entry.index));
             for entry in &request.entries {

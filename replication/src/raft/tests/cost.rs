@@ -60,7 +60,6 @@ async fn count_tasks_and_bytes() {
     assert!(bytes <= 64 << 10, "{bytes} bytes");
 }
 
-/// openraft's tick task always exists, but must never wake.
 #[test]
 fn an_idle_replica_never_wakes() {
     simulate(async {

@@ -9,8 +9,8 @@ use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable}
 use openraft::impls::EmptyNode;
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use ottla_protocol::records::BatchHeader;
 use parking_lot::Mutex;
@@ -210,7 +210,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         &mut self,
         mut request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<openraft::raft::AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         if !request.entries.is_empty() && self.net.with(|links| links.slow.contains(&self.to)) {
             tokio::time::sleep(option.hard_ttl()).await;
             return Err(unreachable(&io::Error::from(io::ErrorKind::TimedOut)));
@@ -229,13 +229,22 @@ impl RaftNetworkV2<TypeConfig> for Link {
             async move { group.append_entries(request).await }
         });
         match tokio::time::timeout(option.hard_ttl(), call).await {
-            Ok(Ok(AppendEntriesResponse::Success)) if probe.is_some() => {
-                probe.iter().for_each(|probe| probe.confirm());
-                Ok(AppendEntriesResponse::PartialSuccess(request.prev_log_id))
+            Ok(response) => {
+                let last = request
+                    .entries
+                    .last()
+                    .map(|last| crate::raft::LogId::new(last.term, last.index));
+                let prev = request.prev_log_id;
+                let result = response?.into_result(prev, last.or(prev)).unwrap();
+                probe.iter().filter(|_| result.is_ok()).for_each(|probe| probe.confirm());
+                Ok(result)
             }
-            Ok(response) => response,
             Err(_) => Err(unreachable(&io::Error::from(io::ErrorKind::TimedOut))),
         }
+    }
+
+    fn backoff(&self) -> Option<openraft::network::Backoff> {
+        Some(openraft::network::Backoff::new(std::iter::repeat(Duration::from_millis(100))))
     }
 
     async fn vote(
