@@ -156,7 +156,7 @@ pub async fn join_cluster(
         control: control.clone(),
         starter: Some(local.clone()),
         wall: Arc::new(move || clock.now().wall),
-        settings: peer_settings(args.config),
+        settings: PeerSettings { memory: args.memory.clone(), ..peer_settings(args.config) },
     };
     let peers = Peers::start(parts);
     let lists_only_itself = args.lists_only_itself();

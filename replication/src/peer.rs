@@ -27,6 +27,7 @@ mod first_election;
 pub mod groups;
 mod link;
 mod links;
+mod memory;
 pub mod network;
 mod outbound;
 mod raft_codec;

@@ -22,9 +22,13 @@ use tokio::time::Instant;
 
 use super::calls::{PendingCalls, ResponseReceiver};
 use super::connect::{Connected, FIRST_SEQUENCE, connect, connect_via};
-use super::outbound::{Outbound, QueuePermit};
+use super::memory::{SendMemory, SendReservation};
+use super::outbound::{Held, Outbound, QueuePermit};
 use super::relay;
 use super::shared::{PeerContact, PeerProblem, ProblemKind, Shared};
+
+/// About the size of an append without its batches.
+const HEAD_BYTES: usize = 80;
 
 /// An established connection.
 #[derive(Debug)]
@@ -35,6 +39,7 @@ pub(crate) struct Connection {
     /// They end with this connection, so that they follow its route and share its failure detection.
     append_links: Mutex<AppendLinks>,
     out: Outbound,
+    memory: SendMemory,
     calls: PendingCalls,
     /// The correlation id and send time of the last heartbeat.
     last_heartbeat: Mutex<(u64, MonoTime)>,
@@ -107,27 +112,39 @@ impl Connection {
             .map_err(|_| PeerError::NotConnected(self.node))
     }
 
+    /// Waits until `bytes` of batches may be read from a log and sent.
+    async fn reserve_batches(
+        &self,
+        bytes: usize,
+    ) -> Result<(SendReservation, QueuePermit), PeerError> {
+        let memory = self.memory.reserve(bytes).await;
+        let permit = self.out.reserve(HEAD_BYTES + bytes).await;
+        Ok((memory, permit.map_err(|_| PeerError::NotConnected(self.node))?))
+    }
+
     /// As [`Self::request`], for an append that follows the one with the correlation id `after`. Also returns
-    /// its own id.
+    /// its own id. `encode` reads `bytes` of batches, once there is room for them.
     pub(super) async fn append(
         &self,
         shared: &Shared,
-        head: Vec<u8>,
-        payload: Vec<Bytes>,
         after: u64,
+        bytes: usize,
+        encode: impl FnOnce() -> Result<(Vec<u8>, Vec<Bytes>), PeerError>,
     ) -> Result<(u64, ResponseReceiver), PeerError> {
         let (kind, timeout) = (FrameKind::Append, shared.settings.append_timeout);
-        let bytes = head.len() + payload.iter().map(Bytes::len).sum::<usize>();
-        let permit = self.reserve(bytes, timeout).await?;
+        let reserved = tokio::time::timeout(timeout, self.reserve_batches(bytes)).await;
+        let (memory, permit) = reserved.map_err(|_| PeerError::Timeout(timeout))??;
+        let (head, payload) = encode()?;
+        let held = Held { _permit: None, _memory: Some(memory) };
         let build = |tag| {
             let call = self.calls.begin_as(tag, kind, shared.now(), timeout, Some(permit));
             call.map(|call| (OutFrame::new(kind, call.0, head, payload), call))
         };
         if self.channel != PeerChannel::Requests {
-            return self.out.push_fair(after, bytes, |tag| build(Some(tag)));
+            return self.out.push_fair(after, HEAD_BYTES + bytes, held, |tag| build(Some(tag)));
         }
         let (frame, call) = build(None)?;
-        self.out.push_bounded(frame);
+        self.out.push(frame, held);
         Ok(call)
     }
 
@@ -138,10 +155,9 @@ impl Connection {
         correlation: u64,
         payload: Bytes,
     ) -> Result<(), PeerError> {
-        let closed = |_| PeerError::NotConnected(self.node);
-        let permit = self.out.reserve(payload.len()).await.map_err(closed)?;
+        let (memory, permit) = self.reserve_batches(payload.len()).await?;
         let frame = OutFrame::new(kind, correlation, OutFrame::buffer(), vec![payload]);
-        self.out.push(frame, permit);
+        self.out.push(frame, Held { _permit: Some(permit), _memory: Some(memory) });
         Ok(())
     }
 
@@ -156,7 +172,10 @@ impl Connection {
         let closed = |_| PeerError::NotConnected(self.node);
         let permit = self.out.reserve(head.len()).await.map_err(closed)?;
         let (correlation, waiting) = self.calls.begin(kind, shared.now(), timeout, None)?;
-        self.out.push(OutFrame::new(kind, correlation, head, Vec::new()), permit);
+        self.out.push(
+            OutFrame::new(kind, correlation, head, Vec::new()),
+            Held { _permit: Some(permit), _memory: None },
+        );
         Ok((correlation, waiting))
     }
 }
@@ -385,6 +404,7 @@ impl Link {
             channel: self.channel,
             append_links: Mutex::default(),
             out: Outbound::new(shared.settings.queue_bytes_max).with_counters(&shared.traffic),
+            memory: SendMemory::new(shared.send_memory.join()),
             calls: PendingCalls::default(),
             last_heartbeat: Mutex::default(),
             min_round_trip: Mutex::new(Duration::MAX),
@@ -452,6 +472,7 @@ impl Link {
             }
             let now = shared.now();
             connection.calls.expire(now);
+            connection.memory.resize();
             let silence = heartbeats.collect(shared, self.node, now).unwrap_or_default();
             if silence > settings.silence_timeout {
                 return LinkError::Silent(silence);

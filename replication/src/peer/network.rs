@@ -237,15 +237,19 @@ impl<S> ReplicaClient<S> {
         part: &AppendPart<'_>,
     ) -> Result<(u64, ResponseReceiver), PeerError> {
         let shared = &self.links.shared;
-        let mut head = self.request_head(connection)?;
-        let mut payload = Vec::new();
         let group = || {
             shared.groups.get(&self.group).ok_or_else(|| io::Error::other("the group has stopped"))
         };
-        codec::put_append(&mut head, &mut payload, part, |base, end| group()?.batches(base, end))
+        let encode = || {
+            let (mut head, mut payload) = (self.request_head(connection)?, Vec::new());
+            codec::put_append(&mut head, &mut payload, part, |base, end| {
+                group()?.batches(base, end)
+            })
             .map_err(|error| PeerError::Unsendable(error.to_string()))?;
-        shared.count_append();
-        connection.append(shared, head, payload, after).await
+            shared.count_append();
+            Ok((head, payload))
+        };
+        connection.append(shared, after, part.entries.iter().map(payload_bytes).sum(), encode).await
     }
 }
 

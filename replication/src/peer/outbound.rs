@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
+use super::memory::SendReservation;
 use super::traffic::TrafficCounters;
 
 /// The bytes taken from the queue for one round of writing, which bounds the wait of an urgent frame.
@@ -28,8 +29,14 @@ const IO_SLICES_MAX: usize = 128;
 #[derive(Debug)]
 struct Queued {
     frame: OutFrame,
-    /// Released once the frame is written.
-    permit: Option<QueuePermit>,
+    held: Held,
+}
+
+/// What a frame holds until it is written.
+#[derive(Debug, Default)]
+pub(crate) struct Held {
+    pub(crate) _permit: Option<QueuePermit>,
+    pub(crate) _memory: Option<SendReservation>,
 }
 
 #[derive(Debug, Default)]
@@ -37,7 +44,7 @@ struct Queues {
     urgent: VecDeque<Queued>,
     normal: VecDeque<Queued>,
     /// Frames by their tag, which is their finish time in bytes.
-    fair: BTreeMap<u64, OutFrame>,
+    fair: BTreeMap<u64, Queued>,
     /// The tag of the last frame that left `fair`.
     virtual_time: u64,
 }
@@ -45,9 +52,9 @@ struct Queues {
 impl Queues {
     fn pop(&mut self) -> Option<Queued> {
         self.urgent.pop_front().or_else(|| self.normal.pop_front()).or_else(|| {
-            let (tag, frame) = self.fair.pop_first()?;
+            let (tag, queued) = self.fair.pop_first()?;
             self.virtual_time = tag;
-            Some(Queued { frame, permit: None })
+            Some(queued)
         })
     }
 }
@@ -94,32 +101,32 @@ impl Outbound {
         Arc::clone(&self.reserve).acquire_many_owned(permits).await.map_err(|_| Closed)
     }
 
-    /// Queues a frame whose permit is released once it is written.
-    pub(crate) fn push(&self, frame: OutFrame, permit: QueuePermit) {
-        self.queue.lock().normal.push_back(Queued { frame, permit: Some(permit) });
+    /// Queues a frame behind the others.
+    pub(crate) fn push(&self, frame: OutFrame, held: Held) {
+        self.queue.lock().normal.push_back(Queued { frame, held });
         self.ready.notify_one();
     }
 
     /// Queues a small frame ahead of all others. Used for heartbeats.
     pub(crate) fn push_urgent(&self, frame: OutFrame) {
-        self.queue.lock().urgent.push_back(Queued { frame, permit: None });
+        self.queue.lock().urgent.push_back(Queued { frame, held: Held::default() });
         self.ready.notify_one();
     }
 
     /// Queues a frame that is bounded elsewhere: a request that holds its permit until the response, or a
     /// response, which is bounded by the requests.
     pub(crate) fn push_bounded(&self, frame: OutFrame) {
-        self.queue.lock().normal.push_back(Queued { frame, permit: None });
-        self.ready.notify_one();
+        self.push(frame, Held::default());
     }
 
-    /// As [`Self::push_bounded`], in the fair queue. `after` is the tag of the group's previous frame.
+    /// As [`Self::push`], in the fair queue. `after` is the tag of the group's previous frame.
     /// `build` gets the new tag. Tags are unique and rise in the order of sending, so they serve as
     /// correlation ids.
     pub(crate) fn push_fair<T, E>(
         &self,
         after: u64,
         bytes: usize,
+        held: Held,
         build: impl FnOnce(u64) -> Result<(OutFrame, T), E>,
     ) -> Result<T, E> {
         let mut queue = self.queue.lock();
@@ -128,7 +135,7 @@ impl Outbound {
             tag += 1;
         }
         let (frame, result) = build(tag)?;
-        queue.fair.insert(tag, frame);
+        queue.fair.insert(tag, Queued { frame, held });
         drop(queue);
         self.ready.notify_one();
         Ok(result)
@@ -139,30 +146,28 @@ impl Outbound {
         self.bytes_max - self.reserve.available_permits()
     }
 
-    /// Fails all waits for capacity.
+    /// Fails all waits for capacity, and frees the unsent frames.
     pub(crate) fn close(&self) {
         self.reserve.close();
+        // Dropped without the lock, because that wakes senders.
+        let _unsent = std::mem::take(&mut *self.queue.lock());
     }
 
-    fn take_write_batch(
-        &self,
-        sequence: &mut u32,
-        buffers: &mut VecDeque<Bytes>,
-    ) -> Vec<QueuePermit> {
+    fn take_write_batch(&self, sequence: &mut u32, buffers: &mut VecDeque<Bytes>) -> Vec<Held> {
         let mut queue = self.queue.lock();
-        let (mut frames, mut bytes, mut permits) = (0, 0, Vec::new());
+        let (mut frames, mut bytes, mut held) = (0, 0, Vec::new());
         while bytes < ROUND_BYTES {
             let Some(queued) = queue.pop() else { break };
             frames += 1;
             bytes += queued.frame.size();
-            permits.extend(queued.permit);
+            held.push(queued.held);
             buffers.extend(queued.frame.into_buffers(*sequence));
             *sequence = sequence.wrapping_add(1);
         }
         if let Some(counters) = &self.counters {
             counters.record_sent(frames, bytes);
         }
-        permits
+        held
     }
 
     /// Writes queued frames until the stream fails. `sequence` is that of the next frame.
@@ -173,14 +178,14 @@ impl Outbound {
     ) -> io::Result<()> {
         let mut buffers = VecDeque::new();
         loop {
-            let permits = self.take_write_batch(&mut sequence, &mut buffers);
+            let held = self.take_write_batch(&mut sequence, &mut buffers);
             if buffers.is_empty() {
                 self.ready.notified().await;
                 continue;
             }
             write_all(stream, &mut buffers).await?;
             stream.flush().await?;
-            drop(permits);
+            drop(held);
         }
     }
 }
@@ -236,7 +241,7 @@ mod tests {
         for correlation in 1..=200 {
             let frame = frame(correlation, &[correlation as u8; 100]);
             let permit = out.reserve(frame.size()).await.unwrap();
-            out.push(frame, permit);
+            out.push(frame, Held { _permit: Some(permit), _memory: None });
         }
         out.push_urgent(frame(999, b""));
         let read = async {
@@ -261,7 +266,7 @@ mod tests {
         let out = Outbound::new(500);
         let large = frame(1, &[0; 10_000]);
         let permit = out.reserve(large.size()).await.unwrap();
-        out.push(large, permit);
+        out.push(large, Held { _permit: Some(permit), _memory: None });
         let mut sink = tokio::io::sink();
         let taken = {
             let mut waiting = std::pin::pin!(out.reserve(1));

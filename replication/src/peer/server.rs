@@ -31,6 +31,7 @@ use super::control::ControlKind;
 use super::dial::PeerStream;
 use super::duplicates::Duplicates;
 use super::groups::{GroupRegistry, GroupRpc, IncomingSnapshot, SnapshotSink};
+use super::memory::PoolPart;
 use super::outbound::{Outbound, write_all};
 use super::raft_codec as codec;
 use super::relay;
@@ -149,6 +150,7 @@ pub(crate) async fn serve(
         idle_timeout: idle_timeout(shared, hello.channel),
         running: FuturesUnordered::new(),
         backlog: Backlog::default(),
+        memory: (hello.channel == PeerChannel::Bulk).then(|| shared.receive_memory.join()),
         sinks: BTreeMap::new(),
     };
     let error = match written {
@@ -256,6 +258,8 @@ struct InboundConnection {
     idle_timeout: Duration,
     running: FuturesUnordered<RequestFuture>,
     backlog: Backlog,
+    /// Limits a connection for large appends. The one for requests carries heartbeats, and must keep reading.
+    memory: Option<PoolPart>,
     /// Incoming snapshots, by correlation id.
     sinks: BTreeMap<u64, Result<Box<dyn SnapshotSink>, Fault>>,
 }
@@ -330,7 +334,7 @@ impl InboundConnection {
         let silence = wait_for_idle_timeout(Arc::clone(&shared), last, self.idle_timeout);
         let serving = async {
             loop {
-                let bytes_max = shared.settings.inflight_bytes_max;
+                let bytes_max = self.backlog_bytes_max();
                 let full = self.backlog.is_full(bytes_max);
                 tokio::select! {
                     biased;
@@ -363,6 +367,11 @@ impl InboundConnection {
             }
             silence = silence => LinkError::Silent(silence),
         }
+    }
+
+    fn backlog_bytes_max(&self) -> usize {
+        let memory = self.memory.as_ref().map_or(usize::MAX, PoolPart::bytes);
+        memory.min(self.shared.settings.inflight_bytes_max)
     }
 
     async fn on_frame(&mut self, out: &Outbound, frame: Frame) -> Result<(), LinkError> {
@@ -401,7 +410,9 @@ impl InboundConnection {
             | FrameKind::Response
             | FrameKind::Fault => return Err(LinkError::UnexpectedFrame),
         };
+        let memory = self.shared.receive_memory.charge(bytes);
         let mut running: RequestFuture = Box::pin(async move {
+            let _memory = memory;
             CompletedRequest { correlation, bytes, account, outcome: running.await }
         });
         // The first poll passes the request to its group, before the next request is read.
@@ -464,7 +475,7 @@ impl InboundConnection {
         Ok(match frame.kind {
             FrameKind::Append => {
                 *account = self.backlog.account(group.disk());
-                if *self.backlog.bytes(*account) >= self.shared.settings.inflight_bytes_max {
+                if *self.backlog.bytes(*account) >= self.backlog_bytes_max() {
                     return Ok(reject(Fault::Stopped("its disk is too far behind".to_owned())));
                 }
                 let request = codec::read_append(&mut read, frame.payload)?;

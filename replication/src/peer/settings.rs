@@ -4,6 +4,8 @@
 
 use std::time::Duration;
 
+use ottla_platform::memory::MemoryBudget;
+
 use crate::elections::ElectionSettings;
 use crate::liveness::LivenessSettings;
 
@@ -65,6 +67,7 @@ pub struct PeerSettings {
     pub clock_skew_max: Duration,
     /// The maximum number of leadership announcements in one heartbeat. The rest follow in the next.
     pub announcements_max: usize,
+    pub memory: MemoryBudget,
 }
 
 impl Default for PeerSettings {
@@ -96,6 +99,7 @@ impl Default for PeerSettings {
             bulk_idle_timeout: Duration::from_secs(30),
             clock_skew_max: Duration::from_secs(30),
             announcements_max: 2_000,
+            memory: MemoryBudget::default(),
         }
     }
 }

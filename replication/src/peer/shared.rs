@@ -14,6 +14,7 @@ use crate::wire::error::{HandshakeRejection, LinkError};
 use crate::wire::handshake::PeerInfo;
 use ottla_leaders::move_throttle::MoveThrottle;
 use ottla_leaders::throttle::Throttle;
+use ottla_platform::memory::Purpose;
 use ottla_protocol::model::{MonoTime, NodeId, Timestamp, Uuid};
 use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
@@ -24,6 +25,7 @@ use super::control::ControlService;
 use super::dial::{AddressBook, Dial};
 use super::fan_out;
 use super::groups::GroupRegistry;
+use super::memory::DividedPool;
 use super::settings::PeerSettings;
 use super::traffic::TrafficCounters;
 use crate::leadership::{Announcement, LeadershipTable};
@@ -186,6 +188,8 @@ pub(crate) struct Shared {
     pub(crate) throttle: Throttle,
     pub(crate) move_throttle: MoveThrottle,
     pub(crate) traffic: Arc<TrafficCounters>,
+    pub(crate) send_memory: DividedPool,
+    pub(crate) receive_memory: DividedPool,
     pub(crate) liveness: Mutex<FailureDetector>,
     wall: WallClock,
     identity: RwLock<Identity>,
@@ -244,6 +248,8 @@ impl Shared {
             throttle: Throttle::new(parts.me),
             move_throttle: MoveThrottle::default(),
             traffic: Arc::default(),
+            send_memory: DividedPool::new(parts.settings.memory.pool(Purpose::PeerSend)),
+            receive_memory: DividedPool::new(parts.settings.memory.pool(Purpose::PeerReceive)),
             liveness: Mutex::new(FailureDetector::new(parts.settings.liveness)),
             settings: parts.settings,
             runtime: parts.runtime,

@@ -9,5 +9,6 @@ mod fairness;
 mod faults;
 mod fixture;
 mod handshake;
+mod memory;
 mod snapshots;
 mod spare;

@@ -15,16 +15,16 @@ use super::fixture::*;
 use crate::model::{Batch, Payload, TypeConfig};
 
 /// Each connection carries 16 MB/s.
-const SLOW: LinkCondition = LinkCondition::Delayed(Duration::from_millis(1));
+pub(super) const SLOW: LinkCondition = LinkCondition::Delayed(Duration::from_millis(1));
 
-fn sized(index: u64, bytes: usize) -> AppendEntriesRequest<TypeConfig> {
+pub(super) fn sized(index: u64, bytes: usize) -> AppendEntriesRequest<TypeConfig> {
     let mut request = append(index, index);
     request.entries[0].payload = Payload::Batch(Batch::Received(vec![0; bytes].into()));
     request
 }
 
 /// Sends appends of these sizes, and checks that the last is acknowledged.
-async fn send(node: &Node, group: i32, sizes: Vec<usize>) -> JoinHandle<()> {
+pub(super) async fn send(node: &Node, group: i32, sizes: Vec<usize>) -> JoinHandle<()> {
     let (mut client, count) = (client(node, group, 2).await, sizes.len() as u64);
     tokio::spawn(async move {
         let requests =
