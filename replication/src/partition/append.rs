@@ -5,6 +5,7 @@
 //!
 //! Invariant: a batch is appended and queued under one hold of the lock, so it cannot miss its commit.
 
+use std::ops::DerefMut;
 use std::sync::Arc;
 
 use ottla_config::topic::Durability;
@@ -163,6 +164,43 @@ impl Partition {
             Err(rejection) => return Ok(Err(rejection.into())),
         };
         self.backlog.on_append(bytes_before, state.bytes_appended, state.log.log_end());
+        self.acknowledge(state, proposal, info);
+        Ok(Ok(info))
+    }
+
+    /// Whether the log would store `proposal` if it came next.
+    pub(crate) fn would_store(&self, proposal: &Proposal) -> bool {
+        self.state.lock().log.duplicate_or_rejection(&proposal.batch, proposal.origin).is_none()
+    }
+
+    /// Completes `proposal` without an entry if the log would not store it, and returns whether it did. The
+    /// caller has confirmed that it leads in `epoch`.
+    pub(crate) fn complete_unstored(&self, proposal: &Proposal, epoch: LeaderEpoch) -> bool {
+        let state = self.state.lock();
+        let leads = self.is_leader()
+            && state.epoch == epoch
+            && proposal.epoch.is_none_or(|required| required == epoch);
+        if !leads || self.check_writable(&state).is_err() {
+            return false;
+        }
+        match state.log.duplicate_or_rejection(&proposal.batch, proposal.origin) {
+            None => return false,
+            Some(Ok(duplicate)) => self.acknowledge(state, proposal, duplicate),
+            Some(Err(rejection)) => {
+                drop(state);
+                proposal.submission.reject(rejection.into());
+            }
+        }
+        true
+    }
+
+    #[inline]
+    fn acknowledge(
+        &self,
+        mut state: impl DerefMut<Target = State>,
+        proposal: &Proposal,
+        info: AppendInfo,
+    ) {
         self.record_acknowledged(proposal.submission.ack_level(), &info);
         proposal.submission.mark_appended(info);
         if state.is_committed(&info) {
@@ -171,7 +209,6 @@ impl Partition {
         } else {
             state.await_commit(&info, &proposal.submission);
         }
-        Ok(Ok(info))
     }
 
     #[inline]

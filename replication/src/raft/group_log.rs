@@ -18,7 +18,7 @@ mod recovery;
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -90,6 +90,8 @@ pub(super) struct Applied {
 
 /// The log of one replica of a group.
 pub(crate) struct GroupLog {
+    /// A proposal stored nothing. From then on the proposer checks proposals before Raft gets them.
+    pub(super) has_rejected: AtomicBool,
     pub(super) id: GroupId,
     pub(super) me: ReplicaId,
     pub(super) partition: Arc<Partition>,
@@ -164,6 +166,7 @@ impl GroupLog {
         let anchored = applied.map_or((0, Offset::ZERO), |point| (point.index, point.end));
         let recorded = (MonoTime::default(), records.synced);
         let log = Arc::new(Self {
+            has_rejected: AtomicBool::new(false),
             id,
             me,
             partition,
@@ -267,6 +270,7 @@ impl GroupLog {
                 Payload::Batch(Batch::Proposed(in_flight)) => {
                     self.durable_before_batch().await?;
                     if let AppendedAs::Recordless = self.append_proposed(term, &in_flight)? {
+                        self.has_rejected.store(true, Ordering::Relaxed);
                         position = self.append_recordless(term, RecordlessKind::Blank)?;
                     }
                 }

@@ -7,8 +7,9 @@
 //! and the next message is sent only after the previous one was accepted. Proposals queued behind a rejected
 //! one are rejected too.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::ReadPolicy;
@@ -80,8 +81,13 @@ impl Proposer {
     }
 
     async fn run(self: Arc<Self>) {
-        while let Some(message) = self.take_message() {
-            self.send(&message).await;
+        while let Some(mut message) = self.take_message() {
+            if self.log.has_rejected.load(Ordering::Relaxed) {
+                Box::pin(self.complete_unstored(&mut message)).await;
+            }
+            if !message.is_empty() {
+                self.send(&message).await;
+            }
             // Proposals that are still pending were finally rejected. Reject the queued ones too: otherwise a
             // new producer's second batch would be accepted without its first.
             let rejected = message.iter().any(|proposal| proposal.submission.is_pending());
@@ -91,6 +97,48 @@ impl Proposer {
                 queued.iter().for_each(|proposal| proposal.submission.mark_not_leader());
             }
         }
+    }
+
+    /// Completes duplicates and invalid batches here. In Raft each becomes an entry without records, which
+    /// stays in memory and in the journal until retention purges it.
+    async fn complete_unstored(&self, message: &mut Vec<Arc<Proposal>>) {
+        let (partition, leadership) = (&self.log.partition, self.log.leadership());
+        // The outcome of a producer's later batches depends on its first.
+        let producer = |proposal: &Proposal| {
+            let header = &proposal.batch.header;
+            header.has_producer_id().then_some(header.producer_id)
+        };
+        let mut earlier = BTreeSet::new();
+        let mut first =
+            message.iter().filter(|next| producer(next).is_none_or(|id| earlier.insert(id)));
+        if !leadership.leads_here || first.all(|next| partition.would_store(next)) {
+            return;
+        }
+        // A deposed leader's producer state may be outdated.
+        if self.raft.get_read_log_id(ReadPolicy::LeaseRead).await.is_err() {
+            let _permit = self.log.journal.renewals.acquire().await;
+            if !self.renew_lease().await {
+                return;
+            }
+        }
+        earlier.clear();
+        message.retain(|next| {
+            let stays = producer(next).is_some_and(|id| earlier.contains(&id))
+                || !partition.complete_unstored(next, leadership.epoch);
+            earlier.extend(producer(next).filter(|_| stays));
+            stays
+        });
+    }
+
+    async fn renew_lease(&self) -> bool {
+        let renewal = self.raft.get_read_log_id(ReadPolicy::ReadIndex);
+        let Ok(renewed) = tokio::time::timeout(self.renew_timeout, renewal).await else {
+            return false;
+        };
+        if let Err(error) = &renewed {
+            tracing::debug!(group = %self.log.id, %error, "the lease was not renewed");
+        }
+        renewed.is_ok()
     }
 
     fn take_message(&self) -> Option<Vec<Arc<Proposal>>> {
@@ -137,14 +185,8 @@ impl Proposer {
             }
             // The leader of an idle group has no lease, so it confirms its leadership with the followers.
             permit = Some(self.log.journal.renewals.acquire().await);
-            let renewal = self.raft.get_read_log_id(ReadPolicy::ReadIndex);
-            match tokio::time::timeout(self.renew_timeout, renewal).await {
-                Ok(Ok(_)) => {}
-                Ok(Err(error)) => {
-                    tracing::debug!(group = %self.log.id, %error, "the lease was not renewed");
-                    return;
-                }
-                Err(_) => return,
+            if !self.renew_lease().await {
+                return;
             }
         }
     }

@@ -16,6 +16,7 @@ mod leadership_transfer;
 mod memberships;
 mod mirror;
 mod network;
+mod rejections;
 mod remote_state;
 mod restored;
 mod scenarios;

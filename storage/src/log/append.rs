@@ -119,6 +119,29 @@ impl PartitionLog {
         Ok(info)
     }
 
+    /// The outcome of appending a producer's `batch` now, if that would store nothing: the batch is a
+    /// duplicate, or breaks a rule.
+    #[must_use]
+    pub fn duplicate_or_rejection(
+        &self,
+        batch: &LeaderBatch,
+        origin: AppendOrigin,
+    ) -> Option<Result<AppendInfo, AppendError>> {
+        if self.settings.mirror == MirrorRole::Active
+            || matches!(origin, AppendOrigin::Mirror { .. })
+        {
+            return None;
+        }
+        let header = BatchHeader { base_offset: self.log_end, ..batch.header };
+        let assigned =
+            [AssignedBatch { header, head: header.encode(), payload: batch.payload.clone() }];
+        match self.check_size(batch).and_then(|()| self.stage_producers(&assigned, origin)) {
+            Ok(Ok(_)) => self.check_fits_segment(&assigned).err().map(Err),
+            Ok(Err(duplicate)) => Some(Ok(self.duplicate_info(&duplicate))),
+            Err(rejection) => Some(Err(rejection)),
+        }
+    }
+
     /// Only the leader epoch changes. The source has applied its own limits and producer checks.
     fn append_mirrored(
         &mut self,

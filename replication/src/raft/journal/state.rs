@@ -58,7 +58,9 @@ impl GroupRecords {
             term: *term,
             end: *end,
         });
-        anchor.or_else(|| self.purged.as_ref().map(|(point, _)| *point))
+        let purged = self.purged.as_ref().map(|(point, _)| *point);
+        // An anchor can reach the journal after a purge beyond it.
+        purged.into_iter().chain(anchor).max_by_key(|point| point.index)
     }
 
     /// The membership in effect at the entry with this index.
