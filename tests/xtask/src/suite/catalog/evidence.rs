@@ -102,6 +102,17 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/kit/zones --binary {release} ottla"),
     },
     Step {
+        name: "bench-memory",
+        about: "memory per replica, after a burst, and under many loads with a budget of 512 MiB",
+        tools: &[PYTHON],
+        action: Action::Scripts(&[
+            "tests/evidence/memory --binary {release} replica",
+            "tests/evidence/memory --binary {release} burst",
+            "tests/evidence/memory --binary {release} pressure",
+            "tests/evidence/memory --binary {release} pressure --clients 10",
+        ]),
+    },
+    Step {
         name: "bench-scale",
         about: "up to 50,000 partitions, and a restart with 10 GB; needs 33 GB of disk",
         tools: &[PYTHON],
@@ -182,6 +193,12 @@ pub(super) const STEPS: &[Step] = &[
         about: "the same faults under every group type",
         tools: &[PYTHON, JDK, MAVEN, IP, ROOT],
         action: Action::Script("tests/faults/groups --ottla {release}"),
+    },
+    Step {
+        name: "soak-memory",
+        about: "an hour in which topics, producers and groups come and go",
+        tools: &[PYTHON],
+        action: Action::Script("tests/evidence/memory --binary {release} soak"),
     },
     Step {
         name: "soak-simulation",
