@@ -34,7 +34,13 @@ struct State {
     shortages: u64,
     next_ticket: u64,
     /// By ticket. A waiter is removed when its bytes are granted.
-    waiters: BTreeMap<u64, (usize, Waker)>,
+    waiters: BTreeMap<u64, (Request, Waker)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Request {
+    bytes: usize,
+    is_strict: bool,
 }
 
 impl State {
@@ -44,14 +50,15 @@ impl State {
 
     /// A request for more than half of the pool needs only half to be free. A pool that is never empty would
     /// otherwise never serve it, nor those behind it.
-    fn can_grant(&self, bytes: usize) -> bool {
-        bytes.min(self.capacity / 2 + 1) <= self.free() || self.used == 0
+    fn can_grant(&self, Request { bytes, is_strict }: Request) -> bool {
+        let needed = if is_strict { bytes } else { bytes.min(self.capacity / 2 + 1) };
+        needed <= self.free() || self.used == 0
     }
 
     fn grant_waiters(&mut self) -> Vec<Waker> {
         let mut granted = Vec::new();
-        while self.waiters.first_key_value().is_some_and(|(_, (bytes, _))| self.can_grant(*bytes))
-            && let Some((_, (bytes, waker))) = self.waiters.pop_first()
+        while self.waiters.first_key_value().is_some_and(|(_, (first, _))| self.can_grant(*first))
+            && let Some((_, (Request { bytes, .. }, waker))) = self.waiters.pop_first()
         {
             self.used += bytes;
             granted.push(waker);
@@ -104,7 +111,13 @@ impl Pool {
     /// One request at a time for more than half of the capacity may exceed the capacity. A task that waits
     /// while it holds a reservation of the same pool can deadlock, so a reservation cannot wait to grow.
     pub fn reserve(&self, bytes: usize) -> Reserve {
-        Reserve { pool: self.clone(), bytes, ticket: None }
+        Reserve { pool: self.clone(), bytes, is_strict: false, ticket: None }
+    }
+
+    /// Like [`Self::reserve`], but exceeds the capacity only when the pool is empty. It suits a pool whose
+    /// reservations all end soon.
+    pub fn reserve_strictly(&self, bytes: usize) -> Reserve {
+        Reserve { pool: self.clone(), bytes, is_strict: true, ticket: None }
     }
 
     /// Counts memory that cannot be refused, such as replayed state, even beyond the capacity.
@@ -141,6 +154,7 @@ impl Pool {
 pub struct Reserve {
     pool: Pool,
     bytes: usize,
+    is_strict: bool,
     ticket: Option<u64>,
 }
 
@@ -148,20 +162,21 @@ impl Future for Reserve {
     type Output = Reservation;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Reservation> {
-        let Self { pool, bytes, ticket } = self.get_mut();
+        let Self { pool, bytes, is_strict, ticket } = self.get_mut();
+        let request = Request { bytes: *bytes, is_strict: *is_strict };
         let mut state = pool.0.lock();
         if let Some(ticket) = *ticket {
             if let Some((_, waker)) = state.waiters.get_mut(&ticket) {
                 waker.clone_from(context.waker());
                 return Poll::Pending;
             }
-        } else if *bytes == 0 || (state.waiters.is_empty() && state.can_grant(*bytes)) {
+        } else if *bytes == 0 || (state.waiters.is_empty() && state.can_grant(request)) {
             state.used += *bytes;
         } else {
             let next = *ticket.insert(state.next_ticket);
             state.next_ticket += 1;
             state.shortages += 1;
-            state.waiters.insert(next, (*bytes, context.waker().clone()));
+            state.waiters.insert(next, (request, context.waker().clone()));
             return Poll::Pending;
         }
         *ticket = None;
