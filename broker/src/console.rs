@@ -19,6 +19,7 @@ use ottla_console::{
     Caller, Console, ConsoleRequest, ConsoleSettings, Host, HostInfo, LoginMode, SchemaRegistry,
     Visibility,
 };
+use ottla_platform::memory::{Pool, Purpose};
 use ottla_protocol::frame;
 use ottla_protocol::model::NodeId;
 use ottla_security::Principal;
@@ -118,6 +119,10 @@ impl LocalBroker {
 }
 
 impl Host for LocalBroker {
+    fn record_memory(&self) -> Pool {
+        self.services.replicas.memory().pool(Purpose::Console).clone()
+    }
+
     fn clock(&self) -> &Clock {
         &self.services.clock
     }

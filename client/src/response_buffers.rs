@@ -21,6 +21,7 @@ struct Free {
     /// The oldest first.
     maps: Vec<MmapMut>,
     was_used: bool,
+    bytes_max: Option<usize>,
 }
 
 /// Holds an earlier response until it is filled, and becomes free when it is dropped.
@@ -31,6 +32,11 @@ pub(crate) struct Buffer {
 }
 
 impl ResponseBuffers {
+    /// Lowers the limit on free buffers, from the next one that is returned.
+    pub fn keep_at_most(&self, bytes: usize) {
+        self.lock().bytes_max = Some(bytes.min(FREE_BYTES_MAX));
+    }
+
     /// Unmaps the free buffers if none was needed since the last call.
     pub fn release_if_idle(&self) {
         let mut free = self.lock();
@@ -78,7 +84,7 @@ impl Drop for Buffer {
     fn drop(&mut self) {
         let mut free = self.owner.lock();
         free.maps.extend(self.map.take());
-        while free.bytes() > FREE_BYTES_MAX {
+        while free.bytes() > free.bytes_max.unwrap_or(FREE_BYTES_MAX) {
             free.maps.remove(0);
         }
     }
@@ -105,5 +111,8 @@ mod tests {
         assert!((1..=FREE_BYTES_MAX).contains(&buffers.lock().bytes()));
         buffers.release_if_idle();
         assert_eq!(buffers.lock().bytes(), 0);
+        buffers.keep_at_most(6 << 20);
+        drop([4 << 20; 3].map(|length| buffers.acquire(length).unwrap()));
+        assert_eq!(buffers.lock().maps.len(), 1);
     }
 }

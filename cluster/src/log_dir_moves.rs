@@ -10,6 +10,7 @@ use ottla_broker_metadata::service::MetadataService;
 use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
 use ottla_platform::live_config::LiveConfig;
+use ottla_platform::memory::Purpose;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::TopicPartition;
 use ottla_replication::raft::GroupId;
@@ -58,11 +59,16 @@ impl LogDirMoves {
             // At most one second's worth, so that a new rate or a shutdown is noticed.
             let max_bytes =
                 rate.map_or(STEP_BYTES.0, |rate| u32::try_from(rate).unwrap_or(u32::MAX));
-            let max_bytes = max_bytes.clamp(STEP_BYTES.1, STEP_BYTES.0);
+            // A move does not wait, because backups keep their memory while the object store hangs.
+            let pool = self.replicas.memory().pool(Purpose::Recovery);
+            let part = u32::try_from(pool.capacity() / 4).unwrap_or(u32::MAX);
+            let max_bytes = max_bytes.min(part).clamp(STEP_BYTES.1, STEP_BYTES.0);
+            let memory = pool.charge(max_bytes as usize);
             let step = self
                 .host
                 .run_blocking(move || replicas.advance_move(&moving, max_bytes, now))
                 .await;
+            drop(memory);
             let step = match step {
                 Ok(MoveStep::Ready) => Ok(self.finish_replicated(&name).await),
                 step => step,

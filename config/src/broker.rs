@@ -37,6 +37,8 @@ use crate::units::ByteSize;
 pub use crate::http_listener::HttpListener;
 pub use streams::StreamsProtocolConfig;
 
+const DEDUPE_BUFFER: &str = "log.cleaner.dedupe.buffer.size";
+
 /// All settings of a broker.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BrokerConfig {
@@ -185,7 +187,8 @@ pub struct LogConfig {
 pub struct CleanerConfig {
     pub enabled: bool,
     pub backoff: Duration,
-    pub dedupe_buffer: ByteSize,
+    /// `None` leaves it to the memory budget.
+    pub dedupe_buffer: Option<ByteSize>,
     /// The maximum bytes read and written per second; `f64::MAX` means no limit.
     pub io_bytes_per_second_max: f64,
 }
@@ -466,7 +469,10 @@ impl LogConfig {
             cleaner: CleanerConfig {
                 enabled: typed.boolean("log.cleaner.enable")?,
                 backoff: typed.millis("log.cleaner.backoff.ms")?,
-                dedupe_buffer: typed.bytes("log.cleaner.dedupe.buffer.size")?,
+                dedupe_buffer: typed
+                    .is_set(DEDUPE_BUFFER)
+                    .then(|| typed.bytes(DEDUPE_BUFFER))
+                    .transpose()?,
                 io_bytes_per_second_max: typed.double("log.cleaner.io.max.bytes.per.second")?,
             },
             producer_id_expiration: typed.millis("producer.id.expiration.ms")?,

@@ -7,6 +7,7 @@ use ottla_authentication::HostEnv;
 use ottla_config::iceberg::TableConfig;
 use ottla_iceberg_model::names::TableId;
 use ottla_iceberg_model::status::Problem;
+use ottla_platform::memory::Purpose;
 use ottla_protocol::model::{MonoTime, NodeId, Offset, Uuid};
 use parking_lot::Mutex;
 
@@ -61,7 +62,7 @@ impl Context {
             Warehouse { objects, catalog }
         });
         Self {
-            workers: Workers::new(parts.memory_bytes, &parts.host),
+            workers: Workers::new(parts.replicas.memory().pool(Purpose::Tables), &parts.host),
             known_tables: KnownTables::load(&parts.replicas),
             schema_waits: Mutex::default(),
             warehouse,

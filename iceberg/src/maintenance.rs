@@ -130,7 +130,7 @@ impl Maintenance {
         let manifests = self.manifests(|digest| is_old(digest.oldest_day));
         if !manifests.is_empty() {
             let is_removed = &|file: &DataFile| is_old(rewrite::last_day(file, column));
-            let _worker = context.workers.reserve(JOB_BYTES).await?;
+            let _worker = context.workers.reserve(JOB_BYTES).await;
             let (operation, target) = (Operation::Delete, table.target());
             Rewrite { operation, target, manifests, is_removed, added: BTreeMap::new() }
                 .commit(table)
@@ -176,7 +176,7 @@ impl Maintenance {
         files.retain(|name, _| self.unreadable.contains(name));
         self.unreadable.retain(|name| files.contains_key(name));
         for (name, file) in files {
-            let _worker = table.context.workers.reserve(JOB_BYTES).await?;
+            let _worker = table.context.workers.reserve(JOB_BYTES).await;
             read_file(table.context, &table.target(), file).await?;
             self.unreadable.remove(&name);
         }
@@ -227,7 +227,7 @@ impl Maintenance {
         }
         let (context, target) = (table.context, table.target());
         let bytes = merges.iter().map(|merge| merge.bytes() + merge.largest_bytes()).max();
-        let worker = context.workers.reserve(bytes.unwrap_or_default() + MERGE_BYTES).await?;
+        let worker = context.workers.reserve(bytes.unwrap_or_default() + MERGE_BYTES).await;
         let deadline = context.parts.clock.mono().plus(worker.time_slice);
         let (mut added, mut merged, mut result) =
             (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new(), Ok(false));

@@ -39,8 +39,6 @@ pub struct IcebergParts {
     pub store: Option<TableStore>,
     /// Set with tiered storage.
     pub remote: Option<RemoteReader>,
-    /// The memory for converting records and merging files.
-    pub memory_bytes: usize,
     pub config: Arc<LiveConfig>,
     pub clock: Clock,
     pub host: Host,

@@ -62,6 +62,7 @@ pub fn serve(
             settings,
             authenticators: access.authenticators,
             audit: access.audit,
+            memory: parts.replicas.memory().clone(),
             config: Arc::clone(&parts.config),
             metadata: Arc::clone(&parts.metadata),
             clock: Arc::clone(&parts.clock),

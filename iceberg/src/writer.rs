@@ -26,9 +26,6 @@ use crate::context::{Context, TopicTable};
 use crate::objects::CONCURRENCY;
 use crate::workers::{JOB_BYTES, Worker};
 
-/// The rest of a job's memory is for the batches, the upload and the manifest.
-const CONVERTER_BYTES: usize = JOB_BYTES / 8 * 5;
-
 /// Merges run between the rounds, and have to keep up with the files.
 const UPLOADS_MAX: usize = 16;
 
@@ -50,7 +47,7 @@ pub(crate) async fn convert(
     }
     if sources.iter().any(|source| !source.cursor.is_done()) {
         check_store(context, assignment).await?;
-        let worker = context.workers.reserve(JOB_BYTES).await?;
+        let worker = context.workers.reserve(JOB_BYTES).await;
         let deadline = parts.clock.mono().plus(worker.time_slice);
         Job { context, assignment, worker, deadline }
             .run(table, &mut sources, &mut converted)
@@ -142,7 +139,8 @@ impl Job<'_> {
             mode: table.config.mode,
             columns: self.assignment.columns.clone(),
             spec: self.assignment.spec.clone(),
-            memory_bytes: CONVERTER_BYTES,
+            // The rest is for the batches, the upload and the manifest.
+            memory_bytes: self.worker.memory.bytes() / 8 * 5,
         };
         let schemas = Schemas::new(&parts.registry, table);
         let mut conversion = Box::new(Conversion { converter: Converter::new(settings)?, schemas });

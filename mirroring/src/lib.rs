@@ -14,6 +14,7 @@ mod fetch;
 mod groups;
 mod leader;
 mod link;
+mod memory;
 mod parts;
 mod pool;
 mod requests;
@@ -39,6 +40,7 @@ use self::controller::Controllers;
 use self::leader::Workers;
 pub use self::parts::MirroringParts;
 use self::source::Sources;
+pub use memory::MirrorMemory;
 
 /// How soon a new leader or controller begins its work.
 const TICK: Duration = Duration::from_millis(200);

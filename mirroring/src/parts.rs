@@ -14,6 +14,8 @@ use ottla_platform::host::Host;
 use ottla_platform::live_config::LiveConfig;
 use ottla_protocol::model::NodeId;
 
+use crate::memory::MirrorMemory;
+
 /// Constructor arguments of [`Mirroring`](crate::Mirroring).
 #[derive(Debug)]
 pub struct MirroringParts {
@@ -29,6 +31,7 @@ pub struct MirroringParts {
     pub config: Arc<LiveConfig>,
     pub clock: Clock,
     pub host: Host,
+    pub memory: MirrorMemory,
 }
 
 impl MirroringParts {

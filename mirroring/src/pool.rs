@@ -1,7 +1,7 @@
 //! Combines the fetches of many partitions into requests on a few connections to one source broker.
 //!
 //! Partitions that lag have their own connections, so that they do not delay those that are caught up.
-//! Invariant: a response holds a memory permit until every partition has dropped its part.
+//! Invariant: a response holds its permit and its memory until every partition has dropped its part.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use ottla_client::response_buffers::ResponseBuffers;
 use ottla_mirroring_model::admin::Problem;
 use ottla_mirroring_model::batches::Fetched;
 use ottla_mirroring_model::throttle::{Demand, RateLimit};
+use ottla_platform::memory::Reservation;
 use ottla_protocol::model::Offset;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
@@ -22,11 +23,12 @@ use tokio::task::JoinSet;
 
 use crate::context::{Context, spawn};
 use crate::fetch::{self, Limits, Target};
+use crate::memory::SourceShare;
 use crate::source;
 
 const BACKLOG_BYTES: f64 = (4 << 20) as f64;
 const BACKLOG_PARTITIONS: usize = 128;
-/// Responses in memory: for a mirror's backlog, and for the polls of each source broker.
+/// Uncommitted responses: for a mirror's backlog, and for the polls of each source broker.
 const RESPONSES: usize = 8;
 /// Each poll names all idle partitions, so polls are rarer where there are many.
 const POLL_SPACING_PER_PARTITION: Duration = Duration::from_micros(100);
@@ -90,7 +92,7 @@ pub(crate) struct Delivery {
     /// Changes with every new connection, because the source may have restarted.
     pub(crate) session: u64,
     pub(crate) queue: Queue,
-    _permit: Arc<Option<OwnedSemaphorePermit>>,
+    _permit: Arc<(Option<OwnedSemaphorePermit>, Reservation)>,
 }
 
 /// Where to fetch. The pool chooses, because the session may change while a partition waits.
@@ -125,6 +127,7 @@ struct Shared {
     budget: Arc<Budget>,
     client: Arc<Client>,
     broker: i32,
+    memory: SourceShare,
     waiters: [Waiters; 2],
     session: AtomicU64,
 }
@@ -138,7 +141,8 @@ pub(crate) struct Pool {
 impl Pool {
     pub(crate) fn new(budget: Arc<Budget>, client: Arc<Client>, broker: i32) -> Self {
         let (waiters, session) = Default::default();
-        let shared = Arc::new(Shared { budget, client, broker, waiters, session });
+        let memory = budget.context.parts.memory.add_source();
+        let shared = Arc::new(Shared { budget, client, broker, memory, waiters, session });
         let queues = [Queue::CaughtUp, Queue::Backlog, Queue::Backlog];
         Self { _tasks: queues.map(|queue| spawn(Arc::clone(&shared).serve(queue))), shared }
     }
@@ -213,11 +217,9 @@ impl Shared {
     }
 
     fn limits(&self, queue: Queue, tuning: &Tuning) -> Limits {
-        let full = self
-            .budget
-            .rate()
-            .map_or(BACKLOG_BYTES, |rate| (rate / 3.0).clamp(4_096.0, BACKLOG_BYTES))
-            as i32;
+        let by_rate = self.budget.rate().map_or(BACKLOG_BYTES, |rate| rate / 3.0);
+        let full =
+            by_rate.min(self.memory.fetch_bytes_max() as f64).clamp(4_096.0, BACKLOG_BYTES) as i32;
         let (bytes, wait_ms, parts) = match queue {
             // A partition that is still appending cannot join a poll, so a long one would delay it.
             Queue::CaughtUp => (full / 4, if tuning.was_busy { 20 } else { 250 }, 1),
@@ -235,6 +237,8 @@ impl Shared {
     ) {
         let (budget, waiters) = (&self.budget, &self.waiters[queue as usize]);
         let (is_poll, limits) = (queue == Queue::CaughtUp, self.limits(queue, tuning));
+        let mut memory = self.memory.reserve(limits.bytes as usize).await;
+        budget.buffers.keep_at_most(3 * self.memory.fetch_bytes_max());
         let (prepaid, count) =
             if is_poll { (0.0, usize::MAX) } else { (limits.bytes.into(), BACKLOG_PARTITIONS) };
         let taken: Vec<_> = {
@@ -259,7 +263,9 @@ impl Shared {
             Ok(results) => results,
             Err(problem) => return fail(taken, &problem),
         };
-        let (permit, mut served) = (Arc::new(permit), 0);
+        // The first batch may exceed the limit.
+        memory.resize(results.iter().flatten().map(|fetched| fetched.records.len()).sum());
+        let (permit, mut served) = (Arc::new((permit, memory)), 0);
         for ((target, from, reply), fetched) in taken.into_iter().zip(results).rev() {
             match fetched.filter(|fetched| is_poll || is_served(fetched, offset(&from))) {
                 Some(fetched) => {

@@ -106,6 +106,8 @@ impl Worker {
             }
             let work = async {
                 self.run_phase(&state, &mut in_flight, &mut copy).await;
+                // A failed partition must not keep its last response in the memory pool.
+                drop(in_flight.wait().await);
                 std::future::pending::<()>().await;
             };
             tokio::select! {

@@ -10,6 +10,7 @@ use ottla_platform::clock::Clock;
 use ottla_platform::failures::TaskFailures;
 use ottla_platform::host::{BlockingTaskFailed, Host};
 use ottla_platform::live_config::LiveConfig;
+use ottla_platform::memory::{Pool, Purpose};
 use ottla_platform::metrics::{Metrics, TopicTierMetrics};
 use ottla_platform::random::RandomSource;
 use ottla_protocol::model::{NodeId, Timestamp};
@@ -39,6 +40,10 @@ pub(crate) struct TieringContext {
 impl TieringContext {
     pub(crate) fn wall(&self) -> Timestamp {
         self.clock.now().wall
+    }
+
+    pub(crate) fn upload_memory(&self) -> &Pool {
+        self.reader.memory().pool(Purpose::Uploads)
     }
 
     /// The counters of a topic.

@@ -11,6 +11,7 @@ use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use ottla_object_store::{StoreError, UploadSource};
 use ottla_platform::host::Host;
+use ottla_platform::memory::Pool;
 use ottla_tiering_model::encryption::{CryptoError, ENCRYPTION_OVERHEAD};
 use ottla_tiering_model::segment_list::IndexSizes;
 use ottla_tiering_model::{ChunkIndex, DataKey, Encryption, ManifestError};
@@ -102,6 +103,9 @@ impl<'a> EncryptedSource<'a> {
 #[async_trait]
 impl UploadSource for EncryptedSource<'_> {
     async fn next(&mut self) -> io::Result<Option<Bytes>> {
+        // The part's reservation covers only the encrypted copy.
+        let plain_bytes = self.parts.bytes().min(CHUNK_BYTES.into()) as usize;
+        let _plain = self.memory().map(|pool| pool.charge(plain_bytes));
         let mut chunk = BytesMut::new();
         while chunk.len() < CHUNK_BYTES as usize {
             if self.rest.is_empty() {
@@ -126,6 +130,10 @@ impl UploadSource for EncryptedSource<'_> {
     fn bytes(&self) -> u64 {
         let plain = self.parts.bytes();
         plain + plain.div_ceil(CHUNK_BYTES.into()) * u64::from(ENCRYPTION_OVERHEAD)
+    }
+
+    fn memory(&self) -> Option<&Pool> {
+        self.parts.memory()
     }
 }
 

@@ -35,6 +35,7 @@ use ottla_object_store::ObjectStore;
 use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
 use ottla_platform::live_config::LiveConfig;
+use ottla_platform::memory::{MemoryBudget, Purpose};
 use ottla_protocol::model::{MonoTime, Offset, PartitionId, Timestamp, Uuid};
 use ottla_replication::partition::{Isolation, Partition, ReadPlan};
 use ottla_storage::fs::FileSystem;
@@ -53,9 +54,6 @@ use segment_lookup::{ListCache, RemoteLog};
 use single_flight::{SharedFetch, SingleFlight};
 use streams::SegmentStreams;
 
-/// The memory budget for segment layouts.
-const LAYOUT_CACHE_BYTES: usize = 32 << 20;
-
 /// Reads from tiered storage for all partitions of this broker. Clones share their state.
 #[derive(Clone, Debug)]
 pub struct RemoteReader(Arc<ReaderInner>);
@@ -68,6 +66,7 @@ pub struct RemoteReaderParts {
     pub host: Host,
     pub config: Arc<LiveConfig>,
     pub files: Arc<dyn FileSystem>,
+    pub memory: MemoryBudget,
     /// The block cache's exclusive directory. It is emptied at startup.
     pub cache_dir: PathBuf,
 }
@@ -86,6 +85,7 @@ pub struct RemoteRead {
 struct ReaderInner {
     downloader: Downloader,
     host: Host,
+    memory: MemoryBudget,
     cache: Arc<BlockCache>,
     lists: ListCache,
     layouts: LruCache<Uuid, Arc<SegmentLayout>>,
@@ -103,20 +103,22 @@ impl RemoteReader {
     /// # Errors
     /// The cache directory cannot be created or emptied.
     pub fn new(parts: RemoteReaderParts) -> io::Result<Self> {
-        let RemoteReaderParts { store, clock, host, config, files, cache_dir } = parts;
+        let RemoteReaderParts { store, clock, host, config, files, memory, cache_dir } = parts;
+        let caches = memory.pool(Purpose::RemoteCache);
         let bytes_max = config.get().broker.remote.cache.bytes_max.0;
         Ok(Self(Arc::new(ReaderInner {
-            downloader: Downloader::new(store, clock, config),
+            downloader: Downloader::new(store, clock, config, memory.pool(Purpose::Downloads)),
             host,
             cache: Arc::new(BlockCache::new(files, cache_dir, bytes_max)?),
-            lists: ListCache::default(),
-            layouts: LruCache::new(LAYOUT_CACHE_BYTES),
+            lists: ListCache::new(caches),
+            layouts: LruCache::new(caches, lru::LAYOUTS),
             layout_fetches: SingleFlight::default(),
             block_fetches: SingleFlight::default(),
             chunk_fetches: SingleFlight::default(),
-            decoded_chunks: blocks::new_chunk_cache(),
+            decoded_chunks: LruCache::new(caches, lru::CHUNKS),
             read_ahead: ReadAhead::default(),
             streams: SegmentStreams::default(),
+            memory,
         })))
     }
 
@@ -195,6 +197,10 @@ impl RemoteReader {
         let remote = RemoteLog { topic_id, partition, start, uploaded, list: Some(list) };
         let (isolation, min_one) = (Isolation::ReadUncommitted, MinOneBatch::Yes);
         self.0.read(&remote, &ReadPlan { from: start, bytes_max: 1, isolation, min_one }).await
+    }
+
+    pub(crate) fn memory(&self) -> &MemoryBudget {
+        &self.0.memory
     }
 
     /// The number of store requests that are in flight or waiting for a permit.

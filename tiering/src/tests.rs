@@ -77,6 +77,7 @@ fn test_context(store: &Arc<MemoryStore>, clock: &Arc<ManualClock>, seed: u64) -
         host: host.clone(),
         config: Arc::clone(&config),
         files: Arc::new(MemoryFileSystem::new()),
+        memory: Default::default(),
         cache_dir: "/cache".into(),
     });
     TieringContext {

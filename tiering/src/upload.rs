@@ -10,6 +10,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use ottla_object_store::{StoreError, StoreErrorKind, UploadSource};
+use ottla_platform::memory::Pool;
 use ottla_protocol::model::{LeaderEpoch, Offset, Timestamp};
 use ottla_replication::partition::UploadRange;
 use ottla_storage::LogSlice;
@@ -110,6 +111,10 @@ impl UploadSource for LogSource<'_> {
     fn bytes(&self) -> u64 {
         self.bytes
     }
+
+    fn memory(&self) -> Option<&Pool> {
+        Some(self.context.upload_memory())
+    }
 }
 
 /// Uploads the records `from..to`. The first batch begins at `base`.
@@ -165,6 +170,7 @@ pub(crate) async fn validate_local(
     let leader = Arc::clone(&current.leader);
     let mut range = context.on_disk(move || leader.range(base, to)).await??;
     let mut source = LogSource::new(context, current, &mut range, base);
+    let _memory = context.upload_memory().reserve(source.bytes.min(READ_BYTES) as usize).await;
     while source.read().await.map_err(|error| corrupt_log_error(current, &error))?.is_some() {}
     source.indexer.finish().map_err(|error| corrupt_log_error(current, &error))?;
     Ok(())

@@ -243,6 +243,7 @@ fn reader(store: &Arc<GeneratedStore>) -> RemoteReader {
         host: Host::System,
         config: Arc::new(LiveConfig::new(Configuration::from_layers(Default::default()).unwrap())),
         files: Arc::new(MemoryFileSystem::new()),
+        memory: Default::default(),
         cache_dir: "/cache".into(),
     })
     .unwrap()

@@ -43,7 +43,8 @@ pub(crate) struct QueryContext {
 impl SharedState {
     pub(crate) fn new(host: Arc<dyn Host>) -> Arc<Self> {
         let sampler = Sampler::new(host.clock(), host.metrics());
-        let (searches, history, budget, connections) = Default::default();
+        let budget = RecordBudget::new(host.record_memory());
+        let (searches, history, connections) = Default::default();
         Arc::new(Self { host, sampler, searches, history, budget, connections })
     }
 }

@@ -49,7 +49,7 @@ pub(crate) async fn lines(
             .map_err(|error| {
                 ConsoleError::unavailable(format!("partition {partition}: {error}"))
             })?;
-        Ok(Exported { lines: budget.reserve(lines.len())?.attach_to(lines), offsets_done })
+        Ok(Exported { lines: budget.reserve(lines.len())?.attach(lines), offsets_done })
     });
     exported.await.ok_or_else(|| ConsoleError::unavailable("reading failed"))?
 }

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use ottla_platform::background::BackgroundThread;
 use ottla_platform::clock::Clock;
+use ottla_platform::memory::Pool;
 use ottla_platform::metrics::ConsoleMetrics;
 use ottla_protocol::model::NodeId;
 use ottla_security::Principal;
@@ -104,6 +105,8 @@ pub trait Host: Send + Sync + fmt::Debug {
     fn info(&self, peer: SocketAddr) -> HostInfo;
     fn settings(&self) -> ConsoleSettings;
     fn login_mode(&self) -> LoginMode;
+    /// The pool for records that viewers download or produce.
+    fn record_memory(&self) -> Pool;
     /// The broker's authorizer, used to explain its decisions; `None` if authorization is off.
     fn authorizer(&self) -> Option<Arc<Authorizer>>;
     /// A caller for an anonymous viewer.

@@ -14,6 +14,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Encodable, HeaderVersion, Request as _};
 use ottla_platform::clock::Clock;
+use ottla_platform::memory::Pool;
 use ottla_platform::metrics::ConsoleMetrics;
 use ottla_protocol::model::NodeId;
 use ottla_security::Principal;
@@ -119,6 +120,10 @@ impl Host for MockHost {
 
     fn settings(&self) -> ConsoleSettings {
         ConsoleSettings { may_change: true, url: None, trusted_proxies: Vec::new() }
+    }
+
+    fn record_memory(&self) -> Pool {
+        Pool::unlimited()
     }
 
     fn login_mode(&self) -> LoginMode {

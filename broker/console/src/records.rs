@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use ottla_platform::memory::Reservation;
 use ottla_protocol::records::{BatchIter, Codec};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::budget::MemoryPermit;
 use crate::context::QueryContext;
 use crate::cursor::{Cursor, CursorText};
 use crate::decoder::{Decoder, Part};
@@ -110,7 +110,7 @@ pub(crate) struct FullRecord {
     /// The codec of the record's batch.
     pub(crate) codec: Codec,
     /// The memory reserved for the record, if it was read from a log.
-    pub(crate) permit: Option<MemoryPermit>,
+    pub(crate) permit: Option<Reservation>,
 }
 
 impl FullRecord {
@@ -190,7 +190,7 @@ async fn decode(
         let decoded = decoder.decode_bytes(part, data.as_deref().unwrap_or_default(), header);
         let decoded = decoded.ok_or_else(|| ConsoleError::invalid("it has no known schema id"))?;
         let text = decoded.json.map_err(ConsoleError::invalid)?.to_string();
-        Ok(budget.reserve(text.len())?.attach_to(text.into()))
+        Ok(budget.charge(text.len()).attach(text))
     };
     let mut schemas = SchemaLoader::new(Some(context.user.require_registry()?), topic);
     let decoded = schemas.run(context.budget.page_thread(), job).await;
@@ -219,7 +219,7 @@ pub(crate) async fn download(
     };
     let bytes = bytes.unwrap_or_default();
     Ok(match record.permit {
-        Some(permit) => permit.attach_to(bytes),
+        Some(permit) => permit.attach(bytes),
         None => bytes,
     })
 }

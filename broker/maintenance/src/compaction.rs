@@ -7,12 +7,15 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use ottla_platform::failures::RoundFailures;
-use ottla_platform::memory::Purpose;
+use ottla_platform::memory::{Pool, Purpose, Reservation};
 use ottla_protocol::model::{MonoTime, Now, TopicPartition};
 use ottla_storage::cleaner::range::CompactionSettings;
 use ottla_storage::cleaner::{CleanThrottle, OffsetMapOptions};
 
 use crate::Maintenance;
+
+/// About 10,000 keys. Each full map costs a pass over the log.
+const MAP_BYTES_MIN: usize = 256 << 10;
 
 /// Serves operators' requests. Once the backoff is over, it also cleans log after log until none is due.
 pub(super) fn run(context: &Maintenance, is_backoff_over: bool) {
@@ -53,16 +56,8 @@ pub(super) fn threads(context: &Maintenance) -> usize {
 
 /// Repeats `step` while it returns true.
 fn clean(context: &Maintenance, step: impl Fn(OffsetMapOptions, &mut dyn CleanThrottle) -> bool) {
-    let config = context.config.get();
-    let cleaner = &config.broker.log.cleaner;
-    let memory = OffsetMapOptions {
-        bytes: cleaner
-            .dedupe_buffer
-            .to_usize()
-            .min(context.replicas.memory().pool(Purpose::Compaction).capacity())
-            / threads(context),
-        seeds: [context.random.next_u64(), context.random.next_u64()],
-    };
+    let pool = context.replicas.memory().pool(Purpose::Compaction);
+    let seeds = [context.random.next_u64(), context.random.next_u64()];
     let clock = || context.clock.now().mono;
     // A cleaning may take hours, and the operator may raise the rate meanwhile.
     let share = || {
@@ -80,10 +75,17 @@ fn clean(context: &Maintenance, step: impl Fn(OffsetMapOptions, &mut dyn CleanTh
                 ControlFlow::Continue(share())
             })
         };
-        if !step(memory, &mut budget) {
+        let configured = context.config.get().broker.log.cleaner.dedupe_buffer;
+        let map = reserve_map(pool, configured.map(|size| size.to_usize()), threads(context));
+        if !step(OffsetMapOptions { bytes: map.bytes(), seeds }, &mut budget) {
             return;
         }
     }
+}
+
+/// The threads have equal parts of the pool, so none waits. `configured` may have changed since the start.
+fn reserve_map(pool: &Pool, configured: Option<usize>, threads: usize) -> Reservation {
+    pool.charge(MAP_BYTES_MIN.max(configured.unwrap_or_else(|| pool.capacity()) / threads))
 }
 
 fn settings_of(context: &Maintenance, name: &TopicPartition) -> Option<CompactionSettings> {
@@ -180,5 +182,15 @@ mod tests {
             if pauses == 3 { ControlFlow::Break(()) } else { ControlFlow::Continue(1.0) }
         });
         assert_eq!((stopped, pauses), (ControlFlow::Break(()), 3));
+    }
+
+    #[test]
+    fn threads_divide_the_pool_unless_the_size_is_configured() {
+        let pool = Pool::new(8 << 20);
+        let maps = [reserve_map(&pool, None, 2), reserve_map(&pool, None, 2)];
+        assert_eq!(pool.usage().used, 8 << 20);
+        drop(maps);
+        assert_eq!(reserve_map(&pool, Some(1 << 30), 2).bytes(), 1 << 29);
+        assert_eq!(reserve_map(&Pool::new(0), None, 2).bytes(), MAP_BYTES_MIN);
     }
 }

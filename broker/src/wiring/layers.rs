@@ -90,13 +90,14 @@ pub(super) struct Layers {
 impl BaseLayer {
     fn registry(
         &self,
-        (metadata, topics): (&Arc<MetadataService>, &Arc<Topics>),
+        (metadata, topics, replicas): (&Arc<MetadataService>, &Arc<Topics>, &Replicas),
         cluster: Option<&Arc<Cluster>>,
         (leaders, commands, requests): (&Arc<Leaders>, &Arc<ControllerClient>, &Arc<BrokerClient>),
         access: &AccessControl,
     ) -> Arc<Registry> {
         Arc::new(Registry::new(RegistryParts {
             me: self.node_id,
+            memory: replicas.memory().clone(),
             config: Arc::clone(&self.config),
             clock: Arc::clone(&self.clock),
             host: self.host.clone(),
@@ -154,11 +155,10 @@ impl Layers {
     ) -> Self {
         let BaseLayer { node_id, config, host, clock, stopping, .. } = &base;
         let (topics, others) = (Arc::new(Topics::default()), cluster.as_ref());
-        let broker = &config.get().broker;
+        let (broker, id) = (&config.get().broker, replicas.cluster_id());
         let groups = Arc::new(GroupService::new(config, clock, host, &topics));
         let transactions = Arc::new(TransactionService::new(broker, clock, host, &topics));
         let share_state = Arc::new(ShareStateService::new(broker, clock, host, &topics));
-        let id = replicas.cluster_id();
         let controller = ControllerService::new(*node_id, id, &metadata, others, config, clock);
         let controller = Arc::new(controller);
         let commands =
@@ -178,10 +178,11 @@ impl Layers {
         let share_partitions = Arc::new(SharePartitionManager::new(
             persister, &topics, &leaders, config, clock, remote,
         ));
-        let registry =
-            base.registry((&metadata, &topics), others, (&leaders, &commands, &requests), access);
+        let clients = (&leaders, &commands, &requests);
+        let registry = base.registry((&metadata, &topics, &replicas), others, clients, access);
         let mirroring = Mirroring::new(MirroringParts {
             me: *node_id,
+            memory: ottla_mirroring::MirrorMemory::new(replicas.memory()),
             metadata: Arc::clone(&metadata),
             cluster: cluster.clone(),
             leaders: Arc::clone(&leaders),
@@ -295,6 +296,7 @@ impl Layers {
     pub(super) fn restorer(&self) -> Option<Arc<Restorer>> {
         let remote_store::Bucket { store, address, .. } = self.bucket.clone()?;
         Some(Restorer::new(backup::RestorerParts {
+            memory: self.replicas.memory().clone(),
             store,
             address,
             registry: Arc::clone(&self.registry),

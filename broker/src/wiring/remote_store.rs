@@ -93,6 +93,7 @@ impl StoreSetup {
             host: host_env.host.clone(),
             config: Arc::clone(config),
             files,
+            memory: replicas.memory().clone(),
             cache_dir: directory.clone(),
         };
         match RemoteReader::new(parts) {

@@ -104,7 +104,8 @@ fn check_logs(config: &BrokerConfig, typed: TypedValues<'_>) -> Result<(), Confi
     if defaults.retention.is_some_and(|retention| retention.is_zero()) {
         return reject("log.retention.ms must be unlimited (-1) or, greater than or equal to 1");
     }
-    let (threads, buffer) = (typed.long("log.cleaner.threads")?, config.log.cleaner.dedupe_buffer);
+    let (threads, buffer) =
+        (typed.long("log.cleaner.threads")?, typed.bytes(super::DEDUPE_BUFFER)?);
     const DEDUPE_BUFFER_PER_THREAD_MIN: u64 = 1 << 20;
     if threads > 0 && buffer.bytes() / threads.unsigned_abs() <= DEDUPE_BUFFER_PER_THREAD_MIN {
         return reject("log.cleaner.dedupe.buffer.size must be at least 1MB per cleaner thread.");

@@ -10,8 +10,8 @@ pub(super) const BROKER_KEYS: &[ConfigKey] = &[
         "Allows tables although tiered storage encrypts segments. Ottla does not encrypt tables.",
     ),
     broker("ottla.iceberg.memory.bytes", Long).default("268435456").at_least(64 << 20).used(
-        "Memory for converting records and merging files, for all tables together. The default \
-         is lower under a container's memory limit.",
+        "Memory for converting records and merging files, for all tables together. If unset, \
+         at most 6% of `ottla.memory.bytes`.",
     ),
     broker("ottla.iceberg.namespace", String)
         .default("kafka")

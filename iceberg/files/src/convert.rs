@@ -34,8 +34,9 @@ use crate::{FileError, NewFile};
 
 /// Rows are encoded once they take this fraction of the memory.
 const BATCH_DIVISOR: usize = 64;
-/// A row may be larger than its record by this fraction of the memory.
-const ROW_DIVISOR: usize = 8;
+/// A row may be this much larger than its record. It is fixed, so that a table's rows do not depend on the
+/// broker's memory.
+const ROW_GROWTH_BYTES: usize = 5 << 20;
 /// The copies of a large row while it is encoded: its own, dictionary, two bounds, page and output.
 const ROW_COPIES: usize = 6;
 /// The Protobuf and JSON Schema decoders index a payload, with up to this many bytes for each of its bytes.
@@ -112,7 +113,7 @@ impl Converter {
     /// The Parquet writer failed.
     pub fn push(&mut self, row: &Row<'_>, resolve: &mut Resolver<'_>) -> Result<Push, FileError> {
         let value_bytes = row.value.map_or(0, <[u8]>::len);
-        let row_max = self.settings.memory_bytes / ROW_DIVISOR + value_bytes;
+        let row_max = ROW_GROWTH_BYTES + value_bytes;
         let free = self.free_row_bytes(value_bytes);
         let kafka_bytes = self.rows.kafka_bytes(row);
         if kafka_bytes + value_bytes > free {

@@ -54,7 +54,16 @@ pub enum Purpose {
 
     Compaction,
     Tables,
-    Transfers,
+    Uploads,
+    Downloads,
+    RemoteCache,
+    /// Backups, restores, repairs and moves between log directories.
+    Recovery,
+    Mirrors,
+    Console,
+    /// Of the schema registry and the Iceberg catalog.
+    HttpBodies,
+    SchemaCache,
 }
 
 /// One row of [`POOLS`].
@@ -94,10 +103,17 @@ pub const POOLS: &[PoolSpec] = &[
     pool(Purpose::TailCache, Share::Replication, "tail_cache", 7).at_most_mib(64),
     pool(Purpose::PeerSend, Share::Replication, "peer_send", 4),
     pool(Purpose::PeerReceive, Share::Replication, "peer_receive", 4),
-    // Background work.
-    pool(Purpose::Compaction, Share::Background, "compaction", 4),
-    pool(Purpose::Tables, Share::Background, "tables", 8).at_most_mib(256),
-    pool(Purpose::Transfers, Share::Background, "transfers", 8),
+    // Background work. Each kind has its own pool, because any of them may wait long for another system.
+    pool(Purpose::Compaction, Share::Background, "compaction", 2).at_most_mib(128),
+    pool(Purpose::Tables, Share::Background, "tables", 6).at_most_mib(256),
+    pool(Purpose::Uploads, Share::Background, "uploads", 2).at_most_mib(256),
+    pool(Purpose::Downloads, Share::Background, "downloads", 2),
+    pool(Purpose::RemoteCache, Share::Background, "remote_cache", 2).at_most_mib(128),
+    pool(Purpose::Recovery, Share::Background, "recovery", 1),
+    pool(Purpose::Mirrors, Share::Background, "mirrors", 2),
+    pool(Purpose::Console, Share::Background, "console", 1).at_most_mib(256),
+    pool(Purpose::HttpBodies, Share::Background, "http_bodies", 1).at_most_mib(128),
+    pool(Purpose::SchemaCache, Share::Background, "schema_cache", 1).at_most_mib(64),
 ];
 
 const _: () = {
@@ -138,6 +154,7 @@ impl MemoryBudget {
         let budget = Self::new(config.node.memory.unwrap_or(ByteSize(default)).to_usize());
         for (purpose, size) in [
             (Purpose::Requests, config.connections.queued_bytes_max),
+            (Purpose::Compaction, config.log.cleaner.dedupe_buffer),
             (Purpose::Tables, config.iceberg.memory),
         ] {
             if let Some(size) = size {

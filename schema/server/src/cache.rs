@@ -5,12 +5,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use ottla_platform::memory::{Pool, Reservation};
 use ottla_registry::{SchemaRef, SchemaSource};
 use ottla_schema::Schema;
 use parking_lot::RwLock;
 
-/// The limit on the cached schemas' text, including their references.
-const TEXT_BYTES_MAX: usize = 16 << 20;
+/// An estimate of a parsed schema's size, for each byte of its text and that of its references.
+const BYTES_PER_TEXT_BYTE: usize = 4;
 /// Added for each entry, which limits the number of tiny schemas.
 const ENTRY_BYTES: usize = 512;
 
@@ -34,20 +35,26 @@ impl CacheKey {
     }
 }
 
-#[derive(Debug, Default)]
-pub(crate) struct SchemaCache(RwLock<Entries>);
+#[derive(Debug)]
+pub(crate) struct SchemaCache {
+    entries: RwLock<Entries>,
+    memory: Pool,
+}
 
 #[derive(Debug, Default)]
 struct Entries {
     by_key: BTreeMap<CacheKey, Parsed>,
-    /// Keys and sizes, oldest first.
-    order: VecDeque<(CacheKey, usize)>,
-    bytes: usize,
+    /// Oldest first.
+    order: VecDeque<(CacheKey, Reservation)>,
 }
 
 impl SchemaCache {
+    pub(crate) fn new(memory: &Pool) -> Self {
+        Self { entries: RwLock::default(), memory: memory.clone() }
+    }
+
     pub(crate) fn get(&self, key: &CacheKey) -> Option<Parsed> {
-        self.0.read().by_key.get(key).cloned()
+        self.entries.read().by_key.get(key).cloned()
     }
 
     /// Slow on a miss.
@@ -57,20 +64,19 @@ impl SchemaCache {
         }
         let parsed: Parsed = source.parse().map(Arc::new).map_err(|error| error.to_string().into());
         let imported: usize = source.imports().iter().map(|import| import.text.len()).sum();
-        self.insert(key, parsed.clone(), ENTRY_BYTES + source.text().len() + imported);
+        let text_bytes = ENTRY_BYTES + source.text().len() + imported;
+        self.insert(key, parsed.clone(), text_bytes * BYTES_PER_TEXT_BYTE);
         parsed
     }
 
     fn insert(&self, key: CacheKey, parsed: Parsed, bytes: usize) {
-        let mut entries = self.0.write();
-        while entries.bytes + bytes > TEXT_BYTES_MAX {
-            let Some((oldest, size)) = entries.order.pop_front() else { break };
+        let mut entries = self.entries.write();
+        while bytes > self.memory.free() {
+            let Some((oldest, _memory)) = entries.order.pop_front() else { break };
             entries.by_key.remove(&oldest);
-            entries.bytes -= size;
         }
         if entries.by_key.insert(key.clone(), parsed).is_none() {
-            entries.order.push_back((key, bytes));
-            entries.bytes += bytes;
+            entries.order.push_back((key, self.memory.charge(bytes)));
         }
     }
 }
@@ -81,14 +87,16 @@ mod tests {
 
     #[test]
     fn the_oldest_entries_are_evicted_and_the_newest_always_stays() {
-        let cache = SchemaCache::default();
+        let pool = Pool::new(100);
+        let cache = SchemaCache::new(&pool);
         let key = |id| CacheKey { id, guid: [0; 16], context: String::new() };
         let cached = || (0..4).filter(|id| cache.get(&key(*id)).is_some()).collect::<Vec<_>>();
         for id in 0..3 {
-            cache.insert(key(id), Err("invalid".into()), TEXT_BYTES_MAX / 2);
+            cache.insert(key(id), Err("invalid".into()), 50);
         }
         assert_eq!(cached(), [1, 2]);
-        cache.insert(key(3), Err("invalid".into()), TEXT_BYTES_MAX + 1);
+        cache.insert(key(3), Err("invalid".into()), 101);
         assert_eq!(cached(), [3]);
+        assert_eq!(pool.usage().used, 101);
     }
 }

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use ottla_authentication::Authenticator;
 use ottla_config::http_service::HttpService;
+use ottla_platform::memory::Purpose;
 use ottla_platform::sockets::BoundListener;
 use ottla_storage::fs::os::DescriptorBudget;
 use tokio::task::{AbortHandle, Id, JoinSet};
@@ -48,6 +49,7 @@ pub async fn serve(
         config: Arc::clone(&parts.config),
         metadata: Arc::clone(&parts.metadata),
         clock: Arc::clone(&parts.clock),
+        memory: parts.memory.clone(),
         stopping: parts.stopping.clone(),
     };
     listen(listener, parts, registry).await;
@@ -62,7 +64,7 @@ pub async fn listen(listener: BoundListener, parts: ListenerParts, service: Arc<
         service,
         logins: Logins::new(&parts),
         browsers: BrowserPolicy::new(config, listener.address.ip()),
-        budget: BodyBudget::default(),
+        budget: BodyBudget::new(parts.memory.pool(Purpose::HttpBodies)),
     });
     // Logs and Kafka clients need file descriptors too.
     let connections_max =

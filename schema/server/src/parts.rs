@@ -15,6 +15,7 @@ use ottla_broker_metadata::topics::Topics;
 use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
 use ottla_platform::live_config::LiveConfig;
+use ottla_platform::memory::MemoryBudget;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::NodeId;
@@ -46,6 +47,7 @@ pub struct RegistryParts {
     pub me: NodeId,
     pub config: Arc<LiveConfig>,
     pub clock: Clock,
+    pub memory: MemoryBudget,
     pub host: Host,
     pub stopping: StopSignal,
     pub metadata: Arc<MetadataService>,

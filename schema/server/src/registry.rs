@@ -12,6 +12,7 @@ use bytes::Bytes;
 use ottla_config::schema_registry::Takeover;
 use ottla_platform::failures::TaskReporter;
 use ottla_platform::log_limiter::LogLimiter;
+use ottla_platform::memory::Purpose;
 use ottla_protocol::model::MonoTime;
 use ottla_registry::{Record, Request, RequestKind, SchemaRef, State, TOPIC};
 use parking_lot::Mutex;
@@ -67,7 +68,7 @@ impl Registry {
         Self {
             writer: Writer::new(&parts, &follower),
             evaluator: Evaluator::new(&parts, REQUEST_THREADS),
-            cache: Arc::default(),
+            cache: Arc::new(SchemaCache::new(parts.memory.pool(Purpose::SchemaCache))),
             parser: BlockingPool::new(&parts.host, 1),
             responses: Mutex::default(),
             failures: LogLimiter::default(),

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use bytes::{Buf as _, Bytes};
 use ottla_object_store::{KeyRing, ObjectStore, StoreError, StoreErrorKind};
 use ottla_platform::host::Host;
+use ottla_platform::memory::{Pool, Reservation};
 use ottla_protocol::model::{PartitionId, Uuid};
 use ottla_tiering_model::{DataKey, names};
 use serde::{Deserialize, Serialize};
@@ -114,6 +115,7 @@ pub(crate) struct PartitionBackup<'a> {
     store: &'a dyn ObjectStore,
     host: &'a Host,
     dir: String,
+    memory: Pool,
 }
 
 impl<'a> PartitionBackup<'a> {
@@ -123,7 +125,24 @@ impl<'a> PartitionBackup<'a> {
         topic: Uuid,
         partition: PartitionId,
     ) -> Self {
-        Self { store, host, dir: format!("{}{partition}/", topic_dir(topic)) }
+        Self {
+            store,
+            host,
+            dir: format!("{}{partition}/", topic_dir(topic)),
+            memory: Pool::unlimited(),
+        }
+    }
+
+    /// Makes each part wait for memory. The caller must hold none of `pool`, which a repair does.
+    pub(crate) fn with_memory(self, pool: &Pool) -> Self {
+        Self { memory: pool.clone(), ..self }
+    }
+
+    /// Replaces `held` by memory for a part's batches, their encrypted copy and the object. Partitions thus
+    /// take turns part by part.
+    async fn reserve_part(&self, held: &mut Option<Reservation>, bytes: usize) {
+        *held = None;
+        *held = Some(self.memory.reserve(3 * bytes.min(upload::PART_BYTES)).await);
     }
 
     fn path(&self, name: &str) -> String {

@@ -22,6 +22,7 @@ use ottla_coordinator::metadata::{Backup, ControllerError, MetadataImage, Valida
 use ottla_object_store::{ObjectStore, StoreError};
 use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
+use ottla_platform::memory::{MemoryBudget, Purpose};
 use ottla_platform::random::RandomSource;
 use ottla_protocol::model::{MonoTime, NodeId, PartitionId, Timestamp, Uuid};
 use ottla_registry_server::Registry;
@@ -63,6 +64,7 @@ pub struct RestorerParts {
     pub registry: Arc<Registry>,
     pub clock: Clock,
     pub host: Host,
+    pub memory: MemoryBudget,
     pub random: Arc<RandomSource>,
 }
 
@@ -364,7 +366,9 @@ impl Restorer {
             self.begin_step("checking the backup of each compacted partition", partitions.len());
         }
         let scans = stream::iter(partitions).map(|key| async move {
-            let found = PartitionBackup::new(&**store, host, key.0, key.1).inspect(dry_run).await;
+            let backup = PartitionBackup::new(&**store, host, key.0, key.1);
+            let pool = self.parts.memory.pool(Purpose::Recovery);
+            let found = backup.with_memory(pool).inspect(dry_run).await;
             self.jobs.advance();
             found.map(|found| (key, found))
         });

@@ -24,8 +24,9 @@ use crate::multipart::{
     PARTS_IN_FLIGHT_MAX, PartSplitter, Upload, UploadError, acquire_permit, part_bytes,
 };
 use crate::{
-    KeyRing, LIST_PAGE_MAX, ObjectInfo, ObjectStore, ObjectStream, PART_BYTES_MAX, SMALL_BYTES_MAX,
-    StoreError, StreamResponse, UploadSource, directory, stream_by_ranges,
+    DIRECTORY_READ_BYTES, KeyRing, LIST_PAGE_MAX, ObjectInfo, ObjectStore, ObjectStream,
+    PART_BYTES_MAX, SMALL_BYTES_MAX, StoreError, StreamResponse, UploadSource, directory,
+    stream_by_ranges,
 };
 #[cfg(feature = "cloud-stores")]
 use crate::{http::HttpTransport, incomplete_uploads};
@@ -163,6 +164,7 @@ impl ObjectStore for CloudStore {
         let part_bytes = part_bytes(bytes);
         let mut splitter = PartSplitter::new(name, parts);
         if bytes <= part_bytes as u64 {
+            let _memory = splitter.reserve(part_bytes).await;
             let _permit = acquire_permit(&self.part_permits).await;
             let whole = splitter.next(part_bytes).await?;
             return self.put_whole(name, whole).await;
@@ -220,7 +222,7 @@ impl ObjectStore for CloudStore {
     ) -> Result<ObjectStream<'a>, StoreError> {
         // A directory would stream in 8 KiB buffers, each with a switch to a disk thread.
         if range.is_empty() || matches!(self.backend, Backend::Directory(..)) {
-            return Ok(stream_by_ranges(self, name, range));
+            return Ok(stream_by_ranges(self, name, range, DIRECTORY_READ_BYTES));
         }
         let wanted = StreamResponse { bytes: range.end - range.start };
         let mut options = GetOptions::new().with_range(Some(range));

@@ -193,7 +193,7 @@ impl ObjectStore for LeasedStore {
         range: Range<u64>,
     ) -> Result<ObjectStream<'a>, StoreError> {
         if self.is_directory {
-            return Ok(crate::stream_by_ranges(self, name, range));
+            return Ok(crate::stream_by_ranges(self, name, range, crate::DIRECTORY_READ_BYTES));
         }
         self.store.get_stream(name, range).await
     }

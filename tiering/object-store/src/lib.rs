@@ -14,6 +14,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
+use ottla_platform::memory::Pool;
 use ottla_protocol::model::Timestamp;
 
 mod address;
@@ -58,15 +59,18 @@ struct StreamResponse {
 
 /// The range size of each request for a store without native streaming.
 const STREAM_RANGE_BYTES: u64 = 8 << 20;
+/// The size of each buffer of a stream from a directory.
+const DIRECTORY_READ_BYTES: u64 = 1 << 20;
 
 /// Streams a range as a sequence of [`ObjectStore::get`] calls.
 fn stream_by_ranges<'a, S: ObjectStore + ?Sized>(
     store: &'a S,
     name: &'a str,
     range: Range<u64>,
+    step: u64,
 ) -> ObjectStream<'a> {
-    let starts = stream::iter(range.clone().step_by(STREAM_RANGE_BYTES as usize));
-    starts.then(move |at| store.get(name, at..range.end.min(at + STREAM_RANGE_BYTES))).boxed()
+    let starts = stream::iter(range.clone().step_by(step as usize));
+    starts.then(move |at| store.get(name, at..range.end.min(at + step))).boxed()
 }
 
 /// The objects in one bucket under one prefix. Names are `/`-separated paths.
@@ -98,7 +102,7 @@ pub trait ObjectStore: Debug + Send + Sync {
         name: &'a str,
         range: Range<u64>,
     ) -> Result<ObjectStream<'a>, StoreError> {
-        Ok(stream_by_ranges(self, name, range))
+        Ok(stream_by_ranges(self, name, range, STREAM_RANGE_BYTES))
     }
     /// Reads a whole object of at most [`SMALL_BYTES_MAX`].
     async fn get_small(&self, name: &str) -> Result<Bytes, StoreError>;
@@ -125,6 +129,10 @@ pub trait UploadSource: Send {
     async fn next(&mut self) -> io::Result<Option<Bytes>>;
     /// The length of the object. If the buffers add up to another length, the object is not written.
     fn bytes(&self) -> u64;
+    /// The pool in which the store reserves buffers before it asks for them. `None` if they exist already.
+    fn memory(&self) -> Option<&Pool> {
+        None
+    }
 }
 
 /// One entry of a listing.

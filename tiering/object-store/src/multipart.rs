@@ -1,13 +1,16 @@
 //! Multipart uploads: splits a large object into equal parts, sends several concurrently, and aborts on
 //! failure.
 //!
-//! All uploads of a store together hold at most [`PARTS_IN_FLIGHT_MAX`] parts in memory.
+//! All uploads of a store together send at most [`PARTS_IN_FLIGHT_MAX`] parts at once. The task that sends a
+//! part owns its reservation, so an upload holds none while it waits for the next.
 
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use object_store::{MultipartUpload, PutPayload};
+use ottla_platform::memory::Reserve;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 
@@ -42,6 +45,12 @@ impl<'a> PartSplitter<'a> {
         Self { name, parts, rest: Bytes::new(), remaining: declared, declared, checksum: 0 }
     }
 
+    /// Waits for the memory of the next part.
+    pub(crate) fn reserve(&self, bytes: usize) -> OptionFuture<Reserve> {
+        let bytes = self.remaining.min(bytes as u64) as usize;
+        self.parts.memory().map(|pool| pool.reserve(bytes)).into()
+    }
+
     /// Returns the next part. Fails if the source does not have its declared length.
     pub(crate) async fn next(&mut self, bytes: usize) -> Result<PutPayload, StoreError> {
         let wanted = self.remaining.min(bytes as u64);
@@ -63,6 +72,8 @@ impl<'a> PartSplitter<'a> {
             self.checksum = crc32c::crc32c_append(self.checksum, &buffer);
             buffers.push(buffer);
         }
+        // A slice would keep its whole buffer after the part is sent.
+        self.rest = Bytes::copy_from_slice(&self.rest);
         self.remaining -= wanted;
         if self.remaining == 0 {
             self.check_exhausted().await?;
@@ -161,12 +172,13 @@ impl Upload {
             while let Some(sent) = self.sending.try_join_next() {
                 sent.map_err(object_store::Error::from)??;
             }
+            let memory = splitter.reserve(bytes).await;
             let permit = acquire_permit(&self.permits).await;
             let part = splitter.next(bytes).await?;
             let Some(upload) = &mut self.multipart else { break };
             let sent = upload.put_part(part);
             self.sending.spawn(async move {
-                let _permit = permit;
+                let _held = (memory, permit);
                 sent.await
             });
         }
@@ -177,7 +189,7 @@ impl Upload {
     }
 }
 
-/// Acquires the permit to hold one part in memory.
+/// Acquires the permit to send one part.
 pub(crate) async fn acquire_permit(permits: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
     // The semaphore is never closed.
     Arc::clone(permits).acquire_owned().await.ok()
@@ -207,6 +219,7 @@ impl Drop for Upload {
 #[cfg(test)]
 mod tests {
     use async_trait::async_trait;
+    use ottla_platform::memory::Pool;
 
     use super::*;
     use crate::StoreErrorKind;
@@ -298,5 +311,37 @@ mod tests {
         let result = upload.run(&mut PartSplitter::new("a", &mut source), 2).await;
         assert!(matches!(result, Err(UploadError::Local(_))));
         assert_eq!(*finished.lock(), ["part", "part", "abort"]);
+    }
+
+    /// Notes the pool's usage at each of five reads, and then ends early.
+    struct Observing(Pool, Vec<usize>);
+
+    #[async_trait]
+    impl UploadSource for Observing {
+        async fn next(&mut self) -> io::Result<Option<Bytes>> {
+            self.1.push(self.0.usage().used);
+            Ok((self.1.len() < 5).then(|| vec![0; 10].into()))
+        }
+
+        fn bytes(&self) -> u64 {
+            100
+        }
+
+        fn memory(&self) -> Option<&Pool> {
+            Some(&self.0)
+        }
+    }
+
+    #[tokio::test]
+    async fn a_part_is_reserved_before_it_is_read() {
+        for (capacity, peak) in [(0, 10), (25, 20), (1_000, 50)] {
+            let permits = Arc::new(Semaphore::new(PARTS_IN_FLIGHT_MAX));
+            let upload = Upload::new(Box::new(MockUpload(Arc::default())), &permits);
+            let mut source = Observing(Pool::new(capacity), Vec::new());
+            assert!(upload.run(&mut PartSplitter::new("a", &mut source), 10).await.is_err());
+            let Observing(pool, used) = source;
+            assert_eq!((used.len(), used[0], used.iter().max()), (5, 10, Some(&peak)));
+            assert_eq!(pool.usage().used, 0);
+        }
     }
 }

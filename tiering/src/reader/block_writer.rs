@@ -12,6 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_platform::memory::Pool;
 use ottla_protocol::model::{LeaderEpoch, Offset};
 use ottla_protocol::records::BatchHeader;
 use ottla_storage::fs::{File, FileSystem as _, MemoryFileSystem, OpenMode};
@@ -114,7 +115,11 @@ impl BlockWriter {
 
     /// Completes the block, and returns it with the offset after its last record. `before` is the checksum of
     /// the previous suspicious download. Blocks on disk I/O.
-    pub(super) fn finish(&mut self, before: Option<u32>) -> Result<(Block, Offset), BlockError> {
+    pub(super) fn finish(
+        &mut self,
+        before: Option<u32>,
+        memory: &Pool,
+    ) -> Result<(Block, Offset), BlockError> {
         match self.validator.finish() {
             Ok(()) => {}
             Err(BlockError::Suspicious(checksum)) if before == Some(checksum) => {}
@@ -123,12 +128,21 @@ impl BlockWriter {
         let Some(mut file) = self.file.take() else {
             return Err(BlockError::Corrupt("the block is empty".to_owned()));
         };
-        if std::mem::take(&mut self.is_cached) {
+        // Waiting readers get the in-memory bytes, and a stalled client may keep them for long.
+        let bytes = self.written as usize;
+        let whole = if std::mem::take(&mut self.is_cached) {
             file = self.cache.commit(&self.id, file, std::mem::take(&mut self.pages));
-        }
+            let whole = self.whole.take().filter(|_| bytes <= memory.free() / 2);
+            whole.map(|whole| memory.charge(bytes).attach(whole))
+        } else {
+            Some(
+                memory
+                    .charge(bytes)
+                    .attach(file.read_bytes_at(0, bytes).map_err(BlockError::Disk)?),
+            )
+        };
         let range = self.id.range.clone();
-        // Waiting readers get the in-memory bytes.
-        let file = self.whole.take().map_or(file, |whole| Arc::new(BytesFile(whole)));
+        let file = whole.map_or(file, |whole| Arc::new(BytesFile(whole)));
         Ok((Block { file, range }, self.validator.offsets.next))
     }
 

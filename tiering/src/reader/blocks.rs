@@ -11,6 +11,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt as _;
 use ottla_object_store::StoreError;
+use ottla_platform::memory::Purpose;
 use ottla_protocol::model::{Offset, Uuid};
 use ottla_storage::segment::scan::BatchScan;
 use ottla_storage::{LogSlice, MinOneBatch};
@@ -31,16 +32,8 @@ use super::{ReaderInner, RemoteReadError};
 /// The maximum size of one request. It usually covers a whole block, which extends to the end of a batch.
 const REQUEST_BYTES: u64 = LARGE_BLOCK_BYTES + (4 << 20);
 
-/// The budget for decoded chunks, whose end is the start of the next block. It covers the chunks that are
-/// prefetched at once.
-const CHUNK_CACHE_BYTES: usize = 32 << 20;
-
-/// A cache of decrypted and decompressed chunk groups.
+/// A cache of decrypted and decompressed chunk groups. The end of one is the start of the next block.
 pub(super) type ChunkCache = LruCache<(Uuid, u32), Bytes>;
-
-pub(super) fn new_chunk_cache() -> ChunkCache {
-    LruCache::new(CHUNK_CACHE_BYTES)
-}
 
 /// Why a block download failed.
 enum DownloadError {
@@ -138,10 +131,12 @@ async fn download_block<'a>(
         };
         position += part.iter().map(|buffer| buffer.len() as u64).sum::<u64>();
         let is_last = position >= end;
+        let memory = inner.memory.pool(Purpose::RemoteCache).clone();
         // Validate and write in one call, because each switch to a disk thread is slow.
         let written = inner.host.run_blocking(move || {
             let written = writer.append(&part);
-            let done = written.and_then(|()| is_last.then(|| writer.finish(suspect)).transpose());
+            let done =
+                written.and_then(|()| is_last.then(|| writer.finish(suspect, &memory)).transpose());
             if done.is_err() {
                 writer.abort();
             }
@@ -225,8 +220,10 @@ async fn read_chunked(
     let first = group(range.start);
     let first =
         first.ok_or_else(|| RemoteReadError::corrupt_in_store(&name, "its manifest ends early"))?;
-    // Prefetch the next group.
-    if let Some(next) = group(first.original.end) {
+    // Prefetch the next group, if the cache can keep both.
+    if let Some(next) = group(first.original.end)
+        && next.original.end - first.original.start <= inner.decoded_chunks.capacity() as u64
+    {
         drop(fetch_chunks(inner, layout, encoding, (next, is_retry)));
     }
     let (from, end) = (first.original.start, range.end.min(first.original.end));
@@ -248,6 +245,9 @@ fn fetch_chunks(
     let (shared, encoding, name) =
         (Arc::clone(inner), encoding.clone(), layout.segment.name(ObjectKind::Log));
     inner.chunk_fetches.fetch(key, async move {
+        let ChunkGroup { stored, original, .. } = &group;
+        let bytes = (stored.end - stored.start) + (original.end - original.start);
+        let _memory = shared.downloader.reserve(bytes).await;
         let received = shared.downloader.get(&name, group.stored.clone()).await?;
         let decoded =
             shared.host.run_blocking(move || decode_group(&encoding, &group, received)).await?;
@@ -425,8 +425,11 @@ pub(super) async fn load_layout(
     ];
     let end =
         ends.into_iter().flatten().map(|span| u64::from(span.position) + u64::from(span.size));
+    let end = end.max().unwrap_or(0);
+    // Indexes without checksums are downloaded twice.
+    let _memory = downloader.reserve(2 * end).await;
     let (all, checksums) = if segment.transformed {
-        (downloader.get_twice(&name, end.max().unwrap_or(0)).await?, HeaderChecksums::default())
+        (downloader.get_twice(&name, end).await?, HeaderChecksums::default())
     } else {
         downloader.get_indexes(&name, &segment.indexes).await?
     };

@@ -1,6 +1,7 @@
 //! Sends the store requests of all remote readers, with a concurrency limit, a rate limit and retries.
 //!
-//! Callers validate the bytes.
+//! Callers validate the bytes, and reserve memory for the ranges and indexes that they download whole.
+//! Invariant: memory is reserved before a request permit, and never while either is held.
 
 use std::future::ready;
 use std::ops::Range;
@@ -13,6 +14,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use ottla_object_store::{KeyRing, ObjectStore, ObjectStream, SMALL_BYTES_MAX, StoreError};
 use ottla_platform::clock::Clock;
 use ottla_platform::live_config::LiveConfig;
+use ottla_platform::memory::{Pool, Reservation};
 use ottla_protocol::backoff::Backoff;
 use ottla_protocol::model::MonoTime;
 use ottla_tiering_model::checksums::HeaderChecksums;
@@ -39,6 +41,10 @@ const PART_CONCURRENCY: usize = 4;
 /// The bytes passed to a disk thread at once: enough to justify the switch, and few enough to stay in the CPU
 /// cache.
 const WRITE_BATCH_BYTES: u64 = 768 << 10;
+/// A streaming download has one batch on its way to the disk, and receives the next.
+const STREAM_BYTES: u64 = 2 << 20;
+/// An estimate for a segment list, a page or a manifest.
+const METADATA_BYTES: u64 = 256 << 10;
 
 /// The readers' shared access to the store.
 #[derive(Debug)]
@@ -47,6 +53,7 @@ pub(super) struct Downloader {
     clock: Clock,
     config: Arc<LiveConfig>,
     permits: ResizableSemaphore,
+    memory: Pool,
     /// The number of requests that are in flight or waiting for a permit.
     requests: AtomicUsize,
     rate_limiter: RateLimiter,
@@ -76,6 +83,7 @@ pub(super) struct Download<'a> {
     /// The number of bytes not yet returned.
     remaining: u64,
     _permit: RequestPermit<'a>,
+    _memory: Reservation,
 }
 
 impl Download<'_> {
@@ -136,7 +144,12 @@ impl Retries {
 }
 
 impl Downloader {
-    pub(super) fn new(store: Arc<dyn ObjectStore>, clock: Clock, config: Arc<LiveConfig>) -> Self {
+    pub(super) fn new(
+        store: Arc<dyn ObjectStore>,
+        clock: Clock,
+        config: Arc<LiveConfig>,
+        memory: &Pool,
+    ) -> Self {
         let permits = ResizableSemaphore::new(config.get().broker.remote.reads_max);
         let (requests, rate_limiter, throttled) =
             (AtomicUsize::new(0), RateLimiter::default(), Mutex::default());
@@ -145,6 +158,7 @@ impl Downloader {
             clock,
             config,
             permits,
+            memory: memory.clone(),
             requests,
             rate_limiter,
             throttled,
@@ -169,9 +183,26 @@ impl Downloader {
         self.store.keys()
     }
 
+    /// Waits for memory, and counts as a waiting request meanwhile.
+    pub(super) async fn reserve(&self, bytes: u64) -> Reservation {
+        let _waiting = self.count_request();
+        self.memory.reserve(bytes.min(2 * INDEXES_BYTES_MAX) as usize).await
+    }
+
+    fn count_request(&self) -> RequestPermit<'_> {
+        self.requests.fetch_add(1, Ordering::Relaxed);
+        RequestPermit { requests: &self.requests, permit: None }
+    }
+
+    /// How many blocks can be downloaded at once.
+    fn downloads_max(&self) -> usize {
+        let permits = self.config.get().broker.remote.reads_max as usize;
+        permits.min(self.memory.capacity() / STREAM_BYTES as usize)
+    }
+
     /// Whether another prefetch may start. Half of the permits are reserved for waiting readers.
     pub(super) fn can_prefetch(&self, in_flight: usize) -> bool {
-        in_flight * 2 < self.config.get().broker.remote.reads_max as usize
+        in_flight * 2 < self.downloads_max()
     }
 
     /// How many requests may stay open between blocks: a quarter of the permits. None under a rate limit,
@@ -179,7 +210,7 @@ impl Downloader {
     pub(super) fn streams_max(&self) -> usize {
         let remote = &self.config.get().broker.remote;
         let is_limited = remote.fetch_rate.bytes_per_second_max.is_some();
-        if is_limited { 0 } else { remote.reads_max as usize / 4 }
+        if is_limited { 0 } else { self.downloads_max() / 4 }
     }
 
     /// The number of requests that are in flight or waiting for a permit.
@@ -219,6 +250,7 @@ impl Downloader {
         range: Range<u64>,
     ) -> Result<Download<'a>, RemoteReadError> {
         let remaining = range.end - range.start;
+        let memory = self.reserve(remaining.min(STREAM_BYTES)).await;
         let permit = self.acquire(remaining).await;
         let stream =
             self.store.get_stream(name, range).await.map_err(|error| self.on_error(error))?;
@@ -229,6 +261,7 @@ impl Downloader {
             buffered: Bytes::new(),
             remaining,
             _permit: permit,
+            _memory: memory,
         })
     }
 
@@ -250,12 +283,14 @@ impl Downloader {
     ) -> Result<T, RemoteReadError> {
         let mut retries = self.retries();
         loop {
+            let memory = self.reserve(METADATA_BYTES).await;
             let received = self.send(0, self.store.get_small(name)).await;
             let failure = match received.map(|bytes| decode(&bytes)) {
                 Ok(Ok(decoded)) => return Ok(decoded),
                 Ok(Err(error)) => RemoteReadError::corrupt(name, error),
                 Err(failure) => failure,
             };
+            drop(memory);
             retries.back_off(failure).await?;
         }
     }
@@ -329,8 +364,7 @@ impl Downloader {
 
     /// Waits for a request permit, and until the rate limit admits `expected` bytes.
     async fn acquire(&self, expected: u64) -> RequestPermit<'_> {
-        self.requests.fetch_add(1, Ordering::Relaxed);
-        let mut permit = RequestPermit { requests: &self.requests, permit: None };
+        let mut permit = self.count_request();
         self.permits.resize(self.config.get().broker.remote.reads_max);
         permit.permit = self.permits.acquire().await;
         let rate = || self.config.get().broker.remote.fetch_rate;

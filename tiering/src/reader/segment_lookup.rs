@@ -5,19 +5,17 @@
 
 use std::sync::Arc;
 
+use ottla_platform::memory::Pool;
 use ottla_protocol::model::{Offset, PartitionId, Timestamp, Uuid};
 use ottla_replication::partition::{Partition, RemoteState};
 use ottla_tiering_model::{
     ListId, Page, PageRef, Segment, SegmentList, SegmentLocation, UploadState, names,
 };
 
-use super::lru::LruCache;
+use super::lru::{self, LruCache};
 use super::single_flight::SingleFlight;
 use super::{ReaderInner, RemoteReadError};
 
-/// The memory budgets for lists and for pages, each of which has up to 1,024 segments.
-const LIST_CACHE_BYTES: usize = 16 << 20;
-const PAGE_CACHE_BYTES: usize = 16 << 20;
 const SEGMENT_BYTES: usize = 144;
 
 /// A partition's remote offset range and current segment list.
@@ -67,11 +65,11 @@ pub(super) struct ListCache {
     page_fetches: SingleFlight<Uuid, Arc<Page>>,
 }
 
-impl Default for ListCache {
-    fn default() -> Self {
+impl ListCache {
+    pub(super) fn new(memory: &Pool) -> Self {
         Self {
-            lists: LruCache::new(LIST_CACHE_BYTES),
-            pages: LruCache::new(PAGE_CACHE_BYTES),
+            lists: LruCache::new(memory, lru::LISTS),
+            pages: LruCache::new(memory, lru::PAGES),
             list_fetches: SingleFlight::default(),
             page_fetches: SingleFlight::default(),
         }

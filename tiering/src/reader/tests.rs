@@ -3,6 +3,7 @@
 //! No test sleeps: the clock advances when all tasks are idle, and all work runs on one thread.
 
 mod damage;
+mod memory;
 
 use std::cell::Cell;
 use std::pin::pin;
@@ -88,6 +89,7 @@ impl Fixture {
             host: Host::Simulated(Arc::new(NoNetwork)),
             config: Arc::new(LiveConfig::new(config)),
             files: Arc::clone(&files),
+            memory: Default::default(),
             cache_dir: "/cache".into(),
         });
         Self {

@@ -11,7 +11,6 @@ use ottla_protocol::model::{Offset, PartitionId, Uuid};
 use super::StoreWithUri;
 use crate::access_control::AccessControl;
 use crate::audit::DecisionLogger;
-use crate::platform::memory::Purpose;
 use crate::platform::sockets::BoundListener;
 use crate::platform::stop::StopSignal;
 use crate::tables::{TableService, Tables};
@@ -29,7 +28,6 @@ pub(in crate::wiring) fn create(layers: &Layers, store: Option<StoreWithUri>) ->
         registry: Arc::clone(&layers.registry),
         store: store.map(|(store, uri_prefix)| TableStore { store, uri_prefix }),
         remote: layers.tiered_storage.handles.as_ref().map(|handles| handles.reader.clone()),
-        memory_bytes: layers.replicas.memory().pool(Purpose::Tables).capacity().max(64 << 20),
         config: Arc::clone(&base.config),
         clock: Arc::clone(&base.clock),
         host: base.host.clone(),

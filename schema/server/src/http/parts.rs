@@ -8,6 +8,7 @@ use ottla_broker_metadata::service::MetadataService;
 use ottla_config::service_listener::ServiceListener;
 use ottla_platform::clock::Clock;
 use ottla_platform::live_config::LiveConfig;
+use ottla_platform::memory::MemoryBudget;
 use ottla_platform::stop::StopSignal;
 
 use crate::parts::AuditSink;
@@ -21,5 +22,6 @@ pub struct ListenerParts {
     pub config: Arc<LiveConfig>,
     pub metadata: Arc<MetadataService>,
     pub clock: Clock,
+    pub memory: MemoryBudget,
     pub stopping: StopSignal,
 }

@@ -51,7 +51,9 @@ impl PartitionBackup<'_> {
     ) -> Result<(StoredPartition, RemoteTail, Vec<String>), StoreError> {
         let mut notes = Vec::new();
         let (version, index) = self.readable_index(&mut notes).await?;
+        let mut memory = None;
         for part in index.parts.iter().filter(|_| !dry_run) {
+            self.reserve_part(&mut memory, part.bytes).await;
             self.read_part(part).await??;
         }
         // The markers get their epochs from the restored log.

@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use ottla_broker_cluster::repair::BackupReader;
 use ottla_object_store::{ObjectStore, StoreError};
 use ottla_platform::host::Host;
+use ottla_platform::memory::Reservation;
 use ottla_protocol::model::{LeaderEpoch, Offset, PartitionId, Uuid};
 use ottla_protocol::records::BatchHeader;
 use ottla_storage::{BackupEnd, IntactRead};
@@ -25,6 +26,7 @@ pub(crate) struct VersionReader<'a> {
     next_part: usize,
     /// Begins with the first batch that was not returned.
     buffer: BytesMut,
+    memory: Option<Reservation>,
     /// The end of the last read.
     at: Offset,
 }
@@ -50,6 +52,7 @@ impl<'a> PartitionBackup<'a> {
             index,
             next_part: 0,
             buffer: BytesMut::new(),
+            memory: None,
             at: Offset::ZERO,
         }
     }
@@ -96,6 +99,9 @@ impl VersionReader<'_> {
                 _ if found.len() >= enough => break,
                 _ => match self.index.parts.get(self.next_part) {
                     Some(part) => {
+                        // The copy frees the last part's allocation.
+                        self.buffer = BytesMut::from(&self.buffer[..]);
+                        self.backup.reserve_part(&mut self.memory, part.bytes).await;
                         self.buffer.extend_from_slice(&self.backup.read_part(part).await??);
                         self.next_part += 1;
                     }

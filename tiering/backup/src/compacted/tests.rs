@@ -8,6 +8,7 @@ use ottla_config::topic::Durability;
 use ottla_coordinator::metadata::RestorePoint;
 use ottla_object_store::memory::{Faults, MemoryStore};
 use ottla_platform::clock::{ManualClock, TimeSource as _};
+use ottla_platform::memory::Pool;
 use ottla_platform::random::RandomSource;
 use ottla_protocol::model::{
     LeaderEpoch, NodeId, Now, Offset, ProducerEpoch, ProducerId, TopicPartition,
@@ -94,16 +95,19 @@ struct Fixture {
     store: MemoryStore,
     random: RandomSource,
     host: Host,
+    /// Every part exceeds it.
+    memory: Pool,
 }
 
 impl Fixture {
     fn new() -> Self {
         let store = MemoryStore::new(Arc::new(ManualClock::default()), 1);
-        Self { store, random: RandomSource::seeded(1), host: Host::System }
+        Self { store, random: RandomSource::seeded(1), host: Host::System, memory: Pool::new(1) }
     }
 
     fn backup(&self) -> PartitionBackup<'_> {
         PartitionBackup::new(&self.store, &self.host, TOPIC, PartitionId(0))
+            .with_memory(&self.memory)
     }
 
     async fn upload_from(&self, partition: &Arc<Partition>) -> Result<(), StoreError> {
@@ -298,4 +302,22 @@ async fn a_repair_tells_compacted_offsets_from_those_that_the_backup_lacks() {
         assert_eq!(read.offsets, Offset(from)..Offset(to));
         assert!(read.batches == log[expected].concat(), "from {from}");
     }
+}
+
+#[tokio::test]
+async fn uploads_and_restores_wait_for_memory_part_by_part() {
+    let fixture = Fixture::new();
+    let (log, taken) = (batches(0..6, 1_000_000), fixture.memory.charge(1));
+    let release = async {
+        while fixture.memory.usage().waiters == 0 && fixture.parts().is_empty() {
+            tokio::task::yield_now().await;
+        }
+        assert!(fixture.parts().is_empty());
+        drop(taken);
+        let _turn = fixture.memory.reserve(1).await;
+        assert_eq!(fixture.parts().len(), 1, "other work runs between two parts");
+    };
+    tokio::join!(fixture.upload(1, &log), release);
+    let (one, other) = tokio::join!(fixture.restore(0), fixture.restore(0));
+    assert_eq!((one.0.len(), other.0.len(), fixture.memory.usage().used), (6, 6, 0));
 }

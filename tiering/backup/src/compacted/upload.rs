@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use ottla_object_store::StoreError;
+use ottla_platform::memory::Reservation;
 use ottla_platform::random::RandomSource;
 use ottla_protocol::model::{LeaderEpoch, Offset, Timestamp};
 use ottla_protocol::records::{BatchHeader, BatchIter};
@@ -24,7 +25,7 @@ use super::{FORMAT, Index, LastBatch, PartitionBackup, index_name, local_error, 
 use crate::compression;
 use crate::listing::list_all;
 
-const PART_BYTES: usize = 4 << 20;
+pub(super) const PART_BYTES: usize = 4 << 20;
 const READ_BYTES: u32 = 1 << 20;
 /// How long a version keeps out leaders of earlier epochs. Epochs go back if all disks come from a copy.
 const FENCE_MS: i64 = 300_000;
@@ -57,6 +58,7 @@ struct Draft {
     buffer: BytesMut,
     /// The names of the parts written for it.
     written: Vec<String>,
+    memory: Option<Reservation>,
 }
 
 impl LastBatch {
@@ -115,7 +117,9 @@ impl Uploader<'_> {
             index: before.clone().unwrap_or_default(),
             ..Draft::default()
         };
-        if let Err(error) = self.write_parts(&mut draft, log).await {
+        let written = self.write_parts(&mut draft, log).await;
+        (draft.buffer, draft.memory) = Default::default();
+        if let Err(error) = written {
             for name in &draft.written {
                 // Otherwise the next version deletes it.
                 if self.backup.store.delete(&self.backup.path(name)).await.is_err() {
@@ -157,6 +161,8 @@ impl Uploader<'_> {
             && (index.start..index.end).contains(&log.start.0)
             && index.bytes() <= 2 * log.bytes;
         index.start = log.start.0;
+        let bytes = usize::try_from(log.bytes).unwrap_or(usize::MAX);
+        self.backup.reserve_part(&mut draft.memory, bytes).await;
         if !(may_append && self.append(draft, log).await? && self.merge_small_parts(draft).await?) {
             self.copy_all(draft, log).await?;
         }
@@ -278,6 +284,11 @@ impl Uploader<'_> {
             let name = format!("part-{}-{:016x}", draft.version, self.random.next_u64());
             draft.written.push(name.clone());
             draft.index.parts.push(self.backup.write_part(name, batches).await?);
+            if least == PART_BYTES {
+                // More may follow. The copy frees the written part's allocation.
+                draft.buffer = BytesMut::from(&draft.buffer[..]);
+                self.backup.reserve_part(&mut draft.memory, PART_BYTES).await;
+            }
         }
         Ok(())
     }

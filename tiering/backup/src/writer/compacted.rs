@@ -15,6 +15,7 @@ use ottla_broker_cluster::unclean_election::CompactedBackups;
 use ottla_broker_metadata::topics::TopicEntry;
 use ottla_object_store::StoreError;
 use ottla_platform::failures::{Failure, Subject, Task, TaskReporter};
+use ottla_platform::memory::Purpose;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::backoff::Backoff;
 use ottla_protocol::model::{MonoTime, PartitionId, TopicPartition, Uuid};
@@ -307,7 +308,8 @@ impl BackupWriter {
         key: Key,
         job: &Job,
     ) -> Result<Option<(LogState, MonoTime)>, StoreError> {
-        let backup = PartitionBackup::new(&*self.store, &self.host, key.0, key.1);
+        let backup = PartitionBackup::new(&*self.store, &self.host, key.0, key.1)
+            .with_memory(self.replicas.memory().pool(Purpose::Recovery));
         let (partition, now) = (&job.partition, self.clock.now());
         match job.work {
             Work::Delete => backup.delete().await.map(|()| None),
