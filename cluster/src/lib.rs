@@ -22,6 +22,7 @@ pub mod coordinators;
 pub mod directory_failures;
 mod discovery;
 mod disk_epochs;
+pub mod first_leaders;
 pub mod formation;
 pub mod groups;
 pub mod identity;
@@ -111,6 +112,7 @@ pub struct Cluster {
     /// predecessor as running.
     pub(crate) joined: OnceLock<()>,
     pub(crate) unassigned: unassigned::UnassignedReplicas,
+    pub(crate) new_topics: first_leaders::NewTopics,
     pub(crate) outdated: parking_lot::Mutex<disk_epochs::Outdated>,
     /// Held while the metadata's voters change.
     pub(crate) voter_change: Arc<tokio::sync::Mutex<()>>,
@@ -161,6 +163,7 @@ impl Cluster {
             lists_only_itself,
             joined: OnceLock::new(),
             unassigned: unassigned::UnassignedReplicas::default(),
+            new_topics: first_leaders::NewTopics::default(),
             outdated: parking_lot::Mutex::default(),
             voter_change,
             recovery,

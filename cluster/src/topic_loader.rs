@@ -176,6 +176,10 @@ impl TopicLoader {
                 }
                 join_all(batch.into_iter().map(|specs| cluster.groups.ensure(specs))).await;
             }
+            let known = self.topics.by_id(entry.id).map_or(0, |known| known.partition_count());
+            if cluster.has_joined() && entry.partition_count() > known {
+                cluster.new_topics.add(entry.id, cluster.metadata.now().mono);
+            }
         }
         let name = Arc::clone(&entry.name);
         self.topics.put(entry);

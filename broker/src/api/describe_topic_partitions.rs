@@ -20,6 +20,7 @@ use ottla_security::acl::Operation;
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
+use crate::cluster::first_leaders::FirstElections;
 use crate::cluster::leaders::PartitionView;
 use crate::services::Services;
 
@@ -38,7 +39,18 @@ impl ApiHandler for DescribeTopicPartitions {
         let image = ctx.services.metadata.image();
         let max = ctx.services.configuration().broker.fetch.described_partitions_max;
         let max = usize::try_from(max).unwrap_or(usize::MAX);
-        Reply::message(describe(ctx, &image, &request, max))
+        let names: BTreeSet<&str> = request.topics.iter().map(|topic| &**topic.name).collect();
+        let is_requested = |topic: &TopicImage| names.is_empty() || names.contains(&*topic.name);
+        let running =
+            |cluster| FirstElections::running(cluster, &image, &is_requested, ctx.now.mono);
+        let Some(elections) = ctx.services.cluster().and_then(running) else {
+            return Reply::message(describe(ctx, &image, &request, max));
+        };
+        let ctx = ctx.clone();
+        Reply::staged(async move {
+            elections.wait(&ctx.services.clock).await;
+            describe(&ctx, &ctx.services.metadata.image(), &request, max)
+        })
     }
 }
 

@@ -7,8 +7,9 @@
 //! Differences from Apache Kafka: if the controller is fast, the response already has an auto-created topic
 //! and its leader. Otherwise the topic gets UNKNOWN_TOPIC_OR_PARTITION until a later request, as always in
 //! Kafka. The controller id is the active controller's if that is a listed broker, where Kafka always names a
-//! random broker.
+//! random broker. A response waits briefly for a new partition's first leader.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +28,7 @@ use ottla_protocol::model::{LeaderEpoch, NodeId};
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
+use crate::cluster::first_leaders::FirstElections;
 use crate::services::controller_for_clients;
 
 mod auto_create;
@@ -54,15 +56,40 @@ impl ApiHandler for Metadata {
         }
         let image = ctx.services.metadata.image();
         let missing = topics_to_create(ctx, &request, &image);
-        if missing.is_empty() {
+        if missing.is_empty() && first_elections(ctx, &request, &image).is_none() {
             return Reply::message(respond(ctx, &request, &image));
         }
         let ctx = ctx.clone();
         Reply::staged(async move {
             auto_create::create_and_wait(&ctx, missing).await;
+            if let Some(elections) = first_elections(&ctx, &request, &ctx.services.metadata.image())
+            {
+                elections.wait(&ctx.services.clock).await;
+            }
             respond(&ctx, &request, &ctx.services.metadata.image())
         })
     }
+}
+
+fn asks_for_all(ctx: &RequestContext, request: &MetadataRequest) -> bool {
+    request.topics.as_ref().is_none_or(|topics| ctx.version < NULL_IS_ALL_FROM && topics.is_empty())
+}
+
+fn first_elections(
+    ctx: &RequestContext,
+    request: &MetadataRequest,
+    image: &MetadataImage,
+) -> Option<FirstElections> {
+    let requested = LazyCell::new(|| {
+        let id = |topic: &MetadataRequestTopic| {
+            let named = topic.name.as_ref().and_then(|name| image.topic(&name.0));
+            named.map_or(topic.topic_id, |named| named.id)
+        };
+        request.topics.iter().flatten().map(id).collect::<BTreeSet<_>>()
+    });
+    let is_requested =
+        |topic: &TopicImage| asks_for_all(ctx, request) || requested.contains(&topic.id);
+    FirstElections::running(ctx.services.cluster()?, image, &is_requested, ctx.now.mono)
 }
 
 /// Versions 10 and 11 have the topic id fields but must not use them.
@@ -113,16 +140,12 @@ fn respond(
     request: &MetadataRequest,
     image: &MetadataImage,
 ) -> MetadataResponse {
-    let all = match &request.topics {
-        None => true,
-        Some(topics) => ctx.version < NULL_IS_ALL_FROM && topics.is_empty(),
-    };
     let operations =
         |requested: bool, all: i32| if requested { all } else { wire::OPERATIONS_OMITTED };
     let topic_operations =
         operations(request.include_topic_authorized_operations, wire::TOPIC_OPERATIONS);
     let unreachable = ctx.services.endpoints.without_listener(&ctx.connection, image);
-    let topics = if all {
+    let topics = if asks_for_all(ctx, request) {
         let topics = image.topics();
         topics
             .map(|topic| describe_topic(ctx, image, topic, &unreachable, topic_operations))

@@ -132,6 +132,13 @@ pub fn leaderless_cause(
     }
 }
 
+/// Whether a replica has seen no election that could be won. Each voter of a new group votes for itself in
+/// term 1 as it writes the first entry, so that term has no winner to wait for.
+#[must_use]
+pub fn is_uncontested(epoch: LeaderEpoch, last_index: Option<u64>) -> bool {
+    epoch == LeaderEpoch::ZERO || (epoch == LeaderEpoch(1) && last_index == Some(0))
+}
+
 #[derive(Clone, Copy, Debug)]
 struct Attempt {
     cause: Leaderless,
@@ -169,8 +176,8 @@ pub struct LeaderlessGroup<'a> {
     pub preference: &'a [NodeId],
     /// All nodes that could lead the group have sent their claims.
     pub claims_known: bool,
-    /// No replica has ever campaigned in the group.
-    pub is_term_zero: bool,
+    /// See [`is_uncontested`].
+    pub is_uncontested: bool,
     /// The log holds at most the first leader's initial entries.
     pub is_new: bool,
     /// The rest of the previous leader's lease on this replica. A suspicion can come sooner, but no voter
@@ -259,7 +266,7 @@ impl ElectionScheduler {
         let jitter = u64::try_from(self.settings.jitter.as_micros()).unwrap_or(u64::MAX);
         // An election may be running: in a leadership transfer the target campaigns at once, and another
         // candidate would split the vote.
-        if leaderless.cause == Leaderless::NoneKnown && !leaderless.is_term_zero {
+        if leaderless.cause == Leaderless::NoneKnown && !leaderless.is_uncontested {
             delay += self.settings.successor_grace;
         }
         // Campaigning right when the lease expires minimizes the failover time.
@@ -268,7 +275,7 @@ impl ElectionScheduler {
             delay += leaderless.lease_left + self.settings.lease_margin;
         }
         // The preferred replica of a new group has no competitor, so it needs no jitter.
-        if rank > 0 || leaderless.cause != Leaderless::NoneKnown || !leaderless.is_term_zero {
+        if rank > 0 || leaderless.cause != Leaderless::NoneKnown || !leaderless.is_uncontested {
             delay += Duration::from_micros(random(jitter.max(1)));
         }
         if matches!(leaderless.cause, Leaderless::Unclaimed(_)) {

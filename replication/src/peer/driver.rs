@@ -13,7 +13,8 @@ use super::groups::{GroupRpc, GroupStarter};
 use super::links::Links;
 use super::{fan_out, first_election};
 use crate::elections::{
-    ElectionScheduler, KnownLeader, LeaderlessGroup, RestartScheduler, leaderless_cause,
+    ElectionScheduler, KnownLeader, LeaderlessGroup, RestartScheduler, is_uncontested,
+    leaderless_cause,
 };
 use crate::leadership::Claim;
 use crate::liveness::{FailureDetector, Liveness, LivenessEvent};
@@ -385,16 +386,16 @@ impl ElectionDriver {
                 || shared.has_claims_from(*node)
                 || matches!(liveness.status(*node), Liveness::Suspected { .. })
         });
-        let is_term_zero = local.epoch == LeaderEpoch::ZERO;
+        let is_uncontested = is_uncontested(local.epoch, group.last_index());
         let (preference, lease_left) = (&*preference, group.lease_left());
         // The first two entries are the membership and the first leader's blank entry.
-        let is_new = is_term_zero || group.last_index().is_some_and(|last| last <= 1);
+        let is_new = is_uncontested || group.last_index().is_some_and(|last| last <= 1);
         let request = LeaderlessGroup {
             group: *id,
             cause,
             preference,
             claims_known,
-            is_term_zero,
+            is_uncontested,
             is_new,
             lease_left,
         };

@@ -83,7 +83,7 @@ fn leaderless_group(cause: Leaderless, preference: &[NodeId]) -> LeaderlessGroup
         cause,
         preference,
         claims_known: true,
-        is_term_zero: true,
+        is_uncontested: true,
         is_new: true,
         lease_left,
     }
@@ -157,7 +157,7 @@ fn claim_and_startup_grace_periods_delay_elections() {
 fn attempts_back_off_until_there_is_a_leader() {
     let mut elections = elections(ME);
     let request = LeaderlessGroup {
-        is_term_zero: false,
+        is_uncontested: false,
         is_new: false,
         ..leaderless_group(Leaderless::Suspected(B), &[ME])
     };
@@ -174,6 +174,19 @@ fn attempts_back_off_until_there_is_a_leader() {
     assert!(elections.deadline().is_some());
     elections.resolve(&group(0), at(10_000));
     assert_eq!((elections.deadline(), campaigns_at(&mut elections, 10_000)), (None, None));
+}
+
+#[test]
+fn the_preferred_replica_does_not_wait_for_a_winner_of_the_initial_term() {
+    for (epoch, last_index, due) in [(1, 0, 0), (1, 1, 400), (2, 0, 400)] {
+        let group = LeaderlessGroup {
+            is_uncontested: is_uncontested(LeaderEpoch(epoch), Some(last_index)),
+            ..leaderless_group(Leaderless::NoneKnown, &[ME, B])
+        };
+        let mut elections = elections(ME);
+        elections.on_leaderless(&group, all_alive, at(0), |_| 0);
+        assert_eq!(campaigns_at(&mut elections, 0), Some(due), "{epoch} {last_index}");
+    }
 }
 
 /// A topic's fifty groups elect at once, which on a busy machine takes longer than a failover may.
@@ -193,7 +206,7 @@ fn the_first_election_of_a_group_is_given_time() {
     // This also applies to a replica that received a vote request before its first scan.
     let mut asked = elections(B);
     let voted = LeaderlessGroup {
-        is_term_zero: false,
+        is_uncontested: false,
         ..leaderless_group(Leaderless::NoneKnown, &[ME, B])
     };
     asked.on_leaderless(&voted, all_alive, at(0), |_| 0);
@@ -241,7 +254,7 @@ fn a_failover_slows_down_while_its_elections_time_out() {
 fn replicas_wait_while_a_successor_is_being_elected() {
     let mut elections = elections(ME);
     let transferred = LeaderlessGroup {
-        is_term_zero: false,
+        is_uncontested: false,
         is_new: false,
         ..leaderless_group(Leaderless::NoneKnown, &[ME, B])
     };
@@ -253,7 +266,7 @@ fn replicas_wait_while_a_successor_is_being_elected() {
 fn a_replica_campaigns_when_the_dead_leaders_lease_expires() {
     let order = [B, C, ME];
     let dead = LeaderlessGroup {
-        is_term_zero: false,
+        is_uncontested: false,
         is_new: false,
         lease_left: Duration::from_millis(330),
         ..leaderless_group(Leaderless::Suspected(B), &order)
@@ -341,7 +354,7 @@ fn the_election_rate_falls_on_failures_and_recovers() {
         let cause = Leaderless::Suspected(B);
         let request = LeaderlessGroup {
             group: group(n),
-            is_term_zero: false,
+            is_uncontested: false,
             is_new: false,
             ..leaderless_group(cause, &[ME])
         };
