@@ -73,6 +73,8 @@ struct Slot {
     group: Mutex<Option<Arc<Group>>>,
     /// Set once the group is removed.
     removed: AtomicBool,
+    /// See [`GroupStarter::awaits_files`].
+    awaits_files: AtomicBool,
     /// Why the last start failed, if it did.
     start_error: Mutex<Option<Box<GroupError>>>,
     lifecycle: tokio::sync::Mutex<()>,
@@ -84,6 +86,7 @@ impl Slot {
             spec: Mutex::new(spec),
             group: Mutex::default(),
             removed: AtomicBool::new(false),
+            awaits_files: AtomicBool::new(false),
             start_error: Mutex::default(),
             lifecycle: tokio::sync::Mutex::default(),
         })
@@ -424,12 +427,24 @@ impl GroupStarter for LocalGroups {
         !is_offline || self.get(id).is_some()
     }
 
+    fn awaits_files(&self, id: &GroupId) -> bool {
+        self.slots.lock().get(id).is_some_and(|slot| slot.awaits_files.load(Ordering::Relaxed))
+    }
+
     fn restart(&self, id: GroupId) -> BoxFuture<'static, ()> {
         let slot = self.slots.lock().get(&id).cloned();
         let (Some(slot), Some(me)) = (slot, self.me.upgrade()) else {
             return Box::pin(async {});
         };
-        Box::pin(async move { me.start_slot(id, &slot).await })
+        Box::pin(async move {
+            let is_out_of_files = me.replicas().is_some_and(Replicas::is_out_of_files);
+            slot.awaits_files.store(is_out_of_files, Ordering::Relaxed);
+            // One attempt is needed to release the stopped instance.
+            if !is_out_of_files || me.get(&id).is_some() {
+                tracing::info!(group = %id, "restarting a stopped replica");
+                me.start_slot(id, &slot).await;
+            }
+        })
     }
 }
 

@@ -365,6 +365,13 @@ pub struct RestartScheduler {
 }
 
 impl RestartScheduler {
+    /// Ends the backoff of a group whose last restart was not attempted.
+    pub fn reset_backoff(&mut self, group: &GroupId, settings: &ElectionSettings, now: MonoTime) {
+        if let Some((due, tries)) = self.attempts.get_mut(group) {
+            (*due, *tries) = (now.plus(settings.restart_min).min(*due), 0);
+        }
+    }
+
     /// Given all `stopped` groups, returns those that are due for a restart.
     pub fn take_due(
         &mut self,

@@ -409,10 +409,12 @@ impl ElectionDriver {
         self.has_stopped_groups = !stopped.is_empty();
         let Some(starter) = &self.starter else { return };
         stopped.retain(|id| starter.should_restart(id));
+        for id in stopped.iter().filter(|id| starter.awaits_files(id)) {
+            self.restarts.reset_backoff(id, &shared.settings.elections, now);
+        }
         let random = |below| shared.random_u64() % below;
         let due = self.restarts.take_due(&stopped, &shared.settings.elections, now, random);
         for id in due {
-            tracing::info!(group = %id, "restarting a stopped replica");
             tokio::spawn(starter.restart(id));
         }
     }

@@ -199,6 +199,9 @@ pub trait GroupStarter: Send + Sync {
     /// Whether [`Self::restart`] can still have an effect on this stopped group.
     fn should_restart(&self, group: &GroupId) -> bool;
 
+    /// Whether the last [`Self::restart`] found no file descriptor. Looking again is cheap.
+    fn awaits_files(&self, group: &GroupId) -> bool;
+
     /// Tries to start `group`, and calls [`GroupRegistry::insert`] on success.
     fn restart(&self, group: GroupId) -> BoxFuture<'static, ()>;
 }

@@ -400,3 +400,16 @@ fn restarts_of_a_stopped_group_back_off() {
         .find(|ms| !restarts.take_due(&stopped, &settings, at(*ms), |_| 0).is_empty());
     assert_eq!(first, Some(301_000));
 }
+
+#[test]
+fn a_group_that_waits_for_file_descriptors_does_not_back_off() {
+    let (settings, mut restarts) = (ElectionSettings::default(), RestartScheduler::default());
+    let is_due = |ms: &u64| {
+        if (16_000..20_000).contains(ms) {
+            restarts.reset_backoff(&group(0), &settings, at(*ms));
+        }
+        !restarts.take_due(&[group(0)], &settings, at(*ms), |_| 0).is_empty()
+    };
+    let started: Vec<u64> = (0..24_000).step_by(500).filter(is_due).collect();
+    assert_eq!(started[3..], [15_000, 17_000, 18_500, 20_000, 22_000]);
+}
