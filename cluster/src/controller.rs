@@ -22,6 +22,7 @@ use ottla_coordinator::metadata::{
     TakeDirectoriesOffline, Validation,
 };
 use ottla_platform::clock::Clock;
+use ottla_platform::failures::{Subject, TaskReporter};
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
@@ -85,7 +86,11 @@ impl ControllerService {
     }
 
     /// Runs the controller's periodic work whenever this node is the active controller.
-    pub fn run(self: Arc<Self>, mut stopping: StopSignal) -> BoxFuture<'static, ()> {
+    pub fn run(
+        self: Arc<Self>,
+        failures: TaskReporter,
+        mut stopping: StopSignal,
+    ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let Some(cluster) = &self.cluster else { return };
             let mut changes = cluster.controller_changes();
@@ -96,9 +101,10 @@ impl ControllerService {
                     cluster.metadata.membership().voter_ids().map(|voter| voter.node).collect();
                 cluster.metadata.set_preference(voters);
                 if controller.is_local {
-                    self.begin_term(controller.epoch).await;
-                    self.fence_expired().await;
+                    let begun = self.begin_term(controller.epoch).await;
+                    failures.record(&Subject::Broker, &begun.and(self.fence_expired().await));
                 } else {
+                    failures.clear(&Subject::Broker);
                     *self.term.lock() = None;
                 }
                 tokio::select! {
@@ -113,21 +119,21 @@ impl ControllerService {
     }
 
     /// Takes over as the active controller. If the metadata has no cluster id yet, writes the formation's.
-    async fn begin_term(&self, epoch: LeaderEpoch) {
+    async fn begin_term(&self, epoch: LeaderEpoch) -> Result<(), String> {
         let known = self.term.lock().as_ref().map(|(epoch, _)| *epoch);
         if known == Some(epoch) {
-            return;
+            return Ok(());
         }
         let cluster_id = Some(self.cluster_id.clone());
         if let Err(code) = self.metadata.submit(FormCluster { cluster_id }).await {
             tracing::warn!(%code, "the new controller cannot write to the metadata log");
-            return;
+            return Err(format!("the metadata log cannot be written: {code}"));
         }
         if let Some(recovery) = self.pending_recovery() {
             tracing::warn!(lost = ?recovery.lost, "recovering the cluster from this node's metadata");
             if let Err(error) = self.recover(recovery).await {
                 tracing::warn!(%error, "the recovery is not complete; retrying");
-                return;
+                return Err(format!("the recovery is not complete: {error}"));
             }
         }
         let (image, now) = (self.metadata.image(), self.clock.now().mono);
@@ -135,6 +141,7 @@ impl ControllerService {
         let sessions = BrokerSessions::new(timeout, &image, now);
         tracing::info!(%epoch, "this node is the active controller");
         *self.term.lock() = Some((epoch, sessions));
+        Ok(())
     }
 
     /// Commits a recovery, with the newer metadata that `ottla cluster recover` has stored, if any.
@@ -160,20 +167,23 @@ impl ControllerService {
         })
     }
 
-    async fn fence_expired(&self) {
+    async fn fence_expired(&self) -> Result<(), String> {
         let now = self.clock.now().mono;
         let me = self.me;
         let expired = {
             let mut current = self.term.lock();
-            let Some((_, sessions)) = current.as_mut() else { return };
+            let Some((_, sessions)) = current.as_mut() else { return Ok(()) };
             sessions.expired(&self.metadata.image(), now)
         };
+        let mut result = Ok(());
         for change in expired.into_iter().filter(|change| change.id != me) {
             tracing::warn!(node = %change.id, "fencing a broker: no heartbeat within broker.session.timeout.ms");
             if let Err(code) = self.metadata.submit(change).await {
                 tracing::warn!(%code, "cannot fence the broker");
+                result = Err(format!("broker {} cannot be fenced: {code}", change.id));
             }
         }
+        result
     }
 
     /// Handles a command received over a peer link.

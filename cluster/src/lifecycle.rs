@@ -11,6 +11,7 @@ use std::time::Duration;
 use ottla_broker_metadata::service::MetadataService;
 use ottla_coordinator::metadata::BrokerRecord;
 use ottla_platform::clock::Clock;
+use ottla_platform::failures::{Subject, TaskReporter};
 use ottla_platform::host::Host;
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::stop::StopSignal;
@@ -297,27 +298,28 @@ impl BrokerLifecycle {
     }
 
     /// Keeps the session alive until the broker stops.
-    pub async fn run(self: Arc<Self>) {
+    pub async fn run(self: Arc<Self>, failures: TaskReporter) {
         let mut stopping = self.parts.stopping.clone();
         let configured = self.parts.config.get().broker.node.heartbeat_interval;
         let interval = configured.min(HEARTBEAT_INTERVAL_MAX);
         while stopping.pause(&self.parts.clock, interval).await.is_continue() {
-            let rejection = match self.send_heartbeat(HeartbeatIntent::Running).await {
-                Some(CommandResponse::Refused { code, message }) => Some((code, message)),
-                // A broker that was unregistered during a network partition no longer receives the metadata
-                // log.
-                Some(CommandResponse::Heartbeat { fenced: true }) => {
-                    let _retried =
-                        tokio::time::timeout(HEARTBEAT_TIMEOUT, self.request_follow()).await;
-                    None
-                }
-                Some(CommandResponse::Heartbeat { fenced: false }) => {
-                    self.disk_epochs.on_unfenced(self.epoch.load(Ordering::Acquire)).await;
-                    None
-                }
-                _ => None,
-            };
-            if let Some((code, message)) = rejection {
+            failures.record(&Subject::Broker, &self.renew_session().await);
+        }
+    }
+
+    /// Sends a heartbeat and acts on the response. An error says why the broker has no working session.
+    async fn renew_session(&self) -> Result<(), String> {
+        match self.send_heartbeat(HeartbeatIntent::Running).await {
+            Some(CommandResponse::Heartbeat { fenced: false }) => {
+                self.disk_epochs.on_unfenced(self.epoch.load(Ordering::Acquire)).await;
+                Ok(())
+            }
+            // A broker that was unregistered during a network partition no longer receives the metadata log.
+            Some(CommandResponse::Heartbeat { fenced: true }) => {
+                let _retried = tokio::time::timeout(HEARTBEAT_TIMEOUT, self.request_follow()).await;
+                Err("the controller keeps it fenced".to_owned())
+            }
+            Some(CommandResponse::Refused { code, message }) => {
                 tracing::warn!(
                     code,
                     message,
@@ -325,8 +327,11 @@ impl BrokerLifecycle {
                 );
                 if let Err(error) = self.register().await {
                     tracing::error!(%error, "cannot register again: this broker is no longer in the cluster");
+                    return Err(error.to_string());
                 }
+                Err(format!("the controller rejects its heartbeats: {message}"))
             }
+            _ => Err("no controller responds to its heartbeats".to_owned()),
         }
     }
 

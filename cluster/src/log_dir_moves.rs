@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ottla_broker_metadata::service::MetadataService;
 use ottla_platform::clock::Clock;
+use ottla_platform::failures::{Subject, Task, TaskFailures};
 use ottla_platform::host::Host;
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::stop::StopSignal;
@@ -27,10 +28,13 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The bytes copied per step when unthrottled, and the minimum.
 const STEP_BYTES: (u32, u32) = (4 << 20, 64 << 10);
 
+const NOT_RUNNING: &str = "the replica is not running";
+
 /// Executes the moves requested by AlterReplicaLogDirs.
 #[derive(Debug)]
 pub struct LogDirMoves {
     pub replicas: Arc<Replicas>,
+    pub failures: TaskFailures,
     pub host: Host,
     pub clock: Clock,
     pub config: Arc<LiveConfig>,
@@ -44,8 +48,12 @@ pub struct LogDirMoves {
 impl LogDirMoves {
     /// Moves replicas, one after the other, until the broker stops.
     pub async fn run(self, mut stopping: StopSignal) {
+        let failures = self.failures.of(Task::DirectoryMove);
         loop {
-            let Some(name) = self.replicas.next_move() else {
+            let next = self.replicas.next_move();
+            failures
+                .retain(|subject| Some(subject) == next.as_ref().map(Subject::partition).as_ref());
+            let Some(name) = next else {
                 tokio::select! {
                     biased;
                     () = stopping.stopped() => return,
@@ -64,7 +72,11 @@ impl LogDirMoves {
                 .run_blocking(move || replicas.advance_move(&moving, max_bytes, now))
                 .await;
             let step = match step {
-                Ok(MoveStep::Ready) => Ok(self.finish_replicated(&name).await),
+                Ok(MoveStep::Ready) => {
+                    let finished = self.finish_replicated(&name).await;
+                    failures.record(&Subject::partition(&name), &finished);
+                    Ok(finished.unwrap_or(MoveStep::Ready))
+                }
                 step => step,
             };
             let pause = match step {
@@ -84,7 +96,8 @@ impl LogDirMoves {
                 Ok(MoveStep::Ended) => Duration::ZERO,
                 Err(error) => {
                     tracing::error!(partition = %name, %error, "moving a replica panicked");
-                    return;
+                    let subject = Subject::Other(Task::DirectoryMove.name().to_owned());
+                    return self.failures.of(Task::Background).fail(&subject, &"it has panicked");
                 }
             };
             if stopping.pause_until(&self.clock, began.plus(pause)).await.is_break() {
@@ -94,20 +107,22 @@ impl LogDirMoves {
     }
 
     /// Finishes the move of a Raft group's replica. Transfers leadership away, stops the instance for the
-    /// last copy and two renames, and restarts it as the same replica in the new directory.
-    async fn finish_replicated(&self, name: &TopicPartition) -> MoveStep {
+    /// last copy and two renames, and restarts it as the same replica in the new directory. An error is
+    /// the reason to retry.
+    async fn finish_replicated(&self, name: &TopicPartition) -> Result<MoveStep, String> {
         let (Some(cluster), Some(partition)) = (&self.cluster, self.replicas.partition(name))
         else {
-            return MoveStep::Ready;
+            return Err(NOT_RUNNING.to_owned());
         };
         let id = GroupId { topic: partition.topic_id(), partition: name.partition };
-        let Some(Ok(journal)) = self.replicas.journal_of(name) else { return MoveStep::Ready };
+        let journal = self.replicas.journal_of(name).ok_or(NOT_RUNNING)?;
+        let journal = journal.map_err(|error| error.to_string())?;
         groups::transfer_leadership(cluster, &self.metadata, &id).await;
         let work = async {
             // From now on no log is created in this directory under the departing replica's id.
             if let Err(error) = journal.commit(&[Record::Moved(id, MoveStage::Begun)]).await {
                 tracing::warn!(partition = %name, %error, "cannot finish moving a replica yet: the journal write failed");
-                return MoveStep::Ready;
+                return Err(format!("the replica journal cannot be written: {error}"));
             }
             let (replicas, moving, now) =
                 (Arc::clone(&self.replicas), name.clone(), self.clock.now());
@@ -119,15 +134,15 @@ impl LogDirMoves {
             });
             let departure = match step {
                 MoveStep::Moved { .. } => MoveStage::Done,
-                _ if partition.is_offline() => return step,
+                _ if partition.is_offline() => return Ok(step),
                 _ => MoveStage::Cancelled,
             };
             if let Err(error) = journal.commit(&[Record::Moved(id, departure)]).await {
                 tracing::debug!(partition = %name, %error, "cannot record the end of a replica move in the journal");
             }
-            step
+            Ok(step)
         };
-        cluster.groups.with_paused(&id, work).await.unwrap_or(MoveStep::Ready)
+        cluster.groups.with_paused(&id, work).await.ok_or(NOT_RUNNING)?
     }
 
     /// The throttle in bytes per second; `None` means unlimited.

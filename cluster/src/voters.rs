@@ -275,7 +275,7 @@ pub(crate) fn controller_listeners(config: &BrokerConfig) -> Vec<String> {
 /// requester timed out, and transfers leadership if this controller has become a learner.
 pub(crate) fn finish_pending_change(
     cluster: &Cluster,
-) -> Option<impl Future<Output = ()> + Send + 'static> {
+) -> Option<impl Future<Output = Result<(), GroupError>> + Send + 'static> {
     let group = Arc::clone(&cluster.metadata);
     let changing = group.is_joint();
     if !(changing || leads_without_vote(&group)) || !cluster.controller().is_local {
@@ -283,24 +283,23 @@ pub(crate) fn finish_pending_change(
     }
     let guard = Arc::clone(&cluster.voter_change).try_lock_owned().ok()?;
     Some(async move {
+        let _guard = guard;
         if changing {
             tracing::info!("finishing an interrupted change of the metadata voters");
             // A removed voter may still need the log.
-            if let Err(error) = group.finish_joint_change(RemovedVoters::KeepAsLearners).await {
-                tracing::debug!(%error, "cannot finish the change of the metadata voters yet");
-            }
+            group.finish_joint_change(RemovedVoters::KeepAsLearners).await?;
         } else if let Some(successor) = group.transfer_target(|_| true) {
             tracing::info!(%successor, "this controller is no longer a voter; transferring leadership");
-            if let Err(error) = group.transfer_leadership(successor).await {
-                tracing::debug!(%error, "cannot transfer the controller's leadership yet");
-            }
+            group.transfer_leadership(successor).await?;
         }
-        drop(guard);
+        Ok(())
     })
 }
 
 /// The next membership change that a replaced disk needs, on the active controller.
-pub(crate) fn replace_disk(cluster: &Cluster) -> Option<impl Future<Output = ()> + Send + 'static> {
+pub(crate) fn replace_disk(
+    cluster: &Cluster,
+) -> Option<impl Future<Output = Result<(), GroupError>> + Send + 'static> {
     if !cluster.controller().is_local || cluster.metadata.is_joint() {
         return None;
     }
@@ -317,7 +316,7 @@ pub(crate) fn replace_disk(cluster: &Cluster) -> Option<impl Future<Output = ()>
     Some(async move {
         // An operator's change may have ended between the decision and the lock.
         if group.membership() != membership {
-            return;
+            return Ok(());
         }
         let changed = match step {
             Step::RemoveLearner(removed) => group.remove_learners(BTreeSet::from([removed])).await,
@@ -329,10 +328,8 @@ pub(crate) fn replace_disk(cluster: &Cluster) -> Option<impl Future<Output = ()>
                 })
             }
         };
-        if let Err(error) = changed {
-            tracing::debug!(?step, %error, "the metadata quorum is unchanged; retrying");
-        }
         drop(guard);
+        changed
     })
 }
 

@@ -4,8 +4,6 @@
 //! Readable records are never deleted. Invariant: the start offset moves first, then the objects are deleted,
 //! and last the list that named them.
 
-use std::time::Duration;
-
 use futures_util::future::{join, join_all};
 use ottla_object_store::StoreError;
 use ottla_protocol::model::{MonoTime, Offset};
@@ -17,6 +15,7 @@ use ottla_tiering_model::{ListId, ObjectKind, SegmentList, Totals};
 use crate::attempt::{Attempt, PreparedList, oldest};
 use crate::context::TieringContext;
 use crate::error::TieringError;
+use crate::orphans::REJECTION_BACKOFF;
 use crate::partition_view::PartitionView;
 use crate::policy::TieringPolicy;
 use crate::segment_lists::SegmentCursor;
@@ -28,8 +27,6 @@ const SEGMENTS_PER_STEP: usize = 256;
 const CONCURRENCY: usize = 16;
 /// The maximum number of segments scanned before the start offset is advanced.
 const SCANNED_MAX: usize = 4_096;
-/// How long deletion waits after the store rejects a delete. Other work continues.
-const REJECTION_BACKOFF: Duration = Duration::from_secs(5 * 60);
 
 /// Deletes segments of one partition.
 #[derive(Debug, Default)]

@@ -100,9 +100,9 @@ impl PartitionWorker {
         result
     }
 
-    /// See [`SegmentDeleter::rejection`].
-    pub(crate) const fn rejected_deletion(&self) -> Option<&StoreError> {
-        self.deleter.rejection()
+    /// See [`SegmentDeleter::rejection`] and [`OrphanCleaner::rejection`].
+    pub(crate) fn rejected_deletion(&self) -> Option<&StoreError> {
+        self.deleter.rejection().or_else(|| self.orphans.rejection())
     }
 
     async fn try_round(

@@ -315,7 +315,7 @@ async fn join_cluster(
     let clients: Arc<Services> = Arc::clone(services);
     let _first = edge.set(clients);
     Supervisor::new(tasks, &layers.base.failures)
-        .spawn_self_reporting("membership", movable(Arc::clone(&membership).run()));
+        .spawn(Task::Membership, |failures| movable(Arc::clone(&membership).run(failures)));
     Ok(Some(membership))
 }
 
@@ -327,20 +327,19 @@ fn spawn_cluster_tasks(layers: &Layers, cluster: &Arc<Cluster>, tasks: &mut Join
     tasks.spawn(Task::MetadataLog, |failures| {
         movable(Arc::clone(metadata).follow(failures, stopping.clone()))
     });
-    tasks.spawn_self_reporting(
-        "controller",
-        movable(Arc::clone(&layers.controller).run(stopping.clone())),
-    );
-    tasks.spawn_self_reporting(
-        "replica_sets",
+    tasks.spawn(Task::Controller, |failures| {
+        movable(Arc::clone(&layers.controller).run(failures, stopping.clone()))
+    });
+    tasks.spawn(Task::ReplicaSets, |failures| {
         movable(groups::run_members(
             Arc::clone(cluster),
             Arc::clone(metadata),
             Arc::clone(commands),
             Arc::clone(clock),
+            failures,
             stopping.clone(),
-        )),
-    );
+        ))
+    });
     tasks.spawn_self_reporting(
         "lost_entries",
         movable(groups::lost_entries::run(

@@ -264,6 +264,7 @@ impl Layers {
 
     pub(super) fn log_dir_moves(&self, directories: &Arc<ReplicaDirectories>) -> LogDirMoves {
         LogDirMoves {
+            failures: self.base.failures.clone(),
             replicas: Arc::clone(&self.replicas),
             host: self.base.host.clone(),
             clock: Arc::clone(&self.base.clock),

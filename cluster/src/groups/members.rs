@@ -20,6 +20,7 @@ use futures_util::stream::FuturesUnordered;
 use ottla_broker_metadata::service::MetadataService;
 use ottla_coordinator::metadata::{MetadataImage, PartitionImage, TopicImage};
 use ottla_platform::clock::Clock;
+use ottla_platform::failures::{Subject, TaskReporter};
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Offset};
 use ottla_replication::raft::{Group, GroupError, GroupId, RemovedVoters, ReplicaId};
@@ -51,6 +52,7 @@ pub fn run(
     metadata: Arc<MetadataService>,
     client: Arc<ControllerClient>,
     clock: Clock,
+    failures: TaskReporter,
     mut stopping: StopSignal,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
@@ -62,6 +64,7 @@ pub fn run(
             let busy = !metadata.is_loaded()
                 || reconcile(&cluster, &metadata.image(), &client, &mut in_flight)
                 || draining;
+            in_flight.forget_unretried(&failures);
             let pause = if busy { BUSY_INTERVAL } else { IDLE_INTERVAL };
             let mut sleep = std::pin::pin!(stopping.pause(&clock, pause));
             loop {
@@ -71,7 +74,7 @@ pub fn run(
                         ControlFlow::Break(()) => return,
                         ControlFlow::Continue(()) => break,
                     },
-                    () = in_flight.advance() => {}
+                    () = in_flight.advance(&failures) => {}
                     () = metadata.await_change_after(seen), if !busy => {
                         // Bounds the scans of all groups while the metadata keeps changing.
                         clock.sleep_until(clock.now().mono.plus(BUSY_INTERVAL)).await;
@@ -88,7 +91,7 @@ pub fn run(
 struct InFlight {
     /// The metadata end offset and the groups' change count at which every group had its target members.
     settled: Option<(Offset, u64)>,
-    groups: BTreeSet<GroupId>,
+    groups: BTreeMap<GroupId, Subject>,
     steps: FuturesUnordered<BoxFuture<'static, Finished>>,
     /// The leaderships that began before the last sync with the controller.
     synced: BTreeMap<GroupId, LeaderEpoch>,
@@ -96,19 +99,40 @@ struct InFlight {
 }
 
 enum Finished {
-    Step(GroupId),
+    Step(GroupId, Result<(), String>),
     /// The new value of [`InFlight::synced`], unless the controller did not respond.
     Sync(Option<BTreeMap<GroupId, LeaderEpoch>>),
 }
 
 impl InFlight {
-    fn begin(&mut self, id: GroupId, step: impl Future<Output = ()> + Send + 'static) {
-        self.groups.insert(id);
+    fn begin(
+        &mut self,
+        id: GroupId,
+        subject: Subject,
+        step: impl Future<Output = Result<(), GroupError>> + Send + 'static,
+    ) {
+        self.groups.insert(id, subject);
         self.steps.push(Box::pin(async move {
-            // A later step finishes a change that timed out.
-            let _timed_out = tokio::time::timeout(STEP_TIMEOUT, step).await;
-            Finished::Step(id)
+            let result = match tokio::time::timeout(STEP_TIMEOUT, step).await {
+                Ok(result) => result.map_err(|error| error.to_string()),
+                // A later step finishes the change.
+                Err(_) => Err(format!("the change was not committed within {STEP_TIMEOUT:?}")),
+            };
+            Finished::Step(id, result)
         }));
+    }
+
+    fn begin_transfer(&mut self, group: Arc<Group>, target: ReplicaId) {
+        let subject = Subject::partition(group.partition().name());
+        self.begin(group.id(), subject, async move { group.transfer_leadership(target).await });
+    }
+
+    /// Each round retries the failed steps that are still needed, so the other failures are over.
+    fn forget_unretried(&self, failures: &TaskReporter) {
+        failures.retain(|subject| match subject {
+            Subject::Broker => self.is_syncing,
+            _ => self.groups.values().any(|running| running == subject),
+        });
     }
 
     /// Catches up with the controller, once for all groups. With older metadata than its predecessor had, a
@@ -127,12 +151,18 @@ impl InFlight {
     }
 
     /// Polls the steps until one completes. Never returns if there are none.
-    async fn advance(&mut self) {
+    async fn advance(&mut self, failures: &TaskReporter) {
         match self.steps.next().await {
-            Some(Finished::Step(id)) => {
-                self.groups.remove(&id);
+            Some(Finished::Step(id, result)) => {
+                if let Err(error) = &result {
+                    tracing::debug!(group = %id, error, "cannot change the group's members or leader yet");
+                }
+                if let Some(subject) = self.groups.remove(&id) {
+                    failures.record(&subject, &result);
+                }
             }
             Some(Finished::Sync(epochs)) => {
+                failures.record(&Subject::Broker, &epochs.as_ref().ok_or("no controller responds"));
                 self.is_syncing = false;
                 self.synced = epochs.unwrap_or_default();
             }
@@ -148,15 +178,15 @@ fn reconcile(
     client: &Arc<ControllerClient>,
     in_flight: &mut InFlight,
 ) -> bool {
-    if !in_flight.groups.contains(&METADATA_GROUP)
+    if !in_flight.groups.contains_key(&METADATA_GROUP)
         && let Some(change) = voters::finish_pending_change(cluster)
     {
-        in_flight.begin(METADATA_GROUP, change);
+        in_flight.begin(METADATA_GROUP, Subject::Other("the metadata log".to_owned()), change);
     }
-    if !in_flight.groups.contains(&METADATA_GROUP)
+    if !in_flight.groups.contains_key(&METADATA_GROUP)
         && let Some(change) = voters::replace_disk(cluster)
     {
-        in_flight.begin(METADATA_GROUP, change);
+        in_flight.begin(METADATA_GROUP, Subject::Other("the metadata log".to_owned()), change);
     }
     transfer_from_full_disks(cluster, image, in_flight);
     if !cluster.has_joined() {
@@ -171,7 +201,7 @@ fn reconcile(
     let (mut busy, mut settled) = (false, true);
     for group in cluster.groups.led() {
         let id = group.id();
-        if in_flight.groups.contains(&id) || in_flight.groups.len() >= CONCURRENCY {
+        if in_flight.groups.contains_key(&id) || in_flight.groups.len() >= CONCURRENCY {
             busy = true;
             continue;
         }
@@ -200,10 +230,8 @@ fn reconcile(
             continue;
         }
         let (client, topic, state) = (Arc::clone(client), Arc::clone(topic), state.clone());
-        in_flight.begin(id, async move {
-            if let Err(error) = execute_step(&client, &group, &topic, &state, epoch, step).await {
-                tracing::debug!(group = %id, %error, "cannot change the group's membership yet");
-            }
+        in_flight.begin(id, Subject::partition(group.partition().name()), async move {
+            execute_step(&client, &group, &topic, &state, epoch, step).await
         });
     }
     in_flight.settled = basis.filter(|_| settled && !busy);
@@ -243,12 +271,8 @@ fn transfer_for_maintenance(
         if in_flight.groups.len() >= DRAIN_CONCURRENCY {
             break;
         }
-        if !in_flight.groups.contains(&id) {
-            in_flight.begin(id, async move {
-                if let Err(error) = group.transfer_leadership(target).await {
-                    tracing::debug!(group = %id, %error, "cannot transfer leadership for maintenance");
-                }
-            });
+        if !in_flight.groups.contains_key(&id) {
+            in_flight.begin_transfer(group, target);
         }
     }
     draining
@@ -273,15 +297,11 @@ fn transfer_from_full_disks(cluster: &Cluster, image: &MetadataImage, in_flight:
         let id = group.id();
         let may_lead = |node| has_space(node) && may_take_over(image, id, node);
         if in_flight.groups.len() < CONCURRENCY
-            && !in_flight.groups.contains(&id)
+            && !in_flight.groups.contains_key(&id)
             && replicas.is_on_full_disk(group.partition().name())
             && let Some(target) = group.transfer_target(may_lead)
         {
-            in_flight.begin(id, async move {
-                if let Err(error) = group.transfer_leadership(target).await {
-                    tracing::debug!(group = %id, %error, "cannot transfer leadership away from the full disk");
-                }
-            });
+            in_flight.begin_transfer(group, target);
         }
     }
 }
@@ -344,10 +364,36 @@ async fn execute_step(
                 partition: partition.get(),
                 partition_epoch: state.partition_epoch,
             };
-            if let Err(code) = client.submit(&command, COMMAND_TIMEOUT).await {
-                tracing::debug!(%code, "cannot report the completed reassignment to the controller yet");
-            }
-            Ok(())
+            client.submit(&command, COMMAND_TIMEOUT).await.map(drop).map_err(|code| {
+                let text = format!("cannot report the completed reassignment: {code}");
+                GroupError::Rejected(group.id(), text)
+            })
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_platform::clock::ManualClock;
+    use ottla_platform::failures::{Task, TaskFailures};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_failing_step_is_reported_while_it_is_retried() {
+        let clock = Arc::new(ManualClock::default());
+        let all = TaskFailures::new(&(Arc::clone(&clock) as Clock));
+        let (failures, mut in_flight) = (all.of(Task::ReplicaSets), InFlight::default());
+        let subject = Subject::Topic("orders".into());
+        for _ in 0..2 {
+            let error = GroupError::Rejected(METADATA_GROUP, "no majority".to_owned());
+            in_flight.begin(METADATA_GROUP, subject.clone(), async { Err(error) });
+            in_flight.forget_unretried(failures);
+            in_flight.advance(failures).await;
+            clock.advance(Task::ReplicaSets.grace());
+        }
+        assert!(failures.failure(&subject).unwrap().cause.contains("no majority"));
+        in_flight.forget_unretried(failures);
+        assert!(!failures.has_failures());
     }
 }

@@ -109,5 +109,11 @@ tasks! {
     TokenExpiry = "token_expiry", Warning, 30, "remove expired delegation tokens", SEE_LOG;
     DirectoryAssignment = "directory_assignment", Warning, 30,
         "report its replicas' log directories", SEE_LOG;
+    DirectoryMove = "directory_move", Warning, 30, "move a replica to another log directory",
+        "fix the cause, or cancel the move by moving the replica to its current directory";
+    Controller = "controller", Error, 30, "work as the active controller", SEE_LOG;
+    Membership = "membership", Warning, 30, "keep its session with the controller", SEE_LOG;
+    ReplicaSets = "replica_sets", Warning, 30, "change the replicas or the leader of a partition",
+        "check the brokers of the other replicas; the leader retries";
     Balancing = "balancing", Warning, 30, "balance the cluster", SEE_LOG;
 }

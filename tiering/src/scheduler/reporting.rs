@@ -41,11 +41,14 @@ impl Scheduler {
                 if !is_idle && *kind != RoundKind::Verify {
                     own.clear(&Subject::Broker);
                 }
-                own.clear(&subject);
+                // A rejected delete does not fail its round, and must not restart the grace period.
+                if !is_deletion {
+                    own.clear(&subject);
+                }
                 let deletions = failures.of(Task::RemoteDeletion);
                 match worker.rejected_deletion() {
                     Some(error) => deletions.fail(&subject, error),
-                    None if is_idle => deletions.clear(&subject),
+                    None if is_idle || is_deletion => deletions.clear(&subject),
                     None => {}
                 }
             }

@@ -237,3 +237,31 @@ async fn abandoned_steps_are_tracked_while_they_may_still_write() {
     run_until_idle(&mut worker, &context, &partition, &RULES).await;
     assert_eq!(log.remote_state().uploaded, Offset(40));
 }
+
+#[tokio::test]
+async fn a_rejected_delete_of_an_orphan_is_reported_until_its_retry_succeeds() {
+    let clock = Arc::new(ManualClock::default());
+    let store = Arc::new(MemoryStore::new(Arc::clone(&clock) as Clock, 1));
+    let log = MockLog::new(store.new_client(2), &[clock.now().wall; 4]);
+    let (leader, mut worker) =
+        (log.elect() as Arc<dyn LeaderPartition>, PartitionWorker::default());
+    // Nothing expires, so only the replaced lists are deleted.
+    let mut rules = RULES;
+    rules.limits.age = None;
+    rules.upload = rules.upload.map(|upload| UploadPolicy { bytes_max: 1, ..upload });
+    let mut context = test_context(&store, &clock, 1);
+    for is_locked in [true, false] {
+        context.store = match is_locked {
+            true => Arc::new(NoDeleteStore(Arc::clone(&store))),
+            false => Arc::clone(&store) as _,
+        };
+        for _ in 0..2 {
+            let work =
+                async { while step(&mut worker, &context, &leader, &rules).await.unwrap() {} };
+            drive(&clock, work, || false).await;
+            clock.advance(HOUR);
+        }
+        let lists = store.names().iter().filter(|name| name.contains("list-")).count();
+        assert_eq!((worker.rejected_deletion().is_some(), lists > 1), (is_locked, is_locked));
+    }
+}
