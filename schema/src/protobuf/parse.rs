@@ -238,7 +238,10 @@ impl Parser<'_> {
         }
         let last =
             if self.lexer.keyword("max") { FIELD_NUMBER_MAX } else { self.lexer.integer()? };
-        Ok(Reservation::Numbers(first, Some(last.min(FIELD_NUMBER_MAX))))
+        Ok(Reservation::Numbers(
+            first,
+            Some(if last == i32::MAX { FIELD_NUMBER_MAX } else { last }),
+        ))
     }
 
     fn enumeration(&mut self) -> Result<Enum, SchemaError> {

@@ -10,6 +10,9 @@ use super::ast::{
 };
 use super::lexer::{self, ESCAPES};
 use crate::error::SchemaError;
+
+/// What a descriptor has for `max` in the extensions of a message set.
+const MESSAGE_SET_MAX: i32 = i32::MAX - 1;
 use crate::limits::SCHEMA_BYTES;
 
 /// Fails if the text would be too long to be parsed again.
@@ -123,14 +126,16 @@ impl Printer {
     fn message_body(&mut self, message: &Message) {
         let Definitions { messages, enums, extends } = &message.definitions;
         self.put(" {");
-        self.section(&message.reserved, |printer, items| printer.reservations("reserved", items));
+        self.section(&message.reserved, |printer, items| {
+            printer.reservations("reserved", items, None)
+        });
         self.section(&message.options, Self::option_statement);
         self.section(message.fields.iter().filter(|field| !field.is_group()), Self::field);
         self.separator(message.oneofs.len() + usize::from(message.dropped_oneofs));
         self.indented(&message.oneofs, |printer, oneof| printer.block("oneof", oneof));
         self.section(message.fields.iter().filter(|field| field.is_group()), Self::field);
         self.section(&message.extensions, |printer, items| {
-            printer.reservations("extensions", items)
+            printer.reservations("extensions", items, None)
         });
         self.section(extends, |printer, extend| printer.block("extend", extend));
         self.separator(messages.len() + enums.len());
@@ -159,11 +164,21 @@ impl Printer {
         }
     }
 
-    fn reservations(&mut self, keyword: &str, items: &[Reservation]) {
+    /// `highest` is an enum's highest number. Its `max` is above that of fields, and would include it.
+    fn reservations(&mut self, keyword: &str, items: &[Reservation], highest: Option<i32>) {
+        let is_max = |first: i32, last: i32| match last {
+            ..FIELD_NUMBER_MAX => false,
+            _ if self.has_legacy_spelling => true,
+            FIELD_NUMBER_MAX => first > last || highest <= Some(last),
+            MESSAGE_SET_MAX => keyword == "extensions",
+            _ => last == i32::MAX,
+        };
         let is_edition = self.is_edition;
         let items = items.iter().map(|item| match item {
             Reservation::Numbers(number, None) => number.to_string(),
-            Reservation::Numbers(first, Some(FIELD_NUMBER_MAX..)) => format!("{first} to max"),
+            Reservation::Numbers(first, Some(last)) if is_max(*first, *last) => {
+                format!("{first} to max")
+            }
             Reservation::Numbers(first, Some(last)) => format!("{first} to {last}"),
             Reservation::Name(name) if is_edition && lexer::is_identifier(name) => name.clone(),
             Reservation::Name(name) => self.quote(name),
@@ -175,7 +190,12 @@ impl Printer {
         self.visibility(*visibility);
         self.put(&format!("enum {name} {{"));
         self.separator(reserved.len() + options.len() + values.len());
-        self.indented(reserved, |printer, items| printer.reservations("reserved", items));
+        let starts = reserved.iter().flatten().filter_map(|item| match item {
+            Reservation::Numbers(first, _) => Some(*first),
+            Reservation::Name(_) => None,
+        });
+        let highest = starts.chain(values.iter().map(|value| value.number)).max();
+        self.indented(reserved, |printer, items| printer.reservations("reserved", items, highest));
         self.indented(options, Self::option_statement);
         self.indented(values, |printer, value| {
             printer.put(&format!("{} = {}", value.name, value.number));

@@ -50,13 +50,17 @@ const OPTIONS: &str = "import 'google/protobuf/descriptor.proto';
     extend google.protobuf.FileOptions { optional O o = 50000; }";
 
 /// A schema, the query of its registration, and a part of its text today and in release 0.2.0.
-fn respelled() -> [(String, &'static str, &'static str, &'static str); 4] {
+fn respelled() -> [(String, &'static str, &'static str, &'static str); 7] {
     let field = |ty, default| format!("message M {{ optional {ty} f = 1 [default = {default}]; }}");
+    let enumeration = |last| format!("enum E {{ reserved 5 to {last}; A = 0; B = 700000000; }}");
     [
         (field("string", r"'a\0001'"), "", r"a\0001", "a\x001"),
         (field("string", r"'\303\251\0'"), "?normalize=true", r"é\000", "é\0"),
         (field("double", "9e19"), "?normalize=true", "9E19", "90000000000000000000"),
         (format!("{OPTIONS} option (o).(.e) = 1;"), "?normalize=true", "[e]", "[.e]"),
+        (enumeration(600_000_000), "", "to 600000000", "to max"),
+        (enumeration(536_870_911), "?normalize=true", "to 536870911", "to max"),
+        ("message M { reserved 600000000 to 700000000; }".to_owned(), "", "to 700000000", "to max"),
     ]
 }
 
