@@ -361,9 +361,13 @@ impl LocalGroups {
         };
         let is_sole_voter = spec.voters.iter().map(|voter| voter.node).eq([peers.me()]);
         let backup = if spec.may_have_backup { backup } else { BackupCheck::NotAhead };
+        let replica = ReplicaId { node: peers.me(), directory };
+        let mut parts = GroupParts { id, replica, partition, journal, settings, on_damage };
+        if is_sole_voter && spec.formed.is_some_and(|new| new.elects_log_without_group(&local)) {
+            Group::adopt(&parts).await?;
+        }
         let replica = reidentify::identify(&local, spec.formed, backup).await?;
-
-        let parts = GroupParts { id, replica, partition, journal, settings, on_damage };
+        parts.replica = replica;
         if is_sole_voter && spec.formed.is_none() {
             Group::adopt(&parts).await?;
         }

@@ -11,6 +11,7 @@ use ottla_balancer::{Quorum, Voter, VoterProblem};
 use ottla_coordinator::metadata::{MetadataImage, PartitionImage};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{LeaderEpoch, NodeId, Offset, PartitionId, TopicPartition, Uuid};
+use ottla_replication::partition::Partition;
 use ottla_replication::peer::ControlError;
 use ottla_replication::raft::{EntryId, Group, GroupId, ReplicaId};
 use serde::{Deserialize, Serialize};
@@ -75,6 +76,21 @@ pub(crate) struct ReplicaReport {
 }
 
 impl ReplicaReport {
+    /// A sole replica without a group is a candidate only while it lacks uploaded records.
+    fn of_stopped(me: NodeId, partition: &Partition) -> Option<Self> {
+        let missing_up_to = partition.sole_replica_missing_up_to()?;
+        let epoch = partition.try_inspect(|log, _| log.latest_epoch()).ok()?;
+        Some(Self {
+            last: Some((epoch.map_or(0, |epoch| u64::try_from(epoch.get()).unwrap_or(0)), 0)),
+            log_end: partition.log_end().get(),
+            committed: partition.high_watermark().get(),
+            is_complete: true,
+            voters: vec![me.0],
+            missing_up_to: Some(missing_up_to.get()),
+            ..Self::default()
+        })
+    }
+
     fn of(group: &Group) -> Self {
         let status = group.candidate_status();
         let voters: BTreeSet<&ReplicaId> = status.voter_sets.iter().flatten().collect();
@@ -210,13 +226,18 @@ fn local_report(cluster: &Cluster, image: &MetadataImage, partition: PartitionRe
     let group = cluster.groups.get(&id).filter(|group| group.failure().is_none());
     let claimed = cluster.peers.leaderships().last_known(&id).map(|claim| claim.epoch);
     let epoch = claimed.max(group.as_ref().map(|group| group.leadership().epoch));
+    let name = || {
+        Some(TopicPartition { topic: image.topic_name(id.topic)?.clone(), partition: id.partition })
+    };
+    let stopped = || {
+        let partition = cluster.groups.replicas()?.partition(&name()?)?;
+        ReplicaReport::of_stopped(cluster.me, &partition)
+    };
     let is_lost = || {
-        let name =
-            TopicPartition { topic: image.topic_name(id.topic)?.clone(), partition: id.partition };
         let replicas = cluster.groups.replicas()?;
         Some(
             replicas.lacks_directory(state?.directory_of(cluster.me)?)
-                && replicas.has_no_log(&name),
+                && replicas.has_no_log(&name()?),
         )
     };
     NodeReport {
@@ -226,7 +247,7 @@ fn local_report(cluster: &Cluster, image: &MetadataImage, partition: PartitionRe
         damaged_log_end: cluster.groups.damaged_log_end(&id).map(Offset::get),
         is_lost: is_lost() == Some(true),
         awaits_backup: cluster.groups.awaiting_backup(&id).is_some(),
-        replica: group.map(|group| ReplicaReport::of(&group)),
+        replica: group.map(|group| ReplicaReport::of(&group)).or_else(stopped),
     }
 }
 

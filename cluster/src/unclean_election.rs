@@ -19,6 +19,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use self::backups::BackupLookups;
 pub use self::backups::CompactedBackups;
+pub use self::choice::continuation_message;
 use self::choice::{Choice, choose_with_backup, is_outdated};
 use crate::command::{CommandResponse, ControllerCommand};
 use crate::controller_client::ControllerClient;

@@ -12,6 +12,7 @@
 mod acknowledged;
 mod append;
 mod backlog;
+mod continuation;
 mod damage;
 mod flushing;
 pub(crate) mod group;
@@ -48,6 +49,7 @@ use ottla_storage::{
 use parking_lot::RwLock;
 
 pub use acknowledged::PendingFlush;
+pub use continuation::UploadedLog;
 pub use damage::UnrepairedRange;
 pub use newer_list::NewerList;
 pub use remote::{RemoteState, RemoteStateError, UploadLag, UploadRange, UploadSource};

@@ -36,7 +36,7 @@ pub use crate::model::{
     AppendResponse, Batch, CommittedLeaderId, Entry, GroupId, InFlightProposal, LogId, Membership,
     Payload, Probe, ReplicaId, SnapshotMeta, StoredMembership, TypeConfig, Vote,
 };
-pub use crate::partition::Proposal;
+pub use crate::partition::{Proposal, UploadedLog};
 #[cfg(test)]
 pub(crate) use group::SNAPSHOT_STEP_TIMEOUT;
 pub use group::{FollowerProgress, Group, GroupError, GroupParts, GroupSettings};
@@ -45,7 +45,7 @@ pub(crate) use group_log::GroupLog;
 pub use group_log::{Clock, LeadershipListener, OnDamage};
 pub use journal::Journal;
 pub use membership::RemovedVoters;
-pub use reidentify::{BackupCheck, ElectedLog, LocalLog, NewFormation, UploadedLog};
+pub use reidentify::{BackupCheck, ElectedLog, LocalLog, NewFormation};
 pub use replica_state::EntryId;
 pub use role::Leadership;
 pub use rpc::notify_driver_of_changes;

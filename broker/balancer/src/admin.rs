@@ -18,7 +18,7 @@ use ottla_iceberg_model::health as table_health;
 use ottla_mirroring_model::admin::MirrorStatus;
 use ottla_mirroring_model::health as mirror_health;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::model::{NodeId, PartitionId};
+use ottla_protocol::model::{NodeId, PartitionId, TopicPartition};
 use ottla_replication::raft::GroupId;
 use serde::{Deserialize, Serialize};
 
@@ -280,7 +280,9 @@ impl Balancer {
         partitions: &[(String, i32)],
         visible: &VisibleTopics,
     ) -> Result<Response, Failure> {
-        let cluster = self.parts.cluster.as_deref().ok_or(Failure::Unsupported)?;
+        let Some(cluster) = self.parts.cluster.as_deref() else {
+            return self.preview_standalone_election(partitions, visible);
+        };
         let image = self.parts.metadata.image();
         let mut keys: Vec<Option<PartitionRef>> = Vec::new();
         for (name, index) in partitions {
@@ -291,6 +293,26 @@ impl Balancer {
         let (leaders, backups) = (&self.parts.leaders, self.parts.backups.as_deref());
         let mut found = unclean_election::preview(cluster, leaders, backups, &known).await;
         let previews = keys.into_iter().map(|key| found.remove(&key?)).collect();
+        Ok(Response::UncleanElection { previews, is_complete: true })
+    }
+
+    /// A standalone broker knows more than its metadata shows only if a partition lacks uploaded records.
+    fn preview_standalone_election(
+        &self,
+        partitions: &[(String, i32)],
+        visible: &VisibleTopics,
+    ) -> Result<Response, Failure> {
+        let image = self.parts.metadata.image();
+        let preview = |(topic, index): &(String, i32)| {
+            let name =
+                visible.contains(topic).then(|| TopicPartition::new(topic.as_str(), *index))?;
+            let end = self.parts.replicas.partition(&name)?.sole_replica_missing_up_to()?;
+            Some(unclean_election::continuation_message(image.partition(&name)?.leader, end.get()))
+        };
+        let previews: Vec<_> = partitions.iter().map(preview).collect();
+        if previews.iter().all(Option::is_none) {
+            return Err(Failure::Unsupported);
+        }
         Ok(Response::UncleanElection { previews, is_complete: true })
     }
 

@@ -4,6 +4,8 @@
 //! A null partition list means all partitions, and the response then omits those that needed no election.
 //! Differences from Apache Kafka: topics are ordered by name.
 
+use std::sync::Arc;
+
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
 use ottla_coordinator::metadata::{
@@ -14,6 +16,7 @@ use ottla_protocol::model::PartitionId;
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
+use crate::services::Services;
 
 mod clustered;
 
@@ -45,14 +48,44 @@ impl ApiHandler for ElectLeaders {
             return Reply::staged(clustered::elect(services, cluster, election, partitions));
         }
         Reply::staged(async move {
+            let (is_unclean, is_all) =
+                (matches!(command.election, ElectionType::Unclean), partitions.is_none());
             let requested = partitions.unwrap_or_default();
             match services.metadata.submit(command).await {
-                Ok(Ok(elections)) => ElectLeadersResponse::default()
-                    .with_replica_election_results(elections.into_iter().map(result).collect()),
+                Ok(Ok(elections)) => {
+                    let mut results: Vec<_> = elections.into_iter().map(result).collect();
+                    for topic in results.iter_mut().filter(|_| is_unclean) {
+                        continue_stopped(&services, topic, is_all).await;
+                    }
+                    ElectLeadersResponse::default().with_replica_election_results(results)
+                }
                 Ok(Err(error)) => error_response(requested, error.code(), error.message()),
                 Err(code) => error_response(requested, code, None),
             }
         })
+    }
+}
+
+/// Elects the partitions that lack uploaded records. The metadata shows a leader for them.
+async fn continue_stopped(services: &Services, topic: &mut ReplicaElectionResult, is_all: bool) {
+    let (Some(backup), Some(entry)) = (&services.backup, services.topics.by_name(&topic.topic))
+    else {
+        return;
+    };
+    let results = &mut topic.partition_result;
+    for (index, partition) in entry.partitions() {
+        if partition.sole_replica_missing_up_to().is_none()
+            || !(is_all || results.iter().any(|one| one.partition_id == index))
+        {
+            continue;
+        }
+        let (code, message) = match backup.elect_standalone(Arc::clone(partition)).await {
+            Ok(loss) => (ErrorCode::None, loss),
+            Err(cause) => (ErrorCode::EligibleLeadersNotAvailable, cause),
+        };
+        results.retain(|one| one.partition_id != index);
+        let result = partition_result(PartitionId(index), code.code());
+        results.push(result.with_error_message(wire::message(Some(message))));
     }
 }
 

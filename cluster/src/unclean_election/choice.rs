@@ -156,12 +156,18 @@ fn after_uploaded(
         replica: best.keys.as_ref().map(|(own, _)| *own),
         uses_backup: true,
         transactions: String::new(),
-        message: format!(
-            "broker {leader} continues after the records in tiered storage, and aborts the \
-             transactions that are open there. Any acknowledged records from offset {end} on are \
-             LOST: their number is unknown"
-        ),
+        message: continuation_message(leader, end),
     }
+}
+
+/// Describes an election after which a partition continues at `end`, the end of its uploaded records.
+#[must_use]
+pub fn continuation_message(leader: NodeId, end: i64) -> String {
+    format!(
+        "broker {leader} continues after the records in tiered storage, and aborts the \
+         transactions that are open there. Any acknowledged records from offset {end} on are \
+         LOST: their number is unknown"
+    )
 }
 
 /// The first replica that responds, if all that do are known to be empty.

@@ -135,6 +135,33 @@ impl Command for StartFormation {
     }
 }
 
+/// The unclean election of a standalone broker, which has no groups: its partition gets a leader epoch above
+/// `above`, and above the current one.
+#[derive(Clone, Copy, Debug)]
+pub struct RaiseLeaderEpoch {
+    pub topic_id: Uuid,
+    pub partition: PartitionId,
+    pub above: LeaderEpoch,
+}
+
+impl Command for RaiseLeaderEpoch {
+    type Reply = ();
+
+    fn decide(self, image: &MetadataImage, _: &mut DecideContext<'_>) -> Decision<()> {
+        /// Each epoch takes a record. Beyond this the election fails, and the next one goes on.
+        const STEPS_MAX: i32 = 10_000;
+        let state =
+            image.topic_by_id(self.topic_id).and_then(|topic| topic.partition(self.partition));
+        let Some(state) = state else { return Decision::reply_only(()) };
+        let mut change = PartitionChange::new(self.topic_id, self.partition);
+        change.leader = Some(state.leader);
+        let steps = self.above.0.saturating_sub(state.leader_epoch.0).clamp(0, STEPS_MAX);
+        let records =
+            (0..=steps).map(|_| MetadataRecord::PartitionChange(change.clone())).collect();
+        Decision { records, reply: () }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;

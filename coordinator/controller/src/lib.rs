@@ -95,7 +95,7 @@ pub use features::{
     STREAMS_VERSION, SUPPORTED_FEATURES, SupportedFeature, TIERING_FEATURE, TRANSACTION_VERSION,
     TableSupport, UpdateFeatures, UpdateFeaturesReply, UpgradeType, ottla_features,
 };
-pub use formations::{Election, ElectionLoss, StartFormation};
+pub use formations::{Election, ElectionLoss, RaiseLeaderEpoch, StartFormation};
 pub use image::{
     BrokerImage, ConfigMap, ConfigResource, LOST_DIRECTORY, MetadataImage, NO_LEADER,
     PartitionImage, RemoteDeletion, TopicImage, TopicsVersion, UNASSIGNED_DIRECTORY,

@@ -76,8 +76,8 @@ tasks! {
     CoordinatorLoad = "coordinator_load", Error, 0, "load a coordinator",
         "repair the partition, or move its leadership to another replica";
     StoreCheck = "store_check", Error, 0, "take writes",
-        "see docs/disaster-recovery.md#tiered-topics-after-a-restore-of-the-disks; with several \
-         replicas, an election continues after the uploaded records";
+        "see docs/disaster-recovery.md#tiered-topics-after-a-restore-of-the-disks; an unclean \
+         election continues after the uploaded records";
     RemoteRead = "remote_read", Error, 0, "read from tiered storage",
         "fix the object store and put missing or damaged objects back, or give up those records \
          with `ottla topic trim`";

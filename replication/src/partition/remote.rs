@@ -374,7 +374,7 @@ impl State {
         copied.max(self.log.log_start())
     }
 
-    fn install_remote_state(&mut self, remote: Option<RemoteState>) {
+    pub(super) fn install_remote_state(&mut self, remote: Option<RemoteState>) {
         self.log.set_tiered_range(remote.as_ref().map(RemoteState::tier));
         self.remote = remote;
     }

@@ -20,7 +20,6 @@ use std::io;
 use std::sync::Arc;
 
 use ottla_protocol::model::{LeaderEpoch, NodeId, Offset, Uuid};
-use ottla_protocol::records::OpenTransaction;
 use ottla_storage::IncomingLog;
 use ottla_storage::log_dir::SetAsideCause;
 
@@ -31,8 +30,7 @@ use super::journal::{
 };
 use super::role::epoch_of;
 use super::{Group, GroupError, GroupId, Journal, Membership, ReplicaId, StoredMembership, Vote};
-use crate::partition::remote::write_remote_state_file;
-use crate::partition::{Partition, RemoteState};
+use crate::partition::{Partition, UploadedLog};
 
 /// The maximum number of records in one journal frame.
 const RECORDS_PER_FRAME: usize = 1_024;
@@ -52,6 +50,18 @@ pub struct NewFormation {
     pub elected: Option<ElectedLog>,
     /// The previous id of the elected replica, if it was recorded; nil if the group starts empty.
     pub elected_key: Option<Uuid>,
+}
+
+impl NewFormation {
+    /// Whether it chose a sole replica's log that had no group, and so no id. A group must adopt that first.
+    #[must_use]
+    pub fn elects_log_without_group(&self, local: &LocalLog) -> bool {
+        self.leader == local.node
+            && self.elected_key.is_none()
+            && matches!(self.elected, Some(ElectedLog::Partial { end, .. }) if end > Offset::ZERO)
+            && local.partition.log_end() > Offset::ZERO
+            && local.journal_state().has_no_history()
+    }
 }
 
 /// What the log that starts a formation has of the previous formation's records.
@@ -74,14 +84,6 @@ pub enum BackupCheck {
     Ahead(Box<IncomingLog>),
     /// Tiered storage has them. The log is replaced by this empty one, which begins after them.
     Uploaded(Box<IncomingLog>, UploadedLog),
-}
-
-/// The records in tiered storage after which a formation continues.
-#[derive(Debug)]
-pub struct UploadedLog {
-    pub state: RemoteState,
-    /// The replica's records from this offset on may differ from them, and are set aside.
-    pub diverged_from: Option<Offset>,
 }
 
 /// A local log that is, or will become, a replica.
@@ -283,11 +285,8 @@ async fn start_formation(
     // An install marker counts only if it is past the purge point.
     let index = last.map_or(0, |last| last.index) + u64::from(backup.is_some());
     let mut point = EntryPosition { index, term, end };
-    if let Some(log) = backup.as_mut().filter(|_| stored.is_some()) {
-        // `follow_uploaded` can forget only the producers without an open transaction.
-        let open = log.abortable_transactions();
-        log.abort_open_transactions(epoch_of(term), (local.clock)()).map_err(io::Error::other)?;
-        log_aborted(local, &open);
+    if let (Some(log), Some(stored)) = (&mut backup, &stored) {
+        local.partition.prepare_continuation(log, stored, epoch_of(term), (local.clock)())?;
         point.end = log.manifest().next;
     }
     let me = local.replica(key);
@@ -303,10 +302,9 @@ async fn start_formation(
     let (vote, identity) =
         (Record::Vote(local.id, Vote::new(term, me)), Record::Identity(local.id, identity));
     match backup {
-        Some(mut log) => {
+        Some(log) => {
             let mut records = vec![Record::Installed(local.id, point, members), vote];
-            records
-                .extend(stored.map(|stored| follow_uploaded(local, &mut log, stored)).transpose()?);
+            records.extend(stored.map(|stored| Record::Remote(local.id, Arc::new(stored.state))));
             records.push(identity);
             install_backup(local, log, &records).await
         }
@@ -315,24 +313,6 @@ async fn start_formation(
             .commit(&[Record::Purge(local.id, point, members), vote, identity])
             .await?),
     }
-}
-
-/// Prepares the log that continues after the uploaded records. Returns the journal record of their state.
-fn follow_uploaded(
-    local: &LocalLog,
-    log: &mut IncomingLog,
-    UploadedLog { state, diverged_from }: UploadedLog,
-) -> io::Result<Record> {
-    // A restored controller gives out their ids again, and a new batch must not pass for a duplicate.
-    log.forget_producers();
-    // After a crash, startup opens this log before the journal has its remote state.
-    write_remote_state_file(&log.remote_state_file(), local.id, &state)
-        .map_err(io::Error::other)?;
-    if let Some(from) = diverged_from {
-        let (cause, now) = (SetAsideCause::UncleanElection, (local.clock)());
-        local.partition.set_log_aside(from, cause, now).map_err(io::Error::other)?;
-    }
-    Ok(Record::Remote(local.id, Arc::new(state)))
 }
 
 /// Aborts the transactions that are open at the end of the elected log, whose markers may be lost.
@@ -356,19 +336,10 @@ async fn abort_open_transactions(
     let recovered = GroupLog::recover(local.log_parts(me)).await;
     drop(recovered.map_err(|error| GroupError::Recover(local.id, error))?);
     let aborted = local.partition.abort_open_transactions(epoch_of(term), (local.clock)());
-    log_aborted(local, &aborted.map_err(|error| GroupError::Recover(local.id, error.into()))?);
+    local
+        .partition
+        .log_aborted(&aborted.map_err(|error| GroupError::Recover(local.id, error.into()))?);
     Ok(())
-}
-
-fn log_aborted(local: &LocalLog, aborted: &[OpenTransaction]) {
-    for txn in aborted {
-        tracing::error!(
-            partition = %local.partition.name(),
-            producer_id = txn.producer_id.get(),
-            first_offset = %txn.first_offset,
-            "UNCLEAN ELECTION: aborted an open transaction, because its outcome may be lost"
-        );
-    }
 }
 
 /// The term that [`start_formation`] chose, until the group holds its first election in a later one.

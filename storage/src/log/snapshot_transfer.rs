@@ -623,6 +623,18 @@ impl IncomingLog {
     /// # Errors
     /// An I/O error.
     pub fn finish_from_batches(&mut self, marker: &[u8], now: Now) -> Result<(), IncomingLogError> {
+        self.finish_appended(Some(marker), now)
+    }
+
+    /// As [`Self::finish_from_batches`], if nothing else has to record that the log was replaced.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub fn finish_without_marker(&mut self, now: Now) -> Result<(), IncomingLogError> {
+        self.finish_appended(None, now)
+    }
+
+    fn finish_appended(&mut self, marker: Option<&[u8]>, now: Now) -> Result<(), IncomingLogError> {
         let LogManifest { log_start, next, .. } = self.manifest;
         let Some(log) = &mut self.log else {
             return Err(IncomingLogError::Invalid("the transfer was already finished".to_owned()));
@@ -633,9 +645,12 @@ impl IncomingLog {
             .map_err(|error| IncomingLogError::Invalid(error.to_string()))?;
         // Roll so that the received data can be compacted.
         log.roll(now)?;
-        let path = log.path_of(SNAPSHOT_MARKER_FILE);
-        let marker = log.dir.write_small(&path, marker).map_err(LogError::io("write", &path))?;
-        log.durability.add_file(marker);
+        if let Some(marker) = marker {
+            let path = log.path_of(SNAPSHOT_MARKER_FILE);
+            let marker =
+                log.dir.write_small(&path, marker).map_err(LogError::io("write", &path))?;
+            log.durability.add_file(marker);
+        }
         self.make_durable(now)
     }
 

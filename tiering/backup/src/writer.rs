@@ -8,6 +8,7 @@ mod compacted;
 mod node;
 mod on_demand;
 mod schemas;
+mod standalone_election;
 
 use std::collections::hash_map::DefaultHasher;
 use std::collections::{BTreeMap, BTreeSet};

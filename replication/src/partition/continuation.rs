@@ -1,0 +1,95 @@
+//! Lets a log that lacks uploaded records continue after them, once an unclean election has decided that.
+//!
+//! The caller supplies an empty log that begins there. A replica with a group installs it as a snapshot.
+
+use std::io;
+use std::sync::Arc;
+
+use ottla_protocol::model::{LeaderEpoch, Now, Offset};
+use ottla_protocol::records::OpenTransaction;
+use ottla_storage::IncomingLog;
+use ottla_storage::log_dir::SetAsideCause;
+
+use super::remote::write_remote_state_file;
+use super::{Partition, RemoteState};
+
+/// The records in tiered storage after which a log continues.
+#[derive(Debug)]
+pub struct UploadedLog {
+    pub state: RemoteState,
+    /// The replica's records from this offset on may differ from them, and are set aside.
+    pub diverged_from: Option<Offset>,
+}
+
+impl Partition {
+    /// The end of the records in tiered storage, if this log has no group and lacks some of them.
+    #[must_use]
+    pub fn sole_replica_missing_up_to(&self) -> Option<Offset> {
+        self.newer_list()?.missing_up_to.filter(|_| !self.is_replicated())
+    }
+
+    /// Replaces the log of a partition without a group. Durable on return.
+    ///
+    /// # Errors
+    /// A disk error, the partition has not stopped, or its leader epoch is not above the uploaded ones.
+    pub fn continue_after_uploaded(
+        self: &Arc<Self>,
+        mut log: IncomingLog,
+        stored: UploadedLog,
+        now: Now,
+    ) -> io::Result<()> {
+        // Excludes other changes of the remote state, and with them a second election.
+        let mut saved = self.saved_remote_state.lock();
+        let epoch = self.state.lock().epoch;
+        if self.sole_replica_missing_up_to().is_none()
+            || log.epoch_at(log.manifest().next) >= Some(epoch)
+        {
+            return Err(io::Error::other("the partition has changed during the election"));
+        }
+        *saved = None;
+        self.prepare_continuation(&mut log, &stored, epoch, now)?;
+        log.finish_without_marker(now).map_err(io::Error::other)?;
+        self.replace_log(log, now).map_err(io::Error::other)?;
+        let mut state = self.state.lock();
+        let end = state.log.log_end();
+        state.log.assign_epoch(epoch, end);
+        state.install_remote_state(Some(stored.state));
+        self.publish_watermarks(&state);
+        Ok(())
+    }
+
+    /// Completes the new log, and sets the current one aside if it has other records.
+    pub(crate) fn prepare_continuation(
+        &self,
+        log: &mut IncomingLog,
+        stored: &UploadedLog,
+        epoch: LeaderEpoch,
+        now: Now,
+    ) -> io::Result<()> {
+        // First, because only the producers without an open transaction can be forgotten.
+        let open = log.abortable_transactions();
+        log.abort_open_transactions(epoch, now).map_err(io::Error::other)?;
+        self.log_aborted(&open);
+        // A restored controller gives out their ids again, and a new batch must not pass for a duplicate.
+        log.forget_producers();
+        // After a crash, startup opens this log before a journal has its remote state.
+        write_remote_state_file(&log.remote_state_file(), self.group_id(), &stored.state)
+            .map_err(io::Error::other)?;
+        if let Some(from) = stored.diverged_from {
+            self.set_log_aside(from, SetAsideCause::UncleanElection, now)
+                .map_err(io::Error::other)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn log_aborted(&self, aborted: &[OpenTransaction]) {
+        for txn in aborted {
+            tracing::error!(
+                partition = %self.name,
+                producer_id = txn.producer_id.get(),
+                first_offset = %txn.first_offset,
+                "UNCLEAN ELECTION: aborted an open transaction, because its outcome may be lost"
+            );
+        }
+    }
+}
