@@ -433,7 +433,11 @@ impl Broker {
         services.transactions.runtime().start().await;
         services.share_state.runtime().start().await;
         if let Some(tiered) = &services.tiered_storage.handles {
-            tiered.tiering.check_replicas().await;
+            let peers = layers.cluster.as_ref().map(|cluster| Arc::clone(&cluster.peers));
+            let (tiering, replicas) = (Arc::clone(&tiered.tiering), Arc::clone(&layers.replicas));
+            let check = ottla_tiering::RestoreCheck::start(tiering, replicas, peers).await;
+            Supervisor::new(tasks, &layers.base.failures)
+                .spawn_self_reporting("restore_check", movable(check.run(stopped.clone())));
         }
         for bound in ports {
             tasks.spawn(movable(listener::serve(bound, Arc::clone(services), stopped.clone())));

@@ -56,6 +56,8 @@ pub struct RemoteConfig {
     pub list_offsets_wait_max: Duration,
     /// Whether a new replica copies only the records that have not been uploaded yet.
     pub replicas_skip_uploaded: bool,
+    /// Whether disks that may be restored take no writes before they are compared with the store.
+    pub checks_restores: bool,
 }
 
 /// The object store's location, credentials and encryption.
@@ -153,6 +155,7 @@ impl RemoteConfig {
             reads_max: typed.count("remote.log.reader.threads")?,
             fetch_wait_max: typed.millis("remote.fetch.max.wait.ms")?,
             list_offsets_wait_max: typed.millis("remote.list.offsets.request.timeout.ms")?,
+            checks_restores: typed.boolean("ottla.remote.restore.check")?,
             replicas_skip_uploaded: typed.boolean("follower.fetch.last.tiered.offset.enable")?,
         })
     }

@@ -10,9 +10,11 @@ impl KafkaError for PartitionError {
         match self {
             // The client refreshes its metadata on this code and learns that the topic is gone.
             Self::Deleted(_) | Self::NotLeader(_) => ErrorCode::NotLeaderOrFollower,
-            Self::Offline(_) | Self::Suspended(_) | Self::Repairing(_) | Self::BehindStore(_) => {
-                ErrorCode::KafkaStorageError
-            }
+            Self::Offline(_)
+            | Self::Suspended(_)
+            | Self::Repairing(_)
+            | Self::BehindStore(_)
+            | Self::AwaitsStore(_) => ErrorCode::KafkaStorageError,
             Self::FencedEpoch { .. } => ErrorCode::FencedLeaderEpoch,
             Self::UnknownEpoch { .. } => ErrorCode::UnknownLeaderEpoch,
             Self::Append(error) => error.code(),

@@ -121,6 +121,11 @@ pub enum PartitionError {
          see `ottla cluster health`"
     )]
     BehindStore(TopicPartition),
+    #[error(
+        "{0} takes no writes until it is compared with tiered storage, because its disk may have been \
+         restored; see `ottla cluster health`"
+    )]
+    AwaitsStore(TopicPartition),
     /// `NOT_LEADER_OR_FOLLOWER` (6).
     #[error("this broker does not lead {0}")]
     NotLeader(TopicPartition),
@@ -157,6 +162,8 @@ struct State {
     /// The remote state that the replicas agree on.
     remote: Option<RemoteState>,
     newer_list: Option<NewerList>,
+    /// See [`Partition::set_awaits_store`].
+    awaits_store: bool,
 }
 
 /// A partition of which this node has a replica.
@@ -257,6 +264,7 @@ impl Partition {
                 watches: Watches::default(),
                 remote: None,
                 newer_list: None,
+                awaits_store: false,
             }),
             leader: Mutex::new(leader),
             stall: stall::Stall::default(),

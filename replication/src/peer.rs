@@ -387,6 +387,12 @@ impl Peers {
         self.shared.problems()
     }
 
+    /// The random id of the last process of each node that has had a link with this one.
+    #[must_use]
+    pub fn incarnations(&self) -> Vec<(NodeId, u64)> {
+        self.shared.incarnations.lock().iter().map(|(node, id)| (*node, *id)).collect()
+    }
+
     /// Records whether the controller has accepted a process, or has taken it for a duplicate.
     pub fn on_registration(&self, node: NodeId, incarnation: Uuid, is_duplicate: bool) {
         let mut duplicates = self.inbound.duplicates.lock();

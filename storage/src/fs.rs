@@ -160,6 +160,10 @@ pub trait FileSystem: Send + Sync + fmt::Debug {
     fn boot_id(&self) -> Option<String> {
         None
     }
+    /// An id that a file keeps when it is renamed and that a copy lacks, or `None` if unavailable.
+    fn file_id(&self, _path: &Path) -> io::Result<Option<String>> {
+        Ok(None)
+    }
     /// Whether appended bytes that a crash lost read as zeros in `dir`, and never as the disk's old contents.
     fn zeroes_lost_writes(&self, _dir: &Path) -> bool {
         false

@@ -154,6 +154,10 @@ impl FileSystem for TestDisk {
         self.inner().list(path)
     }
 
+    fn file_id(&self, path: &Path) -> io::Result<Option<String>> {
+        self.inner().file_id(path)
+    }
+
     fn exists(&self, path: &Path) -> io::Result<bool> {
         self.inner().exists(path)
     }

@@ -6,6 +6,7 @@
 
 mod replicas;
 mod reporting;
+mod restore_check;
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,6 +31,7 @@ use ottla_tiering_model::UploadState;
 use tokio::sync::Notify;
 use tokio::task::{AbortHandle, Id, JoinSet};
 
+pub use self::restore_check::RestoreCheck;
 use crate::context::TieringContext;
 use crate::error::TieringError;
 use crate::leader_partition::LeaderPartition;

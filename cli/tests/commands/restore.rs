@@ -81,13 +81,17 @@ fn files(dir: &Path) -> Vec<PathBuf> {
 
 /// Waits until all closed segments are uploaded, and only each replica's active segment is left on disk.
 fn await_uploads(data: &Path) {
+    await_uploads_of(data, 3);
+}
+
+fn await_uploads_of(data: &Path, replicas: usize) {
     let deadline = Instant::now() + Duration::from_secs(60);
     loop {
         let logs =
             files(data).into_iter().filter(|path| path.extension().is_some_and(|ext| ext == "log"));
         let in_topic = |path: &PathBuf| path.parent().is_some_and(|dir| dir.ends_with("orders-0"));
         let left = logs.filter(in_topic).count();
-        if left == 3 {
+        if left == replicas {
             return;
         }
         assert!(Instant::now() < deadline, "{left} segments are still on the disk");

@@ -149,6 +149,11 @@ pub(super) const KEYS: &[ConfigKey] = &[
             "With tiered storage, the maximum time until a record is in the object store; -1 means \
          no limit. The leader rolls the active segment early enough to upload it in this time.",
         ),
+    broker("ottla.remote.restore.check", Boolean).default("true").cluster_wide().used(
+        "Whether tiered partitions refuse writes until they are compared with the object store, \
+         if the broker's disks may have been restored from a copy. Without that, restored disks \
+         reuse offsets during an outage of the store.",
+    ),
     broker("ottla.remote.store", String).default("").high().used(
         "Object store for tiered storage: `s3://BUCKET/PREFIX?region=eu-central-1`, \
          `gs://BUCKET`, `az://CONTAINER?account=NAME` or `file:///DIR`. Credentials are read \

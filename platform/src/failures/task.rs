@@ -78,6 +78,10 @@ tasks! {
     StoreCheck = "store_check", Error, 0, "take writes",
         "see docs/disaster-recovery.md#tiered-topics-after-a-restore-of-the-disks; an unclean \
          election continues after the uploaded records";
+    RestoreCheck = "restore_check", Error, 0, "take writes before it has read the object store",
+        "fix the object store; or, if the broker's disks were not restored from a copy, run \
+         `ottla config set --broker default ottla.remote.restore.check=false`";
+    LastUse = "last_use", Warning, 30, "record that its disks are in use", CHECK_DISK;
     RemoteRead = "remote_read", Error, 0, "read from tiered storage",
         "fix the object store and put missing or damaged objects back, or give up those records \
          with `ottla topic trim`";

@@ -24,6 +24,11 @@ impl Partition {
         self.state.lock().newer_list = list;
     }
 
+    /// Refuses producers while it is unknown whether there is a newer list.
+    pub fn set_awaits_store(&self, awaits_store: bool) {
+        self.state.lock().awaits_store = awaits_store;
+    }
+
     /// The list that the remote state has not caught up with; `None` also while the disk hangs.
     #[must_use]
     pub fn newer_list(&self) -> Option<NewerList> {

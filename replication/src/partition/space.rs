@@ -13,11 +13,14 @@ impl Partition {
     /// Accounts for a producer's batch. This runs before Raft, where even a rejected batch takes an entry.
     ///
     /// # Errors
-    /// The disk is full or hangs, or tiered storage is ahead of the partition.
+    /// The disk is full or hangs, or tiered storage may be ahead of the partition.
     pub fn admit_produce(&self, bytes: usize) -> Result<(), PartitionError> {
         let state = self.lock_unless_suspended()?;
         if state.newer_list().is_some() {
             return Err(PartitionError::BehindStore(self.name.clone()));
+        }
+        if state.awaits_store {
+            return Err(PartitionError::AwaitsStore(self.name.clone()));
         }
         let admitted = state.dir_handle.health.space().admit(WriterKind::Producer, bytes);
         admitted.map_err(|error| AppendError::DiskFull(error).into())

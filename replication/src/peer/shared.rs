@@ -190,7 +190,7 @@ pub(crate) struct Shared {
     wall: WallClock,
     identity: RwLock<Identity>,
     contacts: RwLock<BTreeMap<NodeId, Arc<PeerContact>>>,
-    incarnations: Mutex<BTreeMap<NodeId, u64>>,
+    pub(crate) incarnations: Mutex<BTreeMap<NodeId, u64>>,
     /// Since when a peer's clock is too far from ours.
     skewed_since: Mutex<BTreeMap<NodeId, MonoTime>>,
     claims_received: Mutex<BTreeSet<NodeId>>,

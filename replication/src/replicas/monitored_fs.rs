@@ -130,6 +130,10 @@ impl FileSystem for Monitored {
         run(self.disk(path), Kind::Bulk, || self.inner.list(path))
     }
 
+    fn file_id(&self, path: &Path) -> io::Result<Option<String>> {
+        run(self.disk(path), Kind::Access, || self.inner.file_id(path))
+    }
+
     fn exists(&self, path: &Path) -> io::Result<bool> {
         run(self.disk(path), Kind::Access, || self.inner.exists(path))
     }

@@ -75,6 +75,14 @@ impl OsFileSystem {
 }
 
 impl FileSystem for OsFileSystem {
+    fn file_id(&self, path: &Path) -> io::Result<Option<String>> {
+        let metadata = fs::metadata(path)?;
+        // A copy may get the inode of the deleted original. The device's number can change at a reboot.
+        let created =
+            metadata.created().ok().and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok());
+        Ok(Some(format!("{}-{}", metadata.ino(), created.unwrap_or_default().as_nanos())))
+    }
+
     fn boot_id(&self) -> Option<String> {
         let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
         Some(text.trim().to_owned())

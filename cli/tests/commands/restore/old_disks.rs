@@ -5,19 +5,67 @@ use std::fs;
 use ottla_harness::blocking::TestCluster;
 use tempfile::TempDir;
 
-use super::store_safety::{await_unhealthy, files_with_prefix, produce};
-use super::{await_uploads, brokers, copy, expected, ok, run, values, wait_until};
+use super::store_safety::{await_unhealthy, files_with_prefix, produce, with_orders};
+use super::{await_leader, await_uploads_of, brokers, copy, expected, ok, run, values, wait_until};
 
 fn await_health(cluster: &TestCluster) {
     wait_until("health", || run(cluster.bootstrap(), "cluster health", "").status.success());
 }
 
+fn assert_refuses_writes(cluster: &TestCluster) {
+    await_leader(cluster.bootstrap());
+    let write = "produce orders -X delivery.timeout.ms=1000 -X request.timeout.ms=500";
+    wait_until("a refusal rather than a timeout", || {
+        let refused = run(cluster.bootstrap(), write, "lost\n");
+        assert!(!refused.status.success(), "the partition took a write");
+        String::from_utf8_lossy(&refused.stderr).contains("KAFKA_STORAGE_ERROR")
+    });
+}
+
+#[test]
+fn a_restart_without_the_store_takes_writes_and_a_copy_needs_consent() {
+    let (root, saved) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let store = root.path().join("store");
+    fs::create_dir(&store).unwrap();
+    let mut cluster = with_orders(&store);
+    let data = cluster.data_dir().unwrap().to_owned();
+    produce(&cluster, &expected(60));
+    await_uploads_of(&data, 1);
+    cluster.stop_for(|| fs::rename(&store, root.path().join("hidden")).unwrap()).unwrap();
+    produce(&cluster, &expected(10));
+    let replace = || {
+        copy(&data, saved.path());
+        fs::remove_dir_all(&data).unwrap();
+        copy(saved.path(), &data);
+    };
+    cluster.stop_for(replace).unwrap();
+    assert_refuses_writes(&cluster);
+    ok(cluster.bootstrap(), "config set --broker default ottla.remote.restore.check=false");
+    assert!(run(cluster.bootstrap(), "produce orders", "kept\n").status.success());
+}
+
 #[test]
 fn a_restored_partition_stops_until_an_election_continues_after_the_uploaded_records() {
-    let (store, saved) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-    let builder = brokers(store.path()).brokers(3).topic_with("orders", |topic| {
+    restore_and_continue(3, 3);
+}
+
+#[test]
+fn a_restored_sole_replica_continues_too() {
+    restore_and_continue(2, 1);
+}
+
+#[test]
+fn a_restored_standalone_broker_continues_too() {
+    restore_and_continue(1, 1);
+}
+
+fn restore_and_continue(nodes: u8, replicas: u8) {
+    let (root, saved) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let (store, hidden) = (root.path().join("store"), root.path().join("hidden"));
+    fs::create_dir(&store).unwrap();
+    let builder = brokers(&store).brokers(nodes.into()).topic_with("orders", |topic| {
         topic
-            .replicas(3)
+            .replicas(replicas.into())
             .config("remote.storage.enable", "true")
             .config("internal.segment.bytes", "3000")
             .config("local.retention.bytes", "1")
@@ -27,12 +75,12 @@ fn a_restored_partition_stops_until_an_election_continues_after_the_uploaded_rec
     let mut cluster = builder.start_blocking().unwrap();
     let (data, all) = (cluster.data_dir().unwrap().to_owned(), expected(180));
     produce(&cluster, &all[..60]);
-    await_uploads(&data);
-    let old_lists = files_with_prefix(store.path(), "list-");
+    await_uploads_of(&data, replicas.into());
+    let old_lists = files_with_prefix(&store, "list-");
     cluster.stop_for(|| copy(&data, saved.path())).unwrap();
     await_health(&cluster);
     produce(&cluster, &all[60..]);
-    await_uploads(&data);
+    await_uploads_of(&data, replicas.into());
     let restore = || {
         fs::remove_dir_all(&data).unwrap();
         copy(saved.path(), &data);
@@ -41,18 +89,22 @@ fn a_restored_partition_stops_until_an_election_continues_after_the_uploaded_rec
             .iter()
             .filter(|list| list.exists())
             .for_each(|list| fs::remove_file(list).unwrap());
+        // The store is not mounted yet.
+        fs::rename(&store, &hidden).unwrap();
+        fs::create_dir(&store).unwrap();
     };
     cluster.stop_for(restore).unwrap();
+    assert_refuses_writes(&cluster);
+    cluster.restart().unwrap();
+    await_unhealthy(cluster.bootstrap(), "may have been restored");
+    assert_refuses_writes(&cluster);
+    fs::remove_dir_all(&store).unwrap();
+    fs::rename(&hidden, &store).unwrap();
 
     let bootstrap = cluster.bootstrap();
-    await_unhealthy(bootstrap, "cannot take writes");
+    await_unhealthy(bootstrap, "that this log lacks");
     assert_eq!(values(&cluster), all[..60]);
-    let write = "produce orders -X delivery.timeout.ms=1000 -X request.timeout.ms=500";
-    let refused = run(bootstrap, write, "lost\n");
-    assert!(
-        String::from_utf8_lossy(&refused.stderr).contains("KAFKA_STORAGE_ERROR"),
-        "{refused:?}"
-    );
+    assert_refuses_writes(&cluster);
 
     ok(bootstrap, "partition elect --unclean --yes orders");
     await_health(&cluster);
@@ -64,7 +116,7 @@ fn a_restored_partition_stops_until_an_election_continues_after_the_uploaded_rec
     );
     produce(&cluster, &all[uploaded.len()..]);
     produce(&cluster, &all[..60]);
-    await_uploads(&data);
+    await_uploads_of(&data, replicas.into());
     cluster.restart().unwrap();
     await_health(&cluster);
     assert_eq!(values(&cluster), [&all[..], &all[..60]].concat());
