@@ -148,7 +148,7 @@ pub(crate) async fn run(context: &Context, args: &DoctorArgs) -> Result<Report, 
             Ok(client) => {
                 let view = client.metadata(None).await?;
                 steps.push(timer.finish(Outcome::Ok, summary(&view)));
-                steps.extend(check_clock(&client).await);
+                steps.extend(check_quorum(&client).await);
                 let view = check_advertised((&client, security), view, &address, &mut steps).await;
                 Box::pin(stale_addresses::mark(&client, &view, &mut steps)).await;
                 steps.extend(controllers::check(&client, security).await);
@@ -181,11 +181,18 @@ pub(crate) async fn run(context: &Context, args: &DoctorArgs) -> Result<Report, 
 /// With more clock skew than this, certificates and tokens expire at the wrong time.
 const MAX_CLOCK_SKEW_MS: i64 = 5_000;
 
-/// Compares this machine's clock with the cluster's; `None` if the cluster does not report its time.
-async fn check_clock(client: &Client) -> Option<Step> {
+/// Reports a lost majority of the controllers, or else compares this machine's clock with the cluster's.
+/// `None` if the cluster does not report its time.
+async fn check_quorum(client: &Client) -> Option<Step> {
     let timer = StepTimer::start("clock", "");
-    let quorum = quorum::describe(client).await.ok().filter(|quorum| quorum.now > 0)?;
-    Some(clock_skew_step(timer, jiff::Timestamp::now().as_millisecond() - quorum.now))
+    let quorum = quorum::describe(client).await.ok()?;
+    if let Some(error) = quorum.no_majority_error() {
+        let step = StepTimer { step: "quorum", target: "controllers".to_owned(), ..timer };
+        let Failure { message, fix, .. } = error.into();
+        return Some(Step { fix, ..step.finish(Outcome::Failed, message) });
+    }
+    (quorum.now > 0)
+        .then(|| clock_skew_step(timer, jiff::Timestamp::now().as_millisecond() - quorum.now))
 }
 
 fn clock_skew_step(timer: StepTimer, ahead_ms: i64) -> Step {

@@ -251,6 +251,19 @@ fn an_address_that_leads_to_another_broker_fails() {
 }
 
 #[test]
+fn a_lost_majority_of_the_controllers_fails() {
+    let mut cluster = TestCluster::builder().brokers(3).start_blocking().unwrap();
+    let address = cluster.listener_of(1, "PLAINTEXT").unwrap().to_owned();
+    cluster.kill(2);
+    cluster.kill(3);
+    let deadline = SystemTime::now() + Duration::from_secs(120);
+    // The survivor takes a moment to notice.
+    while !run(&address, "doctor", &[]).1.contains("clients fail at quorum") {
+        assert!(SystemTime::now() < deadline, "doctor does not report the quorum");
+    }
+}
+
+#[test]
 fn bootstrap_addresses_of_different_clusters_fail() {
     let clusters = [(); 2].map(|()| TestCluster::start().unwrap());
     let doctor = |other: usize| {
