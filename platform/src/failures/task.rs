@@ -76,8 +76,12 @@ tasks! {
     CoordinatorLoad = "coordinator_load", Error, 0, "load a coordinator",
         "repair the partition, or move its leadership to another replica";
     StoreCheck = "store_check", Error, 0, "take writes",
-        "see docs/disaster-recovery.md#tiered-topics-after-a-restore-of-the-disks; with several \
-         replicas, an election continues after the uploaded records";
+        "see docs/disaster-recovery.md#tiered-topics-after-a-restore-of-the-disks; an unclean \
+         election continues after the uploaded records";
+    RestoreCheck = "restore_check", Error, 0, "take writes before it has read the object store",
+        "fix the object store; or, if the broker's disks were not restored from a copy, run \
+         `ottla config set --broker default ottla.remote.restore.check=false`";
+    LastUse = "last_use", Warning, 30, "record that its disks are in use", CHECK_DISK;
     RemoteRead = "remote_read", Error, 0, "read from tiered storage",
         "fix the object store and put missing or damaged objects back, or give up those records \
          with `ottla topic trim`";
@@ -109,5 +113,11 @@ tasks! {
     TokenExpiry = "token_expiry", Warning, 30, "remove expired delegation tokens", SEE_LOG;
     DirectoryAssignment = "directory_assignment", Warning, 30,
         "report its replicas' log directories", SEE_LOG;
+    DirectoryMove = "directory_move", Warning, 30, "move a replica to another log directory",
+        "fix the cause, or cancel the move by moving the replica to its current directory";
+    Controller = "controller", Error, 30, "work as the active controller", SEE_LOG;
+    Membership = "membership", Warning, 30, "keep its session with the controller", SEE_LOG;
+    ReplicaSets = "replica_sets", Warning, 30, "change the replicas or the leader of a partition",
+        "check the brokers of the other replicas; the leader retries";
     Balancing = "balancing", Warning, 30, "balance the cluster", SEE_LOG;
 }
