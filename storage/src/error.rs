@@ -153,6 +153,12 @@ pub enum AppendError {
     /// resume once there is free space.
     #[error("the disk is full: free space, or lower retention; {0}")]
     DiskFull(io::Error),
+    /// `NOT_ENOUGH_REPLICAS` (19), which every client retries, knowing that nothing was written.
+    #[error(
+        "the broker's memory for producer state is full: raise ottla.memory.bytes, or lower \
+         producer.id.expiration.ms"
+    )]
+    ProducerMemoryFull,
     #[error(transparent)]
     Log(#[from] LogError),
 }
@@ -163,7 +169,7 @@ impl AppendError {
     pub const fn retriable(&self) -> bool {
         matches!(
             self,
-            Self::DiskFull(_) | Self::Log(LogError::Io { .. } | LogError::Offline { .. })
+            Self::DiskFull(_) | Self::ProducerMemoryFull | Self::Log(LogError::Io { .. } | LogError::Offline { .. })
         )
     }
 }

@@ -25,6 +25,7 @@ impl KafkaError for AppendError {
             Self::FencedEpoch { .. } => ErrorCode::FencedLeaderEpoch,
             Self::OffsetMismatch { .. } => ErrorCode::UnknownServerError,
             Self::Malformed { .. } => ErrorCode::CorruptMessage,
+            Self::ProducerMemoryFull => ErrorCode::NotEnoughReplicas,
             Self::DiskFull(_) => ErrorCode::KafkaStorageError,
             Self::Log(error) => error.code(),
         }

@@ -37,7 +37,7 @@ pub use log::{
     DamagedRange, DeletedSegment, DeletionReason, Inspection, IntactRead, IntactRequest,
     LeaderAppend, LeaderBatch, LocatedRead, LogHealth, LogRead, LogResources, LogSlice,
     MinOneBatch, OpenContext, PartitionLog, Rebuild, RebuildError, RebuildOptions, RecoveryReport,
-    Replacement, Shutdown, TailBudget, TieredRange, TimestampedOffset, TornTail, UnsyncedDamage,
+    Replacement, Shutdown, StatePools, TailBudget, TieredRange, TimestampedOffset, TornTail, UnsyncedDamage,
     Verification,
 };
 pub use producer_state::{AppendOrigin, ProducerError, VerificationGuard, VerificationMode};

@@ -45,6 +45,7 @@ mod intact;
 mod located;
 mod lookup;
 mod loss;
+mod memory;
 mod mirror;
 mod missing_segments;
 mod open;
@@ -76,6 +77,7 @@ pub use intact::{IntactRead, IntactRequest, LocatedIntact};
 pub use located::{LocatedRead, Verification};
 pub use lookup::TimestampedOffset;
 pub use loss::AffectedTransaction;
+pub use memory::{LOG_BYTES, StatePools};
 pub use open_context::{OpenContext, Shutdown, UnsyncedDamage};
 pub use rebuild::{BackupEnd, Rebuild, RebuildError, RebuildOptions};
 pub use recovery::{RecoveryReport, TornTail};
@@ -95,6 +97,7 @@ use tail_cache::TailCache;
 pub struct LogResources {
     pub(crate) handles: Arc<HandleCache>,
     pub(crate) tail: Arc<TailBudget>,
+    pub(crate) state: StatePools,
 }
 
 impl LogResources {
@@ -103,6 +106,7 @@ impl LogResources {
     #[must_use]
     pub fn new(open_files: usize, tail_bytes: u64) -> Arc<Self> {
         Arc::new(Self {
+            state: StatePools::default(),
             handles: Arc::new(HandleCache::new(open_files)),
             tail: Arc::new(TailBudget::new(tail_bytes, (tail_bytes / 8).max(1 << 20))),
         })
@@ -111,6 +115,12 @@ impl LogResources {
     #[must_use]
     pub fn handles(&self) -> &HandleCache {
         &self.handles
+    }
+
+    /// The same caches, for logs that charge their state to these pools.
+    #[must_use]
+    pub fn with_state_pools(&self, state: StatePools) -> Arc<Self> {
+        Arc::new(Self { handles: Arc::clone(&self.handles), tail: Arc::clone(&self.tail), state })
     }
 
     #[must_use]
@@ -243,6 +253,9 @@ pub struct PartitionLog {
     verifications: Verifications,
     /// Offsets of the `.snapshot` files.
     snapshots: BTreeSet<Offset>,
+    /// Includes every snapshot that is not at a segment's base offset, so that pruning visits no others.
+    extra_snapshots: BTreeSet<Offset>,
+    memory: memory::LogMemory,
     tail: TailCache,
     durability: Durability,
     seals: SealFile,
@@ -354,6 +367,7 @@ impl PartitionLog {
     pub fn expire_producers(&mut self, now: Timestamp) {
         self.producers.expire(now, self.settings.producer_id_expiration);
         self.verifications.expire(now, self.settings.producer_id_expiration);
+        self.charge_memory();
     }
 
     /// Starts verifying a batch's transaction with the coordinator. Returns `None` if the transaction is
@@ -401,6 +415,11 @@ impl PartitionLog {
     ///
     /// A description of the violated invariant.
     pub fn validate(&self) -> Result<(), String> {
+        self.validate_from(0)
+    }
+
+    /// Checks the order of the segments only from this index on.
+    fn validate_from(&self, segment: usize) -> Result<(), String> {
         let check = |holds: bool, invariant: &str| {
             if holds { Ok(()) } else { Err(format!("invariant violated ({invariant}): {self:?}")) }
         };
@@ -413,7 +432,7 @@ impl PartitionLog {
         let stable = self.last_stable(self.log_end);
         check(stable <= self.log_end, "last stable offset <= log end")?;
         check(self.producers.end() == self.log_end, "producer state ends where the log ends")?;
-        let ascends = self.segments.windows(2).all(|pair| pair[0].base() < pair[1].base());
+        let ascends = self.segments[segment..].windows(2).all(|pair| pair[0].base() < pair[1].base());
         check(ascends, "segments ascend")?;
         let active = self.segments.last().map(Segment::base);
         check(active <= Some(self.log_end), "the active segment begins at or before log end")?;
@@ -421,9 +440,16 @@ impl PartitionLog {
         check(last_epoch <= Some(self.log_end), "epochs begin at or before log end")
     }
 
-    fn debug_validate(&self) {
+    /// Ends every change of the segments or producers.
+    fn finish_change(&mut self) {
+        self.finish_change_from(0);
+    }
+
+    /// For a change that left the segments before this index alone.
+    fn finish_change_from(&mut self, segment: usize) {
+        self.charge_memory();
         if cfg!(debug_assertions)
-            && let Err(invariant) = self.validate()
+            && let Err(invariant) = self.validate_from(segment)
         {
             // A violated invariant is a bug in this crate. Only debug builds check.
             unreachable!("{invariant}");

@@ -205,7 +205,8 @@ pub enum ProducerError {
 /// The producers of one log, as of `end`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ProducerState {
-    producers: BTreeMap<ProducerId, ProducerEntry>,
+    /// Boxed, because ascending ids leave the tree's nodes half empty.
+    producers: BTreeMap<ProducerId, Box<ProducerEntry>>,
     /// Open transactions by first offset.
     ongoing: BTreeMap<Offset, ProducerId>,
     /// Completed transactions whose marker may still be at or above the high watermark, by first offset.
@@ -242,19 +243,19 @@ impl ProducerState {
 
     /// Every producer, by id.
     pub fn iter(&self) -> impl Iterator<Item = (ProducerId, &ProducerEntry)> {
-        self.producers.iter().map(|(id, entry)| (*id, entry))
+        self.producers.iter().map(|(id, entry)| (*id, &**entry))
     }
 
     #[must_use]
     pub fn get(&self, id: ProducerId) -> Option<&ProducerEntry> {
-        self.producers.get(&id)
+        self.producers.get(&id).map(Box::as_ref)
     }
 
     /// The producer whose transaction holds the last stable offset back.
     #[must_use]
     pub fn oldest_open(&self) -> Option<(ProducerId, &ProducerEntry)> {
         let id = self.ongoing.values().next()?;
-        self.producers.get_key_value(id).map(|(id, entry)| (*id, entry))
+        self.producers.get_key_value(id).map(|(id, entry)| (*id, &**entry))
     }
 
     /// The open transactions, by producer id.
@@ -292,7 +293,7 @@ impl ProducerState {
         if !header.has_producer_id() {
             return Ok(Verdict::Append);
         }
-        let known = self.producers.get(&header.producer_id);
+        let known = self.get(header.producer_id);
         if PlantedStorageBug::NoDedup.is_active() {
             let known = known.unwrap_or(&ProducerEntry::UNKNOWN);
             staged.append(known, batch, AppendOrigin::Replication)?;
@@ -330,7 +331,7 @@ impl ProducerState {
     pub fn commit(&mut self, staged: StagedChanges, end: Offset) -> Vec<(CompletedTxn, Offset)> {
         let StagedChanges { producers, started, completed } = staged;
         for (id, entry) in producers {
-            self.producers.insert(id, entry);
+            **self.producers.entry(id).or_insert_with(|| Box::new(ProducerEntry::UNKNOWN)) = entry;
         }
         for (first, id) in started {
             self.ongoing.insert(first, id);
@@ -394,7 +395,7 @@ impl ProducerState {
         if let Some(first) = entry.txn_first {
             self.ongoing.insert(first, id);
         }
-        self.producers.insert(id, entry);
+        self.producers.insert(id, Box::new(entry));
     }
 }
 

@@ -30,6 +30,8 @@ pub mod old_format;
 mod reader;
 pub mod scan;
 pub(crate) mod torn_write;
+#[cfg(test)]
+pub(crate) mod visits;
 
 pub(crate) use damage::SharedDamage;
 use indexes::Indexes;
@@ -116,11 +118,15 @@ impl Segment {
         }
     }
 
-    pub(crate) const fn base(&self) -> Offset {
+    pub(crate) fn base(&self) -> Offset {
+        #[cfg(test)]
+        visits::count();
         self.base
     }
 
-    pub(crate) const fn size(&self) -> u64 {
+    pub(crate) fn size(&self) -> u64 {
+        #[cfg(test)]
+        visits::count();
         self.size
     }
 

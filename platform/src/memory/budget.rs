@@ -91,9 +91,9 @@ impl PoolSpec {
 
 /// Every pool, in the order of [`Purpose`].
 pub const POOLS: &[PoolSpec] = &[
-    pool(Purpose::Replicas, Share::State, "replicas", 25),
-    pool(Purpose::Producers, Share::State, "producers", 5),
-    pool(Purpose::Coordinators, Share::State, "coordinators", 10),
+    pool(Purpose::Replicas, Share::State, "replicas", 30),
+    pool(Purpose::Producers, Share::State, "producers", 4),
+    pool(Purpose::Coordinators, Share::State, "coordinators", 6),
     // Clients.
     pool(Purpose::Connections, Share::Clients, "connections", 6),
     pool(Purpose::Requests, Share::Clients, "requests", 10).at_most_mib(512),

@@ -27,11 +27,20 @@ pub struct PoolUsage {
     pub shortages: u64,
 }
 
+impl PoolUsage {
+    /// Whether at most an eighth is free. A pool of state keeps that for the clients that it already has.
+    #[must_use]
+    pub const fn is_nearly_full(&self) -> bool {
+        self.used >= self.capacity - self.capacity / 8
+    }
+}
+
 #[derive(Debug, Default)]
 struct State {
     capacity: usize,
     used: usize,
     shortages: u64,
+    granted_waits: u64,
     next_ticket: u64,
     /// By ticket. A waiter is removed when its bytes are granted.
     waiters: BTreeMap<u64, (Request, Waker)>,
@@ -61,6 +70,7 @@ impl State {
             && let Some((_, (Request { bytes, .. }, waker))) = self.waiters.pop_first()
         {
             self.used += bytes;
+            self.granted_waits += 1;
             granted.push(waker);
         }
         granted
@@ -95,6 +105,12 @@ impl Pool {
         self.0.lock().free()
     }
 
+    /// How many waiters have got their bytes. While this rises, the queue moves.
+    #[must_use]
+    pub fn granted_waits(&self) -> u64 {
+        self.0.lock().granted_waits
+    }
+
     /// Existing reservations stay valid.
     pub fn set_capacity(&self, capacity: usize) {
         self.update(|state| state.capacity = capacity);
@@ -104,6 +120,16 @@ impl Pool {
     #[must_use]
     pub fn try_reserve(&self, bytes: usize) -> Option<Reservation> {
         self.try_take(bytes).then(|| Reservation { pool: self.clone(), bytes })
+    }
+
+    /// As [`Self::try_reserve`], unless the pool [is nearly full](PoolUsage::is_nearly_full).
+    #[must_use]
+    pub fn try_reserve_for_new_client(&self, bytes: usize) -> Option<Reservation> {
+        if self.usage().is_nearly_full() {
+            self.0.lock().shortages += 1;
+            return None;
+        }
+        self.try_reserve(bytes)
     }
 
     /// Waits for `bytes`, in FIFO order. Dropping the future leaves the queue.

@@ -397,7 +397,7 @@ impl PartitionLog {
         let end = headers[headers.len() - 1].next_offset();
         self.log_end = end;
         self.commit_producers(staged, end);
-        self.debug_validate();
+        self.finish_change_from(self.segments.len().saturating_sub(2));
         Ok(())
     }
 

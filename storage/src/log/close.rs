@@ -48,6 +48,7 @@ impl PartitionLog {
         let dir = self.dir.root.to_path_buf();
         self.durability.add_dir(dir);
         self.snapshots.insert(offset);
+        self.extra_snapshots.insert(offset);
         self.prune_snapshots();
         Ok(())
     }
@@ -88,14 +89,8 @@ impl PartitionLog {
     /// Keeps the snapshots at segment base offsets, from which a single segment's state can be rebuilt, and
     /// the newest of the others. The next segment deletion removes the snapshots of deleted segments.
     fn prune_snapshots(&mut self) {
-        let at_segment =
-            |offset: &Offset| self.segments.iter().any(|segment| segment.base() == *offset);
-        let extra: Vec<Offset> = self
-            .snapshots
-            .range(self.segments[0].base()..)
-            .filter(|offset| !at_segment(offset))
-            .copied()
-            .collect();
+        self.retain_extra_snapshots();
+        let extra: Vec<Offset> = self.extra_snapshots.iter().copied().collect();
         let surplus = extra.len().saturating_sub(EXTRA_SNAPSHOTS);
         for offset in &extra[..surplus] {
             let name = SegmentFileName::live(*offset, FileKind::ProducerSnapshot);
@@ -103,6 +98,15 @@ impl PartitionLog {
                 self.snapshots.remove(offset);
             }
         }
+    }
+
+    /// Reduces `extra_snapshots` to the snapshots that exist and lie within a segment.
+    pub(super) fn retain_extra_snapshots(&mut self) {
+        let Self { segments, snapshots, extra_snapshots, .. } = self;
+        extra_snapshots.retain(|offset| {
+            snapshots.contains(offset)
+                && matches!(segments.binary_search_by_key(offset, Segment::base), Err(1..))
+        });
     }
 
     /// Flushes the log and seals every segment, so that opening with

@@ -197,6 +197,7 @@ impl PartitionLog {
         let lengths = file_lengths(&group);
         let cleaned = Segment::load(&self.dir, base, lengths, Some(group.seal), now.wall);
         for mut old in self.segments.splice(first..first + count, [cleaned]) {
+            self.extra_snapshots.insert(old.base());
             old.close_handles(&self.dir);
         }
         if order == SealOrder::Last {
@@ -210,7 +211,7 @@ impl PartitionLog {
         self.tail.clear();
         let dir = self.dir.root.to_path_buf();
         self.durability.add_dir(dir);
-        self.debug_validate();
+        self.finish_change();
         Ok(())
     }
 

@@ -16,7 +16,7 @@ use ottla_protocol::model::{Now, Offset};
 
 use super::append::is_disk_full;
 use super::open_context::{OpenContext, UnsyncedDamage};
-use super::{LogHealth, LogResources, PartitionLog};
+use super::{LogHealth, PartitionLog};
 use crate::error::LogError;
 use crate::file_name::LEADER_EPOCH_CHECKPOINT;
 use crate::flush::FlushJob;
@@ -244,8 +244,6 @@ impl PartitionLog {
     /// The disk is still full, or has failed.
     pub fn reopen(&self, now: Now) -> Result<Self, LogError> {
         let folder = &self.dir;
-        let tail = Arc::clone(self.tail.budget());
-        let resources = Arc::new(LogResources { handles: Arc::clone(&folder.handles), tail });
         let context = OpenContext {
             recovery_point: self.recovery_point(),
             log_start: Some(self.log_start_to_checkpoint()),
@@ -253,7 +251,7 @@ impl PartitionLog {
             topic_id: self.topic_id,
             // A failed sync loses blocks in any order, as a power cut does.
             unsynced_damage: UnsyncedDamage::Truncate,
-            ..OpenContext::new(now, resources)
+            ..OpenContext::new(now, self.resources())
         };
         let (fs, dir) = (Arc::clone(&folder.fs), folder.root.to_path_buf());
         Self::open(fs, dir, self.settings.clone(), &context).map(|(log, _)| log)

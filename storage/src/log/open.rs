@@ -113,7 +113,9 @@ impl PartitionLog {
             epochs: LeaderEpochCache::default(),
             producers: ProducerState::default(),
             verifications: Verifications::default(),
+            extra_snapshots: listing.snapshots.clone(),
             snapshots: listing.snapshots,
+            memory: super::memory::LogMemory::new(&ctx.resources.state),
             tail: TailCache::new(Arc::clone(&ctx.resources.tail)),
             durability: Durability::new(Offset::ZERO),
             seals: seal_file,
@@ -147,7 +149,8 @@ impl PartitionLog {
         // sync failed.
         log.dir.cache = PageCacheTrust::Untrusted;
         report.segments = log.segments.len();
-        log.debug_validate();
+        log.retain_extra_snapshots();
+        log.finish_change();
         Ok((log, report))
     }
 

@@ -83,6 +83,7 @@ impl PartitionLog {
         };
         self.seal_active();
         self.segments.push(segment);
+        self.charge_memory();
         self.durability.add_dir(dir);
         self.check_writable()
     }
@@ -265,20 +266,22 @@ impl PartitionLog {
         self.check_writable()?;
         let deletable = self.local_delete_bound(bound);
         let mut deleted = Vec::new();
-        while let Some(reason) = self.first_deletion_reason(now, deletable)? {
+        let (mut left, retention) = (self.size_bytes(), self.settings.disk_retention());
+        while let Some(reason) = self.deletion_reason((0, left), now, deletable, retention)? {
             if self.segments.len() == 1 {
                 self.roll(now)?;
             }
             let bytes = self.segments[0].size();
             let base = self.segments[0].base();
             self.delete_first(now)?;
+            left -= bytes;
             deleted.push(DeletedSegment { base, bytes, reason });
         }
         let waits_for_upload = self.segments.len() == 1 && self.settings.local_retention.is_some();
         if waits_for_upload && self.first_deletion_reason(now, self.log_end)?.is_some() {
             self.roll(now)?;
         }
-        self.debug_validate();
+        self.finish_change();
         Ok(deleted)
     }
 

@@ -319,9 +319,9 @@ impl PartitionLog {
         Ok(incoming)
     }
 
-    fn resources(&self) -> Arc<LogResources> {
+    pub(super) fn resources(&self) -> Arc<LogResources> {
         let handles = Arc::clone(&self.dir.handles);
-        Arc::new(LogResources { handles, tail: Arc::clone(self.tail.budget()) })
+        Arc::new(LogResources { handles, tail: Arc::clone(self.tail.budget()), state: self.state_pools() })
     }
 
     /// Replaces this log with a completely received one from a sibling directory, and renames the old
@@ -395,7 +395,7 @@ impl PartitionLog {
         }
         // Invalidate any cleaning in progress.
         self.truncations = truncations + 1;
-        self.debug_validate();
+        self.finish_change();
         Ok(ReplacedDir { fs, dir: old_dir.to_path_buf() })
     }
 

@@ -22,6 +22,7 @@ use crate::producer_state::{AppendOrigin, ProducerError};
 use crate::settings::CleanupPolicy;
 
 mod compaction_gaps;
+mod costs;
 mod follower;
 mod lookups;
 mod mirror;

@@ -145,7 +145,7 @@ impl PartitionLog {
         let is_due = waited.is_some_and(|waited| waited >= limit);
         if is_due {
             self.roll(now)?;
-            self.debug_validate();
+            self.finish_change();
         }
         Ok(is_due)
     }

@@ -40,7 +40,7 @@ impl PartitionLog {
         self.truncate_at(index, position, end)?;
         self.reload_producers(now).inspect_err(|error| self.on_reload_error(error))?;
         self.health = LogHealth::Healthy;
-        self.debug_validate();
+        self.finish_change();
         Ok(end)
     }
 
@@ -75,7 +75,7 @@ impl PartitionLog {
         }
         self.restart_at(start, now)?;
         self.health = LogHealth::Healthy;
-        self.debug_validate();
+        self.finish_change();
         Ok(())
     }
 
@@ -94,7 +94,7 @@ impl PartitionLog {
             self.log_start = offset;
             self.drop_old_epochs();
             self.producers.on_log_start(offset);
-            self.debug_validate();
+            self.finish_change();
         }
         Ok(self.log_start)
     }
@@ -277,6 +277,8 @@ impl PartitionLog {
     /// Durably removes the snapshots above `end`, because one that reappeared after a crash would be loaded.
     pub(super) fn drop_snapshots_beyond(&mut self, end: Offset) -> Result<(), LogError> {
         let obsolete = self.snapshots.split_off(&end.next());
+        // The segment that began here may be gone.
+        self.extra_snapshots.insert(end);
         for offset in &obsolete {
             let name = SegmentFileName::live(*offset, FileKind::ProducerSnapshot);
             let path = self.dir.path(name);

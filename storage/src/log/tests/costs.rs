@@ -1,0 +1,81 @@
+//! Tests a log's memory charges, and that its steps cost the same however many segments it has.
+
+use ottla_memory::Pool;
+
+use super::*;
+use crate::segment::visits;
+
+fn append_and_roll(log: &mut PartitionLog) {
+    fill(log, 1);
+    log.take_producer_snapshot().unwrap();
+    fill(log, 1);
+    log.roll(now(2_000)).unwrap();
+    log.flush_now().unwrap();
+}
+
+fn with_segments(fixture: &Fixture, count: usize) -> PartitionLog {
+    let mut log = fixture.create();
+    (1..count).for_each(|_| append_and_roll(&mut log));
+    log
+}
+
+#[test]
+fn appends_rolls_and_flushes_do_not_scan_the_segments() {
+    let [few, many] = [100, 10_000].map(|count| {
+        let mut log = with_segments(&Fixture::small_segments(), count);
+        let visited = visits::during(|| append_and_roll(&mut log));
+        assert!(visited < 100, "{visited} visits with {count} segments");
+        assert!(log.snapshots.len() <= log.segment_count() + 1);
+        visited
+    });
+    assert!(many <= 2 * few, "only binary searches may grow: {few} and {many} visits");
+}
+
+#[test]
+fn retention_costs_the_same_for_each_deleted_segment() {
+    let [few, many] = [20, 400].map(|count| {
+        let mut log = with_segments(&Fixture::small_segments(), count);
+        let visited = visits::during(|| {
+            let deleted = log.delete_old_segments(now(1 << 40), log.log_end()).unwrap();
+            assert_eq!(deleted.len(), count - 1);
+        });
+        visited / count
+    });
+    assert!(many <= few + 2, "{few} and {many} visits for each segment");
+}
+
+fn first_batch_of(producer: i64) -> LeaderBatch {
+    let builder =
+        BatchBuilder::new(Compression::NONE).producer(ProducerId(producer), ProducerEpoch(0), 0);
+    leader_batch(build(builder, 1_000, &[b"v"]))
+}
+
+#[test]
+fn a_full_pool_refuses_only_new_producers_and_expiry_makes_room() {
+    let pools = StatePools { producers: Pool::new(600), ..StatePools::default() };
+    let mut fixture = Fixture::small_segments();
+    fixture.resources = fixture.resources.with_state_pools(pools.clone());
+    let mut log = fixture.create();
+    for producer in [1, 2] {
+        log.admit_producer(ProducerId(producer)).unwrap();
+        append(&mut log, first_batch_of(producer));
+    }
+    assert!(matches!(log.admit_producer(ProducerId(3)), Err(AppendError::ProducerMemoryFull)));
+    try_append(&mut log, first_batch_of(4), AppendOrigin::Replication).unwrap();
+    log.roll(now(2_000)).unwrap();
+    let used = || [&pools.replicas, &pools.producers].map(|pool| pool.usage().used);
+    assert_eq!(used(), [14 << 10, 3 * 256]);
+    drop(log);
+    assert_eq!(used(), [0, 0]);
+
+    let (mut log, _) = fixture.open(&fixture.context());
+    assert_eq!(used(), [14 << 10, 3 * 256]);
+    for producer in [1, 2, 4] {
+        log.admit_producer(ProducerId(producer)).unwrap();
+        assert!(append(&mut log, first_batch_of(producer)).duplicate);
+    }
+    log.expire_producers(Timestamp(1 << 40));
+    log.admit_producer(ProducerId(3)).unwrap();
+    log.delete_old_segments(now(1 << 40), log.log_end()).unwrap();
+    assert_eq!(used(), [12 << 10, 0]);
+}
