@@ -711,6 +711,10 @@ fn accept_losses(log: &mut PartitionLog, name: &TopicPartition, now: Now) -> Res
 
 fn log_resources(memory: &MemoryBudget) -> Arc<LogResources> {
     LogResources::new(OPEN_FILES_MAX, memory.pool(Purpose::TailCache).capacity() as u64)
+        .with_state_pools(ottla_storage::StatePools {
+            replicas: memory.pool(Purpose::Replicas).clone(),
+            producers: memory.pool(Purpose::Producers).clone(),
+        })
 }
 
 /// Restarts a log that lost its tail at the uploaded offset. The missing records are in tiered storage, and

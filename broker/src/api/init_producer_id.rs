@@ -5,7 +5,8 @@
 //! metadata, so none is reused, even across restarts. With a transactional id, see
 //! `coordinator::transaction`.
 //! Differences from Apache Kafka: a late request with an old epoch leaves an open transaction alone; Kafka
-//! aborts it. A retry is recognised after a failover too.
+//! aborts it. A retry is recognised after a failover too. While the memory for producer state is nearly full,
+//! a producer without a transactional id gets COORDINATOR_LOAD_IN_PROGRESS, and retries.
 
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use ottla_coordinator::error_codes::fenced_producer;
@@ -18,6 +19,7 @@ use ottla_protocol::model::{ProducerEpoch, ProducerId};
 
 use super::handler::{ApiHandler, HandlerOutput, Reply, RequestContext};
 use super::wire;
+use crate::platform::memory::Purpose;
 
 /// The value of an absent producer id or epoch.
 const NONE: i64 = -1;
@@ -43,6 +45,9 @@ impl ApiHandler for InitProducerId {
         if (id == NONE) != (i64::from(epoch) == NONE) {
             return Reply::message(error_response(ErrorCode::InvalidRequest));
         }
+        if request.transactional_id.is_none() && id == NONE && !admits_new_producer(ctx) {
+            return Reply::message(error_response(ErrorCode::CoordinatorLoadInProgress));
+        }
         if let Some(id) = ctx.services.producer_ids.try_next() {
             return init_with_id(ctx, &request, ProducerId(id));
         }
@@ -62,6 +67,19 @@ impl ApiHandler for InitProducerId {
             }
         }))
     }
+}
+
+/// Refusing ids before the pool is full lets running producers still write to further partitions.
+fn admits_new_producer(ctx: &RequestContext) -> bool {
+    const REFUSAL: &str = "refused a new producer, because the memory for producer state is nearly \
+        full: raise ottla.memory.bytes, or lower producer.id.expiration.ms";
+    let pool = ctx.services.replicas.memory().pool(Purpose::Producers);
+    let is_admitted = pool.try_reserve_for_new_client(0).is_some();
+    if !is_admitted && let Some(suppressed) = ctx.services.failures.record(REFUSAL, ctx.now.mono) {
+        let (client, address) = (ctx.client_id.as_deref().unwrap_or_default(), ctx.connection.peer);
+        tracing::warn!(client, %address, suppressed, "{REFUSAL}");
+    }
+    is_admitted
 }
 
 const ISOLATED: &str = "this broker is cut off from the cluster and has no producer ids left";

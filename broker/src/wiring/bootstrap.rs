@@ -37,7 +37,7 @@ use crate::platform::clock::flush_options;
 use crate::platform::failures::{Supervisor, Task};
 use crate::platform::host::Host;
 use crate::platform::live_config::Configuration;
-use crate::platform::memory::{self, MemoryBudget};
+use crate::platform::memory::{self, MemoryBudget, Purpose};
 use crate::platform::sockets::BoundListener;
 use crate::platform::stop::StopSignal;
 use crate::services::Services;
@@ -159,6 +159,13 @@ pub fn machine_limits() -> BrokerLimits {
     }
 }
 
+// The controller admits replicas by the sizes that brokers charge for them.
+const _: () = {
+    let (single, replicated) = BrokerLimits::REPLICA_BYTES;
+    assert!(single == ottla_storage::log::LOG_BYTES as u64);
+    assert!(replicated == single + ottla_replication::raft::Group::MEMORY_BYTES as u64);
+};
+
 /// This broker's registration for the controller.
 pub(super) fn registration(
     config: &BrokerConfig,
@@ -168,7 +175,7 @@ pub(super) fn registration(
     host: &Host,
 ) -> RegisterBroker {
     let limits = match (config.node.partitions_max, host) {
-        (None, Host::System) => machine_limits(),
+        (None, Host::System) => machine_limits().with_replica_memory(replicas.memory().pool(Purpose::Replicas).capacity() as u64),
         // A simulation's history must not depend on the machine.
         (replicas, _) => BrokerLimits { replicas, ..BrokerLimits::default() },
     };

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use ottla_protocol::model::NodeId;
 
-/// Resident memory of an idle partition with one replica, and of one replica of a Raft group.
+/// The memory charged for a partition with one replica, and of one replica of a Raft group.
 const SINGLE_KIB: u64 = 12;
 const REPLICATED_KIB: u64 = 100;
 /// A Raft group has six buffers that the allocator maps one by one; the kernel merges most neighbours.
@@ -29,7 +29,7 @@ type Features = BTreeMap<String, (i16, i16)>;
 pub struct BrokerLimits {
     /// `ottla.max.partitions.per.broker`
     pub replicas: Option<u64>,
-    /// The memory of the machine or cgroup. Replicas may use half.
+    /// Replicas may use half. Releases up to 0.2.0 register the memory of the machine or cgroup here.
     pub memory_mib: Option<u64>,
     /// `vm.max_map_count`
     pub memory_maps: Option<u64>,
@@ -41,7 +41,8 @@ pub enum ExceededLimit {
     #[error("ottla.max.partitions.per.broker is {0}. Raise it")]
     Replicas(u64),
     #[error(
-        "they need about {needed} MiB, more than half of its {total} MiB of memory. Add memory"
+        "they need about {needed} MiB, where ottla.memory.bytes leaves {} MiB of memory for replicas. Raise it",
+        total / 2
     )]
     Memory { needed: u64, total: u64 },
     #[error("they need up to {needed} memory maps, where vm.max_map_count is {max}. Raise it")]
@@ -70,6 +71,15 @@ pub(super) fn is_limit(feature: &str) -> bool {
 }
 
 impl BrokerLimits {
+    /// The bytes counted for a partition with one replica, and for a replica of a Raft group.
+    pub const REPLICA_BYTES: (u64, u64) = (SINGLE_KIB << 10, REPLICATED_KIB << 10);
+
+    /// Lets replicas use this many bytes.
+    #[must_use]
+    pub const fn with_replica_memory(self, bytes: u64) -> Self {
+        Self { memory_mib: Some((bytes >> 20) * 2), ..self }
+    }
+
     /// The entries for a registration's feature map.
     pub fn to_features(self) -> impl Iterator<Item = (String, (i16, i16))> {
         let digit = |value: u64| i16::try_from(value).unwrap_or(i16::MAX);
@@ -233,7 +243,7 @@ mod tests {
                 BrokerLimits { replicas: Some(10), memory_maps: Some(60_001), ..none },
                 "per.broker is 10",
             ),
-            (BrokerLimits { memory_mib: Some(2), ..none }, "2 MiB of memory"),
+            (BrokerLimits { memory_mib: Some(2), ..none }, "ottla.memory.bytes leaves 1 MiB"),
             (BrokerLimits { memory_maps: Some(10 * REPLICATED_MAPS), ..none }, "vm.max_map_count"),
         ] {
             let mut cluster = cluster(limits);

@@ -206,6 +206,7 @@ pub struct Group {
     pub(super) required_replicas: AtomicUsize,
     pub(super) lease: Duration,
     pub(super) runtime: tokio::runtime::Handle,
+    _memory: ottla_platform::memory::Reservation,
 }
 
 impl std::fmt::Debug for Group {
@@ -215,6 +216,9 @@ impl std::fmt::Debug for Group {
 }
 
 impl Group {
+    /// What a running group adds to the memory of its log.
+    pub const MEMORY_BYTES: usize = 88 << 10;
+
     /// Starts a replica from its log and journal. It neither leads nor campaigns yet.
     ///
     /// # Errors
@@ -260,6 +264,7 @@ impl Group {
         let proposer = Proposer::new(raft.clone(), Arc::clone(&log), settings.lease, tasks);
         let lease = settings.lease;
         let group = Arc::new(Self {
+            _memory: log.partition.charge_memory(Self::MEMORY_BYTES),
             raft,
             log,
             preference: Mutex::default(),

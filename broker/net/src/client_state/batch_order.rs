@@ -63,6 +63,10 @@ impl BatchSequence {
         Some(Self { producer, epoch, sequence: header.base_sequence })
     }
 
+    pub const fn producer(&self) -> ProducerId {
+        self.producer
+    }
+
     fn follows(&self, other: &Self) -> bool {
         let ahead =
             (i64::from(self.sequence) - i64::from(other.sequence)).rem_euclid(SEQUENCE_MODULUS);

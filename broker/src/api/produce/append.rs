@@ -68,7 +68,7 @@ impl Appender<'_> {
         // Kafka reports the log start offset if the log rejected the records.
         let log_start = || log_start(partition);
         partition
-            .admit_produce(records.len())
+            .admit_produce_from(write.sequence.map(|batch| batch.producer()), records.len())
             .map_err(|error| Rejection::from_log_error(&error, log_start()))?;
         let batch = match validated.as_deref() {
             Some(batch) => batch.clone(),
