@@ -118,6 +118,16 @@ impl LeadershipTable {
         ended.retain(|group, _| !claims.contains_key(group) && (are_few || wanted(group)));
     }
 
+    /// Drops the withdrawals of groups that are not `wanted`, up to the sequence number that every peer has
+    /// acknowledged. A peer that joins or restarts later never learns of the claims that they ended.
+    pub fn prune_withdrawals(&self, acknowledged: u64, wanted: impl Fn(&GroupId) -> bool) {
+        let State { announced, sequence_by_group, .. } = &mut *self.state.write();
+        let obsolete = announced.extract_if(..=acknowledged, |_, one| one.isr.is_none() && !wanted(&one.group));
+        for (_, withdrawal) in obsolete {
+            sequence_by_group.remove(&withdrawal.group);
+        }
+    }
+
     /// As [`Self::last_claim`], without a copy.
     pub fn with_claim<T>(&self, group: &GroupId, read: impl FnOnce(Option<&Claim>) -> T) -> T {
         read(self.state.read().claims.get(group))
@@ -405,6 +415,19 @@ mod tests {
             Announcements { upto: 2, changes: announcement(0, 5, None) }
         );
         assert_eq!(leader(&table, 0), None);
+    }
+
+    #[test]
+    fn a_deleted_group_is_forgotten_once_every_peer_has_its_withdrawal() {
+        let table = LeadershipTable::new(ME);
+        (0..3).for_each(|n| table.claim(group(n), LeaderEpoch(1), vec![ME]));
+        (1..3).for_each(|n| table.withdraw_claim(&group(n)));
+        for (acknowledged, kept) in [(3, vec![0, 1, 2]), (4, vec![0, 2]), (u64::MAX, vec![0])] {
+            table.prune_withdrawals(acknowledged, |_| false);
+            let Announcements { upto, changes } = table.announcements(0, 10);
+            assert_eq!((upto, table.state.read().sequence_by_group.len()), (5, kept.len()));
+            assert!(changes.iter().map(|one| one.group.partition.0).eq(kept));
+        }
     }
 
     #[test]

@@ -335,6 +335,7 @@ impl ElectionDriver {
         self.joining.retain(runs);
         self.unconfirmed.retain(|id, _| runs(id));
         shared.table.prune_ended(runs);
+        shared.table.prune_withdrawals(self.links.acked_sequence(), runs);
         self.restart(now);
         self.scan_duration = shared.now().since(now);
     }

@@ -216,6 +216,8 @@ pub(crate) struct Link {
     last_used: Mutex<MonoTime>,
     /// Since when [`Self::demand`] has found no connection.
     wanted_since: Mutex<Option<MonoTime>>,
+    /// The last announcement that the peer acknowledged on the latest connection.
+    pub(super) acked_sequence: Mutex<u64>,
 }
 
 impl Link {
@@ -228,6 +230,7 @@ impl Link {
             end: Notify::new(),
             last_used: Mutex::default(),
             wanted_since: Mutex::default(),
+            acked_sequence: Mutex::default(),
         }
     }
 
@@ -474,6 +477,7 @@ impl Link {
             connection.calls.expire(now);
             connection.memory.resize();
             let silence = heartbeats.collect(shared, self.node, now).unwrap_or_default();
+            *self.acked_sequence.lock() = heartbeats.acked_sequence;
             if silence > settings.silence_timeout {
                 return LinkError::Silent(silence);
             }

@@ -92,6 +92,13 @@ impl Links {
         }
     }
 
+    /// The last of this node's announcements that every peer has acknowledged.
+    pub(super) fn acked_sequence(&self) -> u64 {
+        let links = self.links.lock();
+        let announcing = links.values().filter(|link| link.channel == PeerChannel::Requests);
+        announcing.map(|link| *link.acked_sequence.lock()).min().unwrap_or(u64::MAX)
+    }
+
     pub(crate) fn is_connected(&self, node: NodeId) -> bool {
         let links = self.links.lock();
         links.get(&(node, PeerChannel::Requests)).is_some_and(|link| link.is_connected())
