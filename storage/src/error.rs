@@ -169,7 +169,9 @@ impl AppendError {
     pub const fn retriable(&self) -> bool {
         matches!(
             self,
-            Self::DiskFull(_) | Self::ProducerMemoryFull | Self::Log(LogError::Io { .. } | LogError::Offline { .. })
+            Self::DiskFull(_)
+                | Self::ProducerMemoryFull
+                | Self::Log(LogError::Io { .. } | LogError::Offline { .. })
         )
     }
 }

@@ -37,8 +37,8 @@ pub use log::{
     DamagedRange, DeletedSegment, DeletionReason, Inspection, IntactRead, IntactRequest,
     LeaderAppend, LeaderBatch, LocatedRead, LogHealth, LogRead, LogResources, LogSlice,
     MinOneBatch, OpenContext, PartitionLog, Rebuild, RebuildError, RebuildOptions, RecoveryReport,
-    Replacement, Shutdown, StatePools, TailBudget, TieredRange, TimestampedOffset, TornTail, UnsyncedDamage,
-    Verification,
+    Replacement, Shutdown, StatePools, TailBudget, TieredRange, TimestampedOffset, TornTail,
+    UnsyncedDamage, Verification,
 };
 pub use producer_state::{AppendOrigin, ProducerError, VerificationGuard, VerificationMode};
 pub use remote_state_file::RemoteStateFile;

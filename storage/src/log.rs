@@ -379,7 +379,9 @@ impl PartitionLog {
         now: Timestamp,
     ) -> Option<VerificationGuard> {
         let is_open = self.producers.is_open(batch.producer_id, batch.producer_epoch);
-        (!is_open).then(|| self.verifications.begin(batch, mode, now))
+        let guard = (!is_open).then(|| self.verifications.begin(batch, mode, now));
+        self.charge_memory();
+        guard
     }
 
     /// Bytes in all `.log` files.
@@ -432,7 +434,8 @@ impl PartitionLog {
         let stable = self.last_stable(self.log_end);
         check(stable <= self.log_end, "last stable offset <= log end")?;
         check(self.producers.end() == self.log_end, "producer state ends where the log ends")?;
-        let ascends = self.segments[segment..].windows(2).all(|pair| pair[0].base() < pair[1].base());
+        let ascends =
+            self.segments[segment..].windows(2).all(|pair| pair[0].base() < pair[1].base());
         check(ascends, "segments ascend")?;
         let active = self.segments.last().map(Segment::base);
         check(active <= Some(self.log_end), "the active segment begins at or before log end")?;

@@ -175,7 +175,8 @@ pub(super) fn registration(
     host: &Host,
 ) -> RegisterBroker {
     let limits = match (config.node.partitions_max, host) {
-        (None, Host::System) => machine_limits().with_replica_memory(replicas.memory().pool(Purpose::Replicas).capacity() as u64),
+        (None, Host::System) => machine_limits()
+            .with_replica_memory(replicas.memory().pool(Purpose::Replicas).capacity() as u64),
         // A simulation's history must not depend on the machine.
         (replicas, _) => BrokerLimits { replicas, ..BrokerLimits::default() },
     };

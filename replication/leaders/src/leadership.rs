@@ -122,7 +122,8 @@ impl LeadershipTable {
     /// acknowledged. A peer that joins or restarts later never learns of the claims that they ended.
     pub fn prune_withdrawals(&self, acknowledged: u64, wanted: impl Fn(&GroupId) -> bool) {
         let State { announced, sequence_by_group, .. } = &mut *self.state.write();
-        let obsolete = announced.extract_if(..=acknowledged, |_, one| one.isr.is_none() && !wanted(&one.group));
+        let obsolete = announced
+            .extract_if(..=acknowledged, |_, one| one.isr.is_none() && !wanted(&one.group));
         for (_, withdrawal) in obsolete {
             sequence_by_group.remove(&withdrawal.group);
         }

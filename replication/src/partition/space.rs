@@ -24,7 +24,11 @@ impl Partition {
     ///
     /// # Errors
     /// Also if there is no memory for a producer that is new to this partition.
-    pub fn admit_produce_from(&self, producer: Option<ProducerId>, bytes: usize) -> Result<(), PartitionError> {
+    pub fn admit_produce_from(
+        &self,
+        producer: Option<ProducerId>,
+        bytes: usize,
+    ) -> Result<(), PartitionError> {
         let state = self.lock_unless_suspended()?;
         if let Some(producer) = producer {
             state.log.admit_producer(producer)?;

@@ -59,7 +59,7 @@ impl PartitionLog {
     /// The log does not know the producer, and the pool is full.
     pub fn admit_producer(&self, id: ProducerId) -> Result<(), AppendError> {
         let has_room = || self.memory.producers.pool().try_reserve(PRODUCER_BYTES).is_some();
-        if self.producers.get(id).is_some() || has_room() {
+        if self.producers.get(id).is_some() || self.verifications.contains(id) || has_room() {
             Ok(())
         } else {
             Err(AppendError::ProducerMemoryFull)
@@ -70,6 +70,7 @@ impl PartitionLog {
     pub(super) fn charge_memory(&mut self) {
         let closed = (self.segments.len() + self.detached.len()).saturating_sub(1);
         self.memory.segments.resize(LOG_BYTES + closed * SEGMENT_BYTES);
-        self.memory.producers.resize(self.producers.len() * PRODUCER_BYTES);
+        let producers = self.producers.len() + self.verifications.len();
+        self.memory.producers.resize(producers * PRODUCER_BYTES);
     }
 }

@@ -149,7 +149,6 @@ impl PartitionLog {
         // sync failed.
         log.dir.cache = PageCacheTrust::Untrusted;
         report.segments = log.segments.len();
-        log.retain_extra_snapshots();
         log.finish_change();
         Ok((log, report))
     }
@@ -170,6 +169,7 @@ impl PartitionLog {
             self.rebuild_epochs(report)?;
         }
         self.load_producers(ctx, report)?;
+        self.retain_extra_snapshots();
         self.trim_epochs();
         self.find_missing_segments(ctx)?;
         self.load_damage_markers();

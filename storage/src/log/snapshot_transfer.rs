@@ -321,7 +321,11 @@ impl PartitionLog {
 
     pub(super) fn resources(&self) -> Arc<LogResources> {
         let handles = Arc::clone(&self.dir.handles);
-        Arc::new(LogResources { handles, tail: Arc::clone(self.tail.budget()), state: self.state_pools() })
+        Arc::new(LogResources {
+            handles,
+            tail: Arc::clone(self.tail.budget()),
+            state: self.state_pools(),
+        })
     }
 
     /// Replaces this log with a completely received one from a sibling directory, and renames the old

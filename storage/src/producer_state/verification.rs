@@ -73,6 +73,14 @@ impl Verifications {
         entry.guard
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub(crate) fn contains(&self, id: ProducerId) -> bool {
+        self.entries.contains_key(&id)
+    }
+
     /// Whether a batch may begin a transaction with this guard.
     pub(crate) fn check(
         &self,

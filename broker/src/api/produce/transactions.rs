@@ -134,16 +134,22 @@ fn acquire_guards(
             let batch = transactional_header(records).filter(BatchHeader::has_producer_id);
             let Some(batch) = batch else { continue };
             let now = ctx.now.wall;
-            match partition.maintain(|log, _| log.verify_transaction(&batch, mode, now)) {
+            let begun = partition.maintain(|log, _| {
+                // Once the partition is in the transaction, its marker adds the producer in any case.
+                log.admit_producer(batch.producer_id)
+                    .map_err(|error| Rejection::new(error.code(), error.to_string()))?;
+                Ok(log.verify_transaction(&batch, mode, now))
+            });
+            match begun.unwrap_or_else(|error| Err(Rejection::from(error.code()))) {
                 Ok(guard) => {
                     let guard = guard.unwrap_or(VerificationGuard::NONE);
                     let before = std::mem::replace(origin, AppendOrigin::Transaction(guard));
                     changed |= before != *origin;
                 }
-                Err(error) => {
+                Err(rejection) => {
                     let (target, position) =
                         ((&*wire_topic, entry.as_deref()), (write.index, write.sequence));
-                    *write = PartitionWrite::rejected(ctx, target, position, error.code().into());
+                    *write = PartitionWrite::rejected(ctx, target, position, rejection);
                     changed = true;
                 }
             }

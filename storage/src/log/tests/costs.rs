@@ -45,8 +45,11 @@ fn retention_costs_the_same_for_each_deleted_segment() {
 }
 
 fn first_batch_of(producer: i64) -> LeaderBatch {
-    let builder =
-        BatchBuilder::new(Compression::NONE).producer(ProducerId(producer), ProducerEpoch(0), 0);
+    let builder = BatchBuilder::new(Compression::NONE).with_producer(
+        ProducerId(producer),
+        ProducerEpoch(0),
+        0,
+    );
     leader_batch(build(builder, 1_000, &[b"v"]))
 }
 
