@@ -32,7 +32,7 @@ impl KafkaError for GroupError {
             Self::UnsupportedVersion => ErrorCode::UnsupportedVersion,
             Self::StreamsInvalidTopology => ErrorCode::StreamsInvalidTopology,
             Self::NotCoordinator => ErrorCode::NotCoordinator,
-            Self::CoordinatorNotAvailable => ErrorCode::CoordinatorNotAvailable,
+            Self::CoordinatorNotAvailable | Self::MemoryFull => ErrorCode::CoordinatorNotAvailable,
             Self::CoordinatorLoadInProgress => ErrorCode::CoordinatorLoadInProgress,
             Self::ProducerFenced => ErrorCode::InvalidProducerEpoch,
             Self::CoordinatorFenced => ErrorCode::TransactionCoordinatorFenced,

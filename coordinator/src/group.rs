@@ -46,7 +46,7 @@ pub use consumer::{
 };
 pub use effects::{Action, Effects};
 pub use mirrored::may_copy_offset;
-pub use offsets::CommittedOffset;
+pub use offsets::{CommittedOffset, ConsumedTopic};
 pub use rebalance_counters::RebalanceCounters;
 pub use record::{GroupValue, MemberValue, OffsetValue, RecordError};
 pub use record_key::RecordKey;

@@ -10,6 +10,7 @@ pub mod error_codes;
 pub mod fields;
 pub mod formation;
 pub mod group;
+pub mod heap_size;
 pub mod shard;
 pub mod transaction;
 

@@ -133,6 +133,22 @@ pub enum CoordinatorError {
     CoordinatorFenced,
     #[error("the transaction ended while it was being verified")]
     TransactionEnded,
+    #[error(
+        "the broker's memory for groups and transactions is full: raise ottla.memory.bytes, or \
+         delete unused groups"
+    )]
+    MemoryFull,
+}
+
+/// About how many bytes a request would add to a shard.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum MemoryDemand {
+    /// The request adds nothing, or must not be refused.
+    None,
+    /// For a group that exists.
+    Growth(usize),
+    /// For a new group or transactional id.
+    New(usize),
 }
 
 /// A coordinator's state machine. See the [module](self) for the runtime's guarantees.
@@ -171,6 +187,12 @@ pub trait Shard: Sized + Send + fmt::Debug + 'static {
     /// Replies to all deferred requests, because the leader changed or the log failed and will be replayed.
     /// Only the replies of the result are used.
     fn unload(self) -> Effects<Self::Reply, Self::Action>;
+
+    /// The estimated memory of the state. It is read after every step, so it must not scan.
+    fn memory_bytes(&self) -> usize;
+
+    /// The runtime refuses a request before its step if this memory is not available.
+    fn memory_demand(&self, input: &Self::Input) -> MemoryDemand;
 
     /// Whether the reply could expose state that a newer coordinator has changed, so that the leadership must
     /// be confirmed first.

@@ -56,7 +56,7 @@ impl ApiHandler for ConsumerGroupHeartbeat {
                 error_response(error.code(), Some(message))
             }
             Ok(_) => error_response(ErrorCode::CoordinatorNotAvailable, None),
-            Err(error) => error_response(GroupError::code(&error), None),
+            Err(error) => error_response(GroupError::code(&error), error.detail()),
         })
     }
 }

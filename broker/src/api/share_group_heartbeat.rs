@@ -83,7 +83,7 @@ async fn await_reply(pending: SubmitResult) -> HeartbeatOutcome {
             Err((error.code(), Some(message)))
         }
         Ok(_) => Err((ErrorCode::CoordinatorNotAvailable, None)),
-        Err(error) => Err((error.code(), None)),
+        Err(error) => Err((error.code(), error.detail())),
     }
 }
 

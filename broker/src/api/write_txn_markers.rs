@@ -150,6 +150,7 @@ fn map_group_error(error: CoordinatorError) -> ErrorCode {
         CoordinatorError::NotCoordinator
         | CoordinatorError::NotAvailable
         | CoordinatorError::Loading
+        | CoordinatorError::MemoryFull
         | CoordinatorError::TransactionEnded => ErrorCode::NotLeaderOrFollower,
         CoordinatorError::ProducerFenced => ErrorCode::InvalidProducerEpoch,
         CoordinatorError::CoordinatorFenced => ErrorCode::TransactionCoordinatorFenced,

@@ -44,6 +44,7 @@ use crate::platform::failures::{Task, TaskFailures, TaskReporter};
 use crate::platform::host::Host;
 use crate::platform::live_config::LiveConfig;
 use crate::platform::log_limiter::LogLimiter;
+use crate::platform::memory::Purpose;
 use crate::platform::metrics::Metrics;
 use crate::platform::random::RandomSource;
 use crate::platform::stop::StopSignal;
@@ -156,9 +157,10 @@ impl Layers {
         let BaseLayer { node_id, config, host, clock, stopping, .. } = &base;
         let (topics, others) = (Arc::new(Topics::default()), cluster.as_ref());
         let (broker, id) = (&config.get().broker, replicas.cluster_id());
-        let groups = Arc::new(GroupService::new(config, clock, host, &topics));
-        let transactions = Arc::new(TransactionService::new(broker, clock, host, &topics));
-        let share_state = Arc::new(ShareStateService::new(broker, clock, host, &topics));
+        let pool = replicas.memory().pool(Purpose::Coordinators);
+        let groups = Arc::new(GroupService::new(config, clock, host, &topics, pool));
+        let transactions = Arc::new(TransactionService::new(broker, clock, host, &topics, pool));
+        let share_state = Arc::new(ShareStateService::new(broker, clock, host, &topics, pool));
         let controller = ControllerService::new(*node_id, id, &metadata, others, config, clock);
         let controller = Arc::new(controller);
         let commands =
@@ -175,9 +177,8 @@ impl Layers {
         let bucket = tier.as_ref().map(|tier| tier.bucket.clone());
         let tiered_storage = Arc::new(base.tiered_storage(&topics, tier));
         let remote: Arc<dyn RemoteRecords> = Arc::<TieredStorage>::clone(&tiered_storage);
-        let share_partitions = Arc::new(SharePartitionManager::new(
-            persister, &topics, &leaders, config, clock, remote,
-        ));
+        let shares = SharePartitionManager::new(persister, &topics, &leaders, config, remote, pool);
+        let share_partitions = Arc::new(shares);
         let clients = (&leaders, &commands, &requests);
         let registry = base.registry((&metadata, &topics, &replicas), others, clients, access);
         let mirroring = Mirroring::new(MirroringParts {

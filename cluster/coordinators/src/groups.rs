@@ -19,9 +19,8 @@ use ottla_coordinator::shard::{Producer, ReplyToken};
 use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
 use ottla_platform::live_config::LiveConfig;
-use ottla_protocol::model::{
-    LeaderEpoch, Now, Offset, PartitionId, ProducerId, TopicName, TopicPartition,
-};
+use ottla_platform::memory::Pool;
+use ottla_protocol::model::{LeaderEpoch, Now, PartitionId, ProducerId, TopicName};
 use parking_lot::RwLock;
 
 use super::runtime::{self, CommitTimeout, Runtime, RuntimeParts, VerificationTicket};
@@ -31,14 +30,6 @@ pub use ottla_coordinator::metadata::topic_name::CONSUMER_OFFSETS as OFFSETS_TOP
 
 /// The reply handle that [`GroupService::submit`] returns.
 pub type GroupReplyHandle = runtime::ReplyHandle<Reply>;
-
-/// A group's committed offset, for metrics.
-#[derive(Clone, Debug)]
-pub struct GroupOffset {
-    pub group: TopicName,
-    pub partition: TopicPartition,
-    pub offset: Offset,
-}
 
 /// A committed offset with its full stored value, for backups.
 #[derive(Clone, Debug)]
@@ -63,7 +54,13 @@ pub struct GroupService {
 
 impl GroupService {
     #[must_use]
-    pub fn new(live: &Arc<LiveConfig>, clock: &Clock, host: &Host, topics: &Arc<Topics>) -> Self {
+    pub fn new(
+        live: &Arc<LiveConfig>,
+        clock: &Clock,
+        host: &Host,
+        topics: &Arc<Topics>,
+        memory: &Pool,
+    ) -> Self {
         let config = &live.get().broker;
         let (shard_config, shard_topics) = (Arc::clone(live), Arc::clone(topics));
         let partitions = u32::try_from(config.offsets.topic_partitions).ok();
@@ -85,6 +82,7 @@ impl GroupService {
             action_sink: Arc::new(|issued| match issued.action {}),
             commit_timeout: CommitTimeout::new(Arc::clone(clock), config.offsets.commit_timeout),
             host: host.clone(),
+            memory: memory.clone(),
             topics: Arc::clone(topics),
         });
         Self {
@@ -169,36 +167,7 @@ impl GroupService {
         Ok(self.runtime.submit_to_all(now, |token| self.event(input(token)))?)
     }
 
-    /// Each group that this broker coordinates, with each topic that it subscribes to.
-    #[must_use]
-    pub fn subscriptions(&self) -> Vec<(Arc<str>, Arc<str>)> {
-        let by_shard = self.runtime.inspect(|shard| {
-            shard
-                .subscriptions()
-                .map(|(group, topic)| (group.into(), topic.into()))
-                .collect::<Vec<_>>()
-        });
-        by_shard.into_iter().flatten().collect()
-    }
-
-    /// Every committed offset of the groups that this broker coordinates.
-    #[must_use]
-    pub fn committed_offsets(&self) -> Vec<GroupOffset> {
-        let offsets = self.runtime.inspect(|shard| {
-            let committed = shard.committed();
-            let offset = committed.map(|(group, topic, partition, committed)| GroupOffset {
-                group: group.into(),
-                partition: TopicPartition::new(topic, partition),
-                offset: Offset(committed.value.offset),
-            });
-            offset.collect::<Vec<_>>()
-        });
-        offsets.into_iter().flatten().collect()
-    }
-}
-
-impl GroupService {
-    /// Like [`Self::committed_offsets`], with each offset's full stored value, by shard and leader epoch.
+    /// Every committed offset with its full stored value, by shard and leader epoch.
     #[must_use]
     pub fn stored_offsets(&self) -> Vec<(i32, LeaderEpoch, Vec<StoredGroupOffset>)> {
         self.runtime.inspect_all(|shard| {

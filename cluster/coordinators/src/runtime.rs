@@ -19,6 +19,7 @@ mod counts;
 mod driver;
 mod fencing;
 mod load;
+mod memory;
 mod reply_handle;
 mod timers;
 mod verifications;
@@ -35,6 +36,7 @@ use ottla_coordinator::shard::{
 };
 use ottla_platform::failures::{RoundFailures, Subject};
 use ottla_platform::host::Host;
+use ottla_platform::memory::Pool;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::{LeaderEpoch, Now, ProducerId};
 use ottla_replication::lock::Mutex;
@@ -44,6 +46,7 @@ use tokio::sync::watch;
 pub(crate) use actions::{ActionSink, ShardAction};
 pub use counts::ShardCounts;
 use driver::{Driver, DriverContext};
+use memory::CoordinatorMemory;
 pub(crate) use reply_handle::CommitTimeout;
 pub use reply_handle::ReplyHandle;
 use timers::Deadlines;
@@ -61,6 +64,7 @@ pub(crate) struct RuntimeParts<S: Shard> {
     pub(crate) commit_timeout: CommitTimeout,
     pub(crate) host: Host,
     pub(crate) topics: Arc<Topics>,
+    pub(crate) memory: Pool,
 }
 
 /// All shards of one kind on this broker.
@@ -68,6 +72,7 @@ pub struct Runtime<S: Shard> {
     parts: RuntimeParts<S>,
     slots: Mutex<BTreeMap<i32, Slot<S>>>,
     deadlines: Arc<Deadlines>,
+    memory: Arc<CoordinatorMemory>,
     closed: AtomicBool,
     /// Load count and durations. The other counts are computed on demand.
     loads: Mutex<ShardCounts>,
@@ -123,6 +128,7 @@ impl<S: Shard> Runtime<S> {
     #[must_use]
     pub(crate) fn new(parts: RuntimeParts<S>) -> Arc<Self> {
         Arc::new(Self {
+            memory: CoordinatorMemory::new(parts.topic, parts.memory.clone()),
             parts,
             slots: Mutex::default(),
             deadlines: Arc::default(),
@@ -540,6 +546,7 @@ impl<S: Shard> Runtime<S> {
                     index,
                     partition: Arc::clone(partition),
                     epoch,
+                    memory: Arc::clone(&self.memory),
                     deadlines: Arc::clone(&self.deadlines),
                     commit_timeout: self.parts.commit_timeout.clone(),
                     metrics: self

@@ -26,6 +26,7 @@ use ottla_broker_metadata::topics::Topics;
 use ottla_platform::clock::Clock;
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::log_limiter::LogLimiter;
+use ottla_platform::memory::Pool;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::messages::ShareDeliveryStats;
@@ -60,6 +61,7 @@ pub struct SharePartitionManager {
     clock: Clock,
     remote: Arc<dyn RemoteRecords>,
     cache: SharePartitionCache,
+    memory: Pool,
     /// The time of the next check for expired locks.
     next_expiry: Mutex<Option<MonoTime>>,
     earlier: Notify,
@@ -97,19 +99,20 @@ impl SharePartitionManager {
         topics: &Arc<Topics>,
         leaders: &Arc<Leaders>,
         config: &Arc<LiveConfig>,
-        clock: &Clock,
         remote: Arc<dyn RemoteRecords>,
+        memory: &Pool,
     ) -> Self {
         let sessions_max = config.get().broker.shares.sessions_max as usize;
         Self {
+            clock: Arc::clone(&persister.clock),
             persister: Arc::new(persister),
             sessions: ShareSessions::new(sessions_max),
             topics: Arc::clone(topics),
             leaders: Arc::clone(leaders),
             config: Arc::clone(config),
-            clock: Arc::clone(clock),
             remote,
             cache: SharePartitionCache::default(),
+            memory: memory.clone(),
             next_expiry: Mutex::default(),
             earlier: Notify::new(),
             fetch_errors: LogLimiter::default(),
@@ -201,7 +204,7 @@ impl SharePartitionManager {
             // meanwhile.
             records.mark_start_dirty();
         }
-        let handle = ShareHandle::new(key, partition, (epoch, state_epoch), records);
+        let handle = ShareHandle::new(key, partition, (epoch, state_epoch), records, &self.memory);
         self.persist(&handle);
         // Records that an earlier leader began to archive may not have dead letters yet.
         self.write_dead_letters(&handle);

@@ -16,6 +16,7 @@ use ottla_coordinator::shard::{CoordinatorError, ReplyToken};
 use ottla_platform::clock::Clock;
 use ottla_platform::failures::{Subject, TaskReporter};
 use ottla_platform::host::Host;
+use ottla_platform::memory::Pool;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::{Now, Offset};
 use ottla_replication::partition::Partition;
@@ -43,7 +44,13 @@ pub struct ShareStateService {
 
 impl ShareStateService {
     #[must_use]
-    pub fn new(config: &BrokerConfig, clock: &Clock, host: &Host, topics: &Arc<Topics>) -> Self {
+    pub fn new(
+        config: &BrokerConfig,
+        clock: &Clock,
+        host: &Host,
+        topics: &Arc<Topics>,
+        memory: &Pool,
+    ) -> Self {
         let config = &config.shares.coordinator;
         let partitions = u32::try_from(config.topic_partitions).ok();
         let updates_max = config.updates_per_snapshot;
@@ -54,6 +61,7 @@ impl ShareStateService {
             action_sink: Arc::new(|issued| match issued.action {}),
             commit_timeout: CommitTimeout::new(Arc::clone(clock), config.write_timeout),
             host: host.clone(),
+            memory: memory.clone(),
             topics: Arc::clone(topics),
         });
         let (topics, clock) = (Arc::clone(topics), Arc::clone(clock));

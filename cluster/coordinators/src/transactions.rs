@@ -23,6 +23,7 @@ use ottla_coordinator::transaction::{
 };
 use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
+use ottla_platform::memory::Pool;
 use ottla_protocol::model::Now;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -58,7 +59,13 @@ impl fmt::Debug for TransactionService {
 
 impl TransactionService {
     #[must_use]
-    pub fn new(config: &BrokerConfig, clock: &Clock, host: &Host, topics: &Arc<Topics>) -> Self {
+    pub fn new(
+        config: &BrokerConfig,
+        clock: &Clock,
+        host: &Host,
+        topics: &Arc<Topics>,
+        memory: &Pool,
+    ) -> Self {
         let partitions = u32::try_from(config.transactions.topic_partitions).ok();
         let settings = Arc::new(Mutex::new(settings(config)));
         let shard_settings = Arc::clone(&settings);
@@ -73,6 +80,7 @@ impl TransactionService {
             }),
             commit_timeout: CommitTimeout::new(Arc::clone(clock), COMMIT_TIMEOUT),
             host: host.clone(),
+            memory: memory.clone(),
             topics: Arc::clone(topics),
         });
         Self {

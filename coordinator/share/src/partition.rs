@@ -196,6 +196,12 @@ pub struct RecordCounts {
 }
 
 impl SharePartition {
+    /// The estimated memory of the in-flight ranges.
+    #[must_use]
+    pub fn heap_bytes(&self) -> usize {
+        self.states.heap_bytes() + self.changed.heap_bytes()
+    }
+
     /// Restores the persisted state. `start` is the first offset that may not be done.
     #[must_use]
     pub fn new(start: i64, stored: &[StateBatch]) -> Self {

@@ -86,6 +86,12 @@ impl<T: Clone + PartialEq> RangeMap<T> {
     }
 
     #[must_use]
+    pub fn heap_bytes(&self) -> usize {
+        // A tree that was emptied keeps its root.
+        ottla_coordinator::heap_size::tree_bytes::<i64, (i64, T)>(self.len().max(1))
+    }
+
+    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.by_first.is_empty()
     }

@@ -13,7 +13,10 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use ottla_coordinator::shard::{Effects, ReplayRecord, ReplyToken, Shard, TransactionMarker};
+use ottla_coordinator::heap_size::{HeapSize as _, Sizes, slot_bytes};
+use ottla_coordinator::shard::{
+    Effects, MemoryDemand, ReplayRecord, ReplyToken, Shard, TransactionMarker,
+};
 use ottla_protocol::model::{MonoTime, Now, Timestamp, Uuid, kafka_uuid_text};
 use thiserror::Error;
 
@@ -175,6 +178,7 @@ pub enum StateError {
 #[derive(Clone, Debug)]
 pub struct StateShard {
     partitions: BTreeMap<SharePartitionKey, Entry>,
+    sizes: Sizes<SharePartitionKey>,
     /// The number of updates after which a snapshot is written.
     updates_max: u32,
 }
@@ -192,7 +196,7 @@ impl StateShard {
     /// `updates_max` is `share.coordinator.snapshot.update.records.per.snapshot`.
     #[must_use]
     pub const fn new(updates_max: u32) -> Self {
-        Self { partitions: BTreeMap::new(), updates_max }
+        Self { partitions: BTreeMap::new(), sizes: Sizes::EMPTY, updates_max }
     }
 
     /// How many share partitions there are.
@@ -223,6 +227,7 @@ impl StateShard {
             }
             Input::Delete { token, key } => {
                 if self.partitions.remove(&key).is_some() {
+                    self.sizes.set(&key, None);
                     effects.records.push(StateRecord::tombstone(&key));
                 }
                 (token, Ok(None))
@@ -231,6 +236,7 @@ impl StateShard {
                 let deleted = self.partitions.keys().filter(|key| key.topic == topic);
                 for key in deleted.cloned().collect::<Vec<_>>() {
                     self.partitions.remove(&key);
+                    self.sizes.set(&key, None);
                     effects.records.push(StateRecord::tombstone(&key));
                 }
                 return;
@@ -278,6 +284,7 @@ impl StateShard {
             batches: RangeMap::default(),
         };
         effects.records.push(StateRecord::snapshot(&key, &state));
+        self.sizes.set(&key, Some(entry_bytes(&key, &state.batches)));
         self.partitions.insert(key, Entry { state: state.clone(), updates: 0, round: 0 });
         Ok(Some(state))
     }
@@ -328,6 +335,7 @@ impl StateShard {
         }
         entry.state.merge(&write);
         entry.state.written = now.wall;
+        self.sizes.set(key, Some(entry_bytes(key, &entry.state.batches)));
         if entry.updates >= self.updates_max {
             entry.begin_snapshot(now);
             effects.records.push(StateRecord::snapshot(key, &entry.state));
@@ -382,6 +390,10 @@ impl Entry {
     }
 }
 
+fn entry_bytes(key: &SharePartitionKey, batches: &RangeMap<(i8, i16)>) -> usize {
+    slot_bytes::<SharePartitionKey, Entry>() + key.group.heap_bytes() + batches.heap_bytes()
+}
+
 type StateEffects = Effects<Reply, Infallible>;
 
 impl Shard for StateShard {
@@ -398,6 +410,9 @@ impl Shard for StateShard {
     fn replay_marker(&mut self, _marker: TransactionMarker) {}
 
     fn finish_load(&mut self, _now: Now) -> StateEffects {
+        for (key, entry) in &self.partitions {
+            self.sizes.set(key, Some(entry_bytes(key, &entry.state.batches)));
+        }
         Effects::default()
     }
 
@@ -417,6 +432,20 @@ impl Shard for StateShard {
 
     fn unload(self) -> StateEffects {
         Effects::default()
+    }
+
+    fn memory_bytes(&self) -> usize {
+        self.sizes.total()
+    }
+
+    /// The group's own coordinator has admitted the group. Acknowledgements are never refused.
+    fn memory_demand(&self, input: &Input) -> MemoryDemand {
+        match input {
+            Input::Initialize { key, .. } if !self.partitions.contains_key(key) => {
+                MemoryDemand::Growth(entry_bytes(key, &RangeMap::default()))
+            }
+            _ => MemoryDemand::None,
+        }
     }
 
     // A leader that started from stale state would redeliver records that are done.

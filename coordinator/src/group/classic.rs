@@ -27,6 +27,7 @@ use super::reply::GroupError;
 use super::request::Protocol;
 use super::settings::GroupSettings;
 use super::timers::Timers;
+use crate::heap_size::heap_size;
 use crate::metadata::MetadataImage;
 use crate::shard::ReplyToken;
 use crate::shard::java_hash;
@@ -75,6 +76,9 @@ pub(crate) struct Member {
     pub(crate) is_new: bool,
 }
 
+heap_size!(Member: id, instance_id, client_id, client_host, protocols, assignment;
+    rebalance_timeout_ms, session_timeout_ms, awaiting_join, awaiting_sync, is_new);
+
 impl Member {
     pub(crate) fn metadata(&self, protocol: &str) -> Option<&Bytes> {
         self.protocols.iter().find(|p| *p.name == *protocol).map(|p| &p.metadata)
@@ -120,6 +124,10 @@ pub(crate) struct ClassicGroup {
     pub(crate) subscribed: Option<BTreeSet<Arc<str>>>,
     pub(crate) new_member_added: bool,
 }
+
+heap_size!(ClassicGroup: id, protocol_type, protocol_name, leader, members, static_members,
+    pending_join, pending_sync, supporters, subscribed; state, join_phase, state_since, generation,
+    awaiting_join, new_member_added);
 
 impl ClassicGroup {
     pub(crate) fn new(id: Arc<str>, state_since: Option<Timestamp>) -> Self {

@@ -50,6 +50,7 @@ use subscriptions::Subscriptions;
 
 use super::classic::StepContext;
 use super::events;
+use crate::heap_size::heap_size;
 use crate::metadata::TopicsVersion;
 
 /// The epoch before any member has subscribed. The first subscription bumps it to 2.
@@ -79,6 +80,9 @@ pub(crate) struct ConsumerGroup {
     /// The time of the last epoch bump, if there was one since the group was loaded.
     changed_at: Option<MonoTime>,
 }
+
+heap_size!(ConsumerGroup: id, targets, members, static_members, subscriptions, regexes, owners,
+    acknowledged, regex_scans; epoch, metadata_hash, target, topics_seen, changed_at);
 
 impl ConsumerGroup {
     pub(crate) fn new(id: Arc<str>) -> Self {

@@ -66,6 +66,17 @@ pub enum GroupError {
     CoordinatorFenced,
     #[error("the group's record exceeds max.message.bytes of __consumer_offsets")]
     RecordTooLarge,
+    /// `COORDINATOR_NOT_AVAILABLE`, which clients retry.
+    #[error("{}", CoordinatorError::MemoryFull)]
+    MemoryFull,
+}
+
+impl GroupError {
+    /// The message for a response, where the code's usual one would hide the cause.
+    #[must_use]
+    pub fn detail(self) -> Option<String> {
+        (self == Self::MemoryFull).then(|| self.to_string())
+    }
 }
 
 impl From<CoordinatorError> for GroupError {
@@ -78,6 +89,7 @@ impl From<CoordinatorError> for GroupError {
                 Self::CoordinatorLoadInProgress
             }
             CoordinatorError::RecordTooLarge => Self::RecordTooLarge,
+            CoordinatorError::MemoryFull => Self::MemoryFull,
             CoordinatorError::ProducerFenced => Self::ProducerFenced,
             CoordinatorError::CoordinatorFenced => Self::CoordinatorFenced,
         }

@@ -27,6 +27,14 @@ macro_rules! as_variant {
             self.members.len()
         }
 
+        fn memory_bytes(&self) -> usize {
+            crate::heap_size::HeapSize::heap_bytes(self)
+        }
+
+        fn member_bytes(&self, id: &str) -> Option<usize> {
+            self.members.get(id).map(crate::heap_size::HeapSize::heap_bytes)
+        }
+
         fn listed(&self) -> ListedGroup {
             Self::listed(self)
         }
@@ -78,8 +86,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
+use std::time::Duration;
 
-use ottla_protocol::model::Timestamp;
+use ottla_protocol::model::{MonoTime, Timestamp};
 
 use super::classic::{ClassicGroup, StepContext};
 use super::consumer::ConsumerGroup;
@@ -89,6 +98,7 @@ use super::request::{FetchOffsetsRequest, OffsetCommitRequest};
 use super::share::ShareGroup;
 use super::streams::StreamsGroup;
 use super::timers::Timers;
+use crate::heap_size::{ALLOCATION, slot_bytes};
 use crate::metadata::MetadataImage;
 
 #[derive(Clone, Debug)]
@@ -148,6 +158,12 @@ pub(crate) trait GroupKind: fmt::Debug + 'static {
         Self: Sized;
 
     fn member_count(&self) -> usize;
+
+    /// The group's heap memory. This visits every member.
+    fn memory_bytes(&self) -> usize;
+
+    /// One member's heap memory, if it is in the group.
+    fn member_bytes(&self, id: &str) -> Option<usize>;
 
     fn listed(&self) -> ListedGroup;
 
@@ -219,13 +235,65 @@ impl Subscribed<'_> {
     }
 }
 
-/// The groups by their ids.
+/// A larger group is measured once per interval, or each heartbeat would visit all its members.
+const LARGE_GROUP_BYTES: usize = 32 << 10;
+const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Debug)]
+struct Entry {
+    id: Arc<str>,
+    group: Group,
+    /// The last measurement, and the growth that was expected since.
+    bytes: usize,
+}
+
+/// The groups by their ids, and their memory.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Groups {
-    by_id: BTreeMap<Arc<str>, Group>,
+    by_id: BTreeMap<Arc<str>, Box<Entry>>,
+    /// The sum over all entries.
+    bytes: usize,
+    /// The groups that were borrowed mutably since the last [`Self::measure`].
+    changed: BTreeSet<Arc<str>>,
+    /// The large groups that wait for `next_measurement`.
+    deferred: BTreeSet<Arc<str>>,
+    next_measurement: MonoTime,
 }
 
 impl Groups {
+    pub(crate) const fn memory_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Counts `bytes` for a group until it is measured again.
+    pub(crate) fn expect_growth(&mut self, id: &Arc<str>, bytes: usize) {
+        if let Some(entry) = self.by_id.get_mut(id) {
+            entry.bytes += bytes;
+            self.bytes += bytes;
+            self.changed.insert(Arc::clone(id));
+        }
+    }
+
+    /// Measures the changed groups. A deferred one has members, whose heartbeats or timers call this again.
+    pub(crate) fn measure(&mut self, now: MonoTime) {
+        let is_due = now >= self.next_measurement;
+        if is_due {
+            self.next_measurement = now.plus(MEASURE_INTERVAL);
+            self.changed.append(&mut self.deferred);
+        }
+        while let Some(id) = self.changed.pop_first() {
+            let Some(entry) = self.by_id.get_mut(&id) else { continue };
+            if !is_due && entry.bytes > LARGE_GROUP_BYTES && entry.group.member_count() > 0 {
+                self.deferred.insert(id);
+                continue;
+            }
+            let fixed = slot_bytes::<Arc<str>, Box<Entry>>() + size_of::<Entry>() + ALLOCATION;
+            self.bytes -= entry.bytes;
+            entry.bytes = fixed + entry.group.memory_bytes();
+            self.bytes += entry.bytes;
+        }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }
@@ -240,11 +308,13 @@ impl Groups {
     }
 
     pub(crate) fn any(&self, id: &str) -> Option<&Group> {
-        self.by_id.get(id)
+        self.by_id.get(id).map(|entry| &entry.group)
     }
 
     pub(crate) fn any_mut(&mut self, id: &str) -> Option<&mut Group> {
-        self.by_id.get_mut(id)
+        let entry = self.by_id.get_mut(id)?;
+        self.changed.insert(Arc::clone(&entry.id));
+        Some(&mut entry.group)
     }
 
     /// The group, if it is of this kind.
@@ -258,11 +328,15 @@ impl Groups {
 
     /// Inserts a group, replacing any group with the same id.
     pub(crate) fn insert(&mut self, id: &Arc<str>, group: impl GroupKind) {
-        self.by_id.insert(Arc::clone(id), group.into_group());
+        self.remove(id);
+        let entry = Entry { id: Arc::clone(id), group: group.into_group(), bytes: 0 };
+        self.by_id.insert(Arc::clone(id), Box::new(entry));
+        self.changed.insert(Arc::clone(id));
     }
 
     pub(crate) fn remove(&mut self, id: &str) {
-        self.by_id.remove(id);
+        self.bytes -= self.by_id.remove(id).map_or(0, |entry| entry.bytes);
+        self.changed.remove(id);
     }
 
     /// Removes the group only if it is of this type: one type's tombstone must not delete a group of another.
@@ -273,14 +347,15 @@ impl Groups {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Group)> {
-        self.by_id.iter()
+        self.by_id.iter().map(|(id, entry)| (id, &entry.group))
     }
 
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (&Arc<str>, &mut Group)> {
-        self.by_id.iter_mut()
+        self.changed.extend(self.by_id.keys().cloned());
+        self.by_id.iter_mut().map(|(id, entry)| (id, &mut entry.group))
     }
 
     pub(crate) fn of_kind<G: GroupKind>(&self) -> impl Iterator<Item = &G> {
-        self.by_id.values().filter_map(G::downcast)
+        self.by_id.values().filter_map(|entry| G::downcast(&entry.group))
     }
 }

@@ -15,6 +15,7 @@ use super::request::{
     CommitPartition, CommitTopic, DeleteTopic, DeletedTopic, FetchOffsetsRequest, MissingGroup,
     OffsetCommitRequest, Stability,
 };
+use crate::heap_size::{ALLOCATION, slot_bytes, tree_bytes};
 use crate::shard::ShardRecord;
 
 /// An offset that a group has committed.
@@ -25,7 +26,17 @@ pub struct CommittedOffset {
     pub(crate) sequence: u64,
 }
 
-type ByPartition = BTreeMap<i32, CommittedOffset>;
+/// A compact copy of a group's offsets in a topic that it has committed to or subscribes to.
+#[derive(Debug)]
+pub struct ConsumedTopic {
+    pub group: Arc<str>,
+    pub topic: Arc<str>,
+    /// Partition and offset, by partition.
+    pub offsets: Box<[(i32, i64)]>,
+}
+
+/// Boxed, because a tree allocates room for eleven entries at a time.
+type ByPartition = BTreeMap<i32, Box<CommittedOffset>>;
 type ByTopic = BTreeMap<Arc<str>, ByPartition>;
 type ByGroup = BTreeMap<Arc<str>, ByTopic>;
 
@@ -35,9 +46,40 @@ pub(crate) struct Offsets {
     /// Offsets that take effect when their transaction commits.
     pending: BTreeMap<ProducerId, ByGroup>,
     next_sequence: u64,
+    /// The memory of both tables.
+    bytes: usize,
 }
 
 impl Offsets {
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.bytes + self.pending.len() * tree_bytes::<Arc<str>, ByTopic>(1)
+    }
+
+    /// Whether the running count of bytes matches the tables.
+    pub(crate) fn is_counted(&self) -> bool {
+        self.bytes == self.pending.values().chain([&self.committed]).map(table_bytes).sum::<usize>()
+    }
+
+    /// The bytes that the request would add to the committed offsets.
+    pub(crate) fn growth(&self, request: &OffsetCommitRequest, metadata_max: usize) -> usize {
+        let (topics, mut bytes) = (self.for_group(&request.group_id), 0);
+        for topic in &request.topics {
+            let known = topics.and_then(|topics| topics.get(&topic.topic));
+            if known.is_none() && !topic.partitions.is_empty() {
+                bytes += topic_bytes(&topic.topic);
+            }
+            for entry in &topic.partitions {
+                let metadata = entry.metadata.as_deref().unwrap_or_default();
+                if !exceeds(metadata, metadata_max) {
+                    let before = known.and_then(|known| known.get(&entry.partition));
+                    bytes +=
+                        offset_bytes(metadata).saturating_sub(before.map_or(0, |old| old.bytes()));
+                }
+            }
+        }
+        bytes
+    }
+
     pub(crate) fn for_group(&self, group: &str) -> Option<&ByTopic> {
         self.committed.get(group)
     }
@@ -54,7 +96,7 @@ impl Offsets {
         value: OffsetValue,
     ) {
         let offset = self.with_next_sequence(value);
-        put_into(&mut self.committed, group, topic, index, offset);
+        put_into((&mut self.committed, &mut self.bytes), group, topic, index, offset);
     }
 
     pub(crate) fn put_pending(
@@ -65,28 +107,34 @@ impl Offsets {
     ) {
         let offset = self.with_next_sequence(value);
         let by_group = self.pending.entry(producer).or_default();
-        put_into(by_group, group, topic, partition, offset);
+        put_into((by_group, &mut self.bytes), group, topic, partition, offset);
     }
 
     /// Applies a tombstone, which also removes pending offsets.
     pub(crate) fn remove(&mut self, group: &str, topic: &str, partition: i32) {
-        remove_from(&mut self.committed, group, topic, partition);
+        self.bytes -= remove_from(&mut self.committed, group, topic, partition);
         for by_group in self.pending.values_mut() {
-            remove_from(by_group, group, topic, partition);
+            self.bytes -= remove_from(by_group, group, topic, partition);
         }
         self.pending.retain(|_, by_group| !by_group.is_empty());
     }
 
     /// Applies a committed transaction's offsets, except where a newer offset is committed.
     pub(crate) fn commit_transaction(&mut self, producer: ProducerId) {
-        for (group, topics) in self.pending.remove(&producer).unwrap_or_default() {
+        for (group, topics) in self.take_pending(producer) {
             for (topic, partitions) in topics {
                 for (partition, offset) in partitions {
                     let newer = self
                         .get(&group, &topic, partition)
                         .is_some_and(|existing| existing.sequence > offset.sequence);
                     if !newer {
-                        put_into(&mut self.committed, &group, &topic, partition, offset);
+                        put_into(
+                            (&mut self.committed, &mut self.bytes),
+                            &group,
+                            &topic,
+                            partition,
+                            *offset,
+                        );
                     }
                 }
             }
@@ -94,7 +142,13 @@ impl Offsets {
     }
 
     pub(crate) fn abort_transaction(&mut self, producer: ProducerId) {
-        self.pending.remove(&producer);
+        self.take_pending(producer);
+    }
+
+    fn take_pending(&mut self, producer: ProducerId) -> ByGroup {
+        let pending = self.pending.remove(&producer).unwrap_or_default();
+        self.bytes -= table_bytes(&pending);
+        pending
     }
 
     pub(crate) fn has_pending(&self, group: &str, topic: &str, partition: i32) -> bool {
@@ -109,7 +163,7 @@ impl Offsets {
     }
 
     pub(crate) fn get(&self, group: &str, topic: &str, index: i32) -> Option<&CommittedOffset> {
-        self.committed.get(group)?.get(topic)?.get(&index)
+        self.committed.get(group)?.get(topic)?.get(&index).map(Box::as_ref)
     }
 
     /// Every partition of a group with an offset, committed or pending, once.
@@ -286,7 +340,11 @@ impl Offsets {
         }
     }
 
-    fn with_next_sequence(&mut self, value: OffsetValue) -> CommittedOffset {
+    fn with_next_sequence(&mut self, mut value: OffsetValue) -> CommittedOffset {
+        if value.metadata.is_empty() {
+            // Unlike other empty strings, this one has no allocation.
+            value.metadata = Arc::default();
+        }
         self.next_sequence += 1;
         CommittedOffset { value, sequence: self.next_sequence }
     }
@@ -383,34 +441,74 @@ fn no_offset(partition: i32, error: Option<GroupError>) -> FetchedOffset {
     FetchedOffset { partition, offset: -1, leader_epoch: -1, metadata: "".into(), error }
 }
 
+impl CommittedOffset {
+    fn bytes(&self) -> usize {
+        offset_bytes(&self.value.metadata)
+    }
+}
+
+fn string_bytes(text: &str) -> usize {
+    if text.is_empty() { 0 } else { text.len().next_multiple_of(ALLOCATION) + 2 * ALLOCATION }
+}
+
+fn offset_bytes(metadata: &str) -> usize {
+    slot_bytes::<i32, usize>() + size_of::<CommittedOffset>() + ALLOCATION + string_bytes(metadata)
+}
+
+fn topic_bytes(name: &str) -> usize {
+    slot_bytes::<Arc<str>, ByPartition>() + string_bytes(name) + tree_bytes::<i32, usize>(1)
+}
+
+fn group_bytes(id: &str) -> usize {
+    slot_bytes::<Arc<str>, ByTopic>() + string_bytes(id) + tree_bytes::<Arc<str>, ByPartition>(1)
+}
+
+fn table_bytes(table: &ByGroup) -> usize {
+    let topics = table.values().flatten().map(|(name, partitions)| {
+        topic_bytes(name) + partitions.values().map(|offset| offset.bytes()).sum::<usize>()
+    });
+    topics.chain(table.keys().map(|id| group_bytes(id))).sum()
+}
+
 fn put_into(
-    by_group: &mut ByGroup,
+    (by_group, bytes): (&mut ByGroup, &mut usize),
     group: &Arc<str>,
     topic: &Arc<str>,
     partition: i32,
     offset: CommittedOffset,
 ) {
+    *bytes += offset.bytes();
     // Looks up before it inserts: nearly every commit is for a partition that is known.
-    let known = by_group.get_mut(group).and_then(|topics| topics.get_mut(topic));
-    match known {
-        Some(partitions) => {
-            partitions.insert(partition, offset);
-        }
-        None => {
-            let topics = by_group.entry(Arc::clone(group)).or_default();
-            topics.entry(Arc::clone(topic)).or_default().insert(partition, offset);
-        }
+    let known =
+        by_group.get_mut(group).and_then(|topics| topics.get_mut(topic)?.get_mut(&partition));
+    if let Some(known) = known {
+        *bytes -= known.bytes();
+        **known = offset;
+        return;
     }
+    let topics = by_group.entry(Arc::clone(group)).or_default();
+    if topics.is_empty() {
+        *bytes += group_bytes(group);
+    }
+    let partitions = topics.entry(Arc::clone(topic)).or_default();
+    if partitions.is_empty() {
+        *bytes += topic_bytes(topic);
+    }
+    partitions.insert(partition, Box::new(offset));
 }
 
-fn remove_from(by_group: &mut ByGroup, group: &str, topic: &str, partition: i32) {
-    let Some(topics) = by_group.get_mut(group) else { return };
-    let Some(partitions) = topics.get_mut(topic) else { return };
-    partitions.remove(&partition);
+/// Returns the bytes that are freed.
+fn remove_from(by_group: &mut ByGroup, group: &str, topic: &str, partition: i32) -> usize {
+    let Some(topics) = by_group.get_mut(group) else { return 0 };
+    let Some(partitions) = topics.get_mut(topic) else { return 0 };
+    let mut freed = partitions.remove(&partition).map_or(0, |offset| offset.bytes());
     if partitions.is_empty() {
         topics.remove(topic);
+        freed += topic_bytes(topic);
     }
     if topics.is_empty() {
         by_group.remove(group);
+        freed += group_bytes(group);
     }
+    freed
 }

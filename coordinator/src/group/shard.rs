@@ -17,7 +17,7 @@ use super::events;
 use super::expiry::{GroupRetention, expire_offsets};
 use super::kind::{Group, GroupKind, Groups, Subscribed};
 use super::mirrored::{self, LastCopies};
-use super::offsets::{CommittedOffset, Offsets};
+use super::offsets::{CommittedOffset, ConsumedTopic, Offsets};
 use super::oversized::OversizedGroups;
 use super::queries::describe_missing;
 use super::rebalance_counters::RebalanceCounters;
@@ -36,7 +36,7 @@ use super::streams::{StreamsChange, StreamsGroup, StreamsGroupState};
 use super::timers::{TimerKey, TimerKind, Timers};
 use crate::metadata::MetadataImage;
 use crate::shard::{
-    Producer, ReplayRecord, ReplyToken, Shard, TransactionMarker, TransactionResult,
+    MemoryDemand, Producer, ReplayRecord, ReplyToken, Shard, TransactionMarker, TransactionResult,
 };
 
 /// The groups of one partition. See [`crate::shard`] for the runtime's guarantees.
@@ -122,6 +122,7 @@ impl Shard for GroupShard {
             oversized,
         };
         groups.iter_mut().for_each(|(_, group)| group.resume(&mut ctx));
+        groups.measure(now.mono);
         effects
     }
 
@@ -207,13 +208,23 @@ impl Shard for GroupShard {
             }
             Input::TopicsDeleted(topics) => self.on_topics_deleted(now, &topics, &mut effects),
         }
+        self.groups.measure(now.mono);
         effects
     }
 
     fn tick(&mut self, now: Now) -> Effects {
         let mut effects = Effects::default();
         self.fire_timers(now, &mut effects);
+        self.groups.measure(now.mono);
         effects
+    }
+
+    fn memory_bytes(&self) -> usize {
+        self.groups.memory_bytes() + self.offsets.memory_bytes() + self.timers.memory_bytes()
+    }
+
+    fn memory_demand(&self, event: &Event) -> MemoryDemand {
+        self.demand_of(&event.input)
     }
 
     // Stale offsets would make a consumer reprocess records.
@@ -250,11 +261,14 @@ impl GroupShard {
         Self { image, ..self }
     }
 
-    /// Keeps the event's image and settings, which later timers use too.
+    /// Keeps the event's image and settings, which later timers use too, and counts a member's growth.
     fn unpack(&mut self, Event { image, settings, input }: Event) -> Input {
         self.image = image;
         if let Some(settings) = settings {
             self.settings.update(settings);
+        }
+        if let Some((id, bytes)) = self.member_growth(&input) {
+            self.groups.expect_growth(id, bytes);
         }
         input
     }
@@ -302,27 +316,37 @@ impl GroupShard {
         self.groups.iter().map(|(id, group)| (&**id, group.member_count()))
     }
 
-    /// Every committed offset, for metrics.
+    /// Every committed offset.
     pub fn committed(&self) -> impl Iterator<Item = (&str, &str, i32, &CommittedOffset)> {
         self.offsets.groups().flat_map(|(group, topics)| {
             topics.iter().flat_map(move |(topic, partitions)| {
                 partitions
                     .iter()
-                    .map(move |(partition, offset)| (&**group, &**topic, *partition, offset))
+                    .map(move |(partition, offset)| (&**group, &**topic, *partition, &**offset))
             })
         })
     }
 
-    /// Each group with each topic that its members subscribe to. Share groups commit no offsets, and are
-    /// omitted.
-    pub fn subscriptions(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.groups.iter().flat_map(|(id, group)| {
-            let topics = match group.subscribed() {
-                Subscribed::Topics(topics) if group.member_count() > 0 => Some(topics),
-                _ => None,
+    /// Each group's topics, for metrics. Share groups commit no offsets, and are omitted.
+    #[must_use]
+    pub fn consumed_topics(&self) -> Vec<ConsumedTopic> {
+        let mut all = Vec::new();
+        for (id, group) in self.groups.iter() {
+            let mut add =
+                |topic, offsets| all.push(ConsumedTopic { group: Arc::clone(id), topic, offsets });
+            let mut subscribed = match group.subscribed() {
+                Subscribed::Topics(topics) if group.member_count() > 0 => topics,
+                _ => std::collections::BTreeSet::new(),
             };
-            topics.into_iter().flatten().map(move |topic| (&**id, topic))
-        })
+            for (topic, partitions) in self.offsets.for_group(id).into_iter().flatten() {
+                subscribed.remove(&**topic);
+                let offsets = partitions.iter().map(|(index, one)| (*index, one.value.offset));
+                add(Arc::clone(topic), offsets.collect());
+            }
+            subscribed.into_iter().for_each(|topic| add(topic.into(), Box::default()));
+        }
+        all.shrink_to_fit();
+        all
     }
 
     /// Checks the invariants. Scans all state, so use it only in tests and debug builds.
@@ -332,6 +356,9 @@ impl GroupShard {
     pub fn validate(&self) -> Result<(), String> {
         for (_, group) in self.groups.iter() {
             group.validate(&self.timers)?;
+        }
+        if !self.offsets.is_counted() {
+            return Err("the memory of the offsets is miscounted".to_owned());
         }
         match self.offsets.groups().find(|(id, _)| !self.groups.contains(id)) {
             Some((id, _)) => Err(format!("offsets of group {id}, which does not exist")),
@@ -670,6 +697,7 @@ impl GroupShard {
 }
 
 mod consumers;
+mod demand;
 mod shares;
 mod streams;
 #[cfg(test)]

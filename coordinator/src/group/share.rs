@@ -31,6 +31,7 @@ use super::classic::StepContext;
 use super::consumer::{Partitions, TargetEpoch, TopicIdPartition};
 use super::events;
 use super::timers::TimerKind;
+use crate::heap_size::heap_size;
 
 const FIRST_EPOCH: i32 = 1;
 
@@ -39,6 +40,8 @@ pub(crate) struct ShareMember {
     pub(crate) metadata: ShareMemberMetadata,
     pub(crate) current: ShareAssignment,
 }
+
+heap_size!(ShareMember: metadata, current);
 
 #[derive(Clone, Debug)]
 pub(crate) struct ShareGroup {
@@ -60,6 +63,9 @@ pub(crate) struct ShareGroup {
     /// The time of the last epoch bump, if there was one since the group was loaded.
     changed_at: Option<MonoTime>,
 }
+
+heap_size!(ShareGroup: id, targets, members, states; epoch, metadata_hash, target, topics_seen,
+    initializing_since, is_search_deferred, latest_init_epoch, changed_at);
 
 impl ShareGroup {
     pub(crate) fn new(id: Arc<str>) -> Self {

@@ -47,6 +47,7 @@ use topics::ConfiguredTopology;
 use super::classic::StepContext;
 use super::consumer::TargetEpoch;
 use super::events;
+use crate::heap_size::heap_size;
 
 /// The name of this group type in filters and responses, and its protocol type.
 pub(crate) const STREAMS: &str = "streams";
@@ -77,6 +78,9 @@ pub(crate) struct StreamsGroup {
     /// The time of the last epoch bump, if there was one since the group was loaded.
     changed_at: Option<MonoTime>,
 }
+
+heap_size!(StreamsGroup: id, epoch, targets, members, static_members, topology, holders, configured,
+    offsets, shutdown_by; target, endpoint_epoch, changed_at);
 
 impl StreamsGroup {
     pub(crate) fn new(id: Arc<str>) -> Self {

@@ -38,6 +38,10 @@ pub(crate) struct Timers {
 }
 
 impl Timers {
+    pub(crate) fn memory_bytes(&self) -> usize {
+        2 * crate::heap_size::tree_bytes::<TimerKey, MonoTime>(self.by_key.len())
+    }
+
     /// Sets or replaces the deadline of a key.
     pub(crate) fn schedule(&mut self, group: &Arc<str>, kind: TimerKind, at: MonoTime) {
         let key = TimerKey { group: Arc::clone(group), kind };

@@ -17,7 +17,8 @@ use super::request::{Action, Input};
 use super::settings::TransactionSettings;
 use super::state::{Transaction, TransactionState};
 use crate::fields::RecordError;
-use crate::shard::{Effects, ReplayRecord, Shard, TransactionMarker};
+use crate::heap_size::{HeapSize as _, Sizes, slot_bytes};
+use crate::shard::{Effects, MemoryDemand, ReplayRecord, Shard, TransactionMarker};
 
 pub(super) type TransactionEffects = Effects<Reply, Action>;
 
@@ -28,6 +29,7 @@ pub struct TransactionShard {
     pub(super) transactions: BTreeMap<Arc<str>, Transaction>,
     /// The ids with an ongoing transaction, which can time out.
     ongoing: BTreeSet<Arc<str>>,
+    sizes: Sizes<Arc<str>>,
     pub(super) deferred: DeferredAdds,
     /// `None` while records are replayed.
     next_timeout_check: Option<MonoTime>,
@@ -42,6 +44,7 @@ impl TransactionShard {
             settings,
             transactions: BTreeMap::new(),
             ongoing: BTreeSet::new(),
+            sizes: Sizes::EMPTY,
             deferred: DeferredAdds::default(),
             next_timeout_check: None,
             next_expiration_check: None,
@@ -91,11 +94,14 @@ impl TransactionShard {
         if let Some(transaction) = self.transactions.get(id) {
             effects.records.push(record::encode(id, transaction, self.settings.version));
         }
-        self.track_timeout(id);
+        self.track(id);
     }
 
-    fn track_timeout(&mut self, id: &Arc<str>) {
-        let state = self.transactions.get(id).map(|transaction| transaction.state);
+    /// Updates the size of an id that has changed, and whether it can time out.
+    fn track(&mut self, id: &Arc<str>) {
+        let transaction = self.transactions.get(id);
+        self.sizes.set(id, transaction.map(|txn| id_bytes(id) + txn.partitions.heap_bytes()));
+        let state = transaction.map(|transaction| transaction.state);
         if state == Some(TransactionState::Ongoing) {
             self.ongoing.insert(Arc::clone(id));
         } else {
@@ -140,6 +146,7 @@ impl TransactionShard {
             self.transactions.retain(|id, transaction| {
                 let expired = transaction.is_expired(now, expiration);
                 if expired {
+                    self.sizes.set(id, None);
                     effects.records.push(record::tombstone(id));
                 }
                 !expired
@@ -181,6 +188,10 @@ impl TransactionShard {
     }
 }
 
+fn id_bytes(id: &Arc<str>) -> usize {
+    slot_bytes::<Arc<str>, Transaction>() + id.heap_bytes()
+}
+
 impl Shard for TransactionShard {
     type Input = Input;
     type Reply = Reply;
@@ -197,7 +208,7 @@ impl Shard for TransactionShard {
                 self.transactions.remove(&id);
             }
         }
-        self.track_timeout(&id);
+        self.track(&id);
         Ok(())
     }
 
@@ -239,6 +250,20 @@ impl Shard for TransactionShard {
         effects
     }
 
+    fn memory_bytes(&self) -> usize {
+        self.sizes.total()
+    }
+
+    /// A transaction's partitions are never refused: they are freed when it ends.
+    fn memory_demand(&self, input: &Input) -> MemoryDemand {
+        match input {
+            Input::Init(_, init) if !self.transactions.contains_key(&init.transactional_id) => {
+                MemoryDemand::New(id_bytes(&init.transactional_id))
+            }
+            _ => MemoryDemand::None,
+        }
+    }
+
     fn needs_leader_check(input: &Input) -> bool {
         matches!(input, Input::Verify(..) | Input::Describe(..) | Input::List(..))
     }
@@ -254,9 +279,9 @@ impl From<crate::shard::CoordinatorError> for TransactionError {
             CoordinatorError::Loading | CoordinatorError::TransactionEnded => {
                 Self::CoordinatorLoadInProgress
             }
-            CoordinatorError::NotAvailable | CoordinatorError::RecordTooLarge => {
-                Self::CoordinatorNotAvailable
-            }
+            CoordinatorError::NotAvailable
+            | CoordinatorError::RecordTooLarge
+            | CoordinatorError::MemoryFull => Self::CoordinatorNotAvailable,
             CoordinatorError::ProducerFenced => Self::ProducerFenced,
         }
     }

@@ -28,6 +28,7 @@ use self::batches::{AppendFailure, batch, chunks, marker_batch};
 use super::actions::{ActionQueue, ActionSink};
 use super::commit_tracker::CommitTracker;
 use super::fencing::{MarkerInfo, ProducerFences};
+use super::memory::{CoordinatorMemory, ShardMemory};
 use super::reply_handle::{
     CommitTimeout, HeldReply, PendingReply, ReplyHandle, ReplyResult, ReplySource, WritePosition,
 };
@@ -45,6 +46,7 @@ pub(super) struct DriverContext {
     pub(super) epoch: LeaderEpoch,
     pub(super) deadlines: Arc<Deadlines>,
     pub(super) commit_timeout: CommitTimeout,
+    pub(super) memory: Arc<CoordinatorMemory>,
     pub(super) metrics: TopicMetrics,
 }
 
@@ -62,6 +64,7 @@ pub(super) struct Driver<S: Shard> {
 struct State<S: Shard> {
     /// `None` before [`Driver::activate`] and after a failure.
     shard: Option<S>,
+    memory: ShardMemory,
     waiting: HashMap<ReplyToken, oneshot::Sender<ReplyResult<S::Reply>>>,
     next_token: u64,
     /// The position of the shard's last write.
@@ -75,6 +78,7 @@ impl<S: Shard> Driver<S> {
     pub(super) fn new(context: DriverContext, sink: &ActionSink<S::Action>) -> Self {
         let state = State {
             shard: None,
+            memory: ShardMemory::new(&context.memory),
             waiting: HashMap::new(),
             next_token: 0,
             written: WritePosition::Watermark(Offset::ZERO, None),
@@ -183,8 +187,10 @@ impl<S: Shard> Driver<S> {
     ) -> Result<ReplyHandle<S::Reply>, CoordinatorError> {
         state.next_token += 1;
         let token = ReplyToken(state.next_token);
-        let shard = state.shard.as_mut().ok_or(CoordinatorError::NotCoordinator)?;
+        let State { shard, memory, .. } = &mut *state;
+        let shard = shard.as_mut().ok_or(CoordinatorError::NotCoordinator)?;
         let input = input(token);
+        memory.admit(shard.memory_demand(&input), now.mono)?;
         // A coordinator that was replaced without noticing must not return stale state.
         let confirm =
             if S::needs_leader_check(&input) { self.context.partition.group() } else { None };
@@ -242,6 +248,7 @@ impl<S: Shard> Driver<S> {
         state.fences.record(log, marker.producer, Some(info));
         state.verifications.invalidate(marker.producer.id);
         shard.replay_marker(marker);
+        state.memory.set(shard.memory_bytes());
         self.arm_timer(state);
         let held = HeldReply { reply: (), written: state.written.clone() };
         if held.written.is_committed(log) {
@@ -296,6 +303,8 @@ impl<S: Shard> Driver<S> {
         if let Some(shard) = state.shard.as_mut() {
             let due = shard.tick(now);
             self.apply_effects(state, now, due, StepOrigin::default());
+            // The request may be refused before its own step.
+            self.arm_timer(state);
         }
         Ok(())
     }
@@ -321,6 +330,7 @@ impl<S: Shard> Driver<S> {
         effects: Effects<S::Reply, S::Action>,
         step: StepOrigin,
     ) -> Option<ReplyResult<S::Reply>> {
+        state.memory.set(state.shard.as_ref().map_or(0, S::memory_bytes));
         if !effects.records.is_empty() {
             match self.write(&effects.records, now, step.producer) {
                 Ok(written) => state.written = written,
@@ -425,6 +435,7 @@ impl<S: Shard> Driver<S> {
             let written = WritePosition::Watermark(Offset::ZERO, None);
             deliver(state, token, HeldReply { reply, written }, None, &mut None);
         }
+        state.memory.set(0);
         for (_, sender) in state.waiting.drain() {
             let _closed = sender.send(Err(error));
         }

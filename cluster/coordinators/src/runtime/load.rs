@@ -11,8 +11,8 @@ use ottla_protocol::model::Offset;
 use ottla_protocol::records::{BatchHeader, ControlRecord, ControlType, Record};
 use ottla_replication::partition::Partition;
 
-/// Similar in size to Kafka's `offsets.load.buffer.size`.
-const LIMITS: ReplayLimits = ReplayLimits { read_bytes: 4 << 20, expanded_bytes_max: 64 << 20 };
+/// Reads are small, because a failover loads dozens of shards at once.
+const LIMITS: ReplayLimits = ReplayLimits { read_bytes: 128 << 10, expanded_bytes_max: 64 << 20 };
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LoadError {

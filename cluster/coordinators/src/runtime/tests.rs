@@ -16,7 +16,13 @@ use crate::groups::GroupService;
 fn service() -> GroupService {
     let (clock, host) = (SystemClock::shared(), Host::default());
     let config = Configuration::from_layers(ConfigLayers::default()).unwrap();
-    GroupService::new(&Arc::new(LiveConfig::new(config)), &clock, &host, &Arc::default())
+    GroupService::new(
+        &Arc::new(LiveConfig::new(config)),
+        &clock,
+        &host,
+        &Arc::default(),
+        &ottla_platform::memory::Pool::unlimited(),
+    )
 }
 
 /// The driver in the slot, or why there is none; `None` where it may be loaded.

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_platform::memory::{Pool, Reservation};
 use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::model::{LeaderEpoch, MonoTime, Offset};
 use ottla_replication::dir_handle::LogDirHandle;
@@ -31,6 +32,9 @@ use super::wait_queue::WaitQueue;
 /// acknowledgements would be lost, and each retry would use up a delivery.
 pub(super) const WRITE_OVERDUE: Duration = Duration::from_secs(1);
 
+/// A handle and its cache entry, apart from its in-flight ranges.
+const HANDLE_BYTES: usize = 1 << 10;
+
 /// Completes when an update is stored, or has failed.
 pub(super) type WriteCompletion = oneshot::Receiver<Result<(), ErrorCode>>;
 
@@ -47,6 +51,7 @@ pub struct ShareHandle {
 #[derive(Debug)]
 struct State {
     records: SharePartition,
+    memory: Reservation,
     is_writing: bool,
     /// When the first write since the last successful one began.
     unwritten_since: Option<MonoTime>,
@@ -140,8 +145,10 @@ impl ShareHandle {
         partition: Arc<Partition>,
         (epoch, state_epoch): (LeaderEpoch, i32),
         records: SharePartition,
+        memory: &Pool,
     ) -> Arc<Self> {
         let state = State {
+            memory: memory.charge(HANDLE_BYTES + records.heap_bytes()),
             records,
             is_writing: false,
             unwritten_since: None,
@@ -400,6 +407,8 @@ impl ShareHandle {
     /// running.
     pub(super) fn begin_writing(&self) -> bool {
         let mut state = self.state.lock();
+        let bytes = HANDLE_BYTES + state.records.heap_bytes();
+        state.memory.resize(bytes);
         let begins = !state.is_writing && state.closed.is_none() && !state.records.is_written();
         state.is_writing |= begins;
         begins

@@ -59,7 +59,13 @@ impl Fixture {
         let key = SharePartitionKey { group: "g".into(), topic: Uuid::from_u128(5), partition: 0 };
         let epochs = (partition.leader_epoch(), 0);
         let queue = SharePartition::new(0, &[]);
-        let handle = ShareHandle::new(key, Arc::clone(&partition), epochs, queue);
+        let handle = ShareHandle::new(
+            key,
+            Arc::clone(&partition),
+            epochs,
+            queue,
+            &ottla_platform::memory::Pool::unlimited(),
+        );
         let committed = MetadataRecord::Config {
             resource: ResourceType::Group,
             name: "g".to_owned(),

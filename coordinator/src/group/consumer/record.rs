@@ -28,6 +28,7 @@ use crate::group::model::consumer_member::{
 };
 use crate::group::model::partitions::{OwnedPartitions, Partitions, TopicIdPartition, by_topic};
 use crate::group::request::Protocol;
+use crate::heap_size::heap_size;
 use crate::shard::ShardRecord;
 
 const GROUP: i16 = 3;
@@ -65,6 +66,8 @@ pub struct ResolvedRegex {
     pub version: i64,
     pub at: Timestamp,
 }
+
+heap_size!(ResolvedRegex: topics; version, at);
 
 impl TargetEpoch {
     /// For an empty group, the time at which it became empty.

@@ -20,6 +20,7 @@ use super::record::{ConsumerChange, ResolvedRegex};
 use crate::group::classic::StepContext;
 use crate::group::join::NAME_MAX;
 use crate::group::request::TopicVisibility;
+use crate::heap_size::heap_size;
 use crate::metadata::topic_name::is_internal;
 
 /// The minimum interval between matches against newly created topics.
@@ -39,6 +40,9 @@ pub(super) struct RegexScan {
     at: Timestamp,
     full_at: Timestamp,
 }
+
+// The names belong to a metadata image.
+heap_size!(RegexScan);
 
 impl ConsumerGroup {
     /// Resolves a member's expression against the topics that it may see. Returns true if the result changed.

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::group::model::consumer_member::MemberMetadata;
+use crate::heap_size::heap_size;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Subscriptions {
@@ -16,6 +17,8 @@ pub(super) struct Subscriptions {
     classic: usize,
     protocols: BTreeMap<Arc<str>, usize>,
 }
+
+heap_size!(Subscriptions: topics, regexes, protocols; classic);
 
 impl Subscriptions {
     /// Updates the counts after a member's metadata changed.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::partitions::{OwnedPartitions, TopicIdPartition};
+use crate::heap_size::heap_size;
 
 /// The metadata that a member sends in its heartbeats.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -23,6 +24,9 @@ pub struct MemberMetadata {
     pub classic: Option<ClassicMetadata>,
 }
 
+heap_size!(MemberMetadata: instance_id, rack_id, client_id, client_host, topics, regex, assignor,
+    classic; rebalance_timeout_ms);
+
 /// The additional metadata of a classic protocol member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClassicMetadata {
@@ -31,12 +35,16 @@ pub struct ClassicMetadata {
     pub protocols: Vec<Protocol>,
 }
 
+heap_size!(ClassicMetadata: protocols; session_timeout_ms);
+
 /// A rebalance protocol that a member supports, with its metadata for the leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Protocol {
     pub name: Arc<str>,
     pub metadata: Bytes,
 }
+
+heap_size!(Protocol: name, metadata);
 
 /// A member's reconciliation state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -84,6 +92,8 @@ pub struct CurrentAssignment {
     pub revoking: OwnedPartitions,
 }
 
+heap_size!(CurrentAssignment: assigned, revoking; epoch, previous_epoch, state);
+
 impl Default for CurrentAssignment {
     fn default() -> Self {
         Self {
@@ -101,6 +111,8 @@ pub(crate) struct ConsumerMember {
     pub(crate) metadata: MemberMetadata,
     pub(crate) current: CurrentAssignment,
 }
+
+heap_size!(ConsumerMember: metadata, current);
 
 impl ConsumerMember {
     pub(crate) fn is_reconciled_to(&self, epoch: i32) -> bool {

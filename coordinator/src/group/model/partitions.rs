@@ -6,11 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_protocol::model::Uuid;
 
+use crate::heap_size::heap_size;
+
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct TopicIdPartition {
     pub topic: Uuid,
     pub partition: i32,
 }
+
+heap_size!(TopicIdPartition);
 
 pub type Partitions = BTreeSet<TopicIdPartition>;
 

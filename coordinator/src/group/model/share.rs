@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use ottla_protocol::model::{TopicName, Uuid};
 
+use crate::heap_size::heap_size;
+
 /// The metadata that a member sends in its heartbeats.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ShareMemberMetadata {
@@ -14,6 +16,8 @@ pub struct ShareMemberMetadata {
     pub client_host: Arc<str>,
     pub topics: BTreeSet<Arc<str>>,
 }
+
+heap_size!(ShareMemberMetadata: rack_id, client_id, client_host, topics);
 
 /// Partitions by topic, each with its start offset; -1 to use `share.auto.offset.reset`.
 pub type ShareStartOffsets = Vec<(Uuid, TopicName, Vec<(i32, i64)>)>;

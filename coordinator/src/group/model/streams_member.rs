@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::tasks::{HeldTasks, TaskAssignment, TaskId};
+use crate::heap_size::heap_size;
 
 /// The address at which an instance serves interactive queries.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -13,6 +14,8 @@ pub struct UserEndpoint {
     pub host: Arc<str>,
     pub port: u16,
 }
+
+heap_size!(UserEndpoint: host; port);
 
 /// The metadata that a member sends in its heartbeats.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -28,6 +31,9 @@ pub struct StreamsMetadata {
     pub user_endpoint: Option<UserEndpoint>,
     pub client_tags: BTreeMap<Arc<str>, Arc<str>>,
 }
+
+heap_size!(StreamsMetadata: instance_id, rack_id, client_id, client_host, process_id, user_endpoint,
+    client_tags; rebalance_timeout_ms, topology_epoch);
 
 impl Default for StreamsMetadata {
     fn default() -> Self {
@@ -89,6 +95,8 @@ pub struct CurrentTasks {
     pub revoking: HeldTasks,
 }
 
+heap_size!(CurrentTasks: assigned, revoking; epoch, previous_epoch, state);
+
 /// The offsets of the tasks' state, as the member last reported them.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct TaskOffsets {
@@ -96,11 +104,15 @@ pub struct TaskOffsets {
     pub end_offsets: BTreeMap<TaskId, i64>,
 }
 
+heap_size!(TaskOffsets: offsets, end_offsets);
+
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct StreamsMember {
     pub(crate) metadata: StreamsMetadata,
     pub(crate) current: CurrentTasks,
 }
+
+heap_size!(StreamsMember: metadata, current);
 
 impl StreamsMember {
     pub(crate) fn is_reconciled_to(&self, epoch: i32) -> bool {

@@ -3,12 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::heap_size::heap_size;
+
 /// A task: one partition of a subtopology.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct TaskId {
     pub subtopology: Arc<str>,
     pub partition: i32,
 }
+
+heap_size!(TaskId: subtopology; partition);
 
 impl TaskId {
     #[must_use]
@@ -29,6 +33,8 @@ pub struct TaskAssignment {
     pub warmup: Tasks,
 }
 
+heap_size!(TaskAssignment: active, standby, warmup);
+
 impl TaskAssignment {
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -48,6 +54,8 @@ pub struct HeldTasks {
     pub standby: Tasks,
     pub warmup: Tasks,
 }
+
+heap_size!(HeldTasks: active, standby, warmup);
 
 impl HeldTasks {
     #[must_use]

@@ -6,12 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::group::error::{GroupError, GroupRejection};
+use crate::heap_size::heap_size;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Topology {
     pub epoch: i32,
     pub subtopologies: BTreeMap<Arc<str>, Subtopology>,
 }
+
+heap_size!(Topology: subtopologies; epoch);
 
 /// A part of the topology whose tasks run by themselves, one for each partition of its sources.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -25,6 +28,9 @@ pub struct Subtopology {
     pub copartition_groups: Vec<CopartitionGroup>,
 }
 
+heap_size!(Subtopology: source_topics, source_regexes, changelog_topics, repartition_sinks,
+    repartition_sources, copartition_groups);
+
 /// A topic that belongs to the application.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct InternalTopic {
@@ -36,6 +42,8 @@ pub struct InternalTopic {
     pub configs: Vec<(Arc<str>, Arc<str>)>,
 }
 
+heap_size!(InternalTopic: name, configs; partitions, replication_factor);
+
 /// Topics that need the same partition count, as indexes into the subtopology's lists.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct CopartitionGroup {
@@ -43,6 +51,8 @@ pub struct CopartitionGroup {
     pub source_regexes: Vec<i16>,
     pub repartition_sources: Vec<i16>,
 }
+
+heap_size!(CopartitionGroup: source_topics, source_regexes, repartition_sources);
 
 fn invalid(message: impl Into<String>) -> GroupRejection {
     GroupRejection::new(GroupError::StreamsInvalidTopology, message)

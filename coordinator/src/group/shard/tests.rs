@@ -4,6 +4,7 @@ mod admin;
 mod consumers;
 mod fixture;
 mod joining;
+mod memory;
 mod migration;
 mod mirrored;
 mod offsets;

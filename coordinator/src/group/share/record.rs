@@ -22,6 +22,7 @@ use crate::fields::{
 };
 use crate::group::consumer::{Partitions, TargetEpoch, wire};
 use crate::group::model::share::ShareMemberMetadata;
+use crate::heap_size::heap_size;
 use crate::shard::ShardRecord;
 
 const MEMBER: i16 = 10;
@@ -46,6 +47,8 @@ pub struct ShareAssignment {
     pub assigned: Partitions,
 }
 
+heap_size!(ShareAssignment: assigned; epoch, previous_epoch);
+
 /// Partitions by topic, with the topic's name.
 pub type InitializedTopics = BTreeMap<Uuid, (TopicName, BTreeSet<i32>)>;
 
@@ -62,6 +65,8 @@ pub struct StatePartitions {
     pub initialized: InitializedTopics,
     pub deleting: BTreeMap<Uuid, TopicName>,
 }
+
+heap_size!(StatePartitions: initializing, initialized, deleting);
 
 impl StatePartitions {
     /// The default start offset: `share.auto.offset.reset` for a new topic, and the first record for a

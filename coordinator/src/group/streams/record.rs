@@ -28,6 +28,7 @@ use crate::group::model::streams_member::{
 use crate::group::model::tasks::{HeldTasks, TaskAssignment, TaskId, Tasks, by_subtopology};
 use crate::group::model::topology::{CopartitionGroup, InternalTopic, Subtopology, Topology};
 use crate::group::settings::streams::Pairs;
+use crate::heap_size::heap_size;
 use crate::shard::ShardRecord;
 
 const GROUP: i16 = 17;
@@ -57,6 +58,9 @@ pub struct StreamsEpoch {
     pub described_topology: i32,
     pub undescribed_topology: i32,
 }
+
+heap_size!(StreamsEpoch: assignment_configs; epoch, metadata_hash, validated_topology,
+    described_topology, undescribed_topology);
 
 impl Default for StreamsEpoch {
     fn default() -> Self {

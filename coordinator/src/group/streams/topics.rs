@@ -9,6 +9,7 @@ use std::sync::Arc;
 use crate::group::model::tasks::TaskId;
 use crate::group::model::topology::{InternalTopic, Subtopology, Topology};
 use crate::group::reply::{GroupError, GroupRejection, Status, StatusCode};
+use crate::heap_size::heap_size;
 use crate::metadata::MetadataImage;
 
 /// How many names a message lists.
@@ -35,6 +36,8 @@ pub(crate) struct ConfiguredTopology {
     /// The reason why no tasks can be assigned.
     pub(super) problem: Option<Status>,
 }
+
+heap_size!(ConfiguredTopology: tasks, partitions, missing; problem);
 
 impl ConfiguredTopology {
     pub(super) const fn is_ready(&self) -> bool {

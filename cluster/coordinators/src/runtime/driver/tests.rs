@@ -89,6 +89,7 @@ impl Fixture {
             partition: Arc::clone(&self.partition),
             epoch: self.partition.leader_epoch(),
             deadlines: Arc::default(),
+            memory: super::CoordinatorMemory::new("t", ottla_platform::memory::Pool::unlimited()),
             commit_timeout: self.commit_timeout(),
             metrics: TopicMetrics::default(),
         };

@@ -8,7 +8,9 @@ use bytes::Bytes;
 use ottla_broker_metadata::replay::{ReplayError, ReplayLimits, replay};
 use ottla_broker_metadata::topics::PartitionSlot as TopicSlot;
 use ottla_config::{BrokerConfig, TopicConfig};
-use ottla_coordinator::shard::{Effects, ReplayRecord, ShardRecord, TransactionResult};
+use ottla_coordinator::shard::{
+    Effects, MemoryDemand, ReplayRecord, ShardRecord, TransactionResult,
+};
 use ottla_platform::metrics::TopicMetrics;
 use ottla_protocol::model::{MonoTime, ProducerEpoch, ProducerId};
 use ottla_protocol::records::{BatchHeader, Record};
@@ -118,6 +120,14 @@ impl Shard for Adder {
         effects
     }
 
+    fn memory_bytes(&self) -> usize {
+        size_of::<Self>()
+    }
+
+    fn memory_demand(&self, _: &Self::Input) -> MemoryDemand {
+        MemoryDemand::None
+    }
+
     fn deadline(&self) -> Option<MonoTime> {
         self.later.map(|(at, _)| at)
     }
@@ -154,6 +164,7 @@ impl AdderRuntime {
             action_sink: Arc::new(move |action| drop(sender.send(action))),
             commit_timeout: fixture.commit_timeout(),
             host: Host::default(),
+            memory: ottla_platform::memory::Pool::unlimited(),
             topics,
         });
         Self { runtime, actions }

@@ -29,6 +29,7 @@ fn ids_expire_unless_a_transaction_is_open() {
     assert_eq!(fixture.state(), TransactionState::CompleteCommit);
     fixture.advance(DAY * 2);
     assert!(fixture.shard.transactions.is_empty());
+    assert_eq!(crate::shard::Shard::memory_bytes(&fixture.shard), 0);
     assert_eq!(fixture.log.last().unwrap().value, None);
     // The producer is still running, and continues with a new producer id.
     let next = producer(1000, 1);
