@@ -5,18 +5,16 @@
 //! Invariant: health checks get a response however many or slow the other clients are.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::future::pending;
-use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use flate2::Compression;
-use flate2::write::GzEncoder;
 use http_body_util::{BodyExt, Full};
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper::header::{
     ACCEPT, ACCEPT_ENCODING, CONNECTION, CONTENT_ENCODING, CONTENT_TYPE, HeaderName, HeaderValue,
     RETRY_AFTER,
@@ -25,12 +23,12 @@ use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use ottla_authentication::{ApiVersionsFn, Authenticator, Stream};
 use ottla_config::BrokerConfig;
 use ottla_config::security::{HTTP, ListenerSecurity};
-use ottla_console::{Body, Console, HttpPeer};
-use tokio::sync::{Mutex, oneshot};
+use ottla_console::{Console, HttpPeer};
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 use crate::access_control::AccessControl;
-use crate::metrics::{CertificateRefresh, Format, GroupLag, Scraper, quality};
+use crate::metrics::{FallibleBody, Format, Scraper, quality};
 use crate::platform::clock::Clock;
 use crate::platform::http_server::{self, HeadLimits};
 use crate::platform::sockets::{self, ListenSocket};
@@ -56,9 +54,7 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 struct HttpServer {
     startup: Arc<StartupProgress>,
-    /// One scrape at a time, because the output is large with many partitions.
-    scraper: Arc<Mutex<Scraper>>,
-    certificates: CertificateRefresh,
+    scraper: Scraper,
     tls: Option<HttpTls>,
     /// The number of connections that have requested anything other than health checks.
     active: AtomicUsize,
@@ -88,9 +84,9 @@ pub(crate) async fn serve(
     clock: Clock,
     mut stop: StopSignal,
 ) {
-    let scraper = Arc::new(Mutex::new(Scraper::new(clock.now().mono)));
-    let (certificates, active, idle) = Default::default();
-    let server = Arc::new(HttpServer { startup, scraper, certificates, tls, active, idle });
+    let scraper = Scraper::new(clock.now().mono);
+    let (active, idle) = Default::default();
+    let server = Arc::new(HttpServer { startup, scraper, tls, active, idle });
     let (mut tasks, mut id) = (JoinSet::new(), 0);
     let mut paused = stop.clone();
     loop {
@@ -163,10 +159,14 @@ impl HttpSession {
         Self { server: Arc::clone(server), id, is_counted: AtomicBool::new(false) }
     }
 
-    async fn respond(&self, request: Request<Incoming>, origin: HttpPeer) -> Response<Body> {
+    async fn respond(
+        &self,
+        request: Request<Incoming>,
+        origin: HttpPeer,
+    ) -> Response<FallibleBody> {
         self.server.idle.lock().remove(&self.id);
         if HEALTH_PATHS.contains(&request.uri().path()) {
-            let mut response = boxed(self.server.respond(&request).await);
+            let mut response = self.server.respond(&request).await;
             // Probe connections that stay open could use up all slots and block the next probe.
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             return response;
@@ -176,9 +176,9 @@ impl HttpSession {
         let mut response = match self.server.startup.console() {
             _ if active > ACTIVE_MAX => busy(),
             Some(console) if Console::serves(request.uri().path()) => {
-                console.handle(request, origin).await
+                console.handle(request, origin).await.map(boxed)
             }
-            _ => boxed(self.server.respond(&request).await),
+            _ => self.server.respond(&request).await,
         };
         if active > KEEP_ALIVE_MAX {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -215,7 +215,7 @@ impl HttpServer {
         }
     }
 
-    async fn respond(&self, request: &Request<Incoming>) -> Response<Full<Bytes>> {
+    async fn respond(&self, request: &Request<Incoming>) -> Response<FallibleBody> {
         if request.method() != Method::GET && request.method() != Method::HEAD {
             let message = "only GET and HEAD are served here\n";
             return text(StatusCode::METHOD_NOT_ALLOWED, message.into());
@@ -241,7 +241,7 @@ impl HttpServer {
         }
     }
 
-    fn readiness(&self, query: Option<&str>) -> Response<Full<Bytes>> {
+    fn readiness(&self, query: Option<&str>) -> Response<FallibleBody> {
         let services = match self.startup.services() {
             Ok(services) => services,
             Err(awaited) => return not_ready(&awaited),
@@ -263,28 +263,18 @@ impl HttpServer {
         text(status, if ready { "ready\n".into() } else { "not ready\n".into() })
     }
 
-    /// Renders the metrics on a blocking thread, because the runtime's workers serve clients.
     async fn metrics(
         &self,
         services: &Arc<Services>,
         headers: &HeaderMap,
-    ) -> Response<Full<Bytes>> {
+    ) -> Response<FallibleBody> {
         let format = Format::preferred(&joined_header(headers, &ACCEPT));
         let gzip = quality(&joined_header(headers, &ACCEPT_ENCODING), "gzip") > 0.0;
-        let (mut scraper, services) =
-            (Arc::clone(&self.scraper).lock_owned().await, Arc::clone(services));
-        services.balancer.refresh_report().await;
-        self.certificates.run(&services).await;
-        let lag = GroupLag::collect(&services).await;
-        let task = tokio::task::spawn_blocking(move || {
-            let text = scraper.scrape(&services, &lag.map_err(io::Error::other)?, format);
-            if gzip { gzip_encode(&text) } else { Ok(text.into_bytes()) }
-        });
-        let body = match task.await.unwrap_or_else(|error| Err(io::Error::other(error))) {
+        let body = match self.scraper.scrape(services, format, gzip).await {
             Ok(body) => body,
             Err(error) => return text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
         };
-        let mut response = Response::new(Full::new(Bytes::from(body)));
+        let mut response = Response::new(body);
         let kind = HeaderValue::from_static(format.content_type());
         response.headers_mut().insert(CONTENT_TYPE, kind);
         if gzip {
@@ -296,7 +286,7 @@ impl HttpServer {
 
 /// Whether this broker can stop without an outage. It waits for other brokers, so unlike a health check it
 /// counts as an active connection.
-async fn may_stop(services: &Services) -> Response<Full<Bytes>> {
+async fn may_stop(services: &Services) -> Response<FallibleBody> {
     let verdict = services.balancer.may_stop().await;
     let (status, answer) = if verdict.may_stop {
         (StatusCode::OK, "may stop")
@@ -315,29 +305,23 @@ fn joined_header(headers: &HeaderMap, name: &HeaderName) -> String {
     values.collect::<Vec<_>>().join(",")
 }
 
-fn gzip_encode(text: &str) -> io::Result<Vec<u8>> {
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-    encoder.write_all(text.as_bytes())?;
-    encoder.finish()
+fn boxed(body: impl Body<Data = Bytes, Error = Infallible> + Send + 'static) -> FallibleBody {
+    body.map_err(|never| match never {}).boxed_unsync()
 }
 
-fn boxed(response: Response<Full<Bytes>>) -> Response<Body> {
-    response.map(BodyExt::boxed_unsync)
-}
-
-fn busy() -> Response<Body> {
+fn busy() -> Response<FallibleBody> {
     let message = "too many concurrent requests: retry in a moment\n";
-    let mut response = boxed(text(StatusCode::SERVICE_UNAVAILABLE, message.into()));
+    let mut response = text(StatusCode::SERVICE_UNAVAILABLE, message.into());
     response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
     response
 }
 
-fn not_ready(awaited: &str) -> Response<Full<Bytes>> {
+fn not_ready(awaited: &str) -> Response<FallibleBody> {
     text(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: startup is waiting for {awaited}\n"))
 }
 
-fn text(status: StatusCode, body: String) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::new(Bytes::from(body)));
+fn text(status: StatusCode, body: String) -> Response<FallibleBody> {
+    let mut response = Response::new(boxed(Full::new(Bytes::from(body))));
     *response.status_mut() = status;
     let kind = HeaderValue::from_static("text/plain; charset=utf-8");
     response.headers_mut().insert(CONTENT_TYPE, kind);

@@ -14,6 +14,7 @@ mod exposition;
 mod iceberg;
 mod integrity;
 mod lag;
+mod memory;
 mod mirrors;
 mod partitions;
 mod process;
@@ -21,27 +22,42 @@ mod quorum;
 mod rate_window;
 mod requests;
 mod schema_registry;
+mod stream;
 mod tiered_storage;
 
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_protocol::model::MonoTime;
 use ottla_storage::activity::DiskCondition;
 use ottla_storage::fs::DiskSpace;
+use parking_lot::Mutex;
 use tokio::runtime::RuntimeMetrics;
 
-pub(crate) use self::certificates::CertificateRefresh;
+use self::certificates::CertificateRefresh;
 use self::exposition::{Exposition, Labels, MetricType};
 pub(crate) use self::exposition::{Format, quality};
-pub(crate) use self::lag::GroupLag;
+use self::lag::GroupLag;
 use self::rate_window::RateWindow;
+pub(crate) use self::stream::FallibleBody;
+use self::stream::ScrapeSlots;
 use crate::platform::failures::Task;
 use crate::platform::sockets::join_host_port;
 use crate::services::Services;
 
-/// Renders scrapes, and keeps the samples for rates between them.
+/// Serves scrapes.
 #[derive(Debug)]
 pub(crate) struct Scraper {
+    slots: ScrapeSlots,
+    /// Locked during the requests that precede a scrape, so that concurrent scrapes do not repeat them.
+    certificates: tokio::sync::Mutex<CertificateRefresh>,
+    rates: Arc<Mutex<Rates>>,
+}
+
+/// The samples for rates between scrapes.
+#[derive(Debug)]
+struct Rates {
     runtime: RuntimeMetrics,
     /// The workers' total busy time, in seconds.
     busy: RateWindow,
@@ -53,35 +69,62 @@ impl Scraper {
     pub(crate) fn new(now: MonoTime) -> Self {
         let runtime = tokio::runtime::Handle::current().metrics();
         let busy = RateWindow::new(now, busy(&runtime).as_secs_f64());
-        Self { runtime, busy, quorum: quorum::Rates::default() }
+        let rates = Arc::new(Mutex::new(Rates { runtime, busy, quorum: quorum::Rates::default() }));
+        Self { slots: ScrapeSlots::default(), certificates: Default::default(), rates }
     }
 
-    /// Renders all metrics. This is slow with many partitions, so do not call it on a thread that serves
-    /// clients.
-    pub(crate) fn scrape(&mut self, services: &Services, lag: &GroupLag, format: Format) -> String {
-        let mut counted = String::new();
+    /// Returns all metrics as a body that is rendered while the client reads it.
+    pub(crate) async fn scrape(
+        &self,
+        services: &Arc<Services>,
+        format: Format,
+        gzip: bool,
+    ) -> io::Result<FallibleBody> {
+        let slot = self.slots.acquire().await;
+        let certificates = self.certificates.lock().await;
+        services.balancer.refresh_report().await;
+        certificates.run(services).await;
+        drop(certificates);
+        let lag = GroupLag::collect(services, slot.clone()).await?;
+        let (services, rates) = (Arc::clone(services), Arc::clone(&self.rates));
+        slot.stream((format, gzip), move |out| {
+            let buffered = rates.lock().encode(&services);
+            out.append(buffered);
+            encode_state(out, &services);
+            lag.encode(out);
+            coordinators::encode(out, &services);
+        })
+        .await
+    }
+}
+
+fn encode_state(out: &mut Exposition, services: &Services) {
+    process::encode(out);
+    memory::encode(out, services.replicas.memory(), services.host.resident_memory());
+    encode_broker(out, services);
+    requests::encode(out, services);
+    partitions::encode(out, services);
+    cleaner::encode(out, services);
+    integrity::encode(out, services);
+    tiered_storage::encode(out, services);
+    schema_registry::encode(out, services);
+    backup::encode(out, services);
+    mirrors::encode(out, &services.mirroring.latest());
+    iceberg::encode(out, services.node_id, services.tables.latest());
+    if let Some(report) = services.balancer.latest_report() {
+        balancing::encode(out, &report);
+    }
+}
+
+impl Rates {
+    /// Renders the rates and the event counters into memory, because both are read under locks.
+    fn encode(&mut self, services: &Services) -> Exposition {
+        let mut out = Exposition::default();
         // Writing to a string does not fail.
-        let _written = services.metrics.encode(&mut counted);
-        let mut out = Exposition(counted);
+        let _written = services.metrics.encode(&mut out.0);
         self.encode_threads(&mut out, services);
-        process::encode(&mut out);
-        encode_broker(&mut out, services);
-        requests::encode(&mut out, services);
-        partitions::encode(&mut out, services);
-        cleaner::encode(&mut out, services);
-        integrity::encode(&mut out, services);
-        tiered_storage::encode(&mut out, services);
-        schema_registry::encode(&mut out, services);
-        backup::encode(&mut out, services);
-        mirrors::encode(&mut out, &services.mirroring.latest());
-        iceberg::encode(&mut out, services.node_id, services.tables.latest());
-        if let Some(report) = services.balancer.latest_report() {
-            balancing::encode(&mut out, &report);
-        }
         self.quorum.encode(&mut out, services);
-        lag.encode(&mut out);
-        coordinators::encode(&mut out, services);
-        out.finish(format)
+        out
     }
 
     /// Reports one idle ratio under two names. The same threads read sockets and handle requests here, but

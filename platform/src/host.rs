@@ -108,6 +108,15 @@ impl Host {
         }
     }
 
+    /// The bytes of memory that this process uses, if that is known.
+    #[must_use]
+    pub fn resident_memory(&self) -> Option<u64> {
+        match self {
+            Self::System => crate::memory::resident_memory(),
+            Self::Simulated(_) => None,
+        }
+    }
+
     /// Applies blocking `work` to each item, on up to `threads` threads including this one.
     pub fn map_blocking<T: Sync, R: Send>(
         &self,

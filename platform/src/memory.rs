@@ -4,12 +4,16 @@
 //! cgroup files are read under a root directory that tests can replace.
 
 mod budget;
+mod exhaustion;
+mod warnings;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 pub use budget::{MemoryBudget, POOLS, PoolSpec, Purpose, Share};
+pub use exhaustion::{ShortageDetector, Shortages};
 pub use ottla_memory::{Pool, PoolUsage, Reservation, Reserve};
+pub use warnings::config_warnings;
 
 /// cgroups v1 represents "unlimited" as a number that no machine reaches.
 const NO_LIMIT: u64 = 1 << 60;
@@ -19,6 +23,11 @@ const NO_LIMIT: u64 = 1 << 60;
 pub fn usable_memory() -> Option<u64> {
     let installed = number_in("/proc/meminfo", "MemTotal:").map(|kib| kib << 10);
     installed.into_iter().chain(process_limit(Path::new("/"))).min()
+}
+
+/// This process's resident memory in bytes.
+pub(crate) fn resident_memory() -> Option<u64> {
+    number_in("/proc/self/status", "VmRSS:").map(|kib| kib << 10)
 }
 
 /// How many memory maps a process may have.

@@ -87,7 +87,7 @@ mod tests {
             moves_total: 1,
             ..Report::default()
         };
-        let mut out = Exposition(String::new());
+        let mut out = Exposition::default();
         encode(&mut out, &report);
         for expected in [
             r#"ottla_cluster_risks{kind="one_replica",severity="warning"} 5"#,

@@ -3,9 +3,13 @@
 //! Builds families and series in OpenMetrics, and converts them to the older Prometheus text format. It
 //! defines no metrics.
 
-use std::fmt::{Display, Write};
+use std::fmt::{Debug, Display, Write};
+use std::io;
 
 use crate::platform::metrics::LatencySnapshot;
+
+/// How much text is collected before it goes to the sink.
+const BUFFER_BYTES: usize = 16 << 10;
 
 /// The formats that a scraper may ask for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -69,13 +73,69 @@ impl Labels {
         text.push('}');
         Self(text)
     }
+
+    /// Adds a partition to at least one label, without escaping those again.
+    pub(super) fn with_partition(&self, index: i32) -> Self {
+        Self(format!("{},partition=\"{index}\"}}", self.0.trim_end_matches('}')))
+    }
 }
 
-/// An OpenMetrics document, built family by family.
+/// Receives a document. One that is dropped without [`Self::close`] has an incomplete one.
+pub(super) trait Sink: io::Write + Debug {
+    fn close(self: Box<Self>) -> io::Result<()>;
+}
+
 #[derive(Debug, Default)]
-pub(super) struct Exposition(pub(super) String);
+enum Output {
+    /// The text stays in memory.
+    #[default]
+    Buffered,
+    Streaming(Box<dyn Sink>, Format),
+    /// The sink has failed, and further text is dropped.
+    Failed,
+}
+
+/// An OpenMetrics document, built family by family: the text that is not sent yet, and where it goes.
+///
+/// A streaming one blocks while its client is slow, so write to it without holding a lock.
+#[derive(Debug, Default)]
+pub(super) struct Exposition(pub(super) String, Output);
 
 impl Exposition {
+    pub(super) fn streaming(sink: Box<dyn Sink>, format: Format) -> Self {
+        Self(String::new(), Output::Streaming(sink, format))
+    }
+
+    /// Adds the families of a buffered document.
+    pub(super) fn append(&mut self, other: Self) {
+        self.send();
+        let buffer = std::mem::replace(&mut self.0, other.0);
+        self.send();
+        self.0 = buffer + &self.0;
+    }
+
+    fn send(&mut self) {
+        let sent = match &mut self.1 {
+            Output::Buffered => return,
+            Output::Streaming(sink, Format::OpenMetrics) => sink.write_all(self.0.as_bytes()),
+            Output::Streaming(sink, Format::Text) => sink.write_all(to_text(&self.0).as_bytes()),
+            Output::Failed => Ok(()),
+        };
+        self.0.clear();
+        if let Err(error) = sent {
+            tracing::debug!(%error, "a scrape's client has stalled or disconnected");
+            self.1 = Output::Failed;
+        }
+    }
+
+    /// The text to append whole lines to.
+    fn lines(&mut self) -> &mut String {
+        if self.0.len() >= BUFFER_BYTES {
+            self.send();
+        }
+        &mut self.0
+    }
+
     /// Begins a family, whose series follow before the next one begins. A counter's name comes without
     /// `_total`.
     pub(super) fn family(&mut self, name: &str, kind: MetricType, help: &str) -> Family<'_> {
@@ -85,8 +145,8 @@ impl Exposition {
             MetricType::Histogram => ("histogram", ""),
             MetricType::Unknown => ("unknown", ""),
         };
-        self.0.push_str(&format!("# HELP {name} {help}.\n# TYPE {name} {word}\n"));
-        Family { text: &mut self.0, name: format!("{name}{suffix}") }
+        self.lines().push_str(&format!("# HELP {name} {help}.\n# TYPE {name} {word}\n"));
+        Family { out: self, name: format!("{name}{suffix}") }
     }
 
     /// A gauge without labels.
@@ -99,28 +159,31 @@ impl Exposition {
         self.family(name, MetricType::Counter, help).value(value);
     }
 
-    /// Returns the document in the requested format.
-    pub(super) fn finish(mut self, format: Format) -> String {
-        match format {
-            Format::OpenMetrics => {
-                self.0.push_str("# EOF\n");
-                self.0
-            }
-            Format::Text => to_text(&self.0),
+    /// Sends the rest of the document.
+    pub(super) fn finish(mut self) {
+        self.0.push_str("# EOF\n");
+        self.send();
+        if let Output::Streaming(sink, _) = self.1 {
+            let _disconnected = sink.close();
         }
     }
 }
 
 #[derive(Debug)]
 pub(super) struct Family<'a> {
-    text: &'a mut String,
+    out: &'a mut Exposition,
     name: String,
 }
 
 impl Family<'_> {
+    /// Whether the client is gone, so that further series need not be computed.
+    pub(super) const fn is_abandoned(&self) -> bool {
+        matches!(self.out.1, Output::Failed)
+    }
+
     pub(super) fn series(&mut self, Labels(labels): &Labels, value: impl Display) {
         // Writing to a string does not fail.
-        let _written = writeln!(self.text, "{}{labels} {value}", self.name);
+        let _written = writeln!(self.out.lines(), "{}{labels} {value}", self.name);
     }
 
     /// Writes the series of one histogram, which has at least one label.
@@ -129,16 +192,17 @@ impl Family<'_> {
         let (name, open) = (&self.name, labels.trim_end_matches('}'));
         for (bound, count) in buckets {
             // OpenMetrics writes a whole bound as `1.0`.
-            let _written = writeln!(self.text, "{name}_bucket{open},le=\"{bound:?}\"}} {count}");
+            let _written =
+                writeln!(self.out.lines(), "{name}_bucket{open},le=\"{bound:?}\"}} {count}");
         }
-        let _written = writeln!(self.text, "{name}_bucket{open},le=\"+Inf\"}} {count}");
-        let _written = writeln!(self.text, "{name}_sum{labels} {sum_seconds}");
-        let _written = writeln!(self.text, "{name}_count{labels} {count}");
+        let _written = writeln!(self.out.lines(), "{name}_bucket{open},le=\"+Inf\"}} {count}");
+        let _written = writeln!(self.out.lines(), "{name}_sum{labels} {sum_seconds}");
+        let _written = writeln!(self.out.lines(), "{name}_count{labels} {count}");
     }
 
     /// Writes the family's only series, without labels.
     pub(super) fn value(&mut self, value: impl Display) {
-        let _written = writeln!(self.text, "{} {value}", self.name);
+        let _written = writeln!(self.out.lines(), "{} {value}", self.name);
     }
 }
 
@@ -186,12 +250,12 @@ mod tests {
             "# HELP up Whether it is.\n# TYPE up gauge\nup 1\n\
              # HELP sent_bytes What went out.\n# TYPE sent_bytes counter\n{series}# EOF\n"
         );
-        assert_eq!(sample().finish(Format::OpenMetrics), open);
+        assert_eq!(sample().0 + "# EOF\n", open);
         let text = format!(
             "# HELP up Whether it is.\n# TYPE up gauge\nup 1\n\
              # HELP sent_bytes_total What went out.\n# TYPE sent_bytes_total counter\n{series}"
         );
-        assert_eq!(sample().finish(Format::Text), text);
+        assert_eq!(to_text(&open), text);
     }
 
     #[test]

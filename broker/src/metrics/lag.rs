@@ -5,6 +5,8 @@
 //! Invariant: a sum covers every partition that the group has committed to. Otherwise it is absent, and
 //! `ottla_consumergroup_lag_unknown_partitions` counts the missing partitions. It also counts those that
 //! have records but no commit, and those whose lag comes from a follower.
+//!
+//! All families come from one copy of the offsets, of 16 bytes each, so that the sums match their parts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,13 +14,15 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use ottla_coordinator::group::{ConsumedTopic, GroupShard};
 use ottla_coordinator::metadata::MetadataImage;
 use ottla_protocol::messages::ListOffsetsRequest;
 use ottla_protocol::model::{NodeId, PartitionId, TopicName};
 use tokio::task::JoinError;
 
 use super::exposition::{Exposition, Labels, MetricType};
-use crate::coordinators::groups::GroupOffset;
+use super::stream::ScrapeSlot;
+use crate::platform::memory::{Purpose, Reservation};
 use crate::services::Services;
 
 /// How long a scrape waits for the leaders, which are all asked at once.
@@ -43,15 +47,36 @@ struct Destination {
 type Requests = BTreeMap<Destination, Vec<Partition>>;
 
 /// The offsets of the groups that this broker coordinates, and where their partitions end.
-#[derive(Debug, Default)]
-pub(crate) struct GroupLag {
-    committed: Vec<GroupOffset>,
-    /// The other partitions of the consumed topics, each with its group.
-    uncommitted: Vec<(TopicName, Partition)>,
-    /// The leaders' offsets, by partition and ListOffsets timestamp.
-    offsets: BTreeMap<(Partition, i64), i64>,
-    /// The high watermarks of local replicas. They may be stale, and are used if the leader does not respond.
-    fallbacks: BTreeMap<Partition, i64>,
+#[derive(Debug)]
+pub(super) struct GroupLag {
+    /// By shard.
+    consumed: Vec<Vec<ConsumedTopic>>,
+    _memory: Reservation,
+    image: Arc<MetadataImage>,
+    bounds: BTreeMap<TopicName, BTreeMap<i32, Bounds>>,
+}
+
+/// Where a partition starts and ends, according to its leader.
+#[derive(Clone, Copy, Debug, Default)]
+struct Bounds {
+    /// Queried only if a group has no commit in the partition.
+    start: Option<i64>,
+    end: Option<i64>,
+    /// The high watermark of the local replica. It may be stale, and is used if the leader does not respond.
+    local_end: Option<i64>,
+}
+
+impl Bounds {
+    fn lag(self, offset: i64) -> Option<i64> {
+        Some(self.end.or(self.local_end)?.saturating_sub(offset).max(0))
+    }
+
+    const fn set(&mut self, timestamp: i64, offset: Option<i64>) {
+        match timestamp {
+            LATEST => self.end = offset,
+            _ => self.start = offset,
+        }
+    }
 }
 
 /// The totals of one group in one topic.
@@ -67,131 +92,164 @@ struct Totals {
 
 impl GroupLag {
     /// Reads the committed offsets, and asks the leaders of their partitions for the high watermarks.
-    pub(crate) async fn collect(services: &Arc<Services>) -> Result<Self, JoinError> {
+    pub(super) async fn collect(
+        services: &Arc<Services>,
+        slot: ScrapeSlot,
+    ) -> Result<Self, JoinError> {
         let shared = Arc::clone(services);
-        let (mut lag, requests) = tokio::task::spawn_blocking(move || Self::local(&shared)).await?;
+        let local = tokio::task::spawn_blocking(move || (Self::local(&shared), slot));
+        let ((mut lag, requests), _slot) = local.await?;
         let mut pending = Vec::new();
         for (destination, partitions) in requests {
             pending.push(list_offsets(services, destination, partitions));
         }
-        lag.offsets.extend(join_all(pending).await.into_iter().flatten());
+        for (((name, index), timestamp), offset) in join_all(pending).await.into_iter().flatten() {
+            lag.bounds
+                .entry(name)
+                .or_default()
+                .entry(index)
+                .or_default()
+                .set(timestamp, Some(offset));
+        }
         Ok(lag)
     }
 
     /// Collects the locally known values, and plans the requests for the others.
     fn local(services: &Services) -> (Self, Requests) {
-        let committed = services.groups.committed_offsets();
+        let consumed = services.groups.runtime().inspect(GroupShard::consumed_topics);
+        let bytes =
+            |one: &ConsumedTopic| size_of::<(ConsumedTopic, Totals)>() + size_of_val(&*one.offsets);
+        // It does not wait for the pool, because a scrape must be able to show that the pool is exhausted.
+        let pool = services.replicas.memory().pool(Purpose::Responses);
+        let memory = pool.charge(consumed.iter().flatten().map(bytes).sum());
         let image = services.metadata.image();
-        let uncommitted = uncommitted(&committed, &services.groups.subscriptions(), &image);
-        let mut queries: BTreeSet<_> =
-            committed.iter().map(|offset| (partition_of(offset), LATEST)).collect();
-        for (_, partition) in &uncommitted {
-            queries.extend([EARLIEST, LATEST].map(|timestamp| (partition.clone(), timestamp)));
+        let mut queries = BTreeMap::<&TopicName, BTreeSet<(i32, i64)>>::new();
+        for one in consumed.iter().flatten() {
+            let of_topic = queries.entry(&one.topic).or_default();
+            of_topic.extend(one.offsets.iter().map(|(index, _)| (*index, LATEST)));
+            of_topic.extend(
+                uncommitted(one, &image).flat_map(|index| [(index, EARLIEST), (index, LATEST)]),
+            );
         }
-        let (mut lag, mut requests) =
-            (Self { committed, uncommitted, ..Self::default() }, Requests::new());
-        for ((name, index), timestamp) in queries {
-            let replica =
-                services.topics.by_name(&name).and_then(|entry| entry.partition(index).ok());
-            let local = replica.and_then(|replica| match timestamp {
-                LATEST => Some(replica.high_watermark().get()),
-                _ => replica.try_inspect(|_, marks| marks.log_start.get()).ok(),
-            });
-            if let (Some(end), LATEST) = (local, timestamp) {
-                lag.fallbacks.insert((name.clone(), index), end);
-            }
-            let Some(topic) = image.topic(&name) else { continue };
-            let Some(state) = topic.partition(PartitionId(index)) else { continue };
-            let view = services.leaders.view(topic.id, PartitionId(index), state);
-            let Some(leader) = view.leader else { continue };
-            if leader == services.node_id {
-                lag.offsets.extend(local.map(|offset| (((name, index), timestamp), offset)));
-            } else {
-                let has_majority = view.isr.len() * 2 > state.replicas.len();
-                let destination = Destination { leader, has_majority, timestamp };
-                requests.entry(destination).or_default().push((name, index));
+        let mut requests = Requests::new();
+        let bounds = queries.into_iter().map(|(name, queries)| {
+            (name.clone(), local_bounds(services, &image, name, queries, &mut requests))
+        });
+        let bounds = bounds.collect();
+        (Self { consumed, _memory: memory, image, bounds }, requests)
+    }
+
+    fn bounds_of(&self, topic: &str) -> impl Fn(i32) -> Bounds {
+        let known = self.bounds.get(topic);
+        move |index| known.and_then(|known| known.get(&index)).copied().unwrap_or_default()
+    }
+
+    fn totals(&self, consumed: &ConsumedTopic) -> Totals {
+        let (bounds_of, mut total) = (self.bounds_of(&consumed.topic), Totals::default());
+        for &(index, offset) in &consumed.offsets {
+            let bounds = bounds_of(index);
+            total.has_commit = true;
+            total.offsets = total.offsets.saturating_add(offset);
+            total.unknown_partitions += i64::from(bounds.end.is_none());
+            match bounds.lag(offset) {
+                Some(lag) => total.lag = total.lag.saturating_add(lag),
+                None => total.is_partial = true,
             }
         }
-        (lag, requests)
+        for Bounds { start, end, .. } in uncommitted(consumed, &self.image).map(bounds_of) {
+            total.unknown_partitions +=
+                i64::from(start.zip(end).is_none_or(|(start, end)| start < end));
+        }
+        total
     }
 
     pub(super) fn encode(&self, out: &mut Exposition) {
-        let (mut offsets, mut lags) = (Vec::new(), Vec::new());
-        let mut totals: BTreeMap<(&TopicName, &TopicName), Totals> = BTreeMap::new();
-        for committed in &self.committed {
-            let (group, topic) = (&committed.group, &committed.partition.topic);
-            let index = &committed.partition.partition;
-            let labels =
-                Labels::new(&[("consumergroup", group), ("topic", topic), ("partition", index)]);
-            let offset = committed.offset.get();
-            let total = totals.entry((group, topic)).or_default();
-            total.has_commit = true;
-            total.offsets = total.offsets.saturating_add(offset);
-            let current = self.offsets.get(&(partition_of(committed), LATEST));
-            total.unknown_partitions += i64::from(current.is_none());
-            match current.or_else(|| self.fallbacks.get(&partition_of(committed))) {
-                Some(end) => {
-                    let lag = end.saturating_sub(offset).max(0);
-                    total.lag = total.lag.saturating_add(lag);
-                    lags.push((labels.clone(), lag));
-                }
-                None => total.is_partial = true,
-            }
-            offsets.push((labels, offset));
-        }
-        for (group, partition) in &self.uncommitted {
-            let offset = |timestamp| self.offsets.get(&(partition.clone(), timestamp));
-            if offset(EARLIEST).zip(offset(LATEST)).is_none_or(|(start, end)| start < end) {
-                totals.entry((group, &partition.0)).or_default().unknown_partitions += 1;
-            }
-        }
-        let by_topic = |value: fn(&Totals) -> Option<i64>| -> Vec<(Labels, i64)> {
-            let each = totals.iter().filter_map(|((group, topic), total)| {
-                Some((Labels::new(&[("consumergroup", group), ("topic", topic)]), value(total)?))
-            });
-            each.collect()
+        let all = || self.consumed.iter().flatten();
+        let labels = |one: &ConsumedTopic| {
+            Labels::new(&[("consumergroup", &one.group), ("topic", &one.topic)])
         };
-        let mut family = |name: &str, kind: MetricType, help: &str, all: &[(Labels, i64)]| {
-            let mut family = out.family(name, kind, help);
-            all.iter().for_each(|(labels, value)| family.series(labels, value));
+        let mut by_partition = |name, help, value: fn(Bounds, i64) -> Option<i64>| {
+            let mut family = out.family(name, MetricType::Gauge, help);
+            for one in all() {
+                if family.is_abandoned() {
+                    return;
+                }
+                let (labels, bounds_of) = (labels(one), self.bounds_of(&one.topic));
+                for &(index, offset) in &one.offsets {
+                    if let Some(value) = value(bounds_of(index), offset) {
+                        family.series(&labels.with_partition(index), value);
+                    }
+                }
+            }
         };
         let help = "Committed offset of a group";
-        family("kafka_consumergroup_current_offset", MetricType::Gauge, help, &offsets);
+        by_partition("kafka_consumergroup_current_offset", help, |_, offset| Some(offset));
         let help = "Records between a group's committed offset and the partition's high watermark";
-        family("kafka_consumergroup_lag", MetricType::Gauge, help, &lags);
+        by_partition("kafka_consumergroup_lag", help, Bounds::lag);
+
+        let totals: Vec<Totals> = all().map(|one| self.totals(one)).collect();
+        let mut by_topic = |name, kind, help, value: fn(&Totals) -> Option<i64>| {
+            let mut family = out.family(name, kind, help);
+            for (one, total) in all().zip(&totals) {
+                if let Some(value) = value(total) {
+                    family.series(&labels(one), value);
+                }
+            }
+        };
         // OpenMetrics does not allow a gauge's name to end in `_sum`.
         let help = "Sum of a group's committed offsets in a topic";
-        let sums = by_topic(|total| total.has_commit.then_some(total.offsets));
-        family("kafka_consumergroup_current_offset_sum", MetricType::Unknown, help, &sums);
+        by_topic("kafka_consumergroup_current_offset_sum", MetricType::Unknown, help, |total| {
+            total.has_commit.then_some(total.offsets)
+        });
         let help = "Lag of a group in a topic, where it is known for all committed offsets";
-        let sums = by_topic(|total| (total.has_commit && !total.is_partial).then_some(total.lag));
-        family("kafka_consumergroup_lag_sum", MetricType::Unknown, help, &sums);
+        by_topic("kafka_consumergroup_lag_sum", MetricType::Unknown, help, |total| {
+            (total.has_commit && !total.is_partial).then_some(total.lag)
+        });
         let help = "Partitions whose leader does not respond, or that have records but no commit";
-        let unknown = by_topic(|total| Some(total.unknown_partitions));
-        family("ottla_consumergroup_lag_unknown_partitions", MetricType::Gauge, help, &unknown);
+        by_topic("ottla_consumergroup_lag_unknown_partitions", MetricType::Gauge, help, |total| {
+            Some(total.unknown_partitions).filter(|count| total.has_commit || *count > 0)
+        });
     }
 }
 
-fn partition_of(committed: &GroupOffset) -> Partition {
-    (committed.partition.topic.clone(), committed.partition.partition.get())
+/// The topic's partitions in which the group has no commit.
+fn uncommitted(consumed: &ConsumedTopic, image: &MetadataImage) -> impl Iterator<Item = i32> {
+    let count = image.topic(&consumed.topic).map_or(0, |topic| topic.partitions.len());
+    let mut committed =
+        consumed.offsets.iter().map(|(index, _)| *index).filter(|index| *index >= 0).peekable();
+    (0..).take(count).filter(move |index| committed.next_if_eq(index).is_none())
 }
 
-/// Each group's partitions without a commit, in the topics where it has one or that it subscribes to.
-fn uncommitted(
-    committed: &[GroupOffset],
-    subscribed: &[(TopicName, TopicName)],
+/// Answers a topic's queries, by partition and ListOffsets timestamp, or adds them to `requests`.
+fn local_bounds(
+    services: &Services,
     image: &MetadataImage,
-) -> Vec<(TopicName, Partition)> {
-    let mut consumed: BTreeMap<_, BTreeSet<i32>> =
-        subscribed.iter().map(|(group, topic)| ((group, topic), BTreeSet::new())).collect();
-    for GroupOffset { group, partition, .. } in committed {
-        consumed.entry((group, &partition.topic)).or_default().insert(partition.partition.get());
-    }
-    let mut found = Vec::new();
-    for ((group, name), indexes) in consumed {
-        let count = image.topic(name).map_or(0, |topic| topic.partitions.len());
-        let missing = (0..).take(count).filter(|index| !indexes.contains(index));
-        found.extend(missing.map(|index| (group.clone(), (name.clone(), index))));
+    name: &TopicName,
+    queries: BTreeSet<(i32, i64)>,
+    requests: &mut Requests,
+) -> BTreeMap<i32, Bounds> {
+    let (entry, mut found) = (services.topics.by_name(name), BTreeMap::<i32, Bounds>::new());
+    for (index, timestamp) in queries {
+        let replica = entry.as_ref().and_then(|entry| entry.partition(index).ok());
+        let local = replica.and_then(|replica| match timestamp {
+            LATEST => Some(replica.high_watermark().get()),
+            _ => replica.try_inspect(|_, marks| marks.log_start.get()).ok(),
+        });
+        let bounds = found.entry(index).or_default();
+        if timestamp == LATEST {
+            bounds.local_end = local;
+        }
+        let Some(topic) = image.topic(name) else { continue };
+        let Some(state) = topic.partition(PartitionId(index)) else { continue };
+        let view = services.leaders.view(topic.id, PartitionId(index), state);
+        let Some(leader) = view.leader else { continue };
+        if leader == services.node_id {
+            bounds.set(timestamp, local);
+        } else {
+            let has_majority = view.isr.len() * 2 > state.replicas.len();
+            let destination = Destination { leader, has_majority, timestamp };
+            requests.entry(destination).or_default().push((name.clone(), index));
+        }
     }
     found
 }

@@ -12,6 +12,7 @@ use super::layers::Layers;
 use crate::cluster::directory_failures::StartupFailures;
 use crate::maintenance;
 use crate::platform::failures::{RoundFailures, Subject, Supervisor, Task, TaskReporter};
+use crate::platform::memory::ShortageDetector;
 use crate::services::Services;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -46,6 +47,7 @@ pub(super) fn spawn_all(
     tasks.spawn(Task::SigningKeys, |failures| {
         movable(poll(Arc::clone(services), failed_signing_keys, failures))
     });
+    tasks.spawn(Task::Memory, |failures| watch_memory(Arc::clone(services), failures));
     maintenance::spawn(tasks, layers.maintenance(services.tables.clone()));
     let (halt, halted) = watch::channel(None);
     let directories = Arc::new(layers.replica_directories());
@@ -87,6 +89,15 @@ async fn poll(
         if stopping.pause(&services.clock, POLL_INTERVAL).await.is_break() {
             return;
         }
+    }
+}
+
+async fn watch_memory(services: Arc<Services>, failures: TaskReporter) {
+    let (mut stopping, mut detector) = (services.stopping.clone(), ShortageDetector::default());
+    while stopping.pause(&services.clock, POLL_INTERVAL).await.is_continue() {
+        let short = detector.sample(services.replicas.memory(), services.clock.now().mono);
+        services.task_failures.of(Task::StateMemory).record_round(short.state);
+        failures.record_round(short.others);
     }
 }
 

@@ -28,6 +28,7 @@ use crate::cluster::mode::ClusterMode;
 use crate::platform::clock::SystemClock;
 use crate::platform::host::Host;
 use crate::platform::live_config::Configuration;
+use crate::platform::memory;
 
 /// The components that startup builds from the configuration alone.
 pub(super) struct Preflight {
@@ -48,6 +49,9 @@ impl Preflight {
             if let Some(warning) = listener.warning(&config.security) {
                 tracing::warn!("{}: {warning}", listener.service.key("listener"));
             }
+        }
+        for warning in memory::config_warnings(config, host_env.host.usable_memory()) {
+            tracing::warn!("{warning}");
         }
         let tier = remote_store::StoreSetup::from_config(config, host_env, disk, store.clone())?;
         let table_store = tables::open_store(config, host_env, tier.as_ref(), store)?;

@@ -75,6 +75,10 @@ tasks! {
         "fix the cause, and restart the broker if this remains";
     CoordinatorLoad = "coordinator_load", Error, 0, "load a coordinator",
         "repair the partition, or move its leadership to another replica";
+    StateMemory = "state_memory", Error, 30, "accept new producers or groups",
+        "raise ottla.memory.bytes, or free state: see docs/limits.md#producers-groups-and-transactions";
+    Memory = "memory", Warning, 60, "get enough memory",
+        "raise ottla.memory.bytes, or move load to other brokers";
     StoreCheck = "store_check", Error, 0, "take writes",
         "see docs/disaster-recovery.md#tiered-topics-after-a-restore-of-the-disks; an unclean \
          election continues after the uploaded records";

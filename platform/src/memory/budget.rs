@@ -174,6 +174,12 @@ impl MemoryBudget {
         &self.pools[purpose as usize]
     }
 
+    /// The part of the process's `resident` bytes that exceeds all reservations.
+    #[must_use]
+    pub fn unaccounted(&self, resident: u64) -> u64 {
+        resident.saturating_sub(self.pools.iter().map(|pool| pool.usage().used as u64).sum())
+    }
+
     pub fn pools(&self) -> impl Iterator<Item = (&'static PoolSpec, &Pool)> {
         POOLS.iter().zip(self.pools.iter())
     }

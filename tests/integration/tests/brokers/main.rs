@@ -29,6 +29,7 @@ mod security;
 mod security_migration;
 mod share_groups;
 mod stalled_disks;
+mod state_memory;
 mod streams_groups;
 mod tiered_storage;
 mod transaction_markers;

@@ -1,0 +1,136 @@
+//! Tests that a broker refuses new state beyond its memory budget, and keeps serving the state that it has.
+
+use ottla_differential::batch::Batch;
+use ottla_harness::TestCluster;
+use ottla_integration::group::coordinator_of;
+use ottla_integration::http::{get, metric_value};
+use ottla_integration::{Client, start_with_retries, wait_until};
+use serde_json::{Value, json};
+
+const PRODUCE: i16 = 0;
+const OFFSET_COMMIT: i16 = 8;
+const CREATE_TOPICS: i16 = 19;
+const DELETE_TOPICS: i16 = 20;
+const INIT_PRODUCER_ID: i16 = 22;
+const DELETE_GROUPS: i16 = 42;
+
+const COORDINATOR_LOAD_IN_PROGRESS: i64 = 14;
+const COORDINATOR_NOT_AVAILABLE: i64 = 15;
+const NOT_ENOUGH_REPLICAS: i64 = 19;
+const POLICY_VIOLATION: i64 = 44;
+
+const PARTITIONS: i32 = 100;
+
+async fn start() -> (TestCluster, Client) {
+    let builder = TestCluster::builder()
+        .config("ottla.memory.bytes", "33554432")
+        .config("ottla.http.listener", "127.0.0.1:0");
+    let cluster = builder.topic("t", PARTITIONS).start().await.unwrap();
+    let client = Client::open(cluster.bootstrap());
+    (cluster, client)
+}
+
+async fn restart(cluster: &mut TestCluster) -> Client {
+    cluster.kill(1);
+    start_with_retries(cluster, 1).await;
+    Client::open(cluster.bootstrap())
+}
+
+fn used(cluster: &TestCluster, pool: &str) -> u64 {
+    let series = format!("ottla_memory_used_bytes{{share=\"state\",pool=\"{pool}\"}}");
+    metric_value(&get(cluster.http_address().unwrap(), "/metrics"), &series).unwrap() as u64
+}
+
+/// Writes to every partition, and returns the result of the last.
+fn produce(client: &mut Client, producer: i64, sequence: i32) -> Value {
+    let records = Batch::new(1).with(|batch| batch.producer = (producer, 0, sequence)).hex();
+    let partitions: Vec<_> =
+        (0..PARTITIONS).map(|index| json!({"Index": index, "Records": records})).collect();
+    let body = json!({
+        "TransactionalId": null, "Acks": -1, "TimeoutMs": 20_000,
+        "TopicData": [{"Name": "t", "PartitionData": partitions}],
+    });
+    client.call(PRODUCE, 9, &body)["Responses"][0]["PartitionResponses"][partitions.len() - 1]
+        .take()
+}
+
+fn init_producer(client: &mut Client, id: Option<&str>) -> Value {
+    let body = json!({"TransactionalId": id, "TransactionTimeoutMs": 60_000});
+    client.call(INIT_PRODUCER_ID, 1, &body)["ErrorCode"].take()
+}
+
+fn commit(client: &mut Client, group: usize, partitions: i32) -> Value {
+    let offset =
+        |index| json!({"PartitionIndex": index, "CommittedOffset": 0, "CommittedMetadata": ""});
+    let body = json!({
+        "GroupId": format!("g{group}"), "GenerationIdOrMemberEpoch": -1, "MemberId": "",
+        "Topics": [{"Name": "t", "Partitions": (0..partitions).map(offset).collect::<Vec<_>>()}],
+    });
+    client.call(OFFSET_COMMIT, 5, &body)["Topics"][0]["Partitions"][0]["ErrorCode"].take()
+}
+
+#[tokio::test]
+async fn new_producers_are_refused_while_known_ones_are_still_deduplicated() {
+    let (mut cluster, mut client) = start().await;
+    let admitted = (0..100).find(|id| {
+        assert_eq!(produce(&mut client, *id, 0)["ErrorCode"], 0);
+        init_producer(&mut client, None) == COORDINATOR_LOAD_IN_PROGRESS
+    });
+    let mut results = (admitted.unwrap() + 1..100).map(|id| produce(&mut client, id, 0));
+    assert_eq!(results.next().unwrap()["ErrorCode"], 0, "a running producer still finds room");
+    let refused = results.find(|result| result["ErrorCode"] == NOT_ENOUGH_REPLICAS).unwrap();
+    assert!(refused["ErrorMessage"].as_str().unwrap().contains("ottla.memory.bytes"));
+    assert_eq!(produce(&mut client, 0, 0)["BaseOffset"], 0);
+
+    let mut client = restart(&mut cluster).await;
+    assert_eq!(produce(&mut client, 0, 1)["ErrorCode"], 0);
+    let replicas = used(&cluster, "replicas");
+    client.call(DELETE_TOPICS, 3, &json!({"TopicNames": ["t"], "TimeoutMs": 20_000}));
+    wait_until("the memory to be released", || {
+        (used(&cluster, "producers") == 0 && used(&cluster, "replicas") < replicas).then_some(())
+    });
+    assert_eq!(init_producer(&mut client, None), 0);
+}
+
+#[tokio::test]
+async fn new_groups_and_transactional_ids_are_refused_until_groups_are_deleted() {
+    let (mut cluster, mut client) = start().await;
+    wait_until("the coordinators", || {
+        coordinator_of(cluster.bootstrap())?;
+        client.call(
+            ottla_integration::group::FIND_COORDINATOR,
+            1,
+            &json!({"Key": "old", "KeyType": 1}),
+        );
+        (commit(&mut client, 0, 1) == 0 && init_producer(&mut client, Some("old")) == 0)
+            .then_some(())
+    });
+    let groups = (1..1_000).find(|group| commit(&mut client, *group, PARTITIONS) != 0).unwrap();
+    assert_eq!(commit(&mut client, 0, PARTITIONS), 0, "an existing group may grow");
+    let before = used(&cluster, "coordinators");
+
+    let mut client = restart(&mut cluster).await;
+    assert_eq!(used(&cluster, "coordinators"), before);
+    assert_eq!(commit(&mut client, groups, 1), COORDINATOR_NOT_AVAILABLE);
+    assert_eq!(init_producer(&mut client, Some("new")), COORDINATOR_NOT_AVAILABLE);
+    assert_eq!(commit(&mut client, 1, PARTITIONS), 0);
+    assert_eq!(init_producer(&mut client, Some("old")), 0);
+    let scrape = get(cluster.http_address().unwrap(), "/metrics");
+    assert_eq!(scrape.matches("\nkafka_consumergroup_lag{").count(), groups * PARTITIONS as usize);
+
+    client.call(DELETE_GROUPS, 1, &json!({"GroupsNames": ["g1", "g2", "g3"]}));
+    assert_eq!(commit(&mut client, groups, 1), 0);
+    assert_eq!(init_producer(&mut client, Some("new")), 0);
+}
+
+#[tokio::test]
+async fn the_partition_limit_follows_the_budget() {
+    let (_cluster, mut client) = start().await;
+    let topic = json!({
+        "Name": "u", "NumPartitions": 700, "ReplicationFactor": 1, "Assignments": [], "Configs": [],
+    });
+    let body = json!({"Topics": [topic], "timeoutMs": 20_000, "validateOnly": true});
+    let result = client.call(CREATE_TOPICS, 4, &body)["Topics"][0].take();
+    assert_eq!(result["ErrorCode"], POLICY_VIOLATION);
+    assert!(result["ErrorMessage"].as_str().unwrap().contains("ottla.memory.bytes"), "{result}");
+}
