@@ -130,6 +130,8 @@ extensions! {
     FAILED_TLS_RELOADS: DescribeLogDirs, Tag(10_103), DescribeCluster, Local;
     /// Per offline directory, its error as text.
     DIRECTORY_FAILURE: DescribeLogDirs, Tag(10_104), DescribeCluster, Local;
+    /// The broker's memory budget, the use of each pool, and the unaccounted rest, as JSON.
+    MEMORY_USAGE: DescribeLogDirs, Tag(10_150), DescribeCluster, Local;
     /// One line `TOPIC PARTITION OFFSET` for each damaged unreplicated log.
     DAMAGED_LOGS: DescribeLogDirs, Tag(10_111), DescribeCluster, Local;
     /// `allow.everyone.if.no.acl.found` as one byte, then `super.users` as text.

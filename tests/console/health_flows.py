@@ -34,6 +34,8 @@ def cluster_health(stage: Stage) -> None:
     stage.run(broker, "broker", "drain", "2", "--maintenance")
     expect(page.get_by_role("region", name="Moves")).to_contain_text("manual reassignment")
     expect(page.locator(".load").filter(has_text="Broker 2")).to_contain_text("maintenance")
+    memory = page.get_by_role("region", name="Memory").locator(".memory").filter(has_text="Broker 3")
+    expect(memory).to_contain_text(re.compile(r"state [1-9].*clients.*replication.*background.*unaccounted \d", re.DOTALL))
     stage.accessible(page)
     stage.run(broker, "config", "unset", "--topic", "fragile", "follower.replication.throttled.replicas")
     expect(risk).to_have_count(0)

@@ -1,7 +1,8 @@
-// Brokers: leaders, replicas that are behind, moves and disks.
+// Brokers: leaders, replicas that are behind, moves, disks and memory.
 import { useAnswer } from './ask.js';
 import { Moves, Risks, useHealth } from './health.js';
 import { Load } from './load.js';
+import { Memory } from './memory.js';
 import { html, reachable, State, Trouble } from './view.js';
 import { bytes, count, number } from './words.js';
 import { SettingsLink } from './broker-settings.js';
@@ -24,5 +25,6 @@ export function Brokers() {
         <td class="right more">${number(of.leads)}</td><td class="right more">${number(of.replicas)}</td><td>${of.behind ? html`<${State} kind="warn">${number(of.behind)}</${State}>` : html`<${State} kind="good">none</${State}>`}</td>
         <td>${of.disks.length ? of.disks.map((/** @type {any} */ disk) => html`<${Disk} disk=${disk} />`) : html`<span class="dim">${report === null ? 'you may not see them' : 'unknown'}</span>`}</td></tr>`)}</tbody></table>
     ${answer.quorum && answer.quorum.voters.length > 1 && html`<h2>Controller quorum</h2><p>Broker ${answer.quorum.leader} is the active controller. Voters: ${answer.quorum.voters.map((/** @type {any} */ of) => `${of.id}${of.behind == null ? ' (position unknown)' : of.behind ? ` (${count(of.behind, 'entry', 'entries')} behind)` : ''}`).join(', ')}.</p>`}
-    ${report && html`<${Risks} report=${report} /><${Moves} report=${report} /><${Load} brokers=${report.brokers} />`}`;
+    ${report && html`<${Risks} report=${report} /><${Moves} report=${report} /><${Load} brokers=${report.brokers} />`}
+    <${Memory} brokers=${answer.rows} />`;
 }

@@ -1,4 +1,4 @@
-//! The brokers page: leader and replica counts, disks, ongoing reassignments and the controller quorum.
+//! The brokers page: leader and replica counts, disks, memory, reassignments and the controller quorum.
 //!
 //! The figures of each broker come from a sample. This module never starts a reassignment.
 
@@ -47,7 +47,12 @@ pub(crate) fn row(broker: &Broker, sample: &Sample) -> Value {
 
 pub(crate) async fn list(context: &QueryContext) -> Result<Value, ConsoleError> {
     let sample = context.sample().await?;
-    let rows: Vec<_> = sample.brokers.iter().map(|broker| row(broker, &sample)).collect();
+    let with_memory = |broker: &Broker| {
+        let mut row = row(broker, &sample);
+        row["memory"] = json!(broker.memory);
+        row
+    };
+    let rows: Vec<_> = sample.brokers.iter().map(with_memory).collect();
     let user = &context.user;
     // These two need permission to describe the cluster. Every viewer gets the rest.
     let responses =

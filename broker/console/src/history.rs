@@ -44,6 +44,8 @@ const CACHE_TTL_FACTOR: u32 = 20;
 /// How many histories are read concurrently, and how many are cached.
 const READERS_MAX: usize = 4;
 const CACHE_ENTRIES_MAX: usize = 64;
+/// The most commits in the cached histories, apart from the newest one: 8 MiB.
+const CACHE_COMMITS_MAX: usize = 1 << 19;
 
 /// How far back to read commits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -104,7 +106,10 @@ impl CommitHistory {
         let now = internal.clock().now().mono;
         let expiry = now.plus(CACHE_TTL_MIN.max(now.since(began.mono) * CACHE_TTL_FACTOR));
         let mut cached = self.cached.lock();
-        if cached.len() >= CACHE_ENTRIES_MAX {
+        let count = |(_, commits): &CacheEntry| commits.values().map(Vec::capacity).sum::<usize>();
+        while cached.len() >= CACHE_ENTRIES_MAX
+            || cached.values().map(count).sum::<usize>() > CACHE_COMMITS_MAX
+        {
             let oldest = cached.iter().min_by_key(|(_, (expiry, _))| *expiry);
             let oldest = oldest.map(|(key, _)| key.clone());
             oldest.and_then(|key| cached.remove(&key));

@@ -17,6 +17,7 @@ use ottla_client::groups::{self, PendingOffsets};
 use ottla_client::metadata::{self, ClusterView};
 use ottla_client::offsets::{self, EARLIEST, Isolation, LATEST};
 use ottla_client::share_groups::ShareOffset;
+use ottla_protocol::extensions::MEMORY_USAGE;
 use ottla_protocol::messages::ReservedSpace;
 use ottla_security::acl::{CLUSTER_NAME, ResourceKind};
 
@@ -24,8 +25,8 @@ use crate::client::KafkaClient;
 use crate::error::{self, ConsoleError};
 use crate::response_cache::ResponseCache;
 
-/// The number of groups in one OffsetFetch request.
-const GROUPS_PER_REQUEST: usize = 500;
+/// The number of groups in one OffsetFetch request. A decoded response is far larger than its sample.
+const GROUPS_PER_REQUEST: usize = 100;
 
 /// The leader of a partition of this topic coordinates that partition's groups.
 pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -56,6 +57,8 @@ pub(crate) struct Broker {
     pub(crate) port: i32,
     pub(crate) rack: Option<String>,
     pub(crate) disks: Vec<Disk>,
+    /// [`MEMORY_USAGE`], if the broker reported it.
+    pub(crate) memory: Option<serde_json::Value>,
 }
 
 #[derive(Clone, Debug)]
@@ -182,6 +185,12 @@ impl Topic {
 }
 
 impl Sample {
+    /// The number of partitions, groups and offsets, which determines the sample's memory.
+    pub(crate) fn entries(&self) -> usize {
+        let partitions = self.topics.values().map(|topic| topic.partitions.len());
+        partitions.chain(self.groups.values().map(|group| 1 + group.commits.len())).sum()
+    }
+
     pub(crate) fn end(&self, (topic, partition): &TopicPartition) -> Option<i64> {
         self.topics.get(topic)?.partition(*partition)?.end
     }
@@ -261,7 +270,9 @@ impl Sample {
         let groups = groups.collect();
         let mut brokers = self.brokers.clone();
         if !sees_cluster {
-            brokers.iter_mut().for_each(|broker| broker.disks.clear());
+            for broker in &mut brokers {
+                (broker.disks, broker.memory) = (Vec::new(), None);
+            }
         }
         let mut sample = Self {
             time: self.time,
@@ -322,6 +333,7 @@ pub(crate) async fn take(user: &KafkaClient) -> Result<Sample, ConsoleError> {
     let sizes = nodes.iter().map(|node| {
         let request = DescribeLogDirsRequest::default()
             .with_topics(None)
+            .with_unknown_tagged_field(MEMORY_USAGE.tag(), bytes::Bytes::new())
             .with_unknown_tagged_field(ReservedSpace::TAG, bytes::Bytes::new());
         async move { (*node, user.call(Some(*node), request).await) }
     });
@@ -343,6 +355,10 @@ pub(crate) async fn take(user: &KafkaClient) -> Result<Sample, ConsoleError> {
         {
             sample.has_sizes = true;
             sample.add_sizes(node, response.results);
+            if let Some(broker) = sample.brokers.iter_mut().find(|broker| broker.id == node) {
+                let field = response.unknown_tagged_fields.get(&MEMORY_USAGE.tag());
+                broker.memory = field.and_then(|json| serde_json::from_slice(json).ok());
+            }
         }
     }
     for (node, listed) in nodes.into_iter().zip(groups) {
@@ -361,6 +377,7 @@ fn from_metadata(view: ClusterView) -> Sample {
         port: broker.port,
         rack: broker.rack,
         disks: Vec::new(),
+        memory: None,
     });
     let topics = view.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter().map(|partition| {

@@ -37,6 +37,8 @@ const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(100);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The most restricted views that are cached.
 const VIEWS_MAX: usize = 16;
+/// The most [`Sample::entries`] in the cached views, apart from the newest one.
+const VIEW_ENTRIES_MAX: usize = 100_000;
 
 #[derive(Debug)]
 pub(crate) struct Sampler {
@@ -110,7 +112,10 @@ impl Sampler {
         };
         let Some(visibility) = user.visibility() else { return Ok(sample) };
         let name = user.view_key();
-        if last.views.len() >= VIEWS_MAX && !last.views.contains_key(&name) {
+        while !last.views.contains_key(&name)
+            && (last.views.len() >= VIEWS_MAX
+                || last.views.values().map(|view| view.entries()).sum::<usize>() > VIEW_ENTRIES_MAX)
+        {
             last.views.pop_first();
         }
         let view =

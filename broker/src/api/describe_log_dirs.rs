@@ -16,6 +16,7 @@ use kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsTopic,
 };
 use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::extensions::MEMORY_USAGE;
 use ottla_protocol::messages::{
     DamagedLog, DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
     DirectoryFailure, DirectoryStall, FailedTlsReloads, ReservedSpace, TieredPartitionStatus,
@@ -27,6 +28,7 @@ use ottla_replication::replicas::{DirectoryReport, FutureReplica};
 use ottla_storage::activity::DiskCondition;
 use ottla_storage::log_dir::SpaceLevel;
 use ottla_tiering::tier_status;
+use serde_json::json;
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 use super::wire;
@@ -81,8 +83,25 @@ impl ApiHandler for DescribeLogDirs {
         if request.unknown_tagged_fields.contains_key(&DamagedLog::TAG) {
             DamagedLog::write_all(&damaged_logs(&directories), &mut response.unknown_tagged_fields);
         }
+        if request.unknown_tagged_fields.contains_key(&MEMORY_USAGE.tag()) {
+            response.unknown_tagged_fields.insert(MEMORY_USAGE.tag(), memory_usage(ctx).into());
+        }
         Reply::message(response)
     }
+}
+
+fn memory_usage(ctx: &RequestContext) -> String {
+    let budget = ctx.services.replicas.memory();
+    let pools = budget.pools().map(|(spec, pool)| {
+        let usage = pool.usage();
+        json!({
+            "share": spec.share.name(), "pool": spec.name,
+            "capacity": usage.capacity, "used": usage.used, "waiters": usage.waiters,
+        })
+    });
+    let pools: Vec<_> = pools.collect();
+    let unaccounted = ctx.services.host.resident_memory().map(|bytes| budget.unaccounted(bytes));
+    json!({ "budget": budget.total(), "unaccounted": unaccounted, "pools": pools }).to_string()
 }
 
 /// Omits Raft replicas, which repair themselves or leave the ISR.
