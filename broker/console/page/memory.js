@@ -11,7 +11,7 @@ function Share({ name, pools }) {
   return html`<div><b>${name}</b> ${bytes(sum('used'))} of ${bytes(sum('capacity'))}
     ${sum('waiters') > 0 && html` <${State} kind="warn">${number(sum('waiters'))} waiting</${State}>`}
     ${pools.map(({ pool, used, capacity }) => html`<label key=${pool} title=${`${bytes(used)} of ${bytes(capacity)}`}>
-      <meter min="0" max=${capacity} high=${pool === 'tail_cache' ? capacity : capacity * 0.875} value=${used}></meter> <span class="dim">${pool.replaceAll('_', ' ')}</span></label>`)}</div>`;
+      <meter min="0" max=${capacity} high=${pool.endsWith('_cache') ? capacity : capacity * 0.875} value=${used}></meter> <span class="dim">${pool.replaceAll('_', ' ')}</span></label>`)}</div>`;
 }
 
 /** @param {{usage: Usage}} props */

@@ -111,7 +111,7 @@ mod tests {
     #[test]
     fn background_work_is_short_only_while_its_queue_does_not_move() {
         let budget = MemoryBudget::default();
-        let (mut count, pool) = (counter(&budget), budget.pool(Purpose::Transfers));
+        let (mut count, pool) = (counter(&budget), budget.pool(Purpose::Uploads));
         let mut all = pool.charge(pool.capacity());
         let mut queue = [1; 5].map(|bytes| pool.reserve(bytes));
         assert!(queue.iter_mut().all(|waiter| waiter.now_or_never().is_none()));
