@@ -17,6 +17,9 @@ pub mod legacy;
 pub mod open_transactions;
 pub mod read_committed;
 pub mod record;
+pub mod search;
+mod stream;
+mod summary;
 pub mod validate;
 
 pub use attributes::{Attributes, TimestampType};

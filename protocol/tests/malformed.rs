@@ -10,8 +10,9 @@ use ottla_allocations::{CountingAllocator, allocated};
 use ottla_protocol::frame;
 use ottla_protocol::guard::{self, sample};
 use ottla_protocol::messages::*;
-use ottla_protocol::model::Timestamp;
-use ottla_protocol::records::validate::ValidationRules;
+use ottla_protocol::model::{Offset, Timestamp};
+use ottla_protocol::records::search::first_at_or_after;
+use ottla_protocol::records::validate::{TopicCompression, ValidationRules};
 use ottla_protocol::records::{BatchBuilder, BatchHeader, Codec, HEADER, NewRecord, validate};
 
 const SEED: u64 = 0xbad_f00d;
@@ -334,4 +335,38 @@ fn malformed_batches_neither_panic_nor_allocate() {
         }
     }
     println!("bytes allocated for a batch, at most: {worst}");
+}
+
+#[test]
+fn searching_and_recompressing_do_not_expand_a_batch_in_memory() {
+    let build = |codec: Codec| {
+        let (mut batch, value) = (BatchBuilder::new(codec.into()), vec![7; 2_000_000]);
+        for time in 0..5 {
+            batch
+                .push(NewRecord { value: Some(&value), ..NewRecord::at(Timestamp(time)) })
+                .unwrap();
+        }
+        batch.build().unwrap()
+    };
+    let (source, plain) = (build(Codec::Gzip), build(Codec::None));
+    for codec in [Codec::None, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
+        let rules = ValidationRules {
+            compression: TopicCompression::Fixed(codec.into()),
+            ..ValidationRules::default()
+        };
+        let (rebuilt, bytes) = allocated(|| validate(&source, &rules, Timestamp(0)));
+        assert!(bytes < 4 << 20, "{codec}: {bytes}");
+        if codec == Codec::None {
+            assert!(rebuilt.unwrap_err().to_string().contains(&plain.len().to_string()));
+            continue;
+        }
+        let batch = rebuilt.unwrap();
+        let records =
+            ottla_protocol::records::decompress::decompress(codec, &batch.payload, usize::MAX);
+        assert!(records.unwrap() == plain[HEADER..], "{codec}");
+        let (found, bytes) =
+            allocated(|| first_at_or_after(&batch.header, &batch.payload, Timestamp(4), Offset(0)));
+        assert_eq!(found, Some((Offset(4), Timestamp(4))));
+        assert!(bytes < 1 << 20, "{codec}: {bytes}");
+    }
 }

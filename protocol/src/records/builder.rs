@@ -4,8 +4,11 @@
 //! Invariant: the result passes the broker's validation, unless the caller requested a control batch or
 //! offset gaps.
 
+mod streaming;
+
 use bytes::Bytes;
 
+pub(super) use self::streaming::StreamingBuilder;
 use super::attributes::{Attributes, TimestampType};
 use super::codec::{Codec, Compression};
 use super::compress::compress_into;
@@ -166,6 +169,7 @@ impl BatchBuilder {
                 .sum::<usize>()
             + len_signed(i32::try_from(record.headers.len()).unwrap_or(i32::MAX));
         self.begin_record(offset_delta, record.timestamp, tail)?;
+        self.buffer.reserve(tail);
         put_nullable(&mut self.buffer, record.key);
         put_nullable(&mut self.buffer, record.value);
         // `begin_record` has rejected any size that does not fit an i32.
@@ -204,7 +208,6 @@ impl BatchBuilder {
         if i32::try_from(total).is_err() {
             return Err(BuildError::TooLarge);
         }
-        self.buffer.reserve(len + 5);
         put_signed(&mut self.buffer, len as i32);
         self.buffer.push(0);
         put_signed64(&mut self.buffer, timestamp_delta);
@@ -236,8 +239,8 @@ impl BatchBuilder {
     /// # Errors
     /// `Compress` if the encoder fails, `TooLarge` if compression grows the batch beyond 2 GiB.
     pub fn build(mut self) -> Result<Bytes, BuildError> {
-        let mut out = match self.compression.codec() {
-            Codec::None => self.buffer,
+        let out = match self.compression.codec() {
+            Codec::None => std::mem::take(&mut self.buffer),
             _ => {
                 let mut compressed = Vec::with_capacity(self.buffer.len() / 2 + HEADER);
                 compressed.resize(HEADER, 0);
@@ -247,6 +250,11 @@ impl BatchBuilder {
                 compressed
             }
         };
+        self.seal(out)
+    }
+
+    /// Fills in the header, for which `out` begins with space.
+    fn seal(mut self, mut out: Vec<u8>) -> Result<Bytes, BuildError> {
         let header = &mut self.header;
         header.batch_length =
             i32::try_from(out.len() - LOG_OVERHEAD).map_err(|_| BuildError::TooLarge)?;

@@ -101,6 +101,34 @@ impl<'a> Decompressor<'a> {
     }
 }
 
+/// The most memory that a [`Decompressor`] allocates for `payload`, by the sizes that it declares.
+#[must_use]
+pub fn decoder_bytes(codec: Codec, payload: &[u8]) -> usize {
+    match codec {
+        Codec::None => 0,
+        Codec::Gzip => 64 << 10,
+        Codec::Snappy => SnappyReader::new(payload, usize::MAX).largest_block(),
+        // The fallback keeps an input block, two output blocks and a window.
+        Codec::Lz4 => 4 << (8 + 2 * payload.get(5).map_or(0, |sizes| sizes >> 4 & 7)),
+        Codec::Zstd => zstd_reader::context_bytes(payload),
+    }
+}
+
+/// Decompresses a payload only to measure it.
+///
+/// # Errors
+/// See [`Decompressor::read_chunk`].
+pub fn decompressed_len(
+    codec: Codec,
+    payload: &[u8],
+    bytes_max: usize,
+) -> Result<usize, DecompressError> {
+    let (mut decompressor, mut buffer) =
+        (Decompressor::new(codec, payload, bytes_max)?, [0; 16 * 1024]);
+    while decompressor.read_chunk(&mut buffer)? > 0 {}
+    Ok(bytes_max - decompressor.bytes_left)
+}
+
 fn corrupt_data(codec: Codec, error: &io::Error) -> DecompressError {
     DecompressError::Corrupt { codec, reason: error.to_string() }
 }
@@ -120,7 +148,9 @@ pub fn decompress(
     let mut filled = 0;
     loop {
         // Grow by doubling, so that the vector is at most about twice the actual output.
-        out.resize((filled * 2).max(filled + STEP), 0);
+        let len = (filled * 2).max(filled + STEP).min(bytes_max.saturating_add(1));
+        out.reserve_exact(len - filled);
+        out.resize(len, 0);
         while filled < out.len() {
             let read = decompressor.read_chunk(out.get_mut(filled..).unwrap_or_default())?;
             if read == 0 {
@@ -198,5 +228,21 @@ mod tests {
             }
             assert!(decompress(codec, b"no such format", 1 << 20).is_err(), "{codec}");
         }
+    }
+
+    #[test]
+    fn the_decoders_memory_follows_the_largest_declared_window() {
+        let small = compress(Codec::Zstd.into(), &sample()).unwrap();
+        let mut encoder = zstd::stream::write::Encoder::new(small.clone(), 1).unwrap();
+        encoder.window_log(25).unwrap();
+        io::Write::write_all(&mut encoder, &sample()).unwrap();
+        assert!((200_000..1 << 20).contains(&decoder_bytes(Codec::Zstd, &small)));
+        assert_eq!(decoder_bytes(Codec::Zstd, &encoder.finish().unwrap()) >> 20, 32);
+        let raw = snap::raw::Encoder::new().compress_vec(&sample()).unwrap();
+        let framed = compress(Codec::Snappy.into(), &sample()).unwrap();
+        assert_eq!(
+            [raw, framed].map(|payload| decoder_bytes(Codec::Snappy, &payload)),
+            [200_000, 32 << 10]
+        );
     }
 }

@@ -1,16 +1,18 @@
 //! Converts messages in formats 0 and 1 (before Kafka 0.11), compressed or not, to current record batches.
 //!
 //! A compressed wrapper message has the offset of its last inner message. Inner offsets are relative to the
-//! first message in format 1, and absolute in format 0.
+//! first message in format 1, and absolute in format 0. Inner messages are decompressed one at a time.
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
 
+use super::LOG_OVERHEAD;
 use super::attributes::{Attributes, TimestampType};
-use super::builder::{BatchBuilder, NewRecord};
+use super::builder::{BatchBuilder, NewRecord, StreamingBuilder};
 use super::codec::Codec;
-use super::decompress::decompress;
+use super::decompress::Decompressor;
+use super::stream::{RecordStream, StreamError};
 use crate::model::{Offset, Timestamp};
 
 /// In format 0, the checksum that ends an lz4 frame header wrongly covers the magic number too (KIP-57).
@@ -19,6 +21,9 @@ const LZ4_HEADER: &[u8] = &[0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
 
 /// The position of the magic byte, where the checksummed bytes start.
 const MAGIC_POSITION: usize = 16;
+
+const OUT_OF_RANGE: &str = "its offsets are out of range";
+const CORRUPT_INNER: &str = "an inner message is corrupt";
 
 /// One record.
 struct LegacyRecord<'a> {
@@ -53,54 +58,62 @@ pub fn convert(message: &[u8], bytes_max: usize) -> Result<Bytes, String> {
     if outer.magic == 1 && outer.attributes.timestamp_type() == TimestampType::LogAppendTime {
         builder = builder.with_append_time(outer.record.timestamp);
     }
-    if codec == Codec::None {
-        return build_batch(builder, outer.record.offset, &[outer.record]);
-    }
-    let value = outer.record.value.unwrap_or_default();
+    let (value, bytes_max) = match codec {
+        Codec::None => (message, usize::MAX),
+        _ => (outer.record.value.unwrap_or_default(), bytes_max),
+    };
     let compressed = match value.strip_prefix(BROKEN_LZ4_HEADER) {
-        Some(blocks) if outer.magic == 0 => Cow::Owned([LZ4_HEADER, blocks].concat()),
+        Some(blocks) if outer.magic == 0 && codec == Codec::Lz4 => {
+            Cow::Owned([LZ4_HEADER, blocks].concat())
+        }
         _ => Cow::Borrowed(value),
     };
-    let inner = decompress(codec, &compressed, bytes_max).map_err(|error| error.to_string())?;
-    let mut records = Vec::new();
-    let mut rest = &inner[..];
-    while !rest.is_empty() {
-        // The wrapper's checksum covers the inner messages.
-        let parsed = parse_message(rest)
-            .filter(|parsed| parsed.attributes.codec() == Some(Codec::None))
-            .ok_or("an inner message is corrupt")?;
-        records.push(parsed.record);
-        rest = parsed.rest;
-    }
-    build_batch(builder, outer.record.offset, &records)
-}
-
-/// Shifts the records' offsets so that they end at `last_offset`.
-fn build_batch(
-    builder: BatchBuilder,
-    last_offset: i64,
-    records: &[LegacyRecord<'_>],
-) -> Result<Bytes, String> {
-    const OUT_OF_RANGE: &str = "its offsets are out of range";
-    let ends = records.first().zip(records.last());
-    let (first, last) = ends.ok_or("it is compressed but has no inner messages")?;
-    if !records.is_sorted_by(|left, right| left.offset < right.offset) {
-        return Err("its offsets do not ascend".to_owned());
-    }
-    let delta = |record: &LegacyRecord<'_>| {
-        i32::try_from(record.offset.saturating_sub(first.offset)).map_err(|_| OUT_OF_RANGE)
-    };
-    let base_offset = last_offset.saturating_sub(delta(last)?.into());
-    if base_offset < 0 || last_offset == i64::MAX {
+    let messages =
+        || Decompressor::new(codec, &compressed, bytes_max).map_err(|error| error.to_string());
+    let mut measure = builder.clone().measuring();
+    let last_delta = copy_messages(messages()?, &mut measure)?;
+    // The records' offsets end at the wrapper's.
+    let base_offset = outer.record.offset.saturating_sub(last_delta.into());
+    if base_offset < 0 || outer.record.offset == i64::MAX {
         return Err(OUT_OF_RANGE.to_owned());
     }
-    let mut builder = builder.with_base_offset(Offset(base_offset));
-    for record in records {
-        let LegacyRecord { timestamp, key, value, .. } = *record;
-        let new = NewRecord { key, value, ..NewRecord::at(timestamp) };
-        builder.push_at(delta(record)?, new).map_err(|error| error.to_string())?;
+    let out = builder.with_base_offset(Offset(base_offset)).streaming(&measure, i32::MAX as usize);
+    let mut out = out.map_err(|error| error.to_string())?;
+    copy_messages(messages()?, &mut out)?;
+    out.finish()
+        .map_err(|error| error.to_string())?
+        .map_err(|size| format!("it converts to {size} bytes"))
+}
+
+/// Adds uncompressed messages to a batch, and returns the last offset delta.
+fn copy_messages(messages: Decompressor<'_>, out: &mut StreamingBuilder) -> Result<i32, String> {
+    let (mut stream, mut message) = (RecordStream::new(messages), Vec::new());
+    let (mut first_offset, mut last_delta) = (None, None);
+    while stream.fill().map_err(|error| error.to_string())? {
+        read_message(&mut stream, &mut message).map_err(|error| match error {
+            StreamError::Decompress(error) => error.to_string(),
+            _ => CORRUPT_INNER.to_owned(),
+        })?;
+        // The wrapper's checksum covers the inner messages.
+        let parsed =
+            parse_message(&message).filter(|parsed| parsed.attributes.codec() == Some(Codec::None));
+        let LegacyRecord { offset, timestamp, key, value } = parsed.ok_or(CORRUPT_INNER)?.record;
+        let delta = offset.saturating_sub(*first_offset.get_or_insert(offset));
+        let delta = i32::try_from(delta).map_err(|_| OUT_OF_RANGE)?;
+        if last_delta.replace(delta) >= Some(delta) {
+            return Err("its offsets do not ascend".to_owned());
+        }
+        let record = NewRecord { key, value, ..NewRecord::at(timestamp) };
+        out.push_at(delta, record).map_err(|error| error.to_string())?;
     }
-    builder.build().map_err(|error| error.to_string())
+    Ok(last_delta.ok_or("it is compressed but has no inner messages")?)
+}
+
+fn read_message(stream: &mut RecordStream<'_>, message: &mut Vec<u8>) -> Result<(), StreamError> {
+    message.clear();
+    stream.copy(LOG_OVERHEAD, |bytes| message.extend_from_slice(bytes))?;
+    let size = message.last_chunk().map_or(0, |size| i32::from_be_bytes(*size));
+    stream.copy(usize::try_from(size).unwrap_or(0), |bytes| message.extend_from_slice(bytes))
 }
 
 fn crc32(bytes: &[u8]) -> [u8; 4] {

@@ -42,26 +42,6 @@ impl<'a> Record<'a> {
     pub(super) const fn tail(&self) -> &'a [u8] {
         self.tail
     }
-
-    /// Parses all headers to validate them.
-    ///
-    /// # Errors
-    /// The headers do not fill the rest of the record exactly.
-    pub(super) fn check_headers(&self) -> Result<(), MalformedRecord> {
-        if self.headers_count == 0 && self.headers.is_empty() {
-            return Ok(());
-        }
-        let mut headers = self.headers();
-        for header in headers.by_ref() {
-            header?;
-        }
-        let left = headers.cursor.rest().len();
-        if left == 0 {
-            return Ok(());
-        }
-        let declared = i32::try_from(self.tail.len()).unwrap_or(i32::MAX);
-        Err(MalformedRecord::Size { declared, actual: self.tail.len() - left })
-    }
 }
 
 /// The headers of a record: key and nullable value, as bytes. Keys are meant to be UTF-8, which

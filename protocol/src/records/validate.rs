@@ -14,24 +14,24 @@
 //! | an overlong record length | error -1 | error 87 |
 //! | recompression with timestamps below -1 or producer id -2 | error -1 | stores it |
 
-mod compressed;
 mod error;
-mod summary;
 
 #[cfg(test)]
 mod tests;
 
 use bytes::Bytes;
 
-use self::compressed::check_compressed;
-use self::summary::{RecordSummary, read_summary};
 use super::attributes::TimestampType;
-use super::builder::{BatchBuilder, BuildError};
+use super::builder::BatchBuilder;
 use super::codec::{Codec, Compression};
+use super::compress::encoder_bytes;
 use super::cursor::Cursor;
-use super::decompress::DecompressError;
+use super::decompress::{Decompressor, decoder_bytes};
 use super::header::{BatchError, BatchHeader};
-use super::record::{MalformedRecord, RecordIter};
+use super::record::MalformedRecord;
+use super::search::record_timestamp;
+use super::stream::{RecordStream, check_record_size};
+use super::summary::{RecordSummary, read_summary};
 use super::{Batch, HEADER, LOG_OVERHEAD, MAGIC};
 use crate::model::{LeaderEpoch, Offset, Timestamp};
 
@@ -82,7 +82,7 @@ pub struct ValidationRules {
     pub record_bytes_max: usize,
     pub keys: KeyRule,
     /// The limit on a batch's decompressed size. Kafka has none. It bounds the time to validate a compressed
-    /// batch and the memory to recompress it.
+    /// batch.
     pub decompressed_bytes_max: usize,
 }
 
@@ -185,7 +185,7 @@ pub fn validate(
     }
     let checked = match source {
         Codec::None => check_uncompressed(&header, &payload, rules, now)?,
-        codec => check_compressed(codec, &header, &payload, rules, now)?,
+        codec => check_streamed(codec, &header, &payload, rules, now, |_| Ok(()))?,
     };
     if source != Codec::None && !checked.consecutive {
         return Err(ValidationError::OffsetDeltas);
@@ -193,7 +193,7 @@ pub fn validate(
     Ok(with_max_timestamp(header, payload, &checked, rules, now))
 }
 
-/// Like [`validate`], but also returns the uncompressed records, for [`RecordIter`]. It decompresses them
+/// Like [`validate`], but also returns the uncompressed records, for [`super::RecordIter`]. It decompresses them
 /// once, unless the topic requires another codec.
 ///
 /// # Errors
@@ -443,17 +443,57 @@ fn check_record_sizes(decompressed: &[u8], rules: &ValidationRules) -> Result<()
     while decompressed.len() > rules.record_bytes_max
         && let Ok(record) = read_summary(&mut cursor)
     {
-        check_record_size(record.size, rules)?;
+        check_record_size(record.size, rules.record_bytes_max)?;
     }
     Ok(())
 }
 
-fn check_record_size(size: usize, rules: &ValidationRules) -> Result<(), ValidationError> {
-    let max = rules.record_bytes_max;
-    if size > max { Err(ValidationError::RecordTooLarge { size, max }) } else { Ok(()) }
+/// Checks the records as they come from the decoder, and passes each to `on_record`.
+fn check_streamed(
+    codec: Codec,
+    header: &BatchHeader,
+    payload: &[u8],
+    rules: &ValidationRules,
+    now: Timestamp,
+    mut on_record: impl FnMut(&RecordSummary) -> Result<(), ValidationError>,
+) -> Result<CheckedRecords, ValidationError> {
+    let (bytes_max, record_max) = match codec {
+        Codec::None => (usize::MAX, usize::MAX),
+        _ => (rules.decompressed_bytes_max, rules.record_bytes_max),
+    };
+    let mut checker = RecordChecker::new(header, rules, now);
+    let mut stream = RecordStream::new(Decompressor::new(codec, payload, bytes_max)?);
+    for _ in 0..header.records_count {
+        let record = stream.next_record(record_max)?;
+        checker.on_record(&record);
+        on_record(&record)?;
+    }
+    if stream.fill()? {
+        return Err(MalformedRecord::Trailing.into());
+    }
+    checker.finish()
 }
 
-/// Re-encodes the records with the topic's codec and consecutive offsets.
+/// The most memory that [`validate`] allocates: the codecs' windows and tables, and a rebuilt batch.
+#[must_use]
+pub fn validation_bytes(records: &[u8], rules: &ValidationRules) -> usize {
+    let Ok(batch) = Batch::parse(records) else { return 0 };
+    let Some(source) = batch.header().attributes.codec() else { return 0 };
+    let decoder = decoder_bytes(source, batch.payload());
+    match rules.compression {
+        TopicCompression::Fixed(target) if target.codec() != source => {
+            let plain =
+                if source == Codec::None { records.len() } else { rules.decompressed_bytes_max };
+            decoder
+                + encoder_bytes(target, plain)
+                + rules.batch_bytes_max.min(plain.saturating_mul(2))
+        }
+        _ => decoder,
+    }
+}
+
+/// Re-encodes the records with the topic's codec and consecutive offsets. The first pass checks and measures
+/// them, because some clients need a zstd frame to declare its size.
 fn rebuild(
     header: &BatchHeader,
     payload: &[u8],
@@ -465,17 +505,6 @@ fn rebuild(
         TopicCompression::Producer => source.into(),
         TopicCompression::Fixed(compression) => compression,
     };
-    let decompressed;
-    let records = match source {
-        Codec::None => payload,
-        codec => {
-            decompressed =
-                super::decompress::decompress(codec, payload, rules.decompressed_bytes_max)?;
-            check_record_sizes(&decompressed, rules)?;
-            &decompressed[..]
-        }
-    };
-    let mut checker = RecordChecker::new(header, rules, now);
     let mut builder = BatchBuilder::new(compression).with_producer(
         header.producer_id,
         header.producer_epoch,
@@ -487,24 +516,20 @@ fn rebuild(
     if rules.timestamp_type == TimestampType::LogAppendTime {
         builder = builder.with_append_time(now);
     }
-    for (index, record) in RecordIter::new(header, records).enumerate() {
-        let record = record?;
-        record.check_headers()?;
-        checker.on_record(&RecordSummary {
-            // Record sizes were checked above.
-            size: 0,
-            timestamp_delta: record.timestamp_delta,
-            offset_delta: record.offset_delta,
-            has_key: record.key.is_some(),
-        });
-        let delta = i32::try_from(index).map_err(|_| BuildError::TooLarge)?;
-        builder.push_record(delta, &record)?;
+    let mut measure = builder.clone().measuring();
+    check_streamed(source, header, payload, rules, now, |record| {
+        Ok(measure.begin_record(record_timestamp(header, record.timestamp_delta), record.tail)?)
+    })?;
+    let mut out = builder.streaming(&measure, rules.batch_bytes_max)?;
+    let mut stream = RecordStream::new(Decompressor::new(source, payload, usize::MAX)?);
+    for _ in 0..header.records_count {
+        let (timestamp_delta, tail) = stream.next_head()?;
+        out.begin_record(record_timestamp(header, timestamp_delta), tail)?;
+        stream.copy(tail, |bytes| out.write(bytes))?;
     }
-    checker.finish()?;
-    let bytes = builder.build()?;
-    if bytes.len() > rules.batch_bytes_max {
-        return Err(ValidationError::TooLarge { size: bytes.len(), max: rules.batch_bytes_max });
-    }
+    let bytes = out
+        .finish()?
+        .map_err(|size| ValidationError::TooLarge { size, max: rules.batch_bytes_max })?;
     let header = BatchHeader::parse(&bytes).map_err(|_| ValidationError::TooShort(bytes.len()))?;
     Ok(ValidatedBatch { header, payload: bytes.slice(HEADER..), rewrite: BatchRewrite::Rebuilt })
 }

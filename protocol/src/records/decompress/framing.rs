@@ -90,20 +90,24 @@ impl<'a> SnappyReader<'a> {
         Self { rest, framed, empty, block: Vec::new(), position: 0, bytes_max }
     }
 
-    /// Decompresses the next block. Returns `false` at the end.
-    fn next_block(&mut self) -> io::Result<bool> {
+    /// The decompressed size of the largest block before any error.
+    pub(super) fn largest_block(mut self) -> usize {
+        std::iter::from_fn(|| self.next_chunk().ok()?).map(|(_, len)| len).max().unwrap_or(0)
+    }
+
+    /// The next compressed block, and its decompressed size.
+    fn next_chunk(&mut self) -> io::Result<Option<(&'a [u8], usize)>> {
         if self.empty {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+        // Streams may be concatenated: a header in the middle starts a new one.
+        while self.framed && self.rest.starts_with(XERIAL_MAGIC) {
+            self.rest = self.rest.get(XERIAL_HEADER..).ok_or(io::ErrorKind::UnexpectedEof)?;
+        }
         if self.rest.is_empty() {
-            return Ok(false);
+            return Ok(None);
         }
         let chunk = if self.framed {
-            // Streams may be concatenated: a header in the middle starts a new one.
-            if self.rest.starts_with(XERIAL_MAGIC) {
-                self.rest = self.rest.get(XERIAL_HEADER..).ok_or(io::ErrorKind::UnexpectedEof)?;
-                return Ok(true);
-            }
             let (len, rest) =
                 self.rest.split_first_chunk::<4>().ok_or(io::ErrorKind::UnexpectedEof)?;
             let len = usize::try_from(i32::from_be_bytes(*len))
@@ -121,6 +125,12 @@ impl<'a> SnappyReader<'a> {
         if len > chunk.len().saturating_mul(SNAPPY_RATIO_MAX) {
             return Err(io::Error::other("a block declares an impossible decompressed size"));
         }
+        Ok(Some((chunk, len)))
+    }
+
+    /// Decompresses the next block. Returns `false` at the end.
+    fn next_block(&mut self) -> io::Result<bool> {
+        let Some((chunk, len)) = self.next_chunk()? else { return Ok(false) };
         self.block.clear();
         self.block.resize(len, 0);
         self.position = 0;

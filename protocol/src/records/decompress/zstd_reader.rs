@@ -69,6 +69,26 @@ impl Drop for ZstdReader<'_> {
     }
 }
 
+/// The size to which the frames of `payload` make a context grow.
+pub(super) fn context_bytes(mut payload: &[u8]) -> usize {
+    const TABLES_AND_BLOCKS: usize = 512 << 10;
+    /// The decoder rejects larger windows.
+    const WINDOW_MAX: u64 = 1 << 27;
+    const SINGLE_SEGMENT: u8 = 0x20;
+    let mut largest = 0;
+    while let Some(&[.., flags, descriptor]) = payload.first_chunk::<6>()
+        && let Ok(content) = zstd_safe::get_frame_content_size(payload)
+    {
+        // RFC 8878, section 3.1.1.1.2.
+        let declared = (8 + u64::from(descriptor & 7)) << (7 + (descriptor >> 3));
+        let window = if flags & SINGLE_SEGMENT == 0 { declared } else { u64::MAX };
+        largest = largest.max(window.min(content.unwrap_or(u64::MAX)));
+        let len = zstd_safe::find_frame_compressed_size(payload).ok();
+        payload = len.and_then(|len| payload.get(len..)).unwrap_or_default();
+    }
+    TABLES_AND_BLOCKS + largest.min(WINDOW_MAX) as usize
+}
+
 fn zstd_error(code: usize) -> io::Error {
     io::Error::other(zstd_safe::get_error_name(code))
 }

@@ -8,6 +8,7 @@ use crate::records::Codec;
 use crate::records::builder::BuildError;
 use crate::records::decompress::DecompressError;
 use crate::records::record::MalformedRecord;
+use crate::records::stream::StreamError;
 
 /// Why a batch is rejected. The display text is suitable for a response's `error_message`.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -140,6 +141,16 @@ impl From<DecompressError> for ValidationError {
                 Self::DecompressedTooLarge { max: bytes_max }
             }
             DecompressError::Corrupt { codec, reason } => Self::Decompress { codec, reason },
+        }
+    }
+}
+
+impl From<StreamError> for ValidationError {
+    fn from(error: StreamError) -> Self {
+        match error {
+            StreamError::Decompress(error) => error.into(),
+            StreamError::Malformed(error) => error.into(),
+            StreamError::RecordTooLarge { size, max } => Self::RecordTooLarge { size, max },
         }
     }
 }

@@ -1,47 +1,30 @@
-//! Validates the records of a compressed batch while streaming them from the decoder through one small
-//! buffer.
+//! Reads the records of a batch while streaming them from the decoder through one small buffer.
 //!
-//! Keys, values and headers are skipped, not retained. Invariant: memory use does not depend on the batch's
-//! decompressed size.
+//! Keys, values and headers are skipped or passed on, not retained. Invariant: beyond the codec's window,
+//! memory use does not depend on the batch's decompressed size.
 
+use super::cursor::{Cursor, MalformedRecord};
+use super::decompress::{DecompressError, Decompressor};
 use super::summary::{RecordSummary, read_summary};
-use super::{CheckedRecords, RecordChecker, ValidationRules, check_record_size};
-use crate::model::Timestamp;
-use crate::records::codec::Codec;
-use crate::records::cursor::Cursor;
-use crate::records::decompress::Decompressor;
-use crate::records::header::BatchHeader;
 use crate::varint::{unzigzag32, unzigzag64};
-
-use super::{DecompressError, MalformedRecord, ValidationError};
 
 const BUFFER_BYTES: usize = 16 * 1024;
 
-pub(super) fn check_compressed(
-    codec: Codec,
-    header: &BatchHeader,
-    payload: &[u8],
-    rules: &ValidationRules,
-    now: Timestamp,
-) -> Result<CheckedRecords, ValidationError> {
-    let mut checker = RecordChecker::new(header, rules, now);
-    let mut stream = RecordStream {
-        decompressor: Decompressor::new(codec, payload, rules.decompressed_bytes_max)?,
-        buffer: [0; BUFFER_BYTES],
-        position: 0,
-        filled: 0,
-        consumed: 0,
-    };
-    for _ in 0..header.records_count {
-        checker.on_record(&stream.next_record(rules)?);
-    }
-    if stream.fill()? {
-        return Err(MalformedRecord::Trailing.into());
-    }
-    checker.finish()
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StreamError {
+    #[error(transparent)]
+    Decompress(#[from] DecompressError),
+    #[error(transparent)]
+    Malformed(#[from] MalformedRecord),
+    #[error("a record has {size} bytes, more than {max}")]
+    RecordTooLarge { size: usize, max: usize },
 }
 
-struct RecordStream<'a> {
+pub(super) fn check_record_size(size: usize, max: usize) -> Result<(), StreamError> {
+    if size > max { Err(StreamError::RecordTooLarge { size, max }) } else { Ok(()) }
+}
+
+pub(super) struct RecordStream<'a> {
     decompressor: Decompressor<'a>,
     buffer: [u8; BUFFER_BYTES],
     position: usize,
@@ -50,36 +33,69 @@ struct RecordStream<'a> {
     consumed: u64,
 }
 
-impl RecordStream<'_> {
+impl<'a> RecordStream<'a> {
+    #[inline]
+    pub(super) fn new(decompressor: Decompressor<'a>) -> Self {
+        Self { decompressor, buffer: [0; BUFFER_BYTES], position: 0, filled: 0, consumed: 0 }
+    }
+
+    /// Reads a record up to its key. Returns its timestamp delta, and the length of the rest.
+    pub(super) fn next_head(&mut self) -> Result<(i64, usize), StreamError> {
+        let size = usize::try_from(self.varint()?).unwrap_or_default();
+        let start = self.consumed;
+        self.byte()?;
+        let timestamp_delta = self.varlong()?;
+        self.varint()?;
+        Ok((timestamp_delta, size.saturating_sub((self.consumed - start) as usize)))
+    }
+
+    /// Passes the next `len` bytes to `write`, in pieces.
+    pub(super) fn copy(
+        &mut self,
+        mut len: usize,
+        mut write: impl FnMut(&[u8]),
+    ) -> Result<(), StreamError> {
+        while len > 0 {
+            if !self.fill()? {
+                return Err(MalformedRecord::Truncated.into());
+            }
+            let step = len.min(self.filled - self.position);
+            write(&self.buffer[self.position..self.position + step]);
+            self.position += step;
+            self.consumed += step as u64;
+            len -= step;
+        }
+        Ok(())
+    }
+
     /// Reads the next record: in one step if it is fully buffered, otherwise byte by byte.
-    fn next_record(&mut self, rules: &ValidationRules) -> Result<RecordSummary, ValidationError> {
+    #[inline(always)]
+    pub(super) fn next_record(&mut self, size_max: usize) -> Result<RecordSummary, StreamError> {
         let buffered = self.buffer.get(self.position..self.filled).unwrap_or_default();
         let mut cursor = Cursor::new(buffered);
         match read_summary(&mut cursor) {
             Ok(record) => {
-                check_record_size(record.size, rules)?;
+                check_record_size(record.size, size_max)?;
                 let consumed = buffered.len() - cursor.rest().len();
                 self.position += consumed;
                 self.consumed += consumed as u64;
                 Ok(record)
             }
-            Err(MalformedRecord::Truncated) => self.next_split_record(rules),
+            Err(MalformedRecord::Truncated) => self.next_split_record(size_max),
             Err(error) => Err(error.into()),
         }
     }
 
-    fn next_split_record(
-        &mut self,
-        rules: &ValidationRules,
-    ) -> Result<RecordSummary, ValidationError> {
+    fn next_split_record(&mut self, size_max: usize) -> Result<RecordSummary, StreamError> {
         let declared = self.varint()?;
         // Check the size before decompressing the record.
         let size = usize::try_from(declared).unwrap_or_default();
-        check_record_size(size, rules)?;
+        check_record_size(size, size_max)?;
         let start = self.consumed;
         self.byte()?;
         let timestamp_delta = self.varlong()?;
         let offset_delta = self.varint()?;
+        let tail = size.saturating_sub((self.consumed - start) as usize);
         let has_key = self.skip_nullable()?;
         self.skip_nullable()?;
         let headers = self.varint()?;
@@ -99,11 +115,11 @@ impl RecordStream<'_> {
             let actual = usize::try_from(actual).unwrap_or(usize::MAX);
             return Err(MalformedRecord::Size { declared, actual }.into());
         }
-        Ok(RecordSummary { size, timestamp_delta, offset_delta, has_key })
+        Ok(RecordSummary { size, tail, timestamp_delta, offset_delta, has_key })
     }
 
     /// Makes at least one byte available; `false` at the end.
-    fn fill(&mut self) -> Result<bool, DecompressError> {
+    pub(super) fn fill(&mut self) -> Result<bool, DecompressError> {
         if self.position < self.filled {
             return Ok(true);
         }
@@ -113,7 +129,7 @@ impl RecordStream<'_> {
     }
 
     #[inline]
-    fn byte(&mut self) -> Result<u8, ValidationError> {
+    fn byte(&mut self) -> Result<u8, StreamError> {
         if self.position == self.filled && !self.fill()? {
             return Err(MalformedRecord::Truncated.into());
         }
@@ -123,29 +139,19 @@ impl RecordStream<'_> {
         Ok(byte)
     }
 
-    fn skip(&mut self, len: i32) -> Result<(), ValidationError> {
-        let mut left = usize::try_from(len).unwrap_or(0);
-        while left > 0 {
-            if !self.fill()? {
-                return Err(MalformedRecord::Truncated.into());
-            }
-            let step = left.min(self.filled - self.position);
-            self.position += step;
-            self.consumed += step as u64;
-            left -= step;
-        }
-        Ok(())
+    fn skip(&mut self, len: i32) -> Result<(), StreamError> {
+        self.copy(usize::try_from(len).unwrap_or(0), |_| {})
     }
 
     /// Skips length-prefixed bytes. Returns `false` if they are null.
-    fn skip_nullable(&mut self) -> Result<bool, ValidationError> {
+    fn skip_nullable(&mut self) -> Result<bool, StreamError> {
         let len = self.varint()?;
         self.skip(len)?;
         Ok(len >= 0)
     }
 
     #[inline]
-    fn varint(&mut self) -> Result<i32, ValidationError> {
+    fn varint(&mut self) -> Result<i32, StreamError> {
         let mut value = 0u32;
         for index in 0..5 {
             let byte = self.byte()?;
@@ -158,7 +164,7 @@ impl RecordStream<'_> {
     }
 
     #[inline]
-    fn varlong(&mut self) -> Result<i64, ValidationError> {
+    fn varlong(&mut self) -> Result<i64, StreamError> {
         let mut value = 0u64;
         for index in 0..10 {
             let byte = self.byte()?;

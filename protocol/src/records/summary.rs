@@ -1,6 +1,6 @@
 //! Reads the fields of a record that validation needs, and checks the structure of the rest.
 //!
-//! This runs for every produced record, so it avoids building a [`super::super::Record`].
+//! This runs for every produced record, so it avoids building a [`super::Record`].
 //! Invariant: it rejects exactly the input that `RecordIter` and `Record::headers` together reject.
 
 use crate::records::cursor::Cursor;
@@ -10,6 +10,8 @@ use crate::records::record::MalformedRecord;
 pub(super) struct RecordSummary {
     /// The record's size, excluding its length prefix.
     pub(super) size: usize,
+    /// The size of the key, value and headers, with their lengths.
+    pub(super) tail: usize,
     pub(super) timestamp_delta: i64,
     pub(super) offset_delta: i32,
     pub(super) has_key: bool,
@@ -26,6 +28,7 @@ pub(super) fn read_summary(cursor: &mut Cursor<'_>) -> Result<RecordSummary, Mal
     body.byte()?;
     let timestamp_delta = body.varlong()?;
     let offset_delta = body.varint()?;
+    let tail = body.rest().len();
     let has_key = body.nullable_bytes()?.is_some();
     body.nullable_bytes()?;
     let headers = body.varint()?;
@@ -35,7 +38,7 @@ pub(super) fn read_summary(cursor: &mut Cursor<'_>) -> Result<RecordSummary, Mal
     if !body.rest().is_empty() {
         return Err(MalformedRecord::Size { declared, actual: len - body.rest().len() });
     }
-    Ok(RecordSummary { size: len, timestamp_delta, offset_delta, has_key })
+    Ok(RecordSummary { size: len, tail, timestamp_delta, offset_delta, has_key })
 }
 
 fn skip_headers(body: &mut Cursor<'_>, count: i32) -> Result<(), MalformedRecord> {
