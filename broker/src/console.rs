@@ -271,7 +271,14 @@ impl Caller for UserCaller {
             }
             let (mut ids, now) = (ClientIdCache::default(), services.clock.now());
             let frame = encode_frame(&request);
-            let dispatched = dispatch::client_request(&services, &connection, &mut ids, frame, now);
+            let dispatched = dispatch::client_request(
+                &services,
+                &connection,
+                &mut ids,
+                frame,
+                now,
+                &mut dispatch::RequestMemory::default(),
+            );
             response_bytes(&services, dispatched.outcome().await, request.thread).await
         })
     }
@@ -336,6 +343,7 @@ fn context(
         correlation_id: 0,
         client_id: None,
         frame_bytes,
+        frame_memory: std::sync::Weak::new(),
         now: services.clock.now(),
         origin_node: me,
         controller_error: None,

@@ -105,6 +105,7 @@ async fn handle_broker_request(
         correlation_id: 0,
         client_id: None,
         frame_bytes: packed.len(),
+        frame_memory: std::sync::Weak::new(),
         now: services.clock.now(),
         origin_node: from,
         controller_error: None,

@@ -46,6 +46,7 @@ use crate::platform::failures::TaskFailures;
 use crate::platform::host::Host;
 use crate::platform::live_config::{Configuration, LiveConfig};
 use crate::platform::log_limiter::LogLimiter;
+use crate::platform::memory::{Pool, Purpose};
 use crate::platform::metrics::Metrics;
 use crate::platform::random::RandomSource;
 use crate::platform::stop::StopSignal;
@@ -129,6 +130,10 @@ impl Services {
         if let Some(suppressed) = self.failures.record(cause, self.clock.now().mono) {
             tracing::warn!(%subject, error = code.name(), cause, suppressed, "a request failed");
         }
+    }
+
+    pub(crate) fn pool(&self, purpose: Purpose) -> &Pool {
+        self.replicas.memory().pool(purpose)
     }
 
     /// The current configuration.

@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::model::{MonoTime, Offset, Timestamp};
-use ottla_replication::partition::{Partition, PartitionRead, ReadPlan};
+use ottla_replication::partition::{Partition, PartitionRead, ReadPlan, TimeSearches};
 use ottla_storage::TimestampedOffset;
 use ottla_tiering::{RemoteReadError, RemoteReader, Tiering};
 
@@ -47,6 +47,8 @@ pub(crate) struct TieredStorage {
     /// By topic.
     pub(crate) read_errors: LogLimiter<Arc<str>>,
     pub(crate) failed_reads: FailedReads,
+    /// Also for logs without tiered storage.
+    pub(crate) searches: TimeSearches,
 }
 
 impl TieredStorage {
@@ -80,7 +82,7 @@ impl TieredStorage {
     /// Repeats failed reads until the broker stops, and reports those that keep failing.
     pub(crate) async fn retry_reads(self: Arc<Self>, failures: TaskReporter, stopping: StopSignal) {
         if let Ok(reader) = self.reader() {
-            self.failed_reads.run((reader, &self.clock), &failures, stopping).await;
+            self.failed_reads.run((reader, &self.clock, &self.searches), &failures, stopping).await;
         }
     }
 
@@ -134,7 +136,7 @@ impl TieredStorage {
         time: Timestamp,
         deadline: MonoTime,
     ) -> Result<Option<TimestampedOffset>, ErrorCode> {
-        let lookup = self.reader()?.offset_for_time(partition, time, deadline);
+        let lookup = self.reader()?.offset_for_time(partition, time, deadline, &self.searches);
         Box::pin(lookup).await.map_err(|error| {
             if error.is_failure() {
                 self.failed_reads.add(partition, Request::Lookup(time), self.clock.now().mono);
@@ -169,8 +171,10 @@ impl RemoteRecords for TieredStorage {
                 let deadline = self.clock.now().mono.plus(self.lookup_wait_max());
                 self.offset_for_time(partition, time, deadline).await?
             } else {
-                let found = partition.inspect(|log, _| log.offset_for_timestamp(time));
-                found.map_err(|error| error.code())?.map_err(|error| error.code())?
+                let search = self.searches.run(partition, |memory| {
+                    Ok(partition.inspect(|log, _| log.search_timestamp(time, memory))??)
+                });
+                search.await.map_err(|error| error.code())?
             };
             Ok(found.map(|found| found.offset))
         })

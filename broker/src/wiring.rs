@@ -66,13 +66,13 @@ use crate::loggers::LogFilter;
 use crate::maintenance::{self, Maintenance};
 use crate::metadata::service::MetadataError;
 use crate::net::RequestLimits;
-use crate::net::budget::ByteBudget;
 use crate::net::client_state::auto_creations::AutoCreations;
 use crate::net::client_state::batch_order::BatchOrder;
 use crate::net::client_state::fetch_sessions::FetchSessions;
 use crate::net::client_state::rejected_batches::RejectedBatches;
 use crate::net::frame_pool::FramePool;
 use crate::net::limits::ConnectionTable;
+use crate::net::response_memory::ResponseMemory;
 use crate::platform::background::{BackgroundThread, ThreadPriority};
 use crate::platform::clock::{Clock, SystemClock};
 use crate::platform::failures::{Supervisor, Task, TaskFailures};
@@ -695,7 +695,10 @@ fn services(
         endpoints,
         access,
         quotas: ClientQuotas::new(config),
-        connections: Arc::new(ConnectionTable::new(quotas::windows(config))),
+        connections: Arc::new(ConnectionTable::new(
+            quotas::windows(config),
+            layers.replicas.memory().pool(Purpose::Connections).clone(),
+        )),
         metrics: Arc::clone(&base.metrics),
         task_failures: base.failures.clone(),
         topics: Arc::clone(&layers.topics),
@@ -714,7 +717,7 @@ fn services(
         producer_ids: ProducerIds::default(),
         registry: Arc::clone(&layers.registry),
         tiered_storage: Arc::clone(&layers.tiered_storage),
-        fetch_sessions: fetch_sessions(config),
+        fetch_sessions: fetch_sessions(config, layers.replicas.memory()),
         stopping: base.stopping.clone(),
         random: Arc::clone(&base.random),
         batch_order: BatchOrder::default(),
@@ -740,15 +743,19 @@ fn request_limits(config: &BrokerConfig, memory: &MemoryBudget) -> RequestLimits
         frame_bytes_max: connections.request_bytes_max.to_usize(),
         fetch_bytes_max: u32::try_from(config.fetch.bytes_max.to_usize()).unwrap_or(u32::MAX),
         idle_max: connections.idle_max.unwrap_or(Duration::MAX),
-        budget: ByteBudget::new(memory.pool(Purpose::Requests).capacity()),
-        frames: FramePool::default(),
+        responses: ResponseMemory::new(memory),
+        frames: FramePool::new(memory),
     }
 }
 
-fn fetch_sessions(config: &BrokerConfig) -> FetchSessions {
+fn fetch_sessions(config: &BrokerConfig, memory: &MemoryBudget) -> FetchSessions {
     /// Kafka's `min.incremental.fetch.session.eviction.ms`, which is no longer configurable.
     const EVICT_AFTER: Duration = Duration::from_secs(120);
-    FetchSessions::new(config.fetch.session_slots_max as usize, EVICT_AFTER)
+    FetchSessions::new(
+        config.fetch.session_slots_max as usize,
+        EVICT_AFTER,
+        memory.pool(Purpose::Sessions).clone(),
+    )
 }
 
 /// An address that a client on this machine can dial.

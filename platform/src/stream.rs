@@ -56,6 +56,21 @@ impl Stream {
         }
     }
 
+    /// Limits the bytes that wait in the kernel for a peer that does not read (`TCP_NOTSENT_LOWAT`). Bytes in
+    /// flight do not count, so this does not slow down a distant peer as a small send buffer would.
+    pub fn limit_unsent(&self, bytes: u32) {
+        match self {
+            #[cfg(target_os = "linux")]
+            Self::Tcp(stream) => {
+                if let Err(error) = socket2::SockRef::from(stream).set_tcp_notsent_lowat(bytes) {
+                    tracing::debug!(%error, "cannot set TCP_NOTSENT_LOWAT");
+                }
+            }
+            Self::Wrapped(stream) => stream.wrapped().limit_unsent(bytes),
+            _ => {}
+        }
+    }
+
     /// Reads once into the spare capacity of `buffer`. 0 means end of stream. If pending, the task is woken
     /// when more data arrives.
     pub fn poll_read_buf(

@@ -29,6 +29,7 @@ mod snapshot_swap;
 mod space;
 mod stall;
 mod submission;
+mod time_search;
 mod watches;
 mod watermarks;
 
@@ -53,7 +54,8 @@ pub use continuation::UploadedLog;
 pub use damage::UnrepairedRange;
 pub use newer_list::NewerList;
 pub use remote::{RemoteState, RemoteStateError, UploadLag, UploadRange, UploadSource};
-pub use submission::{AckLevel, Outcome, Proposal, Submission};
+pub use submission::{AckLevel, Outcome, Proposal, QueuedMemory, Submission};
+pub use time_search::TimeSearches;
 pub use watches::WatchGuard;
 pub use watermarks::Watermarks;
 

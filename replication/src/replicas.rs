@@ -710,7 +710,7 @@ fn accept_losses(log: &mut PartitionLog, name: &TopicPartition, now: Now) -> Res
 }
 
 fn log_resources(memory: &MemoryBudget) -> Arc<LogResources> {
-    LogResources::new(OPEN_FILES_MAX, memory.pool(Purpose::TailCache).capacity() as u64)
+    LogResources::with_pool(OPEN_FILES_MAX, memory.pool(Purpose::TailCache).clone())
 }
 
 /// Restarts a log that lost its tail at the uploaded offset. The missing records are in tiered storage, and

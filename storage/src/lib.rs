@@ -24,6 +24,7 @@ mod remote_state_file;
 pub mod seal;
 pub mod segment;
 mod settings;
+mod time_search;
 
 pub use cleaner::merge::MergeError;
 pub use error::{AppendError, Damage, DamageFault, LogError, ReadError};
@@ -43,6 +44,7 @@ pub use log::{
 pub use producer_state::{AppendOrigin, ProducerError, VerificationGuard, VerificationMode};
 pub use remote_state_file::RemoteStateFile;
 pub use settings::{CleanupPolicy, LogSettings, MirrorRole, Retention};
+pub use time_search::SearchMemory;
 
 /// The directory of sample files written by Apache Kafka.
 #[cfg(test)]

@@ -24,6 +24,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_memory::Pool;
 use ottla_protocol::model::{LeaderEpoch, Offset, Timestamp, Uuid};
 use ottla_protocol::records::BatchHeader;
 
@@ -102,9 +103,15 @@ impl LogResources {
     /// eighth, or 1 MiB: a busy one must keep its batches until they are flushed and replicated.
     #[must_use]
     pub fn new(open_files: usize, tail_bytes: u64) -> Arc<Self> {
+        Self::with_pool(open_files, Pool::new(usize::try_from(tail_bytes).unwrap_or(usize::MAX)))
+    }
+
+    /// As [`Self::new`], with the tail cache in a broker's pool.
+    #[must_use]
+    pub fn with_pool(open_files: usize, tail: Pool) -> Arc<Self> {
         Arc::new(Self {
             handles: Arc::new(HandleCache::new(open_files)),
-            tail: Arc::new(TailBudget::new(tail_bytes, (tail_bytes / 8).max(1 << 20))),
+            tail: Arc::new(TailBudget::new(tail)),
         })
     }
 

@@ -37,10 +37,11 @@ use ottla_platform::host::Host;
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::memory::{MemoryBudget, Purpose};
 use ottla_protocol::model::{MonoTime, Offset, PartitionId, Timestamp, Uuid};
-use ottla_replication::partition::{Isolation, Partition, ReadPlan};
+use ottla_replication::partition::{Isolation, Partition, ReadPlan, TimeSearches};
 use ottla_storage::fs::FileSystem;
 use ottla_storage::{AbortedTxn, LogRead, LogSlice, MinOneBatch, TimestampedOffset};
 use ottla_tiering_model::{ListId, Segment};
+use tokio::sync::Semaphore;
 
 use crate::stats::ThrottleStats;
 use block_cache::{Block, BlockCache, BlockId};
@@ -95,6 +96,7 @@ struct ReaderInner {
     decoded_chunks: ChunkCache,
     read_ahead: ReadAhead,
     streams: SegmentStreams,
+    searches: Semaphore,
 }
 
 impl RemoteReader {
@@ -119,6 +121,7 @@ impl RemoteReader {
             read_ahead: ReadAhead::default(),
             streams: SegmentStreams::default(),
             memory,
+            searches: Semaphore::new(timestamps::SEARCHES_MAX),
         })))
     }
 
@@ -176,9 +179,12 @@ impl RemoteReader {
         partition: &Partition,
         time: Timestamp,
         deadline: MonoTime,
+        searches: &TimeSearches,
     ) -> Result<Option<TimestampedOffset>, RemoteReadError> {
-        let disk = || timestamps::local_offset_for_time(partition, time);
-        let lookup = self.0.offset_for_time(time, disk, || RemoteLog::from_partition(partition));
+        let disk = timestamps::local_offset_for_time(partition, time, searches);
+        let lookup = self
+            .0
+            .offset_for_time(time, searches.pool(), disk, || RemoteLog::from_partition(partition));
         tokio::select! {
             biased;
             found = lookup => found,

@@ -3,18 +3,19 @@
 //! Contains buffers, memory budgets, connection limits, framing, response segments and the state that
 //! handlers keep. It does not handle requests or run connection tasks.
 
-pub mod budget;
 pub mod client_state;
 pub mod frame_pool;
 pub mod inbound;
 pub mod limits;
 pub mod outbound;
 pub mod response;
+pub mod response_memory;
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use self::budget::ByteBudget;
 use self::frame_pool::FramePool;
+use self::response_memory::ResponseMemory;
 
 /// The request limits and memory pools that all connections share.
 #[derive(Debug)]
@@ -25,6 +26,6 @@ pub struct RequestLimits {
     pub fetch_bytes_max: u32,
     /// `connections.max.idle.ms`
     pub idle_max: Duration,
-    pub budget: ByteBudget,
+    pub responses: Arc<ResponseMemory>,
     pub frames: FramePool,
 }

@@ -8,7 +8,7 @@
 //! has too many. A connection to the inter-broker listener of a full broker evicts a client connection. All
 //! limits can change at runtime.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::future::Future;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::Arc;
@@ -18,6 +18,7 @@ use std::time::Duration;
 use ottla_config::BrokerConfig;
 use ottla_config::broker::ListenerLimits;
 use ottla_config::listener::ListenerRole;
+use ottla_platform::memory::{Pool, Reservation};
 use ottla_protocol::model::MonoTime;
 use ottla_security::quota::rate::{SampledRate, Windows};
 use ottla_storage::fs::os::DescriptorBudget;
@@ -27,6 +28,12 @@ use tokio::sync::Notify;
 mod eviction;
 
 pub use eviction::{Evictable, EvictionHandle, EvictionList};
+
+/// The memory of an idle connection, without and with TLS.
+const PLAINTEXT_BYTES: usize = 4 * 1024;
+const TLS_BYTES: usize = 12 * 1024;
+/// So many connections are admitted with any memory budget.
+const GUARANTEED_CONNECTIONS: u64 = 256;
 
 /// How many connections are allowed.
 #[derive(Clone, Debug)]
@@ -42,6 +49,7 @@ pub struct ConnectionLimits {
     pub per_ip: usize,
     /// `max.connections.per.ip.overrides`, with host names resolved.
     pub per_ip_overrides: BTreeMap<IpAddr, usize>,
+    pub tls_listeners: BTreeSet<String>,
 }
 
 impl ConnectionLimits {
@@ -49,6 +57,11 @@ impl ConnectionLimits {
     pub fn from_config(config: &BrokerConfig) -> Self {
         let connections = &config.connections;
         let all = config.listeners.listeners.iter();
+        let has_tls = |name: &String| {
+            config.security.listener(name).is_some_and(|security| security.tls.is_some())
+        };
+        let tls_listeners =
+            all.clone().map(|listener| listener.name.clone()).filter(has_tls).collect();
         let clients = all.filter(|listener| listener.role == ListenerRole::Broker).count();
         Self {
             broker: ListenerLimits {
@@ -62,6 +75,7 @@ impl ConnectionLimits {
             protected: (clients > 1).then(|| config.listeners.inter_broker.clone()),
             per_ip: connections.connections_per_ip_max as usize,
             per_ip_overrides: resolve_overrides(&connections.connections_per_ip_overrides),
+            tls_listeners,
         }
     }
 
@@ -95,6 +109,10 @@ fn resolve_overrides(overrides: &BTreeMap<String, u32>) -> BTreeMap<IpAddr, usiz
 pub enum LimitExceeded {
     #[error("max.connections={0} is reached; the next connections wait (`ulimit -n` also caps it)")]
     Full(u32),
+    #[error(
+        "{0} connections use their whole share of ottla.memory.bytes; the next connections wait"
+    )]
+    Memory(u64),
     #[error("max.connections.per.ip={allowed} is reached for {ip}")]
     PerIp { ip: IpAddr, allowed: usize },
     #[error("connection_creation_rate of {ip} is reached: closing the connection after {wait:?}")]
@@ -104,6 +122,7 @@ pub enum LimitExceeded {
 /// Open connections, for the limits and the metrics.
 #[derive(Debug)]
 pub struct ConnectionTable {
+    memory: Pool,
     counts: Mutex<Counts>,
     next_id: AtomicU64,
     open: AtomicU64,
@@ -149,9 +168,10 @@ impl CreationRates {
 
 impl ConnectionTable {
     /// Creation rates are measured over `windows`.
-    pub fn new(windows: Windows) -> Self {
+    pub fn new(windows: Windows, memory: Pool) -> Self {
         let broker = SampledRate::new(windows);
         Self {
+            memory,
             counts: Mutex::default(),
             next_id: AtomicU64::default(),
             open: AtomicU64::default(),
@@ -198,6 +218,16 @@ impl ConnectionTable {
         if count >= allowed {
             return Err(LimitExceeded::PerIp { ip, allowed });
         }
+        let bytes =
+            if limits.tls_listeners.contains(&**listener) { TLS_BYTES } else { PLAINTEXT_BYTES };
+        let memory = if limits.protects(listener)
+            && u64::from(listener_count) < GUARANTEED_CONNECTIONS
+            || self.open() < GUARANTEED_CONNECTIONS
+        {
+            self.memory.charge(bytes)
+        } else {
+            self.memory.try_reserve(bytes).ok_or_else(|| LimitExceeded::Memory(self.open()))?
+        };
         counts.by_ip.insert(ip, count + 1);
         counts.by_listener.insert(Arc::clone(listener), listener_count + 1);
         let before = self.open.fetch_add(1, Ordering::Relaxed);
@@ -209,6 +239,7 @@ impl ConnectionTable {
         let is_evictable = limits.protected.is_some() && !is_protected;
         Ok(ConnectionPermit {
             table: Arc::clone(self),
+            memory,
             listener: Arc::clone(listener),
             ip,
             is_evictable,
@@ -253,6 +284,7 @@ impl ConnectionTable {
 #[derive(Debug)]
 pub struct ConnectionPermit {
     table: Arc<ConnectionTable>,
+    memory: Reservation,
     listener: Arc<str>,
     ip: IpAddr,
     /// Whether the connection can be evicted for one on the protected listener.
@@ -273,6 +305,7 @@ impl Drop for ConnectionPermit {
         }
         self.table.open.fetch_sub(1, Ordering::Relaxed);
         drop(counts);
+        self.memory.resize(0);
         self.table.freed.notify_waiters();
     }
 }
@@ -292,7 +325,7 @@ mod tests {
         ListenerLimits { connections_max: u32::MAX, connection_rate_max: u32::MAX };
 
     fn table() -> Arc<ConnectionTable> {
-        Arc::new(ConnectionTable::new(Windows::default()))
+        Arc::new(ConnectionTable::new(Windows::default(), Pool::unlimited()))
     }
 
     fn limits(connections_max: u32, per_ip: usize) -> ConnectionLimits {
@@ -302,6 +335,7 @@ mod tests {
             protected: None,
             per_ip,
             per_ip_overrides: BTreeMap::new(),
+            tls_listeners: BTreeSet::new(),
         }
     }
 
@@ -391,5 +425,19 @@ mod tests {
         assert_eq!(table.throttle(&slow, &limits, at(0)), Duration::ZERO);
         assert_eq!(table.throttle(&slow, &limits, at(0)), Duration::from_secs(1));
         assert_eq!(table.throttle(&fast, &limits, at(0)), Duration::ZERO);
+    }
+
+    #[test]
+    fn connections_are_limited_by_their_pool() {
+        let (table, mut limits) = (table(), limits(u32::MAX, usize::MAX));
+        limits.protected = Some("BROKERS".to_owned());
+        let admit = |listener| table.admit(&name(listener), HERE, &limits);
+        for (capacity, count) in [(0, GUARANTEED_CONNECTIONS), (300 * PLAINTEXT_BYTES, 300)] {
+            table.memory.set_capacity(capacity);
+            let _held: Vec<_> = (0..count).map(|_| admit("CLIENTS").unwrap()).collect();
+            assert_eq!(admit("CLIENTS").unwrap_err(), LimitExceeded::Memory(count));
+            admit("BROKERS").unwrap();
+        }
+        assert_eq!(table.memory.usage().used, 0);
     }
 }

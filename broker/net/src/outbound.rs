@@ -23,12 +23,17 @@ use tokio::task::JoinHandle;
 
 use self::read_ahead::ReadAhead;
 use super::response::{ResponseFrame, Segment};
+use super::response_memory::{HeldBytes, ResponseMemory};
 use ottla_platform::stream::Stream;
 
 /// How many segments one vectored write takes.
 const PARTS_MAX: usize = 64;
 /// The most bytes for one `sendfile` call, or one read of an uncached file.
 const CHUNK_MAX: usize = 512 * 1024;
+/// The size of a read while the response pool is low.
+const CHUNK_MIN: usize = 16 * 1024;
+/// An empty queue keeps the space for this many segments.
+const IDLE_SEGMENTS_MAX: usize = 8;
 /// How many bytes the log reads to locate a batch.
 const BATCH_LOOKUP_BYTES: usize = 16 * 1024;
 
@@ -42,8 +47,13 @@ enum SendOutcome {
 }
 
 /// Segments in the order in which the client must see them.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Outbound {
+    pool: Arc<ResponseMemory>,
+    /// The length and memory of each frame that is not fully written, and their sums.
+    frames: VecDeque<(usize, HeldBytes)>,
+    frames_len: usize,
+    frames_memory: HeldBytes,
     queue: VecDeque<Segment>,
     /// Bytes of all segments in the queue.
     len: usize,
@@ -56,8 +66,62 @@ pub struct Outbound {
 }
 
 impl Outbound {
+    #[must_use]
+    pub fn new(pool: Arc<ResponseMemory>) -> Self {
+        let (frames, frames_memory, queue) = Default::default();
+        Self {
+            pool,
+            frames,
+            frames_len: 0,
+            frames_memory,
+            queue,
+            len: 0,
+            unflushed: false,
+            loading: None,
+            read_ahead: None,
+        }
+    }
+
+    /// Forgets the written frames, and returns the memory of the others.
+    pub fn trim(&mut self) -> HeldBytes {
+        while let Some(&(len, memory)) = self.frames.front()
+            && self.frames_len - len >= self.len
+        {
+            self.frames.pop_front();
+            self.frames_len -= len;
+            self.frames_memory -= memory;
+        }
+        if self.queue.is_empty() {
+            self.queue.shrink_to(IDLE_SEGMENTS_MAX);
+            self.frames.shrink_to(IDLE_SEGMENTS_MAX);
+        }
+        // A small chunk has no reservation, and TLS keeps an encrypted copy of the last write.
+        let has_chunk =
+            self.loading.is_some() || matches!(self.queue.front(), Some(Segment::Bytes(_)));
+        let chunks = usize::from(has_chunk) + usize::from(self.unflushed);
+        HeldBytes { total: self.frames_memory.total + chunks * CHUNK_MIN, ..self.frames_memory }
+    }
+
+    /// Returns a function that reads the start of a file range, as much as the pool can spare.
+    fn chunk_reader(
+        &self,
+        file: &Arc<dyn File>,
+        position: u64,
+        len: usize,
+    ) -> impl FnOnce() -> io::Result<Bytes> + use<> {
+        let (file, len) = (Arc::clone(file), len.min(CHUNK_MAX));
+        let memory = (len > CHUNK_MIN).then(|| self.pool.try_reserve_optional(len)).flatten();
+        move || match memory {
+            Some(memory) => Ok(memory.attach(file.read_bytes_at(position, len)?)),
+            None => file.read_bytes_at(position, len.min(CHUNK_MIN)),
+        }
+    }
+
     pub fn push(&mut self, frame: ResponseFrame) {
         self.len += frame.len();
+        self.frames.push_back((frame.len(), frame.memory()));
+        self.frames_len += frame.len();
+        self.frames_memory += frame.memory();
         let segments = frame.into_segments();
         if let Some(ahead) = &mut self.read_ahead {
             let ranges = segments.iter().filter_map(|segment| {
@@ -157,7 +221,7 @@ impl Outbound {
     ) -> io::Result<SendOutcome> {
         let Some(os_file) = file.os_file() else {
             // An in-memory file returns its bytes directly.
-            let bytes = file.read_bytes_at(position, len)?;
+            let bytes = self.chunk_reader(file, position, len)()?;
             return self.replace_head(bytes).map(|()| SendOutcome::Progress);
         };
         let chunk = len.min(CHUNK_MAX);
@@ -172,7 +236,7 @@ impl Outbound {
         }
         let Some(socket) = stream.socket() else {
             // TLS needs the bytes in memory to encrypt them.
-            let bytes = file.read_bytes_at(position, chunk)?;
+            let bytes = self.chunk_reader(file, position, chunk)()?;
             return self.replace_head(bytes).map(|()| SendOutcome::Progress);
         };
         let send = || send_file(socket, &os_file, position, chunk);
@@ -196,9 +260,8 @@ impl Outbound {
 
     /// Begins to read a chunk off this thread.
     fn start_load(&mut self, file: &Arc<dyn File>, position: u64, chunk: usize) {
-        let file = Arc::clone(file);
-        let load =
-            move || ottla_platform::threads::off_worker(|| file.read_bytes_at(position, chunk));
+        let read = self.chunk_reader(file, position, chunk);
+        let load = move || ottla_platform::threads::off_worker(read);
         self.loading = Some(tokio::task::spawn_blocking(load));
     }
 

@@ -13,6 +13,8 @@ use ottla_replication::dir_handle::LogDirHandle;
 use ottla_storage::LogSlice;
 use ottla_storage::fs::File;
 
+use super::response_memory::HeldBytes;
+
 /// The size limit of one file read. Linux does not preempt even a low-priority thread while it copies large
 /// pages from the page cache, so an 8 MiB read delays clients by milliseconds.
 const READ_MAX: usize = 64 << 10;
@@ -78,6 +80,7 @@ impl StoredRecords {
 pub struct ResponseFrame {
     segments: Vec<Segment>,
     len: usize,
+    memory: HeldBytes,
 }
 
 impl ResponseFrame {
@@ -94,23 +97,31 @@ impl ResponseFrame {
     /// The part of [`Self::encode`] that need not be compiled for each API.
     fn from_encoded(encoded: rope::EncodedResponse<PartitionSlices>) -> Self {
         let mut segments = Vec::with_capacity(encoded.segments.len());
+        let mut memory = HeldBytes::default();
         for segment in encoded.segments {
             match segment {
-                rope::Segment::Bytes(bytes) => segments.push(Segment::Bytes(bytes)),
+                rope::Segment::Bytes(bytes) => {
+                    memory.total += bytes.len();
+                    segments.push(Segment::Bytes(bytes));
+                }
                 rope::Segment::File { range, .. } => {
                     let PartitionSlices { slices, home } = range;
+                    let cached = slices.iter().filter(|slice| matches!(slice, LogSlice::Memory(_)));
+                    memory.cached += cached.map(LogSlice::len).sum::<usize>();
                     segments.extend(
                         slices.into_iter().map(|slice| slice_to_segment(slice, home.as_ref())),
                     );
                 }
             }
         }
-        Self { segments, len: encoded.len }
+        memory.total += memory.cached + size_of_val(&*segments);
+        Self { segments, len: encoded.len, memory }
     }
 
     /// A frame that another broker encoded.
     pub fn from_bytes(frame: Bytes) -> Self {
-        Self { len: frame.len(), segments: vec![Segment::Bytes(frame)] }
+        let memory = HeldBytes { total: frame.len(), cached: 0 };
+        Self { memory, len: frame.len(), segments: vec![Segment::Bytes(frame)] }
     }
 
     /// Whether copying the frame may wait for a disk or take long, and so must not run on a thread that
@@ -172,6 +183,11 @@ impl ResponseFrame {
         self.len
     }
 
+    #[must_use]
+    pub const fn memory(&self) -> HeldBytes {
+        self.memory
+    }
+
     pub fn into_segments(self) -> Vec<Segment> {
         self.segments
     }
@@ -226,7 +242,7 @@ mod tests {
             let file = Arc::new(PatternFile(file_bytes));
             let range = Segment::File { file, position: 7, len: 200_000, home: None };
             let segments = vec![Segment::Bytes(Bytes::from_static(b"head")), range];
-            ResponseFrame { segments, len: 200_004 }.to_bytes()
+            ResponseFrame { segments, len: 200_004, memory: HeldBytes::default() }.to_bytes()
         };
         let stored = (7..200_007_u64).map(|at| (at % 251) as u8);
         assert!(copied(300_000).into_iter().eq(b"head".iter().copied().chain(stored)));

@@ -4,7 +4,7 @@
 //! logic.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use ottla_authorization::Permissions;
 use ottla_protocol::error_code::ErrorCode;
@@ -15,6 +15,7 @@ use ottla_security::acl::Operation;
 use super::active_controller::{ActiveController, RetryFlag};
 use crate::client_session::ConnectionInfo;
 use crate::endpoints::BrokerAddress;
+use crate::platform::memory::Reservation;
 use crate::services::Services;
 
 /// The sender and time of a request, and the services that its handler can use.
@@ -27,6 +28,8 @@ pub(crate) struct RequestContext {
     pub client_id: Option<Arc<str>>,
     /// Length of the request frame. Any slice of the frame keeps all of it in memory.
     pub frame_bytes: usize,
+    /// The frame's reservation. It ends when the request takes effect, unless the handler keeps it.
+    pub frame_memory: Weak<Reservation>,
     /// The monotonic and wall time at which the request was dispatched.
     pub now: Now,
     /// The broker that the client is connected to: this one, unless the request was forwarded.

@@ -3,21 +3,39 @@
 //! Parses the header, looks up the API, checks the version, runs the guard, and rejects unsupported requests.
 //! The only API-specific rule here is that ApiVersions responds to unknown versions (KIP-511).
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use ottla_protocol::frame::{self, RequestHead};
 use ottla_protocol::guard;
 use ottla_protocol::model::{MonoTime, Now};
+use ottla_replication::workers;
 
+use super::entry::ApiEntry;
 use super::handler::{ConnectionInfo, Dispatched, Outcome, RequestContext, Route};
 use super::{api_versions, fault_injection, routing};
 use crate::net::response::{ResponseFrame, StoredRecords};
+use crate::platform::memory::{Purpose, Reservation};
 use crate::services::Services;
 
 const API_VERSIONS: i16 = 18;
 /// SaslHandshake and SaslAuthenticate, which re-authenticate a session.
 const SASL_APIS: [i16; 2] = [17, 36];
+
+/// A request that decodes to more than this waits for its memory. The workers bound the number of others.
+const DECODED_INLINE_MAX: usize = 1 << 20;
+/// A decoded request may take a thirty-second of the broker's memory, or this much.
+const DECODED_LIMIT_MIN: usize = 16 << 20;
+/// A handler's peak as a multiple of the decoded request, with its own state and the response.
+const HANDLER_FACTOR: usize = 4;
+
+/// The memory of a client's request.
+#[derive(Debug, Default)]
+pub(crate) struct RequestMemory {
+    pub frame: Weak<Reservation>,
+    /// Set by [`client_request`].
+    pub decoded_bytes: usize,
+}
 
 /// The last client id of a connection, shared by its requests: clients send the same one each time.
 #[derive(Debug, Default)]
@@ -65,6 +83,7 @@ pub(crate) fn client_request(
     ids: &mut ClientIdCache,
     frame: Bytes,
     now: Now,
+    memory: &mut RequestMemory,
 ) -> Dispatched {
     let request = match frame::parse_request(&frame) {
         Ok(request) => request,
@@ -82,6 +101,7 @@ pub(crate) fn client_request(
         correlation_id: header.correlation_id,
         client_id: ids.intern(header.client_id.as_ref()),
         frame_bytes: frame.len(),
+        frame_memory: std::mem::take(&mut memory.frame),
         now,
         origin_node: services.node_id,
         controller_error: None,
@@ -119,13 +139,40 @@ pub(crate) fn client_request(
             entry.versions.end()
         ));
     }
-    if let Err(error) = guard::check(header.api_key, header.api_version, &body) {
-        return disconnect(format!("{} v{}: {error}", entry.name, header.api_version));
+    check_and_run(ctx, entry, body, memory)
+}
+
+#[inline]
+fn check_and_run(
+    mut ctx: RequestContext,
+    entry: &'static ApiEntry,
+    body: Bytes,
+    memory: &mut RequestMemory,
+) -> Dispatched {
+    let run = move |ctx: &RequestContext, body| match &ctx.services.faults {
+        None => routing::route_request(ctx, entry, body),
+        Some(faults) => fault_injection::intercept(faults, ctx, entry, body),
+    };
+    let bytes = match guard::check(entry.key, ctx.version, &body) {
+        Ok(cost) => cost.decoded_bytes,
+        Err(error) => return disconnect(format!("{} v{}: {error}", entry.name, ctx.version)),
+    };
+    memory.decoded_bytes = bytes;
+    if bytes <= DECODED_INLINE_MAX {
+        return run(&ctx, body);
     }
-    match &services.faults {
-        None => routing::route_request(&ctx, entry, body),
-        Some(faults) => fault_injection::intercept(faults, &ctx, entry, body),
+    if bytes > (ctx.services.replicas.memory().total() / 32).max(DECODED_LIMIT_MIN) {
+        let (name, error) = (entry.name, guard::GuardError::Memory { bytes });
+        return disconnect(format!(
+            "{name}: {error}; split the request, or raise ottla.memory.bytes"
+        ));
     }
+    Dispatched::Held(Box::pin(async move {
+        let _memory =
+            ctx.services.pool(Purpose::Decompression).reserve(HANDLER_FACTOR * bytes).await;
+        ctx.now = ctx.services.clock.now();
+        workers::blocking(|| run(&ctx, body))
+    }))
 }
 
 /// Runs a request that another broker forwarded, with the same checks as a client's request.

@@ -20,6 +20,7 @@ mod replica_selector;
 mod tiered;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use kafka_protocol::messages::fetch_request::FetchRequest;
 use kafka_protocol::messages::fetch_response::FetchResponse;
@@ -39,6 +40,8 @@ use super::quota_accounting;
 use crate::cluster::leader_change::await_new_leaders;
 use crate::net::client_state::fetch_sessions::{RequestedPartition, SessionMode, SessionRequest};
 use crate::net::response::StoredRecords;
+use crate::net::response_memory::UNCOUNTED_MAX;
+use crate::platform::memory::Reservation;
 
 /// From this version on topics are named by id.
 const IDS_FROM: i16 = 13;
@@ -47,6 +50,11 @@ const SESSIONS_FROM: i16 = 7;
 
 /// From this version on a follower may serve a fetch (KIP-392).
 const FOLLOWERS_FROM: i16 = 11;
+
+/// What a waiting fetch keeps for each partition: its parameters, and its watch there.
+const WAIT_BYTES: usize = size_of::<RequestedPartition>() + 64;
+/// A fetch without the memory to wait responds at once, and the connection pauses this long instead.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(crate) struct Fetch;
@@ -87,6 +95,7 @@ impl ApiHandler for Fetch {
             limits: ReadLimits {
                 isolation,
                 bytes_max,
+                cached_max: 0,
                 by_id,
                 reader,
                 client: client_hash(ctx),
@@ -135,7 +144,7 @@ impl PendingFetch {
         self.reply(results)
     }
 
-    fn reply(self, results: Vec<PartitionFetch>) -> Reply<FetchResponse> {
+    fn reply(self, mut results: Vec<PartitionFetch>) -> Reply<FetchResponse> {
         if results.iter().any(PartitionFetch::is_remote) {
             return Reply::Staged(Box::pin(self.with_remote_reads(results)));
         }
@@ -145,13 +154,28 @@ impl PendingFetch {
             }
             return Reply::Staged(Box::pin(self.complete(results)));
         };
-        Reply::Staged(Box::pin(self.wait(results, deadline)))
+        let (bytes, mut memory) = (self.wanted.len() * WAIT_BYTES, None);
+        if bytes > UNCOUNTED_MAX / 2 {
+            memory = self.ctx.services.limits.responses.try_reserve_optional(bytes);
+            if memory.is_none() {
+                self.ctx
+                    .connection
+                    .client
+                    .throttle_until(deadline.min(self.ctx.now.mono.plus(POLL_INTERVAL)));
+                return Reply::Done(self.respond(results));
+            }
+        }
+        // A fetch behind another one is polled late, and must not keep records until then.
+        results.iter_mut().for_each(PartitionFetch::drop_records);
+        Reply::Staged(Box::pin(self.wait(results, deadline, memory)))
     }
 
     fn read(&self) -> Vec<PartitionFetch> {
         let permissions = self.ctx.permissions();
         let client = (self.rack.as_ref(), permissions.as_deref());
-        read::all_partitions(&self.ctx.services, &self.wanted, self.limits, client)
+        let cached_max = self.ctx.services.limits.responses.cached_bytes_left();
+        let limits = ReadLimits { cached_max, ..self.limits };
+        read::all_partitions(&self.ctx.services, &self.wanted, limits, client)
     }
 
     fn can_complete(&self, results: &[PartitionFetch]) -> bool {
@@ -167,6 +191,7 @@ impl PendingFetch {
         self,
         mut results: Vec<PartitionFetch>,
         deadline: MonoTime,
+        _memory: Option<Reservation>,
     ) -> HandlerOutput<FetchResponse> {
         let mut timer = self.ctx.services.clock.sleep_until(deadline);
         let mut stopping = self.ctx.services.stopping.clone();
@@ -174,7 +199,7 @@ impl PendingFetch {
             let missing = self.bytes_min.saturating_sub(total_bytes(&results));
             let watch = Watch::for_bytes(missing);
             let guards = self.register(&results, &watch);
-            // Release the read buffers during the wait.
+            // Release the results during the wait.
             drop(results);
             let expired = tokio::select! {
                 biased;

@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use indexmap::IndexMap;
 use kafka_protocol::messages::TopicName;
@@ -31,10 +32,11 @@ use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use ottla_protocol::model::{LeaderEpoch, MonoTime, Timestamp};
 use ottla_replication::partition::{Isolation, Partition, PendingFlush};
 use ottla_replication::raft::{Group, GroupId};
+use ottla_storage::SearchMemory;
 
 use self::lookup::{
-    FoundOffset, LookupResult, NOT_FOUND, OffsetQuery, depends_on_log_end, find, is_supported,
-    lagging_error, reread_query_offset,
+    FoundOffset, LookupResult, NOT_FOUND, OffsetQuery, depends_on_log_end, find, is_search,
+    is_supported, lagging_error, reread_query_offset,
 };
 use super::handler::{ApiHandler, Reply, RequestContext};
 
@@ -52,12 +54,15 @@ impl ApiHandler for ListOffsets {
     fn handle(ctx: &RequestContext, request: ListOffsetsRequest) -> Reply<ListOffsetsResponse> {
         let isolation = super::wire::isolation(request.isolation_level);
         let (groups, flushes) = groups_and_flushes_to_await(ctx, &request);
-        if groups.is_empty() && flushes.is_empty() {
-            let local = LocalResults::new(ctx, &request, isolation, &BTreeSet::new());
-            if local.remote.is_empty() {
-                return Reply::message(local.response);
-            }
-            return Reply::staged(local.complete(ctx.clone(), request.timeout_ms));
+        let mut requested = request.topics.iter().flat_map(|topic| &topic.partitions);
+        // Only searches wait for memory or need tiered storage.
+        if groups.is_empty()
+            && flushes.is_empty()
+            && !requested.any(|requested| is_search(requested.timestamp))
+            && let Some(local) =
+                LocalResults::new(ctx, &request, isolation, &BTreeSet::new()).now_or_never()
+        {
+            return Reply::message(local.response);
         }
         let ctx = ctx.clone();
         Reply::staged(async move {
@@ -69,7 +74,7 @@ impl ApiHandler for ListOffsets {
             let deposed =
                 join_all(confirmations).await.into_iter().filter(|(_, result)| result.is_err());
             let deposed = deposed.map(|(id, _)| id).collect();
-            let local = LocalResults::new(&ctx, &request, isolation, &deposed);
+            let local = LocalResults::new(&ctx, &request, isolation, &deposed).await;
             local.complete(ctx, request.timeout_ms).await
         })
     }
@@ -114,7 +119,7 @@ struct RemoteLookup {
 
 impl LocalResults {
     /// Looks up each partition locally. The `deposed` groups may have another leader by now.
-    fn new(
+    async fn new(
         ctx: &RequestContext,
         request: &ListOffsetsRequest,
         isolation: Option<Isolation>,
@@ -126,7 +131,7 @@ impl LocalResults {
             for (index, requested) in requested {
                 let result = match (requested, isolation) {
                     (Some(requested), Some(isolation)) => {
-                        look_up(ctx, &name.0, requested, isolation, deposed)
+                        look_up(ctx, &name.0, requested, isolation, deposed).await
                     }
                     _ => Err(ErrorCode::InvalidRequest),
                 };
@@ -212,7 +217,7 @@ fn partition_response(
         .with_leader_epoch(epoch.0)
 }
 
-fn look_up(
+async fn look_up(
     ctx: &RequestContext,
     topic: &str,
     requested: &ListOffsetsPartition,
@@ -242,9 +247,11 @@ fn look_up(
         epoch: LeaderEpoch(requested.current_leader_epoch),
         is_tiered: entry.config.tier.is_some(),
     };
-    // A search by time reads the log and decompresses a batch.
-    let is_search = matches!(requested.timestamp, 0.. | lookup::MAX_TIMESTAMP);
-    let search = || find(&partition, requested).map_err(|error| error.code());
-    let result = if is_search { ottla_replication::workers::blocking(search) } else { search() }?;
-    Ok((partition, result))
+    let searches = &ctx.services.tiered_storage.searches;
+    let result = if is_search(requested.timestamp) {
+        searches.run(&partition, |memory| find(&partition, requested, memory)).await
+    } else {
+        find(&partition, requested, &mut SearchMemory::new(searches.pool()))
+    };
+    Ok((partition, result.map_err(|error| error.code())?))
 }

@@ -19,7 +19,6 @@
 use std::task::{Context, Poll, Waker};
 
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
-use ottla_replication::workers;
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 
@@ -35,7 +34,7 @@ mod schemas;
 mod state;
 mod transactions;
 
-use append::append_all;
+use append::Appender;
 use cost::ValidationCost;
 use precheck::check_request;
 use response::reply;
@@ -92,23 +91,16 @@ fn check_schemas_and_append(
 #[inline]
 fn queue_append(
     ctx: &RequestContext,
-    request: ProduceState,
-    cost: ValidationCost,
-) -> Reply<ProduceResponse> {
-    let Some(topic) = cost.queue() else { return append_and_reply(ctx, request, cost) };
-    let mut ctx = ctx.clone();
-    Reply::Held(Box::pin(async move {
-        let _permit = workers::computation_permit(topic.as_u128()).await;
-        ctx.now = ctx.services.clock.now();
-        append_and_reply(&ctx, request, cost)
-    }))
-}
-
-fn append_and_reply(
-    ctx: &RequestContext,
     mut request: ProduceState,
     cost: ValidationCost,
 ) -> Reply<ProduceResponse> {
-    let commits = append_all(ctx, &mut request, cost);
-    reply(ctx, request, commits)
+    let appender = Appender::new(request.acks);
+    if appender.append_on_worker(ctx, &mut request, cost).is_continue() {
+        return reply(ctx, request, appender.finish());
+    }
+    let mut ctx = ctx.clone();
+    Reply::Held(Box::pin(async move {
+        appender.append_rest(&mut ctx, &mut request).await;
+        reply(&ctx, request, appender.finish())
+    }))
 }

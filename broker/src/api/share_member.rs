@@ -20,6 +20,7 @@ use crate::coordinators::share_partitions::sessions::{
     FINAL_EPOCH, FIRST_EPOCH, SessionOutcome, SessionPartition, SessionRequest,
 };
 use crate::endpoints::BrokerAddress;
+use crate::platform::memory::Purpose;
 
 /// Whether share groups are enabled in this cluster.
 pub(super) fn is_supported(ctx: &RequestContext) -> bool {
@@ -85,6 +86,7 @@ impl SessionMember {
             member: Arc::clone(&self.id),
             epoch: self.epoch,
             connection: ctx.connection.id,
+            pool: ctx.services.pool(Purpose::Sessions).clone(),
             fetches_at: fetches.then_some(ctx.now.mono),
         };
         let cluster_partitions =

@@ -70,7 +70,8 @@ fn api_versions(
     frame: Bytes,
 ) -> Result<Bytes, String> {
     let now = services.clock.now();
-    match dispatch::client_request(services, info, &mut ClientIdCache::default(), frame, now) {
+    let (mut ids, mut memory) = (ClientIdCache::default(), dispatch::RequestMemory::default());
+    match dispatch::client_request(services, info, &mut ids, frame, now, &mut memory) {
         Dispatched::Now(Outcome::Write(response)) => {
             let mut bytes = BytesMut::with_capacity(response.len());
             response.copy_to(&mut bytes);

@@ -6,6 +6,8 @@
 //! reserved and its body has passed the guard. A rejected request closes the connection only after all
 //! earlier responses are sent, as in Kafka, which reads a request only after sending the previous response.
 
+mod memory;
+
 use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
@@ -15,19 +17,21 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use ottla_protocol::model::MonoTime;
 use ottla_replication::{inline_scope, movable, workers};
 use tokio::io::AsyncWrite as _;
 
-use crate::api::dispatch::{self, ClientIdCache, RequestTimer};
+use self::memory::{ProgressCheck, RequestSize};
+use crate::api::dispatch::{self, ClientIdCache, RequestMemory, RequestTimer};
 use crate::api::handler::{Dispatched, Outcome};
 use crate::client_session::ConnectionInfo;
-use crate::net::budget::Reservation;
-use crate::net::inbound::{FrameStatus, Inbound};
+use crate::net::inbound::{Inbound, NextFrame, READ_BYTES, SMALL_FRAME_MAX};
 use crate::net::outbound::Outbound;
+use crate::net::response_memory::{ConnectionMemory, HeldBytes};
 use crate::platform::clock::Sleep;
 use crate::platform::interruptible::Interruptible;
+use crate::platform::memory::Reservation;
 use crate::platform::stream::Stream;
 use crate::services::Services;
 
@@ -37,8 +41,8 @@ const PIPELINE_MAX: usize = 1024;
 /// timed out and resent its backlog on another connection, and only the second write to a closed socket
 /// fails. Requests with `acks=0` have no response, so they all run.
 const UNPIPELINED_AFTER_THROTTLE: u8 = 3;
-/// Frames up to this length are covered by the pipeline limit and reserve nothing.
-const RESERVE_ABOVE: usize = 4 * 1024;
+/// How many bytes may wait in the kernel for a client that does not read.
+const UNSENT_MAX: u32 = 128 * 1024;
 /// The connection stops reading requests while this many response bytes wait for the socket.
 const OUTBOUND_MAX: usize = 256 * 1024;
 /// How many bytes a closing connection reads and discards to avoid a TCP reset, which could overtake the
@@ -50,7 +54,7 @@ const POLL_REQUESTS_MAX: usize = 128;
 const POLL_TIME_MAX: Duration = Duration::from_millis(10);
 /// A longer frame of any API is decoded and handled outside the runtime's workers.
 const WORKER_FRAME_MAX: usize = 4 << 20;
-/// How long a client may stall in a frame that holds part of the shared byte budget.
+/// How long a client may stall in a frame that is not small.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The extra time that a stalled client gets once the socket wakes for every byte.
 const FINAL_READ_GRACE: Duration = Duration::from_secs(1);
@@ -64,22 +68,30 @@ pub(crate) enum CloseReason {
     Idle,
     ShuttingDown,
     Redirected,
+    /// The response pool is exhausted.
+    Evicted,
     Rejected(String),
     Io(io::Error),
 }
 
 type OutcomeFuture = Pin<Box<dyn Future<Output = Outcome> + Send>>;
 type HeldFuture = Pin<Box<dyn Future<Output = Dispatched> + Send>>;
-type ReservationFuture = Pin<Box<dyn Future<Output = Option<Reservation>> + Send>>;
 
 /// A request whose response has not been written.
 struct Pending {
     reply: OutcomeFuture,
     /// The length of the response if it is already complete, otherwise zero.
     response_bytes: usize,
-    #[allow(dead_code, reason = "held until the response is written")]
-    reservation: Option<Reservation>,
+    memory: HeldBytes,
     /// `None` if the response is already complete.
+    timer: Option<RequestTimer>,
+}
+
+/// A request that has not taken effect yet.
+struct Held {
+    effect: HeldFuture,
+    reservation: Option<Arc<Reservation>>,
+    size: RequestSize,
     timer: Option<RequestTimer>,
 }
 
@@ -92,15 +104,20 @@ pub(crate) struct Connection {
     pending: VecDeque<Pending>,
     /// A request that has not taken effect yet, ordered after all pending ones. No other request is
     /// dispatched until it has.
-    held: Option<(HeldFuture, Option<Reservation>, Option<RequestTimer>)>,
+    held: Option<Held>,
     /// The bytes of complete responses in `pending` that wait behind an earlier request.
     ready_bytes: usize,
     /// The reason to close once the earlier responses are sent. While it is set, nothing is read.
     rejection: Option<String>,
     client_ids: ClientIdCache,
-    /// Bytes reserved for the frame at the head of `inbound`, once they were granted.
-    reserved: Option<Reservation>,
-    reserving: Option<ReservationFuture>,
+    /// The sum over `pending`.
+    pending_memory: HeldBytes,
+    memory: ConnectionMemory,
+    progress_check: Option<ProgressCheck>,
+    /// Whether [`STALL_TIMEOUT`] applies.
+    is_in_frame: bool,
+    /// Whether the last pass ended with a frame that waits for memory.
+    is_queued: bool,
     last_active: MonoTime,
     /// When the first request of this wake-up was dispatched.
     poll_started: MonoTime,
@@ -120,19 +137,25 @@ impl Connection {
         services: Arc<Services>,
         info: Arc<ConnectionInfo>,
         buffered: BytesMut,
-    ) -> Self {
+    ) -> Box<Self> {
         let now = services.clock.now().mono;
         let first = services.limits.idle_max.min(FIRST_FRAME_TIMEOUT);
-        Self {
-            inbound: Inbound::new(buffered, &services.limits),
-            outbound: Outbound::default(),
+        let limits = &services.limits;
+        stream.limit_unsent(UNSENT_MAX);
+        // Boxed, because each future that it moves through would keep space for it.
+        Box::new(Self {
+            inbound: Inbound::new(&buffered, limits.frames.clone(), limits.frame_bytes_max),
+            outbound: Outbound::new(Arc::clone(&limits.responses)),
             pending: VecDeque::new(),
             held: None,
             ready_bytes: 0,
             rejection: None,
             client_ids: ClientIdCache::default(),
-            reserved: None,
-            reserving: None,
+            pending_memory: HeldBytes::default(),
+            memory: ConnectionMemory::new(&limits.responses, info.id),
+            progress_check: None,
+            is_in_frame: false,
+            is_queued: false,
             last_active: now,
             poll_started: now,
             frames_seen: false,
@@ -143,11 +166,14 @@ impl Connection {
             stream: Interruptible::new(stream),
             services,
             info,
-        }
+        })
     }
 
     /// Runs until the peer closes, a request is rejected, or `shutdown` completes and all responses are sent.
-    pub(crate) async fn run(mut self, shutdown: impl Future<Output = ()>) -> CloseReason {
+    pub(crate) async fn run(
+        mut self: Box<Self>,
+        shutdown: impl Future<Output = ()>,
+    ) -> CloseReason {
         let mut shutdown = std::pin::pin!(shutdown);
         let mut draining = false;
         let (interrupt, peer) = (self.stream.interrupter(), self.info.peer);
@@ -181,6 +207,13 @@ impl Connection {
 
     /// Makes all progress that can be made now. Returns with wake-ups registered.
     fn poll(&mut self, cx: &mut Context<'_>, draining: bool) -> ControlFlow<CloseReason> {
+        self.check_eviction()?;
+        self.poll_requests(cx, draining)?;
+        self.account_memory(cx);
+        ControlFlow::Continue(())
+    }
+
+    fn poll_requests(&mut self, cx: &mut Context<'_>, draining: bool) -> ControlFlow<CloseReason> {
         let mut requests_left = POLL_REQUESTS_MAX;
         loop {
             let took_effect = self.poll_held(cx);
@@ -190,6 +223,7 @@ impl Connection {
             // The write freed capacity for waiting responses, and no other wake-up would poll them.
             let drained = full && !self.is_full();
             let mut read = false;
+            self.is_queued = false;
             if self.rejection.is_none() && !draining {
                 read = self.poll_read(cx, &mut requests_left)?;
             }
@@ -235,10 +269,11 @@ impl Connection {
 
     /// True once the request that held up the others has had its effect.
     fn poll_held(&mut self, cx: &mut Context<'_>) -> bool {
-        let Some((held, ..)) = &mut self.held else { return false };
-        let Poll::Ready(dispatched) = held.as_mut().poll(cx) else { return false };
-        if let Some((_, reservation, timer)) = self.held.take() {
-            self.enqueue(dispatched, reservation, timer);
+        let Some(held) = &mut self.held else { return false };
+        let Poll::Ready(dispatched) = held.effect.as_mut().poll(cx) else { return false };
+        if let Some(Held { reservation, size, timer, .. }) = self.held.take() {
+            self.progress_check = None;
+            self.enqueue(dispatched, reservation, size, timer);
         }
         true
     }
@@ -250,6 +285,7 @@ impl Connection {
             let Some(head) = self.pending.front_mut() else { break };
             let Poll::Ready(outcome) = head.reply.as_mut().poll(cx) else { break };
             self.ready_bytes = self.ready_bytes.saturating_sub(head.response_bytes);
+            self.pending_memory -= head.memory;
             // Responses that complete together share one clock reading.
             if !any {
                 self.last_active = self.services.clock.mono();
@@ -276,6 +312,7 @@ impl Connection {
             Outcome::Disconnect(reason) => {
                 // Requests after the rejected one get no response.
                 self.pending.clear();
+                self.pending_memory = HeldBytes::default();
                 self.held = None;
                 self.rejection = Some(reason);
             }
@@ -300,18 +337,15 @@ impl Connection {
         cx: &mut Context<'_>,
         requests_left: &mut usize,
     ) -> ControlFlow<CloseReason, bool> {
-        let mut dispatched = false;
+        let (mut dispatched, mut has_read) = (false, false);
         while self.rejection.is_none() && self.may_accept() && !self.is_throttled(cx) {
-            match self.inbound.head() {
+            match self.inbound.next_frame(cx) {
                 Err(error) => {
                     self.rejection = Some(error.to_string());
                     break;
                 }
-                Ok(FrameStatus::Complete(size)) => {
-                    if !self.poll_reserve(cx, size) {
-                        break;
-                    }
-                    self.dispatch(size);
+                Ok(NextFrame::Complete(frame, reservation)) => {
+                    self.dispatch(frame, reservation);
                     dispatched = true;
                     if *requests_left == POLL_REQUESTS_MAX {
                         self.poll_started = self.last_active;
@@ -323,20 +357,16 @@ impl Connection {
                     }
                     continue;
                 }
-                Ok(FrameStatus::Partial(size)) => {
-                    let held = self.reserved.is_some();
-                    if !self.poll_reserve(cx, size) {
-                        break;
-                    }
-                    if !held && self.reserved.is_some() {
-                        self.expect_progress();
-                    }
+                Ok(NextFrame::NeedsMemory) => {
+                    (self.is_in_frame, self.is_queued) = (false, true);
+                    break;
                 }
-                Ok(FrameStatus::Empty) => {}
+                Ok(NextFrame::NeedsBytes) => self.expect_progress(has_read),
             }
             if self.peer_closed || !self.fill(cx)? {
                 break;
             }
+            has_read = true;
         }
         ControlFlow::Continue(dispatched)
     }
@@ -347,6 +377,7 @@ impl Connection {
             && self.pending.len() < PIPELINE_MAX
             && !self.is_full()
             && self.ready_bytes < OUTBOUND_MAX
+            && self.has_memory_to_pipeline()
     }
 
     /// Whether the client is throttled for exceeding its quota. Its requests are not read meanwhile.
@@ -366,58 +397,35 @@ impl Connection {
 
     /// Reads once; false when there is nothing to read now.
     fn fill(&mut self, cx: &mut Context<'_>) -> ControlFlow<CloseReason, bool> {
-        match self.inbound.poll_read(cx, &mut self.stream) {
+        let bytes =
+            if self.services.limits.responses.is_low() { SMALL_FRAME_MAX } else { READ_BYTES };
+        match self.inbound.poll_read(cx, &mut self.stream, bytes) {
             Poll::Pending => ControlFlow::Continue(false),
             Poll::Ready(Ok(0)) => {
                 self.peer_closed = true;
                 ControlFlow::Continue(false)
             }
-            Poll::Ready(Ok(_)) => {
-                if matches!(self.inbound.head(), Ok(FrameStatus::Partial(_))) {
-                    self.last_active = self.services.clock.now().mono;
-                }
-                ControlFlow::Continue(true)
-            }
+            Poll::Ready(Ok(_)) => ControlFlow::Continue(true),
             Poll::Ready(Err(error)) => ControlFlow::Break(CloseReason::Io(error)),
         }
     }
 
-    /// True once the bytes of the frame at the head are reserved.
-    fn poll_reserve(&mut self, cx: &mut Context<'_>, size: usize) -> bool {
-        if size <= RESERVE_ABOVE || self.reserved.is_some() {
-            return true;
+    /// Counts part of a frame as activity, and starts the stall timeout unless the frame is small.
+    fn expect_progress(&mut self, has_read: bool) {
+        let Ok(Some(size)) = self.inbound.next_size() else { return };
+        let begins = size > SMALL_FRAME_MAX && !std::mem::replace(&mut self.is_in_frame, true);
+        if has_read || begins {
+            self.last_active = self.services.clock.mono();
         }
-        if self.reserving.is_none() {
-            if let Some(reservation) = self.services.limits.budget.try_reserve(size) {
-                self.reserved = Some(reservation);
-                return true;
-            }
-            let budget = self.services.limits.budget.clone();
-            self.reserving = Some(Box::pin(async move { budget.reserve(size).await }));
-        }
-        let Some(wait) = self.reserving.as_mut() else { return false };
-        match wait.as_mut().poll(cx) {
-            Poll::Pending => false,
-            Poll::Ready(reservation) => {
-                self.reserving = None;
-                self.reserved = reservation;
-                true
-            }
+        if begins && self.services.limits.idle_max > STALL_TIMEOUT {
+            self.idle_timer = self.services.clock.sleep_until(self.last_active.plus(STALL_TIMEOUT));
         }
     }
 
-    /// Starts the stall timeout, because the client now holds part of the shared byte budget.
-    fn expect_progress(&mut self) {
-        let now = self.services.clock.now().mono;
-        self.last_active = now;
-        if self.services.limits.idle_max > STALL_TIMEOUT {
-            self.idle_timer = self.services.clock.sleep_until(now.plus(STALL_TIMEOUT));
-        }
-    }
-
-    fn dispatch(&mut self, size: usize) {
-        let frame = self.inbound.take(size);
-        let reservation = self.reserved.take();
+    fn dispatch(&mut self, frame: Bytes, reservation: Arc<Reservation>) {
+        (self.is_in_frame, self.progress_check) = (false, None);
+        let mut size = RequestSize::of_frame(&frame);
+        let mut memory = RequestMemory { frame: Arc::downgrade(&reservation), decoded_bytes: 0 };
         let now = self.services.clock.now();
         self.last_active = now.mono;
         self.frames_seen = true;
@@ -425,17 +433,27 @@ impl Connection {
         self.info.client.record_request(now.mono);
         let timer = RequestTimer::start(&frame, now.mono);
         let handle = || {
-            dispatch::client_request(&self.services, &self.info, &mut self.client_ids, frame, now)
+            dispatch::client_request(
+                &self.services,
+                &self.info,
+                &mut self.client_ids,
+                frame,
+                now,
+                &mut memory,
+            )
         };
-        let dispatched = if size > WORKER_FRAME_MAX { workers::blocking(handle) } else { handle() };
-        self.enqueue(dispatched, reservation, timer);
+        let dispatched =
+            if size.frame > WORKER_FRAME_MAX { workers::blocking(handle) } else { handle() };
+        size.decoded = memory.decoded_bytes;
+        self.enqueue(dispatched, Some(reservation), size, timer);
     }
 
     /// Queues a dispatched request behind the pending ones.
     fn enqueue(
         &mut self,
         dispatched: Dispatched,
-        reservation: Option<Reservation>,
+        reservation: Option<Arc<Reservation>>,
+        size: RequestSize,
         timer: Option<RequestTimer>,
     ) {
         if let (Dispatched::Now(outcome), Some(timer)) = (&dispatched, timer) {
@@ -447,30 +465,34 @@ impl Connection {
             Dispatched::Now(outcome) => {
                 let response_bytes = outcome.len();
                 self.ready_bytes += response_bytes;
+                let memory = memory::of_outcome(&outcome);
+                self.pending_memory += memory;
                 let reply = Box::pin(std::future::ready(outcome));
-                self.pending.push_back(Pending { reply, response_bytes, reservation, timer: None });
+                self.pending.push_back(Pending { reply, response_bytes, memory, timer: None });
             }
             Dispatched::Later(reply) => {
-                self.pending.push_back(Pending { reply, response_bytes: 0, reservation, timer });
+                let memory = size.while_pending();
+                self.pending_memory += memory;
+                self.pending.push_back(Pending { reply, response_bytes: 0, memory, timer });
             }
-            Dispatched::Held(held) => self.held = Some((held, reservation, timer)),
+            Dispatched::Held(effect) => self.held = Some(Held { effect, reservation, size, timer }),
         }
     }
 
     /// Closes a connection that is idle, does not read its responses, or stalls in a large frame; otherwise
-    /// rearms the timer. A client that waits for a response is not idle.
+    /// rearms the timer. A client that waits for a response or for memory is not idle.
     fn poll_idle(&mut self, cx: &mut Context<'_>) -> ControlFlow<CloseReason> {
         while self.idle_timer.as_mut().poll(cx).is_ready() {
             let now = self.services.clock.now().mono;
-            if !self.frames_seen {
+            if !self.frames_seen && !self.is_queued {
                 return ControlFlow::Break(CloseReason::Idle);
             }
             let idle_max = self.services.limits.idle_max;
-            let stalled = self.reserved.is_some() && self.may_accept();
+            let stalled = self.is_in_frame && self.may_accept();
             let silence_max = if stalled { idle_max.min(STALL_TIMEOUT) } else { idle_max };
             // A client that has closed its side can send nothing more, so it is not exempt.
-            let waits =
-                (!self.pending.is_empty() || self.held.is_some()) && self.outbound.is_empty();
+            let waits = (self.is_queued || !self.pending.is_empty() || self.held.is_some())
+                && self.outbound.is_empty();
             let exempt = waits && !stalled && !self.peer_closed;
             let since = if exempt { now } else { self.last_active };
             let deadline = since.plus(silence_max);

@@ -115,7 +115,7 @@ async fn admit(
     loop {
         let freed = services.connections.wait_for_free_slot();
         match services.connections.admit(listener, peer, limits.get(services)) {
-            Err(full @ LimitExceeded::Full(_)) => {
+            Err(full @ (LimitExceeded::Full(_) | LimitExceeded::Memory(_))) => {
                 if !std::mem::replace(&mut has_warned, true) {
                     tracing::warn!("{full}");
                 }
@@ -202,7 +202,9 @@ fn run(
         if services.leaders.is_isolated() {
             tokio::time::sleep(ISOLATED_DELAY).await;
         }
-        let handshake = authentication::authenticate(&services, unauthenticated, stream, buffered);
+        // Boxed, so that the task does not keep the handshake's size for the connection's lifetime.
+        let handshake =
+            Box::pin(authentication::authenticate(&services, unauthenticated, stream, buffered));
         let authenticated = tokio::select! {
             biased;
             () = stop.stopped() => return,
@@ -234,7 +236,7 @@ fn run(
                 audit_log.record_login(info.peer.ip(), &info.listener, Err(reason));
             }
         }
-        if matches!(end, CloseReason::Rejected(_)) {
+        if matches!(end, CloseReason::Rejected(_) | CloseReason::Evicted) {
             services.metrics.rejected_connections.inc();
         }
         log_close(&info, end);
@@ -255,6 +257,7 @@ fn log_close(info: &ConnectionInfo, end: CloseReason) {
         CloseReason::PeerClosed => {
             tracing::trace!(%peer, listener, "connection closed by its peer")
         }
+        CloseReason::Evicted => tracing::debug!(%peer, listener, "connection closed for memory"),
         CloseReason::Idle => tracing::debug!(%peer, listener, "idle connection closed"),
         CloseReason::ShuttingDown => tracing::trace!(%peer, listener, "connection drained"),
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ottla_protocol::model::{MonoTime, Timestamp, TopicPartition};
-use ottla_replication::partition::{Partition, ReadPlan};
+use ottla_replication::partition::{Partition, ReadPlan, TimeSearches};
 use ottla_storage::MinOneBatch;
 use ottla_tiering::{RemoteReadError, RemoteReader};
 use parking_lot::Mutex;
@@ -87,7 +87,7 @@ impl FailedReads {
     /// Retries until the broker stops.
     pub(super) async fn run(
         &self,
-        (reader, clock): (&RemoteReader, &Clock),
+        (reader, clock, searches): (&RemoteReader, &Clock, &TimeSearches),
         failures: &TaskReporter,
         mut stopping: StopSignal,
     ) {
@@ -105,7 +105,7 @@ impl FailedReads {
                     Some(due) if due > now => clock.sleep_until(due).await,
                     Some(_) => {
                         let due = reads.iter().filter(|(_, read)| read.due <= now);
-                        let retry = |read| self.retry((reader, clock), failures, read);
+                        let retry = |read| self.retry((reader, clock, searches), failures, read);
                         let retries: Vec<_> = due.take(CONCURRENCY).map(retry).collect();
                         join_all(retries).await;
                     }
@@ -121,11 +121,11 @@ impl FailedReads {
 
     async fn retry(
         &self,
-        (reader, clock): (&RemoteReader, &Clock),
+        (reader, clock, searches): (&RemoteReader, &Clock, &TimeSearches),
         failures: &TaskReporter,
         (name, read): &(TopicPartition, FailedRead),
     ) {
-        let result = read.repeat(reader, clock.now().mono.plus(RETRY_TIMEOUT)).await;
+        let result = read.repeat(reader, searches, clock.now().mono.plus(RETRY_TIMEOUT)).await;
         failures.record(&Subject::partition(name), &result);
         let due = clock.now().mono.plus(RETRY_INTERVAL);
         self.change(|reads| match result {
@@ -137,7 +137,12 @@ impl FailedReads {
 
 impl FailedRead {
     /// Also succeeds if this broker no longer has to serve the records.
-    async fn repeat(&self, reader: &RemoteReader, deadline: MonoTime) -> Result<(), String> {
+    async fn repeat(
+        &self,
+        reader: &RemoteReader,
+        searches: &TimeSearches,
+        deadline: MonoTime,
+    ) -> Result<(), String> {
         let is_served = |partition: &Arc<Partition>| {
             partition.health().may_read() && (partition.is_leader() || !self.was_leader)
         };
@@ -152,7 +157,8 @@ impl FailedRead {
                 (format!("offset {}", plan.from), error)
             }
             Request::Lookup(time) => {
-                let found = Box::pin(reader.offset_for_time(&partition, time, deadline)).await;
+                let found =
+                    Box::pin(reader.offset_for_time(&partition, time, deadline, searches)).await;
                 (format!("timestamp {time}"), found.err())
             }
         };

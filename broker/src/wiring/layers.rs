@@ -10,6 +10,7 @@ use ottla_broker_balancer::{BackupAge, Balancer, BalancerParts};
 use ottla_mirroring::{Mirroring, MirroringParts};
 use ottla_protocol::model::NodeId;
 use ottla_registry_server::{Registry, RegistryParts};
+use ottla_replication::partition::TimeSearches;
 use ottla_replication::replicas::Replicas;
 use ottla_tiering::{Tiering, TieringParts};
 
@@ -44,6 +45,7 @@ use crate::platform::failures::{Task, TaskFailures, TaskReporter};
 use crate::platform::host::Host;
 use crate::platform::live_config::LiveConfig;
 use crate::platform::log_limiter::LogLimiter;
+use crate::platform::memory::Purpose;
 use crate::platform::metrics::Metrics;
 use crate::platform::random::RandomSource;
 use crate::platform::stop::StopSignal;
@@ -117,6 +119,7 @@ impl BaseLayer {
         &self,
         topics: &Arc<Topics>,
         tier: Option<remote_store::OpenedStore>,
+        replicas: &Replicas,
     ) -> TieredStorage {
         let handles = tier.and_then(|remote_store::OpenedStore { bucket, reader }| {
             let reader = reader?;
@@ -137,6 +140,7 @@ impl BaseLayer {
         TieredStorage {
             read_errors: LogLimiter::default(),
             failed_reads: FailedReads::default(),
+            searches: TimeSearches::new(replicas.memory().pool(Purpose::Decompression).clone()),
             handles,
             config: Arc::clone(&self.config),
             clock: Arc::clone(&self.clock),
@@ -173,7 +177,7 @@ impl Layers {
             stopping: stopping.clone(),
         };
         let bucket = tier.as_ref().map(|tier| tier.bucket.clone());
-        let tiered_storage = Arc::new(base.tiered_storage(&topics, tier));
+        let tiered_storage = Arc::new(base.tiered_storage(&topics, tier, &replicas));
         let remote: Arc<dyn RemoteRecords> = Arc::<TieredStorage>::clone(&tiered_storage);
         let share_partitions = Arc::new(SharePartitionManager::new(
             persister, &topics, &leaders, config, clock, remote,

@@ -94,7 +94,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("1000")
         .ignored(reason::PURGATORY),
     broker("queued.max.request.bytes", Long).default("-1").used(
-        "Memory limit for in-flight requests, from reading a request until its response; -1 \
+        "Memory limit for in-flight requests, from reading a request until it takes effect; -1 \
          lets the broker choose.",
     ),
     broker("queued.max.requests", Int).default("500").at_least(1).high().ignored(reason::THREADS),

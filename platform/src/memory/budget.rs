@@ -44,7 +44,9 @@ pub enum Purpose {
     Coordinators,
 
     Connections,
+    Sessions,
     Requests,
+    LargeRequests,
     Responses,
     Decompression,
 
@@ -95,10 +97,12 @@ pub const POOLS: &[PoolSpec] = &[
     pool(Purpose::Producers, Share::State, "producers", 5),
     pool(Purpose::Coordinators, Share::State, "coordinators", 10),
     // Clients.
-    pool(Purpose::Connections, Share::Clients, "connections", 6),
-    pool(Purpose::Requests, Share::Clients, "requests", 10).at_most_mib(512),
+    pool(Purpose::Connections, Share::Clients, "connections", 9),
+    pool(Purpose::Sessions, Share::Clients, "sessions", 1),
+    pool(Purpose::Requests, Share::Clients, "requests", 5).at_most_mib(512),
+    pool(Purpose::LargeRequests, Share::Clients, "large_requests", 1).at_most_mib(256),
     pool(Purpose::Responses, Share::Clients, "responses", 5),
-    pool(Purpose::Decompression, Share::Clients, "decompression", 4).at_most_mib(64),
+    pool(Purpose::Decompression, Share::Clients, "decompression", 4),
     // Replication.
     pool(Purpose::TailCache, Share::Replication, "tail_cache", 7).at_most_mib(64),
     pool(Purpose::PeerSend, Share::Replication, "peer_send", 4),
@@ -155,6 +159,10 @@ impl MemoryBudget {
         for (purpose, size) in [
             (Purpose::Requests, config.connections.queued_bytes_max),
             (Purpose::Compaction, config.log.cleaner.dedupe_buffer),
+            (
+                Purpose::LargeRequests,
+                config.connections.queued_bytes_max.map(|size| ByteSize(size.0 / 5)),
+            ),
             (Purpose::Tables, config.iceberg.memory),
         ] {
             if let Some(size) = size {

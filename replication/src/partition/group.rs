@@ -26,6 +26,8 @@ use super::{
 /// The requests that a partition makes of its running Raft group.
 pub(crate) trait RunningGroup: Any + Send + Sync {
     fn propose(&self, proposal: Arc<Proposal>);
+    /// Releases the reservations of the proposals that wait for their append.
+    fn release_proposal_memory(&self);
     /// Resolves to false if another update came first.
     fn propose_remote_state(&self, state: RemoteState) -> RemoteStateProposal<'_>;
     /// This replica is elected, but no entry of its term is committed yet.

@@ -13,7 +13,7 @@ impl Partition {
     /// An offset outside the log or in tiered storage ([`ReadError::Remote`]), a deleted partition, damage,
     /// or a failing disk.
     pub fn read(&self, plan: ReadPlan) -> Result<PartitionRead, PartitionError> {
-        self.read_with(plan, Verification::Load, None)
+        self.read_with(plan, Verification::Load, None, usize::MAX)
     }
 
     /// As [`Self::read`], but leaves the batches in their files. The read may end early once it has the
@@ -26,7 +26,21 @@ impl Partition {
         plan: ReadPlan,
         enough: Option<Offset>,
     ) -> Result<PartitionRead, PartitionError> {
-        self.read_with(plan, Verification::Check, enough)
+        self.read_with(plan, Verification::Check, enough, usize::MAX)
+            .map_err(|error| self.damage_error(plan.from, error))
+    }
+
+    /// As [`Self::read_for_client`], but returns file ranges in place of more than `cached_max` bytes from
+    /// the tail cache, which a slow client would keep in memory.
+    ///
+    /// # Errors
+    /// As [`Self::read`].
+    pub fn read_for_fetch(
+        &self,
+        plan: ReadPlan,
+        cached_max: usize,
+    ) -> Result<PartitionRead, PartitionError> {
+        self.read_with(plan, Verification::Check, None, cached_max)
             .map_err(|error| self.damage_error(plan.from, error))
     }
 
@@ -35,6 +49,7 @@ impl Partition {
         plan: ReadPlan,
         mut how: Verification,
         enough: Option<Offset>,
+        cached_max: usize,
     ) -> Result<PartitionRead, PartitionError> {
         let state = self.state.lock();
         self.check_readable(&state)?;
@@ -54,6 +69,9 @@ impl Partition {
         } else {
             state.log.locate(from, bytes_max, bound, min_one).map(|located| (located, None))
         };
+        let found = found.and_then(|(located, aborted)| {
+            Ok((state.log.limit_cached(located, cached_max)?, aborted))
+        });
         let (located, mut aborted) = match found {
             Ok(found) => found,
             Err(error) => return Err(self.handle_error(state, error.into())),

@@ -88,6 +88,10 @@ impl Partition {
             group.give_up_leadership();
         }
         self.change_health(HealthEvent::DiskHangs);
+        // No further proposals come, and producers for other disks need the pool.
+        if let Some(group) = self.running_group() {
+            group.release_proposal_memory();
+        }
     }
 
     /// Resumes the replica once the disk responds again.

@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use ottla_platform::memory::Reservation;
 use ottla_protocol::model::{LeaderEpoch, Now, Offset};
 use ottla_storage::{AppendInfo, AppendOrigin, LeaderBatch};
 use parking_lot::Mutex;
@@ -71,6 +72,15 @@ impl Outcome {
     }
 }
 
+/// The reservations of a batch that waits for its append.
+#[derive(Debug, Default)]
+pub struct QueuedMemory {
+    /// Shared by the batches of one request.
+    pub frame: Option<Arc<Reservation>>,
+    /// For a batch that was recompressed.
+    pub rebuilt: Option<Reservation>,
+}
+
 /// The progress of one submitted batch.
 #[derive(Debug)]
 pub struct Submission {
@@ -84,13 +94,19 @@ struct State {
     outcome: Outcome,
     wait: Option<Arc<Countdown>>,
     is_error_taken: bool,
+    memory: QueuedMemory,
 }
 
 impl State {
     #[inline]
     fn new(ack_level: AckLevel, outcome: Outcome, wait: Option<&Arc<Countdown>>) -> Self {
         let wait = wait.filter(|_| outcome.keeps_waiting(ack_level)).inspect(|wait| wait.add());
-        Self { outcome, wait: wait.cloned(), is_error_taken: false }
+        Self {
+            outcome,
+            wait: wait.cloned(),
+            is_error_taken: false,
+            memory: QueuedMemory::default(),
+        }
     }
 }
 
@@ -111,6 +127,14 @@ impl Submission {
     ) -> Arc<Self> {
         let state = Mutex::new(State::new(ack_level, outcome, wait));
         Arc::new(Self { ack_level, is_replicated: false, state })
+    }
+
+    /// Keeps `memory` until the batch is appended or refused, whether or not its producer waits.
+    pub fn hold(&self, mut memory: QueuedMemory) {
+        let mut state = self.state.lock();
+        if matches!(state.outcome, Outcome::Pending) {
+            std::mem::swap(&mut state.memory, &mut memory);
+        }
     }
 
     /// Whether a Raft group decides the outcome, and not the local disk alone.
@@ -238,6 +262,7 @@ impl Submission {
         let Some(outcome) = next(&state.outcome) else { return };
         let keeps_waiting = outcome.keeps_waiting(self.ack_level);
         state.outcome = outcome;
+        let _released = std::mem::take(&mut state.memory);
         let wait = if keeps_waiting { None } else { state.wait.take() };
         drop(state);
         if let Some(wait) = wait {

@@ -199,7 +199,7 @@ pub struct Group {
     pub(super) log: Arc<GroupLog>,
     pub(super) preference: Mutex<Vec<NodeId>>,
     pub(super) lag_max: Duration,
-    proposer: Arc<Proposer>,
+    pub(super) proposer: Arc<Proposer>,
     pub(super) disk: Arc<DiskActivity>,
     pub(super) progress: Mutex<Progress>,
     /// See [`Self::set_required_replicas`].

@@ -24,6 +24,10 @@ impl RunningGroup for Group {
         Self::propose(self, proposal);
     }
 
+    fn release_proposal_memory(&self) {
+        self.proposer.release_memory();
+    }
+
     fn propose_remote_state(&self, state: RemoteState) -> RemoteStateProposal<'_> {
         Box::pin(async move {
             let accepted = Self::propose_remote_state(self, state).await;

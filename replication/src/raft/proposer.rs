@@ -20,6 +20,7 @@ use super::group_log::GroupLog;
 use super::{Batch, InFlightProposal, Proposal, Raft};
 use crate::executor::task_group::TaskGroup;
 use crate::executor::wait::{Countdown, Waiting};
+use crate::partition::{QueuedMemory, Submission};
 
 /// The maximum bytes of batches in one message, unless the first batch is larger.
 const MESSAGE_BYTES: usize = 4 << 20;
@@ -28,6 +29,8 @@ const MESSAGE_COUNT: usize = 512;
 #[derive(Default)]
 struct Queue {
     waiting: VecDeque<Arc<Proposal>>,
+    /// Of the message that Raft has yet to accept.
+    sent: Vec<Arc<Submission>>,
     running: bool,
     closed: bool,
 }
@@ -78,6 +81,14 @@ impl Proposer {
         let waiting = std::mem::take(&mut queue.waiting);
         drop(queue);
         waiting.iter().for_each(|proposal| proposal.submission.mark_not_leader());
+    }
+
+    pub(super) fn release_memory(&self) {
+        let queue = self.queue.lock();
+        let waiting = queue.waiting.iter().map(|proposal| &proposal.submission);
+        let all: Vec<_> = queue.sent.iter().chain(waiting).cloned().collect();
+        drop(queue);
+        all.iter().for_each(|submission| submission.hold(QueuedMemory::default()));
     }
 
     async fn run(self: Arc<Self>) {
@@ -152,6 +163,8 @@ impl Proposer {
             }
             count += 1;
         }
+        queue.sent =
+            queue.waiting.iter().take(count).map(|next| Arc::clone(&next.submission)).collect();
         if count == 0 {
             queue.running = false;
             return None;

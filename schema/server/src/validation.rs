@@ -12,8 +12,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_broker_metadata::topics::TopicEntry;
 use ottla_config::topic::SchemaValidation;
-use ottla_protocol::records::validate::validate_and_decompress;
-use ottla_protocol::records::{RecordIter, ValidatedBatch, ValidationError, ValidationRules};
+use ottla_platform::memory::{MemoryBudget, Purpose, Reservation};
+use ottla_protocol::records::decompress::decompressed_len;
+use ottla_protocol::records::validate::{validate_and_decompress, validation_bytes};
+use ottla_protocol::records::{
+    Batch, Codec, RecordIter, ValidatedBatch, ValidationError, ValidationRules, validate,
+};
 use ottla_registry::State;
 use ottla_replication::workers;
 use tokio::sync::OwnedSemaphorePermit;
@@ -24,6 +28,8 @@ use crate::registry::Registry;
 
 /// The uncompressed bytes that one request may scan on a runtime worker, which Raft needs too.
 const WORKER_BYTES: usize = 4 << 20;
+/// A batch is decompressed whole. It may take an eighth of the broker's memory, or this much.
+const DECOMPRESSED_LIMIT_MIN: usize = 32 << 20;
 /// Validating a byte of payload counts as scanning this many.
 const PAYLOAD_WEIGHT: usize = 4;
 /// The connection's later requests wait meanwhile. Five pipelined ones stay within a client's usual 30 s.
@@ -50,15 +56,26 @@ pub struct Validator<'a> {
     caught_up: Option<Result<(), RegistryError>>,
     /// What is left of [`WORKER_BYTES`].
     worker_bytes: usize,
-    /// Held until the end of an expensive batch, which also limits the memory for decompressed records.
+    /// Held until the end of an expensive batch.
     permit: Option<[OwnedSemaphorePermit; 2]>,
+    budget: &'a MemoryBudget,
+    /// For the decompressed records of the current batch.
+    memory: Option<Reservation>,
 }
 
 impl<'a> Validator<'a> {
     #[must_use]
-    pub fn new(registry: &'a Registry) -> Self {
+    pub fn new(registry: &'a Registry, budget: &'a MemoryBudget) -> Self {
         let state = registry.state();
-        Self { registry, state, caught_up: None, worker_bytes: WORKER_BYTES, permit: None }
+        Self {
+            registry,
+            state,
+            caught_up: None,
+            worker_bytes: WORKER_BYTES,
+            permit: None,
+            budget,
+            memory: None,
+        }
     }
 
     /// Runs all further work outside the runtime's workers.
@@ -84,7 +101,7 @@ impl<'a> Validator<'a> {
             }
             Err(error) => Err(BatchRejection::Batch(error)),
         };
-        self.permit = None;
+        (self.permit, self.memory) = (None, None);
         let counter = match &result {
             Err(BatchRejection::Records(_)) => &self.registry.invalid_batches,
             Err(BatchRejection::Registry(_)) => &self.registry.unchecked_batches,
@@ -101,15 +118,54 @@ impl<'a> Validator<'a> {
         records: &Bytes,
     ) -> Result<(ValidatedBatch, Bytes), ValidationError> {
         let now = self.registry.parts.clock.now().wall;
-        if self.worker_bytes > 0 {
-            let decompressed_bytes_max = rules.decompressed_bytes_max.min(self.worker_bytes);
-            let bounded = ValidationRules { decompressed_bytes_max, ..*rules };
-            // Any error is found again under the topic's own rules.
-            if let Ok(valid) = validate_and_decompress(records, &bounded, now) {
-                return Ok(valid);
-            }
+        let compressed = Batch::parse(records).ok().and_then(|batch| {
+            let codec = batch.header().attributes.codec().filter(|codec| *codec != Codec::None)?;
+            Some((codec, batch.payload()))
+        });
+        let limited = |bytes: usize| ValidationRules {
+            decompressed_bytes_max: rules.decompressed_bytes_max.min(bytes),
+            ..*rules
+        };
+        // Any error is found again under the topic's own rules.
+        if self.worker_bytes > 0
+            && let Ok(valid) = validate_and_decompress(records, &limited(self.worker_bytes), now)
+            && self.keep_with_request(compressed.map_or(0, |_| valid.1.len()))
+        {
+            return Ok(valid);
         }
-        self.run(topic, WORKER_BYTES, || validate_and_decompress(records, rules, now)).await
+        let limit = (self.budget.total() / 8).max(DECOMPRESSED_LIMIT_MIN);
+        let (mut rules, codecs) = (limited(limit), validation_bytes(records, rules));
+        self.reserve(topic, codecs).await;
+        if let Some((codec, payload)) = compressed {
+            let len = workers::computing(|| {
+                // An error in the header takes precedence.
+                decompressed_len(codec, payload, rules.decompressed_bytes_max).map_err(|error| {
+                    validate(records, &rules, now).err().unwrap_or_else(|| error.into())
+                })
+            })?;
+            rules = limited(len);
+            self.reserve(topic, codecs + len).await;
+        }
+        workers::computing(|| validate_and_decompress(records, &rules, now))
+    }
+
+    /// Tries to count decompressed records as part of the request, where they can wait for a permit.
+    fn keep_with_request(&mut self, bytes: usize) -> bool {
+        let memory = self.budget.pool(Purpose::Requests).try_reserve(bytes);
+        memory.map(|memory| self.memory = Some(memory)).is_some()
+    }
+
+    /// Takes the permit first. The holders of permits wait for this pool, so its holders must not wait for one.
+    async fn reserve(&mut self, topic: &TopicEntry, bytes: usize) {
+        (self.worker_bytes, self.memory) = (0, None);
+        self.acquire_permit(topic).await;
+        self.memory = Some(self.budget.pool(Purpose::Decompression).reserve(bytes).await);
+    }
+
+    async fn acquire_permit(&mut self, topic: &TopicEntry) {
+        if self.permit.is_none() {
+            self.permit = Box::pin(workers::computation_permit(topic.id.as_u128())).await;
+        }
     }
 
     async fn check(
@@ -159,7 +215,7 @@ impl<'a> Validator<'a> {
                 *self.registry.next_lookup.lock() = now.plus(LOOKUP_BACKOFF);
                 return caught_up.map(|()| findings);
             }
-            if bytes < WORKER_BYTES {
+            if bytes < WORKER_BYTES && self.keep_with_request(bytes) {
                 // Other producers need the permit while this one waits.
                 self.permit = None;
             }
@@ -204,9 +260,7 @@ impl<'a> Validator<'a> {
         if self.worker_bytes > 0 {
             return step();
         }
-        if self.permit.is_none() {
-            self.permit = Box::pin(workers::computation_permit(topic.id.as_u128())).await;
-        }
+        self.acquire_permit(topic).await;
         workers::computing(step)
     }
 }

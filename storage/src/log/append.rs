@@ -26,6 +26,9 @@ use crate::producer_state::{
 use crate::segment::scan::FrameFault;
 use crate::settings::MirrorRole;
 
+/// A slice of a small frame from a peer keeps the link's whole read buffer alive.
+const PEER_BUFFER_BYTES: usize = 32 * 1024;
+
 /// A validated batch to append.
 #[derive(Clone, Debug)]
 pub struct LeaderBatch {
@@ -207,7 +210,7 @@ impl PartitionLog {
             // Replicated batches are never treated as duplicates.
             let staged =
                 self.stage_producers(&assigned, AppendOrigin::Replication)?.unwrap_or_default();
-            self.write(&assigned, staged, batches.len(), now)?;
+            self.write(&assigned, staged, batches.len().max(PEER_BUFFER_BYTES), now)?;
         }
         Ok(info)
     }

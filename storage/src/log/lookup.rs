@@ -5,7 +5,7 @@
 use std::ops::{ControlFlow, Range};
 
 use ottla_protocol::model::{LeaderEpoch, Offset, Timestamp};
-use ottla_protocol::records::{Batch, BatchHeader, HEADER};
+use ottla_protocol::records::{BatchHeader, HEADER};
 
 use super::PartitionLog;
 use super::append::parse_end_marker;
@@ -16,6 +16,7 @@ use crate::producer_state::snapshot::Expiry;
 use crate::producer_state::{ProducerState, StagedBatch};
 use crate::segment::Trust;
 use crate::segment::scan::{Frame, Gaps};
+use crate::time_search::SearchMemory;
 
 /// The result of a ListOffsets lookup by timestamp.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,8 +27,6 @@ pub struct TimestampedOffset {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// A timestamp lookup does not search the records of a batch that decompresses to more than this.
-const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 /// The size of a batch with a commit or abort marker.
 pub(super) const MARKER_BYTES: usize = 78;
 
@@ -41,8 +40,21 @@ impl PartitionLog {
         &self,
         timestamp: Timestamp,
     ) -> Result<Option<TimestampedOffset>, LogError> {
+        self.search_timestamp(timestamp, &mut SearchMemory::unlimited())
+    }
+
+    /// [`Self::offset_for_timestamp`] within a broker's memory budget.
+    ///
+    /// # Errors
+    ///
+    /// The files are damaged or unreadable.
+    pub fn search_timestamp(
+        &self,
+        timestamp: Timestamp,
+        memory: &mut SearchMemory,
+    ) -> Result<Option<TimestampedOffset>, LogError> {
         for index in self.segment_index(self.log_start)..self.segments.len() {
-            if let Some(found) = self.find_record(index, timestamp, self.log_start)? {
+            if let Some(found) = self.find_record(index, timestamp, self.log_start, memory)? {
                 return Ok(Some(found));
             }
         }
@@ -55,6 +67,18 @@ impl PartitionLog {
     ///
     /// The files are damaged or unreadable.
     pub fn offset_of_max_timestamp(&self) -> Result<Option<TimestampedOffset>, LogError> {
+        self.search_max_timestamp(&mut SearchMemory::unlimited())
+    }
+
+    /// [`Self::offset_of_max_timestamp`] within a broker's memory budget.
+    ///
+    /// # Errors
+    ///
+    /// The files are damaged or unreadable.
+    pub fn search_max_timestamp(
+        &self,
+        memory: &mut SearchMemory,
+    ) -> Result<Option<TimestampedOffset>, LogError> {
         let mut best: Option<(usize, Timestamp)> = None;
         for index in self.segment_index(self.log_start)..self.segments.len() {
             let max = self.segments[index].max_timestamp(&self.dir)?;
@@ -63,7 +87,7 @@ impl PartitionLog {
             }
         }
         let Some((index, timestamp)) = best else { return Ok(None) };
-        self.find_record(index, timestamp, Offset::ZERO)
+        self.find_record(index, timestamp, Offset::ZERO, memory)
     }
 
     /// A segment's first record at or after `first` whose timestamp is `timestamp` or later.
@@ -72,6 +96,7 @@ impl PartitionLog {
         index: usize,
         timestamp: Timestamp,
         first: Offset,
+        memory: &mut SearchMemory,
     ) -> Result<Option<TimestampedOffset>, LogError> {
         let Some(from) = self.segments[index].time_search_start(&self.dir, timestamp)? else {
             return Ok(None);
@@ -81,20 +106,8 @@ impl PartitionLog {
             if header.records_count <= 0 || header.max_timestamp < timestamp {
                 continue;
             }
-            let found = match Batch::parse(&bytes)
-                .ok()
-                .and_then(|batch| batch.records(DECOMPRESSED_BYTES_MAX).ok())
-            {
-                // The matching records may be compacted away or below the log start offset.
-                Some(records) => records
-                    .iter()
-                    .map_while(Result::ok)
-                    .find(|record| record.timestamp >= timestamp && record.offset >= first)
-                    .map(|record| (record.offset, record.timestamp)),
-                // The records are unreadable, so return the batch's own offset and timestamp.
-                None => Some((header.base_offset.max(self.log_start), header.max_timestamp)),
-            };
-            if let Some((offset, timestamp)) = found {
+            // The matching records may be compacted away or below the log start offset.
+            if let Some((offset, timestamp)) = memory.find(&header, &bytes, timestamp, first) {
                 return Ok(Some(TimestampedOffset {
                     offset,
                     timestamp,

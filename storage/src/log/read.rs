@@ -61,6 +61,22 @@ impl PartitionLog {
         self.read_from(first.min(self.log_start), from, max_bytes, (bound, min_one))
     }
 
+    /// Locates a read again, in the files, if it has more than `cached_max` bytes from the tail cache.
+    ///
+    /// # Errors
+    /// The files are damaged or unreadable.
+    pub fn limit_cached(
+        &self,
+        located: LocatedRead,
+        cached_max: usize,
+    ) -> Result<LocatedRead, ReadError> {
+        let LogRead { first_offset, next_offset, bytes, .. } = located.read;
+        if bytes as usize <= cached_max {
+            return Ok(located);
+        }
+        Ok(self.locate_in_files(first_offset, bytes.into(), next_offset, MinOneBatch::Yes)?)
+    }
+
     fn read_from(
         &self,
         start: Offset,

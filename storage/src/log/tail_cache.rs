@@ -4,14 +4,14 @@
 //! request frame, is copied into a shared chunk. This avoids pinning the whole frame, and a read of 100 small
 //! batches gets one slice instead of 200. The cache does not interpret offsets or access files.
 //!
-//! Invariants: the cached batches are a contiguous suffix of the log. The budget is charged at least the
-//! pinned memory, except for the evicted part of a log's oldest chunk.
+//! Invariants: the cached batches are a contiguous suffix of the log. A buffer stays charged to the pool
+//! until its last slice is dropped, also after its eviction.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::{Bytes, BytesMut};
+use ottla_memory::{Pool, Reservation};
 use ottla_protocol::model::Offset;
 use ottla_protocol::records::BatchHeader;
 use parking_lot::Mutex;
@@ -24,35 +24,41 @@ const COPY_BELOW: usize = 4 * 1024;
 const PINNED_PER_BYTE: usize = 4;
 const CHUNK_MIN: usize = 2 * 1024;
 const CHUNK_MAX: usize = 64 * 1024;
+/// The allocations that describe a frozen chunk.
+const CHUNK_OVERHEAD: usize = 96;
 
 /// The memory budget shared by the tail caches of all logs.
 #[derive(Debug)]
 pub struct TailBudget {
-    total: u64,
+    pool: Pool,
     per_log: u64,
-    used: AtomicU64,
     /// The non-empty caches, in the order in which they were filled.
     holders: Mutex<VecDeque<Weak<Mutex<Tail>>>>,
 }
 
 impl TailBudget {
-    /// `total` bytes for all logs, at most `per_log` of them for one.
-    #[must_use]
-    pub fn new(total: u64, per_log: u64) -> Self {
-        Self { total, per_log, used: AtomicU64::new(0), holders: Mutex::default() }
+    pub(crate) fn new(pool: Pool) -> Self {
+        let total = pool.capacity() as u64;
+        Self { pool, per_log: (total / 8).max(1 << 20).min(total), holders: Mutex::default() }
+    }
+
+    fn is_exceeded(&self) -> bool {
+        let usage = self.pool.usage();
+        usage.used > usage.capacity
     }
 
     /// Bytes held now.
     #[must_use]
     pub fn used(&self) -> u64 {
-        self.used.load(Ordering::Relaxed)
+        self.pool.usage().used as u64
     }
 
     /// Clears the caches of other logs until usage is within the budget.
     fn evict_others(&self, own: &Arc<Mutex<Tail>>) {
         // Locked caches are skipped, so limit the attempts.
-        for _ in 0..8 {
-            if self.used() <= self.total {
+        let holders = self.holders.lock().len();
+        for _ in 0..holders {
+            if !self.is_exceeded() {
                 return;
             }
             let Some(holder) = self.holders.lock().pop_front() else { return };
@@ -60,7 +66,7 @@ impl TailBudget {
             if !Arc::ptr_eq(&tail, own)
                 && let Some(mut other) = tail.try_lock()
             {
-                other.clear(self);
+                other.clear();
                 other.listed = false;
             } else {
                 self.holders.lock().push_back(holder);
@@ -84,9 +90,24 @@ struct Tail {
     first_chunk: u64,
     /// The chunk being filled; its number follows those of `chunks`.
     open: BytesMut,
-    /// The batches' charges, and the free space of `open`.
+    /// Shared by `open` and the chunks that were split from it.
+    open_memory: Option<Arc<Reservation>>,
+    /// For `batches` and `chunks` themselves, which outweigh tiny batches.
+    index_memory: Option<Reservation>,
+    /// For the limit per log: the batches' charges, and the free space of `open`.
     charged: u64,
     listed: bool,
+}
+
+struct FrozenChunk {
+    bytes: BytesMut,
+    _memory: Option<Arc<Reservation>>,
+}
+
+impl AsRef<[u8]> for FrozenChunk {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
 }
 
 #[derive(Debug)]
@@ -123,20 +144,25 @@ impl TailCache {
     pub(crate) fn push(&self, batch: &AppendedBatch<'_>) {
         let mut tail = self.tail.lock();
         let before = tail.charged;
-        tail.push(batch);
-        let per_log = self.budget.per_log.min(self.budget.total);
-        while tail.charged > per_log {
+        tail.push(batch, &self.budget.pool);
+        // Most small batches fit the open chunk, and need no look at the pool.
+        let has_grown = tail.charge_index(&self.budget.pool) || tail.charged > before;
+        while tail.charged > self.budget.per_log {
             tail.pop_front();
         }
-        self.budget.used.fetch_add(tail.charged.wrapping_sub(before), Ordering::Relaxed);
         let list = !tail.listed && tail.charged > 0;
         tail.listed |= list;
         drop(tail);
         if list {
             self.budget.holders.lock().push_back(Arc::downgrade(&self.tail));
         }
-        if self.budget.used() > self.budget.total {
+        if has_grown && self.budget.is_exceeded() {
             self.budget.evict_others(&self.tail);
+            // Readers hold the rest of the pool.
+            let mut tail = self.tail.lock();
+            while !tail.batches.is_empty() && self.budget.is_exceeded() {
+                tail.pop_front();
+            }
         }
     }
 
@@ -145,7 +171,7 @@ impl TailCache {
     }
 
     pub(crate) fn clear(&self) {
-        self.tail.lock().clear(&self.budget);
+        self.tail.lock().clear();
     }
 
     /// Serves a read from the cache. Returns `None` if `from` is not cached.
@@ -186,16 +212,27 @@ impl Drop for TailCache {
 }
 
 impl Tail {
-    fn push(&mut self, batch: &AppendedBatch<'_>) {
+    /// Returns whether the charge has grown.
+    fn charge_index(&mut self, pool: &Pool) -> bool {
+        let bytes = self.batches.capacity() * size_of::<CachedBatch>()
+            + self.chunks.capacity() * CHUNK_OVERHEAD;
+        let memory = self.index_memory.get_or_insert_with(|| pool.charge(0));
+        let has_grown = bytes > memory.bytes();
+        memory.resize(bytes);
+        has_grown
+    }
+
+    fn push(&mut self, batch: &AppendedBatch<'_>, pool: &Pool) {
         let size = batch.head.len() + batch.payload.len();
         let copied = size < COPY_BELOW || size.saturating_mul(PINNED_PER_BYTE) < batch.pinned;
         let (charge, body) = if copied {
-            (size as u32, self.copy(batch, size))
+            (size as u32, self.copy(batch, size, pool))
         } else {
             let head = Bytes::copy_from_slice(batch.head);
             let charge = u32::try_from(batch.pinned.max(size)).unwrap_or(u32::MAX);
             self.charged += u64::from(charge);
-            (charge, Body::Shared { head, payload: batch.payload.clone() })
+            let payload = pool.charge(charge as usize).attach(batch.payload.clone());
+            (charge, Body::Shared { head, payload })
         };
         self.batches.push_back(CachedBatch {
             base: batch.header.base_offset,
@@ -206,7 +243,7 @@ impl Tail {
         });
     }
 
-    fn copy(&mut self, batch: &AppendedBatch<'_>, size: usize) -> Body {
+    fn copy(&mut self, batch: &AppendedBatch<'_>, size: usize, pool: &Pool) -> Body {
         if self.open.capacity() - self.open.len() < size {
             self.freeze();
             // The unused rest of the chunk lives as long as its batches.
@@ -215,6 +252,7 @@ impl Tail {
             }
             // Chunk size grows with the cached bytes, so an idle log uses little memory.
             let grown = (self.charged as usize).clamp(CHUNK_MIN, CHUNK_MAX);
+            self.open_memory = Some(Arc::new(pool.charge(grown.max(size))));
             self.open = BytesMut::with_capacity(grown.max(size));
             self.charged += self.open.capacity() as u64;
         }
@@ -227,7 +265,8 @@ impl Tail {
     /// Freezes the open chunk so that it can be sliced.
     fn freeze(&mut self) {
         if !self.open.is_empty() {
-            self.chunks.push_back(self.open.split().freeze());
+            let chunk = FrozenChunk { bytes: self.open.split(), _memory: self.open_memory.clone() };
+            self.chunks.push_back(Bytes::from_owner(chunk));
         }
     }
 
@@ -245,12 +284,11 @@ impl Tail {
             }
         }
         if self.batches.is_empty() {
-            (self.open, self.charged) = (BytesMut::new(), 0);
+            self.clear();
         }
     }
 
-    fn clear(&mut self, budget: &TailBudget) {
-        budget.used.fetch_sub(self.charged, Ordering::Relaxed);
+    fn clear(&mut self) {
         // Chunk numbers are never reused, so a stale number finds no chunk.
         let next_chunk = self.first_chunk + self.chunks.len() as u64 + 1;
         let listed = self.listed;

@@ -507,7 +507,33 @@ fn the_tail_cache_is_charged_for_whole_chunks() {
     let mut log = fixture.create();
     for (size, used) in [(1_100, 2_048), (100, 2_048), (1_100, 4_096), (1_100, 8_192)] {
         append(&mut log, batch(0, &[&vec![b'a'; size]]));
-        assert_eq!(fixture.resources.tail().used(), used);
+        // The rest is the index.
+        assert!((used + 1..used + 1_024).contains(&fixture.resources.tail().used()));
+    }
+}
+
+#[test]
+fn evicted_batches_stay_charged_while_readers_hold_them() {
+    for size in [1_000, 10_000] {
+        let resources = LogResources::new(64, 64 * 1024);
+        let fixture = Fixture { resources, ..Fixture::new(LogSettings::default()) };
+        let (mut log, mut held) = (fixture.create(), Vec::new());
+        for offset in 0..100 {
+            append(&mut log, batch(0, &[&vec![b'a'; size]]));
+            let read = log.read(Offset(offset), 1, log.log_end(), MinOneBatch::Yes).unwrap();
+            assert_eq!(contents(&read).len(), 1);
+            held.extend(
+                read.slices.into_iter().filter(|slice| matches!(slice, LogSlice::Memory(_))),
+            );
+        }
+        drop(log);
+        let bytes: usize = held.iter().map(LogSlice::len).sum();
+        assert!(
+            bytes > 0 && (bytes as u64..=64 * 1024).contains(&fixture.resources.tail().used()),
+            "{bytes}"
+        );
+        drop(held);
+        assert_eq!(fixture.resources.tail().used(), 0);
     }
 }
 
@@ -529,7 +555,7 @@ fn the_tail_cache_is_bounded() {
             // Small batches are copied, and large ones share their buffer.
             let size = if round % 2 == 0 { 700 } else { 6_000 + index };
             append(log, batch(0, &[&vec![b'a' + index as u8; size]]));
-            assert!(fixture.resources.tail().used() <= 64 * 1024 + 20_000);
+            assert!(fixture.resources.tail().used() <= 64 * 1024);
         }
     }
     for (index, log) in logs.iter().enumerate() {

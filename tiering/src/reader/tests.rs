@@ -20,6 +20,7 @@ use ottla_object_store::memory::{Faults, MemoryStore};
 use ottla_platform::clock::{ManualClock, TimeSource as _};
 use ottla_platform::host::{NetworkFuture, SimulatedListener, SimulatedNetwork};
 use ottla_platform::live_config::Configuration;
+use ottla_platform::memory::Pool;
 use ottla_platform::stream::ByteStream;
 use ottla_protocol::model::{LeaderEpoch, PartitionId, ProducerEpoch, ProducerId};
 use ottla_protocol::records::{
@@ -480,16 +481,19 @@ async fn a_time_is_found_though_records_leave_the_disk_meanwhile() {
     let remote = fixture.remote_log().await;
     // After each local lookup, retention deletes all uploaded records from the disk.
     let local_start = Cell::new(Offset(120));
+    let pool = Pool::unlimited();
     let find = |offset: i64| {
         let (local_start, next) = (&local_start, fixture.next);
-        let disk = move || {
+        let disk = async move {
             let start = local_start.replace(next);
             let (offset, timestamp) =
                 (start.max(Offset(offset)), Timestamp(BASE_TIMESTAMP + offset));
             let found = TimestampedOffset { offset, timestamp, leader_epoch: EPOCH };
             Ok((start, (offset < next).then_some(found)))
         };
-        fixture.inner.offset_for_time(Timestamp(BASE_TIMESTAMP + offset), disk, || Ok(remote))
+        fixture
+            .inner
+            .offset_for_time(Timestamp(BASE_TIMESTAMP + offset), &pool, disk, || Ok(remote))
     };
     for offset in [130, 131, 7] {
         let found = fixture.drive(find(offset)).await.unwrap();
@@ -519,8 +523,10 @@ async fn a_time_is_found_in_the_first_batch_that_has_it() {
     let mut fixture = Fixture::new(&[]);
     fixture.fill(3, 200, 1_000).await;
     let remote = fixture.remote_log().await;
+    // Every search first lacks memory, and is repeated.
+    let pool = Pool::new(1);
     let find = |time, local_start| {
-        fixture.inner.remote_offset_for_time(&remote, Timestamp(time), local_start)
+        fixture.inner.remote_offset_for_time(&remote, Timestamp(time), local_start, &pool)
     };
     for offset in [0, 1, 599, 600, 1_234, 1_799] {
         let found =

@@ -5,19 +5,19 @@
 use std::io;
 use std::sync::Arc;
 
+use ottla_platform::memory::Pool;
 use ottla_protocol::model::{Offset, Timestamp};
-use ottla_protocol::records::Batch;
-use ottla_replication::partition::{Partition, PartitionError, Watermarks};
-use ottla_storage::segment::scan::{BatchScan, Frame, read_frame};
-use ottla_storage::{LogError, PartitionLog, TimestampedOffset};
+use ottla_replication::partition::{Partition, TimeSearches};
+use ottla_storage::segment::scan::{BatchScan, read_frame};
+use ottla_storage::{SearchMemory, TimestampedOffset};
 
 use super::block_cache::Block;
 use super::read_ahead::BLOCK_BYTES;
 use super::segment_lookup::RemoteLog;
 use super::{ReaderInner, RemoteReadError, Segment};
 
-/// A batch that decompresses to more than this is not searched for a timestamp.
-const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
+/// How many threads search cached blocks at a time.
+pub(super) const SEARCHES_MAX: usize = 2;
 
 impl ReaderInner {
     /// Finds the first record at or after `time`, in either tier. `disk` atomically returns the local start
@@ -26,11 +26,12 @@ impl ReaderInner {
     pub(super) async fn offset_for_time(
         self: &Arc<Self>,
         time: Timestamp,
-        disk: impl FnOnce() -> Result<(Offset, Option<TimestampedOffset>), RemoteReadError>,
+        pool: &Pool,
+        disk: impl Future<Output = Result<(Offset, Option<TimestampedOffset>), RemoteReadError>>,
         remote: impl FnOnce() -> Result<RemoteLog, RemoteReadError>,
     ) -> Result<Option<TimestampedOffset>, RemoteReadError> {
-        let (local_start, on_disk) = disk()?;
-        let found = self.remote_offset_for_time(&remote()?, time, local_start).await?;
+        let (local_start, on_disk) = disk.await?;
+        let found = self.remote_offset_for_time(&remote()?, time, local_start, pool).await?;
         Ok(found.or(on_disk))
     }
 
@@ -40,6 +41,7 @@ impl ReaderInner {
         remote: &RemoteLog,
         time: Timestamp,
         local_start: Offset,
+        pool: &Pool,
     ) -> Result<Option<TimestampedOffset>, RemoteReadError> {
         let (mut from, mut may_retry) = (remote.start, true);
         while from < local_start {
@@ -53,9 +55,10 @@ impl ReaderInner {
             while let Some(block) = self.block(&layout, position, BLOCK_BYTES).await? {
                 let (end, layout_ref) = (block.range.end, Arc::clone(&layout));
                 let id = (layout.segment.id, block.range.start);
-                let search =
-                    move || find_in_block(&block, &layout_ref.segment, position, time, first);
-                match self.host.run_blocking(search).await? {
+                let search = move |memory: &mut SearchMemory| {
+                    find_in_block(&block, &layout_ref.segment, position, time, first, memory)
+                };
+                match self.run_search(pool, search).await? {
                     Ok(Some(found)) => return Ok(Some(found)),
                     Ok(None) => position = end,
                     Err(error) => self.evict_damaged(id, error, &mut may_retry).await?,
@@ -65,17 +68,37 @@ impl ReaderInner {
         }
         Ok(None)
     }
+
+    /// Runs `search` on a blocking thread, and again if it lacked memory.
+    async fn run_search<T: Send + 'static>(
+        &self,
+        pool: &Pool,
+        mut search: impl Fn(&mut SearchMemory) -> T + Send + 'static,
+    ) -> Result<T, RemoteReadError> {
+        let _permit = self.searches.acquire().await;
+        let mut memory = SearchMemory::new(pool);
+        loop {
+            let found;
+            (found, memory, search) =
+                self.host.run_blocking(move || (search(&mut memory), memory, search)).await?;
+            if !memory.must_repeat().await {
+                return Ok(found);
+            }
+        }
+    }
 }
 
 /// The local start offset, and the first local record at or after `time`.
-pub(super) fn local_offset_for_time(
+pub(super) async fn local_offset_for_time(
     partition: &Partition,
     time: Timestamp,
+    searches: &TimeSearches,
 ) -> Result<(Offset, Option<TimestampedOffset>), RemoteReadError> {
-    let search = |log: &PartitionLog, marks: Watermarks| {
-        Ok((marks.local_start, log.offset_for_timestamp(time)?))
+    let search = |memory: &mut SearchMemory| {
+        partition
+            .inspect(|log, marks| Ok((marks.local_start, log.search_timestamp(time, memory)?)))?
     };
-    partition.inspect(search)?.map_err(|error: LogError| PartitionError::Log(error).into())
+    Ok(searches.run(partition, search).await?)
 }
 
 fn find_in_block(
@@ -84,6 +107,7 @@ fn find_in_block(
     position: u64,
     time: Timestamp,
     first: Offset,
+    memory: &mut SearchMemory,
 ) -> io::Result<Option<TimestampedOffset>> {
     let len = block.range.end - block.range.start;
     let start = position.saturating_sub(block.range.start);
@@ -93,35 +117,15 @@ fn find_in_block(
         let may_have = header.records_count > 0 && header.max_timestamp >= time;
         if may_have
             && header.last_offset() >= first
-            && let Some(found) = find_in_batch(block, &frame, time, first)?
+            && let Some((offset, timestamp)) =
+                memory.find(header, &read_frame(&*block.file, &frame)?, time, first)
         {
-            return Ok(Some(found));
+            return Ok(Some(TimestampedOffset {
+                offset,
+                timestamp,
+                leader_epoch: header.leader_epoch,
+            }));
         }
     }
     Ok(None)
-}
-
-fn find_in_batch(
-    block: &Block,
-    frame: &Frame,
-    time: Timestamp,
-    first: Offset,
-) -> io::Result<Option<TimestampedOffset>> {
-    let bytes = read_frame(&*block.file, frame)?;
-    let leader_epoch = frame.header.leader_epoch;
-    let records =
-        Batch::parse(&bytes).ok().and_then(|batch| batch.records(DECOMPRESSED_BYTES_MAX).ok());
-    let Some(records) = records else {
-        // If the records cannot be decoded, the batch as a whole is the match.
-        let offset = frame.header.base_offset.max(first);
-        let timestamp = frame.header.max_timestamp;
-        return Ok(Some(TimestampedOffset { offset, timestamp, leader_epoch }));
-    };
-    let mut records = records.iter().map_while(Result::ok);
-    let found = records.find(|record| record.timestamp >= time && record.offset >= first);
-    Ok(found.map(|record| TimestampedOffset {
-        offset: record.offset,
-        timestamp: record.timestamp,
-        leader_epoch,
-    }))
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use indexmap::IndexMap;
+use ottla_platform::memory::{Pool, Reservation};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, Offset, Uuid};
 use parking_lot::Mutex;
@@ -82,11 +83,14 @@ struct Slot {
     last_used: MonoTime,
     created: MonoTime,
     partitions: usize,
+    memory: Reservation,
 }
 
-/// All fetch sessions of a broker, at most `slots_max`.
+/// All fetch sessions of a broker, at most `slots_max`. They leave a quarter of their pool to share
+/// sessions, because only a fetch also works without a session.
 #[derive(Debug)]
 pub struct FetchSessions {
+    pool: Pool,
     slots_max: usize,
     evict_after: Duration,
     slots: Mutex<HashMap<i32, Slot>>,
@@ -101,8 +105,8 @@ pub struct SessionRequest {
 }
 
 impl FetchSessions {
-    pub fn new(slots_max: usize, evict_after: Duration) -> Self {
-        Self { slots_max, evict_after, slots: Mutex::new(HashMap::new()) }
+    pub fn new(slots_max: usize, evict_after: Duration, pool: Pool) -> Self {
+        Self { pool, slots_max, evict_after, slots: Mutex::new(HashMap::new()) }
     }
 
     /// How many sessions there are, and how many partitions they hold.
@@ -146,9 +150,7 @@ impl FetchSessions {
             state.advance(request)?;
             state.update(requested, forgotten);
             let all = state.in_fetch_order();
-            if let Some(slot) = self.slots.lock().get_mut(&request.id) {
-                slot.partitions = all.len();
-            }
+            self.resize(request.id, &all)?;
             all
         };
         if all.is_empty() {
@@ -156,6 +158,25 @@ impl FetchSessions {
             return Ok((SessionMode::Sessionless, all));
         }
         Ok((SessionMode::Incremental(session), all))
+    }
+
+    /// Removes a session that outgrows the pool. Its client starts over with a full request.
+    fn resize(&self, id: i32, all: &[RequestedPartition]) -> Result<(), ErrorCode> {
+        let bytes = session_bytes(all);
+        let mut slots = self.slots.lock();
+        let Some(slot) = slots.get_mut(&id) else { return Ok(()) };
+        if bytes > slot.memory.bytes() && !self.fits(bytes - slot.memory.bytes()) {
+            slots.remove(&id);
+            return Err(ErrorCode::FetchSessionIdNotFound);
+        }
+        slot.partitions = all.len();
+        slot.memory.resize(bytes);
+        Ok(())
+    }
+
+    fn fits(&self, bytes: usize) -> bool {
+        let usage = self.pool.usage();
+        usage.used + bytes <= usage.capacity / 4 * 3
     }
 
     /// Removes a session.
@@ -171,7 +192,12 @@ impl FetchSessions {
         new_id: i32,
     ) -> Option<Arc<Mutex<FetchSession>>> {
         let mut slots = self.slots.lock();
-        if slots.len() >= self.slots_max {
+        let bytes = session_bytes(requested);
+        // Such a session would evict all others in vain.
+        if bytes > self.pool.capacity() / 2 {
+            return None;
+        }
+        while slots.len() >= self.slots_max || !self.fits(bytes) {
             let idle = slots
                 .iter()
                 .filter(|(_, slot)| {
@@ -198,10 +224,18 @@ impl FetchSessions {
             last_used: now,
             created: now,
             partitions: requested.len(),
+            memory: self.pool.charge(bytes),
         };
         slots.insert(id, slot);
         Some(session)
     }
+}
+
+fn session_bytes(partitions: &[RequestedPartition]) -> usize {
+    // With the map's hash and index.
+    const ENTRY: usize = size_of::<(PartitionKey, RequestedPartition, SentOffsets, [usize; 3])>();
+    let entries: usize = partitions.iter().map(|partition| ENTRY + partition.key.topic.len()).sum();
+    size_of::<(Slot, FetchSession)>() + entries
 }
 
 impl FetchSession {
@@ -231,6 +265,9 @@ impl FetchSession {
         }
         for key in forgotten {
             self.partitions.swap_remove(key);
+        }
+        if !forgotten.is_empty() {
+            self.partitions.shrink_to(2 * self.partitions.len());
         }
     }
 
@@ -298,7 +335,7 @@ mod tests {
 
     #[test]
     fn an_incremental_request_names_only_what_it_changes() {
-        let sessions = FetchSessions::new(10, Duration::from_secs(120));
+        let sessions = FetchSessions::new(10, Duration::from_secs(120), Pool::unlimited());
         let id = opened(&sessions, 3, at(0), 42).expect("a session");
         let (mode, all) = sessions
             .begin(
@@ -317,7 +354,7 @@ mod tests {
 
     #[test]
     fn wrong_epochs_and_ids_are_rejected() {
-        let sessions = FetchSessions::new(10, Duration::from_secs(120));
+        let sessions = FetchSessions::new(10, Duration::from_secs(120), Pool::unlimited());
         let id = opened(&sessions, 1, at(0), 42).expect("a session");
         let error = |request| sessions.begin(request, vec![], &[], at(1), 0).map(|_| ());
         assert_eq!(error(request(id, 2)), Err(ErrorCode::InvalidFetchSessionEpoch));
@@ -330,7 +367,7 @@ mod tests {
 
     #[test]
     fn only_changed_partitions_are_sent() {
-        let sessions = FetchSessions::new(10, Duration::from_secs(120));
+        let sessions = FetchSessions::new(10, Duration::from_secs(120), Pool::unlimited());
         let id = opened(&sessions, 2, at(0), 42).expect("a session");
         let session = Arc::clone(&sessions.slots.lock()[&id].session);
         let mut session = session.lock();
@@ -350,7 +387,7 @@ mod tests {
 
     #[test]
     fn a_partition_that_had_data_goes_to_the_end() {
-        let sessions = FetchSessions::new(10, Duration::from_secs(120));
+        let sessions = FetchSessions::new(10, Duration::from_secs(120), Pool::unlimited());
         let id = opened(&sessions, 3, at(0), 42).expect("a session");
         let session = Arc::clone(&sessions.slots.lock()[&id].session);
         session.lock().record_response(&requested_partition(0, 0).key, partition_update(5, 10));
@@ -361,11 +398,24 @@ mod tests {
 
     #[test]
     fn a_full_cache_opens_no_session_until_one_is_idle() {
-        let sessions = FetchSessions::new(1, Duration::from_secs(120));
+        let sessions = FetchSessions::new(1, Duration::from_secs(120), Pool::unlimited());
         let first = opened(&sessions, 1, at(0), 1).expect("a session");
         assert_eq!(opened(&sessions, 1, at(60), 2), None, "the slot is in use");
         let second = opened(&sessions, 1, at(121), 2).expect("the first is idle by now");
         assert_ne!(first, second);
         assert_eq!(sessions.counts(), (1, 1));
+    }
+
+    #[test]
+    fn sessions_stay_within_their_pool() {
+        let pool = Pool::new(32_000);
+        let sessions = FetchSessions::new(10, Duration::from_secs(120), pool.clone());
+        opened(&sessions, 100, at(0), 1).expect("a session");
+        assert_eq!(opened(&sessions, 100, at(60), 2), None);
+        let id = opened(&sessions, 100, at(121), 2).expect("the first is idle by now");
+        let more = (100..200).map(|partition| requested_partition(partition, 0)).collect();
+        let grown = sessions.begin(request(id, 1), more, &[], at(122), 0);
+        assert_eq!(grown.map(drop), Err(ErrorCode::FetchSessionIdNotFound));
+        assert_eq!(pool.usage().used, 0);
     }
 }

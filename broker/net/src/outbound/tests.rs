@@ -7,6 +7,7 @@ use std::future::poll_fn;
 use std::io::Write;
 use std::path::PathBuf;
 
+use ottla_platform::memory::MemoryBudget;
 use ottla_replication::dir_handle::LogDirHandle;
 use ottla_storage::flush::FlushCoordinator;
 use ottla_storage::fs::MemoryFileSystem;
@@ -96,7 +97,11 @@ fn outbound(file: MockFile, home: &LogDirHandle) -> Outbound {
         len: len as u32,
         home: Some(home.clone()),
     };
-    Outbound { queue: [segment].into(), len, ..Outbound::default() }
+    Outbound {
+        queue: [segment].into(),
+        len,
+        ..Outbound::new(ResponseMemory::new(&MemoryBudget::default()))
+    }
 }
 
 /// Sends one file range. Returns the write result, the bytes received, and the reason if the directory went

@@ -33,6 +33,8 @@ const STORAGE_ERROR_FROM: i16 = 6;
 pub(crate) struct ReadLimits {
     pub isolation: Isolation,
     pub bytes_max: u32,
+    /// How many bytes may come from the tail cache. Others are sent from their files.
+    pub cached_max: usize,
     /// The request names topics by id.
     pub by_id: bool,
     pub reader: FetcherKind,
@@ -88,7 +90,7 @@ enum Outcome {
 pub(crate) fn all_partitions(
     services: &Services,
     wanted: &[RequestedPartition],
-    limits: ReadLimits,
+    mut limits: ReadLimits,
     (rack, permissions): (Option<&RackSelector>, Option<&Permissions>),
 ) -> Vec<PartitionFetch> {
     let mut remaining = limits.bytes_max;
@@ -105,6 +107,7 @@ pub(crate) fn all_partitions(
             if bytes > 0 {
                 min_one = MinOneBatch::No;
             }
+            limits.cached_max = limits.cached_max.saturating_sub(result.cached_bytes());
             remaining = remaining.saturating_sub(u32::try_from(bytes).unwrap_or(u32::MAX));
             result
         })
@@ -130,7 +133,8 @@ fn fetch_partition(
         if let Some(node) = other {
             return Ok(Outcome::Preferred { node, marks: partition.watermarks() });
         }
-        read(&partition, wanted, plan).map_err(|error| error_code(services, &error, &partition))
+        read(&partition, wanted, plan, limits.cached_max)
+            .map_err(|error| error_code(services, &error, &partition))
     });
     let read_bound = match &outcome {
         Ok(Outcome::Read(read) | Outcome::Diverging { read, .. }) => {
@@ -224,6 +228,7 @@ fn read(
     partition: &Arc<Partition>,
     wanted: &RequestedPartition,
     plan: ReadPlan,
+    cached_max: usize,
 ) -> Result<Outcome, PartitionError> {
     if wanted.last_fetched_epoch != LeaderEpoch::NONE {
         let (epoch, end) =
@@ -241,7 +246,7 @@ fn read(
             return Ok(Outcome::Diverging { epoch, end, read });
         }
     }
-    match partition.read_for_client(plan, None) {
+    match partition.read_for_fetch(plan, cached_max) {
         Err(PartitionError::Read(ReadError::Remote { .. })) => {
             Ok(Outcome::Remote { plan, marks: partition.watermarks() })
         }
@@ -254,6 +259,20 @@ pub(crate) fn total_bytes(results: &[PartitionFetch]) -> u64 {
 }
 
 impl PartitionFetch {
+    /// Keeps only the size of the records, for a result that is read again before it is sent.
+    pub(super) fn drop_records(&mut self) {
+        if let Ok(Outcome::Read(read)) = &mut self.outcome {
+            read.read.slices = Vec::new();
+        }
+    }
+
+    fn cached_bytes(&self) -> usize {
+        match &self.outcome {
+            Ok(Outcome::Read(read)) if read.dir_handle.is_none() => read.read.bytes as usize,
+            _ => 0,
+        }
+    }
+
     pub(crate) fn bytes(&self) -> u64 {
         match &self.outcome {
             Ok(Outcome::Read(read)) => u64::from(read.read.bytes),

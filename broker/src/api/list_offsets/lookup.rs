@@ -8,14 +8,14 @@ use ottla_protocol::extensions::REFETCH_QUERY;
 use ottla_protocol::model::{LeaderEpoch, Offset, Timestamp};
 use ottla_replication::partition::rereads::RereadStats;
 use ottla_replication::partition::{Isolation, Partition, PartitionError, Watermarks};
-use ottla_storage::{LogError, PartitionLog, TimestampedOffset};
+use ottla_storage::{LogError, PartitionLog, SearchMemory, TimestampedOffset};
 
 /// From this version on clients understand OFFSET_NOT_AVAILABLE.
 const NOT_AVAILABLE_FROM: i16 = 5;
 
 pub(super) const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
-pub(super) const MAX_TIMESTAMP: i64 = -3;
+const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
@@ -67,6 +67,11 @@ pub(super) fn is_supported(timestamp: i64, version: i16) -> bool {
     }
 }
 
+/// Whether the lookup reads the log and decompresses a batch.
+pub(super) const fn is_search(timestamp: i64) -> bool {
+    matches!(timestamp, 0.. | MAX_TIMESTAMP)
+}
+
 /// Whether the result depends on where the log ends.
 pub(super) const fn depends_on_log_end(timestamp: i64) -> bool {
     matches!(timestamp, 0..|LATEST| MAX_TIMESTAMP)
@@ -95,6 +100,7 @@ pub(super) struct OffsetQuery {
 pub(super) fn find(
     partition: &Partition,
     query: OffsetQuery,
+    memory: &mut SearchMemory,
 ) -> Result<LookupResult, PartitionError> {
     partition.check_epoch(query.epoch)?;
     let current = partition.leader_epoch();
@@ -102,7 +108,7 @@ pub(super) fn find(
         .is_tiered
         .then(|| partition.remote_state().map_or(Offset::ZERO, |remote| remote.uploaded));
     partition
-        .inspect(|log, marks| find_local(log, (marks, uploaded), current, query))?
+        .inspect(|log, marks| find_local(log, (marks, uploaded), current, query, memory))?
         .inspect_err(|error| partition.report_log_error(error))
         .map_err(PartitionError::Log)
 }
@@ -113,6 +119,7 @@ fn find_local(
     (marks, uploaded): (Watermarks, Option<Offset>),
     current: LeaderEpoch,
     query: OffsetQuery,
+    memory: &mut SearchMemory,
 ) -> Result<LookupResult, LogError> {
     let bound = marks.bound(query.isolation);
     // If the leader's epoch is not in its log yet, it has won the election but its vote is not on disk yet.
@@ -136,8 +143,8 @@ fn find_local(
         }
         (EARLIEST_PENDING_UPLOAD, Some(uploaded)) => return at(uploaded.max(marks.log_start)),
         (LATEST_TIERED | EARLIEST_PENDING_UPLOAD, _) => return Ok(LookupResult::Found(NOT_FOUND)),
-        (MAX_TIMESTAMP, _) => log.offset_of_max_timestamp()?,
-        (time, _) => log.offset_for_timestamp(Timestamp(time))?,
+        (MAX_TIMESTAMP, _) => log.search_max_timestamp(memory)?,
+        (time, _) => log.search_timestamp(Timestamp(time), memory)?,
     };
     let found = Some(visible_below(found, bound)).filter(|found| !lagging || *found != NOT_FOUND);
     if marks.log_start < marks.local_start && query.timestamp != MAX_TIMESTAMP {

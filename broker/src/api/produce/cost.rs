@@ -1,14 +1,14 @@
 //! Estimates the CPU time needed to validate a Produce request's batches.
 //!
-//! Expensive validation runs outside the runtime's workers. This never changes its result.
+//! Expensive validation waits for its memory, and runs outside the runtime's workers.
+//! This never changes its result.
 
 use bytes::Bytes;
-use ottla_protocol::model::{Timestamp, Uuid};
+use ottla_protocol::model::Timestamp;
 use ottla_protocol::records::validate::TopicCompression;
 use ottla_protocol::records::{
     BatchHeader, Codec, ValidatedBatch, ValidationError, ValidationRules, validate,
 };
-use ottla_replication::workers;
 
 use super::state::ProduceState;
 
@@ -16,13 +16,14 @@ use super::state::ProduceState;
 const WORKER_BUDGET: usize = 10_000_000;
 /// How far compressed records usually expand.
 const USUAL_EXPANSION: usize = 8;
+/// How far a batch may expand on a worker. A decoder touches no more of its window than that.
+const WORKER_BYTES_MAX: usize = 8 << 20;
 
 /// A request's estimated cost, which decides where its batches are validated.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ValidationCost {
     estimate: usize,
-    /// The most expensive recompression, and its topic.
-    recompression: Option<(usize, Uuid)>,
+    recompresses: bool,
     /// Whether a topic of the request has schema validation.
     pub(super) has_schemas: bool,
 }
@@ -34,13 +35,13 @@ impl ValidationCost {
             let Some(entry) = &topic.entry else { continue };
             cost.has_schemas |= entry.config.schema_validation.is_some();
             for records in topic.partitions.iter().filter_map(|write| write.pending_records()) {
-                cost.add(records, entry.rules_for(version), entry.id);
+                cost.add(records, entry.rules_for(version));
             }
         }
         cost
     }
 
-    fn add(&mut self, records: &[u8], rules: &ValidationRules, topic: Uuid) {
+    fn add(&mut self, records: &[u8], rules: &ValidationRules) {
         let codec = BatchHeader::parse(records).ok().and_then(|header| header.attributes.codec());
         let Some(source) = codec else { return };
         // Nanoseconds for an uncompressed byte.
@@ -61,37 +62,33 @@ impl ValidationCost {
         };
         let estimate = records.len().saturating_mul(expansion * (decode + encode));
         self.estimate = self.estimate.saturating_add(estimate);
-        if encode > 0 {
-            self.recompression = self.recompression.max(Some((estimate, topic)));
-        }
+        self.recompresses |= encode > 0;
     }
 
-    /// The topic in whose queue the request waits first, if it needs an expensive recompression.
-    pub(super) fn queue(self) -> Option<Uuid> {
-        self.recompression.filter(|_| self.estimate > WORKER_BUDGET).map(|(_, topic)| topic)
+    pub(super) const fn is_expensive_recompression(self) -> bool {
+        self.recompresses && self.estimate > WORKER_BUDGET
     }
 
-    /// Validates one of the request's batches.
-    pub(super) fn validate(
+    /// Validates one of the request's batches, unless that is too expensive for a worker.
+    pub(super) fn validate_on_worker(
         self,
         records: &Bytes,
         rules: &ValidationRules,
         now: Timestamp,
-    ) -> Result<ValidatedBatch, ValidationError> {
+    ) -> Option<Result<ValidatedBatch, ValidationError>> {
         let Some(headroom) = WORKER_BUDGET.checked_div(self.estimate) else {
-            return validate(records, rules, now);
+            return Some(validate(records, rules, now));
         };
-        if headroom > 0 {
-            // Only decompression shows how far a batch expands: it stops at twice its share of the budget.
-            let share = records.len().saturating_mul(2 * USUAL_EXPANSION * headroom);
-            let decompressed_bytes_max = rules.decompressed_bytes_max.min(share);
-            let bounded = ValidationRules { decompressed_bytes_max, ..*rules };
-            // Any error is found again under the topic's own rules, which decide the client's response.
-            if let Ok(batch) = validate(records, &bounded, now) {
-                return Ok(batch);
-            }
+        if headroom == 0 {
+            return None;
         }
-        workers::computing(|| validate(records, rules, now))
+        // Only decompression shows how far a batch expands: it stops at twice its share of the budget.
+        let share = records.len().saturating_mul(2 * USUAL_EXPANSION * headroom);
+        let decompressed_bytes_max = rules.decompressed_bytes_max.min(share).min(WORKER_BYTES_MAX);
+        match validate(records, &ValidationRules { decompressed_bytes_max, ..*rules }, now) {
+            Err(ValidationError::DecompressedTooLarge { .. }) => None,
+            result => Some(result),
+        }
     }
 }
 
@@ -109,7 +106,7 @@ mod tests {
         let (mut batch, value) = (BatchBuilder::new(Compression::new(codec, None)), vec![0; bytes]);
         batch.push(NewRecord { value: Some(&value), ..NewRecord::at(Timestamp(0)) }).unwrap();
         let (batch, mut cost) = (batch.build().unwrap(), ValidationCost::default());
-        cost.add(&batch, rules, Uuid::nil());
+        cost.add(&batch, rules);
         (batch, cost)
     }
 
@@ -118,7 +115,7 @@ mod tests {
         let is_queued = |bytes, source, target, level| {
             let compression = TopicCompression::Fixed(Compression::new(target, level));
             let rules = ValidationRules { compression, ..ValidationRules::default() };
-            batch_with_cost(bytes, source, &rules).1.queue().is_some()
+            batch_with_cost(bytes, source, &rules).1.is_expensive_recompression()
         };
         assert!(is_queued(100, Codec::None, Codec::Zstd, Some(19)));
         assert!(is_queued(1 << 20, Codec::None, Codec::Gzip, None));
@@ -127,10 +124,10 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_expands_beyond_the_workers_budget_is_accepted() {
+    fn a_batch_that_expands_beyond_the_workers_budget_leaves_the_worker() {
         let rules = ValidationRules::default();
         let (batch, cost) = batch_with_cost(3 * WORKER_BUDGET, Codec::Zstd, &rules);
         assert!(cost.estimate < WORKER_BUDGET);
-        cost.validate(&batch, &rules, Timestamp(0)).unwrap();
+        assert!(cost.validate_on_worker(&batch, &rules, Timestamp(0)).is_none());
     }
 }

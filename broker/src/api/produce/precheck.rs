@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::metadata::{MirrorPhase, MirrorTopic};
 use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_storage::AppendOrigin;
@@ -19,6 +20,7 @@ use crate::api::handler::RequestContext;
 use crate::api::schemas_topic;
 use crate::metadata::topics::TopicEntry;
 use crate::net::client_state::batch_order::{BatchSequence, OrderKey};
+use crate::net::inbound::SMALL_FRAME_MAX;
 
 const IDS_FROM: i16 = 13;
 
@@ -38,6 +40,11 @@ pub(super) fn check_request(ctx: &RequestContext, request: ProduceRequest) -> Pr
     let request_error = transactions::request_error(&request).or(request_error);
     let topic = |mut wire_topic: TopicProduceData| {
         let data = std::mem::take(&mut wire_topic.partition_data);
+        if ctx.frame_bytes > SMALL_FRAME_MAX {
+            // These are slices, which would keep the frame in memory until the commit.
+            wire_topic.name.0 = StrBytes::from_string(wire_topic.name.0.to_string());
+            wire_topic.unknown_tagged_fields.clear();
+        }
         let found = request_error.clone().map_or_else(|| find_topic(ctx, &wire_topic), Err);
         if let Ok(entry) = &found {
             entry.metrics.produce_requests.inc();

@@ -14,8 +14,8 @@ pub(super) async fn check_all(
     request: &mut ProduceState,
     cost: ValidationCost,
 ) {
-    let mut validator = Validator::new(&ctx.services.registry);
-    if cost.queue().is_some() {
+    let mut validator = Validator::new(&ctx.services.registry, ctx.services.replicas.memory());
+    if cost.is_expensive_recompression() {
         validator.mark_expensive();
     }
     let mut refused = Vec::new();

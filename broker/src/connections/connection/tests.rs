@@ -2,6 +2,8 @@
 //!
 //! They cover response order, buffer limits and timeouts, not the meaning of requests.
 
+mod pools;
+
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -19,6 +21,7 @@ use super::*;
 use crate::net::response::{ResponseFrame, StoredRecords};
 use crate::platform::clock::ManualClock;
 use crate::platform::host::Host;
+use crate::platform::memory::Purpose;
 use crate::{Broker, BrokerOptions, Storage};
 
 const API_VERSIONS: i16 = 18;
@@ -30,7 +33,7 @@ struct Fixture {
     broker: Broker,
     clock: Arc<ManualClock>,
     client: TcpStream,
-    connection: Connection,
+    connection: Box<Connection>,
 }
 
 impl Fixture {
@@ -81,7 +84,7 @@ impl Fixture {
         self.connection.pending.push_back(Pending {
             reply,
             response_bytes: 0,
-            reservation: None,
+            memory: HeldBytes::default(),
             timer: None,
         });
     }
@@ -95,6 +98,11 @@ fn request(key: i16, correlation: i32) -> Bytes {
     frame.put_i32(correlation);
     frame.put_i16(-1);
     frame.freeze()
+}
+
+/// Enough of a frame for it to be reserved.
+fn frame_start(size: u32) -> Vec<u8> {
+    [&size.to_be_bytes()[..], &[7; SMALL_FRAME_MAX]].concat()
 }
 
 /// A Fetch (v4) of an empty partition, with correlation id 5.
@@ -350,10 +358,10 @@ async fn a_client_that_stops_within_a_large_frame_does_not_keep_the_budget() {
     let mut fixture = Fixture::new().await;
     fixture.connection.frames_seen = true;
     let services = Arc::clone(fixture.broker.services());
-    let all_is_free = || services.limits.budget.try_reserve(usize::MAX).is_some();
+    let all_is_free = || services.pool(Purpose::Requests).usage().used == 0;
     assert!(all_is_free());
     let Fixture { broker: _broker, clock, mut client, connection } = fixture;
-    client.write_all(&[0, 1, 0, 0, 7]).await.unwrap();
+    client.write_all(&frame_start(64 << 10)).await.unwrap();
     connection.stream.socket().unwrap().readable().await.unwrap();
     let mut run = Box::pin(connection.run(std::future::pending()));
     assert!(poll_once(&mut run).await.is_pending());
@@ -371,7 +379,7 @@ async fn a_slow_client_in_a_large_frame_gets_a_grace_period() {
     let mut fixture = Fixture::new().await;
     fixture.connection.frames_seen = true;
     let Fixture { broker: _broker, clock, mut client, connection } = fixture;
-    client.write_all(&[0, 8, 0, 0, 7]).await.unwrap();
+    client.write_all(&frame_start(512 << 10)).await.unwrap();
     connection.stream.socket().unwrap().readable().await.unwrap();
     let mut run = Box::pin(connection.run(std::future::pending()));
     assert!(poll_once(&mut run).await.is_pending());
@@ -400,7 +408,8 @@ async fn no_request_is_dispatched_while_an_earlier_one_is_held() {
     let mut fixture = Fixture::new().await;
     let (sender, receiver) = oneshot::channel();
     let held = Box::pin(async { Dispatched::Now(receiver.await.unwrap()) });
-    fixture.connection.held = Some((held, None, None));
+    fixture.connection.held =
+        Some(Held { effect: held, reservation: None, size: RequestSize::default(), timer: None });
     fixture.client.write_all(&request(API_VERSIONS, 8)).await.unwrap();
     fixture.connection.stream.socket().unwrap().readable().await.unwrap();
     let Fixture { broker: _broker, mut client, connection, .. } = fixture;
@@ -428,6 +437,6 @@ async fn the_backlog_of_a_client_that_left_while_throttled_is_dropped() {
     drop(far);
     clock.advance(throttle);
     assert!(matches!(connection.poll(&mut cx, false), ControlFlow::Break(CloseReason::Io(_))));
-    assert_eq!(connection.inbound.head(), Ok(FrameStatus::Complete(10)));
+    assert_eq!(connection.inbound.next_size(), Ok(Some(10)));
     broker.shutdown().await;
 }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_platform::memory::{Pool, Reservation};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{MonoTime, Uuid};
 use parking_lot::Mutex;
@@ -26,6 +27,9 @@ const EXTRA_PARTITIONS_MAX: usize = 1_000;
 /// A member that has not fetched for this long may have been out of its group, and the group moved meanwhile.
 const LONG_ABSENCE: Duration = Duration::from_secs(20);
 
+/// A session up to this size is never refused for memory. The number of sessions bounds those.
+const GUARANTEED_BYTES: usize = 1024;
+
 type Member = (Arc<str>, Arc<str>);
 
 #[derive(Debug)]
@@ -37,6 +41,7 @@ struct Session {
     /// The round-robin position of the next read, so that a busy partition does not starve later ones.
     rotation: usize,
     fetched_at: Option<MonoTime>,
+    memory: Reservation,
 }
 
 /// All sessions here, by group and member.
@@ -53,6 +58,8 @@ pub struct SessionRequest {
     pub member: Arc<str>,
     pub epoch: i32,
     pub connection: u64,
+    /// The pool that the session is charged to.
+    pub pool: Pool,
     /// The time of a request that fetches records; `None` for one that only acknowledges.
     pub fetches_at: Option<MonoTime>,
 }
@@ -83,7 +90,7 @@ impl ShareSessions {
     ///
     /// # Errors
     /// The session does not exist or has another epoch, there are too many sessions, or the session would
-    /// have far more partitions than the cluster.
+    /// have far more partitions than the cluster, or not fit its pool.
     pub fn update(
         &self,
         request: &SessionRequest,
@@ -111,12 +118,15 @@ impl ShareSessions {
                 return Err(ErrorCode::ShareSessionLimitReached);
             }
             let partitions = new_partitions(added, &[]);
+            let mut memory = request.pool.charge(0);
+            resize(&mut memory, request, partitions.len())?;
             let session = Session {
                 connection: request.connection,
                 epoch: 1,
                 partitions: partitions.clone(),
                 rotation: 0,
                 fetched_at: request.fetches_at,
+                memory,
             };
             sessions.insert(member, session);
             return Ok(SessionOutcome::Open {
@@ -135,6 +145,7 @@ impl ShareSessions {
         if !new.is_empty() && is_too_many(partitions.len()) {
             return Err(ErrorCode::ShareSessionLimitReached);
         }
+        resize(&mut session.memory, request, partitions.len())?;
         session.epoch = if request.epoch == i32::MAX { 1 } else { request.epoch + 1 };
         session.connection = request.connection;
         session.partitions.clone_from(&partitions);
@@ -176,6 +187,20 @@ impl ShareSessions {
     }
 }
 
+fn resize(
+    memory: &mut Reservation,
+    request: &SessionRequest,
+    partitions: usize,
+) -> Result<(), ErrorCode> {
+    let names = request.group.len() + request.member.len();
+    let bytes = size_of::<(Member, Session)>() + names + partitions * size_of::<SessionPartition>();
+    if bytes > GUARANTEED_BYTES.max(memory.bytes()) && !memory.try_grow(bytes - memory.bytes()) {
+        return Err(ErrorCode::ShareSessionLimitReached);
+    }
+    memory.resize(bytes);
+    Ok(())
+}
+
 /// The added partitions that are not known yet, each once.
 fn new_partitions(added: &[SessionPartition], known: &[SessionPartition]) -> Vec<SessionPartition> {
     if added.is_empty() {
@@ -198,6 +223,7 @@ mod tests {
             member: member.into(),
             epoch,
             connection: 7,
+            pool: Pool::unlimited(),
             fetches_at: None,
         }
     }
@@ -249,5 +275,21 @@ mod tests {
         begin(0, &all[1..]).unwrap();
         assert_eq!(begin(1, &all[..1]), Err(ErrorCode::ShareSessionLimitReached));
         assert_eq!(sessions.counts(), (1, 6_000));
+    }
+
+    #[test]
+    fn a_full_pool_refuses_only_large_sessions() {
+        let (sessions, pool) = (ShareSessions::new(9), Pool::new(3_000));
+        let many: Vec<SessionPartition> = (0..100).map(|index| (Uuid::nil(), index)).collect();
+        let begin = |member, added: &[_]| {
+            let request = SessionRequest { pool: pool.clone(), ..request(member, 0) };
+            sessions.update(&request, added, &[], || 100).map(drop)
+        };
+        assert_eq!(begin("a", &many), Ok(()));
+        assert_eq!(begin("b", &many), Err(ErrorCode::ShareSessionLimitReached));
+        pool.set_capacity(0);
+        assert_eq!(begin("c", &[A]), Ok(()));
+        sessions.disconnected(7);
+        assert_eq!(pool.usage().used, 0);
     }
 }

@@ -287,3 +287,31 @@ fn a_replica_that_was_removed_comes_back_to_the_same_directory() {
         assert_eq!(cluster.committed_bytes(removed), cluster.committed_bytes(leader));
     });
 }
+
+#[test]
+fn a_proposal_keeps_its_memory_until_its_append_or_a_disk_hang() {
+    simulate(async {
+        let cluster = Cluster::formed(41).await;
+        let (leader, pool) = (cluster.leader().await, ottla_platform::memory::Pool::unlimited());
+        let propose = || {
+            let batch = SubmittedBatch {
+                batch: batch(None, "value"),
+                origin: AppendOrigin::Client,
+                frame_bytes: 200,
+            };
+            let submission =
+                cluster.partition(leader).submit(batch, cluster.now(), AckLevel::Appended, None);
+            submission.hold(crate::partition::QueuedMemory {
+                frame: Some(pool.charge(200).into()),
+                rebuilt: None,
+            });
+        };
+        propose();
+        assert_eq!(pool.usage().used, 200);
+        cluster.produce(leader, "next").await;
+        assert_eq!(pool.usage().used, 0);
+        propose();
+        cluster.partition(leader).on_disk_hang(false);
+        assert_eq!(pool.usage().used, 0);
+    });
+}

@@ -76,7 +76,16 @@ fn a_new_leader_knows_its_end_once_its_high_watermark_has_come_to_its_epoch() {
     let mut log = log();
     let look_up = |log: &PartitionLog, timestamp, high_watermark| {
         let marks = (marks(high_watermark), None);
-        offset(find_local(log, marks, LeaderEpoch(4), query(timestamp)).unwrap())
+        offset(
+            find_local(
+                log,
+                marks,
+                LeaderEpoch(4),
+                query(timestamp),
+                &mut SearchMemory::unlimited(),
+            )
+            .unwrap(),
+        )
     };
     let behind = Offset(1);
     assert_eq!(look_up(&log, LATEST, behind), None, "the leader's epoch has not begun");
@@ -100,7 +109,14 @@ fn tiered_storage_offsets_have_special_timestamps() {
     let log = log();
     let look_up = |uploaded: Option<i64>, local_start, timestamp| {
         let marks = Watermarks { local_start: Offset(local_start), ..marks(Offset(2)) };
-        find_local(&log, (marks, uploaded.map(Offset)), LeaderEpoch(3), query(timestamp)).unwrap()
+        find_local(
+            &log,
+            (marks, uploaded.map(Offset)),
+            LeaderEpoch(3),
+            query(timestamp),
+            &mut SearchMemory::unlimited(),
+        )
+        .unwrap()
     };
     let places = |uploaded, local_start| {
         [EARLIEST, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING_UPLOAD]

@@ -1,0 +1,134 @@
+//! Accounts for what a connection holds while its task waits.
+//!
+//! Other clients wait for the request pools, so a request stays there only while it makes progress. All else
+//! counts towards the response pool, for which nothing waits.
+
+use std::ops::ControlFlow;
+use std::task::Context;
+use std::time::Duration;
+
+use kafka_protocol::messages::ApiKey;
+
+use super::{CloseReason, Connection};
+use crate::api::handler::Outcome;
+use crate::net::inbound::{PROGRESS_BYTES, REQUEST_OVERHEAD, SMALL_FRAME_MAX};
+use crate::net::response_memory::{HeldBytes, Progress, UNCOUNTED_MAX};
+use crate::platform::clock::Sleep;
+use crate::platform::stream::Stream;
+
+/// While others wait for its pool, a reserved frame must grow by [`PROGRESS_BYTES`] in this time.
+pub(super) const FRAME_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// While others wait for its pool, a request must take effect in this time.
+const HELD_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// A connection reads no request while its pending ones hold this much.
+const PENDING_BYTES_MAX: usize = 4 << 20;
+/// An empty queue keeps the space for this many requests.
+const IDLE_PENDING_MAX: usize = 8;
+/// What TLS has read ahead of a connection that stops reading.
+const TLS_READ_BYTES: usize = 64 * 1024;
+
+pub(super) struct ProgressCheck {
+    timer: Sleep,
+    /// The frame's missing bytes when the timer started.
+    missing: usize,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct RequestSize {
+    pub(super) frame: usize,
+    pub(super) decoded: usize,
+    is_produce: bool,
+}
+
+impl RequestSize {
+    pub(super) fn of_frame(frame: &[u8]) -> Self {
+        let is_produce = frame.starts_with(&(ApiKey::Produce as i16).to_be_bytes());
+        Self { frame: frame.len(), decoded: 0, is_produce }
+    }
+
+    /// An estimate for a request that waits for its response. Produce drops a frame that is not small.
+    pub(super) fn while_pending(self) -> HeldBytes {
+        let frame = if self.is_produce && self.frame > SMALL_FRAME_MAX { 0 } else { self.frame };
+        HeldBytes { total: REQUEST_OVERHEAD + frame + 2 * self.decoded, cached: 0 }
+    }
+}
+
+pub(super) fn of_outcome(outcome: &Outcome) -> HeldBytes {
+    let mut memory = HeldBytes { total: REQUEST_OVERHEAD, cached: 0 };
+    if let Outcome::Write(frame) = outcome {
+        memory += frame.memory();
+    }
+    memory
+}
+
+impl Connection {
+    pub(super) fn has_memory_to_pipeline(&self) -> bool {
+        let bytes = self.pending_memory.total;
+        bytes <= UNCOUNTED_MAX / 2
+            || bytes < PENDING_BYTES_MAX && !self.services.limits.responses.is_low()
+    }
+
+    pub(super) fn check_eviction(&self) -> ControlFlow<CloseReason> {
+        const CAUSE: &str =
+            "closing a stalled connection: responses use their whole share of ottla.memory.bytes";
+        if !self.memory.is_evicted() {
+            return ControlFlow::Continue(());
+        }
+        if let Some(suppressed) = self.services.failures.record(CAUSE, self.services.clock.mono()) {
+            tracing::warn!(peer = %self.info.peer, suppressed, "{CAUSE}");
+        }
+        ControlFlow::Break(CloseReason::Evicted)
+    }
+
+    /// Runs at the end of every wake-up.
+    pub(super) fn account_memory(&mut self, cx: &mut Context<'_>) {
+        if !self.is_queued {
+            self.inbound.stop_waiting();
+        }
+        self.check_progress(cx);
+        if self.pending.is_empty() {
+            self.pending.shrink_to(IDLE_PENDING_MAX);
+        }
+        let mut held = self.outbound.trim();
+        held += self.pending_memory;
+        held.total += self.inbound.trim();
+        if let Some(request) = &self.held {
+            held.total += request.size.decoded
+                + request.reservation.as_ref().map_or(request.size.frame, |_| 0);
+        }
+        if self.is_queued && matches!(*self.stream, Stream::Wrapped(_)) {
+            held.total += TLS_READ_BYTES;
+        }
+        let waits_for_client = self.is_in_frame || !self.outbound.is_empty();
+        self.memory.report(held, Progress { at: self.last_active, waits_for_client }, cx.waker());
+    }
+
+    /// Releases the reservation of a request that makes no progress while others wait for its pool.
+    fn check_progress(&mut self, cx: &mut Context<'_>) {
+        let held = self.held.as_ref().and_then(|held| held.reservation.as_deref());
+        let (reservation, missing, interval) = match (held, self.inbound.reservation()) {
+            (Some(reservation), _) => (reservation, 0, HELD_CHECK_INTERVAL),
+            (None, Some((reservation, missing))) => (reservation, missing, FRAME_CHECK_INTERVAL),
+            (None, None) => {
+                self.progress_check = None;
+                return;
+            }
+        };
+        let clock = &self.services.clock;
+        let start =
+            || ProgressCheck { timer: clock.sleep_until(clock.mono().plus(interval)), missing };
+        let check = self.progress_check.get_or_insert_with(start);
+        if check.timer.as_mut().poll(cx).is_pending() {
+            return;
+        }
+        if check.missing < missing + PROGRESS_BYTES && reservation.pool().usage().waiters > 0 {
+            match &mut self.held {
+                Some(held) => held.reservation = None,
+                None => self.inbound.release_memory(),
+            }
+        }
+        // The next wake-up starts a new timer, or lowers the socket's wake threshold.
+        self.progress_check = None;
+        cx.waker().wake_by_ref();
+    }
+}
