@@ -18,6 +18,9 @@ const WORKER_BUDGET: usize = 10_000_000;
 const USUAL_EXPANSION: usize = 8;
 /// How far a batch may expand on a worker. A decoder touches no more of its window than that.
 const WORKER_BYTES_MAX: usize = 8 << 20;
+/// A batch that expands beyond both leaves the worker, so that tiny requests cannot keep the workers busy.
+const EXPANSION_MAX: usize = 32;
+const ANY_EXPANSION_BYTES: usize = 1 << 20;
 
 /// A request's estimated cost, which decides where its batches are validated.
 #[derive(Clone, Copy, Debug, Default)]
@@ -84,6 +87,8 @@ impl ValidationCost {
         }
         // Only decompression shows how far a batch expands: it stops at twice its share of the budget.
         let share = records.len().saturating_mul(2 * USUAL_EXPANSION * headroom);
+        let usual = records.len().saturating_mul(EXPANSION_MAX);
+        let share = share.min(usual.max(ANY_EXPANSION_BYTES));
         let decompressed_bytes_max = rules.decompressed_bytes_max.min(share).min(WORKER_BYTES_MAX);
         match validate(records, &ValidationRules { decompressed_bytes_max, ..*rules }, now) {
             Err(ValidationError::DecompressedTooLarge { .. }) => None,
