@@ -14,20 +14,19 @@
 //! reports the high watermark that it knew as a follower.
 
 mod leader_hints;
+mod long_poll;
 mod params;
 mod read;
 mod replica_selector;
 mod tiered;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::messages::fetch_request::FetchRequest;
 use kafka_protocol::messages::fetch_response::FetchResponse;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{MonoTime, Uuid};
-use ottla_replication::partition::{PendingFlush, WatchGuard};
-use ottla_replication::wait::{Waiting, Watch};
+use ottla_replication::partition::PendingFlush;
 
 use self::params::{
     FetcherKind, client_hash, deadline, forgotten_partitions, max_bytes, min_bytes, replica_id,
@@ -41,7 +40,6 @@ use crate::cluster::leader_change::await_new_leaders;
 use crate::net::client_state::fetch_sessions::{RequestedPartition, SessionMode, SessionRequest};
 use crate::net::response::StoredRecords;
 use crate::net::response_memory::UNCOUNTED_MAX;
-use crate::platform::memory::Reservation;
 
 /// From this version on topics are named by id.
 const IDS_FROM: i16 = 13;
@@ -187,34 +185,6 @@ impl PendingFetch {
             || total_bytes(results) > 0 && results.iter().any(PartitionFetch::has_more)
     }
 
-    async fn wait(
-        self,
-        mut results: Vec<PartitionFetch>,
-        deadline: MonoTime,
-        _memory: Option<Reservation>,
-    ) -> HandlerOutput<FetchResponse> {
-        let mut timer = self.ctx.services.clock.sleep_until(deadline);
-        let mut stopping = self.ctx.services.stopping.clone();
-        loop {
-            let missing = self.bytes_min.saturating_sub(total_bytes(&results));
-            let watch = Watch::for_bytes(missing);
-            let guards = self.register(&results, &watch);
-            // Release the results during the wait.
-            drop(results);
-            let expired = tokio::select! {
-                biased;
-                () = stopping.stopped() => true,
-                () = Waiting(watch) => false,
-                () = &mut timer => true,
-            };
-            drop(guards);
-            results = self.read();
-            if expired || self.can_complete(&results) {
-                return self.complete(results).await;
-            }
-        }
-    }
-
     /// Responds. During a leader change it first waits for the new leader, so that the response can name it.
     async fn complete(self, results: Vec<PartitionFetch>) -> HandlerOutput<FetchResponse> {
         let (services, leaderless) = (&self.ctx.services, self.leaderless(&results));
@@ -237,16 +207,6 @@ impl PendingFetch {
         };
         let misdirected = results.iter().filter_map(PartitionFetch::needing_leader_hint);
         misdirected.filter(leaderless).collect()
-    }
-
-    fn register(&self, results: &[PartitionFetch], watch: &Arc<Watch>) -> Vec<WatchGuard> {
-        let isolation = self.limits.isolation;
-        results
-            .iter()
-            .filter_map(|result| {
-                result.partition.as_ref()?.watch(watch, isolation, result.read_bound)
-            })
-            .collect()
     }
 
     /// Builds the response. A client over its quota gets a throttle time and no records.

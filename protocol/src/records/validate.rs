@@ -193,8 +193,8 @@ pub fn validate(
     Ok(with_max_timestamp(header, payload, &checked, rules, now))
 }
 
-/// Like [`validate`], but also returns the uncompressed records, for [`super::RecordIter`]. It decompresses them
-/// once, unless the topic requires another codec.
+/// Like [`validate`], but also returns the uncompressed records, for [`super::RecordIter`].
+/// It decompresses them once, unless the topic requires another codec.
 ///
 /// # Errors
 /// Those of [`validate`].

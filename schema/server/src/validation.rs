@@ -155,7 +155,7 @@ impl<'a> Validator<'a> {
         memory.map(|memory| self.memory = Some(memory)).is_some()
     }
 
-    /// Takes the permit first. The holders of permits wait for this pool, so its holders must not wait for one.
+    /// Takes the permit first. Permit holders wait for this pool, so its holders must not wait for one.
     async fn reserve(&mut self, topic: &TopicEntry, bytes: usize) {
         (self.worker_bytes, self.memory) = (0, None);
         self.acquire_permit(topic).await;
