@@ -14,19 +14,19 @@
 //! reports the high watermark that it knew as a follower.
 
 mod leader_hints;
+mod long_poll;
 mod params;
 mod read;
 mod replica_selector;
 mod tiered;
 
-use std::sync::Arc;
+use std::time::Duration;
 
 use kafka_protocol::messages::fetch_request::FetchRequest;
 use kafka_protocol::messages::fetch_response::FetchResponse;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{MonoTime, Uuid};
-use ottla_replication::partition::{PendingFlush, WatchGuard};
-use ottla_replication::wait::{Waiting, Watch};
+use ottla_replication::partition::PendingFlush;
 
 use self::params::{
     FetcherKind, client_hash, deadline, forgotten_partitions, max_bytes, min_bytes, replica_id,
@@ -39,6 +39,7 @@ use super::quota_accounting;
 use crate::cluster::leader_change::await_new_leaders;
 use crate::net::client_state::fetch_sessions::{RequestedPartition, SessionMode, SessionRequest};
 use crate::net::response::StoredRecords;
+use crate::net::response_memory::UNCOUNTED_MAX;
 
 /// From this version on topics are named by id.
 const IDS_FROM: i16 = 13;
@@ -47,6 +48,11 @@ const SESSIONS_FROM: i16 = 7;
 
 /// From this version on a follower may serve a fetch (KIP-392).
 const FOLLOWERS_FROM: i16 = 11;
+
+/// What a waiting fetch keeps for each partition: its parameters, and its watch there.
+const WAIT_BYTES: usize = size_of::<RequestedPartition>() + 64;
+/// A fetch without the memory to wait responds at once, and the connection pauses this long instead.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(crate) struct Fetch;
@@ -87,6 +93,7 @@ impl ApiHandler for Fetch {
             limits: ReadLimits {
                 isolation,
                 bytes_max,
+                cached_max: 0,
                 by_id,
                 reader,
                 client: client_hash(ctx),
@@ -135,7 +142,7 @@ impl PendingFetch {
         self.reply(results)
     }
 
-    fn reply(self, results: Vec<PartitionFetch>) -> Reply<FetchResponse> {
+    fn reply(self, mut results: Vec<PartitionFetch>) -> Reply<FetchResponse> {
         if results.iter().any(PartitionFetch::is_remote) {
             return Reply::Staged(Box::pin(self.with_remote_reads(results)));
         }
@@ -145,13 +152,28 @@ impl PendingFetch {
             }
             return Reply::Staged(Box::pin(self.complete(results)));
         };
-        Reply::Staged(Box::pin(self.wait(results, deadline)))
+        let (bytes, mut memory) = (self.wanted.len() * WAIT_BYTES, None);
+        if bytes > UNCOUNTED_MAX / 2 {
+            memory = self.ctx.services.limits.responses.try_reserve_optional(bytes);
+            if memory.is_none() {
+                self.ctx
+                    .connection
+                    .client
+                    .throttle_until(deadline.min(self.ctx.now.mono.plus(POLL_INTERVAL)));
+                return Reply::Done(self.respond(results));
+            }
+        }
+        // A fetch behind another one is polled late, and must not keep records until then.
+        results.iter_mut().for_each(PartitionFetch::drop_records);
+        Reply::Staged(Box::pin(self.wait(results, deadline, memory)))
     }
 
     fn read(&self) -> Vec<PartitionFetch> {
         let permissions = self.ctx.permissions();
         let client = (self.rack.as_ref(), permissions.as_deref());
-        read::all_partitions(&self.ctx.services, &self.wanted, self.limits, client)
+        let cached_max = self.ctx.services.limits.responses.cached_bytes_left();
+        let limits = ReadLimits { cached_max, ..self.limits };
+        read::all_partitions(&self.ctx.services, &self.wanted, limits, client)
     }
 
     fn can_complete(&self, results: &[PartitionFetch]) -> bool {
@@ -161,33 +183,6 @@ impl PendingFetch {
             // Whole batches rarely fill a limit exactly, so without this a consumer with a backlog would wait
             // on every fetch.
             || total_bytes(results) > 0 && results.iter().any(PartitionFetch::has_more)
-    }
-
-    async fn wait(
-        self,
-        mut results: Vec<PartitionFetch>,
-        deadline: MonoTime,
-    ) -> HandlerOutput<FetchResponse> {
-        let mut timer = self.ctx.services.clock.sleep_until(deadline);
-        let mut stopping = self.ctx.services.stopping.clone();
-        loop {
-            let missing = self.bytes_min.saturating_sub(total_bytes(&results));
-            let watch = Watch::for_bytes(missing);
-            let guards = self.register(&results, &watch);
-            // Release the read buffers during the wait.
-            drop(results);
-            let expired = tokio::select! {
-                biased;
-                () = stopping.stopped() => true,
-                () = Waiting(watch) => false,
-                () = &mut timer => true,
-            };
-            drop(guards);
-            results = self.read();
-            if expired || self.can_complete(&results) {
-                return self.complete(results).await;
-            }
-        }
     }
 
     /// Responds. During a leader change it first waits for the new leader, so that the response can name it.
@@ -212,16 +207,6 @@ impl PendingFetch {
         };
         let misdirected = results.iter().filter_map(PartitionFetch::needing_leader_hint);
         misdirected.filter(leaderless).collect()
-    }
-
-    fn register(&self, results: &[PartitionFetch], watch: &Arc<Watch>) -> Vec<WatchGuard> {
-        let isolation = self.limits.isolation;
-        results
-            .iter()
-            .filter_map(|result| {
-                result.partition.as_ref()?.watch(watch, isolation, result.read_bound)
-            })
-            .collect()
     }
 
     /// Builds the response. A client over its quota gets a throttle time and no records.

@@ -44,7 +44,7 @@ impl ShortageDetector {
             *last = Sample { usage, granted_waits, stalled_since };
             let (list, is_short) = match (spec.purpose, spec.share) {
                 // A cache is meant to be full.
-                (Purpose::TailCache, _) => continue,
+                (Purpose::TailCache | Purpose::Sessions, _) => continue,
                 (Purpose::Replicas, _) => (&mut found.others, usage.used > usage.capacity),
                 (_, Share::State) => {
                     (&mut found.state, usage.is_nearly_full() || has_new_shortages)

@@ -18,6 +18,8 @@ fn budget_warnings(budget: &MemoryBudget, usable: Option<u64>) -> Vec<String> {
         let plain = MemoryBudget::new(budget.total());
         let raised = budget
             .pools()
+            // It follows the key of `Requests`.
+            .filter(|(spec, _)| spec.purpose != Purpose::LargeRequests)
             .filter(|(spec, pool)| pool.capacity() > plain.pool(spec.purpose).capacity());
         let keys = raised.map(|(spec, _)| match spec.purpose {
             Purpose::Requests => "queued.max.request.bytes",
