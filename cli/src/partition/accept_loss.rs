@@ -3,7 +3,9 @@
 //! Replicas give up one range at a time, the one that ends first. A later replica takes the earlier one's
 //! batches, so the records that any of them has intact stay.
 //!
-//! Invariant: only offsets that the preview showed are given up.
+//! Invariant: only offsets and transactions that the preview showed are given up.
+
+mod running_transactions;
 
 use std::time::Duration;
 
@@ -162,12 +164,14 @@ pub(super) async fn run(context: &Context, args: &AcceptLossArgs) -> Result<Repo
     }
     let shown = selection.settled_ranges(None).await?;
     let lost = losses(&shown);
-    let table = |notes: Vec<&str>| Report {
-        notes: notes.into_iter().map(str::to_owned).collect(),
+    let table = |notes: Vec<String>| Report {
+        notes,
         ..Report::table(NAME, COLUMNS, lost.iter().map(row).collect())
     };
     if lost.is_empty() {
-        return Ok(table(vec!["no damage is known; `ottla cluster scrub` looks for it"]));
+        return Ok(table(vec![
+            "no damage is known; `ottla cluster scrub` looks for it".to_owned(),
+        ]));
     }
     let warning =
         "a replica that is down, or was compacted differently, may still have these records";
@@ -177,10 +181,18 @@ pub(super) async fn run(context: &Context, args: &AcceptLossArgs) -> Result<Repo
             "start the partition's brokers; if that is impossible or does not help, add --force",
         ));
     }
-    let plan = table(may_have_copy.then_some(warning).into_iter().collect());
+    let (running, mut notes) = running_transactions::find(&client, &lost).await;
+    let mut plan = table(notes.clone());
+    plan.notes.extend(
+        running.iter().map(|one| format!("this aborts the running transaction of {}", one.id)),
+    );
+    plan.notes.extend(may_have_copy.then(|| warning.to_owned()));
     if let Confirmation::Stop(report) = context.confirm(plan, args.danger, "Give up these records")
     {
         return Ok(*report);
+    }
+    for transaction in &running {
+        notes.push(running_transactions::abort(&client, transaction).await);
     }
     let mut left = shown.clone();
     while let Some(range) = left.first().filter(|range| was_shown(&shown, range)) {
@@ -196,5 +208,6 @@ pub(super) async fn run(context: &Context, args: &AcceptLossArgs) -> Result<Repo
     } else {
         "stopped before a loss that was not shown; repeat the command to see it"
     };
-    Ok(Report { condition_failed: !left.is_empty(), ..table(vec![note]) })
+    notes.push(note.to_owned());
+    Ok(Report { condition_failed: !left.is_empty(), ..table(notes) })
 }

@@ -91,3 +91,18 @@ fn a_backup_is_incomplete_until_an_acknowledged_commit_has_its_markers() {
     cluster.await_success("cluster backup");
     assert_eq!(cluster.await_success(COMMITTED), "late");
 }
+
+#[test]
+fn an_accepted_loss_aborts_the_running_transaction_that_wrote_to_it_and_no_later_one() {
+    let cluster = Cluster::single(true);
+    cluster.await_success("topic create s:1");
+    let producers = ["damaged", "later"].map(|id| cluster.begin_transaction(id));
+    repairs::flip_text(&cluster.segment(0, 0), "damaged");
+    assert!(!cluster.run("cluster scrub", "").0);
+    let plan = cluster.await_success("partition accept-loss s --dry-run");
+    cluster.await_success("partition accept-loss s --yes");
+    let commits = producers.map(|mut producer| producer.0.wait().unwrap().success());
+    assert_eq!(commits, [false, true]);
+    assert!(plan.contains("transaction of damaged") && !plan.contains("of later"), "{plan}");
+    cluster.await_output(COMMITTED, "later");
+}
