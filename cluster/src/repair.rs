@@ -1,11 +1,12 @@
 //! Repairs this node's damaged replicas, whether a reader, the scrubber or startup found the damage.
 //!
-//! It first copies the damaged ranges from any other replica, or else from the object store. If their batches
-//! differ, it rebuilds the log. `choose` decides what follows if no rebuild can succeed.
+//! Each round inspects a replica, and carries out the steps that [`next_step`] chooses until the replica is
+//! repaired or has to wait.
 //!
 //! Invariant: an intact record leaves the disk only after its replacement is durable.
 
 pub(crate) mod calls;
+mod pacing;
 mod ranges;
 mod rebuild;
 pub(crate) mod startup;
@@ -19,64 +20,46 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use ottla_broker_metadata::service::MetadataService;
 use ottla_platform::clock::Clock;
+use ottla_platform::failures::{RoundFailures, Subject, TaskReporter};
 use ottla_platform::host::Host;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::{NodeId, Offset};
 use ottla_replication::partition::{Partition, UnrepairedRange};
 use ottla_replication::peer::AddressBook;
 use ottla_replication::raft::{GroupId, OnDamage};
+use ottla_replication::repair::{
+    Copies, CopyOutcome, DamageKind, Facts, Leader, RebuildFailure, Role, Step, next_step,
+};
 use ottla_replication::replicas::Replicas;
-use ottla_storage::{CopyCheck, Damage, DamagedRange, RebuildError};
+use ottla_storage::{CopyCheck, Damage, DamagedRange};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use self::pacing::{NextAttempt, Outlook};
+use self::ranges::RangeRepair;
 pub use self::ranges::{BackupReader, StoredCopies};
-use self::ranges::{CopyOutcome, RangeRepair};
-use self::rebuild::{Attempt, Failure};
+use self::rebuild::Attempt;
 use self::truncated::TruncatedFolders;
 use crate::Cluster;
 use crate::groups::METADATA_GROUP;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The least time between two searches of the object store for one range.
-const STORE_INTERVAL: Duration = Duration::from_secs(5);
-/// The least time between two rebuilds that the other replicas' logs do not allow.
-const REBUILD_INTERVAL: Duration = Duration::from_secs(3);
 
-/// What a replica does that cannot be rebuilt.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Fallback {
-    Wait,
-    /// Only a follower can be truncated.
-    TransferLeadership,
-    /// Truncates at the damage, and copies the rest from this leader.
-    Truncate(NodeId),
-    /// An election may need this replica, so it truncates if all its records have another copy.
-    TruncateWithoutLeader,
-}
-
-fn choose(failed_to_start: bool, leader: Option<NodeId>, me: NodeId) -> Fallback {
-    match leader {
-        Some(leader) if leader != me => Fallback::Truncate(leader),
-        Some(_) if !failed_to_start => Fallback::TransferLeadership,
-        None if failed_to_start => Fallback::TruncateWithoutLeader,
-        _ => Fallback::Wait,
-    }
-}
-
-/// A damaged replica, with the result of its last inspection.
+/// What the rounds so far have found out about a damaged replica.
+#[derive(Default)]
 struct DamagedReplica {
-    partition: Arc<Partition>,
     /// The damage that the ranges were found for.
     inspected: Option<Vec<Damage>>,
     ranges: Vec<(DamagedRange, UnrepairedRange)>,
-    next_rebuild: Instant,
-    next_rebuild_from_backup: Instant,
-    /// Whether the group was restarted since the log last changed. It may fail to start only after a repair.
-    was_restarted: bool,
-    /// Whether a log changed during the last rebuild.
-    was_overtaken: bool,
-    /// What the object store had at each offset, and when to look again.
-    in_store: BTreeMap<Offset, (CopyOutcome, Instant)>,
+    /// Whether the log was reopened since its files last changed.
+    is_reopened: bool,
+    last_rebuild: Option<RebuildFailure>,
+    last_error: Option<String>,
+    /// For the steps in which other replicas read their whole logs.
+    next_full_read: NextAttempt,
+    next_backup_read: NextAttempt,
+    /// What the object store had at each offset.
+    in_store: BTreeMap<Offset, (CopyOutcome, NextAttempt)>,
 }
 
 /// The repair task of one node.
@@ -93,22 +76,24 @@ pub struct Repairer {
 
 impl Repairer {
     /// Runs until the broker stops.
-    pub fn run(self, mut stopping: StopSignal) -> BoxFuture<'static, ()> {
+    pub fn run(self, failures: TaskReporter, mut stopping: StopSignal) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             tokio::select! {
                 biased;
                 () = stopping.stopped() => {}
-                () = Box::pin(self.repair_forever()) => {}
+                () = Box::pin(self.repair_forever(&failures)) => {}
             }
         })
     }
 
-    async fn repair_forever(&self) {
-        let (mut damaged, mut seen) = (BTreeMap::<GroupId, DamagedReplica>::new(), 0);
+    async fn repair_forever(&self, failures: &TaskReporter) {
+        let (mut damaged, mut seen) =
+            (BTreeMap::<GroupId, (Arc<Partition>, DamagedReplica)>::new(), 0);
         let mut truncated = TruncatedFolders::default();
         loop {
             tokio::time::sleep(INTERVAL).await;
-            truncated.clean_up(self).await;
+            let mut unfinished = RoundFailures::new();
+            truncated.clean_up(self, &mut unfinished).await;
             let failed = self
                 .cluster
                 .as_ref()
@@ -116,6 +101,7 @@ impl Repairer {
                 .unwrap_or_default();
             let count = self.replicas.damage_count();
             if count == seen && damaged.is_empty() && failed.is_empty() {
+                failures.record_round(unfinished);
                 continue;
             }
             let (mut before, mut saw_all) = (std::mem::take(&mut damaged), true);
@@ -130,21 +116,26 @@ impl Repairer {
                     partition.set_unrepaired_ranges(Vec::new());
                     continue;
                 }
-                let earlier =
-                    before.remove(&id).filter(|one| Arc::ptr_eq(&one.partition, &partition));
-                let mut replica = earlier.unwrap_or_else(|| DamagedReplica {
-                    partition,
-                    inspected: None,
-                    ranges: Vec::new(),
-                    next_rebuild: Instant::now(),
-                    next_rebuild_from_backup: Instant::now(),
-                    was_restarted: false,
-                    was_overtaken: false,
-                    in_store: BTreeMap::new(),
-                });
-                self.repair(id, &mut replica, failed.contains(&id)).await;
-                damaged.insert(id, replica);
+                let earlier = before.remove(&id).filter(|one| Arc::ptr_eq(&one.0, &partition));
+                let mut replica = earlier.map(|one| one.1).unwrap_or_default();
+                let repair = RangeRepair {
+                    host: &self.host,
+                    partition: &partition,
+                    peers: self.cluster.as_ref().map(|cluster| &cluster.peers),
+                    nodes: self.nodes_of(id, &partition),
+                    store: self.store.as_deref(),
+                    last_error: Mutex::new(replica.last_error.take()),
+                };
+                if let Err(copies) =
+                    self.repair(id, &repair, &mut replica, failed.contains(&id)).await
+                {
+                    replica.last_error = repair.last_error.into_inner();
+                    let subject = Subject::partition(partition.name());
+                    unfinished.extend(replica.failure(copies).map(|cause| (subject, cause)));
+                }
+                damaged.insert(id, (partition, replica));
             }
+            failures.record_round(unfinished);
             if saw_all {
                 seen = count;
             }
@@ -163,47 +154,104 @@ impl Repairer {
         }
     }
 
-    async fn repair(&self, id: GroupId, replica: &mut DamagedReplica, failed_to_start: bool) {
-        let partition = &Arc::clone(&replica.partition);
-        let peers = self.cluster.as_ref().map(|cluster| &cluster.peers);
-        let (nodes, store) = (self.nodes_of(id, partition), self.store.as_deref());
-        let repair = RangeRepair { host: &self.host, partition, peers, nodes, store };
-        let accepted = partition.take_accepted_loss();
-        if replica.inspect(&repair).await.is_none() {
-            return;
+    fn leader_of(&self, id: GroupId) -> Option<NodeId> {
+        Some(self.cluster.as_ref()?.peers.leaderships().leader(&id)?.leader)
+    }
+
+    fn role_in(&self, id: GroupId, is_stopped: bool) -> Role {
+        let leader = match self.leader_of(id).zip(self.cluster.as_ref()) {
+            Some((leader, cluster)) if leader == cluster.me => Leader::Here,
+            Some(_) => Leader::Elsewhere,
+            None => Leader::Unknown,
+        };
+        match is_stopped {
+            _ if id == METADATA_GROUP => Role::RunningMetadata,
+            true => Role::Stopped(leader),
+            false => Role::Running(leader),
         }
+    }
+
+    /// Runs one round. Unless that repairs something, it fails with what it found of the other copies.
+    async fn repair(
+        &self,
+        id: GroupId,
+        repair: &RangeRepair<'_>,
+        replica: &mut DamagedReplica,
+        is_stopped: bool,
+    ) -> Result<(), Copies> {
+        let (mut accepted, mut copies) = (repair.partition.take_accepted_loss(), Copies::NotAsked);
+        replica.inspect(repair).await.ok_or(copies)?;
+        let (damage, mut reading_since) = (replica.damage(), None);
+        loop {
+            // Consent is for one range, so `copy_ranges` applies it.
+            let facts =
+                Facts { damage, copies, role: self.role_in(id, is_stopped), is_accepted: false };
+            let step = next_step(facts);
+            if !matches!(step, Step::Copy | Step::Reopen) {
+                let reports = replica.ranges.iter().map(|(_, report)| report.clone());
+                repair.partition.set_unrepaired_ranges(reports.collect());
+            }
+            if matches!(step, Step::Rebuild | Step::VerifyLeader | Step::VerifyAnyCopy) {
+                if !replica.next_full_read.is_due() {
+                    return Err(copies);
+                }
+                reading_since.get_or_insert_with(Instant::now);
+            }
+            // `None` once something is repaired.
+            let found = match step {
+                Step::Copy => {
+                    let copy = self.copy_ranges(id, repair, replica, facts, accepted.take());
+                    Some(Copies::Asked(copy.await))
+                }
+                Step::Reopen => self.reopen(id, repair, replica, is_stopped).await,
+                Step::Rebuild => Box::pin(self.rebuild(id, repair, replica)).await,
+                Step::VerifyLeader if self.verify_leader(id, repair).await => {
+                    Some(Copies::Verified)
+                }
+                Step::VerifyAnyCopy if self.verify_any_copy(id, repair).await => {
+                    Some(Copies::Verified)
+                }
+                Step::Snapshot => break self.replace_metadata(repair, replica).await,
+                Step::TransferLeadership => break transfer_leadership(repair).await,
+                Step::Truncate => {
+                    tracing::warn!(partition = %repair.partition.name(),
+                        "restarting a damaged replica, whose records are intact on another or in the backup");
+                    break self.restart(id, repair, OnDamage::Truncate).await;
+                }
+                _ => break,
+            };
+            let Some(found) = found else {
+                repair.partition.set_unrepaired_ranges(Vec::new());
+                return Ok(());
+            };
+            copies = found;
+        }
+        if let Some(began) = reading_since {
+            replica.next_full_read =
+                NextAttempt::after(began, Outlook::after_rebuild(replica.last_rebuild));
+        }
+        Err(copies)
+    }
+
+    /// Returns `None` unless the same ranges are still damaged.
+    async fn reopen(
+        &self,
+        id: GroupId,
+        repair: &RangeRepair<'_>,
+        replica: &mut DamagedReplica,
+        is_stopped: bool,
+    ) -> Option<Copies> {
         let before = replica.offsets();
-        let mut outcome = self.copy_ranges(id, &repair, replica, accepted).await;
-        // Without ranges, the damage was repaired before, or by hand.
-        if outcome == CopyOutcome::Progress || (replica.ranges.is_empty() && !replica.was_restarted)
-        {
-            let is_writable = partition.try_inspect(|log, _| log.is_writable()).unwrap_or(true);
-            replica.was_restarted = failed_to_start || !is_writable;
-            if replica.was_restarted {
-                self.restart(id, &repair, OnDamage::StayOffline).await;
-            }
-            replica.inspected = None;
-            replica.inspect(&repair).await;
-            if before.is_empty() || replica.offsets() != before {
-                return partition.set_unrepaired_ranges(Vec::new());
-            }
-            // The index rejects the copied batches, or the disk has not kept them.
-            outcome = CopyOutcome::Differs;
+        let is_writable = repair.partition.try_inspect(|log, _| log.is_writable()).unwrap_or(true);
+        replica.is_reopened = is_stopped || !is_writable;
+        if replica.is_reopened {
+            self.restart(id, repair, OnDamage::StayOffline).await;
         }
-        partition.set_unrepaired_ranges(
-            replica.ranges.iter().map(|(_, report)| report.clone()).collect(),
-        );
-        if id == METADATA_GROUP {
-            if let Some((range, _)) =
-                replica.ranges.last().filter(|_| outcome != CopyOutcome::Unknown)
-            {
-                self.replace_metadata(&repair, range.offsets().end).await;
-            }
-        } else if (outcome == CopyOutcome::Differs || failed_to_start)
-            && Instant::now() >= replica.next_rebuild
-        {
-            Box::pin(self.rebuild(id, &repair, replica, failed_to_start)).await;
-        }
+        replica.inspected = None;
+        replica.inspect(repair).await;
+        // The index rejects the copied batches, or the disk has not kept them.
+        (!before.is_empty() && replica.offsets() == before)
+            .then_some(Copies::Asked(CopyOutcome::Differs))
     }
 
     /// Repairs each range in place, or carries out its accepted loss.
@@ -212,6 +260,7 @@ impl Repairer {
         id: GroupId,
         repair: &RangeRepair<'_>,
         replica: &mut DamagedReplica,
+        facts: Facts,
         accepted: Option<(Range<Offset>, bool)>,
     ) -> CopyOutcome {
         let mut outcome = CopyOutcome::NoCopy;
@@ -223,14 +272,16 @@ impl Repairer {
             if copied == CopyOutcome::NoCopy && !report.has_no_copy && range.needs_whole_copy() {
                 copied = combine_copies(repair, range, report).await;
             }
-            if copied != CopyOutcome::Progress
-                && let Some((offsets, may_lose)) =
-                    accepted.as_ref().filter(|one| one.0 == report.lost)
-                && self
-                    .give_up(id, repair, range, if *may_lose { offsets.start } else { offsets.end })
-                    .await
-            {
-                copied = CopyOutcome::Progress;
+            let accepted = accepted.as_ref().filter(|(offsets, _)| *offsets == report.lost);
+            let facts =
+                Facts { copies: Copies::Asked(copied), is_accepted: accepted.is_some(), ..facts };
+            if let (Step::GiveUp, Some((offsets, may_lose))) = (next_step(facts), accepted) {
+                let from = if *may_lose { offsets.start } else { offsets.end };
+                match self.give_up(id, repair, range, from).await {
+                    true => copied = CopyOutcome::Progress,
+                    // Markers that were appended since the inspection may let the next attempt succeed.
+                    false => replica.inspected = None,
+                }
             }
             report.has_no_copy = copied == CopyOutcome::NoCopy;
             if copied != CopyOutcome::Progress {
@@ -241,51 +292,36 @@ impl Repairer {
         outcome
     }
 
+    /// Returns `None` if it succeeds.
     async fn rebuild(
         &self,
         id: GroupId,
         repair: &RangeRepair<'_>,
         replica: &mut DamagedReplica,
-        failed_to_start: bool,
-    ) {
-        let (cluster, partition) = (self.cluster.as_deref(), repair.partition.name());
-        let (began, mut pause) = (Instant::now(), Duration::ZERO);
-        let leader = cluster.and_then(|cluster| cluster.peers.leaderships().leader(&id));
-        let leader = leader.map(|claim| claim.leader);
-        // A log without damaged ranges fails to start because it contradicts its journal.
-        let mut is_futile = failed_to_start;
-        if !replica.ranges.is_empty() {
-            let mut attempt = Attempt {
-                id,
-                repair,
-                cluster,
-                replicas: &self.replicas,
-                now: self.clock.now(),
-                delays_compaction: replica.was_overtaken,
-                unusable: Vec::new(),
-            };
-            let Err(error) = attempt.run(&mut replica.next_rebuild_from_backup).await else {
-                tracing::warn!(%partition,
-                    "rebuilt a damaged replica from all intact copies; check this disk");
-                (replica.inspected, replica.was_restarted) = (None, false);
-                return repair.partition.set_unrepaired_ranges(Vec::new());
-            };
-            replica.was_overtaken = matches!(error, Failure::Rebuild(RebuildError::Changed));
-            if matches!(error, Failure::Rebuild(RebuildError::Merge(_) | RebuildError::Unfit(_))) {
-                pause = REBUILD_INTERVAL;
-            }
-            is_futile = attempt.is_futile(&error, leader, failed_to_start);
+    ) -> Option<Copies> {
+        let mut attempt = Attempt {
+            id,
+            repair,
+            cluster: self.cluster.as_deref(),
+            replicas: &self.replicas,
+            now: self.clock.now(),
+            delays_compaction: replica.last_rebuild == Some(RebuildFailure::LogChanged),
+            unusable: Vec::new(),
+        };
+        let failure = attempt.run(&mut replica.next_backup_read).await.err();
+        replica.last_rebuild = failure.map(|error| attempt.classify(&error, self.leader_of(id)));
+        if replica.last_rebuild.is_none() {
+            tracing::warn!(partition = %repair.partition.name(),
+                "rebuilt a damaged replica from all intact copies; check this disk");
+            *replica = DamagedReplica::default();
         }
-        if let Some(cluster) = cluster.filter(|_| is_futile) {
-            self.fall_back(id, repair, choose(failed_to_start, leader, cluster.me)).await;
-        }
-        // The other replicas may have read their whole logs for this.
-        replica.next_rebuild = Instant::now() + pause + began.elapsed() * 4;
+        replica.last_rebuild.map(Copies::NotMerged)
     }
 
-    /// The image in memory is an intact copy of the metadata before `end`. Once the controller has written it
-    /// as a snapshot, the damaged segment can be deleted.
-    async fn replace_metadata(&self, repair: &RangeRepair<'_>, end: Offset) {
+    /// The image in memory is an intact copy of the damaged metadata. Once the controller has written it as a
+    /// snapshot, the damaged segment can be deleted.
+    async fn replace_metadata(&self, repair: &RangeRepair<'_>, replica: &DamagedReplica) {
+        let Some(end) = replica.ranges.last().map(|(range, _)| range.offsets().end) else { return };
         let now = self.clock.now();
         let close_or_delete = move |partition: &Arc<Partition>| {
             partition.maintain(|log, _| {
@@ -300,42 +336,17 @@ impl Repairer {
         }
     }
 
-    async fn fall_back(&self, id: GroupId, repair: &RangeRepair<'_>, fallback: Fallback) {
-        let partition = repair.partition;
-        match fallback {
-            Fallback::Wait => {}
-            Fallback::TransferLeadership => {
-                let Some(group) = partition.group() else { return };
-                for other in repair.others() {
-                    if let Some(target) = group.transfer_target(|node| node == other.node)
-                        && other.is_intact(None).await
-                        && group.transfer_leadership(target).await.is_ok()
-                    {
-                        return;
-                    }
-                }
-            }
-            Fallback::TruncateWithoutLeader => {
-                if let Some(end) =
-                    self.cluster.as_ref().and_then(|one| one.groups.damaged_log_end(&id))
-                    && repair.has_complete_copy(end).await
-                {
-                    tracing::warn!(partition = %partition.name(),
-                        "restarting a damaged replica, whose records are intact on another or in the backup");
-                    self.restart(id, repair, OnDamage::Truncate).await;
-                }
-            }
-            Fallback::Truncate(leader) => {
-                // Damage below the purge point empties the whole log.
-                if let Some(other) = repair.replica_on(leader)
-                    && other.is_intact(None).await
-                {
-                    tracing::warn!(partition = %partition.name(), leader = leader.0,
-                        "rebuilding a damaged replica from its leader, whose log is intact");
-                    self.restart(id, repair, OnDamage::Truncate).await;
-                }
-            }
-        }
+    /// Its whole log, because damage below the purge point empties this one.
+    async fn verify_leader(&self, id: GroupId, repair: &RangeRepair<'_>) -> bool {
+        let leader = self.leader_of(id).and_then(|leader| repair.replica_on(leader));
+        let Some(leader) = leader else { return false };
+        leader.is_intact(None).await
+    }
+
+    async fn verify_any_copy(&self, id: GroupId, repair: &RangeRepair<'_>) -> bool {
+        let end = self.cluster.as_ref().and_then(|cluster| cluster.groups.damaged_log_end(&id));
+        let Some(end) = end else { return false };
+        repair.has_complete_copy(end).await
     }
 
     /// Opens the log again if it ends at damage, and restarts its group.
@@ -352,8 +363,12 @@ impl Repairer {
         on_damage: OnDamage,
         work: impl Future<Output = Option<()>>,
     ) -> Option<()> {
+        // Damage may have kept a sole replica from getting its first group.
+        let awaits_group = |cluster: &Cluster| {
+            on_damage == OnDamage::StayOffline && cluster.groups.failed_on_damage().contains(&id)
+        };
         match &self.cluster {
-            Some(cluster) if partition.is_replicated() => {
+            Some(cluster) if partition.is_replicated() || awaits_group(cluster) => {
                 cluster.groups.restart_after(&id, on_damage, work).await?
             }
             _ => work.await,
@@ -393,6 +408,18 @@ impl Repairer {
     }
 }
 
+async fn transfer_leadership(repair: &RangeRepair<'_>) {
+    let Some(group) = repair.partition.group() else { return };
+    for other in repair.others() {
+        if let Some(target) = group.transfer_target(|node| node == other.node)
+            && other.is_intact(None).await
+            && group.transfer_leadership(target).await.is_ok()
+        {
+            return;
+        }
+    }
+}
+
 /// Repairs a compacted range from the parts that several sources have, or finds where its loss begins.
 async fn combine_copies(
     repair: &RangeRepair<'_>,
@@ -416,31 +443,60 @@ async fn combine_copies(
     CopyOutcome::NoCopy
 }
 
-/// A search may download a whole backup or wait for a timeout, so its result is kept for much longer.
+/// A search may download a whole backup or wait for a timeout, so its result is kept for a while.
 async fn search_store(
     repair: &RangeRepair<'_>,
     range: &mut DamagedRange,
-    known: &mut BTreeMap<Offset, (CopyOutcome, Instant)>,
+    known: &mut BTreeMap<Offset, (CopyOutcome, NextAttempt)>,
 ) -> CopyOutcome {
     let (from, began) = (range.offsets().start, Instant::now());
-    known.retain(|_, (outcome, until)| began < *until && *outcome != CopyOutcome::Progress);
+    known.retain(|_, (outcome, next)| !next.is_due() && *outcome != CopyOutcome::Progress);
     if let Some((outcome, _)) = known.get(&from) {
         return *outcome;
     }
     let outcome = repair.copy_from_store(range).await;
-    let factor = if outcome == CopyOutcome::Unknown { 2 } else { 1_000 };
-    known.insert(from, (outcome, Instant::now() + STORE_INTERVAL + began.elapsed() * factor));
+    let outlook = if outcome == CopyOutcome::Unknown {
+        Outlook::StoreMayChange
+    } else {
+        Outlook::StoreUnchanged
+    };
+    known.insert(from, (outcome, NextAttempt::after(began, outlook)));
     outcome
 }
 
 impl DamagedReplica {
+    const fn damage(&self) -> DamageKind {
+        match (self.ranges.is_empty(), self.is_reopened) {
+            (false, _) => DamageKind::Ranges,
+            (true, false) => DamageKind::Repaired,
+            (true, true) => DamageKind::Unlocated,
+        }
+    }
+
+    /// Why a round repaired nothing. `None` if no copy exists, which health reports with its own fix.
+    fn failure(&self, copies: Copies) -> Option<String> {
+        let cause = match copies {
+            Copies::NotAsked => "its damage cannot be located",
+            _ if !self.ranges.is_empty() && self.ranges.iter().all(|one| one.1.has_no_copy) => {
+                return None;
+            }
+            Copies::Asked(CopyOutcome::Unknown) => {
+                "a replica or the object store does not respond, or the disk fails"
+            }
+            Copies::Asked(_) | Copies::NotMerged(_) => "no reachable copy has the same batches",
+            Copies::Verified => "it has yet to be truncated",
+        };
+        let last = self.last_error.as_ref().map(|error| format!("; last error: {error}"));
+        Some(format!("{cause}{}", last.unwrap_or_default()))
+    }
+
     fn offsets(&self) -> Vec<Range<Offset>> {
         self.ranges.iter().map(|(_, report)| report.offsets.clone()).collect()
     }
 
     /// Finds the ranges, unless the damage is the same as last time. That reads the damaged segments.
     async fn inspect(&mut self, repair: &RangeRepair<'_>) -> Option<()> {
-        let is_current = self.partition.try_inspect(|log, _| {
+        let is_current = repair.partition.try_inspect(|log, _| {
             self.inspected == Some(log.known_damage())
                 && self.ranges.iter().all(|(range, _)| log.has_range(range))
         });
@@ -449,7 +505,7 @@ impl DamagedReplica {
         }
         let ranges = repair.find().await?;
         // Damage that was found meanwhile has no end yet, and needs another inspection.
-        self.inspected = self
+        self.inspected = repair
             .partition
             .try_inspect(|log, _| log.is_inspected().then(|| log.known_damage()))
             .ok()?;
@@ -474,27 +530,7 @@ impl DamagedReplica {
             })
         };
         self.ranges = repair.on_disk(describe).await?;
-        self.next_rebuild_from_backup = Instant::now();
+        self.next_backup_read = NextAttempt::default();
         Some(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_running_replica_is_truncated_only_under_another_leader() {
-        let (me, other) = (NodeId(1), NodeId(2));
-        for (failed, leader, expected) in [
-            (false, Some(other), Fallback::Truncate(other)),
-            (false, Some(me), Fallback::TransferLeadership),
-            (true, Some(me), Fallback::Wait),
-            (true, None, Fallback::TruncateWithoutLeader),
-            (false, None, Fallback::Wait),
-            (true, Some(other), Fallback::Truncate(other)),
-        ] {
-            assert_eq!(choose(failed, leader, me), expected, "{failed} {leader:?}");
-        }
     }
 }

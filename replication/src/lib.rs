@@ -4,8 +4,8 @@
 //! partitions and their log directories. It does not handle the Kafka protocol, client requests or the
 //! segment format.
 //!
-//! Modules, lowest first: `partition` (one log), `model` (Raft's types), `peer` (the network), `raft` (the
-//! groups) and `replicas` (all partitions of this node).
+//! Modules, lowest first: `repair` (the decision after damage), `partition` (one log), `model` (Raft's
+//! types), `peer` (the network), `raft` (the groups) and `replicas` (all partitions of this node).
 //!
 //! ```text
 //!   append ──> PartitionLog ──> FlushCoordinator ──> complete ──> high watermark ──> waiters
@@ -21,6 +21,7 @@ pub mod partition;
 pub mod peer;
 pub mod planted_bugs;
 pub mod raft;
+pub mod repair;
 pub mod replicas;
 pub mod wire;
 

@@ -58,6 +58,7 @@ use crate::partition::remote::{RemoteState, load_remote_state};
 use crate::partition::{Partition, PartitionParts, ReplicationMode};
 use crate::raft::journal::{Journal, JournalError, RemovalKind};
 use crate::raft::{GroupId, reidentify};
+use crate::repair::{Copies, DamageKind, Facts, Role, Step, next_step};
 
 /// Open files that all logs share; beyond it the least recently used are closed.
 const OPEN_FILES_MAX: usize = 4_096;
@@ -483,7 +484,7 @@ impl Replicas {
             Ok((mut log, report)) => {
                 // A Raft replica decides this when its group starts.
                 if new.replication != ReplicationMode::Raft {
-                    accept_losses(&mut log, &new.name, now)?;
+                    start_sole_replica(&mut log, &new.name, now)?;
                 } else if new.durability == Durability::PageCache
                     && report.torn.as_ref().is_some_and(|torn| !torn.is_cut_short())
                 {
@@ -690,11 +691,20 @@ impl Replicas {
     }
 }
 
-/// Lets an unreplicated log continue after a loss if an operator consents, or if retention could have caused
-/// it.
-fn accept_losses(log: &mut PartitionLog, name: &TopicPartition, now: Now) -> Result<(), LogError> {
+/// Carries out the repair decision for what opening an unreplicated log has found.
+fn start_sole_replica(
+    log: &mut PartitionLog,
+    name: &TopicPartition,
+    now: Now,
+) -> Result<(), LogError> {
+    let step = |log: &PartitionLog, damage, from| {
+        let is_accepted = log.is_loss_accepted(from);
+        next_step(Facts { damage, copies: Copies::NotAsked, role: Role::OpeningSole, is_accepted })
+    };
     if let Some(missing) = log.missing_segments() {
-        if log.settings().cleanup.compacts() && !log.may_accept_loss() {
+        let damage =
+            DamageKind::MissingSegments { is_compacted: log.settings().cleanup.compacts() };
+        if step(log, damage, missing.start) != Step::SkipSegments {
             return log.stop_at_missing_segments();
         }
         tracing::error!(partition = %name,
@@ -702,7 +712,10 @@ fn accept_losses(log: &mut PartitionLog, name: &TopicPartition, now: Now) -> Res
             "segment files are missing; continuing without their records, because \
              there is no other replica");
     }
-    if log.truncate_accepted_damage(now)? {
+    if let Some(from) = log.damage_at_start(None)?
+        && step(log, DamageKind::from(&log.after_damage(from)), from) == Step::Discard
+    {
+        log.truncate_to(from, now)?;
         tracing::error!(partition = %name, log_end = %log.log_end(),
             "truncated the log at the damage, as requested");
     }

@@ -270,8 +270,9 @@ fn spawn_repairer(layers: &Layers, tasks: &mut JoinSet<()>) {
         host: layers.base.host.clone(),
         clock: Arc::clone(&layers.base.clock),
     };
-    Supervisor::new(tasks, &layers.base.failures)
-        .spawn_self_reporting("repair", movable(repairer.run(layers.base.stopping.clone())));
+    Supervisor::new(tasks, &layers.base.failures).spawn(Task::Repair, |failures| {
+        movable(repairer.run(failures, layers.base.stopping.clone()))
+    });
 }
 
 async fn start_standalone(

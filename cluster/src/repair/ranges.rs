@@ -11,25 +11,15 @@ use ottla_protocol::model::{NodeId, Offset};
 use ottla_protocol::records::BatchIter;
 use ottla_replication::partition::{Partition, PartitionError};
 use ottla_replication::peer::Peers;
+use ottla_replication::repair::CopyOutcome;
 use ottla_storage::{BackupEnd, CopyCheck, DamagedRange, IntactRead, Replacement};
+use parking_lot::Mutex;
 
 use super::calls::{Found, RemoteReplica};
 
 /// A range of a compacted log is held in memory until it is complete. For a larger one the replica is
 /// rebuilt.
 const BUFFER_BYTES_MAX: usize = 64 << 20;
-
-/// The result of asking for a range. Of several replicas' results, the greatest counts.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum CopyOutcome {
-    NoCopy,
-    /// A replica did not respond, or the local disk failed.
-    Unknown,
-    /// A replica has the offsets, but not the same batches.
-    Differs,
-    /// At least the first batch was repaired, or the segment has changed.
-    Progress,
-}
 
 /// The copies of records in the object store.
 pub trait StoredCopies: Send + Sync + fmt::Debug {
@@ -71,9 +61,16 @@ pub(super) struct RangeRepair<'a> {
     pub(super) peers: Option<&'a Arc<Peers>>,
     pub(super) nodes: Vec<NodeId>,
     pub(super) store: Option<&'a dyn StoredCopies>,
+    /// For the report of a repair that keeps failing.
+    pub(super) last_error: Mutex<Option<String>>,
 }
 
 impl RangeRepair<'_> {
+    pub(super) fn log_error(&self, what: &str, error: &dyn fmt::Display) {
+        tracing::warn!(partition = %self.partition.name(), %error, "{what}");
+        *self.last_error.lock() = Some(format!("{what}: {error}"));
+    }
+
     /// Runs a step that uses the disk, and logs its error.
     pub(super) async fn on_disk<T: Send + 'static>(
         &self,
@@ -81,7 +78,7 @@ impl RangeRepair<'_> {
     ) -> Option<T> {
         let partition = Arc::clone(self.partition);
         let result = self.host.run_blocking(move || step(&partition)).await.ok()?;
-        result.inspect_err(|error| tracing::warn!(partition = %self.partition.name(), %error, "a repair failed")).ok()
+        result.inspect_err(|error| self.log_error("a repair failed", error)).ok()
     }
 
     pub(super) fn replica_on(&self, node: NodeId) -> Option<RemoteReplica<'_>> {
@@ -171,9 +168,8 @@ impl RangeRepair<'_> {
             Source::Replica(other) => return other.read(range, from).await,
             Source::Store(store) => store.read(self.partition, from..end).await,
         };
-        let partition = self.partition.name();
         let log = |error: &String| {
-            tracing::warn!(%partition, %error, "cannot look for an intact copy in the object store");
+            self.log_error("cannot look for an intact copy in the object store", error)
         };
         let Some(bytes) = read.inspect_err(log).ok()? else {
             return Some((Found::Nothing, Bytes::new()));

@@ -11,14 +11,15 @@ use std::sync::Arc;
 use ottla_protocol::model::{NodeId, Now, Offset};
 use ottla_replication::partition::{Partition, PartitionError};
 use ottla_replication::raft::{GroupId, Journal, OnDamage};
+use ottla_replication::repair::RebuildFailure;
 use ottla_replication::replicas::Replicas;
 use ottla_storage::{
     IncomingLogError, IntactRead, MergeError, Rebuild, RebuildError, RebuildOptions,
 };
 use tokio::time::Instant;
 
-use super::STORE_INTERVAL;
 use super::calls::RemoteReplica;
+use super::pacing::{NextAttempt, Outlook};
 use super::ranges::{BackupReader, RangeRepair};
 use crate::Cluster;
 
@@ -78,24 +79,28 @@ pub(super) struct Attempt<'a> {
 
 impl Attempt<'_> {
     /// Reads the backup only from `backup_due` on, and postpones that after a failure.
-    pub(super) async fn run(&mut self, backup_due: &mut Instant) -> Result<(), Failure> {
-        let (partition, mut failure) = (self.repair.partition.name(), Failure::NoSource);
+    pub(super) async fn run(&mut self, backup_due: &mut NextAttempt) -> Result<(), Failure> {
+        let mut failure = Failure::NoSource;
         if !self.repair.others().is_empty() {
             let Err(error) = Box::pin(self.rebuild(None)).await else { return Ok(()) };
-            tracing::warn!(%partition, %error, "cannot rebuild a damaged replica");
+            self.repair.log_error("cannot rebuild a damaged replica", &error);
             failure = error;
         }
         let began = Instant::now();
-        if began < *backup_due || !failure.needs_another_source() {
+        if !backup_due.is_due() || !failure.needs_another_source() {
             return Err(failure);
         }
         let Err(error) = self.rebuild_with_backup().await else { return Ok(()) };
         if !matches!(error, Failure::NoSource) {
-            tracing::warn!(%partition, %error, "cannot rebuild a damaged replica with the backup");
+            self.repair.log_error("cannot rebuild a damaged replica with the backup", &error);
         }
         // This may have downloaded all of it, and would again with the same result.
-        let factor = if error.needs_another_source() { 100 } else { 2 };
-        *backup_due = Instant::now() + STORE_INTERVAL + began.elapsed() * factor;
+        let outlook = if error.needs_another_source() {
+            Outlook::StoreUnchanged
+        } else {
+            Outlook::StoreMayChange
+        };
+        *backup_due = NextAttempt::after(began, outlook);
         // A backup that does not fit is no reason to truncate, but a fault of this replica's own log is.
         let is_local = matches!(
             error,
@@ -173,26 +178,23 @@ impl Attempt<'_> {
         groups.restart_after(&self.id, OnDamage::StayOffline, swap).await.ok_or(Failure::Busy)?
     }
 
-    /// Whether no further attempt can succeed, although `leader` may be intact.
-    pub(super) fn is_futile(
-        &self,
-        failure: &Failure,
-        leader: Option<NodeId>,
-        failed_to_start: bool,
-    ) -> bool {
+    pub(super) fn classify(&self, failure: &Failure, leader: Option<NodeId>) -> RebuildFailure {
         match failure {
-            _ if failure.needs_another_source() => {
-                let leads_here = self.cluster.is_some_and(|cluster| leader == Some(cluster.me));
-                self.unusable.iter().any(|node| leader == Some(*node) || leads_here)
-            }
+            _ if failure.needs_another_source() => match leader {
+                Some(leader) if self.unusable.contains(&leader) => RebuildFailure::LeaderUnusable,
+                _ if self.unusable.is_empty() => RebuildFailure::Incomplete,
+                _ => RebuildFailure::FollowerUnusable,
+            },
             Failure::Rebuild(
                 RebuildError::Merge(_)
                 | RebuildError::Unfit(_)
                 | RebuildError::Write(IncomingLogError::Invalid(_)),
-            ) => true,
-            // A running group will learn that the changed records are committed.
-            Failure::Journal(error) => failed_to_start && error.kind() == ErrorKind::InvalidData,
-            _ => false,
+            ) => RebuildFailure::Impossible,
+            Failure::Rebuild(RebuildError::Changed) => RebuildFailure::LogChanged,
+            Failure::Journal(error) if error.kind() == ErrorKind::InvalidData => {
+                RebuildFailure::Uncommitted
+            }
+            _ => RebuildFailure::Interrupted,
         }
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use ottla_platform::failures::{RoundFailures, Subject};
 use ottla_protocol::model::Offset;
 use ottla_replication::raft::{Group, GroupId};
 use ottla_storage::log::{CatchUp, FolderCleanup, TruncatedFolder};
@@ -22,7 +23,7 @@ pub(super) struct TruncatedFolders {
 }
 
 impl TruncatedFolders {
-    pub(super) async fn clean_up(&mut self, repairer: &Repairer) {
+    pub(super) async fn clean_up(&mut self, repairer: &Repairer, failed: &mut RoundFailures) {
         let Repairer { replicas, host, .. } = repairer;
         let (count, Some(cluster)) = (replicas.damage_count(), &repairer.cluster) else { return };
         if self.none_at == Some(count) || !replicas.has_stray_dirs() {
@@ -42,7 +43,9 @@ impl TruncatedFolders {
                 None => without_replica(repairer, cluster, id),
             };
             if let Some(cleanup) = cleanup {
-                let _logged = host.run_blocking(move || apply(&folder, cleanup)).await;
+                failed.extend(
+                    host.run_blocking(move || apply(&folder, cleanup)).await.ok().flatten(),
+                );
             }
         }
     }
@@ -84,10 +87,15 @@ fn without_replica(repairer: &Repairer, cluster: &Cluster, id: GroupId) -> Optio
     }
 }
 
-fn apply(folder: &TruncatedFolder, cleanup: FolderCleanup) {
+/// Returns the failure, if any.
+fn apply(folder: &TruncatedFolder, cleanup: FolderCleanup) -> Option<(Subject, String)> {
     let path = folder.path.display();
     match (folder.clean_up(cleanup), cleanup) {
-        (Err(error), _) => tracing::warn!(%path, %error, "cannot remove truncated records"),
+        (Err(error), _) => {
+            tracing::warn!(%path, %error, "cannot remove truncated records");
+            let cause = format!("cannot remove truncated records: {error}");
+            return Some((Subject::Other(path.to_string()), cause));
+        }
         (Ok(()), FolderCleanup::DeleteSegments(_)) => {}
         (Ok(()), FolderCleanup::Delete) => {
             tracing::info!(%path, "deleted truncated records that are no longer needed");
@@ -96,4 +104,5 @@ fn apply(folder: &TruncatedFolder, cleanup: FolderCleanup) {
             "set aside truncated records that the partition may have lost; save them with \
              `ottla log export`, then delete the folder"),
     }
+    None
 }

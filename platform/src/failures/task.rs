@@ -101,6 +101,8 @@ tasks! {
         "fix the cause, and retry with `ottla topic compact`";
     Scrub = "scrub", Warning, 0, "verify its replicas",
         "fix the cause, and retry with `ottla cluster scrub`";
+    // Health reports the damage itself as an error.
+    Repair = "repair", Warning, 30, "repair a replica", SEE_LOG;
     FileRemoval = "file_removal", Warning, 30, "remove deleted files", CHECK_DISK;
     RecoveryCheckpoint = "recovery_checkpoint", Warning, 30, "save its recovery points", CHECK_DISK;
     LogStartCheckpoint = "log_start_checkpoint", Warning, 30, "save its log start offsets", CHECK_DISK;

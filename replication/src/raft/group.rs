@@ -298,7 +298,7 @@ impl Group {
         // A damaged log ends at the damage, and the journal must not record that as its end.
         let is_damaged = |log: &PartitionLog| matches!(log.health(), LogHealth::Damaged(_));
         if partition.inspect(|log, _| is_damaged(log)).map_err(|error| recover(error.into()))? {
-            parts.on_damage.check(partition, partition.log_end()).map_err(recover)?;
+            parts.on_damage.check_log_end(partition).map_err(recover)?;
         }
         partition.require_group();
         partition

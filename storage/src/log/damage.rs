@@ -1,8 +1,8 @@
-//! Tells what a truncation at damage would remove, and truncates where an operator has accepted that.
+//! Tells where a starting log is damaged, and what a truncation there would remove. The caller decides.
 
 use std::path::PathBuf;
 
-use ottla_protocol::model::{Now, Offset};
+use ottla_protocol::model::Offset;
 
 use super::{LogHealth, PartitionLog};
 use crate::error::{DamageFault, LogError};
@@ -18,43 +18,26 @@ pub enum AfterDamage {
     LaterSegments(PathBuf),
     /// Segments from this offset on. The damage is that the files before them are missing.
     SegmentsFrom(Offset),
+    /// Intact messages from before Kafka 0.11 in this file.
+    OldFormat(PathBuf),
 }
 
 impl PartitionLog {
-    /// Truncates at damage in the last segment, if an operator has accepted the loss. Returns whether it did.
+    /// The first damage from `verify_from` on, or else the damage at which opening ended the log.
     ///
     /// # Errors
-    ///
-    /// As [`Self::truncate_to`].
-    pub fn truncate_accepted_damage(&mut self, now: Now) -> Result<bool, LogError> {
-        if !self.may_accept_loss() {
-            return Ok(false);
-        }
-        let from = match &self.health {
-            LogHealth::Damaged(damage) if !matches!(damage.fault, DamageFault::OldFormat(_)) => {
-                Some(damage.from)
-            }
-            _ => self.accepted_segment().map_or(Ok(None), |base| self.first_damage(base))?,
+    /// The disk fails.
+    pub fn damage_at_start(&self, verify_from: Option<Offset>) -> Result<Option<Offset>, LogError> {
+        let at_open = match &self.health {
+            LogHealth::Damaged(damage) => Some(damage.from),
+            _ => None,
         };
-        let Some(from) = from else { return Ok(false) };
-        match self.after_damage(from) {
-            AfterDamage::Nothing | AfterDamage::RestOfSegment(_) => {
-                self.truncate_to(from, now).map(|_| true)
-            }
-            AfterDamage::LaterSegments(_) | AfterDamage::SegmentsFrom(_) => Ok(false),
-        }
-    }
-
-    /// The last segment with records, if an operator has accepted a loss that opening did not find. Opening
-    /// trusts synced data, so the consent must be for corruption.
-    #[must_use]
-    pub fn accepted_segment(&self) -> Option<Offset> {
-        let is_unexplained =
-            self.may_accept_loss() && self.is_writable() && self.missing_segments().is_none();
-        self.segments
-            .iter()
-            .rfind(|segment| is_unexplained && segment.size() > 0)
-            .map(|segment| segment.base())
+        // Opening trusts synced data. If it found no loss, an operator's consent must be for corruption.
+        let is_complete = self.is_writable() && self.missing_segments().is_none();
+        let last = self.segments.iter().rfind(|one| one.size() > 0).map(|one| one.base());
+        let accepted = last.filter(|base| is_complete && self.is_loss_accepted(*base));
+        let found = verify_from.or(accepted).map_or(Ok(None), |from| self.first_damage(from))?;
+        Ok(found.or(at_open))
     }
 
     /// What a truncation at `offset` would remove, including data that opening left out of a damaged log.
@@ -67,7 +50,9 @@ impl PartitionLog {
             _ => None,
         };
         let mut later = self.segments[index + 1..].iter().chain(&self.detached);
-        if later.any(|segment| segment.size() > 0) {
+        if let Some(old) = damage.filter(|one| matches!(one.fault, DamageFault::OldFormat(_))) {
+            AfterDamage::OldFormat(old.file.clone())
+        } else if later.any(|segment| segment.size() > 0) {
             match damage.map(|damage| damage.fault) {
                 Some(DamageFault::EndsEarly { synced, .. }) => AfterDamage::SegmentsFrom(synced),
                 _ => AfterDamage::LaterSegments(file),

@@ -10,13 +10,13 @@
 //! no false alarm.
 
 use std::io::ErrorKind;
-use std::ops::Range;
+use std::ops::{Range, RangeToInclusive};
 
 use ottla_protocol::model::Offset;
 
-use super::PartitionLog;
 use super::append::is_disk_full;
 use super::open_context::{OpenContext, Shutdown};
+use super::{LogHealth, PartitionLog, RecoveryReport};
 use crate::error::LogError;
 use crate::file_name::{ACCEPT_DATA_LOSS, start_marker_name};
 use crate::fs::OpenMode;
@@ -29,8 +29,9 @@ pub(super) struct SegmentCheck {
     pub(super) marker: Option<Offset>,
     /// The lowest base offset of the `.log.deleted` files that the marker covers.
     pub(super) first_deleted: Option<Offset>,
-    /// Whether the file [`ACCEPT_DATA_LOSS`] exists.
-    pub(super) may_accept_loss: bool,
+    /// The offsets at which a loss may begin, if the log was opened with the file [`ACCEPT_DATA_LOSS`]. The
+    /// range ends where the log did, so it covers no loss after that.
+    pub(super) accepted: Option<RangeToInclusive<Offset>>,
     /// The segments that have a damage marker.
     pub(super) damaged: std::collections::BTreeSet<Offset>,
     missing: Option<Range<Offset>>,
@@ -57,10 +58,45 @@ impl PartitionLog {
         self.missing_segments().map_or(self.log_start, |missing| missing.start.min(self.log_start))
     }
 
-    /// Whether an operator created the file [`ACCEPT_DATA_LOSS`] before the log was opened.
+    /// Whether a loss that begins at `from` was accepted with the file [`ACCEPT_DATA_LOSS`].
     #[must_use]
-    pub const fn may_accept_loss(&self) -> bool {
-        self.segment_check.may_accept_loss
+    pub fn is_loss_accepted(&self, from: Offset) -> bool {
+        self.segment_check.accepted.is_some_and(|range| range.contains(&from))
+    }
+
+    /// Whether a segment may end before the next one begins at `next`. Kafka's cleaner leaves such gaps.
+    /// Ottla's keeps each segment's last batch.
+    pub(super) fn allows_gap_before(&self, next: Offset) -> bool {
+        next <= self.seals.compacted.between || self.is_loss_accepted(next)
+    }
+
+    /// Treats missing segments as damage: the log takes no appends, and ends before a gap.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub fn stop_at_missing_segments(&mut self) -> Result<(), LogError> {
+        let (Some(missing), Some(ctx)) = (self.missing_segments(), self.opened_with.clone()) else {
+            return Ok(());
+        };
+        if !self.is_writable() {
+            return Ok(());
+        }
+        for index in 0..self.segments.len() - 1 {
+            if let Some(gap) = self
+                .gap_after(index)?
+                .filter(|gap| gap.end > missing.start && gap.start >= self.log_start)
+            {
+                self.mark_damaged(
+                    index,
+                    self.segments[index].size(),
+                    self.missing_file(gap.start, gap.end),
+                );
+                self.trim_epochs();
+                return self.load_producers(&ctx, &mut RecoveryReport::default());
+            }
+        }
+        self.health = LogHealth::Damaged(Box::new(self.missing_file(missing.start, missing.end)));
+        Ok(())
     }
 
     /// Continues without the missing segments, if there are any. Also removes the file [`ACCEPT_DATA_LOSS`],
@@ -71,20 +107,20 @@ impl PartitionLog {
     /// The directory cannot be changed.
     pub fn accept_missing_segments(&mut self) -> Result<(), LogError> {
         match self.missing_segments() {
-            Some(missing) if self.may_accept_loss() => {
+            Some(missing) if self.is_loss_accepted(missing.start) => {
                 self.allow_gaps(missing.end)?;
                 self.raise_start_marker(self.segments[0].base())?;
             }
             // Without consent the gap stays visible to `ottla log verify`.
             Some(missing) => self.raise_start_marker(missing.end)?,
-            None if self.may_accept_loss() => {}
+            None if self.segment_check.accepted.is_some() => {}
             None => return Ok(()),
         }
         let path = self.path_of(ACCEPT_DATA_LOSS);
         self.dir.remove(&path).map_err(LogError::io("remove", &path))?;
         self.sync_dir()?;
         self.segment_check.missing = None;
-        self.segment_check.may_accept_loss = false;
+        self.segment_check.accepted = None;
         Ok(())
     }
 
@@ -99,17 +135,18 @@ impl PartitionLog {
     /// Compares the segments with the marker. A log without one keeps its gaps, and gets a marker.
     pub(super) fn find_missing_segments(&mut self, ctx: &OpenContext) -> Result<(), LogError> {
         let (first, marker) = (self.segments[0].base(), self.segment_check.marker);
-        let expected = self.expected_start(ctx);
+        self.segment_check.accepted = self.segment_check.accepted.and(Some(..=self.log_end));
+        let (expected, is_accepted) = (self.expected_start(ctx), self.is_loss_accepted(first));
         let mut missing = (expected < first).then_some(expected..first);
         let from = marker.max(ctx.log_start).unwrap_or(first);
         for index in 0..self.segments.len() - 1 {
             let gap = self.gap_after(index)?;
-            if let Some(gap) = gap.filter(|gap| gap.end > from || self.may_accept_loss()) {
+            if let Some(gap) = gap.filter(|gap| gap.end > from || is_accepted) {
                 let start = missing.map_or_else(|| gap.start.max(from), |earlier| earlier.start);
                 missing = Some(start.min(gap.end)..gap.end);
             }
         }
-        let is_checked = marker.is_some() || expected < first || self.may_accept_loss();
+        let is_checked = marker.is_some() || expected < first || is_accepted;
         if is_checked && missing.is_some() {
             self.segment_check.missing = missing;
         } else if marker.is_some() || self.segments.len() > 1 {
@@ -140,7 +177,7 @@ impl PartitionLog {
         let next = self.segments[index + 1].base();
         let ends_early = self.segments[index].seal().is_some_and(|seal| seal.next_offset < next);
         // With consent, recovery has also let the gaps after unsealed segments pass.
-        if !(ends_early || self.may_accept_loss()) || next <= self.seals.compacted.between {
+        if !(ends_early || self.is_loss_accepted(next)) || next <= self.seals.compacted.between {
             return Ok(None);
         }
         // After a crash, a merged segment may still have the seal of a predecessor of the same size.

@@ -10,6 +10,7 @@ use std::ops::Range;
 
 use ottla_protocol::model::Offset;
 
+use super::inspection::UNKNOWN_END;
 use super::missing_segments::SegmentCheck;
 use super::recovery::RecoveryReport;
 use super::{PartitionLog, sealed_segments};
@@ -58,7 +59,7 @@ pub(super) fn clean_up(
     let logs = files.iter().filter(|(file, _)| file.kind == FileKind::Log);
     let sizes = logs.map(|(file, len)| (file.base, *len)).collect();
     let mut incomplete = Vec::new();
-    if let Some(trusted) = trusted.filter(|_| !segment_check.may_accept_loss) {
+    if let Some(trusted) = trusted.filter(|_| segment_check.accepted.is_none()) {
         for seal in sealed_segments::incomplete(&sizes, &segment_check.damaged, seals, &trusted) {
             files.insert(SegmentFileName::live(seal.base, FileKind::Log), seal.log_bytes);
             incomplete.push(seal.base);
@@ -111,7 +112,9 @@ fn list(dir: &PartitionDir) -> Result<(Files, SegmentCheck), LogError> {
         files.extend(SegmentFileName::parse(&entry.name).map(|name| (name, entry.len)));
         check.marker = check.marker.max(parse_start_marker_name(&entry.name));
         check.damaged.extend(parse_damage_marker_name(&entry.name));
-        check.may_accept_loss |= entry.name == ACCEPT_DATA_LOSS;
+        if entry.name == ACCEPT_DATA_LOSS {
+            check.accepted = Some(..=UNKNOWN_END);
+        }
     }
     let deleted =
         files.keys().filter(|file| (file.kind, file.stage) == (FileKind::Log, FileStage::Deleted));

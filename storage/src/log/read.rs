@@ -203,8 +203,7 @@ impl PartitionLog {
         // batch of a segment.
         let may_end_early = segment.seal().is_some()
             || index + 1 == self.segments.len()
-            || end.offset <= self.seals.compacted.between
-            || self.may_accept_loss();
+            || self.allows_gap_before(end.offset);
         let gap_at_end = if may_end_early { Gaps::Allowed } else { Gaps::Rejected };
         let (epochs, gap_offsets) =
             (self.epochs.covering(base, end.offset), segment.gap_offsets.clone());

@@ -238,35 +238,6 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Treats missing segments as damage: the log takes no appends, and ends before a gap.
-    ///
-    /// # Errors
-    /// The disk fails.
-    pub fn stop_at_missing_segments(&mut self) -> Result<(), LogError> {
-        let (Some(missing), Some(ctx)) = (self.missing_segments(), self.opened_with.clone()) else {
-            return Ok(());
-        };
-        if !self.is_writable() {
-            return Ok(());
-        }
-        for index in 0..self.segments.len() - 1 {
-            if let Some(gap) = self
-                .gap_after(index)?
-                .filter(|gap| gap.end > missing.start && gap.start >= self.log_start)
-            {
-                self.mark_damaged(
-                    index,
-                    self.segments[index].size(),
-                    self.missing_file(gap.start, gap.end),
-                );
-                self.trim_epochs();
-                return self.load_producers(&ctx, &mut RecoveryReport::default());
-            }
-        }
-        self.health = LogHealth::Damaged(Box::new(self.missing_file(missing.start, missing.end)));
-        Ok(())
-    }
-
     /// Compares the lengths of the first `to` segments with their seals.
     fn check_sealed(&self, to: usize, seals: &Seals) -> Result<Option<ScanFailure>, LogError> {
         for (index, segment) in self.segments[..to].iter().enumerate() {
@@ -277,7 +248,7 @@ impl PartitionLog {
             } else if segment.size() == seal.log_bytes
                 && self.gaps_in(segment) == Gaps::Rejected
                 && seal.next_offset < next
-                && !self.may_accept_loss()
+                && !self.allows_gap_before(next)
             {
                 DamageFault::EndsEarly { synced: next, found: seal.next_offset }
             } else {
@@ -361,10 +332,9 @@ impl PartitionLog {
         for index in from..self.segments.len() {
             let segment = &self.segments[index];
             let base = segment.base();
-            // Ottla's cleaner keeps each segment's last batch, so its gaps are inside segments. A gap between
-            // segments means data lost in a power failure, unless Kafka compacted them.
-            let allows_gap = base <= self.seals.compacted.between || self.may_accept_loss();
-            if index > from && (expected > base || expected < base && !allows_gap) {
+            // A gap between segments means data lost in a power failure.
+            if index > from && (expected > base || expected < base && !self.allows_gap_before(base))
+            {
                 let fault = DamageFault::EndsEarly { synced: base, found: expected };
                 let position = self.segments[index - 1].size();
                 return Ok(Err(ScanFailure { index: index - 1, position, expected, fault }));
@@ -625,7 +595,7 @@ impl PartitionLog {
     }
 
     /// Ends the log at the damage. Later data stays on disk but is not part of the log.
-    fn mark_damaged(&mut self, index: usize, position: u64, damage: Damage) {
+    pub(super) fn mark_damaged(&mut self, index: usize, position: u64, damage: Damage) {
         self.detached.extend(self.segments.drain(index + 1..));
         self.segments[index].end_at_damage(position);
         self.log_end = damage.from;

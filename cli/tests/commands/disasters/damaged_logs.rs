@@ -57,3 +57,22 @@ fn a_single_replica_with_a_damaged_last_segment_takes_writes_once_the_loss_is_ac
     cluster.produce_segment("d");
     assert_eq!(cluster.keys(), "ad");
 }
+
+#[test]
+fn a_move_that_began_while_the_only_replica_was_damaged_finishes_once_the_loss_is_accepted() {
+    let mut cluster = Cluster::new();
+    cluster.await_success(
+        "topic create s --assignment 2 -c cleanup.policy=compact -c segment.bytes=1048576",
+    );
+    for key in ["a", "b", "c"] {
+        cluster.produce_segment(key);
+    }
+    cluster.stop(2);
+    fs::remove_file(cluster.segment(2, 1)).unwrap();
+    cluster.start(&[2]);
+    cluster.await_success("partition move s:0 --to 2,0");
+    cluster.await_text("2.log", "stays offline until it can copy");
+    cluster.await_output("partition accept-loss s --yes --force", "consumers now skip");
+    cluster.await_success("partition move s:0 --to 0 --wait --timeout 90s");
+    assert_eq!(cluster.keys(), "ac");
+}

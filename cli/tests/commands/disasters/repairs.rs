@@ -83,6 +83,25 @@ fn a_record_without_an_intact_copy_fails_health_until_its_loss_is_accepted() {
 }
 
 #[test]
+fn a_repair_that_keeps_failing_is_reported_until_it_succeeds() {
+    let mut cluster = Cluster::with_segments("delete");
+    // A running broker would still have the record in its tail cache.
+    [2, 1, 0].into_iter().for_each(|id| cluster.stop(id));
+    [0, 1].into_iter().for_each(|id| cluster.flip(id, 1));
+    cluster.start(&[0, 1]);
+    cluster.poll("the failing task", || {
+        cluster.run("cluster scrub --timeout 2s", "");
+        let (_, text) = cluster.run("cluster health", "");
+        (text.contains("repair a replica") && text.contains("store does not respond"), text)
+    });
+    cluster.start(&[2]);
+    cluster.poll("the repair", || {
+        let (is_healthy, text) = cluster.run("cluster health", "");
+        (is_healthy && !text.contains("repair a replica"), text)
+    });
+}
+
+#[test]
 fn compacted_replicas_lose_only_the_records_that_none_of_them_has() {
     let mut cluster = Cluster::new();
     cluster.await_success("topic create s:1:3 -c cleanup.policy=compact -c min.insync.replicas=3");

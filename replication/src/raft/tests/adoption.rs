@@ -1,12 +1,15 @@
 //! Tests converting an unreplicated log into a Raft group. A power cut at any disk call leaves an adoptable
 //! log with all acknowledged records.
 
+use std::io::IoSlice;
+use std::path::Path;
 use std::sync::Arc;
 
 use ottla_config::topic::Durability;
 use ottla_protocol::model::{LeaderEpoch, Offset, PartitionId, Uuid};
 use ottla_storage::flush::FlushCoordinator;
 use ottla_storage::fs::sim::{SimFileSystem, SimOptions};
+use ottla_storage::fs::{FileSystem, OpenMode};
 use ottla_storage::{AppendOrigin, LogSettings};
 
 use super::cluster::{GROUP, batch, replica, simulate};
@@ -164,5 +167,22 @@ fn a_partly_journaled_adoption_is_repeated() {
             with_flushes(&flusher, journal.commit(&first)).await.unwrap();
         }
         check(&Unreplicated::open(&fs).adopt().await.unwrap(), "after the first record");
+    });
+}
+
+#[test]
+fn a_log_with_messages_of_an_old_format_is_not_adopted_without_them() {
+    simulate(async {
+        let (fs, folder) = (tearing_disk(1), Path::new("/data/topic-0"));
+        // Offset, size, checksum, magic and attributes, and a null key and value.
+        let message = [&[0; 11][..], &[14], &0xa7ec_6803_u32.to_be_bytes(), &[0; 2], &[0xff; 8]];
+        fs.create_dir_all(folder).unwrap();
+        let file = fs.open(&folder.join(format!("{:020}.log", 0)), OpenMode::Create).unwrap();
+        file.write_all_at(&message.map(IoSlice::new), 0).unwrap();
+        let mut unreplicated = Unreplicated::open(&fs);
+        unreplicated.parts.on_damage = OnDamage::StayOffline;
+        let error = unreplicated.adopt().await.err();
+        assert_eq!(file.len().unwrap(), 26);
+        assert!(error.unwrap().contains("stays offline"));
     });
 }

@@ -156,9 +156,19 @@ fn consent_to_a_loss_is_used_up_even_if_nothing_is_missing() {
     let (fixture, _) = closed_log();
     lookups::write(&fixture, ACCEPT_DATA_LOSS, &[]);
     let mut log = fixture.open_clean();
-    assert!(log.may_accept_loss());
+    assert!(log.is_loss_accepted(Offset::ZERO));
     log.accept_missing_segments().unwrap();
-    assert!(!log.may_accept_loss() && !fixture.open_clean().may_accept_loss());
+    assert!(
+        !log.is_loss_accepted(Offset::ZERO) && !fixture.open_clean().is_loss_accepted(Offset::ZERO)
+    );
+}
+
+#[test]
+fn consent_covers_only_the_offsets_that_the_log_was_opened_with() {
+    let (fixture, _) = closed_log();
+    lookups::write(&fixture, ACCEPT_DATA_LOSS, &[]);
+    let log = fixture.open_clean();
+    assert_eq!([0, 100, 101].map(|from| log.is_loss_accepted(Offset(from))), [true, true, false]);
 }
 
 #[test]
