@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -13,7 +14,7 @@ use bytes::{Bytes, BytesMut};
 use ottla_platform::clock::Clock;
 use ottla_platform::random::RandomSource;
 use ottla_protocol::model::{MonoTime, Timestamp};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use crate::{
@@ -65,6 +66,9 @@ pub struct RequestCounts {
 pub struct MemoryStore {
     clock: Clock,
     bucket: Arc<Mutex<Bucket>>,
+    /// What this client sees in place of the bucket while that is not mounted.
+    mount_point: Mutex<Bucket>,
+    is_mounted: AtomicBool,
     client: Mutex<Client>,
     keys: Arc<KeyRing>,
     /// Steps up to this number run; later ones wait.
@@ -115,8 +119,9 @@ impl MemoryStore {
         let (faults, request_counts, gets) =
             (Faults::default(), RequestCounts::default(), BTreeMap::new());
         let client = Mutex::new(Client { random, faults, steps: 0, request_counts, gets });
-        let keys = Arc::default();
-        Self { clock, bucket, client, keys, steps_max: watch::Sender::new(u64::MAX) }
+        let (keys, steps_max) = (Arc::default(), watch::Sender::new(u64::MAX));
+        let (mount_point, is_mounted) = (Mutex::default(), AtomicBool::new(true));
+        Self { clock, bucket, mount_point, is_mounted, client, keys, steps_max }
     }
 
     /// Sets the client's encryption keys.
@@ -128,6 +133,16 @@ impl MemoryStore {
     /// Sets the faults for subsequent requests.
     pub fn set_faults(&self, faults: Faults) {
         self.client.lock().faults = faults;
+    }
+
+    /// An unmounted store looks empty to this client, and mounting it hides what was written meanwhile.
+    pub fn set_mounted(&self, is_mounted: bool) {
+        self.is_mounted.store(is_mounted, Ordering::Relaxed);
+    }
+
+    fn bucket(&self) -> MutexGuard<'_, Bucket> {
+        let is_mounted = self.is_mounted.load(Ordering::Relaxed);
+        if is_mounted { self.bucket.lock() } else { self.mount_point.lock() }
     }
 
     /// The number of steps taken or waiting. Each request has one step before it is applied and one before
@@ -161,7 +176,7 @@ impl MemoryStore {
     /// The names of all objects, including those not yet visible.
     #[must_use]
     pub fn names(&self) -> Vec<String> {
-        let bucket = self.bucket.lock();
+        let bucket = self.bucket();
         let held = bucket.objects.iter().filter(|(_, versions)| versions.current.is_some());
         held.map(|(name, _)| name.clone()).collect()
     }
@@ -169,13 +184,13 @@ impl MemoryStore {
     /// Returns an object's content without a request.
     #[must_use]
     pub fn peek(&self, name: &str) -> Option<Bytes> {
-        self.bucket.lock().objects.get(name)?.current.clone()
+        self.bucket().objects.get(name)?.current.clone()
     }
 
     /// The object names of uploads that were neither completed nor aborted.
     #[must_use]
     pub fn unfinished(&self) -> Vec<String> {
-        self.bucket.lock().uploads.values().cloned().collect()
+        self.bucket().uploads.values().cloned().collect()
     }
 
     async fn step(&self) {
@@ -255,13 +270,13 @@ impl MemoryStore {
 
     fn visible(&self, name: &str) -> Option<Bytes> {
         let now = self.clock.now().mono;
-        self.bucket.lock().objects.get(name)?.visible(now).cloned()
+        self.bucket().objects.get(name)?.visible(now).cloned()
     }
 
     fn change(&self, name: &str, to: Option<Bytes>) {
         let now = self.clock.now();
         let delay = self.client.lock().faults.visibility_delay;
-        let mut bucket = self.bucket.lock();
+        let mut bucket = self.bucket();
         let previous =
             bucket.objects.get(name).and_then(|versions| versions.visible(now.mono).cloned());
         if to.is_none() && (previous.is_none() || delay.is_zero()) {
@@ -385,7 +400,7 @@ impl ObjectStore for MemoryStore {
     async fn put(&self, name: &str, parts: &mut dyn UploadSource) -> Result<(), StoreError> {
         self.begin_request(|client| client.request_counts.puts += 1).await?;
         let upload = {
-            let mut bucket = self.bucket.lock();
+            let mut bucket = self.bucket();
             bucket.uploads_begun += 1;
             let upload = bucket.uploads_begun;
             bucket.uploads.insert(upload, name.to_owned());
@@ -393,7 +408,7 @@ impl ObjectStore for MemoryStore {
         };
         let received = self.receive(name, parts).await;
         // An upload aborted by `abort_and_delete` cannot complete.
-        let is_known = self.bucket.lock().uploads.remove(&upload).is_some();
+        let is_known = self.bucket().uploads.remove(&upload).is_some();
         let whole = received?;
         if !is_known {
             return Err(StoreError::not_found(name));
@@ -466,7 +481,7 @@ impl ObjectStore for MemoryStore {
 
     async fn abort_and_delete(&self, name: &str) -> Result<(), StoreError> {
         self.begin_request(|client| client.request_counts.deletes += 1).await?;
-        self.bucket.lock().uploads.retain(|_, key| key != name);
+        self.bucket().uploads.retain(|_, key| key != name);
         self.check_mutable(name)?;
         self.change(name, None);
         self.finish_request().await
@@ -474,7 +489,7 @@ impl ObjectStore for MemoryStore {
 
     async fn list_incomplete(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
         self.begin_request(|client| client.request_counts.lists += 1).await?;
-        let mut names: Vec<String> = self.bucket.lock().uploads.values().cloned().collect();
+        let mut names: Vec<String> = self.bucket().uploads.values().cloned().collect();
         names.retain(|name| name.starts_with(prefix));
         names.truncate(LIST_PAGE_MAX);
         self.finish_request().await.map(|()| names)
@@ -484,7 +499,7 @@ impl ObjectStore for MemoryStore {
         self.begin_request(|client| client.request_counts.lists += 1).await?;
         let now = self.clock.now().mono;
         let found = {
-            let bucket = self.bucket.lock();
+            let bucket = self.bucket();
             let from = after.map_or(prefix, |after| after.max(prefix)).to_owned();
             let named =
                 bucket.objects.range(from..).take_while(|(name, _)| name.starts_with(prefix));
