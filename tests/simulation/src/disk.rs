@@ -58,7 +58,6 @@ struct Shared {
     random: Mutex<Random>,
     latency: Mutex<SyncLatency>,
     snapshots_installed: AtomicU64,
-    watching_since: Mutex<Duration>,
     hangs: AtomicBool,
     out_of_files: AtomicBool,
     free_percent: Mutex<Option<u64>>,
@@ -92,14 +91,13 @@ impl HostDisk {
         };
         let sim = SimFileSystem::new(random.next(), options);
         let (random, latency) = (Mutex::new(random.split()), Mutex::default());
-        let (snapshots_installed, watching_since) = (AtomicU64::new(0), Mutex::default());
+        let snapshots_installed = AtomicU64::new(0);
         let (hangs, out_of_files) = Default::default();
         let shared = Shared {
             sim,
             random,
             latency,
             snapshots_installed,
-            watching_since,
             hangs,
             out_of_files,
             free_percent: Mutex::default(),
@@ -108,18 +106,14 @@ impl HostDisk {
         Self { shared: Arc::new(shared) }
     }
 
-    /// Watches for the next write to a file whose path contains `part`. [`Self::saw_write`] reports it.
-    pub fn watch_for_write(&self, part: &str) {
-        self.shared.sim.clear_faults();
-        *self.shared.watching_since.lock() = self.shared.sim.elapsed();
+    /// Watches for the next write to a file whose path contains `part`. The result says whether it has happened.
+    /// [`Self::heal`] ends the watch, and simultaneous ones report each other's writes too.
+    pub fn watch_for_write(&self, part: &str) -> impl Fn() -> bool {
+        let since = self.shared.sim.elapsed();
         // This fault only advances the disk's internal clock, which makes the write detectable.
         let fault = Fault::Slow(Duration::from_millis(1));
         self.shared.sim.fault_next(OpMatcher::op(Op::Write).on(part), fault);
-    }
-
-    #[must_use]
-    pub fn saw_write(&self) -> bool {
-        self.shared.sim.elapsed() > *self.shared.watching_since.lock()
+        move || self.shared.sim.elapsed() > since
     }
 
     /// How many logs were replaced by a transferred snapshot.
@@ -168,13 +162,14 @@ impl HostDisk {
         Ok(())
     }
 
-    /// Leaves no free space, except what is deleted from now on.
-    pub(crate) fn fill(&self) -> io::Result<()> {
+    /// Leaves no free space, except what is deleted from now on. Returns the new capacity.
+    pub(crate) fn fill(&self) -> io::Result<u64> {
         // A disk without a capacity does not count what is used.
         self.shared.sim.set_capacity(1 << 40);
         let space = self.shared.sim.space(Path::new("/"))?;
-        self.shared.sim.set_capacity(space.total - space.available);
-        Ok(())
+        let used = space.total - space.available;
+        self.shared.sim.set_capacity(used);
+        Ok(used)
     }
 
     /// Reports this much free space, as if another program had taken the rest. Writes still succeed.
@@ -185,12 +180,6 @@ impl HostDisk {
     /// Sets how often an idle disk looks for flushes. A longer interval saves CPU time.
     pub(crate) fn set_flush_poll_millis(&self, millis: u64) {
         self.shared.flush_poll_millis.store(millis, Ordering::Relaxed);
-    }
-
-    /// Deletes all data.
-    pub(crate) fn erase(&self) -> io::Result<()> {
-        self.remove_dir_all(Path::new("/data"))?;
-        self.sync_disk(Path::new("/"))
     }
 
     /// Removes all injected faults. A crash still loses unsynced data.

@@ -17,7 +17,6 @@ pub mod client;
 pub mod clock;
 pub mod disk;
 pub mod exactly_once;
-pub mod faults;
 pub mod firewall;
 pub mod groups;
 pub mod history;

@@ -22,11 +22,7 @@ use ottla_replication::planted_bugs::PlantedReplicationBug;
 use ottla_share::PlantedShareBug;
 use ottla_simulation::check;
 use ottla_simulation::clock;
-use ottla_simulation::faults::FaultPattern;
 use ottla_simulation::history::{self, History};
-use ottla_simulation::scenario::brokers::{self, ScenarioConfig};
-use ottla_simulation::scenario::lasting_faults::Fault;
-use ottla_simulation::scenario::restore::Loss;
 use ottla_simulation::scenario::{RunOptions, random};
 use ottla_storage::planted_bugs::PlantedStorageBug;
 use rand::SeedableRng as _;
@@ -40,18 +36,17 @@ usage: ottla-simulation run  <scenario> <seed> [options]
        ottla-simulation soak <scenario> <first seed> <seeds> [--jobs N] [options]
        ottla-simulation check <history.jsonl>
 scenarios: random, which draws everything from the seed and ignores --millis;
-           its presets single, cluster, repeats, decay, absences, gone, spares,
-           copies, handovers, queue, queues, tier, tiers, archives, topics;
-           commits, whose seeds 0 to 540 each interrupt an Iceberg table at another step;
-           scripted: rot, restarts, elections, ends, markers, balancing,
-           restore, restores, cut-off;
-           with one lasting fault, whatever --millis says: isolated, link, one-way,
-           no-outbound, blocked-port, hanging-syncs, paused, returning,
-           replaced-disks, full-disk, out-of-files
+           its presets single, cluster, repeats, decay, rot, absences, gone, spares,
+           restarts, elections, copies, handovers, ends, markers, queue, queues,
+           tier, tiers, archives, topics, balancing;
+           presets that ignore --millis: restore, restores, cut-off, isolated, link,
+           one-way, no-outbound, blocked-port, hanging-syncs, paused, returning,
+           replaced-disks, full-disk, out-of-files;
+           commits, whose seeds 0 to 540 each interrupt an Iceberg table at another step
 options: --millis N    how long faults go on, in simulated milliseconds
          --bug NAME    enables a planted bug
          --history F   writes the history as JSON lines
-         --details     prints the setup, timeline and last state of a random run that passes, too
+         --details     prints the setup, timeline and last state of a run that passes, too
          --brief       prints them for no run
          --tell        prints events as they happen
 OTTLA_SIM_LOG=info,openraft=warn prints the brokers' logs, with the simulated time and the host";
@@ -120,42 +115,9 @@ fn usage() -> ExitCode {
     ExitCode::from(2)
 }
 
-/// The configuration of the scripted scenario with this name.
-fn scenario_config(scenario: &str) -> Option<ScenarioConfig> {
-    let base = ScenarioConfig::new;
-    let transactional =
-        |pattern| ScenarioConfig { groups: false, transactions: true, pattern, ..base(3) };
-    let lost = |loss, brokers| ScenarioConfig { groups: false, loss: Some(loss), ..base(brokers) };
-    let lasting = |fault| ScenarioConfig { lasting: Some(fault), ..base(3) };
-    let config = match scenario {
-        "rot" => ScenarioConfig { groups: false, bit_rot: true, ..base(1) },
-        "restarts" => ScenarioConfig { pattern: FaultPattern::Restarts, ..base(3) },
-        "elections" => ScenarioConfig { pattern: FaultPattern::Elections, ..base(3) },
-        "balancing" => ScenarioConfig { balancing: true, ..base(3) },
-        "ends" => transactional(FaultPattern::TransactionEnds),
-        "markers" => transactional(FaultPattern::Markers),
-        "restore" => lost(Loss::Power, 1),
-        "restores" => lost(Loss::Power, 3),
-        "cut-off" => lost(Loss::CutOff, 1),
-        "isolated" => lasting(Fault::Isolated),
-        "link" => lasting(Fault::Link),
-        "one-way" => lasting(Fault::OneWay),
-        "no-outbound" => lasting(Fault::NoOutbound),
-        "blocked-port" => lasting(Fault::BlockedPort),
-        "hanging-syncs" => lasting(Fault::HangingSyncs),
-        "paused" => lasting(Fault::Paused),
-        "returning" => lasting(Fault::Returning),
-        "replaced-disks" => lasting(Fault::ReplacedDisks),
-        "full-disk" => lasting(Fault::FullDisk),
-        "out-of-files" => lasting(Fault::OutOfFiles),
-        _ => return None,
-    };
-    Some(config)
-}
-
 fn run(scenario: &str, seed: u64, options: &Options) -> ExitCode {
-    let (config, preset) = (scenario_config(scenario), random::Preset::named(scenario));
-    if config.is_none() && preset.is_none() && scenario != RANDOM && scenario != COMMITS {
+    let preset = random::Preset::named(scenario);
+    if preset.is_none() && scenario != RANDOM && scenario != COMMITS {
         return usage();
     }
     if let Ok(filter) = std::env::var("OTTLA_SIM_LOG") {
@@ -178,11 +140,10 @@ fn run(scenario: &str, seed: u64, options: &Options) -> ExitCode {
     let clocks = mad_turmoil::time::SimClocksGuard::init();
     let history = if options.print_events { History::printing() } else { History::default() };
     let plan = RunOptions { seed, millis: options.millis.unwrap_or(12_000), history };
-    let (outcome, details) = match (preset, config) {
-        (Some(preset), _) => random::run_preset(&plan, preset),
-        (_, Some(config)) => (brokers::run(&plan, config), String::new()),
-        _ if scenario == COMMITS => random::run_commits(&plan, case),
-        _ => random::run(&plan),
+    let (outcome, details) = match preset {
+        Some(preset) => random::run_preset(&plan, preset),
+        None if scenario == COMMITS => random::run_commits(&plan, case),
+        None => random::run(&plan),
     };
     drop(clocks);
     if let Some(path) = &options.history
@@ -190,7 +151,7 @@ fn run(scenario: &str, seed: u64, options: &Options) -> ExitCode {
     {
         eprintln!("{path}: {error}");
     }
-    if !details.is_empty() && options.print_details.unwrap_or(!outcome.violations.is_empty()) {
+    if options.print_details.unwrap_or(!outcome.violations.is_empty()) {
         println!("{details}\nreplay: {}", std::env::args().collect::<Vec<_>>().join(" "));
     }
     println!("{outcome}");
@@ -244,13 +205,14 @@ fn plant_bug(name: &str) -> bool {
 }
 
 /// The counters that are summed over all seeds.
-const COUNTERS: [&str; 13] = [
+const COUNTERS: [&str; 14] = [
     "faults=",
     "crashes=",
     "shipped=",
     "acknowledged=",
     "taken=",
     "evicted=",
+    "shortages=",
     "rows=",
     "gaps=",
     "promotions=",
@@ -295,7 +257,7 @@ fn soak(scenario: &str, (first, seeds): (u64, u64), options: &Options) -> ExitCo
                     }
                     if !output.status.success() {
                         sums.1 += 1;
-                        let failure = describe_failure(scenario, seed, &output);
+                        let failure = describe_failure(seed, &output);
                         println!("FAILED {failure}replay: {} {args}", program.display());
                     }
                 }
@@ -305,7 +267,7 @@ fn soak(scenario: &str, (first, seeds): (u64, u64), options: &Options) -> ExitCo
     let Ok((
         runs,
         failed,
-        [faults, crashes, shipped, acknowledged, taken, evicted, rows, mirror @ ..],
+        [faults, crashes, shipped, acknowledged, taken, evicted, shortages, rows, mirror @ ..],
     )) = sums.into_inner()
     else {
         return ExitCode::FAILURE;
@@ -320,18 +282,18 @@ fn soak(scenario: &str, (first, seeds): (u64, u64), options: &Options) -> ExitCo
              {failovers} failovers, {aborts} transactions aborted, {failbacks} failbacks"
         );
     }
+    if shortages > 0 {
+        println!("memory: {shortages} shortages");
+    }
     if rows > 0 {
         println!("tables: {rows} rows compared");
     }
     if failed == 0 && runs == seeds { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// A random run gets one line, with the violated checks and the first violation.
-fn describe_failure(scenario: &str, seed: u64, output: &Output) -> String {
+/// One line, with the violated checks and the first violation.
+fn describe_failure(seed: u64, output: &Output) -> String {
     let text = String::from_utf8_lossy(&output.stdout);
-    if scenario != RANDOM && random::Preset::named(scenario).is_none() {
-        return format!("{}\n{text}", output.status);
-    }
     let violations = text.lines().filter_map(|line| line.strip_prefix("  ")?.split_once(": "));
     let (mut checks, messages): (Vec<_>, Vec<_>) = violations.unzip();
     checks.dedup();

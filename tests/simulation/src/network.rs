@@ -1,6 +1,6 @@
 //! The simulated network: implements the broker's network traits with turmoil's TCP.
 //!
-//! It can replay a connection's bytes to duplicate requests. Other faults are in `faults`.
+//! It can replay a connection's bytes to duplicate requests. The scenario cuts and holds links.
 
 use std::fmt;
 use std::io::{self, IoSlice};

@@ -2,12 +2,8 @@
 //!
 //! This file has a run's options and builds its outcome. It contains no broker logic.
 
-mod balancing;
-pub mod brokers;
-pub mod lasting_faults;
 pub mod random;
 mod replicas;
-pub mod restore;
 mod tiered_storage;
 
 use std::fmt;
@@ -35,6 +31,8 @@ pub struct Outcome {
     pub faults: u64,
     /// The number of logs that were replicated by snapshot transfer instead of entry by entry.
     pub snapshots: u64,
+    /// How often a broker had to wait for memory, or did without.
+    pub shortages: u64,
     pub counts: Counts,
     pub violations: Vec<Violation>,
 }
@@ -45,6 +43,7 @@ pub(crate) struct RunStats {
     pub crashes: u64,
     pub faults: u64,
     pub snapshots: u64,
+    pub shortages: u64,
     pub disk_hashes: Vec<u64>,
     /// Violations found outside the history, such as a lack of progress or a panic.
     pub violations: Vec<Violation>,
@@ -67,6 +66,7 @@ impl Outcome {
             crashes: stats.crashes,
             faults: stats.faults,
             snapshots: stats.snapshots,
+            shortages: stats.shortages,
             counts: verdict.counts,
             violations,
         }
@@ -94,6 +94,9 @@ impl fmt::Display for Outcome {
             counts.evicted,
             self.violations.len()
         )?;
+        if self.shortages > 0 {
+            write!(f, " shortages={}", self.shortages)?;
+        }
         if counts.table_rows > 0 {
             write!(f, " rows={}", counts.table_rows)?;
         }

@@ -53,6 +53,39 @@ fn random_actions_and_faults_keep_safety_progress_and_true_health() {
     assert!(!summary.contains(" 0 given to workers"), "no share group got a record: {summary}");
 }
 
+/// Asserts that a seed of `random` passes, and that its timeline has these texts.
+fn assert_seed_shows(seed: &str, expected: &[&str]) {
+    let output = simulation(&["run", "random", seed, "--details"]);
+    let text = text(&output);
+    assert!(output.status.success(), "{text}");
+    assert!(expected.iter().all(|one| text.contains(one)), "{expected:?} are not all in {text}");
+}
+
+#[test]
+fn a_clone_is_rejected_and_reported() {
+    assert_seed_shows("40", &["is a clone of"]);
+}
+
+#[test]
+fn an_unmounted_store_loses_nothing() {
+    assert_seed_shows("46", &["fault: UnmountStore"]);
+}
+
+#[test]
+fn uploaded_records_are_restored_after_random_faults() {
+    assert_seed_shows("54", &["are restored"]);
+}
+
+#[test]
+fn bit_rot_is_repaired_while_disks_are_lost() {
+    assert_seed_shows("56", &["is damaged: ", "fault: ReplaceDisks"]);
+}
+
+#[test]
+fn records_and_producers_expire() {
+    assert_seed_shows("62", &["have expired"]);
+}
+
 /// Few random runs damage a compacted topic, so these seeds were chosen for it.
 #[test]
 fn combined_damage_loses_nothing_that_the_backup_has() {
@@ -98,8 +131,14 @@ fn a_day_without_the_store_delays_only_the_table() {
 
 #[test]
 fn one_seed_gives_one_trace() {
-    let runs =
-        [("single", "11"), ("cluster", "3"), ("random", "11"), ("repeats", "1"), ("absences", "2")];
+    let runs = [
+        ("single", "11"),
+        ("cluster", "3"),
+        ("random", "11"),
+        ("random", "12"),
+        ("repeats", "1"),
+        ("absences", "2"),
+    ];
     let runs = runs.into_iter().chain([("queues", "1"), ("tiers", "1")]);
     for (scenario, seed) in runs {
         let [first, second] = [0, 1].map(|_| text(&simulation(&["run", scenario, seed])));
@@ -342,7 +381,7 @@ fn truncation_at_a_bad_checksum_is_found() {
 }
 
 /// A voter helps to elect two leaders in one term. Their entries are then confused, and the replicas diverge.
-/// This needs the `elections` scenario.
+/// This needs the preset `elections`.
 #[test]
 fn a_vote_that_is_given_before_it_is_synced_is_found() {
     assert_found("elections", "vote-not-synced");

@@ -12,24 +12,29 @@ mod actions;
 mod admin;
 mod applications;
 mod clients;
+mod clones;
 mod combined_damage;
 mod copies;
 mod corruption;
+mod expiry;
 mod faults;
 mod hosts;
 mod last_copy;
 mod ledger;
 mod machine;
 mod maintenance;
+mod memory;
 mod metadata_loss;
 mod mirroring;
 mod moves;
 mod old_copies;
 mod operator;
 mod presets;
+mod restore;
 mod setup;
 mod stale_election;
 mod tables;
+mod timed_faults;
 mod topics;
 mod truth;
 mod vanished_objects;
@@ -39,14 +44,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use tokio::task::spawn_local;
+use turmoil::{Builder, Sim};
 
 use self::mirroring::source;
 pub use self::presets::Preset;
 use self::setup::{Event, Setup};
 use self::world::{CLIENTS, World, now, sleep, wait_until};
-use super::brokers::{build_sim, step};
 use super::{Outcome, RunOptions, RunStats};
-use crate::check::Counts;
+use crate::check::{Counts, Violation};
 use crate::client::with_timeout;
 use crate::clock;
 use crate::random::Random;
@@ -62,8 +67,7 @@ const RUN_TIMEOUT: u64 = 900_000;
 #[derive(Clone, Copy)]
 enum Course {
     Rounds,
-    /// With the length of its burst.
-    Preset(Preset, u64),
+    Preset(Preset),
     Commits(u64),
 }
 
@@ -91,6 +95,16 @@ pub fn run(plan: &RunOptions) -> (Outcome, String) {
         15 => setup.add_events(&[Event::Fault(faults::FaultKind::Freeze)]),
         _ => {}
     }
+    // These take seeds that have no addition above.
+    match plan.seed % 64 {
+        40 => setup.add_clone(),
+        46 => setup.add_unmounted_store(),
+        54 => setup.add_restore_from_store(&mut random),
+        56 => setup.add_bit_rot_and_lost_disks(),
+        62 => setup.add_expiry(),
+        _ => {}
+    }
+    setup.has_secret = plan.seed % 11 == 1;
     simulate(plan, setup, random, Course::Rounds)
 }
 
@@ -98,7 +112,7 @@ pub fn run(plan: &RunOptions) -> (Outcome, String) {
 #[must_use]
 pub fn run_preset(plan: &RunOptions, preset: Preset) -> (Outcome, String) {
     let mut random = Random::new(plan.seed);
-    simulate(plan, preset.setup(&mut random), random, Course::Preset(preset, plan.millis))
+    simulate(plan, preset.setup(&mut random), random, Course::Preset(preset))
 }
 
 /// Runs one case of the scenario `commits`, which has this scenario's hosts, clients and checks.
@@ -110,9 +124,23 @@ pub fn run_commits(plan: &RunOptions, case: u64) -> (Outcome, String) {
     (Outcome { seed: case, ..outcome }, details)
 }
 
+/// A network with the seed's latencies.
+fn build_sim<'a>(seed: u64) -> Sim<'a> {
+    Builder::new()
+        .simulation_duration(Duration::from_secs(100_000))
+        .tick_duration(Duration::from_millis(TICK))
+        .min_message_latency(Duration::from_millis(1))
+        .max_message_latency(Duration::from_millis(6))
+        .tcp_capacity(65_536)
+        .rng_seed(seed)
+        .enable_random_order()
+        .build()
+}
+
 fn simulate(plan: &RunOptions, setup: Setup, random: Random, course: Course) -> (Outcome, String) {
+    let setup = Setup { budget: memory::Budget::for_seed(plan.seed), ..setup };
     let world = Rc::new(World::new(setup, plan.history.clone(), random));
-    let mut sim = build_sim(plan, Duration::from_millis(TICK));
+    let mut sim = build_sim(plan.seed);
     for machine in &world.machines {
         let (world, id) = (Rc::clone(&world), machine.id);
         sim.host(Workload::host(id), move || machine::serve(Rc::clone(&world), id));
@@ -121,9 +149,9 @@ fn simulate(plan: &RunOptions, setup: Setup, random: Random, course: Course) -> 
         let world = Rc::clone(&world);
         sim.host(source::HOST, move || source::serve(Rc::clone(&world)));
     }
-    let shared = Rc::clone(&world);
+    let (shared, options) = (Rc::clone(&world), plan.clone());
     sim.client(CLIENTS, async move {
-        run_phases(&shared, course).await;
+        run_phases(&shared, course, &options).await;
         shared.done.set(true);
         Ok(())
     });
@@ -131,7 +159,10 @@ fn simulate(plan: &RunOptions, setup: Setup, random: Random, course: Course) -> 
     while !world.done.get() && stats.violations.is_empty() {
         hosts::step(&world, &mut sim);
         applications::step(&world);
-        stats.violations.extend(step(&mut sim).err());
+        clock::set_elapsed(sim.elapsed());
+        if let Err(error) = sim.step() {
+            stats.violations.push(Violation { check: "run", message: error.to_string() });
+        }
         stats.violations.extend(clock::take_panics());
         if now() > RUN_TIMEOUT {
             world.fail("run", "the scenario did not end");
@@ -139,15 +170,16 @@ fn simulate(plan: &RunOptions, setup: Setup, random: Random, course: Course) -> 
         }
     }
     world.note("the run ends");
-    if world.mirror.is_some()
-        && let Err(error) = std::fs::remove_dir_all(source::config_dir())
+    if (world.mirror.is_some() || world.setup.has_secret)
+        && let Err(error) = std::fs::remove_dir_all(machine::config_dir())
     {
-        world.fail("run", format!("removing the mirror's client file failed: {error}"));
+        world.fail("run", format!("removing the brokers' config files failed: {error}"));
     }
     stats.violations.splice(..0, world.violations.take());
     for machine in &world.machines {
         stats.faults += machine.faults.get();
         stats.crashes += machine.stops.get();
+        stats.shortages += machine.pools.shortages();
         stats.snapshots += machine.disk.snapshots_installed();
         stats.disk_hashes.push(machine.disk.sim().trace_hash());
     }
@@ -163,7 +195,7 @@ fn simulate(plan: &RunOptions, setup: Setup, random: Random, course: Course) -> 
     (outcome, world.describe())
 }
 
-async fn run_phases(world: &Rc<World>, course: Course) {
+async fn run_phases(world: &Rc<World>, course: Course, plan: &RunOptions) {
     if !start(world).await {
         return world.fail("progress-start", "the cluster does not work before the first fault");
     }
@@ -179,12 +211,15 @@ async fn run_phases(world: &Rc<World>, course: Course) {
     }
     match course {
         Course::Rounds => run_rounds(world).await,
-        Course::Preset(preset, millis) => preset.run(world, millis).await,
+        Course::Preset(preset) => preset.run(world, plan).await,
         Course::Commits(case) => tables::commits::run(world, case).await,
     }
 }
 
 async fn run_rounds(world: &Rc<World>) {
+    if world.setup.successors > 0 {
+        sleep(restore::METADATA_BACKUP_MILLIS).await;
+    }
     for _ in 0..world.setup.rounds {
         burst(world).await;
         truth::quiet_period(world).await;
@@ -199,11 +234,15 @@ async fn run_rounds(world: &Rc<World>) {
         applications::finish(world).await;
         applications::record_replicas(world).await;
         corruption::check_repaired(world).await;
+        expiry::check(world).await;
         let has_corruption = world.setup.has_fault(|kind| kind == faults::FaultKind::BitRot);
         if has_corruption && last_copy::run(world).await.is_some() && recover(world).await {
             clients::check_final_state(world).await;
         }
         if has_corruption && accepted_loss::run(world).await.is_some() && recover(world).await {
+            clients::check_final_state(world).await;
+        }
+        if clones::run(world).await.is_some() && recover(world).await {
             clients::check_final_state(world).await;
         }
         if old_copies::run(world).await.is_some() && recover(world).await {
@@ -217,6 +256,7 @@ async fn run_rounds(world: &Rc<World>) {
         }
         mirroring::final_state::check(world).await;
         tables::checks::check_final_state(world).await;
+        restore::run(world).await;
     }
     admin::report(world).await;
     admin::refresh_view(world).await;

@@ -12,6 +12,7 @@ use ottla_protocol::ErrorCode;
 
 use super::admin::{self, Election, PartitionView, TIMEOUT};
 use super::faults::{self, FaultKind};
+use super::machine::Role;
 use super::world::{ADDED_BROKERS_MAX, World};
 use super::{clients, maintenance, moves, stale_election, tables, topics, truth};
 use crate::client::text;
@@ -162,7 +163,8 @@ pub(super) async fn send(world: &World, request: &Request) -> io::Result<Respons
 }
 
 pub(super) fn add_broker(world: &World, id_max: i32) {
-    if let Some(machine) = world.machines.iter().find(|one| !one.joined.get() && one.id <= id_max) {
+    let mut brokers = world.machines.iter().filter(|one| one.role == Role::Broker);
+    if let Some(machine) = brokers.find(|one| !one.joined.get() && one.id <= id_max) {
         world.note(format!("add broker {}", machine.id));
         machine.joined.set(true);
     }

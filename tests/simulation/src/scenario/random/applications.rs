@@ -83,12 +83,22 @@ pub(super) async fn finish(world: &World) {
     }
 }
 
+/// As [`finish`], where a damaged partition may block its clients.
+pub(super) async fn finish_if_possible(world: &World) {
+    world.applications.borrow().workloads.iter().for_each(Workload::finish);
+    sleep(CONVERGE_TIMEOUT).await;
+}
+
 /// Records the replicas' contents, after [`finish`]. No move may be running: a redirected one lists replicas
 /// that it no longer fills.
 pub(super) async fn record_replicas(world: &World) {
     let workloads = world.applications.take().workloads;
+    record_replicas_of(world, &workloads).await;
+}
+
+pub(super) async fn record_replicas_of(world: &World, workloads: &[Workload]) {
     let deadline = now() + CONVERGE_TIMEOUT;
-    for (workload, partition) in partitions(&workloads) {
+    for (workload, partition) in partitions(workloads) {
         let name = format!("{}-{partition}", workload.topic);
         loop {
             let view = admin::refresh_view(world).await.unwrap_or_default();

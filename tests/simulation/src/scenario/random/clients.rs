@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Error, ErrorKind};
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use super::ledger::Transaction;
 use super::setup::TopicKind;
 use super::topics::Partition;
 use super::world::{World, now, sleep, wait_until};
-use super::{copies, truth, vanished_objects};
+use super::{copies, expiry, truth, vanished_objects};
 use crate::client::{self, Connection, Isolation, Producer};
 use crate::transactions::{
     CoordinatorType, Protocol, RequestError, TransactionResult, TransactionalProducer,
@@ -139,6 +140,12 @@ impl Client {
         let (world, partition) = (&self.world, &self.partition);
         if partition.is_deleted.get() {
             return Err(ErrorKind::NotFound.into());
+        }
+        let is_overdue =
+            world.setup.has_expiry && now() > self.pending_since + expiry::DELIVERY_TIMEOUT;
+        if is_overdue && !self.pending.is_empty() {
+            (self.producer, self.sequence) = (new_producer(world), 0);
+            self.pending.clear();
         }
         if self.pending.is_empty() {
             self.pending = (0..=world.below(3)).map(|_| world.next_value()).collect();
@@ -267,12 +274,38 @@ pub(super) async fn check_final_state(world: &World) {
                 return world.fail("progress-reads", format!("{}: {error}", partition.name));
             }
             // A transaction that began before a clock went back times out only when the clock is there again.
-            if partition.spec.kind == TopicKind::Transactional {
+            if partition.spec.kind == TopicKind::Transactional && !world.setup.has_expiry {
                 world.machines.iter().for_each(|machine| machine.skew.jump(6 * 3_600_000));
             }
             sleep(1_000).await;
         }
     }
+}
+
+/// Reads these offsets, and has the ledger check them as the partition's whole log.
+pub(super) async fn read_and_check(
+    world: &World,
+    partition: &Partition,
+    leader: &mut Connection,
+    isolation: Isolation,
+    Range { start: mut from, end }: Range<i64>,
+) -> io::Result<Vec<(i64, u64)>> {
+    let mut log = Vec::new();
+    while from < end {
+        let fetched = leader.fetch_as(isolation, partition.target(), from, 64 << 10).await?;
+        if fetched.next == from {
+            let code = fetched.error;
+            return Err(Error::other(format!("{isolation:?} stops at {from} of {end}: {code:?}")));
+        }
+        from = fetched.next;
+        log.extend(fetched.records);
+    }
+    world.counts.borrow_mut().partitions_read += 1;
+    expiry::update_ledger(world, partition);
+    for violation in partition.ledger.borrow_mut().check(&log, isolation) {
+        world.fail(violation.check, format!("{}: {}", partition.name, violation.message));
+    }
+    Ok(log)
 }
 
 async fn check_log(world: &World, partition: &Partition) -> io::Result<()> {
@@ -281,22 +314,9 @@ async fn check_log(world: &World, partition: &Partition) -> io::Result<()> {
         false => Isolation::ReadCommitted,
     };
     let (mut leader, target) = (connect_to_leader(world, partition).await?, partition.target());
-    let (mut from, end) = (leader.earliest(target).await?, leader.latest(target).await?);
-    let mut log = Vec::new();
-    while from < end {
-        let fetched = leader.fetch_as(isolation, target, from, 64 << 10).await?;
-        if fetched.next == from {
-            let code = fetched.error;
-            return Err(Error::other(format!("{isolation:?} stops at {from} of {end}: {code:?}")));
-        }
-        from = fetched.next;
-        log.extend(fetched.records);
-    }
+    let offsets = leader.earliest(target).await?..leader.latest(target).await?;
     let view = admin::view(&mut leader).await?;
-    world.counts.borrow_mut().partitions_read += 1;
-    for violation in partition.ledger.borrow_mut().check(&log, isolation) {
-        world.fail(violation.check, format!("{}: {}", partition.name, violation.message));
-    }
+    let log = read_and_check(world, partition, &mut leader, isolation, offsets).await?;
     let log: BTreeMap<i64, u64> = log.into_iter().collect();
     for node in partition.find_in(&view).iter().flat_map(|found| &found.isr) {
         let stored = copies::records(world, world.machine(*node), target);
@@ -309,7 +329,9 @@ async fn check_log(world: &World, partition: &Partition) -> io::Result<()> {
         let first = stored.first().filter(|_| partition.spec.kind != TopicKind::Tiered);
         let ledger = partition.ledger.borrow();
         let is_live = |(at, value): &(&i64, &u64)| {
-            !ledger.is_trimmed(**at) && !ledger.is_superseded(**value, **at)
+            !ledger.is_trimmed(**at)
+                && !ledger.is_expired(**value)
+                && !ledger.is_superseded(**value, **at)
         };
         if let Some((offset, _)) = first.and_then(|(first, _)| log.range(..first).find(is_live)) {
             world.fail(

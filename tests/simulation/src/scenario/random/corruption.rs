@@ -1,7 +1,7 @@
 //! Damages files, and checks at the end that every replica is intact again.
 //!
 //! Invariant: a batch is damaged only while another in-sync replica has the same bytes or, in a
-//! compacted topic, an undamaged log.
+//! compacted topic, an undamaged log. Only [`damage_sole_replica`] is exempt.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -17,6 +17,7 @@ use super::machine::Machine;
 use super::setup::TopicKind;
 use super::world::{World, now, sleep};
 use super::{actions, admin, copies};
+use crate::applications::TOPIC;
 
 /// Until a broker has recorded that a batch is durable, zeros in it look like a torn write.
 pub(super) const DURABLE_AFTER: u64 = 3_000;
@@ -43,6 +44,8 @@ pub(super) struct Corruption {
     kind: Kind,
     position: usize,
     bytes: Vec<u8>,
+    /// The batches that a repair needs.
+    needed: Bytes,
 }
 
 impl Corruption {
@@ -95,7 +98,8 @@ async fn in_sync(world: &World, folder: &str) -> Option<Vec<i32>> {
 }
 
 async fn pick_folder(world: &World) -> Option<String> {
-    if world.one_in(5) {
+    // A damaged voter and a destroyed one could be the majority.
+    if world.one_in(5) && !world.setup.has_fault(FaultKind::destroys) {
         return Some(METADATA.to_owned());
     }
     let view = world.pick_partition(&admin::refresh_view(world).await?.partitions)?;
@@ -133,6 +137,39 @@ fn has_copy(
         !corruptions.iter().filter(is_here).any(|one| one.remains(machine))
             && logs.any(|(_, bytes)| end(&bytes) >= end(needed))
     })
+}
+
+/// Whether all remaining damage has an intact copy on another node than this.
+pub(super) fn is_repairable_without(world: &World, node: i32) -> bool {
+    let corruptions = world.corruptions.borrow();
+    let mut remaining = corruptions.iter().filter(|one| one.remains(world.machine(one.node)));
+    remaining.all(|one| {
+        let folder = one.path.parent().and_then(Path::file_name).unwrap_or_default();
+        let others = world.members().into_iter().filter(|id| ![node, one.node].contains(id));
+        has_copy(world, &folder.to_string_lossy(), others, &one.needed)
+    })
+}
+
+/// Restarts the only broker with a flipped bit in a durable batch of the applications, which must be resting.
+/// They may be blocked afterwards, but no offset may be used again.
+pub(super) async fn damage_sole_replica(world: &World) -> Option<()> {
+    const CRC_AT: usize = 17;
+    sleep(2 * DURABLE_AFTER).await;
+    let mut batches = Vec::new();
+    for (path, bytes) in copies::files(world, world.machine(1), &format!("{TOPIC}-0")) {
+        let ranges = batch_ranges(&bytes).into_iter().filter(|_| is_log(&path));
+        batches.extend(ranges.map(|range| (path.clone(), range)));
+    }
+    // Of the durable batches, startup reads only the last ones.
+    let (path, range) = if world.one_in(3) { world.pick(&batches) } else { batches.pop() }?;
+    world.quiet.set(false);
+    sleep(world.below(300)).await;
+    faults::start(world, world.pick(&[FaultKind::Kill, FaultKind::PowerLoss])?, 1, 100);
+    sleep(20).await;
+    let bit = 8 * (range.start + CRC_AT) as u64 + world.below(8 * (range.len() - CRC_AT) as u64);
+    world.note(format!("fault: bit {bit} of {} is flipped", path.display()));
+    world.history.mark_corrupt(TOPIC, 0);
+    world.machine(1).disk.sim().flip_bit(&path, bit).ok()
 }
 
 /// Damages a file of one replica, whose broker may be killed first.
@@ -190,14 +227,15 @@ pub(super) async fn inject(world: &World) -> Option<()> {
         _ => range.clone(),
     };
     batches.retain(|batch| batch.start < lost.end && lost.start < batch.end);
+    let mut needed = Bytes::new();
     if wants_log {
-        let needed = &bytes[batches.first()?.start..batches.last()?.end.max(lost.end)];
-        has_copy(world, &folder, isr.into_iter().filter(|other| *other != node), needed)
+        needed = bytes.slice(batches.first()?.start..batches.last()?.end.max(lost.end));
+        has_copy(world, &folder, isr.into_iter().filter(|other| *other != node), &needed)
             .then_some(())?;
     }
     copies::read(machine, &path).filter(|current| current.starts_with(&bytes))?;
     let changed = damaged(world, &bytes[range.clone()], kind);
-    apply(world, Corruption { node, path, kind, position: range.start, bytes: changed })?;
+    apply(world, Corruption { node, path, kind, position: range.start, bytes: changed, needed })?;
     if world.one_in(2) {
         actions::send(world, &Request::Scrub { broker: node }).await.ok()?;
     }
@@ -205,7 +243,7 @@ pub(super) async fn inject(world: &World) -> Option<()> {
 }
 
 fn apply(world: &World, corruption: Corruption) -> Option<()> {
-    let Corruption { node, path, kind, position, bytes } = &corruption;
+    let Corruption { node, path, kind, position, bytes, .. } = &corruption;
     let (disk, range) = (world.machine(*node).disk.sim(), *position..position + bytes.len());
     world.note(format!("fault: {range:?} in {} on n{node} is damaged: {kind:?}", path.display()));
     let change = |file: &mut Vec<u8>| {
@@ -246,10 +284,8 @@ pub(super) fn damage_directory_file(world: &World, node: i32, is_fatal: bool) ->
     }
     for (path, bytes) in files {
         let kind = world.pick(&[Kind::Flip, Kind::Zeros, Kind::Shortened])?;
-        apply(
-            world,
-            Corruption { node, path, kind, position: 0, bytes: damaged(world, &bytes, kind) },
-        );
+        let (bytes, needed) = (damaged(world, &bytes, kind), Bytes::new());
+        apply(world, Corruption { node, path, kind, position: 0, bytes, needed });
     }
     Some(())
 }

@@ -5,12 +5,15 @@
 
 use std::fmt;
 
+use super::machine::Role;
 use super::world::{World, now, sleep};
-use super::{admin, corruption, vanished_objects};
+use super::{admin, corruption, timed_faults, vanished_objects};
 use crate::voters::{self, Voter};
 
 /// The duration of a fault that only the operator ends.
 pub(super) const FOREVER: u64 = u64::MAX / 2;
+/// A level of [`FaultKind::SlowSyncs`] that is not drawn, at which no sync is quick.
+pub(super) const ALWAYS_SLOW: usize = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum FaultKind {
@@ -62,6 +65,16 @@ pub(super) enum FaultKind {
     StorePause,
     /// An uploaded segment is deleted, until the operator puts it back.
     VanishedObject,
+    /// The victim, or at level 2 every node, sees an empty directory in place of the store.
+    UnmountStore,
+    /// Unlike with [`Self::FullDisk`], space that the broker frees stays free, so it may not exit.
+    NoSpace,
+    /// It ends before the victim is suspected.
+    ShortPowerLoss,
+    /// `timed_faults` describes these three.
+    PowerLossAfterWrite,
+    PowerLossAfterVote,
+    NoOutboundBeforeMarker,
 }
 
 impl FaultKind {
@@ -117,7 +130,10 @@ impl FaultKind {
     }
 
     pub(super) const fn needs_firewall(self) -> bool {
-        matches!(self, Self::NoOutbound | Self::BlockedPort | Self::SlowLinks)
+        matches!(
+            self,
+            Self::NoOutbound | Self::BlockedPort | Self::SlowLinks | Self::NoOutboundBeforeMarker
+        )
     }
 
     const fn has_peer(self) -> bool {
@@ -171,6 +187,7 @@ impl fmt::Display for ActiveFault {
             FaultKind::FullDisk
             | FaultKind::SlowSyncs
             | FaultKind::SlowLinks
+            | FaultKind::UnmountStore
             | FaultKind::CutSource => {
                 write!(f, " level {}", self.level)
             }
@@ -184,6 +201,17 @@ pub(super) fn start(world: &World, kind: FaultKind, node: i32, millis: u64) {
     let mut others = world.nodes();
     others.retain(|other| *other != node);
     let (peer, level) = (world.pick(&others).unwrap_or(node), world.below(3) as usize);
+    start_exactly(world, kind, (node, peer), level, millis);
+}
+
+/// As [`start`], but draws nothing.
+pub(super) fn start_exactly(
+    world: &World,
+    kind: FaultKind,
+    (node, peer): (i32, i32),
+    level: usize,
+    millis: u64,
+) {
     let fault = ActiveFault { kind, node, peer, level, millis_left: millis, is_applied: false };
     world.note(format!("fault: {fault}"));
     world.machine(node).faults.update(|count| count + 1);
@@ -197,6 +225,11 @@ pub(super) fn end(world: &World, matches: impl Fn(&ActiveFault) -> bool) {
     }
 }
 
+pub(super) fn is_store_mounted(world: &World, node: i32) -> bool {
+    let affects = |one: &ActiveFault| one.node == node || one.level == 2;
+    !world.faults.borrow().iter().any(|one| one.kind == FaultKind::UnmountStore && affects(one))
+}
+
 /// From shorter than an election to longer than the run.
 pub(super) fn draw_duration(world: &World) -> u64 {
     let is_lasting = world.below(100) < world.setup.lasting_percent;
@@ -206,9 +239,8 @@ pub(super) fn draw_duration(world: &World) -> u64 {
 
 /// A dedicated controller keeps its disk, because the operator does not add voters.
 fn pick_victim(world: &World, kind: FaultKind) -> i32 {
-    let mut controllers = world.nodes();
-    controllers.retain(|id| !world.machine(*id).is_broker && !kind.destroys());
-    let hits_controller = !controllers.is_empty() && world.one_in(3);
+    let controllers = world.hosts_of(Role::Controller);
+    let hits_controller = !controllers.is_empty() && !kind.destroys() && world.one_in(3);
     hits_controller
         .then(|| world.pick(&controllers))
         .flatten()
@@ -226,23 +258,21 @@ pub(super) async fn inject(world: &World, kind: FaultKind) {
             start(world, FaultKind::RemountSecondDisk, node, millis);
         }
         FaultKind::ObjectStore if !world.setup.has_tiered_storage() => {}
-        FaultKind::ReplaceDisks | FaultKind::LoseBroker => {
-            if reserve_metadata_loss(world, node).await.is_some() {
-                // The disk is replaced because of damage, with which its broker has tried to start.
-                if kind == FaultKind::ReplaceDisks && world.one_in(3) {
-                    let replacements = world.machine(node).replacements.get();
-                    start(world, FaultKind::Kill, node, 50);
-                    sleep(20).await;
-                    corruption::damage_directory_file(world, node, true);
-                    sleep(world.below(3_000)).await;
-                    // The reservation was for the old disk, and the new one may vote by now.
-                    if world.machine(node).replacements.get() != replacements {
-                        return;
-                    }
-                }
-                let millis = if kind == FaultKind::LoseBroker { FOREVER } else { millis };
-                start(world, kind, node, millis);
-            }
+        FaultKind::ReplaceDisks => {
+            destroy(world, kind, node, millis).await;
+        }
+        FaultKind::LoseBroker => {
+            destroy(world, kind, node, FOREVER).await;
+        }
+        FaultKind::ShortPowerLoss => start(world, FaultKind::PowerLoss, node, 10 + world.below(60)),
+        FaultKind::PowerLossAfterWrite => {
+            timed_faults::cut_power_after_write(world, node, millis).await;
+        }
+        FaultKind::PowerLossAfterVote => {
+            timed_faults::cut_power_after_vote(world, node).await;
+        }
+        FaultKind::NoOutboundBeforeMarker => {
+            timed_faults::block_before_marker(world).await;
         }
         FaultKind::Kill | FaultKind::PowerLoss | FaultKind::CleanStop if world.one_in(12) => {
             for node in world.nodes() {
@@ -264,7 +294,29 @@ pub(super) async fn inject(world: &World, kind: FaultKind) {
     }
 }
 
-/// Records the node's metadata replica as destroyed, unless the voters need it.
+/// Destroys the node's disks, unless the voters or a repair need them.
+async fn destroy(world: &World, kind: FaultKind, node: i32, millis: u64) -> Option<()> {
+    let has_bit_rot = world.setup.has_fault(|kind| kind == FaultKind::BitRot);
+    if has_bit_rot {
+        // Bit rot waits this long too, and the two should meet.
+        sleep(corruption::DURABLE_AFTER).await;
+    }
+    reserve_metadata_loss(world, node).await?;
+    // The disk is replaced because of damage, with which its broker has tried to start.
+    if kind == FaultKind::ReplaceDisks && !has_bit_rot && world.one_in(3) {
+        let replacements = world.machine(node).replacements.get();
+        start(world, FaultKind::Kill, node, 50);
+        sleep(20).await;
+        corruption::damage_directory_file(world, node, true);
+        sleep(world.below(3_000)).await;
+        // The reservation was for the old disk, and the new one may vote by now.
+        (world.machine(node).replacements.get() == replacements).then_some(())?;
+    }
+    start(world, kind, node, millis);
+    Some(())
+}
+
+/// Records the node's metadata replica as destroyed, unless its disks are needed.
 async fn reserve_metadata_loss(world: &World, node: i32) -> Option<()> {
     let asked_at = now();
     let mut connection = admin::connect(world).await.ok()?;
@@ -274,6 +326,6 @@ async fn reserve_metadata_loss(world: &World, node: i32) -> Option<()> {
     let survivors = voters.iter().filter(survives).count();
     // Fewer than three voters may be promoting this node, and a late response may be outdated.
     let is_safe = voters.len() >= 3 && survivors > voters.len() / 2 && now() < asked_at + 200;
-    is_safe
+    (is_safe && corruption::is_repairable_without(world, node))
         .then(|| destroyed.extend(voters.iter().chain(&observers).filter(|one| one.node == node)))
 }

@@ -51,6 +51,11 @@ pub(super) fn step(world: &World, sim: &mut Sim<'_>) {
             world.machine(fault.node).timers.set_paused(is_frozen);
         }
         set_up_source(world, sim);
+        for node in world.nodes() {
+            if let Some(store) = world.bucket.current_client(node) {
+                store.set_mounted(faults::is_store_mounted(world, node));
+            }
+        }
         if fault.kind.affects_store() {
             tables::set_up_store(world);
         }
@@ -82,6 +87,7 @@ fn begin(world: &World, sim: &mut Sim<'_>, fault: &ActiveFault) {
         FaultKind::UnmountSecondDisk => move_disk(world, sim, machine, dirs[1], UNMOUNTED),
         FaultKind::RemountSecondDisk => move_disk(world, sim, machine, UNMOUNTED, dirs[1]),
         FaultKind::ReplaceSecondDisk => erase(world, sim, machine, &dirs[1..]),
+        FaultKind::NoSpace => fill(world, machine),
         _ => {}
     }
 }
@@ -196,6 +202,13 @@ fn move_disk(world: &World, sim: &mut Sim<'_>, machine: &Machine, from: &str, to
     });
 }
 
+fn fill(world: &World, machine: &Machine) {
+    match machine.disk.fill() {
+        Ok(capacity) => machine.capacity.set(capacity),
+        Err(error) => world.fail("run", format!("filling a disk failed: {error}")),
+    }
+}
+
 fn set_up_disk(world: &World, machine: &Machine) {
     let (disk, sim) = (&machine.disk, machine.disk.sim());
     disk.heal();
@@ -205,8 +218,9 @@ fn set_up_disk(world: &World, machine: &Machine) {
             FaultKind::PowerLossInCall => disk.cut_power_soon([10, 40, 300][fault.level]),
             FaultKind::Pause | FaultKind::Freeze | FaultKind::HangingSyncs => disk.hang(),
             FaultKind::SlowSyncs => {
-                let sync_millis_max = [50, 300, 1_500][fault.level];
-                disk.set_latency(SyncLatency { sync_millis_min: 0, sync_millis_max });
+                let (sync_millis_min, sync_millis_max) =
+                    [(0, 50), (0, 300), (0, 1_500), (120, 160)][fault.level];
+                disk.set_latency(SyncLatency { sync_millis_min, sync_millis_max });
             }
             FaultKind::FailingSyncs => {
                 machine.had_failed_sync.set(true);
@@ -223,12 +237,11 @@ fn set_up_disk(world: &World, machine: &Machine) {
             FaultKind::FullDisk => {
                 // The broker rejects producers, then followers too; at the last level every write fails.
                 disk.report_free_percent([8, 4, 0][fault.level]);
-                if fault.level == 2
-                    && let Err(error) = disk.fill()
-                {
-                    world.fail("run", format!("filling a disk failed: {error}"));
+                if fault.level == 2 {
+                    fill(world, machine);
                 }
             }
+            FaultKind::NoSpace => sim.set_capacity(machine.capacity.get()),
             FaultKind::OutOfFiles => disk.run_out_of_files(),
             _ => {}
         }

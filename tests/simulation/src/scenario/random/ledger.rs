@@ -38,6 +38,8 @@ pub(super) struct Ledger {
     foreign_offsets: BTreeSet<i64>,
     /// The highest offset in a DeleteRecords request.
     trimmed_before: i64,
+    /// The highest value that is old enough for retention.
+    last_expired: u64,
     /// The first offset and the last value of each loss that an unclean election announced.
     accepted_losses: Vec<(i64, u64)>,
     /// The same for the transactions that it aborted, which may have been committed.
@@ -85,6 +87,14 @@ impl Ledger {
 
     pub(super) fn trim(&mut self, before: i64) {
         self.trimmed_before = self.trimmed_before.max(before);
+    }
+
+    pub(super) const fn expire(&mut self, last_value: u64) {
+        self.last_expired = last_value;
+    }
+
+    pub(super) const fn is_expired(&self, value: u64) -> bool {
+        value <= self.last_expired
     }
 
     pub(super) fn values(&self) -> BTreeSet<u64> {
@@ -184,6 +194,7 @@ impl Ledger {
                 add("safety-order", format!("value {value} at offset {offset}"));
             }
         }
+        let start = log.first().map_or(i64::MAX, |(offset, _)| *offset);
         let log: BTreeSet<_> = log.iter().copied().collect();
         for (&value, record) in &self.records {
             let must_last = match record.transaction {
@@ -197,6 +208,7 @@ impl Ledger {
             for (&offset, at) in record.offsets.iter().filter(|_| must_last) {
                 if !log.contains(&(offset, value))
                     && !self.is_excused(value, offset)
+                    && (offset >= start || !self.is_expired(value))
                     && !self.is_superseded(value, offset)
                 {
                     add(
@@ -276,6 +288,15 @@ mod tests {
             assert!(failed(&mut ledger, &LOG[1..]).is_empty());
             assert_eq!(failed(&mut ledger, &LOG[2..]), ["safety-lost"]);
         }
+    }
+
+    #[test]
+    fn retention_excuses_only_old_records_before_the_start() {
+        let mut ledger = acknowledged();
+        ledger.expire(2);
+        assert!(failed(&mut ledger, &LOG[2..]).is_empty());
+        assert_eq!(failed(&mut ledger, &[]), ["safety-lost"]);
+        assert_eq!(failed(&mut ledger, &[LOG[0], LOG[2]]), ["safety-lost"]);
     }
 
     #[test]

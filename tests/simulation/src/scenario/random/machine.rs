@@ -4,6 +4,8 @@
 
 use std::cell::Cell;
 use std::error::Error;
+use std::io;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -12,12 +14,13 @@ use ottla_broker::host::Host;
 use ottla_broker::{Broker, BrokerOptions, Storage};
 use ottla_config::loader::{self, Sources};
 
-use super::TICK;
-use super::faults::FaultKind;
-use super::mirroring::source;
+use super::faults::{self, FaultKind};
+use super::memory::Pools;
+use super::restore::UPLOAD_BOUND_MILLIS;
 use super::setup::Setup;
 use super::tables::SNAPSHOT_RETENTION;
-use super::world::{ADDED_BROKERS_MAX, World, now, sleep};
+use super::world::{World, now, sleep};
+use super::{TICK, expiry};
 use crate::applications::Applications;
 use crate::clock::{HostClock, PausableClock, Timers, WallSkew};
 use crate::disk::{HostDisk, UnsyncedBlocks};
@@ -54,11 +57,26 @@ pub(super) enum Process {
     Exited,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Role {
+    Broker,
+    /// A dedicated controller.
+    Controller,
+    /// A second process with a broker's id.
+    Clone,
+    /// A broker of the cluster that restores the first one.
+    Successor,
+}
+
 pub(super) struct Machine {
     pub id: i32,
-    /// Otherwise it is a dedicated controller.
-    pub is_broker: bool,
+    /// Differs from the machine's id only on a clone.
+    pub node_id: Cell<i32>,
+    pub role: Role,
     pub disk: HostDisk,
+    /// The disk's size during [`FaultKind::NoSpace`].
+    pub capacity: Cell<u64>,
+    pub pools: Pools,
     pub skew: WallSkew,
     /// Has an effect only in a run with tables or freezes.
     pub timers: Timers,
@@ -81,20 +99,22 @@ pub(super) struct Machine {
 }
 
 impl Machine {
-    pub(super) fn new(id: i32, setup: &Setup, random: &mut Random) -> Self {
+    pub(super) fn new(id: i32, role: Role, setup: &Setup, random: &mut Random) -> Self {
         let unsynced =
             if random.one_in(2) { UnsyncedBlocks::AnySubset } else { UnsyncedBlocks::AllOrNothing };
         let disk = HostDisk::new(random, unsynced);
         disk.set_flush_poll_millis(TICK);
-        let is_broker = id <= setup.brokers + 2 * ADDED_BROKERS_MAX;
         Self {
             id,
-            is_broker,
+            node_id: Cell::new(id),
+            role,
             disk,
+            capacity: Cell::new(u64::MAX),
+            pools: Pools::default(),
             skew: WallSkew::default(),
             timers: Timers::default(),
             firewall: Firewall::default(),
-            joined: Cell::new(id <= setup.brokers || !is_broker),
+            joined: Cell::new(id <= setup.brokers || role == Role::Controller),
             process: Cell::new(Process::Down),
             had_disk_fault: Cell::default(),
             had_failed_sync: Cell::default(),
@@ -125,13 +145,18 @@ pub(super) async fn serve(world: Rc<World>, id: i32) -> turmoil::Result {
 async fn run_broker(world: &World, machine: &Machine, options: BrokerOptions) {
     let id = machine.id;
     let started = match world.setup.has_tiered_storage() || world.setup.has_tables() {
-        true => Broker::start_with_store(options, world.bucket.client(id)).await,
+        true => {
+            let store = world.bucket.client(id);
+            store.set_mounted(faults::is_store_mounted(world, id));
+            Broker::start_with_store(options, store).await
+        }
         false => Broker::start(options).await,
     };
     let broker = match started {
         Ok(broker) => broker,
         Err(error) => return world.note(format!("n{id} does not start: {error}")),
     };
+    machine.pools.on_start(broker.memory(), world.setup.budget, Random::new(machine.seed ^ now()));
     machine.process.set(Process::Serving);
     let stop_requested = async {
         while machine.process.get() == Process::Serving {
@@ -151,27 +176,52 @@ async fn run_broker(world: &World, machine: &Machine, options: BrokerOptions) {
 }
 
 /// As the manual asks, the list follows the cluster's growth, and a broker that joins does not list itself.
-fn bootstrap_servers(world: &World, id: i32) -> String {
+fn quorum_setting(world: &World, machine: &Machine) -> String {
     let mut nodes = world.nodes();
     nodes.retain(|node| match world.setup.has_dedicated_controllers {
-        true => !world.machine(*node).is_broker,
-        false => *node <= world.setup.voters || (world.formed.get() && *node != id),
+        true => world.machine(*node).role == Role::Controller,
+        false => {
+            *node <= world.setup.voters || (world.formed.get() && *node != machine.node_id.get())
+        }
     });
-    nodes.iter().map(|node| format!("n{node}:9093")).collect::<Vec<_>>().join(",")
+    if machine.role == Role::Successor {
+        nodes = world.hosts_of(Role::Successor);
+    }
+    let list = |entry: fn(&i32) -> String| nodes.iter().map(entry).collect::<Vec<_>>().join(",");
+    match world.setup.has_static_quorum {
+        true => format!("controller.quorum.voters={}", list(|id| format!("{id}@n{id}:9093"))),
+        false => {
+            format!("controller.quorum.bootstrap.servers={}", list(|id| format!("n{id}:9093")))
+        }
+    }
+}
+
+/// For the files that brokers read from the real file system.
+pub(super) fn config_dir() -> PathBuf {
+    std::env::temp_dir().join(format!("ottla-simulation-{:010}", std::process::id()))
+}
+
+/// The secret is being rotated: every node accepts two, and logs in with either.
+fn write_secret(machine: &Machine) -> io::Result<PathBuf> {
+    let mut lines = ["old", "new"].map(|name| format!("{name}:{}\n", name.repeat(11)));
+    lines.rotate_left((machine.seed.wrapping_add(machine.stops.get()) % 2) as usize);
+    let path = config_dir().join(format!("n{}.secret", machine.id));
+    std::fs::create_dir_all(config_dir())?;
+    std::fs::write(&path, lines.concat())?;
+    Ok(path)
 }
 
 fn role_settings(world: &World, machine: &Machine) -> Vec<String> {
-    let setup = &world.setup;
+    let (setup, is_broker) = (&world.setup, machine.role != Role::Controller);
     if setup.is_standalone {
-        let settings =
-            ["listeners=PLAINTEXT://0.0.0.0:9092", "advertised.listeners=PLAINTEXT://n1:9092"];
-        return settings.map(str::to_owned).into();
+        let advertised = format!("advertised.listeners=PLAINTEXT://n{}:9092", machine.id);
+        return vec!["listeners=PLAINTEXT://0.0.0.0:9092".to_owned(), advertised];
     }
-    let listeners = |host: &str| match machine.is_broker {
+    let listeners = |host: &str| match is_broker {
         true => format!("PLAINTEXT://{host}:9092,CONTROLLER://{host}:9093"),
         false => format!("CONTROLLER://{host}:9093"),
     };
-    let roles = match (machine.is_broker, setup.has_dedicated_controllers) {
+    let roles = match (is_broker, setup.has_dedicated_controllers) {
         (true, false) => "broker,controller",
         (true, true) => "broker",
         (false, _) => "controller",
@@ -179,14 +229,14 @@ fn role_settings(world: &World, machine: &Machine) -> Vec<String> {
     vec![
         format!("process.roles={roles}"),
         "controller.listener.names=CONTROLLER".to_owned(),
-        format!("controller.quorum.bootstrap.servers={}", bootstrap_servers(world, machine.id)),
+        quorum_setting(world, machine),
         format!("listeners={}", listeners("0.0.0.0")),
         format!("advertised.listeners={}", listeners(&format!("n{}", machine.id))),
     ]
 }
 
-fn options(world: &World, machine: &Machine) -> Result<BrokerOptions, Box<dyn Error>> {
-    let (id, setup, gather) = (machine.id, &world.setup, world.setup.gather_millis);
+fn settings(world: &World, machine: &Machine) -> io::Result<Vec<String>> {
+    let (id, setup, gather) = (machine.node_id.get(), &world.setup, world.setup.gather_millis);
     let mut settings = vec![
         format!("node.id={id}"),
         format!("log.dirs={}", setup.log_dirs.join(",")),
@@ -201,6 +251,7 @@ fn options(world: &World, machine: &Machine) -> Result<BrokerOptions, Box<dyn Er
             [0, 1_000, 4_000, 4_000, 262_144][(machine.seed % 5) as usize]
         ),
         format!("num.replica.fetchers={}", 1 + machine.seed % 2),
+        setup.budget.setting(),
     ];
     settings.extend(role_settings(world, machine));
     settings.extend(SETTINGS.split_whitespace().map(str::to_owned));
@@ -211,7 +262,7 @@ fn options(world: &World, machine: &Machine) -> Result<BrokerOptions, Box<dyn Er
     }
     settings.extend(setup.applications.into_iter().flat_map(Applications::settings));
     if world.mirror.is_some() {
-        settings.push(format!("ottla.mirror.config.dir={}", source::config_dir().display()));
+        settings.push(format!("ottla.mirror.config.dir={}", config_dir().display()));
     }
     if setup.has_tables() {
         settings.push("ottla.iceberg.store=s3://simulated".to_owned());
@@ -220,6 +271,24 @@ fn options(world: &World, machine: &Machine) -> Result<BrokerOptions, Box<dyn Er
     if setup.racks > 0 {
         settings.push(format!("broker.rack=r{}", id % setup.racks));
     }
+    if setup.has_fault(|kind| kind == FaultKind::UnmountStore) {
+        settings.push("ottla.remote.store=file:///simulated".to_owned());
+    }
+    if setup.successors > 0 {
+        settings.push(format!("ottla.remote.copy.max.lag.ms={UPLOAD_BOUND_MILLIS}"));
+    }
+    if setup.has_expiry {
+        settings.extend(expiry::settings(machine.seed));
+    }
+    if setup.has_secret {
+        settings.push(format!("ottla.cluster.secret.file={}", write_secret(machine)?.display()));
+    }
+    settings.extend(setup.settings.split_whitespace().map(str::to_owned));
+    Ok(settings)
+}
+
+fn options(world: &World, machine: &Machine) -> Result<BrokerOptions, Box<dyn Error>> {
+    let (setup, settings) = (&world.setup, settings(world, machine)?);
     let seed = Random::new(machine.seed ^ now()).next();
     // The firewall's proxy costs CPU time, so only the runs that need it have it.
     let network = if setup.has_fault(FaultKind::needs_firewall) {

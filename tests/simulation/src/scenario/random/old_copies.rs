@@ -51,7 +51,7 @@ pub(super) async fn run(world: &World) -> Option<()> {
 }
 
 /// A broker without which the metadata keeps its majority, if possible one with a sole replica.
-async fn pick_broker(world: &World) -> Option<i32> {
+pub(super) async fn pick_broker(world: &World) -> Option<i32> {
     let (report, view) = (admin::report(world).await?, admin::refresh_view(world).await?);
     let voters: Vec<_> = report.brokers.iter().filter(|one| one.voter).map(|one| one.id).collect();
     let mut brokers = view.unfenced.clone();
@@ -169,7 +169,8 @@ pub(super) async fn give_up_uploads_of_sole_replicas(
 ) -> io::Result<()> {
     let view = admin::refresh_view(world).await.unwrap_or_default();
     let of_topic = || view.partitions.iter().filter(|one| Some(&*one.topic) == topic);
-    if of_topic().any(|one| one.replicas.len() == 1) {
+    // Without an old copy, nothing justifies that loss.
+    if world.setup.old_copies.is_some() && of_topic().any(|one| one.replicas.len() == 1) {
         accept_loss(world, &of_topic().map(|one| (one.name.clone(), 0)).collect());
         let configs =
             [("remote.storage.enable", "false"), ("remote.log.delete.on.disable", "true")];
@@ -178,7 +179,7 @@ pub(super) async fn give_up_uploads_of_sole_replicas(
     Ok(())
 }
 
-fn read_disk(world: &World, node: i32) -> io::Result<DiskCopy> {
+pub(super) fn read_disk(world: &World, node: i32) -> io::Result<DiskCopy> {
     let (disk, mut copy) = (copies::fork(world.machine(node)), DiskCopy::new());
     world
         .setup
@@ -203,11 +204,15 @@ fn read_folder(disk: &SimFileSystem, folder: &Path, copy: &mut DiskCopy) -> io::
     Ok(())
 }
 
-fn write_disk(world: &World, node: i32, copy: &DiskCopy) -> io::Result<()> {
+pub(super) fn write_disk(world: &World, node: i32, copy: &DiskCopy) -> io::Result<()> {
     let machine = world.machine(node);
     machine.was_erased.set(true);
     let disk = machine.disk.sim();
-    world.setup.log_dirs.iter().try_for_each(|dir| disk.remove_dir_all(Path::new(dir)))?;
+    for dir in world.setup.log_dirs.iter().map(Path::new) {
+        if disk.exists(dir)? {
+            disk.remove_dir_all(dir)?;
+        }
+    }
     for (path, bytes) in copy {
         match bytes {
             None => disk.create_dir_all(path)?,

@@ -1,21 +1,28 @@
 //! The presets of the random scenario: fixed clusters and busy applications under some of its faults.
 //!
-//! A run has one burst of the requested length. All faults then end, and the applications must finish before
+//! Most have one burst of the requested length. All faults then end, and the applications must finish before
 //! the operator does anything.
+
+mod balancing;
+mod lasting_faults;
 
 use std::rc::Rc;
 
+use ottla_replication::planted_bugs::PlantedReplicationBug;
+
 use super::actions::Action;
 use super::faults::{self, FOREVER, FaultKind};
+use super::restore::{self, Loss};
 use super::setup::{Event, Setup};
 use super::world::{World, now, sleep, wait_until};
 use super::{admin, applications, corruption, recover, start_event};
 use crate::applications::Applications;
 use crate::random::Random;
+use crate::scenario::RunOptions;
 use crate::workload::Replays;
 
-/// Every preset has these, as often as they are listed.
-const FAULTS: [FaultKind; 13] = [
+/// The default faults, as often as they are listed.
+const FAULTS: &[FaultKind] = &[
     FaultKind::PowerLoss,
     FaultKind::PowerLoss,
     FaultKind::PowerLoss,
@@ -29,8 +36,10 @@ const FAULTS: [FaultKind; 13] = [
     FaultKind::ShortReads,
     FaultKind::SlowSyncs,
     FaultKind::ClockJump,
+    FaultKind::Isolate,
+    FaultKind::CutLink,
+    FaultKind::CutOneWay,
 ];
-const CUTS: [FaultKind; 3] = [FaultKind::Isolate, FaultKind::CutLink, FaultKind::CutOneWay];
 const MOVES: &[Event] = &[
     Event::Action(Action::Move),
     Event::Action(Action::ChangeFactor),
@@ -41,16 +50,35 @@ const MOVES: &[Event] = &[
 /// and some leave time to make progress.
 const PACES: [(u64, u64); 4] = [(700, 500), (700, 500), (1_600, 1_200), (3_000, 2_000)];
 
+const TIMEOUT: u64 = 400_000;
+const RESTORE_SETTINGS: &str =
+    "log.retention.check.interval.ms=300 remote.log.manager.task.interval.ms=100";
+
+/// What a preset does and checks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Course {
+    Burst,
+    /// One broker is lost first. The others must stay available, whichever changes are accepted.
+    BurstAfterLoss,
+    /// A leader then loses entries that it has sent but not synced.
+    BurstOnSlowDisks,
+    /// A sole replica is damaged between two bursts.
+    Rot,
+    Balancing,
+    Lasting(FaultKind),
+    Restore(Loss),
+}
+
 /// What a preset fixes. The seed draws the rest.
 #[derive(Clone, Copy, Debug)]
 pub struct Preset {
     /// A single broker is standalone.
     brokers: i32,
-    applications: Applications,
+    applications: Option<Applications>,
+    faults: &'static [FaultKind],
     /// These make up about half of the events.
     events: &'static [Event],
-    /// One broker is lost at the start. The others must stay available, whichever changes are accepted.
-    loses_broker: bool,
+    course: Course,
     /// Without it, the seed picks one of [`PACES`].
     pace: Option<(u64, u64)>,
 }
@@ -58,13 +86,20 @@ pub struct Preset {
 impl Preset {
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
-        let on = |brokers: i32, applications| Self {
-            brokers,
-            applications: Applications { replicas: brokers.min(3), ..applications },
-            events: &[],
-            loses_broker: false,
-            pace: None,
-        };
+        Self::with_default_faults(name).or_else(|| Self::with_own_faults(name))
+    }
+
+    const fn new(brokers: i32, course: Course) -> Self {
+        Self { brokers, applications: None, faults: &[], events: &[], course, pace: None }
+    }
+
+    fn on(brokers: i32, applications: Applications) -> Self {
+        let applications = Some(Applications { replicas: brokers.min(3), ..applications });
+        Self { applications, faults: FAULTS, ..Self::new(brokers, Course::Burst) }
+    }
+
+    fn with_default_faults(name: &str) -> Option<Self> {
+        let on = Self::on;
         let plain = Applications::new(1);
         let groups = Applications { groups: true, ..plain };
         // Copiers and share groups are far slower than producers.
@@ -90,7 +125,7 @@ impl Preset {
                     Event::Action(Action::ElectPreferred),
                     Event::Action(Action::ChangeVoters),
                 ],
-                loses_broker: true,
+                course: Course::BurstAfterLoss,
                 ..on(4, groups)
             },
             "spares" => Self {
@@ -110,13 +145,69 @@ impl Preset {
         })
     }
 
+    fn with_own_faults(name: &str) -> Option<Self> {
+        use Course::{Balancing, Burst, BurstOnSlowDisks, Restore, Rot};
+        use FaultKind::{
+            CutLink, CutOneWay, Isolate, Kill, PowerLoss, PowerLossInCall, ShortPowerLoss,
+        };
+        let plain = Applications::new(1);
+        let groups = Self::on(3, Applications { groups: true, ..plain });
+        let copiers =
+            Self::on(3, Applications { transactions: true, pause_millis: (100, 400), ..plain });
+        let with = |base: Self, course, pace, faults: &'static [_]| Self {
+            course,
+            pace: Some(pace),
+            faults,
+            ..base
+        };
+        let lasting = |kind| Self::new(3, Course::Lasting(kind));
+        Some(match name {
+            "rot" => {
+                with(Self::on(1, plain), Rot, (2_000, 300), &[Kill, PowerLoss, PowerLossInCall])
+            }
+            "restarts" => Self {
+                events: &[Event::Fault(ShortPowerLoss)],
+                ..with(
+                    groups,
+                    BurstOnSlowDisks,
+                    (700, 700),
+                    &[ShortPowerLoss, Isolate, CutOneWay, PowerLossInCall],
+                )
+            },
+            "elections" => with(groups, Burst, (1_000, 0), &[FaultKind::PowerLossAfterVote]),
+            "ends" => {
+                with(copiers, BurstOnSlowDisks, (1_000, 300), &[FaultKind::PowerLossAfterWrite])
+            }
+            "markers" => with(copiers, Burst, (1_500, 0), &[FaultKind::NoOutboundBeforeMarker]),
+            "balancing" => with(groups, Balancing, (3_000, 3_000), &[PowerLoss, Isolate, CutLink]),
+            "restore" => Self::new(1, Restore(Loss::Power)),
+            "restores" => Self::new(3, Restore(Loss::Power)),
+            "cut-off" => Self::new(1, Restore(Loss::CutOff)),
+            "isolated" => lasting(Isolate),
+            "link" => lasting(CutLink),
+            "one-way" => lasting(CutOneWay),
+            "no-outbound" => lasting(FaultKind::NoOutbound),
+            "blocked-port" => lasting(FaultKind::BlockedPort),
+            "hanging-syncs" => lasting(FaultKind::HangingSyncs),
+            "paused" => lasting(FaultKind::Pause),
+            "returning" => lasting(FaultKind::SlowLinks),
+            "replaced-disks" => lasting(FaultKind::ReplaceDisks),
+            "full-disk" => lasting(FaultKind::NoSpace),
+            "out-of-files" => lasting(FaultKind::OutOfFiles),
+            _ => return None,
+        })
+    }
+
     pub(super) fn setup(self, random: &mut Random) -> Setup {
-        let cuts = CUTS.into_iter().filter(|_| self.brokers > 1);
-        let mut events: Vec<_> = FAULTS.into_iter().chain(cuts).map(Event::Fault).collect();
+        let applies =
+            |kind: &FaultKind| self.brokers > 1 || kind.pauses() || !kind.separates_brokers();
+        let mut events: Vec<_> =
+            self.faults.iter().copied().filter(applies).map(Event::Fault).collect();
         events.extend(self.events.iter().cycle().take(events.len()));
         let drawn = PACES[random.below(PACES.len() as u64) as usize];
         let (gap_max, fault_millis_max) = self.pace.unwrap_or(drawn);
-        Setup {
+        let is_busy = self.applications.is_some_and(|all| all.pause_millis.1 <= 10);
+        let setup = Setup {
             brokers: self.brokers,
             voters: self.brokers.min(3),
             is_standalone: self.brokers == 1,
@@ -124,47 +215,102 @@ impl Preset {
             log_dirs: &["/data"],
             balance: "off",
             // Simulated links are slow, so only a long wait gives a leader a spare follower.
-            gather_millis: if self.applications.pause_millis.1 <= 10 {
-                &[500]
-            } else {
-                &[20, 200, 500]
-            },
-            replays: self.applications.replays == Replays::Sometimes,
+            gather_millis: if is_busy { &[500] } else { &[20, 200, 500] },
+            replays: self.applications.is_some_and(|all| all.replays == Replays::Sometimes),
             topics: Vec::new(),
             initial_topics: 0,
             gap_max,
             fault_millis_max,
             events,
-            applications: Some(self.applications),
+            applications: self.applications,
+            has_static_quorum: matches!(self.course, Course::BurstOnSlowDisks | Course::Restore(_)),
             ..Setup::draw(random)
+        };
+        match self.course {
+            Course::Balancing => Setup {
+                balance: "on",
+                absent_millis: 2_000,
+                settings: balancing::SETTINGS,
+                ..setup
+            },
+            Course::Lasting(kind) => Setup {
+                events: vec![Event::Fault(kind)],
+                settings: lasting_faults::SETTINGS,
+                ..setup
+            },
+            Course::Restore(_) => {
+                Setup { successors: self.brokers, settings: RESTORE_SETTINGS, ..setup }
+            }
+            _ => setup,
         }
     }
 
-    pub(super) async fn run(self, world: &Rc<World>, millis: u64) {
+    pub(super) async fn run(self, world: &Rc<World>, plan: &RunOptions) {
+        match self.course {
+            Course::Balancing => {
+                world.require("balancing", TIMEOUT, balancing::run(world, plan)).await
+            }
+            Course::Lasting(kind) => {
+                world
+                    .require("liveness", TIMEOUT, lasting_faults::run(world, kind, plan.seed))
+                    .await;
+            }
+            Course::Restore(loss) => restore::run_preset(world, loss).await,
+            _ => self.run_burst(world, plan.millis).await,
+        }
+    }
+
+    async fn run_burst(self, world: &Rc<World>, millis: u64) {
         // Gives the faults something to destroy.
         sleep(500).await;
         admin::refresh_view(world).await;
-        if self.loses_broker {
-            faults::start(world, FaultKind::LoseBroker, world.pick_broker(), FOREVER);
+        match self.course {
+            Course::BurstAfterLoss => {
+                faults::start(world, FaultKind::LoseBroker, world.pick_broker(), FOREVER)
+            }
+            Course::BurstOnSlowDisks => world.nodes().into_iter().for_each(|node| {
+                faults::start_exactly(world, FaultKind::SlowSyncs, (node, node), 0, millis);
+            }),
+            Course::Rot => return rot(world, millis).await,
+            _ => {}
         }
-        if self.applications.tiered_storage {
+        if self.faults.contains(&FaultKind::PowerLossAfterVote) {
+            // The two candidates must not learn of each other.
+            PlantedReplicationBug::NoRelay.activate_too();
+        }
+        if world.setup.has_tiered_storage() {
             faults::start(world, FaultKind::ObjectStore, 1, millis);
         }
-        let end = now() + millis;
-        while now() < end {
-            start_event(world);
-            sleep(world.below(world.setup.gap_max).min(end - now())).await;
-        }
-        world.quiet.set(true);
-        wait_until(20_000, || {
-            faults::end(world, |fault| fault.kind != FaultKind::LoseBroker);
-            world.events_running.get() == 0
-        })
-        .await;
+        burst(world, millis).await;
         applications::finish(world).await;
         corruption::check_repaired(world).await;
         if recover(world).await {
             applications::record_replicas(world).await;
         }
     }
+}
+
+/// Draws events for this long, and then ends all faults but the loss of a broker.
+async fn burst(world: &Rc<World>, millis: u64) {
+    let end = now() + millis;
+    while now() < end {
+        start_event(world);
+        sleep(world.below(world.setup.gap_max).min(end - now())).await;
+    }
+    world.quiet.set(true);
+    wait_until(20_000, || {
+        faults::end(world, |fault| fault.kind != FaultKind::LoseBroker);
+        world.events_running.get() == 0
+    })
+    .await;
+}
+
+async fn rot(world: &Rc<World>, millis: u64) {
+    burst(world, millis / 2).await;
+    if corruption::damage_sole_replica(world).await.is_none() {
+        world.fail("run", "no batch was damaged");
+    }
+    sleep(1_000).await;
+    burst(world, millis / 2).await;
+    applications::finish_if_possible(world).await;
 }

@@ -8,6 +8,7 @@ use std::fmt;
 
 use super::actions::Action;
 use super::faults::FaultKind;
+use super::memory::Budget;
 use super::mirroring::actions::MirrorAction;
 use super::old_copies::OldCopies;
 use crate::applications::Applications;
@@ -84,6 +85,17 @@ pub(super) struct Setup {
     pub old_copies: Option<OldCopies>,
     /// At the end, most voters lose their disks.
     pub loses_majority: bool,
+    /// The brokers of a second cluster, which restores this one from the store.
+    pub successors: i32,
+    pub has_clone: bool,
+    /// Records and producers expire within the run.
+    pub has_expiry: bool,
+    pub has_secret: bool,
+    /// `controller.quorum.voters` lists the voters.
+    pub has_static_quorum: bool,
+    pub budget: Budget,
+    /// These override all other broker settings.
+    pub settings: &'static str,
 }
 
 fn one_of<T: Copy>(random: &mut Random, values: &[T]) -> T {
@@ -122,6 +134,13 @@ impl Setup {
             transaction_millis: 300,
             old_copies: None,
             loses_majority: false,
+            successors: 0,
+            has_clone: false,
+            has_expiry: false,
+            has_secret: false,
+            has_static_quorum: false,
+            budget: Budget::Ample,
+            settings: "",
             is_standalone: false,
             gather_millis: &[20, 200, 500],
             fault_millis_max: 30_000,
@@ -146,7 +165,7 @@ impl Setup {
     pub(super) fn add_tables(&mut self, random: &mut Random) {
         self.table_lag = Some(one_of(random, &[2_000, 4_000]));
         // That fault tears objects, and a commit relies on an atomic write.
-        self.events.retain(|event| *event != Event::Fault(FaultKind::ObjectStore));
+        self.remove_events(&[], &[FaultKind::ObjectStore]);
         let actions = [Action::SwitchTable, Action::RepartitionTable, Action::Move, Action::Trim];
         let faults = FaultKind::OF_STORE.into_iter().chain([FaultKind::Kill, FaultKind::PowerLoss]);
         let scale = 1 + self.events.len() / 20;
@@ -172,7 +191,7 @@ impl Setup {
         if self.brokers < 3 {
             self.events.retain(|event| !matches!(event, Event::Fault(kind) if kind.destroys()));
         } else if self.has_fault(FaultKind::destroys) {
-            self.events.retain(|event| *event != Event::Action(Action::ChangeFactor));
+            self.remove_events(&[Action::ChangeFactor], &[]);
         }
     }
 
@@ -212,8 +231,60 @@ impl Setup {
         self.old_copies = Some(OldCopies::AllNodes);
     }
 
-    pub(super) fn add_lost_majority(&mut self) {
+    fn remove_events(&mut self, actions: &[Action], faults: &[FaultKind]) {
+        self.events.retain(|event| match event {
+            Event::Action(action) => !actions.contains(action),
+            Event::Fault(kind) => !faults.contains(kind),
+        });
+    }
+
+    fn require_three_voters(&mut self) {
         (self.brokers, self.voters) = (self.brokers.max(3), self.voters.max(3));
+    }
+
+    pub(super) fn add_clone(&mut self) {
+        self.require_three_voters();
+        self.has_clone = true;
+    }
+
+    pub(super) fn add_unmounted_store(&mut self) {
+        self.add_busy_tiered_topic();
+        // Without a tiered topic, a broker that starts takes an empty store for a new one.
+        self.remove_events(&[Action::DeleteTopic], &[]);
+        let unmount = Event::Fault(FaultKind::UnmountStore);
+        self.add_events(&[unmount, Event::Fault(FaultKind::Kill), unmount]);
+    }
+
+    pub(super) fn add_restore_from_store(&mut self, random: &mut Random) {
+        self.add_busy_tiered_topic();
+        self.successors = one_of(random, &[1, 3]);
+        // After a broker's loss, the backup may lack new partitions for two minutes.
+        self.remove_events(&[Action::CreateTopic, Action::GrowTopic, Action::DeleteTopic], &[]);
+    }
+
+    /// Only these two faults spare the last intact copy of a damaged batch.
+    pub(super) fn add_bit_rot_and_lost_disks(&mut self) {
+        use FaultKind::{BitRot, LoseBroker, ReplaceDisks};
+        self.require_three_voters();
+        let topic = &mut self.topics[0];
+        (topic.replicas, topic.page_cache) = (topic.replicas.max(3), false);
+        self.events.retain(|event| !reduces_copies(event));
+        self.add_events(
+            &[BitRot, BitRot, ReplaceDisks, BitRot, BitRot, ReplaceDisks, LoseBroker]
+                .map(Event::Fault),
+        );
+    }
+
+    pub(super) fn add_expiry(&mut self) {
+        (self.has_expiry, self.replays) = (true, false);
+        (self.topics[0].segment_bytes, self.topics[0].pause_max) = (3_000, Some(150));
+        // Retention could delete the copy that a repair needs.
+        self.remove_events(&[], &[FaultKind::ClockJump, FaultKind::BitRot]);
+        self.add_events(&[Event::Fault(FaultKind::PowerLoss), Event::Action(Action::Move)]);
+    }
+
+    pub(super) fn add_lost_majority(&mut self) {
+        self.require_three_voters();
         self.loses_majority = true;
     }
 
@@ -226,7 +297,7 @@ impl Setup {
         self.initial_topics = self.initial_topics.min(2);
         // The longest exceed the transaction timeout.
         self.transaction_millis = one_of(random, &[300, 1_500, 5_000]);
-        self.events.retain(|event| *event != Event::Fault(FaultKind::BitRot));
+        self.remove_events(&[], &[FaultKind::BitRot]);
         self.add_events(&[Event::Action(Action::ElectStale)]);
     }
 
@@ -269,8 +340,17 @@ impl Setup {
         let has = |kind| self.topics.iter().any(|topic| topic.kind == kind);
         // A repair may need the backup.
         has(TopicKind::Tiered)
+            || self.successors > 0
             || self.applications.is_some_and(|applications| applications.tiered_storage)
             || has(TopicKind::Compacted) && self.has_fault(|kind| kind == FaultKind::BitRot)
+    }
+}
+
+/// Whether it could destroy the last intact copy of a damaged batch.
+const fn reduces_copies(event: &Event) -> bool {
+    match event {
+        Event::Action(one) => matches!(one, Action::ChangeFactor | Action::ElectUnclean),
+        Event::Fault(kind) => kind.destroys(),
     }
 }
 
@@ -288,11 +368,6 @@ fn draw_events(random: &mut Random) -> Vec<Event> {
             }
         }
     }
-    // These could destroy the last intact copy of a damaged batch.
-    let reduces_copies = |event: &Event| match event {
-        Event::Action(one) => matches!(one, Action::ChangeFactor | Action::ElectUnclean),
-        Event::Fault(kind) => kind.destroys(),
-    };
     if events.iter().any(reduces_copies) {
         events.retain(|event| *event != Event::Fault(FaultKind::BitRot));
     }
@@ -324,11 +399,16 @@ impl TopicSpec {
         }
     }
 
+    /// Whether its cleanup policy includes `delete`.
+    pub(super) fn has_retention(&self) -> bool {
+        self.kind != TopicKind::Compacted || self.partitions == 1
+    }
+
     pub(super) fn configs(&self) -> Vec<(&'static str, String)> {
         let durability = if self.page_cache { "page-cache" } else { "fsync" };
         let of_kind: &[_] = match self.kind {
             // Only this policy allows a trim.
-            TopicKind::Compacted if self.partitions == 1 => {
+            TopicKind::Compacted if self.has_retention() => {
                 &[("cleanup.policy", "compact,delete"), ("min.cleanable.dirty.ratio", "0.01")]
             }
             TopicKind::Compacted => {
@@ -352,12 +432,12 @@ impl TopicSpec {
 impl fmt::Display for Setup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { brokers, voters, racks, log_dirs, balance, absent_millis, .. } = self;
-        let Self { lag_millis, replays, gap_max, focus_percent, .. } = self;
+        let Self { lag_millis, replays, gap_max, focus_percent, has_secret, budget, .. } = self;
         writeln!(
             f,
             "setup: brokers={brokers} voters={voters} racks={racks} log.dirs={log_dirs:?} \
              balance={balance} absent.ms={absent_millis} lag.ms={lag_millis} replays={replays} \
-             gap.ms={gap_max} focus={focus_percent}%"
+             gap.ms={gap_max} focus={focus_percent}% secret={has_secret} memory={budget:?}"
         )?;
         self.topics.iter().try_for_each(|topic| writeln!(f, "    {topic:?}"))?;
         if self.has_dedicated_controllers {

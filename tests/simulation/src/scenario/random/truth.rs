@@ -5,7 +5,7 @@
 use std::rc::Rc;
 
 use ottla_balancer::admin::{Request, Response};
-use ottla_balancer::{Report, Risk, Severity, StopVerdict};
+use ottla_balancer::{Report, Risk, RiskKind, Severity, StopVerdict};
 
 use super::clients::{probe, probe_these};
 use super::faults::{self, FOREVER, FaultKind};
@@ -14,6 +14,7 @@ use super::machine::Process;
 use super::topics::{self, Partition};
 use super::world::{World, now, sleep, wait_until};
 use super::{admin, moves, vanished_objects};
+use crate::history::Access;
 
 /// How long a partition may take no writes or serve no reads before health must say so.
 pub(super) const DETECTION_MILLIS: u64 = 10_000;
@@ -38,22 +39,32 @@ pub(super) fn is_healthy(report: &Report) -> bool {
     !report.risks.iter().any(is_failure)
 }
 
-fn has_error_for(report: &Report, topic: &str) -> bool {
+/// Whether the risk can stand for an outage of this access. A task that fails beside an outage, such as an upload,
+/// does not report it. Only two tasks say that clients are refused.
+fn reports_outage(risk: &Risk, access: Access) -> bool {
+    let task = match access {
+        Access::Write => "store_check",
+        Access::Read => "remote_read",
+    };
+    is_failure(risk) && (risk.kind != RiskKind::TaskFailing || risk.task.as_deref() == Some(task))
+}
+
+fn has_error_for(report: &Report, topic: &str, access: Access) -> bool {
     let errors = report
         .risks
         .iter()
-        .filter(|risk| risk.severity == Severity::Error && !is_about_table(risk));
+        .filter(|risk| risk.severity == Severity::Error && reports_outage(risk, access));
     errors.flat_map(|risk| risk.topic.iter().chain(&risk.other_topics)).any(|name| name == topic)
 }
 
-/// The check that this report violates if a partition of the topic is unavailable.
-fn violated_check(report: &Report, topic: &str) -> Option<&'static str> {
+/// The check that this report violates if a partition of the topic is unavailable for this access.
+fn violated_check(report: &Report, topic: &str, access: Access) -> Option<&'static str> {
     // Without a controller the responding broker may not even know the topic.
     let has_controller = report.brokers.iter().any(|broker| broker.controller);
-    if is_healthy(report) {
-        Some("truth-healthy")
+    if report.risks.iter().any(|risk| reports_outage(risk, access)) {
+        (has_controller && !has_error_for(report, topic, access)).then_some("truth-unnamed")
     } else {
-        (has_controller && !has_error_for(report, topic)).then_some("truth-unnamed")
+        Some("truth-healthy")
     }
 }
 
@@ -128,8 +139,11 @@ async fn compare_health(world: &Rc<World>) -> Option<()> {
         return moves::check_ended(world).await;
     }
     let mut report = admin::report(world).await?;
+    let access =
+        |one: &Partition| if one.written_at.get() < since { Access::Write } else { Access::Read };
     let is_retried = |one: &Partition, report: &Report| {
-        !vanished_objects::offsets(world, one).is_empty() && !has_error_for(report, &one.spec.name)
+        !vanished_objects::offsets(world, one).is_empty()
+            && !has_error_for(report, &one.spec.name, access(one))
     };
     while now() < since + DETECTION_MILLIS + OBJECT_RETRY_MILLIS
         && stuck.iter().any(|one| is_retried(one, &report))
@@ -139,13 +153,15 @@ async fn compare_health(world: &Rc<World>) -> Option<()> {
     }
     let names: Vec<_> = stuck.iter().map(|one| &one.name).collect();
     world.note(format!("{names:?} are unavailable; health: {}", summarize(&report)));
-    stuck.retain(|one| violated_check(&report, &one.spec.name).is_some());
+    stuck.retain(|one| violated_check(&report, &one.spec.name, access(one)).is_some());
     let stuck = probe_these(world, stuck, CLIENT_RETRY_MILLIS).await;
     admin::refresh_view(world).await;
     for partition in stuck.iter().filter(|_| world.changed_at.get() <= since) {
         let outage = describe_outage(world, partition);
         let message = format!("{outage}; health: {}", summarize(&report));
-        world.fail(violated_check(&report, &partition.spec.name)?, message);
+        if let Some(check) = violated_check(&report, &partition.spec.name, access(partition)) {
+            world.fail(check, message);
+        }
     }
     Some(())
 }
@@ -173,7 +189,7 @@ async fn check_may_stop(world: &World) -> Option<()> {
     wait_for_shutdowns(world).await;
     let mut promised = world.partitions();
     promised.retain(|one| !warns_of(&verdict, &one.spec.name));
-    promised.retain(|one| !has_error_for(&before, &one.spec.name));
+    promised.retain(|one| !has_error_for(&before, &one.spec.name, Access::Write));
     let stuck = probe_these(world, promised, DETECTION_MILLIS + CLIENT_RETRY_MILLIS).await;
     admin::refresh_view(world).await;
     let outages: Vec<_> = stuck.iter().map(|one| describe_outage(world, one)).collect();
@@ -191,7 +207,7 @@ async fn check_may_stop(world: &World) -> Option<()> {
 
 #[cfg(test)]
 mod tests {
-    use ottla_balancer::{BrokerReport, RiskKind};
+    use ottla_balancer::BrokerReport;
 
     use super::*;
 
@@ -205,7 +221,8 @@ mod tests {
 
     #[test]
     fn an_outage_needs_an_error_that_names_its_topic() {
-        let check = |kind, severity, topic| violated_check(&report(kind, severity), topic);
+        let check =
+            |kind, severity, topic| violated_check(&report(kind, severity), topic, Access::Write);
         assert_eq!(check(RiskKind::OneReplica, Severity::Warning, "t0"), Some("truth-healthy"));
         assert_eq!(
             check(RiskKind::UnderReplicated, Severity::Warning, "t0"),
@@ -213,6 +230,19 @@ mod tests {
         );
         assert_eq!(check(RiskKind::Offline, Severity::Error, "t1"), Some("truth-unnamed"));
         assert_eq!(check(RiskKind::Offline, Severity::Error, "t0"), None);
+    }
+
+    #[test]
+    fn a_failing_task_excuses_only_the_access_that_it_refuses() {
+        let excused = |task: &str| {
+            let mut report = report(RiskKind::TaskFailing, Severity::Error);
+            report.risks[0].task = Some(task.to_owned());
+            [Access::Write, Access::Read].map(|one| violated_check(&report, "t0", one).is_none())
+        };
+        assert_eq!(excused("remote_upload"), [false, false]);
+        assert_eq!(excused("topic_load"), [false, false]);
+        assert_eq!(excused("remote_read"), [false, true]);
+        assert_eq!(excused("store_check"), [true, false]);
     }
 
     #[test]

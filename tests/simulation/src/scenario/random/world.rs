@@ -3,6 +3,8 @@
 //! Everything runs on one thread. Invariant: no `RefCell` is borrowed across an `await`.
 
 use std::cell::{Cell, RefCell};
+use std::io;
+use std::iter::repeat_n;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -12,7 +14,7 @@ use super::admin::{PartitionView, View};
 use super::applications::Running;
 use super::corruption::Corruption;
 use super::faults::{ActiveFault, FaultKind};
-use super::machine::{Machine, Process};
+use super::machine::{Machine, Process, Role};
 use super::mirroring::{self, Mirror};
 use super::old_copies::OldDisk;
 use super::setup::Setup;
@@ -20,6 +22,7 @@ use super::tables::reader::Reader;
 use super::topics::{Partition, Topic};
 use super::vanished_objects::VanishedObject;
 use crate::check::{Counts, Violation};
+use crate::client::with_timeout;
 use crate::history::{History, Op};
 use crate::object_store::Bucket;
 use crate::random::Random;
@@ -70,7 +73,8 @@ pub(super) struct World {
     pub violations: RefCell<Vec<Violation>>,
     focus: RefCell<Option<PartitionView>>,
     last_broker: Cell<i32>,
-    last_value: Cell<u64>,
+    /// When each value was drawn.
+    value_times: RefCell<Vec<u64>>,
 }
 
 pub(super) fn now() -> u64 {
@@ -90,12 +94,33 @@ pub(super) async fn wait_until(timeout: u64, condition: impl Fn() -> bool) -> bo
     condition()
 }
 
+/// Repeats an attempt until it succeeds. Returns its last error after the timeout.
+pub(super) async fn retry<T>(
+    timeout: u64,
+    attempt: impl AsyncFn() -> io::Result<T>,
+) -> io::Result<T> {
+    let deadline = now() + timeout;
+    loop {
+        match attempt().await {
+            Err(_) if now() < deadline => sleep(100).await,
+            result => return result,
+        }
+    }
+}
+
 impl World {
     pub(super) fn new(setup: Setup, history: History, mut random: Random) -> Self {
         let controllers = if setup.has_dedicated_controllers { setup.voters } else { 0 };
-        let ids = 1..=setup.brokers + 2 * ADDED_BROKERS_MAX + controllers;
+        let counts = [
+            (Role::Broker, setup.brokers + 2 * ADDED_BROKERS_MAX),
+            (Role::Controller, controllers),
+            (Role::Clone, i32::from(setup.has_clone)),
+            (Role::Successor, setup.successors),
+        ];
+        let roles = counts.into_iter().flat_map(|(role, count)| repeat_n(role, count as usize));
+        let machine = |(id, role)| Machine::new(id, role, &setup, &mut random);
         Self {
-            machines: ids.map(|id| Machine::new(id, &setup, &mut random)).collect(),
+            machines: (1..).zip(roles).map(machine).collect(),
             bucket: Bucket::new(&mut random),
             topics: setup.topics.iter().map(|_| Topic::default()).collect(),
             mirror: (!setup.mirror_actions.is_empty()).then(|| Mirror::new(&mut random)),
@@ -125,7 +150,7 @@ impl World {
             violations: RefCell::default(),
             focus: RefCell::default(),
             last_broker: Cell::new(1),
-            last_value: Cell::default(),
+            value_times: RefCell::default(),
         }
     }
 
@@ -145,6 +170,22 @@ impl World {
         }
     }
 
+    /// Fails the check unless the work succeeds in time.
+    pub(super) async fn require(
+        &self,
+        check: &'static str,
+        timeout: u64,
+        work: impl Future<Output = io::Result<()>>,
+    ) {
+        if let Err(error) = with_timeout(Duration::from_millis(timeout), work).await {
+            self.fail(check, error.to_string());
+        }
+    }
+
+    pub(super) fn split_random(&self) -> Random {
+        self.random.borrow_mut().split()
+    }
+
     pub(super) fn below(&self, bound: u64) -> u64 {
         self.random.borrow_mut().below(bound)
     }
@@ -159,8 +200,13 @@ impl World {
 
     /// A number that is higher than all earlier ones.
     pub(super) fn next_value(&self) -> u64 {
-        self.last_value.update(|value| value + 1);
-        self.last_value.get()
+        let mut times = self.value_times.borrow_mut();
+        times.push(now());
+        times.len() as u64
+    }
+
+    pub(super) fn last_value_at(&self, time: u64) -> u64 {
+        self.value_times.borrow().partition_point(|at| *at <= time) as u64
     }
 
     fn keeps_focus(&self) -> bool {
@@ -193,21 +239,28 @@ impl World {
         &self.machines[id.unsigned_abs() as usize - 1]
     }
 
+    /// The machines with this role, started or not.
+    pub(super) fn hosts_of(&self, role: Role) -> Vec<i32> {
+        self.machines.iter().filter(|one| one.role == role).map(|one| one.id).collect()
+    }
+
     /// The brokers that were ever started.
     pub(super) fn members(&self) -> Vec<i32> {
-        self.nodes().into_iter().filter(|id| self.machine(*id).is_broker).collect()
+        self.nodes().into_iter().filter(|id| self.machine(*id).role == Role::Broker).collect()
     }
 
     /// The members and the dedicated controllers.
     pub(super) fn nodes(&self) -> Vec<i32> {
-        self.machines.iter().filter(|one| one.joined.get()).map(|one| one.id).collect()
+        let own =
+            self.machines.iter().filter(|one| matches!(one.role, Role::Broker | Role::Controller));
+        own.filter(|one| one.joined.get()).map(|one| one.id).collect()
     }
 
     /// The brokers that have started and can respond.
     pub(super) fn reachable(&self) -> Vec<i32> {
         let serving = self.machines.iter().filter(|one| one.process.get() == Process::Serving);
         serving
-            .filter(|one| one.is_broker)
+            .filter(|one| one.role == Role::Broker)
             .map(|one| one.id)
             .filter(|id| !self.is_silent(*id))
             .collect()
@@ -274,6 +327,9 @@ impl World {
         }));
         lines.extend(report.moves.iter().map(|one| format!("    {one:?}")));
         lines.extend(report.blockers.iter().map(|one| format!("    {one:?}")));
+        for Machine { id, pools, .. } in &self.machines {
+            lines.extend(pools.describe().iter().map(|pool| format!("memory of n{id}: {pool}")));
+        }
         lines.push("partitions:".to_owned());
         for view in &self.view.borrow().partitions {
             lines.push(format!("    {view}; on disk: {}", super::copies::describe(self, view)));

@@ -5,8 +5,9 @@ use std::io::{self, Error, ErrorKind};
 use kafka_protocol::messages::DescribeClusterRequest;
 use ottla_mirroring_model::admin::{Operation, Phase, Request, Response, TAG, TopicStatus};
 
-use super::{NAME, Topic, source};
+use super::{NAME, Topic};
 use crate::scenario::random::admin::{TIMEOUT, connect};
+use crate::scenario::random::machine::config_dir;
 use crate::scenario::random::world::World;
 
 pub(super) async fn ask(world: &World, request: &Request) -> io::Result<Response> {
@@ -15,7 +16,7 @@ pub(super) async fn ask(world: &World, request: &Request) -> io::Result<Response
     let response = connect(world).await?.call(0, &request, 2 * TIMEOUT).await?;
     let body = response.unknown_tagged_fields.get(&TAG).ok_or(ErrorKind::Unsupported)?;
     // The directory differs between two runs of a seed, and messages become part of the trace.
-    let body = String::from_utf8_lossy(body).replace(&*source::config_dir().to_string_lossy(), "");
+    let body = String::from_utf8_lossy(body).replace(&*config_dir().to_string_lossy(), "");
     match serde_json::from_str(&body)? {
         Response::Refused(refusal) => Err(Error::other(refusal.problem.cause)),
         response => Ok(response),

@@ -7,7 +7,6 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io::{self, Error};
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +30,8 @@ use crate::disk::{HostDisk, UnsyncedBlocks};
 use crate::network::TurmoilNetwork;
 use crate::random::Random;
 use crate::scenario::random::TICK;
+use crate::scenario::random::machine::config_dir;
+use crate::scenario::random::memory::Budget;
 use crate::scenario::random::world::{World, now};
 
 pub(crate) const HOST: &str = "source";
@@ -111,11 +112,6 @@ impl Source {
     }
 }
 
-/// Brokers read the client file from the real file system.
-pub(crate) fn config_dir() -> PathBuf {
-    std::env::temp_dir().join(format!("ottla-simulation-{:010}", std::process::id()))
-}
-
 pub(super) async fn connect() -> io::Result<Connection> {
     Connection::open(HOST, Duration::from_millis(500)).await
 }
@@ -126,7 +122,8 @@ pub(in crate::scenario::random) async fn serve(world: Rc<World>) -> turmoil::Res
     std::fs::create_dir_all(config_dir())?;
     let client_file = config_dir().join(format!("{NAME}.properties"));
     std::fs::write(client_file, format!("bootstrap.servers={HOST}:{PORT}\n"))?;
-    let settings = SETTINGS.split_whitespace().map(str::to_owned).collect();
+    let settings =
+        SETTINGS.split_whitespace().map(str::to_owned).chain([Budget::Ample.setting()]).collect();
     let _broker = Broker::start(BrokerOptions {
         config: loader::load(&Sources { settings, ..Sources::default() })?.layers(),
         storage: Storage::Custom(Arc::new(mirror.source.disk.clone())),

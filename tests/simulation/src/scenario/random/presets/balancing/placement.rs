@@ -2,31 +2,24 @@
 //!
 //! It uses only Kafka's requests, and shares no code with the planner.
 
-use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::rc::Rc;
 use std::time::Duration;
 
 use kafka_protocol::messages::{ListPartitionReassignmentsRequest, MetadataRequest};
 
-use crate::client::{Connection, with_timeout};
+use crate::client::Connection;
 use crate::voters;
-use crate::workload::Workload;
 
 const TIMEOUT: Duration = Duration::from_millis(500);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const METADATA_VERSION: i16 = 9;
 const LIST_VERSION: i16 = 0;
 const REPLICATION_FACTOR: usize = 3;
 
-/// The result of the last poll, until it is taken.
-pub(super) type Latest = Rc<Cell<Option<Placement>>>;
-
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Partition {
-    pub(super) index: i32,
-    pub(super) replicas: Vec<i32>,
+struct Partition {
+    index: i32,
+    replicas: Vec<i32>,
     in_sync: usize,
     leader: i32,
     /// Shows a leadership that left and returned between two polls.
@@ -39,30 +32,10 @@ pub(super) struct Placement {
     pub(super) controller: i32,
     voters: BTreeSet<i32>,
     pub(super) reassignments: usize,
-    pub(super) topics: BTreeMap<String, Vec<Partition>>,
+    topics: BTreeMap<String, Vec<Partition>>,
 }
 
-/// Polls forever, and notes each change in the history. It stays with a broker until a request fails, because
-/// another broker's view may be older.
-pub(super) async fn poll(workload: &Workload, latest: &Latest) {
-    let mut previous: Option<Placement> = None;
-    for node in workload.nodes().iter().cycle() {
-        tokio::time::sleep(POLL_INTERVAL).await; // Paces a poll
-        let Ok(mut connection) = Connection::open(&Workload::host(*node), TIMEOUT).await else {
-            continue;
-        };
-        while let Ok(now) = with_timeout(TIMEOUT, describe(&mut connection)).await {
-            if previous.as_ref() != Some(&now) {
-                workload.history.note(format!("n{node} reports {now:?}"));
-                previous = Some(now.clone());
-            }
-            latest.set(Some(now));
-            tokio::time::sleep(POLL_INTERVAL).await; // Paces a poll
-        }
-    }
-}
-
-async fn describe(connection: &mut Connection) -> io::Result<Placement> {
+pub(super) async fn describe(connection: &mut Connection) -> io::Result<Placement> {
     let voters = voters::describe(connection).await?.0.iter().map(|voter| voter.node).collect();
     let request = ListPartitionReassignmentsRequest::default().with_topics(None);
     let moving = connection.call(LIST_VERSION, &request, TIMEOUT).await?;

@@ -1,9 +1,9 @@
-//! Starts the clients of the lasting fault scenarios, and samples each broker's metadata.
+//! Starts the clients of the lasting faults, and samples each broker's metadata.
 //!
-//! The clients share one host, because every host costs time at every tick. They inject no faults and check
-//! nothing.
+//! They inject no faults and check nothing.
 
 use std::cell::{Cell, RefCell};
+use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(250);
 /// A slower response may no longer reflect the broker's view.
 const SAMPLE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The state that the clients share with the scenario's script.
+/// The state that the clients share with the preset.
 #[derive(Debug)]
 pub(super) struct Clients {
     pub(super) workload: Workload,
@@ -38,11 +38,10 @@ pub(super) struct Clients {
     /// The leaders that any broker named in the last sample.
     pub(super) leaders: RefCell<Vec<i32>>,
     pub(super) controller: Cell<i32>,
-    pub(super) done: Cell<bool>,
 }
 
 impl Clients {
-    pub(super) async fn run(self: Rc<Self>, mut random: Random) -> turmoil::Result {
+    pub(super) async fn run(self: Rc<Self>, mut random: Random) -> io::Result<()> {
         let workload = &self.workload;
         create_topic(workload, 3, &mut random).await;
         spawn_local(Rc::clone(&self).sample());
@@ -79,7 +78,6 @@ impl Clients {
         for partition in 0..workload.partitions {
             final_read(workload, partition, random.split()).await;
         }
-        self.done.set(true);
         Ok(())
     }
 

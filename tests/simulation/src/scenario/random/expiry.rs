@@ -1,0 +1,79 @@
+//! Retention by time and the expiry of producers: the settings, and the check that both happen.
+//!
+//! The ledger excuses only old records before the log's start. Clocks do not jump in these runs.
+
+use std::io::{self, Error, ErrorKind};
+
+use kafka_protocol::messages::describe_producers_request::TopicRequest;
+use kafka_protocol::messages::{DescribeProducersRequest, TopicName};
+use ottla_protocol::ErrorCode;
+
+use super::topics::Partition;
+use super::world::{World, now, sleep};
+use super::{admin, clients};
+use crate::client::text;
+
+/// The shortest `log.retention.ms`. Other brokers have up to twice as much.
+const RETENTION: u64 = 10_000;
+const PRODUCER_EXPIRY: u64 = 8_000;
+/// `delivery.timeout.ms`. As in Kafka, a retry after the producer has expired would be a duplicate.
+pub(super) const DELIVERY_TIMEOUT: u64 = PRODUCER_EXPIRY / 2;
+const TIMEOUT: u64 = 2 * RETENTION + 15_000;
+
+pub(super) fn settings(seed: u64) -> [String; 6] {
+    [
+        // The clients' timestamps are constant.
+        "log.message.timestamp.type=LogAppendTime".to_owned(),
+        format!("log.retention.ms={}", RETENTION + seed % RETENTION),
+        format!("producer.id.expiration.ms={PRODUCER_EXPIRY}"),
+        "producer.id.expiration.check.interval.ms=900".to_owned(),
+        format!("transactional.id.expiration.ms={PRODUCER_EXPIRY}"),
+        "transaction.remove.expired.transaction.cleanup.interval.ms=1300".to_owned(),
+    ]
+}
+
+/// Tells the ledger which records are old enough for retention.
+pub(super) fn update_ledger(world: &World, partition: &Partition) {
+    if world.setup.has_expiry && partition.spec.has_retention() {
+        partition.ledger.borrow_mut().expire(world.last_value_at(now().saturating_sub(RETENTION)));
+    }
+}
+
+/// While no client writes, all records and producers must expire. The producers then continue.
+pub(super) async fn check(world: &World) {
+    if !world.setup.has_expiry {
+        return;
+    }
+    let deadline = now() + TIMEOUT;
+    for partition in world.partitions() {
+        while let Err(error) = check_expired(world, &partition).await {
+            if now() > deadline {
+                return world.fail("progress-expiry", format!("{}: {error}", partition.name));
+            }
+            sleep(2_000).await;
+        }
+    }
+    world.note("all records and producers have expired");
+    clients::check_final_state(world).await;
+}
+
+async fn check_expired(world: &World, partition: &Partition) -> io::Result<()> {
+    let mut leader = clients::connect_to_leader(world, partition).await?;
+    let (start, last) = (leader.earliest(partition.target()).await?, partition.last_offset.get());
+    if partition.spec.has_retention() && start <= last {
+        return Err(Error::other(format!("offsets {start} to {last} remain")));
+    }
+    let topic = TopicRequest::default()
+        .with_name(TopicName(text(&partition.spec.name)))
+        .with_partition_indexes(vec![partition.index]);
+    let request = DescribeProducersRequest::default().with_topics(vec![topic]);
+    let response = leader.call(0, &request, admin::TIMEOUT).await?;
+    let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
+    let result = results.next().ok_or(ErrorKind::UnexpectedEof)?;
+    admin::check_code(ErrorCode::from_code(result.error_code))?;
+    // A lost decision leaves its transaction open.
+    match result.active_producers.iter().find(|one| one.current_txn_start_offset < 0) {
+        Some(producer) => Err(Error::other(format!("{producer:?} remains"))),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,73 @@
+//! The brokers' memory budgets. None depends on the machine that runs the simulation.
+//!
+//! Simulated records are too small to exhaust even the smallest budget, so its pools are shrunk further.
+
+use std::cell::{Cell, RefCell};
+
+use ottla_platform::memory::{MemoryBudget, Purpose};
+
+use crate::random::Random;
+
+/// Work waits for these pools, or evicts from them. The others refuse, which would be an outage.
+const SHRUNK: [Purpose; 7] = [
+    Purpose::Requests,
+    Purpose::Responses,
+    Purpose::Decompression,
+    Purpose::TailCache,
+    Purpose::PeerSend,
+    Purpose::PeerReceive,
+    Purpose::Transfers,
+];
+/// From about one batch to a few segments.
+const CAPACITIES: [usize; 4] = [1 << 10, 4 << 10, 16 << 10, 64 << 10];
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Budget {
+    Ample,
+    Small,
+}
+
+impl Budget {
+    /// The divisor shares no factor with the number of seed classes, or with the three roles in a lasting fault.
+    pub(super) const fn for_seed(seed: u64) -> Self {
+        if seed % 5 == 2 { Self::Small } else { Self::Ample }
+    }
+
+    pub(super) fn setting(self) -> String {
+        format!("ottla.memory.bytes={}", if self == Self::Small { 32 << 20 } else { 1 << 30 })
+    }
+}
+
+/// The pools of one machine's processes.
+#[derive(Default)]
+pub(super) struct Pools {
+    latest: RefCell<Option<MemoryBudget>>,
+    earlier_shortages: Cell<u64>,
+}
+
+impl Pools {
+    pub(super) fn on_start(&self, memory: &MemoryBudget, budget: Budget, mut random: Random) {
+        self.earlier_shortages.set(self.shortages());
+        self.latest.replace(Some(memory.clone()));
+        for purpose in SHRUNK.into_iter().filter(|_| budget == Budget::Small) {
+            if let Some(capacity) = random.pick(&CAPACITIES) {
+                memory.pool(purpose).set_capacity(*capacity);
+            }
+        }
+    }
+
+    /// How many reservations had to wait or were refused.
+    pub(super) fn shortages(&self) -> u64 {
+        let latest = self.latest.borrow();
+        let pools = latest.iter().flat_map(MemoryBudget::pools);
+        self.earlier_shortages.get() + pools.map(|(_, pool)| pool.usage().shortages).sum::<u64>()
+    }
+
+    /// Describes the pools of the latest process that were ever short.
+    pub(super) fn describe(&self) -> Vec<String> {
+        let latest = self.latest.borrow();
+        let pools = latest.iter().flat_map(MemoryBudget::pools);
+        let short = pools.filter(|(_, pool)| pool.usage().shortages > 0);
+        short.map(|(spec, pool)| format!("{} {:?}", spec.name, pool.usage())).collect()
+    }
+}
