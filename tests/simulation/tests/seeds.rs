@@ -49,6 +49,7 @@ fn random_actions_and_faults_keep_safety_progress_and_true_health() {
     let summary = assert_seeds_pass("random", 4, 40);
     assert!(summary.contains(" offset gaps"), "no mirror was checked: {summary}");
     assert!(!summary.contains(" 0 promotions"), "no promotion was checked: {summary}");
+    assert!(summary.contains(" shortages"), "no work waited for memory: {summary}");
     assert!(summary.contains(" rows compared"), "no table was checked: {summary}");
     assert!(!summary.contains(" 0 given to workers"), "no share group got a record: {summary}");
 }
@@ -309,10 +310,9 @@ fn assert_found(scenario: &str, bug: &str) {
 
 /// The seeds that last found the bugs that few seeds find. The search starts there and wraps around, so a
 /// stale entry only costs time.
-const LAST_FOUND_BY: [(&str, &str, u64); 4] = [
-    ("markers", "early-marker", 14),
+const LAST_FOUND_BY: [(&str, &str, u64); 3] = [
+    ("markers", "early-marker", 2),
     ("spares", "held-is-answered", 8),
-    ("rot", "truncate-on-bad-checksum", 40),
     ("cluster", "ack-before-fsync", 6),
 ];
 

@@ -8,15 +8,17 @@ use ottla_platform::memory::{MemoryBudget, Purpose};
 
 use crate::random::Random;
 
-/// Work waits for these pools, or evicts from them. The others refuse, which would be an outage.
-const SHRUNK: [Purpose; 7] = [
+/// Work waits for these pools, or evicts from them. Most others refuse, which would be an outage.
+const SHRUNK: [Purpose; 9] = [
     Purpose::Requests,
-    Purpose::Responses,
     Purpose::Decompression,
     Purpose::TailCache,
     Purpose::PeerSend,
     Purpose::PeerReceive,
-    Purpose::Transfers,
+    Purpose::Uploads,
+    Purpose::Downloads,
+    Purpose::Recovery,
+    Purpose::Mirrors,
 ];
 /// From about one batch to a few segments.
 const CAPACITIES: [usize; 4] = [1 << 10, 4 << 10, 16 << 10, 64 << 10];

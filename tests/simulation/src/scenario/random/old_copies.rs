@@ -162,23 +162,6 @@ pub(super) async fn follow_advice(world: &World, node: i32, advice: &str) -> io:
     Ok(())
 }
 
-/// An election needs two replicas, so for a sole one the manual switches the topic's tiered storage off.
-pub(super) async fn give_up_uploads_of_sole_replicas(
-    world: &World,
-    topic: Option<&str>,
-) -> io::Result<()> {
-    let view = admin::refresh_view(world).await.unwrap_or_default();
-    let of_topic = || view.partitions.iter().filter(|one| Some(&*one.topic) == topic);
-    // Without an old copy, nothing justifies that loss.
-    if world.setup.old_copies.is_some() && of_topic().any(|one| one.replicas.len() == 1) {
-        accept_loss(world, &of_topic().map(|one| (one.name.clone(), 0)).collect());
-        let configs =
-            [("remote.storage.enable", "false"), ("remote.log.delete.on.disable", "true")];
-        admin::set_configs(world, topic, &configs).await?;
-    }
-    Ok(())
-}
-
 pub(super) fn read_disk(world: &World, node: i32) -> io::Result<DiskCopy> {
     let (disk, mut copy) = (copies::fork(world.machine(node)), DiskCopy::new());
     world

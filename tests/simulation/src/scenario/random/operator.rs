@@ -137,10 +137,8 @@ impl Operator<'_> {
             ("task_failing", _) if risk.task.as_deref() == Some("remote_read") => {
                 vanished_objects::put_back(world, risk.topic.as_deref()).await?;
             }
-            ("task_failing", _) if risk.task.as_deref() == Some("store_check") => {
-                self.follow_command(risk, command).await?;
-                old_copies::give_up_uploads_of_sole_replicas(world, risk.topic.as_deref()).await?;
-            }
+            // The store is back, so the check must pass without being switched off.
+            ("task_failing", _) if risk.task.as_deref() == Some("restore_check") => {}
             ("move_stalled", _) => cancel_stalled_moves(world, report).await?,
             ("offline", _) => self.elect(risk.topic.as_deref()).await?,
             ("balancing_blocked", _) if unfinished(report).is_some() => {

@@ -231,6 +231,13 @@ impl Setup {
         self.old_copies = Some(OldCopies::AllNodes);
     }
 
+    /// For a class with few seeds: these events make up most of several long bursts.
+    fn add_main_events(&mut self, events: &[Event]) {
+        let count = events.len() + 2 * self.events.len();
+        self.events.extend(events.iter().cycle().take(count));
+        (self.rounds, self.burst_events_max, self.gap_max) = (3, 16, self.gap_max.max(800));
+    }
+
     fn remove_events(&mut self, actions: &[Action], faults: &[FaultKind]) {
         self.events.retain(|event| match event {
             Event::Action(action) => !actions.contains(action),
@@ -252,7 +259,7 @@ impl Setup {
         // Without a tiered topic, a broker that starts takes an empty store for a new one.
         self.remove_events(&[Action::DeleteTopic], &[]);
         let unmount = Event::Fault(FaultKind::UnmountStore);
-        self.add_events(&[unmount, Event::Fault(FaultKind::Kill), unmount]);
+        self.add_main_events(&[unmount, Event::Fault(FaultKind::Kill), unmount]);
     }
 
     pub(super) fn add_restore_from_store(&mut self, random: &mut Random) {
@@ -268,11 +275,10 @@ impl Setup {
         self.require_three_voters();
         let topic = &mut self.topics[0];
         (topic.replicas, topic.page_cache) = (topic.replicas.max(3), false);
+        (topic.segment_bytes, topic.pause_max) = (3_000, Some(500));
         self.events.retain(|event| !reduces_copies(event));
-        self.add_events(
-            &[BitRot, BitRot, ReplaceDisks, BitRot, BitRot, ReplaceDisks, LoseBroker]
-                .map(Event::Fault),
-        );
+        let faults = [BitRot; 9].into_iter().chain([ReplaceDisks, ReplaceDisks, LoseBroker]);
+        self.add_main_events(&faults.map(Event::Fault).collect::<Vec<_>>());
     }
 
     pub(super) fn add_expiry(&mut self) {

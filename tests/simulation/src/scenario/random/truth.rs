@@ -40,13 +40,14 @@ pub(super) fn is_healthy(report: &Report) -> bool {
 }
 
 /// Whether the risk can stand for an outage of this access. A task that fails beside an outage, such as an upload,
-/// does not report it. Only two tasks say that clients are refused.
+/// does not report it. Only these tasks say that clients are refused.
 fn reports_outage(risk: &Risk, access: Access) -> bool {
-    let task = match access {
-        Access::Write => "store_check",
-        Access::Read => "remote_read",
+    let tasks: &[_] = match access {
+        Access::Write => &["store_check", "restore_check"],
+        Access::Read => &["remote_read"],
     };
-    is_failure(risk) && (risk.kind != RiskKind::TaskFailing || risk.task.as_deref() == Some(task))
+    let refuses = risk.task.as_deref().is_some_and(|task| tasks.contains(&task));
+    is_failure(risk) && (risk.kind != RiskKind::TaskFailing || refuses)
 }
 
 fn has_error_for(report: &Report, topic: &str, access: Access) -> bool {
