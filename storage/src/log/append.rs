@@ -210,7 +210,7 @@ impl PartitionLog {
             // Replicated batches are never treated as duplicates.
             let staged =
                 self.stage_producers(&assigned, AppendOrigin::Replication)?.unwrap_or_default();
-            self.write(&assigned, staged, batches.len().max(PEER_BUFFER_BYTES), now)?;
+            self.write(&assigned, staged, batches.len(), now)?;
         }
         Ok(info)
     }
@@ -256,7 +256,7 @@ impl PartitionLog {
         }
         let staged =
             self.stage_producers(&assigned, AppendOrigin::Replication)?.unwrap_or_default();
-        self.write(&assigned, staged, 0, now)?;
+        self.write(&assigned, staged, PEER_BUFFER_BYTES, now)?;
         Ok(assigned.len())
     }
 
