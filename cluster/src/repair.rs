@@ -119,6 +119,7 @@ impl Repairer {
                 let earlier = before.remove(&id).filter(|one| Arc::ptr_eq(&one.0, &partition));
                 let mut replica = earlier.map(|one| one.1).unwrap_or_default();
                 let repair = RangeRepair {
+                    memory: self.replicas.memory(),
                     host: &self.host,
                     partition: &partition,
                     peers: self.cluster.as_ref().map(|cluster| &cluster.peers),

@@ -332,8 +332,8 @@ impl Startup {
         };
         let mut metadata = MetadataService::open_replicated(&replicas, parts.clone())?;
         let _first = control.logs.set((Arc::downgrade(&replicas), args.host.clone()));
-        let repair =
-            repair_metadata_log(metadata.partition(), &peers, &addresses, &args.host, &args.clock);
+        let node = (&args.host, &args.clock, replicas.memory());
+        let repair = repair_metadata_log(metadata.partition(), &peers, &addresses, node);
         let was_damaged = Box::pin(repair).await;
         let (group, voter) =
             metadata_group(&metadata, &replicas, &peers, &local, formation, me).await?;

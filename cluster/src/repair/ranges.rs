@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use ottla_platform::host::Host;
+use ottla_platform::memory::{MemoryBudget, Purpose};
 use ottla_protocol::model::{NodeId, Offset};
 use ottla_protocol::records::BatchIter;
 use ottla_replication::partition::{Partition, PartitionError};
@@ -56,6 +57,7 @@ enum Source<'a> {
 /// A local replica and the nodes that may have others.
 pub(super) struct RangeRepair<'a> {
     pub(super) host: &'a Host,
+    pub(super) memory: &'a MemoryBudget,
     pub(super) partition: &'a Arc<Partition>,
     /// `None` on a standalone broker.
     pub(super) peers: Option<&'a Arc<Peers>>,
@@ -188,7 +190,10 @@ impl RangeRepair<'_> {
         while !range.is_repaired() {
             (from, buffer) = match self.read(source, range, from).await {
                 Some((Found::Batches { next, .. }, bytes)) => {
-                    (Offset(next), [buffer, bytes].concat().into())
+                    // Repairs run one at a time, and must not wait for a backup whose store hangs.
+                    let pool = self.memory.pool(Purpose::Recovery);
+                    let memory = pool.charge(buffer.len() + bytes.len());
+                    (Offset(next), memory.attach([buffer, bytes].concat()))
                 }
                 Some((Found::Removed, _)) if !buffer.is_empty() => (range.offsets().end, buffer),
                 Some((Found::Removed | Found::Unsupported, _)) => return CopyOutcome::Differs,
@@ -200,7 +205,7 @@ impl RangeRepair<'_> {
                 CopyCheck::NeedsMore if buffer.len() < BUFFER_BYTES_MAX => continue,
                 CopyCheck::NeedsMore | CopyCheck::Differs => return CopyOutcome::Differs,
             };
-            buffer.clear();
+            buffer = Bytes::new();
             match self.write(range, replacement).await {
                 Some(Some(rest)) => *range = rest,
                 Some(None) => break,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ottla_platform::clock::Clock;
 use ottla_platform::host::Host;
+use ottla_platform::memory::MemoryBudget;
 use ottla_protocol::model::Offset;
 use ottla_replication::partition::Partition;
 use ottla_replication::peer::{AddressBook, Peers};
@@ -26,8 +27,7 @@ pub(crate) async fn repair_metadata_log(
     partition: &Arc<Partition>,
     peers: &Arc<Peers>,
     addresses: &Addresses,
-    host: &Host,
-    clock: &Clock,
+    (host, clock, memory): (&Host, &Clock, &MemoryBudget),
 ) -> bool {
     let mut attempt = 0_u32;
     'attempts: loop {
@@ -46,6 +46,7 @@ pub(crate) async fn repair_metadata_log(
         });
         let Ok(Some((damage, mut facts))) = first else { return attempt > 1 };
         let repair = RangeRepair {
+            memory,
             host,
             partition,
             peers: Some(peers),
