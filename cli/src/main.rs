@@ -5,6 +5,7 @@
 //! `--watch`) carry one document per line.
 
 mod acl;
+mod allocator;
 mod args;
 mod balancer;
 mod bench;
