@@ -98,6 +98,23 @@ def mirrored(run: Run) -> None:
     matches_topic(copy, topic, COMMITTED + HELD_BACK)
 
 
+def smallest_budget(run: Run) -> None:
+    """Records pass through a mirror, tiered storage and a table, although each step needs more than its memory pool has."""
+    store, source, count = Store(run), Dev(run), 24
+    topic = source.create("large")
+    source.send(topic, [bytes([number]) * 800_000 for number in range(count)])
+    copy = Cluster(run, store, store.tiering() | {"ottla.memory.bytes": 32 << 20})
+    copy.connect({"bootstrap.servers": source.bootstrap})
+    copy.mirror("create", "--topics", topic)
+    caught_up(source, copy, topic)
+    copy.mirror("promote", topic)
+    copy.configure(topic, TIERED)
+    copy.send(topic, [b"rolls the segment"])
+    becomes(lambda: len(list(copy.data.glob(f"{topic}-0/*.log"))), 1, "the local segments")
+    copy.configure(topic, table_config())
+    same(matches_topic(copy, topic, count + 1)[:count], consumed(source, topic), "the source's records")
+
+
 def compacted(run: Run) -> None:
     """A compacted topic's table keeps every version and tombstone, although the cleaner runs more often than the table commits."""
     cluster = Cluster(run, settings={"log.cleaner.backoff.ms": 100})
