@@ -40,7 +40,7 @@ pub struct IcebergConfig {
     pub rest: Option<RestCatalogConfig>,
     /// Set if this broker serves the built-in catalog.
     pub listener: Option<ServiceListener>,
-    /// Encrypts the built-in catalog's access tokens.
+    /// Signs the built-in catalog's access tokens.
     pub token_secret: Option<Secret>,
 }
 

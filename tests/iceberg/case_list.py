@@ -29,6 +29,7 @@ STANDARD = [
     failure_cases.unclean_election, failure_cases.restore, failure_cases.restore_small_gap, catalog_cases.external_token, catalog_cases.external_oauth,
     failure_cases.vanished_table, failure_cases.vanished_before_expiry, failure_cases.damaged_file, column_cases.ranges, column_cases.unions,
     table_cases.smallest_budget,
+    catalog_cases.tokens,
 ]
 ENGINES = [engine_cases.polars, engine_cases.clickhouse, engine_cases.spark, engine_cases.trino]
 CASES = {case.__name__.replace("_", "-"): case for case in STANDARD + ENGINES}

@@ -10,6 +10,7 @@ import downloads
 import duckdb
 import gateway
 import pyarrow
+import requests
 from checks import TIMEOUT, becomes, same, until
 from cluster_client import Settings, numbered
 from comparisons import matches_topic, wait_until_tidy
@@ -71,6 +72,30 @@ def secured(run: Run) -> None:
     assert is_refused(duckdb.Error, lambda: count("wrong", "orders"))
     cluster.cli("acl", "revoke", "ann", "read", "topic:orders")
     until("the end of Ann's access", lambda: is_refused(denied, lambda: catalog.load_table("kafka.orders")))
+
+
+def tokens(run: Run) -> None:
+    """A token has no room for its password. With a secret it survives a restart, also for a user of the JAAS config."""
+    listeners, password = "PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0", os.urandom(200).hex()
+    cluster = Cluster(run, settings={
+        "listeners": listeners, "advertised.listeners": listeners, "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256",
+        "listener.name.sasl_plaintext.plain.sasl.jaas.config": f'x.PlainLoginModule required user_bob="{password}";',
+        "listener.name.sasl_plaintext.scram-sha-256.sasl.jaas.config": f'x.ScramLoginModule required user_eve="{password}";',
+        "ottla.iceberg.catalog.token.secret": "s" * 32})
+    subprocess.run(cluster.cli.command("user", "set", "ann"), input=password.encode(), check=True, capture_output=True)
+    url, form = f"{cluster.catalog_url()}/v1/oauth/tokens", {"grant_type": "client_credentials"}
+    issued = [requests.post(url, form, auth=(user, password), timeout=TIMEOUT).json()["access_token"] for user in ("ann", "bob", "eve")]
+    assert max(map(len, issued)) < 100, "a token grows with its password"
+    cluster.kill(0)
+    cluster.revive(0)
+    cluster.cli.bootstrap = cluster.nodes[0].bootstrap
+
+    def statuses() -> list[int]:
+        return [requests.get(f"{cluster.catalog_url()}/v1/config", headers={"Authorization": f"Bearer {one}"}, timeout=TIMEOUT).status_code for one in issued]
+
+    same(statuses(), [200, 200, 200], "the responses after a restart")
+    subprocess.run(cluster.cli.command("user", "set", "ann"), input=b"another", check=True, capture_output=True)
+    becomes(statuses, [401, 200, 200], "the responses after Ann's new password")
 
 
 def start_external(run: Run, login: Callable[[str], Settings]) -> tuple[Cluster, gateway.Gateway]:

@@ -30,7 +30,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
          clients; empty uses the first client listener with SASL.",
     ),
     broker("ottla.iceberg.catalog.token.secret", Password).used(
-        "At least 32 random characters that encrypt the Iceberg catalog's access tokens. Brokers \
+        "At least 32 random characters that sign the Iceberg catalog's access tokens. Brokers \
          with the same value accept each other's tokens. Without it, a token works only on the \
          broker that issued it, until that broker restarts.",
     ),

@@ -1,7 +1,8 @@
-//! The catalog's access tokens: a client's credentials and an expiry time, encrypted and authenticated.
+//! The catalog's access tokens: a user's name and two times, with a signature.
 //!
-//! The broker stores no token. Each request logs in with the credentials inside, so a token ends with its
-//! user or password, whichever SASL mechanism has that user.
+//! The broker stores no token. The signature also covers the fingerprint of the user's stored credentials,
+//! which the token does not contain. So a token ends with its user or password, and the secret alone is not
+//! enough to make one.
 
 use std::time::Duration;
 
@@ -9,60 +10,72 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ottla_config::Secret;
 use ottla_protocol::model::Timestamp;
-use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use ring::hkdf::{HKDF_SHA256, Prk, Salt};
-use ring::rand::{SecureRandom as _, SystemRandom};
+use ring::digest::SHA256_OUTPUT_LEN;
+use ring::hmac::{self, HMAC_SHA256, Key};
+use ring::rand::SystemRandom;
 
 /// Tells these tokens from an identity provider's.
 pub(super) const PREFIX: &str = "ottla_";
-pub(super) const LIFETIME: Duration = Duration::from_secs(3_600);
-const RANDOM_BYTES: usize = 32;
-/// Hides the length of the password.
-const PADDING_BYTES: usize = 128;
+const LIFETIME: Duration = Duration::from_secs(3_600);
+/// How long after a login its token can be exchanged for new ones.
+const SESSION_MAX: Duration = Duration::from_secs(24 * 3_600);
 
-pub(super) struct Tokens(Prk);
-
-fn random() -> Option<[u8; RANDOM_BYTES]> {
-    let mut bytes = [0; RANDOM_BYTES];
-    SystemRandom::new().fill(&mut bytes).ok()?;
-    Some(bytes)
+/// A login with a password, which all tokens that are exchanged for each other share.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Session {
+    pub(super) user: String,
+    pub(super) fingerprint: Vec<u8>,
+    pub(super) began: Timestamp,
 }
+
+pub(super) struct Tokens(Key);
 
 impl Tokens {
     /// `None` if the system has no random numbers.
     pub(super) fn new(secret: Option<&Secret>) -> Option<Self> {
-        let salt = Salt::new(HKDF_SHA256, b"ottla iceberg catalog token 1");
         Some(Self(match secret {
-            Some(secret) => salt.extract(secret.expose().as_bytes()),
-            None => salt.extract(&random()?),
+            Some(secret) => Key::new(HMAC_SHA256, secret.expose().as_bytes()),
+            None => Key::generate(HMAC_SHA256, &SystemRandom::new()).ok()?,
         }))
     }
 
-    /// Each token has a key of its own, so the nonce can be constant.
-    fn key(&self, id: &[u8]) -> Option<(LessSafeKey, Nonce)> {
-        let key = UnboundKey::from(self.0.expand(&[id], &CHACHA20_POLY1305).ok()?);
-        Some((LessSafeKey::new(key), Nonce::assume_unique_for_key([0; NONCE_LEN])))
+    fn key(&self, fingerprint: &[u8]) -> Key {
+        Key::new(HMAC_SHA256, hmac::sign(&self.0, fingerprint).as_ref())
     }
 
-    /// `authorization` is the value of an `Authorization` header.
-    pub(super) fn issue(&self, authorization: &[u8], now: Timestamp) -> Option<String> {
-        let expires = now.0.saturating_add(LIFETIME.as_millis().try_into().ok()?);
-        let mut sealed = [&expires.to_be_bytes()[..], authorization].concat();
-        sealed.resize(sealed.len().next_multiple_of(PADDING_BYTES), b' ');
-        let id = random()?;
-        let (key, nonce) = self.key(&id)?;
-        key.seal_in_place_append_tag(nonce, Aad::empty(), &mut sealed).ok()?;
-        Some(format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode([&id[..], &sealed[..]].concat())))
+    /// Returns the token and its expiry.
+    pub(super) fn issue(&self, session: &Session, now: Timestamp) -> (String, Timestamp) {
+        let Session { user, fingerprint, began } = session;
+        let expires = now.plus(LIFETIME).min(began.plus(SESSION_MAX));
+        let mut bytes =
+            [&expires.0.to_be_bytes()[..], &began.0.to_be_bytes(), user.as_bytes()].concat();
+        let signature = hmac::sign(&self.key(fingerprint), &bytes);
+        bytes.extend(signature.as_ref());
+        (format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes)), expires)
     }
 
-    /// The `Authorization` header for which a token was issued, if the token is genuine and has not expired.
-    pub(super) fn open(&self, token: &str, now: Timestamp) -> Option<Vec<u8>> {
-        let mut bytes = URL_SAFE_NO_PAD.decode(token.strip_prefix(PREFIX)?).ok()?;
-        let (id, sealed) = bytes.split_at_mut_checked(RANDOM_BYTES)?;
-        let (key, nonce) = self.key(id)?;
-        let plain = key.open_in_place(nonce, Aad::empty(), sealed).ok()?;
-        let (expires, authorization) = plain.split_first_chunk()?;
-        (now.0 < i64::from_be_bytes(*expires)).then(|| authorization.trim_ascii_end().to_vec())
+    /// `None` unless the token is genuine, has not expired, and its user has the same credentials.
+    pub(super) fn verify(
+        &self,
+        token: &str,
+        now: Timestamp,
+        fingerprint_of: impl FnOnce(&str) -> Option<Vec<u8>>,
+    ) -> Option<Session> {
+        let bytes = URL_SAFE_NO_PAD.decode(token.strip_prefix(PREFIX)?).ok()?;
+        let (claims, signature) = bytes.split_last_chunk::<SHA256_OUTPUT_LEN>()?;
+        let (expires, rest) = claims.split_first_chunk()?;
+        let (began, user) = rest.split_first_chunk()?;
+        let user = str::from_utf8(user).ok()?.to_owned();
+        let fingerprint = fingerprint_of(&user);
+        // An unknown user's token is verified too, so that it takes as long.
+        let key = self.key(fingerprint.as_deref().unwrap_or_default());
+        hmac::verify(&key, claims, signature).ok()?;
+        let began = Timestamp(i64::from_be_bytes(*began));
+        (now.0 < i64::from_be_bytes(*expires)).then_some(Session {
+            user,
+            fingerprint: fingerprint?,
+            began,
+        })
     }
 }
 
@@ -72,28 +85,51 @@ mod tests {
 
     const NOW: Timestamp = Timestamp(0);
 
+    fn ann() -> Session {
+        Session { user: "ann".to_owned(), fingerprint: b"stored".to_vec(), began: NOW }
+    }
+
+    fn verify(tokens: &Tokens, token: &str, now: i64) -> Option<Session> {
+        tokens.verify(token, Timestamp(now), |_| Some(ann().fingerprint))
+    }
+
     #[test]
     fn a_token_lasts_an_hour_on_brokers_with_the_same_secret() {
         let broker = |secret: Option<&str>| Tokens::new(secret.map(Secret::new).as_ref()).unwrap();
-        let token = broker(Some("a")).issue(b"Basic x", NOW).unwrap();
-        assert_eq!(broker(Some("a")).open(&token, Timestamp(3_599_999)).unwrap(), b"Basic x");
-        assert_eq!(broker(Some("a")).open(&token, Timestamp(3_600_000)), None);
-        assert_eq!(broker(Some("b")).open(&token, NOW), None);
-        assert_eq!(broker(None).open(&broker(None).issue(b"Basic x", NOW).unwrap(), NOW), None);
+        let (token, _) = broker(Some("a")).issue(&ann(), NOW);
+        assert!(verify(&broker(Some("a")), &token, 3_599_999) == Some(ann()));
+        assert!(verify(&broker(Some("a")), &token, 3_600_000).is_none());
+        assert!(verify(&broker(Some("b")), &token, 0).is_none());
+        assert!(verify(&broker(None), &broker(None).issue(&ann(), NOW).0, 0).is_none());
+    }
+
+    #[test]
+    fn exchanges_end_a_day_after_the_login() {
+        let tokens = Tokens::new(None).unwrap();
+        let (mut token, _) = tokens.issue(&ann(), NOW);
+        for now in (0..86_400_000).step_by(1_800_000) {
+            token = tokens.issue(&verify(&tokens, &token, now).unwrap(), Timestamp(now)).0;
+        }
+        assert!(verify(&tokens, &token, 86_400_000).is_none());
+    }
+
+    #[test]
+    fn a_token_needs_its_users_credentials() {
+        let tokens = Tokens::new(None).unwrap();
+        let (token, _) = tokens.issue(&Session { fingerprint: Vec::new(), ..ann() }, NOW);
+        assert!(verify(&tokens, &token, 0).is_none());
+        assert!(tokens.verify(&token, NOW, |_| None).is_none());
     }
 
     #[test]
     fn a_changed_or_truncated_token_is_invalid() {
         let tokens = Tokens::new(None).unwrap();
-        let token = tokens.issue(b"Basic x", NOW).unwrap();
+        let (token, _) = tokens.issue(&ann(), NOW);
         for (at, letter) in token.char_indices() {
             let mut changed = token.clone();
             changed.replace_range(at..=at, if letter == 'A' { "B" } else { "A" });
-            assert_eq!(
-                [tokens.open(&changed, NOW), tokens.open(&token[..at], NOW)],
-                [None, None],
-                "{at}"
-            );
+            assert!(verify(&tokens, &changed, 0).is_none(), "{at}");
+            assert!(verify(&tokens, &token[..at], 0).is_none(), "{at}");
         }
     }
 }

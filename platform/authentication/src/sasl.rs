@@ -4,6 +4,7 @@
 //! `ottla_security::sasl`.
 //! Invariant: only enabled mechanisms are accepted.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_config::security::{MechanismConfig, SaslConfig};
 use ottla_security::jaas::{JaasError, LoginModule};
 use ottla_security::sasl::Mechanism;
+use ring::digest::{Context, Digest, SHA256};
 use ring::rand::{SecureRandom as _, SystemRandom};
 
 pub mod accounts;
@@ -64,6 +66,8 @@ struct EnabledMechanism {
     mechanism: Mechanism,
     session_max: Option<Duration>,
     users: JaasUsers,
+    /// Unlike the salted credentials in `users`, these are equal on all brokers.
+    password_digests: BTreeMap<String, Digest>,
 }
 
 impl std::fmt::Debug for SaslServer {
@@ -95,7 +99,13 @@ impl SaslServer {
                 tokens = JwksSource::new(&config.tokens, module.as_ref(), host_env)?;
             }
             let users = JaasUsers::from_module(mechanism, module.as_ref(), &key)?;
-            mechanisms.push(EnabledMechanism { mechanism, session_max: entry.session_max, users });
+            let password_digests = users.password_digests(module.as_ref());
+            mechanisms.push(EnabledMechanism {
+                mechanism,
+                session_max: entry.session_max,
+                users,
+                password_digests,
+            });
         }
         Ok(Self {
             mechanisms,
@@ -117,6 +127,25 @@ impl SaslServer {
         if mechanism == Mechanism::OAuthBearer {
             self.tokens.wait_for_key(message).await;
         }
+    }
+
+    /// A hash of all that the user's password is checked against. `None` for an unknown user.
+    pub(crate) fn credential_fingerprint(&self, user: &str) -> Option<Vec<u8>> {
+        let (mut all, mut is_known) = (Context::new(&SHA256), false);
+        for entry in Mechanism::ALL.into_iter().filter_map(|mechanism| self.find(mechanism)) {
+            let stored = match entry.mechanism {
+                Mechanism::Scram(hash) => self.credentials.scram(hash, user),
+                Mechanism::Plain | Mechanism::OAuthBearer => None,
+            };
+            let stored = stored.as_ref().map(|credential| &credential.stored_key[..]);
+            if let Some(key) =
+                stored.or_else(|| entry.password_digests.get(user).map(Digest::as_ref))
+            {
+                all.update(key);
+                is_known = true;
+            }
+        }
+        is_known.then(|| all.finish().as_ref().to_vec())
     }
 
     fn find_by_name(&self, name: &str) -> Option<&EnabledMechanism> {

@@ -62,6 +62,15 @@ impl Authenticator {
         (!name.is_empty()).then(|| failed_login::describe_account(&rules, name))
     }
 
+    /// Changes with the user's password; `None` for an unknown user. It must not leave the broker.
+    pub fn credential_fingerprint(
+        &self,
+        security: &ListenerSecurity,
+        name: &str,
+    ) -> Option<Vec<u8>> {
+        self.rules(security.sasl.as_ref()?)?.credential_fingerprint(name)
+    }
+
     /// Runs both sides of one SASL exchange.
     async fn run_exchange(&self, rules: &Arc<SaslServer>, login: &Login) -> Option<SaslIdentity> {
         let mut negotiation = Negotiation::new(Arc::clone(rules), None);

@@ -13,6 +13,7 @@ use ottla_security::jaas::LoginModule;
 use ottla_security::sasl::oauth::TokenRules;
 use ottla_security::sasl::scram::{ITERATIONS_MIN, SALT_LEN, ScramCredential, ScramHash};
 use ottla_security::sasl::{CredentialStore, Mechanism, TokenCredential, constant_time_eq};
+use ring::digest::{Digest, SHA256, digest};
 
 use super::{EnabledMechanism, SaslServer, SaslSetupError, random_bytes};
 
@@ -54,10 +55,8 @@ impl JaasUsers {
             Mechanism::Scram(hash) => hash,
             Mechanism::OAuthBearer => return Ok(Self::None),
         };
-        let option = |key: &str| module.options.get(key).map(String::as_str);
-        let broker_login = option("username").zip(option("password"));
         let mut users = BTreeMap::new();
-        for (user, password) in broker_login.into_iter().chain(module.users()) {
+        for (user, password) in logins(module) {
             // A template with unset variables leaves `username="" password=""`, which is no account.
             if user.is_empty() {
                 continue;
@@ -75,6 +74,14 @@ impl JaasUsers {
         Ok(Self::Scram(users))
     }
 
+    pub(super) fn password_digests(
+        &self,
+        module: Option<&LoginModule>,
+    ) -> BTreeMap<String, Digest> {
+        let known = module.into_iter().flat_map(logins).filter(|(user, _)| self.contains(user));
+        known.map(|(user, word)| (user.to_owned(), digest(&SHA256, word.as_bytes()))).collect()
+    }
+
     pub(super) fn contains(&self, user: &str) -> bool {
         match self {
             Self::Passwords(users) => users.contains_key(user),
@@ -82,6 +89,12 @@ impl JaasUsers {
             Self::None => false,
         }
     }
+}
+
+/// The module's own name and password, and then its users'.
+fn logins(module: &LoginModule) -> impl Iterator<Item = (&str, &str)> {
+    let option = |key: &str| module.options.get(key).map(String::as_str);
+    option("username").zip(option("password")).into_iter().chain(module.users())
 }
 
 /// The accounts that are currently valid for one mechanism.

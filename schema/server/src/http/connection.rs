@@ -136,8 +136,27 @@ impl Client<'_> {
             return Err(Refusal::new(ErrorCode::TooManyRequests, message));
         };
         let principal = login.map_err(|reason| Refusal::new(ErrorCode::Unauthorized, reason))?;
-        *self.connection.eviction_rank.lock() = parts.clock.now().mono.plus(READ_TIMEOUT);
-        Ok(Caller { principal, address })
+        Ok(self.admit(principal))
+    }
+
+    /// Admits a user whose token the service itself has verified.
+    #[must_use]
+    pub fn accept(self, user: &str) -> Caller {
+        let caller = self.admit(Principal::user(user));
+        self.connection.server.logins.record_accepted(caller.address, &caller.principal);
+        caller
+    }
+
+    fn admit(self, principal: Principal) -> Caller {
+        let now = self.connection.server.parts.clock.mono();
+        *self.connection.eviction_rank.lock() = now.plus(READ_TIMEOUT);
+        Caller { principal, address: self.connection.peer.ip() }
+    }
+
+    /// Changes with the user's password; `None` for an unknown user. It must not leave the broker.
+    #[must_use]
+    pub fn credential_fingerprint(self, user: &str) -> Option<Vec<u8>> {
+        self.connection.server.logins.credential_fingerprint(user)
     }
 
     /// A broker without SASL ignores credentials.

@@ -199,6 +199,23 @@ impl Logins {
         Ok(principal)
     }
 
+    pub(super) fn credential_fingerprint(&self, user: &str) -> Option<Vec<u8>> {
+        let config = self.parts.config.get();
+        let (authenticator, security) =
+            self.listener(&config, self.parts.settings.sasl_listener.as_ref()?)?;
+        authenticator.credential_fingerprint(security, user)
+    }
+
+    /// Audits a login that the service has checked, as often as one that is cached here.
+    pub(super) fn record_accepted(&self, address: IpAddr, principal: &Principal) {
+        let (key, at) = ((address, principal.to_string().into_bytes()), self.parts.clock.mono());
+        let last = self.last_checks.lock().get(&key).copied();
+        if last.is_none_or(|last| at.since(last.at) >= CACHE_TTL) {
+            self.record_check(key, LastCheck { was_accepted: true, at });
+            self.parts.audit.record_login(address, self.service.listener_name, Ok(principal));
+        }
+    }
+
     /// Waits until the credentials may be checked. The renewal of a login does not wait, and is no attempt.
     async fn wait(&self, key: &LoginKey, user: &str) -> Option<Attempt> {
         let (clock, address) = (&self.parts.clock, key.0);
