@@ -1,14 +1,17 @@
 //! The broker's settings for Iceberg tables. A topic's settings are in [`TableConfig`].
 
 mod catalog;
+mod column_types;
 mod partition_by;
 mod table;
 
 use std::time::Duration;
 
 pub use self::catalog::{CATALOG_LISTENER, REST_URI, RestCatalogConfig, RestLogin};
-pub use self::partition_by::{PartitionTerm, Transform};
-pub use self::table::{MODE, Mode, TABLE_NAME, TableConfig, is_table_name};
+pub use self::partition_by::{PartitionTerm, Transform, is_column_character};
+pub use self::table::{
+    COLUMN_TYPES, MODE, Mode, TABLE_NAME, TableConfig, is_table_name, uses_column_rules,
+};
 use crate::error::ConfigError;
 use crate::listener::Listeners;
 use crate::secret::Secret;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ottla_authentication::HostEnv;
 use ottla_config::iceberg::TableConfig;
+use ottla_coordinator::metadata::StoredFormat;
 use ottla_iceberg_model::names::TableId;
 use ottla_iceberg_model::status::Problem;
 use ottla_platform::memory::Purpose;
@@ -97,6 +98,11 @@ impl Context {
             *cached = (image.end(), tables.collect());
         }
         Arc::clone(&cached.1)
+    }
+
+    /// Whether no broker of 0.2.0 can write to a table any more.
+    pub(crate) fn has_column_rules(&self) -> bool {
+        self.parts.metadata.image().require_format(StoredFormat::ColumnRules).is_ok()
     }
 
     /// The leader of each partition.

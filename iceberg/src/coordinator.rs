@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use ottla_config::iceberg::Mode;
 use ottla_iceberg_model::metadata::Change;
 use ottla_iceberg_model::partitioning;
 use ottla_iceberg_model::round::{Assignment, Converted, Outcome, Target};
@@ -110,6 +111,9 @@ impl<'a> Coordinator<'a> {
 
     async fn advance(&mut self, table: &mut Table<'_>) -> Result<Step, Problem> {
         let mut notes = self.prepare(table).await?;
+        notes.extend(self.maintenance.note.clone());
+        // Before the round, so that no status shows the rows of a split field without its note.
+        self.published.lock().notes = notes;
         let began = self.context.parts.clock.mono();
         let mut step = self.round(table).await?;
         self.publish_table(table)?;
@@ -120,14 +124,17 @@ impl<'a> Coordinator<'a> {
         self.sweeper.start_if_due(self.context, table.metadata());
         Box::pin(self.maintenance.run_if_due(table, &self.topic.config)).await;
         step.has_backlog |= self.maintenance.has_backlog;
-        notes.extend(self.maintenance.note.clone());
-        self.published.lock().notes = notes;
         Ok(step)
     }
 
-    /// Makes the table match the topic's config, and returns notes on the parts that it cannot match yet.
+    /// Makes the table match the topic's config, and returns notes on its columns and partitions.
     async fn prepare(&mut self, table: &mut Table<'_>) -> Result<Vec<String>, Problem> {
-        table.commit_columns(table.metadata().columns()?.with_kafka_columns()).await?;
+        let mut columns = table.columns(&self.topic.config)?.with_kafka_columns();
+        if self.topic.config.mode == Mode::Json {
+            columns.add_declared_columns();
+        }
+        let column_notes = columns.notes();
+        table.commit_columns(columns).await?;
         let metadata = table.metadata();
         let known = (&metadata.partition_specs[..], metadata.last_partition_id);
         let (spec, notes) = partitioning::resolve(
@@ -150,7 +157,7 @@ impl<'a> Coordinator<'a> {
             table.commit_snapshot(&table.target(), &Edit::default(), None).await?;
             self.must_test_commit = false;
         }
-        Ok(notes)
+        Ok([column_notes, notes].concat())
     }
 
     async fn round(&self, table: &mut Table<'_>) -> Result<Step, Problem> {
@@ -196,7 +203,7 @@ impl<'a> Coordinator<'a> {
                 .current_snapshot()
                 .map(|snapshot| snapshot.manifest_list.clone())
                 .unwrap_or_default(),
-            columns: metadata.columns()?,
+            columns: table.columns(&self.topic.config)?,
             spec: metadata.spec(metadata.default_spec_id)?.clone(),
             partitions: BTreeMap::new(),
         };

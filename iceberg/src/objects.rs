@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use ottla_iceberg_model::names::{FileKind, FileName};
 use ottla_iceberg_model::round::Target;
 use ottla_iceberg_model::status::Problem;
-use ottla_object_store::{LIST_PAGE_MAX, ObjectStore, StoreError, UploadSource};
+use ottla_object_store::{LIST_PAGE_MAX, ObjectStore, SMALL_BYTES_MAX, StoreError, UploadSource};
 use ottla_platform::clock::Clock;
 use ottla_platform::random::RandomSource;
 use ottla_replication::workers::computing;
@@ -121,6 +121,9 @@ impl Objects {
         };
         let uri = format!("{}/{file}", target.location);
         let (name, length) = (self.name(&uri)?, bytes.len() as u64);
+        if length > SMALL_BYTES_MAX && !matches!(kind, FileKind::Data { .. }) {
+            return Err(Problem::unusable_table(format!("{uri} would be too large to read again")));
+        }
         match u32::try_from(bytes.len() / PART_BYTES).map_err(Problem::internal)? {
             0 => self.request(self.store.put_small(name, bytes)).await?,
             parts => {

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use ottla_config::iceberg::TableConfig;
 use ottla_iceberg_files::manifest_list;
-use ottla_iceberg_model::columns::Columns;
+use ottla_iceberg_model::columns::{Columns, Rules};
 use ottla_iceberg_model::expiry::expired_snapshots;
 use ottla_iceberg_model::manifest::{ManifestFile, SnapshotKey};
 use ottla_iceberg_model::metadata::{
-    CLUSTER_ID_PROPERTY, COLUMNS_PROPERTY, Change, FORMAT_VERSION, PROGRESS_PROPERTY, Properties,
-    TOPIC_ID_PROPERTY, TOPIC_PROPERTY, TableMetadata, UNREADABLE_PROPERTY, json_property,
+    CLUSTER_ID_PROPERTY, COLUMNS_PROPERTY, CONNECT_TYPES_PROPERTY, Change, FORMAT_VERSION,
+    PROGRESS_PROPERTY, Properties, TOPIC_ID_PROPERTY, TOPIC_PROPERTY, TableMetadata,
+    UNREADABLE_PROPERTY, json_property,
 };
 use ottla_iceberg_model::names::{FileKind, TableId, table_tag};
 use ottla_iceberg_model::round::{Progress, Target};
@@ -43,7 +45,7 @@ impl<'a> Table<'a> {
         let (parts, warehouse, id) = (&context.parts, context.warehouse()?, &table.id);
         let initial_partitions =
             i32::try_from(context.leaders(table).len()).map_err(Problem::internal)?;
-        let properties = Properties::from([
+        let mut properties = Properties::from([
             (TOPIC_PROPERTY.to_owned(), id.topic.clone()),
             (TOPIC_ID_PROPERTY.to_owned(), id.topic_id.clone()),
             (CLUSTER_ID_PROPERTY.to_owned(), parts.metadata.image().cluster_id().to_owned()),
@@ -52,6 +54,9 @@ impl<'a> Table<'a> {
                 &Progress { initial_partitions, ..Progress::default() },
             ),
         ]);
+        properties.extend(
+            context.has_column_rules().then(|| json_property(CONNECT_TYPES_PROPERTY, &true)),
+        );
         let (uuid, location) =
             (parts.random.next_uuid().to_string(), warehouse.objects.uri(&id.directory()));
         if context.known_tables.contains(&location) {
@@ -84,6 +89,15 @@ impl<'a> Table<'a> {
 
     pub(crate) fn progress(&self) -> Result<Progress, Problem> {
         self.metadata().parse_property(PROGRESS_PROPERTY)
+    }
+
+    pub(crate) fn columns(&self, config: &TableConfig) -> Result<Columns, Problem> {
+        let rules = Rules {
+            keeps_history: self.context.has_column_rules(),
+            has_connect_types: self.metadata().properties.contains_key(CONNECT_TYPES_PROPERTY),
+            ..Rules::of_topic(config)
+        };
+        Ok(Columns { rules, ..self.metadata().columns()? })
     }
 
     pub(crate) fn unreadable_files(&self) -> BTreeSet<String> {
@@ -146,7 +160,7 @@ impl<'a> Table<'a> {
 
     pub(crate) async fn commit_columns(&mut self, columns: Columns) -> Result<(), Problem> {
         let before = self.metadata().columns()?;
-        if columns == before {
+        if (&columns.schema, &columns.origins) == (&before.schema, &before.origins) {
             return Ok(());
         }
         let properties = Properties::from([json_property(COLUMNS_PROPERTY, &columns.origins)]);

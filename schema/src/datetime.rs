@@ -54,7 +54,7 @@ pub(crate) fn is_in_range(seconds: i64) -> bool {
 }
 
 /// Parses a timestamp that ends with `Z` or an offset into seconds since the Unix epoch and nanoseconds.
-pub(crate) fn parse_timestamp(text: &str) -> Option<(i64, u32)> {
+pub fn parse_timestamp(text: &str) -> Option<(i64, u32)> {
     if let Some(utc) = text.strip_suffix(['Z', 'z']) {
         return parse_local_timestamp(utc);
     }
@@ -65,13 +65,15 @@ pub(crate) fn parse_timestamp(text: &str) -> Option<(i64, u32)> {
     is_in_range(seconds).then_some((seconds, nanos))
 }
 
-pub(crate) fn parse_local_timestamp(text: &str) -> Option<(i64, u32)> {
+/// Like [`parse_timestamp`], for a text without a time zone.
+pub fn parse_local_timestamp(text: &str) -> Option<(i64, u32)> {
     let (date, time) = text.split_once(['T', 't', ' '])?;
     let (seconds, nanos) = parse_time(time)?;
     Some((parse_date(date)? * SECONDS_PER_DAY + seconds, nanos))
 }
 
-pub(crate) fn parse_date(text: &str) -> Option<i64> {
+/// Parses a date into days since 1970-01-01.
+pub fn parse_date(text: &str) -> Option<i64> {
     let (year, rest) = text.split_once('-')?;
     let (month, day) = rest.split_once('-')?;
     let year = parse_digits(year, 4).filter(|year| *year > 0)?;

@@ -10,16 +10,28 @@ use crate::value::TimeUnit;
 
 /// The types of a schema and its references. They refer to each other by id, and can form cycles.
 #[derive(Debug)]
-pub struct Description(pub(crate) Vec<Type>);
+pub struct Description {
+    pub(crate) types: Vec<Type>,
+    pub(crate) connect_names: BTreeMap<TypeId, String>,
+}
 
 /// Identifies a type. It is valid only for the schema that gave it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TypeId(pub(crate) usize);
 
 impl Description {
+    pub(crate) fn new(types: Vec<Type>) -> Self {
+        Self { types, connect_names: BTreeMap::new() }
+    }
+
+    /// The `connect.name` of an Avro type, with which Kafka Connect says what its values mean.
+    pub fn connect_name(&self, id: TypeId) -> Option<&str> {
+        self.connect_names.get(&id).map(String::as_str)
+    }
+
     pub(crate) fn add(&mut self, ty: Type) -> TypeId {
-        self.0.push(ty);
-        TypeId(self.0.len() - 1)
+        self.types.push(ty);
+        TypeId(self.types.len() - 1)
     }
 }
 
@@ -27,7 +39,7 @@ impl Index<TypeId> for Description {
     type Output = Type;
 
     fn index(&self, id: TypeId) -> &Type {
-        &self.0[id.0]
+        &self.types[id.0]
     }
 }
 

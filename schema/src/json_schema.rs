@@ -108,8 +108,9 @@ impl JsonSchema {
 
     /// Applies no types, so that numbers and dates keep their spelling.
     pub(crate) fn decode(&self, payload: &[u8]) -> Result<Value, PayloadError> {
-        ValueBuilder::default()
-            .build(|builder| self.visit(&Description(Vec::new()), &Type::Any, payload, builder))
+        ValueBuilder::default().build(|builder| {
+            self.visit(&Description::new(Vec::new()), &Type::Any, payload, builder)
+        })
     }
 
     pub(crate) fn visit(

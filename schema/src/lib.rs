@@ -24,6 +24,7 @@ mod value_builder;
 mod visitor;
 pub mod wire;
 
+pub use datetime::{parse_date, parse_local_timestamp, parse_timestamp};
 pub use description::{Description, Field, RecordType, Type, TypeId};
 pub use error::{Incompatibility, PayloadError, SchemaError};
 pub use json::{Json, JsonError};

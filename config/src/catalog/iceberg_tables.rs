@@ -31,6 +31,10 @@ pub(super) const BROKER_KEYS: &[ConfigKey] = &[
 ];
 
 pub(super) const TOPIC_KEYS: &[ConfigKey] = &[
+    topic("ottla.iceberg.column.types", String).default("").internal().used(
+        "The types of top-level fields, as `FIELD:TYPE`, separated by commas: `boolean`, `long`, \
+         `double`, `decimal(DIGITS, SCALE)`, `string`, `date`, `timestamp` or `timestamptz`.",
+    ),
     topic("ottla.iceberg.lag.ms", Long)
         .default("60000")
         .at_least(100)

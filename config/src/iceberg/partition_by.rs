@@ -53,18 +53,29 @@ pub(super) fn is_identifier(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'))
 }
 
+/// Whether a column's name can have this character.
+pub fn is_column_character(c: char) -> bool {
+    let is_lowercase = || c.to_lowercase().eq([c]);
+    matches!(c, 'a'..='z' | '0'..='9' | '_')
+        || (!c.is_ascii() && !c.is_whitespace() && !c.is_control() && is_lowercase())
+}
+
+/// Splits at the commas outside parentheses.
+pub(super) fn split_terms(text: &str) -> impl Iterator<Item = &str> {
+    let mut is_in_call = false;
+    text.split(move |c: char| {
+        is_in_call = c == '(' || (is_in_call && c != ')');
+        c == ',' && !is_in_call
+    })
+}
+
 /// The error is the reason why the text is invalid.
 pub(super) fn parse(text: &str, has_value_fields: bool) -> Result<Vec<PartitionTerm>, String> {
     let mut terms: Vec<PartitionTerm> = Vec::new();
     if text.is_empty() || text == "none" {
         return Ok(terms);
     }
-    let mut is_in_call = false;
-    let is_separator = |c: char| {
-        is_in_call = c == '(' || (is_in_call && c != ')');
-        c == ',' && !is_in_call
-    };
-    for part in text.split(is_separator) {
+    for part in split_terms(text) {
         let term = parse_term(part.trim())?;
         check_column(&term, has_value_fields)?;
         let mut earlier = terms.iter().filter(|other| other.column == term.column);
@@ -98,11 +109,11 @@ fn parse_term(text: &str) -> Result<PartitionTerm, String> {
     };
     match column.trim() {
         "" => Err(SYNTAX.to_owned()),
-        column if is_identifier(column) => {
+        column if column.chars().all(is_column_character) => {
             Ok(PartitionTerm { transform, column: column.to_owned() })
         }
         column => {
-            Err(format!("{column} is not a top-level column: their names have only a-z, 0-9 and _"))
+            Err(format!("{column} is not a top-level column: use lowercase letters, digits and _"))
         }
     }
 }

@@ -1,7 +1,9 @@
 //! A topic's table settings, and the rule for table names.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::column_types;
 use super::partition_by::{self, PartitionTerm};
 use crate::error::ConfigError;
 use crate::key::Scope;
@@ -10,6 +12,7 @@ use crate::typed::TypedValues;
 
 pub const MODE: &str = "ottla.iceberg.mode";
 pub const TABLE_NAME: &str = "ottla.iceberg.table.name";
+pub const COLUMN_TYPES: &str = "ottla.iceberg.column.types";
 const PARTITION_BY: &str = "ottla.iceberg.partition.by";
 
 /// With the topic id, the name must fit the 255 bytes of a directory's name.
@@ -39,6 +42,8 @@ pub struct TableConfig {
     pub name: String,
     pub lag: Duration,
     pub partition_by: Vec<PartitionTerm>,
+    /// Iceberg's names of the declared types, by top-level field.
+    pub column_types: BTreeMap<String, String>,
     /// `None` keeps rows forever.
     pub retention: Option<Duration>,
 }
@@ -66,10 +71,20 @@ impl TableConfig {
         let terms = typed.text(PARTITION_BY)?;
         let partition_by = partition_by::parse(&terms, mode != Some(Mode::Raw))
             .map_err(|reason| ConfigError::invalid(PARTITION_BY, terms, reason))?;
+        let types = typed.text(COLUMN_TYPES)?;
+        let column_types = column_types::parse(&types)
+            .map_err(|reason| ConfigError::invalid(COLUMN_TYPES, types, reason))?;
         let lag = typed.millis("ottla.iceberg.lag.ms")?;
         let retention = typed.millis_limit("ottla.iceberg.retention.ms")?;
-        Ok(mode.map(|mode| Self { mode, name, lag, partition_by, retention }))
+        Ok(mode.map(|mode| Self { mode, name, lag, partition_by, column_types, retention }))
     }
+}
+
+/// Whether a topic declares column types or partitions by a non-ASCII name, which 0.2.0 cannot load.
+pub fn uses_column_rules(overrides: &Values) -> bool {
+    let is_new = |c: char| !c.is_ascii() && !c.is_whitespace();
+    overrides.contains_key(COLUMN_TYPES)
+        || overrides.get(PARTITION_BY).is_some_and(|terms| terms.contains(is_new))
 }
 
 /// Whether a table or a namespace can have this name.

@@ -23,6 +23,7 @@ fn a_mode_is_enough() {
         name: "shop_orders_v2".to_owned(),
         lag: Duration::from_secs(60),
         partition_by: vec![day],
+        column_types: [].into(),
         retention: None,
     };
     assert_eq!(table("Shop.Orders-v2", &[(MODE, "json")]), Ok(Some(expected)));
@@ -85,5 +86,22 @@ fn a_wrong_broker_setting_names_its_key_and_no_password() {
         let layers = ConfigLayers::from_static(values(&[wrong]));
         let error = BrokerConfig::from_layers(&layers).unwrap_err().to_string();
         assert!(error.contains(wrong.0) && !error.contains("geheim"), "{error}");
+    }
+}
+
+#[test]
+fn column_types_are_parsed_or_explained() {
+    let parse = |text| table("t", &[(MODE, "json"), (COLUMN_TYPES, text)]);
+    let types = parse("Net Price: Decimal(10, 2), dc:date:date").unwrap().unwrap().column_types;
+    assert_eq!(types, values(&[("Net Price", "decimal(10, 2)"), ("dc:date", "date")]));
+    for (text, reason) in [
+        ("a long", "FIELD:TYPE"),
+        (":long", "FIELD:TYPE"),
+        ("a:money", "not one of"),
+        ("a:decimal(39,0)", "not one of"),
+        ("a:decimal(2,3)", "not one of"),
+        ("a:long,a:date", "twice"),
+    ] {
+        assert!(parse(text).unwrap_err().contains(reason), "{text}");
     }
 }

@@ -67,6 +67,8 @@ pub enum StoredFormat {
     Mirror,
     /// 0.1.0 cannot load the config of a topic that has one.
     IcebergKey,
+    /// 0.2.0 cannot load a topic's column types, and drops the history of a table's columns.
+    ColumnRules,
 }
 
 impl StoredFormat {
@@ -76,6 +78,7 @@ impl StoredFormat {
             | Self::ProtobufEdition
             | Self::Mirror
             | Self::IcebergKey => Release::V0_2,
+            Self::ColumnRules => Release::V0_3,
         }
     }
 
@@ -86,6 +89,7 @@ impl StoredFormat {
             Self::ProtobufEdition => "Registering a Protobuf schema with an edition",
             Self::Mirror => "Creating a mirror",
             Self::IcebergKey => "Configuring an Iceberg table",
+            Self::ColumnRules => "Declaring column types or partitioning by a non-ASCII name",
         }
     }
 }

@@ -121,6 +121,9 @@ pub(super) fn check_support(
     image: &MetadataImage,
     overrides: &Values,
 ) -> Result<(), ControllerError> {
+    if iceberg::uses_column_rules(overrides) {
+        image.require_format(StoredFormat::ColumnRules)?;
+    }
     for gated in &GATED {
         let Some(key) = gated.first_in(overrides) else { continue };
         gated.format.map_or(Ok(()), |format| image.require_format(format))?;

@@ -4,6 +4,7 @@
 //! record goes to `_kafka_value` with an error.
 
 mod batch;
+mod cast;
 mod json_mode;
 mod json_scanner;
 mod json_text;
@@ -26,7 +27,7 @@ use ottla_iceberg_model::partitioning::PartitionSpec;
 use self::json_mode::JsonDecoder;
 use self::layout::Layout;
 use self::partitions::Partitions;
-pub use self::plan::Resolver;
+pub use self::plan::{Resolved, Resolver};
 use self::proposal::Proposal;
 use self::row::{Refusal, RowWriter};
 use self::schema_mode::SchemaDecoder;
@@ -121,7 +122,8 @@ impl Converter {
         }
         let limit = row_max.min(free - kafka_bytes);
         self.rows.begin(limit);
-        let error = match self.decode(row, resolve) {
+        let decoded = self.decode(row, resolve);
+        let error = match decoded.and_then(|()| self.partitions.check_last_row(&self.rows.batch)) {
             Ok(()) => None,
             Err(refusal) => {
                 self.rows.roll_back();

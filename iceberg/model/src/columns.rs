@@ -1,19 +1,23 @@
 //! A table's columns: Kafka's own, and those that the records' fields add.
 //!
-//! Invariant: columns are only added, widened or given a name that they never had. So any mix of old and new
+//! Invariant: columns are only added, widened or renamed by a newer schema. So any mix of old and new
 //! records stops changing the schema.
 
 mod evolution;
+mod matching;
 mod naming;
 mod origin;
+mod rules;
 mod shape;
+mod splits;
 
 use serde::{Deserialize, Serialize};
 
 use self::evolution::Evolution;
 pub use self::evolution::{Binding, BoundMember};
-pub use self::origin::{Encoding, Origin, Origins};
-pub use self::shape::{JsonKind, LEAVES_MAX, NAME_BYTES_MAX, RecordShape};
+pub use self::origin::{Encoding, Origin, Origins, Revision};
+pub use self::rules::Rules;
+pub use self::shape::{Cast, JsonKind, LEAVES_MAX, NAME_BYTES_MAX, RecordShape};
 use crate::schema::{Field, Nested, Primitive, Schema, Type};
 
 pub const TIMESTAMP_COLUMN: &str = "_kafka_timestamp";
@@ -33,6 +37,9 @@ pub const KAFKA_COLUMNS: [&str; 9] = [
 
 /// JSON without a schema adds top-level columns up to this number.
 pub const JSON_COLUMNS_MAX: usize = 200;
+/// A double holds every integer up to this one.
+const EXACT_INTEGER_MAX: u64 = 1 << f64::MANTISSA_DIGITS;
+const NOTES_MAX: usize = 50;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Columns {
@@ -40,13 +47,16 @@ pub struct Columns {
     /// The highest field id that the table has ever had.
     pub last_id: i32,
     pub origins: Origins,
+    #[serde(default)]
+    pub rules: Rules,
 }
 
 impl Columns {
     #[must_use]
     pub fn initial() -> Self {
         let schema = Schema { schema_id: 0, fields: Vec::new() };
-        Self { schema, last_id: 0, origins: Origins::new() }.with_kafka_columns()
+        Self { schema, last_id: 0, origins: Origins::new(), rules: Rules::default() }
+            .with_kafka_columns()
     }
 
     /// Adds the Kafka columns that are missing.
@@ -92,7 +102,8 @@ impl Columns {
                 leaves_left: self.leaves_left(),
                 last_id: &mut self.last_id,
                 origins: &mut self.origins,
-                schema_id: record.schema_id,
+                revision: record.revision,
+                keeps_history: self.rules.keeps_history,
                 has_changed: false,
             };
             let members = evolution.members(&mut self.schema.fields, &record.members);
@@ -121,15 +132,62 @@ impl Columns {
         [current, former].concat()
     }
 
-    /// Iceberg forbids this change, so it is only for a top-level column that was never committed.
-    pub fn change_to_double(&mut self, id: i32) {
-        let fields = &mut self.schema.fields;
-        if let Some(index) = fields.iter().position(|field| field.id == id)
-            && let Some(origin) = self.origins.get(&id)
-        {
-            fields[index].ty = Type::Primitive(Primitive::Double);
-            naming::rename(fields, index, origin, &self.origins);
+    /// The kind of a new column for a JSON integer. It is a double where a fraction may follow, because
+    /// Iceberg cannot change a long to one.
+    #[must_use]
+    pub fn integer_kind(&self, name: &str, value: i64) -> JsonKind {
+        let can_widen = self.value_columns().any(|(field, origin)| {
+            origin.has_name(name) && field.ty == Type::Primitive(Primitive::Int)
+        });
+        let is_long =
+            can_widen || value.unsigned_abs() > EXACT_INTEGER_MAX || self.rules.is_identifier(name);
+        if is_long { JsonKind::Long } else { JsonKind::Double }
+    }
+
+    /// Adds columns for one record's properties, as far as the limits allow.
+    pub fn add_json_columns(&mut self, mut properties: Vec<(String, JsonKind)>) {
+        naming::sort_by_claim(&mut properties, |(name, _)| name);
+        for (name, kind) in properties {
+            if !self.can_add_json_column() {
+                break;
+            }
+            self.evolve(&RecordShape::of_json_property(&name, kind.leaf()));
         }
+    }
+
+    /// Adds the declared columns for JSON without a schema.
+    pub fn add_declared_columns(&mut self) {
+        let mut declared = Vec::from_iter(self.rules.declared.clone());
+        naming::sort_by_claim(&mut declared, |(name, _)| name);
+        for (name, ty) in declared {
+            self.evolve(&RecordShape::of_json_property(&name, (ty, Encoding::Plain)));
+        }
+    }
+
+    /// The id of the column that has a top-level field's declared type.
+    #[must_use]
+    pub fn declared_column(&self, name: &str) -> Option<i32> {
+        let declared = self.rules.declared.get(name)?;
+        let fitting = self.value_columns().filter(|(field, origin)| {
+            origin.has_name(name)
+                && origin.encoding == Encoding::Plain
+                && matches!(&field.ty, Type::Primitive(ty) if ty == declared || matching::widens(declared, ty))
+        });
+        fitting.min_by_key(|(_, origin)| origin.name != name).map(|(field, _)| field.id)
+    }
+
+    /// Remarks on split fields, clashing names and unused declarations.
+    #[must_use]
+    pub fn notes(&self) -> Vec<String> {
+        let mut notes = Vec::new();
+        splits::find(&self.schema.fields, &self.origins, "", &mut notes);
+        let unused = self.rules.declared.keys().filter(|name| self.declared_column(name).is_none());
+        notes.extend(unused.map(|name| format!("no column has the declared type of {name} yet")));
+        if let others @ 1.. = notes.len().saturating_sub(NOTES_MAX) {
+            notes.truncate(NOTES_MAX);
+            notes.push(format!("notes on columns that are not listed: {others}"));
+        }
+        notes
     }
 
     fn value_columns(&self) -> impl Iterator<Item = (&Field, &Origin)> {

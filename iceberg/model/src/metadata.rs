@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::columns::Columns;
+use crate::columns::{Columns, Rules};
 use crate::partitioning::PartitionSpec;
 use crate::schema::Schema;
 use crate::snapshot::Snapshot;
@@ -24,6 +24,8 @@ pub const CLUSTER_ID_PROPERTY: &str = "ottla.cluster-id";
 pub const PROGRESS_PROPERTY: &str = "ottla.progress";
 /// [`Columns::origins`], as JSON.
 pub const COLUMNS_PROPERTY: &str = "ottla.columns";
+/// Present if the table has [`Rules::has_connect_types`].
+pub const CONNECT_TYPES_PROPERTY: &str = "ottla.connect-types";
 /// The data files that were found missing or damaged, as a JSON list. It is optional.
 pub const UNREADABLE_PROPERTY: &str = "ottla.unreadable-files";
 
@@ -179,6 +181,7 @@ impl TableMetadata {
             schema: schema.clone(),
             last_id: self.last_column_id,
             origins: self.parse_property(COLUMNS_PROPERTY)?,
+            rules: Rules::default(),
         })
     }
 

@@ -1,10 +1,12 @@
 //! How a table's rows are divided among files: Iceberg's partition specs and transforms.
 
-use ottla_config::iceberg::{PartitionTerm, Transform};
+use ottla_config::iceberg::{COLUMN_TYPES, PartitionTerm, Transform};
 use serde::{Deserialize, Serialize};
 
 use crate::schema::{Field, Primitive, Schema, Type};
 
+/// Manifests and manifest lists hold partition values whole, so a longer one makes an error row.
+pub const VALUE_BYTES_MAX: usize = 1_024;
 const HOUR_MICROS: i64 = 3_600_000_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -149,7 +151,9 @@ fn source_column<'a>(
     let column = schema.field(&term.column).ok_or("it has no such column yet")?;
     if value_type(term.transform, &column.ty).is_none() {
         return Err(match &column.ty {
-            Type::Primitive(ty) => format!("that does not work on a column of type {ty}"),
+            Type::Primitive(ty) => {
+                format!("that does not work on a column of type {ty}; see {COLUMN_TYPES}")
+            }
             Type::Nested(_) => "that does not work on a struct, list or map".to_owned(),
         });
     }

@@ -55,7 +55,7 @@ pub struct TableStatus {
     /// How long ago the table had every committed record. `None` while a new coordinator catches up.
     pub lag_ms: Option<u64>,
     pub problems: Vec<Problem>,
-    /// Remarks that need no action, such as a partition column that no record has had yet.
+    /// Remarks on a table that works, such as a field that is split between two columns.
     pub notes: Vec<String>,
 }
 

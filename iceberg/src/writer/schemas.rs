@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_iceberg_files::convert::Resolved;
+use ottla_iceberg_model::columns::Revision;
 use ottla_iceberg_model::status::Problem;
 use ottla_protocol::model::Uuid;
 use ottla_registry::{DEFAULT_CONTEXT, SchemaRef, State, TOPIC};
@@ -26,6 +28,7 @@ pub(super) struct Schemas {
     /// The result of the job's one attempt to catch up.
     caught_up: Option<Result<(), Problem>>,
     parsed: BTreeMap<SchemaId, Parsed>,
+    revisions: BTreeMap<SchemaId, Revision>,
     wanted: Option<SchemaId>,
 }
 
@@ -38,6 +41,7 @@ impl Schemas {
             state: registry.state(),
             caught_up: None,
             parsed: BTreeMap::new(),
+            revisions: BTreeMap::new(),
             wanted: None,
         }
     }
@@ -50,7 +54,23 @@ impl Schemas {
     }
 
     /// `None` until [`Self::load`] has run.
-    pub(super) fn resolve(&mut self, id: SchemaId) -> Option<Parsed> {
+    pub(super) fn resolve(&mut self, id: SchemaId) -> Option<Resolved> {
+        Some(match self.parsed(id)? {
+            Ok(schema) => Ok((schema, self.revision(id)?)),
+            Err(error) => Err(error),
+        })
+    }
+
+    fn revision(&mut self, id: SchemaId) -> Option<Revision> {
+        if !self.revisions.contains_key(&id) {
+            let schema = self.find(id)?;
+            let revision = Revision::new(schema.earlier_ids(), schema.id());
+            self.revisions.insert(id, revision);
+        }
+        self.revisions.get(&id).copied()
+    }
+
+    fn parsed(&mut self, id: SchemaId) -> Option<Parsed> {
         if let Some(parsed) = self.parsed.get(&id) {
             return Some(parsed.clone());
         }
@@ -74,6 +94,8 @@ impl Schemas {
         let Some(schema) = self.find(id) else { return self.caught_up.clone().unwrap_or(Ok(())) };
         let parsed = self.registry.parse(&schema).await.map_err(|error| unavailable(&error))?;
         self.parsed.insert(id, parsed);
+        // A newer state may lack the schema.
+        self.revision(id);
         Ok(())
     }
 

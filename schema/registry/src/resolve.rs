@@ -68,6 +68,12 @@ impl<'a> SchemaRef<'a> {
         self.version.id
     }
 
+    /// The ids of the versions before it, oldest first, in the subject where it was found.
+    pub fn earlier_ids(&self) -> impl Iterator<Item = i32> + use<'a> {
+        let (own, versions) = (self.id(), self.state.versions(&self.version.subject));
+        versions.map(|version| version.id).take_while(move |id| *id != own)
+    }
+
     /// Not a safe key for a cache: the format and the texts of references are not part of it.
     pub fn guid(&self) -> [u8; 16] {
         self.version.guid

@@ -10,7 +10,11 @@ use crate::description::{Description, Field, RecordType, Type, TypeId};
 pub(super) fn describe(model: &Model) -> Description {
     let map_key = TypeId(model.types.len());
     let types = model.types.iter().map(|ty| describe_type(model, ty, map_key));
-    Description(types.chain([Type::String]).collect())
+    let names = model.types.iter().enumerate().filter_map(|(id, ty)| {
+        let (_, name) = ty.properties.iter().find(|(key, _)| key == "connect.name")?;
+        Some((TypeId(id), name.as_str()?.to_owned()))
+    });
+    Description { types: types.chain([Type::String]).collect(), connect_names: names.collect() }
 }
 
 /// An optional value has the type of its branch.

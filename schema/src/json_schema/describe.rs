@@ -16,13 +16,13 @@ pub(super) fn describe(graph: &Graph) -> Description {
     let mut builder = Builder {
         graph,
         walk: Walk::new(graph),
-        types: Description(vec![Type::String]),
+        types: Description::new(vec![Type::String]),
         known: BTreeMap::new(),
         pending: VecDeque::new(),
     };
     builder.type_id(vec![ROOT]);
     while let Some((id, nodes)) = builder.pending.pop_front() {
-        builder.types.0[id.0] = builder.describe(&nodes).unwrap_or(Type::Any);
+        builder.types.types[id.0] = builder.describe(&nodes).unwrap_or(Type::Any);
     }
     builder.types
 }

@@ -10,13 +10,13 @@ use crate::description::{Description, Field, RecordType, Type, TypeId};
 use crate::value::TimeUnit;
 
 pub(super) fn describe(tables: &Tables) -> Description {
-    let mut types = Description(vec![Type::Any; tables.messages.len()]);
+    let mut types = Description::new(vec![Type::Any; tables.messages.len()]);
     for table in &tables.enums {
         let symbols = table.names.values().cloned().collect();
         types.add(Type::Enum { name: tables.symbols.full_name(table.symbol), symbols });
     }
     for id in 0..tables.messages.len() {
-        types.0[id] = message_type(tables, id, &mut types);
+        types.types[id] = message_type(tables, id, &mut types);
     }
     types
 }

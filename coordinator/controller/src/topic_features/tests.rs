@@ -70,6 +70,15 @@ fn no_key_is_stored_while_a_rollback_is_possible() {
 }
 
 #[test]
+fn column_rules_wait_until_0_2_cannot_return() {
+    for pair in [(iceberg::COLUMN_TYPES, "a:long"), ("ottla.iceberg.partition.by", "город")] {
+        let mut cluster = ready().formed_by(crate::Release::V0_2);
+        assert!(set(&mut cluster, &["a"], &[pair]).contains("finalize-upgrade"));
+        assert_eq!(set(&mut ready(), &["a"], &[pair]), "");
+    }
+}
+
+#[test]
 fn every_broker_must_be_able_to_write_tables() {
     let mut cluster = ready();
     for (support, reason) in [

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use ottla_iceberg_model::columns::{Columns, JsonKind, NAME_BYTES_MAX};
+use ottla_iceberg_model::columns::{Cast, Columns, JsonKind, NAME_BYTES_MAX};
 use ottla_schema::Primitive;
 
 use super::json_scanner::{self, Property, Token};
 use super::json_text::SCRATCH_BYTES;
 use super::layout::Layout;
 use super::row::{Refusal, RowWriter};
-use super::scalar;
+use super::{cast, scalar};
 
 /// Space for an unescaped name and value.
 #[derive(Default)]
@@ -18,7 +18,7 @@ pub(super) struct Scratch(String, String);
 /// A property that a column can hold.
 pub(super) struct Typed<'a> {
     pub(super) name: &'a str,
-    pub(super) kind: JsonKind,
+    kind: JsonKind,
     value: Primitive<'a>,
 }
 
@@ -28,7 +28,9 @@ impl<'a> Typed<'a> {
         let (kind, value) = match property.value {
             Token::Null => return None,
             Token::Boolean(value) => (JsonKind::Boolean, Primitive::Bool(value)),
-            Token::Integer(text) => (JsonKind::Long, Primitive::Long(text.parse().ok()?)),
+            Token::Integer(text) => {
+                (JsonKind::Long, text.parse().map_or(Primitive::Number(text), Primitive::Long))
+            }
             Token::Fraction(text) => (JsonKind::Double, Primitive::Number(text)),
             Token::String(text) => {
                 (JsonKind::String, Primitive::String(text.unescape(&mut scratch.1)?))
@@ -39,15 +41,38 @@ impl<'a> Typed<'a> {
         (name.len() <= NAME_BYTES_MAX).then_some(Self { name, kind, value })
     }
 
-    /// The value for a column of this kind, if it fits.
-    pub(super) fn value_as(&self, kind: JsonKind) -> Option<Primitive<'a>> {
-        match (self.value, kind) {
-            (Primitive::Long(integer), JsonKind::Double) => {
-                scalar::is_exact_double(integer).then_some(Primitive::Double(integer as f64))
-            }
-            _ => (kind == self.kind).then_some(self.value),
+    /// Only a declared column takes an integer beyond 64 bits.
+    fn is_huge(&self) -> bool {
+        matches!((self.kind, self.value), (JsonKind::Long, Primitive::Number(_)))
+    }
+
+    /// The kind of the column to add if none fits.
+    pub(super) fn new_kind(&self, columns: &Columns) -> Option<JsonKind> {
+        match self.value {
+            Primitive::Long(integer) => Some(columns.integer_kind(self.name, integer)),
+            _ => (!self.is_huge()).then_some(self.kind),
         }
     }
+
+    /// The value for such a column, if it belongs there.
+    pub(super) fn value_as(&self, column: ColumnType) -> Option<Primitive<'a>> {
+        match (self.value, column) {
+            (_, ColumnType::Declared) => Some(self.value),
+            (Primitive::Long(integer), ColumnType::Inferred(JsonKind::Double)) => {
+                scalar::is_exact_double(integer).then_some(Primitive::Double(integer as f64))
+            }
+            (_, ColumnType::Inferred(kind)) => {
+                (kind == self.kind && !self.is_huge()).then_some(self.value)
+            }
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum ColumnType {
+    /// The property has no other column: a value that cannot be cast goes to `_kafka_rest`.
+    Declared,
+    Inferred(JsonKind),
 }
 
 /// The columns of each property name. `T` identifies a column.
@@ -60,7 +85,7 @@ pub(super) struct JsonIndex<T> {
 
 struct Entry<T> {
     name: String,
-    columns: Vec<(JsonKind, T)>,
+    columns: Vec<(ColumnType, T)>,
     /// The entry that followed last time. Most records have their properties in the same order.
     next: usize,
 }
@@ -69,7 +94,12 @@ impl<T> JsonIndex<T> {
     pub(super) fn new(columns: &Columns, identify: impl Fn(i32) -> T) -> Self {
         let mut by_name = BTreeMap::<&str, Vec<_>>::new();
         for (name, kind, id) in columns.json_columns() {
-            by_name.entry(name).or_default().push((kind, identify(id)));
+            by_name.entry(name).or_default().push((ColumnType::Inferred(kind), identify(id)));
+        }
+        for name in columns.rules.declared.keys() {
+            if let Some(id) = columns.declared_column(name) {
+                by_name.insert(name, vec![(ColumnType::Declared, identify(id))]);
+            }
         }
         let entries = by_name.into_iter().map(|(name, columns)| Entry {
             name: name.to_owned(),
@@ -79,7 +109,7 @@ impl<T> JsonIndex<T> {
         Self { entries: entries.collect(), last: 0, can_add: columns.can_add_json_column() }
     }
 
-    pub(super) fn columns(&mut self, name: &str) -> &[(JsonKind, T)] {
+    pub(super) fn columns(&mut self, name: &str) -> &[(ColumnType, T)] {
         let Some(last) = self.entries.get(self.last) else { return &[] };
         if self.entries[last.next].name != name {
             match self.entries.binary_search_by_key(&name, |entry| &entry.name) {
@@ -124,7 +154,7 @@ impl JsonDecoder {
         row: &mut RowWriter,
         lacks_column: &mut bool,
     ) -> Option<()> {
-        let is_repeated = |columns: &[(JsonKind, usize)]| {
+        let is_repeated = |columns: &[(ColumnType, usize)]| {
             columns.iter().any(|(_, node)| row.batch.get(row.slot(*node)).is_some())
         };
         if matches!(property.value, Token::Null) {
@@ -136,9 +166,14 @@ impl JsonDecoder {
         if is_repeated(columns) {
             return None;
         }
-        let found =
-            columns.iter().find_map(|(kind, node)| Some((row.slot(*node), typed.value_as(*kind)?)));
-        *lacks_column |= found.is_none();
-        found.and_then(|(slot, value)| scalar::store(&mut row.batch, slot, value))
+        let found = columns
+            .iter()
+            .find_map(|(ty, node)| Some((*ty, row.slot(*node), typed.value_as(*ty)?)));
+        *lacks_column |= found.is_none() && !typed.is_huge();
+        let (ty, slot, value) = found?;
+        match ty {
+            ColumnType::Declared => cast::store(&mut row.batch, slot, value, Cast::ToColumn),
+            ColumnType::Inferred(_) => scalar::store(&mut row.batch, slot, value),
+        }
     }
 }

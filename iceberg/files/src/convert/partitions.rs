@@ -9,11 +9,14 @@ use std::sync::Arc;
 
 use ottla_config::iceberg::Transform;
 use ottla_iceberg_model::manifest::ENTRIES_MAX;
-use ottla_iceberg_model::partitioning::{self, PartitionSpec, PartitionValue, SourceValue};
+use ottla_iceberg_model::partitioning::{
+    self, PartitionSpec, PartitionValue, SourceValue, VALUE_BYTES_MAX,
+};
 use ottla_iceberg_model::schema::{Primitive, Schema, Type};
 
 use super::batch::{Batch, Slot};
 use super::layout::Layout;
+use super::row::Refusal;
 use crate::parquet_file::FileWriter;
 use crate::{FileError, NewFile};
 
@@ -138,6 +141,22 @@ impl Partitions {
     /// The peak until the end of [`Self::finish`], with the batch that is being filled.
     pub(super) fn memory_bytes(&self) -> usize {
         self.held_bytes + self.writer_bytes + BATCH_COPIES * self.batch_bytes
+    }
+
+    pub(super) fn check_last_row(&self, batch: &Batch) -> Result<(), Refusal> {
+        let whole = self.sources.iter().filter(|source| source.transform == Transform::Identity);
+        for node in whole.filter_map(|source| source.node) {
+            if batch
+                .get(Slot { node, index: batch.rows() - 1 })
+                .is_some_and(|value| value.len() > VALUE_BYTES_MAX)
+            {
+                let name = self.layout.nodes[node].field.name();
+                return Err(Refusal::Invalid(format!(
+                    "the partition column {name} has more than {VALUE_BYTES_MAX} bytes"
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Returns false if the row would need one file too many.

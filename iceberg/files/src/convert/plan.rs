@@ -3,7 +3,9 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use ottla_iceberg_model::columns::{Binding, BoundMember, Columns, Encoding, RecordShape};
+use ottla_iceberg_model::columns::{
+    Binding, BoundMember, Cast, Columns, Encoding, RecordShape, Revision, Rules,
+};
 use ottla_iceberg_model::cursor::Row;
 use ottla_schema::wire::{Framed, SchemaId, VALUE_HEADER};
 use ottla_schema::{PayloadError, Schema, TypeId, Visitor};
@@ -11,8 +13,11 @@ use ottla_schema::{PayloadError, Schema, TypeId, Visitor};
 use super::layout::Layout;
 use super::row::{self, Refusal};
 
-/// Returns `None` if the schema must be loaded first, and an error if it is unknown or invalid.
-pub type Resolver<'a> = dyn FnMut(SchemaId) -> Option<Result<Arc<Schema>, Arc<str>>> + 'a;
+/// An error if the schema is unknown or invalid.
+pub type Resolved = Result<(Arc<Schema>, Revision), Arc<str>>;
+
+/// Returns `None` if the schema must be loaded first.
+pub type Resolver<'a> = dyn FnMut(SchemaId) -> Option<Resolved> + 'a;
 
 /// A schema and, for Protobuf, one of its messages.
 pub(super) type PlanKey = (SchemaId, TypeId);
@@ -20,6 +25,7 @@ pub(super) type PlanKey = (SchemaId, TypeId);
 pub(super) struct Payload<'a> {
     pub(super) key: PlanKey,
     pub(super) schema: Arc<Schema>,
+    revision: Revision,
     message: Cow<'static, [u32]>,
     bytes: &'a [u8],
 }
@@ -33,13 +39,19 @@ impl<'a> Payload<'a> {
         let header = row::headers(row).filter(|(key, _)| *key == VALUE_HEADER.as_bytes()).last();
         let framed = Framed::parse(value, header.and_then(|(_, value)| value))?;
         let schema = resolve(framed.id).ok_or(Refusal::NeedsSchema)?;
-        let schema = schema.map_err(|error| Refusal::Invalid(error.to_string()))?;
+        let (schema, revision) = schema.map_err(|error| Refusal::Invalid(error.to_string()))?;
         let (message, bytes) = framed.split(schema.format())?;
-        Ok(Self { key: (framed.id, schema.root_type(&message, bytes)?), schema, message, bytes })
+        Ok(Self {
+            key: (framed.id, schema.root_type(&message, bytes)?),
+            schema,
+            revision,
+            message,
+            bytes,
+        })
     }
 
-    pub(super) fn shape(&self) -> RecordShape {
-        RecordShape::of_schema(self.key.0, self.schema.description(), self.key.1)
+    pub(super) fn shape(&self, rules: &Rules) -> RecordShape {
+        RecordShape::of_schema(self.revision, self.schema.description(), self.key.1, rules)
     }
 
     /// Bytes that only happen to start with a schema's id must not add its columns.
@@ -63,6 +75,7 @@ pub(super) struct Target {
 #[derive(Clone, Copy)]
 pub(super) enum Kind {
     Leaf,
+    Cast(Cast),
     Json,
     Struct(usize),
     List(usize),
@@ -123,8 +136,8 @@ impl Plan {
 
     fn target(&mut self, node: usize, binding: Binding, layout: &Layout) -> Target {
         let kind = match binding {
-            Binding::Leaf(Encoding::Json) => Kind::Json,
-            Binding::Leaf(_) => Kind::Leaf,
+            Binding::Leaf(Encoding::Json, _) => Kind::Json,
+            Binding::Leaf(_, cast) => cast.map_or(Kind::Leaf, Kind::Cast),
             Binding::Struct(members) => Kind::Struct(self.add_members(members, layout)),
             Binding::List(item) => Kind::List(self.add_item(layout.element(node), *item, layout)),
             Binding::Map(item) => Kind::Map(self.add_item(layout.entry(node)[1], *item, layout)),

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use ottla_iceberg_model::columns::Columns;
+use ottla_iceberg_model::columns::{Cast, Columns};
 use ottla_schema::{Description, Event, Format, PayloadError, Primitive, Type, Value, Visitor};
 
 use super::batch::Slot;
 use super::json_text::{self, JsonText, SCRATCH_BYTES};
 use super::plan::{Kind, Payload, Plan, PlanKey, Target};
 use super::row::{Refusal, RowWriter};
-use super::scalar;
+use super::{cast, scalar};
 
 #[derive(Default)]
 pub(super) struct SchemaDecoder {
@@ -50,7 +50,7 @@ impl SchemaDecoder {
         row: &mut RowWriter,
     ) -> Result<(), Refusal> {
         let plan = self.plans.entry(payload.key).or_insert_with(|| {
-            let plan = Plan::new(&payload.shape(), columns, &row.batch.layout);
+            let plan = Plan::new(&payload.shape(&columns.rules), columns, &row.batch.layout);
             self.plan_bytes +=
                 2 * size_of::<(PlanKey, Plan)>() + plan.as_ref().map_or(0, Plan::memory_bytes);
             plan
@@ -64,6 +64,7 @@ impl SchemaDecoder {
             types: payload.schema.description(),
             can_repeat_keys: payload.schema.format() == Format::Avro,
             next: plan.root.map(|target| (target.kind, row.slot(target.node))),
+            scale: None,
             row,
             scratch: &mut self.scratch,
         });
@@ -84,6 +85,8 @@ struct ColumnVisitor<'a> {
     can_repeat_keys: bool,
     /// Where the next value goes, or the one that is being printed as JSON.
     next: Option<(Kind, Slot)>,
+    /// Set within the record of a [`Cast::ScaledDecimal`].
+    scale: Option<i32>,
     row: &'a mut RowWriter,
     scratch: &'a mut Scratch,
 }
@@ -93,6 +96,7 @@ impl Visitor for ColumnVisitor<'_> {
     fn visit(&mut self, event: Event<'_>) -> Result<(), PayloadError> {
         match event {
             _ if self.scratch.text.is_open() => self.print(event),
+            _ if self.scale.is_some() => self.scaled_decimal(event)?,
             Event::Field { position, name } => self.select(Some(position), name),
             Event::Key(key) => self.key(key)?,
             Event::UnknownFields(bytes) => {
@@ -122,6 +126,8 @@ impl ColumnVisitor<'_> {
                     self.print(event);
                 }
             }
+            (Event::Primitive(value), Kind::Cast(cast)) => self.cast(slot, value, cast),
+            (Event::Record, Kind::Cast(Cast::ScaledDecimal)) => self.scale = Some(0),
             (Event::Record, Kind::Struct(_))
             | (Event::Array, Kind::List(_))
             | (Event::Map, Kind::Map(_)) => self.open(kind, slot),
@@ -133,6 +139,28 @@ impl ColumnVisitor<'_> {
             }
             _ => self.print(event),
         }
+    }
+
+    fn cast(&mut self, slot: Slot, value: Primitive<'_>, cast: Cast) {
+        if cast::store(&mut self.row.batch, slot, value, cast).is_none() {
+            self.print(Event::Primitive(value));
+        }
+    }
+
+    fn scaled_decimal(&mut self, event: Event<'_>) -> Result<(), PayloadError> {
+        match (event, self.scale.zip(self.next)) {
+            (Event::Field { .. }, _) => {}
+            (Event::Primitive(Primitive::Int(scale)), _) => self.scale = Some(scale),
+            (Event::Primitive(Primitive::Bytes(unscaled)), Some((scale, (_, slot)))) => {
+                let digits = cast::as_text(Primitive::Decimal { unscaled, scale: 0 })
+                    .ok_or_else(|| PayloadError::new("the decimal is empty or too long"))?;
+                let number = format!("{digits}e{}", -i64::from(scale));
+                self.cast(slot, Primitive::Number(&number), Cast::ToColumn);
+            }
+            (Event::End, _) => self.scale = None,
+            _ => return Err(PayloadError::new("the decimal lacks its scale or value")),
+        }
+        Ok(())
     }
 
     fn open(&mut self, kind: Kind, slot: Slot) {

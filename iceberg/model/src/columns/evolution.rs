@@ -1,10 +1,11 @@
-//! Matches a record's fields with a table's columns, and adds, widens and renames columns for them.
+//! Adds, widens and renames a table's columns for a record's fields, and records which fields fill them.
 
 use std::sync::Arc;
 
+use super::matching::{Choice, Matcher, widens};
 use super::naming::{self, KAFKA_PREFIX};
-use super::origin::{Encoding, Origin, Origins};
-use super::shape::{Member, Shape};
+use super::origin::{Declaration, Encoding, HISTORY_MAX, Origin, Origins, Revision, Usage};
+use super::shape::{Cast, Member, Shape};
 use crate::schema::{Field, Nested, Primitive, Type};
 
 /// Where the field or union branch at the same position goes.
@@ -18,33 +19,18 @@ pub struct BoundMember {
 /// How a value is written to its column.
 #[derive(Debug)]
 pub enum Binding {
-    Leaf(Encoding),
+    Leaf(Encoding, Option<Cast>),
     Struct(Vec<BoundMember>),
     List(Box<Self>),
     Map(Box<Self>),
-}
-
-/// Why a column belongs to a field, strongest first.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Match {
-    NumberAndName,
-    Number,
-    Name,
-    FormerName,
-    Alias,
-}
-
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Fit {
-    Unchanged,
-    Widened,
 }
 
 pub(super) struct Evolution<'a> {
     pub(super) last_id: &'a mut i32,
     pub(super) origins: &'a mut Origins,
     pub(super) leaves_left: usize,
-    pub(super) schema_id: Option<i32>,
+    pub(super) revision: Option<Revision>,
+    pub(super) keeps_history: bool,
     pub(super) has_changed: bool,
 }
 
@@ -55,71 +41,91 @@ impl Evolution<'_> {
         fields: &mut Vec<Field>,
         members: &[Member],
     ) -> Vec<BoundMember> {
-        let assigned = self.assign(fields, members);
+        let assigned =
+            Matcher { fields, origins: self.origins, members, revision: self.revision }.assign();
+        self.rename(fields, members, &assigned);
         let mut bound = Vec::with_capacity(members.len());
-        for (member, index) in members.iter().zip(&assigned) {
-            let column = index.zip(member.shape.as_ref()).and_then(|(index, shape)| {
-                self.update_origin(fields, index, member);
-                Some((fields[index].id, self.bind(&mut fields[index].ty, shape)?))
-            });
-            bound.push(BoundMember { name: Arc::clone(&member.name), column });
+        for (member, choice) in members.iter().zip(&assigned) {
+            let column =
+                choice.zip(member.shape.as_ref()).and_then(|(Choice { index, .. }, shape)| {
+                    self.record_usage(fields, index, &member.field);
+                    Some((fields[index].id, self.bind(&mut fields[index].ty, shape)?))
+                });
+            bound.push(BoundMember { name: member.field.name.as_str().into(), column });
         }
         // After the renames, which can free a name.
-        for (member, _) in members.iter().zip(assigned).filter(|(_, index)| index.is_none()) {
-            self.add(fields, member);
-        }
+        let missing = members.iter().zip(assigned).filter(|(_, choice)| choice.is_none());
+        self.add_all(fields, missing.map(|(member, _)| member).collect());
         bound
     }
 
-    /// The index of each member's column. No two members share one.
-    fn assign(&self, fields: &[Field], members: &[Member]) -> Vec<Option<usize>> {
-        let mut candidates = Vec::new();
-        for (index, field) in fields.iter().enumerate() {
-            let Some(origin) = self.origins.get(&field.id) else { continue };
-            candidates.extend(members.iter().enumerate().filter_map(|(position, member)| {
-                let reason = find_match(origin, member)?;
-                let shape =
-                    member.shape.as_ref().filter(|shape| shape.encoding() == origin.encoding)?;
-                Some((reason, fit(&field.ty, shape)?, position, index))
-            }));
+    /// Frees all old names first, because fields can swap theirs.
+    fn rename(&mut self, fields: &mut [Field], members: &[Member], assigned: &[Option<Choice>]) {
+        let mut renamed = Vec::new();
+        for (Member { field, .. }, choice) in members.iter().zip(assigned) {
+            let Some(Choice { index, renames: true }) = *choice else { continue };
+            let mut origin = self.origins[&fields[index].id].clone();
+            naming::clear(&mut fields[index], &origin);
+            origin.aliases.retain(|alias| *alias != field.name);
+            origin.aliases.push(std::mem::replace(&mut origin.name, field.name.clone()));
+            origin.schema_id = self.schema_id(field);
+            self.origins.insert(fields[index].id, origin);
+            renamed.push(index);
         }
-        candidates.sort_unstable();
-        let (mut assigned, mut is_taken) = (vec![None; members.len()], vec![false; fields.len()]);
-        for (_, _, position, index) in candidates {
-            if assigned[position].is_none() && !is_taken[index] {
-                (assigned[position], is_taken[index]) = (Some(index), true);
-            }
+        for index in renamed {
+            naming::assign(fields, index, self.origins);
+            self.has_changed = true;
         }
-        assigned
     }
 
-    fn update_origin(&mut self, fields: &mut [Field], index: usize, member: &Member) {
+    fn schema_id(&self, field: &Declaration) -> Option<i32> {
+        field.number.and(self.revision).map(|revision| revision.0)
+    }
+
+    fn record_usage(&mut self, fields: &[Field], index: usize, field: &Declaration) {
         let id = fields[index].id;
         let mut origin = self.origins[&id].clone();
-        let schema_id = member.number.and(self.schema_id);
-        let is_older = schema_id.is_some() && schema_id < origin.schema_id;
-        if !origin.has_name(&member.name) && !is_older {
-            origin.aliases.push(std::mem::replace(&mut origin.name, member.name.to_string()));
-            origin.schema_id = schema_id;
-            naming::rename(fields, index, &origin, self.origins);
-        }
-        for alias in &member.aliases {
+        for alias in &field.aliases {
             if !origin.has_name(alias) {
                 origin.aliases.push(alias.clone());
             }
         }
-        origin.numbers.extend(member.number.filter(|number| !origin.numbers.contains(number)));
+        origin
+            .numbers
+            .extend(field.field_number().filter(|number| !origin.numbers.contains(number)));
+        if let Some(at) = self.revision.filter(|_| self.keeps_history)
+            && !origin.history.iter().any(|usage| usage.overlaps(field, at, at))
+        {
+            // A range must not grow over a schema whose field is in another column.
+            let is_free = |usage: &Usage| {
+                let others = fields.iter().filter(|other| other.id != id);
+                let mut usages = others
+                    .filter_map(|other| self.origins.get(&other.id))
+                    .flat_map(|other| &other.history);
+                !usages.any(|other| other.overlaps(field, usage.first.min(at), usage.last.max(at)))
+            };
+            let has_space = origin.history.len() < HISTORY_MAX;
+            match origin.history.iter_mut().find(|usage| usage.field == *field && is_free(usage)) {
+                Some(usage) => {
+                    (usage.first, usage.last) = (usage.first.min(at), usage.last.max(at))
+                }
+                None if has_space => {
+                    origin.history.push(Usage { field: field.clone(), first: at, last: at })
+                }
+                None => {}
+            }
+        }
         self.has_changed |= origin != self.origins[&id];
         self.origins.insert(id, origin);
     }
 
     fn bind(&mut self, ty: &mut Type, shape: &Shape) -> Option<Binding> {
         Some(match (ty, shape) {
-            (Type::Primitive(column), Shape::Leaf(wanted, encoding)) => {
+            (Type::Primitive(column), Shape::Leaf(wanted, encoding, cast)) => {
                 if widens(column, wanted) {
                     (*column, self.has_changed) = (wanted.clone(), true);
                 }
-                Binding::Leaf(*encoding)
+                Binding::Leaf(*encoding, *cast)
             }
             (Type::Primitive(_), _) => return None,
             (Type::Nested(nested), _) => match (&mut **nested, shape) {
@@ -137,33 +143,38 @@ impl Evolution<'_> {
         })
     }
 
+    fn add_all(&mut self, fields: &mut Vec<Field>, mut members: Vec<&Member>) {
+        naming::sort_by_claim(&mut members, |member| &member.field.name);
+        members.into_iter().for_each(|member| self.add(fields, member));
+    }
+
     fn add(&mut self, fields: &mut Vec<Field>, member: &Member) {
         let Some(shape) = member.shape.as_ref().filter(|_| self.leaves_left > 0) else { return };
         let id = self.next_id();
         let origin = Origin {
-            name: member.name.to_string(),
-            aliases: member.aliases.clone(),
-            numbers: Vec::from_iter(member.number),
-            schema_id: member.number.and(self.schema_id),
+            name: member.field.name.clone(),
+            schema_id: self.schema_id(&member.field),
             encoding: shape.encoding(),
+            ..Origin::default()
         };
         let is_kafka = |field: &Field| {
             field.name.starts_with(KAFKA_PREFIX) && !self.origins.contains_key(&field.id)
         };
         let index = fields.iter().position(is_kafka).unwrap_or(fields.len());
         fields.insert(index, optional(id, "", self.new_type(shape)));
-        naming::rename(fields, index, &origin, self.origins);
         self.origins.insert(id, origin);
+        naming::assign(fields, index, self.origins);
+        self.record_usage(fields, index, &member.field);
         self.has_changed = true;
     }
 
     /// Needs one free leaf. A map's key is counted after its value, so that no struct stays empty.
     fn new_type(&mut self, shape: &Shape) -> Type {
         let nested = match shape {
-            Shape::Leaf(primitive, _) => return self.new_leaf(primitive),
+            Shape::Leaf(primitive, ..) => return self.new_leaf(primitive),
             Shape::Struct(members) => {
                 let mut fields = Vec::new();
-                members.iter().for_each(|member| self.add(&mut fields, member));
+                self.add_all(&mut fields, members.iter().collect());
                 Nested::Struct { fields }
             }
             Shape::List(inner) => Nested::List {
@@ -195,49 +206,4 @@ impl Evolution<'_> {
 
 pub(super) fn optional(id: i32, name: &str, ty: Type) -> Field {
     Field { id, name: name.to_owned(), required: false, ty, doc: None }
-}
-
-fn find_match(origin: &Origin, member: &Member) -> Option<Match> {
-    let has_number = member.number.is_some_and(|number| origin.numbers.contains(&number));
-    match (has_number, origin.name == *member.name) {
-        (true, true) => Some(Match::NumberAndName),
-        (true, false) => Some(Match::Number),
-        (false, true) => Some(Match::Name),
-        // With another number, a former name belongs to another field.
-        _ if member.number.is_some() => None,
-        _ if origin.has_name(&member.name) => Some(Match::FormerName),
-        _ => member.aliases.iter().any(|alias| origin.has_name(alias)).then_some(Match::Alias),
-    }
-}
-
-fn fit(ty: &Type, shape: &Shape) -> Option<Fit> {
-    match (ty, shape) {
-        (Type::Primitive(column), Shape::Leaf(wanted, _)) if widens(column, wanted) => {
-            Some(Fit::Widened)
-        }
-        (Type::Primitive(column), Shape::Leaf(wanted, _)) => {
-            (column == wanted || widens(wanted, column)).then_some(Fit::Unchanged)
-        }
-        (Type::Primitive(_), _) => None,
-        (Type::Nested(nested), _) => match (&**nested, shape) {
-            (Nested::Struct { .. }, Shape::Struct(_)) => Some(Fit::Unchanged),
-            (Nested::List { element, .. }, Shape::List(inner)) => fit(element, inner),
-            (Nested::Map { key: Type::Primitive(key), value, .. }, Shape::Map(wanted, inner)) => {
-                fit(value, inner).filter(|_| key == wanted)
-            }
-            _ => None,
-        },
-    }
-}
-
-/// Iceberg's type promotions.
-fn widens(from: &Primitive, to: &Primitive) -> bool {
-    use Primitive::{Decimal, Double, Float, Int, Long};
-    match (from, to) {
-        (Int, Long) | (Float, Double) => true,
-        (Decimal { precision, scale }, Decimal { precision: wider, scale: same }) => {
-            precision < wider && scale == same
-        }
-        _ => false,
-    }
 }

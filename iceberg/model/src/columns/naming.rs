@@ -1,4 +1,8 @@
-//! Chooses column names that every engine accepts: unique, in `[a-z0-9_]`, and not reserved.
+//! Chooses column names that every engine accepts: unique, lowercase, without ASCII punctuation, and not reserved.
+
+use std::collections::BTreeSet;
+
+use ottla_config::iceberg::is_column_character;
 
 use super::origin::{Encoding, Origin, Origins};
 use crate::schema::{Field, Nested, Primitive, Type};
@@ -22,13 +26,25 @@ const RESERVED: [&str; 10] = [
     "_commit_snapshot_id",
 ];
 
+/// Orders new fields so that of `E` and `e`, the column `e` is for `e`.
+pub(super) fn sort_by_claim<T>(fields: &mut [T], name: impl Fn(&T) -> &str) {
+    let names: BTreeSet<String> = fields.iter().map(|field| name(field).to_owned()).collect();
+    fields.sort_by_cached_key(|field| {
+        let column = sanitize(name(field));
+        column != name(field) && names.contains(&column)
+    });
+}
+
+/// Undoes [`assign`]. Another engine's comment stays.
+pub(super) fn clear(field: &mut Field, origin: &Origin) {
+    field.name.clear();
+    field.doc.take_if(|doc| *doc == origin.name);
+}
+
 /// Names `fields[index]` after its origin. A field's second column has its type as a suffix.
-pub(super) fn rename(fields: &mut [Field], index: usize, origin: &Origin, origins: &Origins) {
+pub(super) fn assign(fields: &mut [Field], index: usize, origins: &Origins) {
+    let origin = &origins[&fields[index].id];
     let mut base = sanitize(&origin.name);
-    if fields[index].name == base {
-        return;
-    }
-    fields[index].name.clear();
     let find = |name: &str| fields.iter().find(|field| field.name == name);
     let is_second = |field: &Field| {
         !field.name.is_empty()
@@ -43,12 +59,15 @@ pub(super) fn rename(fields: &mut [Field], index: usize, origin: &Origin, origin
         number += 1;
         name = format!("{base}_{number}");
     }
+    if name != origin.name {
+        fields[index].doc.get_or_insert_with(|| origin.name.clone());
+    }
     fields[index].name = name;
 }
 
-fn sanitize(source: &str) -> String {
-    let replace = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '_' };
-    let name: String = source.chars().take(CHARS_MAX).map(replace).collect();
+pub(super) fn sanitize(source: &str) -> String {
+    let replace = |c: char| if is_column_character(c) { c } else { '_' };
+    let name: String = source.to_lowercase().chars().take(CHARS_MAX).map(replace).collect();
     if name.starts_with(|c: char| !c.is_ascii_digit()) { name } else { format!("_{name}") }
 }
 

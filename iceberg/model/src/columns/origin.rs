@@ -24,6 +24,9 @@ pub struct Origin {
     /// For a list or map, that of its values.
     #[serde(rename = "e", skip_serializing_if = "is_default")]
     pub(super) encoding: Encoding,
+    /// Empty for JSON without a schema, and for what 0.2.0 wrote.
+    #[serde(rename = "h", skip_serializing_if = "is_default")]
+    pub(super) history: Vec<Usage>,
 }
 
 impl Origin {
@@ -31,6 +34,62 @@ impl Origin {
         self.name == name || self.aliases.iter().any(|alias| alias == name)
     }
 }
+
+/// Orders schemas by their subject's versions, and otherwise by id: the highest id up to this version, and
+/// the number of versions since that one. A schema that another subject had first can have a lower id than
+/// its predecessor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Revision(pub(super) i32, u32);
+
+impl Revision {
+    #[must_use]
+    pub fn new(earlier_ids: impl IntoIterator<Item = i32>, id: i32) -> Self {
+        earlier_ids.into_iter().chain([id]).fold(Self(i32::MIN, 0), |last, id| {
+            if id > last.0 { Self(id, 0) } else { Self(last.0, last.1 + 1) }
+        })
+    }
+}
+
+/// A field as one schema declares it, without its type.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Declaration {
+    /// The CRC-32C of the full name of its record or message.
+    #[serde(rename = "r", skip_serializing_if = "is_default")]
+    pub(super) record: u32,
+    #[serde(rename = "n")]
+    pub(super) name: String,
+    #[serde(rename = "a", skip_serializing_if = "is_default")]
+    pub(super) aliases: Vec<String>,
+    #[serde(rename = "p", skip_serializing_if = "is_default")]
+    pub(super) number: Option<u32>,
+}
+
+impl Declaration {
+    pub(super) fn field_number(&self) -> Option<FieldNumber> {
+        Some((self.record, self.number?))
+    }
+}
+
+/// The schemas from `first` to `last` that have this field write it to the column.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Usage {
+    #[serde(rename = "d")]
+    pub(super) field: Declaration,
+    #[serde(rename = "f")]
+    pub(super) first: Revision,
+    #[serde(rename = "l")]
+    pub(super) last: Revision,
+}
+
+impl Usage {
+    pub(super) fn overlaps(&self, field: &Declaration, first: Revision, last: Revision) -> bool {
+        self.first <= last && first <= self.last && self.field == *field
+    }
+}
+
+/// A column with this many usages records no more, and keeps its name.
+pub(super) const HISTORY_MAX: usize = 32;
 
 /// The CRC-32C of a Protobuf message's full name, and the number of a field in it.
 pub(super) type FieldNumber = (u32, u32);

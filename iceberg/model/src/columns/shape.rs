@@ -1,13 +1,11 @@
 //! The type mapping: from a schema's types to a finite tree of Iceberg types, without ids or column names.
 //!
-//! A shape depends only on the schema, never on the table.
+//! A shape depends only on the schema and the [`Rules`], never on the columns.
 
-use std::sync::Arc;
+use ottla_schema::{Description, RecordType, TimeUnit, Type as Source, TypeId};
 
-use ottla_schema::wire::SchemaId;
-use ottla_schema::{Description, RecordType, Type as Source, TypeId};
-
-use super::origin::{Encoding, FieldNumber};
+use super::origin::{Declaration, Encoding, Revision};
+use super::rules::Rules;
 use crate::schema::{Primitive, Type};
 
 /// The most primitive columns, at any depth, that the records' fields add to a table.
@@ -19,7 +17,9 @@ const DEPTH_MAX: usize = 12;
 const ALIASES_MAX: usize = 16;
 const DECIMAL_DIGITS_MAX: usize = 38;
 
-const JSON_TEXT: Shape = Shape::Leaf(Primitive::String, Encoding::Json);
+const JSON_TEXT: Shape = Shape::Leaf(Primitive::String, Encoding::Json, None);
+/// For a decimal whose values each have their own scale. Products of two still have 20 whole digits.
+const ANY_DECIMAL: Primitive = Primitive::Decimal { precision: 38, scale: 9 };
 
 /// The fields of the records of one schema.
 #[derive(Debug)]
@@ -27,28 +27,39 @@ pub struct RecordShape {
     /// The value is not a record, so it is the only member, with the name `value`.
     pub is_wrapped: bool,
     pub(super) members: Vec<Member>,
-    pub(super) schema_id: Option<i32>,
+    pub(super) revision: Option<Revision>,
 }
 
 /// A record's field or a union's branch.
 #[derive(Debug)]
 pub(super) struct Member {
-    pub(super) name: Arc<str>,
-    pub(super) aliases: Vec<String>,
-    pub(super) number: Option<FieldNumber>,
+    pub(super) field: Declaration,
     /// `None` if it gets no column.
     pub(super) shape: Option<Shape>,
 }
 
 impl Member {
     fn new(name: &str, shape: Option<Shape>) -> Self {
-        Self { name: name.into(), aliases: Vec::new(), number: None, shape }
+        Self { field: Declaration { name: name.to_owned(), ..Declaration::default() }, shape }
     }
+}
+
+/// How a value is read whose column has another type than its schema gives it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cast {
+    /// As the column's type suggests. An integer counts days for a date, and milliseconds for a timestamp.
+    ToColumn,
+    /// An integer is the time since midnight.
+    Time(TimeUnit),
+    /// An integer is the time since 1970.
+    Timestamp(TimeUnit),
+    /// A record has a scale and an unscaled value.
+    ScaledDecimal,
 }
 
 #[derive(Debug)]
 pub(super) enum Shape {
-    Leaf(Primitive, Encoding),
+    Leaf(Primitive, Encoding, Option<Cast>),
     Struct(Vec<Member>),
     List(Box<Self>),
     Map(Primitive, Box<Self>),
@@ -57,7 +68,7 @@ pub(super) enum Shape {
 impl Shape {
     pub(super) fn encoding(&self) -> Encoding {
         match self {
-            Self::Leaf(_, encoding) => *encoding,
+            Self::Leaf(_, encoding, _) => *encoding,
             Self::Struct(_) => Encoding::Plain,
             Self::List(inner) | Self::Map(_, inner) => inner.encoding(),
         }
@@ -76,7 +87,7 @@ pub enum JsonKind {
 }
 
 impl JsonKind {
-    const fn leaf(self) -> (Primitive, Encoding) {
+    pub(super) const fn leaf(self) -> (Primitive, Encoding) {
         match self {
             Self::Boolean => (Primitive::Boolean, Encoding::Plain),
             Self::Long => (Primitive::Long, Encoding::Plain),
@@ -95,33 +106,41 @@ impl JsonKind {
 
 impl RecordShape {
     #[must_use]
-    pub fn of_schema(id: SchemaId, types: &Description, root: TypeId) -> Self {
-        let mut mapper = Mapper { types, parents: Vec::new(), types_left: LEAVES_MAX };
-        let members = if let Source::Record(record) = &types[root] {
+    pub fn of_schema(revision: Revision, types: &Description, root: TypeId, rules: &Rules) -> Self {
+        let mut mapper = Mapper { types, rules, parents: Vec::new(), types_left: LEAVES_MAX };
+        let mut members = if let Source::Record(record) = &types[root] {
             mapper.parents.push(root);
             mapper.types_left = LEAVES_MAX.saturating_sub(record.fields.len());
             mapper.fields(record, |mapper, id| Some(mapper.column(id))).unwrap_or_default()
         } else {
             vec![Member::new("value", Some(mapper.column(root)))]
         };
+        for Member { field, shape } in &mut members {
+            if let (Some(declared), Some(Shape::Leaf(ty, encoding, cast))) =
+                (rules.declared.get(&field.name), shape)
+                && declared != ty
+            {
+                (*ty, *encoding) = (declared.clone(), Encoding::Plain);
+                cast.get_or_insert(Cast::ToColumn);
+            }
+        }
         Self {
             is_wrapped: !matches!(types[root], Source::Record(_)),
             members,
-            schema_id: if let SchemaId::Number(id) = id { Some(id) } else { None },
+            revision: Some(revision),
         }
     }
 
-    #[must_use]
-    pub fn of_json_property(name: &str, kind: JsonKind) -> Self {
-        let (primitive, encoding) = kind.leaf();
-        let members = vec![Member::new(name, Some(Shape::Leaf(primitive, encoding)))];
-        Self { is_wrapped: false, members, schema_id: None }
+    pub(super) fn of_json_property(name: &str, (ty, encoding): (Primitive, Encoding)) -> Self {
+        let members = vec![Member::new(name, Some(Shape::Leaf(ty, encoding, None)))];
+        Self { is_wrapped: false, members, revision: None }
     }
 }
 
 /// Its functions return `None` when `types_left` runs out.
 struct Mapper<'a> {
     types: &'a Description,
+    rules: &'a Rules,
     parents: Vec<TypeId>,
     /// A short schema can expand to exponentially many types.
     types_left: usize,
@@ -138,8 +157,13 @@ impl Mapper<'_> {
     }
 
     fn shape(&mut self, id: TypeId) -> Option<Shape> {
+        if self.rules.has_connect_types
+            && let Some(shape) = connect_type(self.types, id)
+        {
+            return Some(shape);
+        }
         if let Some((primitive, encoding)) = leaf(&self.types[id]) {
-            return Some(Shape::Leaf(primitive, encoding));
+            return Some(Shape::Leaf(primitive, encoding, None));
         }
         if self.parents.len() >= DEPTH_MAX || self.parents.contains(&id) {
             return Some(JSON_TEXT);
@@ -183,9 +207,15 @@ impl Mapper<'_> {
                 self.types[field.type_id] != Source::Null && field.name.len() <= NAME_BYTES_MAX;
             let aliases = field.aliases.iter().take(ALIASES_MAX);
             Some(Member {
-                name: Arc::clone(&field.name),
-                aliases: aliases.filter(|alias| alias.len() <= NAME_BYTES_MAX).cloned().collect(),
-                number: field.number.map(|number| (message, number)),
+                field: Declaration {
+                    record: message,
+                    name: field.name.to_string(),
+                    aliases: aliases
+                        .filter(|alias| alias.len() <= NAME_BYTES_MAX)
+                        .cloned()
+                        .collect(),
+                    number: field.number,
+                },
                 shape: if has_column { Some(shape(self, field.type_id)?) } else { None },
             })
         });
@@ -210,6 +240,31 @@ impl Mapper<'_> {
         self.types_left = self.types_left.checked_sub(types)?;
         Some(())
     }
+}
+
+/// Debezium's types. Kafka Connect's own also have Avro's `logicalType`.
+fn connect_type(types: &Description, id: TypeId) -> Option<Shape> {
+    use TimeUnit::{Micros, Millis, Nanos};
+    let plain = |ty, cast| Shape::Leaf(ty, Encoding::Plain, Some(cast));
+    let time = |unit| Shape::Leaf(Primitive::Long, Encoding::Micros, Some(Cast::Time(unit)));
+    let timestamp = |unit| plain(Primitive::Timestamp, Cast::Timestamp(unit));
+    Some(match (types.connect_name(id)?.strip_prefix("io.debezium.")?, &types[id]) {
+        ("time.Date", Source::Int) => plain(Primitive::Date, Cast::ToColumn),
+        ("time.Time", Source::Int) => time(Millis),
+        ("time.MicroTime", Source::Long) => time(Micros),
+        ("time.NanoTime", Source::Long) => time(Nanos),
+        ("time.Timestamp", Source::Long) => timestamp(Millis),
+        ("time.MicroTimestamp", Source::Long) => timestamp(Micros),
+        ("time.NanoTimestamp", Source::Long) => timestamp(Nanos),
+        ("time.ZonedTimestamp", Source::String) => plain(Primitive::Timestamptz, Cast::ToColumn),
+        ("data.VariableScaleDecimal", Source::Record(record)) => {
+            let fields = record.fields.iter().map(|field| &types[field.type_id]);
+            fields
+                .eq(&[Source::Int, Source::Bytes])
+                .then(|| plain(ANY_DECIMAL, Cast::ScaledDecimal))?
+        }
+        _ => return None,
+    })
 }
 
 fn leaf(source: &Source) -> Option<(Primitive, Encoding)> {
