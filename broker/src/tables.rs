@@ -1,11 +1,14 @@
 //! The handle for Iceberg tables, which hides whether the cargo feature `iceberg` is on.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::future::ready;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use ottla_iceberg_model::admin::{DropRequest, DropResponse};
 use ottla_iceberg_model::queries::CatalogAddress;
 use ottla_iceberg_model::status::TableStatus;
 use ottla_protocol::model::{Offset, PartitionId, Uuid};
@@ -26,6 +29,12 @@ pub(crate) trait TableService: Debug + Send + Sync {
     fn statuses(&self) -> BoxFuture<'static, Vec<TableStatus>>;
     fn latest(&self) -> Vec<TableStatus>;
     fn serve(&self, call: Bytes) -> BoxFuture<'static, Bytes>;
+    fn prepare_deletion(
+        &self,
+        topics: Vec<Uuid>,
+        timeout: Duration,
+    ) -> BoxFuture<'static, BTreeMap<Uuid, String>>;
+    fn drop_table(&self, request: DropRequest) -> BoxFuture<'static, DropResponse>;
     fn compaction_limit(&self, topic: Uuid, partition: PartitionId) -> Option<Offset>;
 }
 
@@ -59,6 +68,18 @@ impl Tables {
         match &self.service {
             Some(service) => service.serve(call),
             None => Box::pin(ready(Bytes::new())),
+        }
+    }
+
+    /// Brings the topics' tables up to date. Returns a warning for each that may still lack records.
+    pub(crate) fn prepare_deletion(
+        &self,
+        topics: Vec<Uuid>,
+        timeout: Duration,
+    ) -> BoxFuture<'static, BTreeMap<Uuid, String>> {
+        match &self.service {
+            Some(service) => service.prepare_deletion(topics, timeout),
+            None => Box::pin(ready(BTreeMap::new())),
         }
     }
 

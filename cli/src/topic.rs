@@ -4,6 +4,7 @@ mod compact;
 mod create;
 mod delete;
 mod describe;
+mod drop_table;
 mod grow;
 mod list;
 mod offsets;
@@ -41,6 +42,8 @@ pub(crate) enum TopicCommand {
     Compact(compact::CompactArgs),
     /// Show the offsets of partitions, now or at a time
     Offsets(offsets::OffsetsArgs),
+    /// Remove an Iceberg table from the built-in catalog; its files stay
+    DropTable(drop_table::DropTableArgs),
 }
 
 impl TopicCommand {
@@ -56,6 +59,7 @@ impl TopicCommand {
             Self::Trim(_) => "topic trim",
             Self::Compact(_) => "topic compact",
             Self::Offsets(_) => "topic offsets",
+            Self::DropTable(_) => "topic drop-table",
         }
     }
 
@@ -70,6 +74,7 @@ impl TopicCommand {
             Self::Trim(_) => trim::COLUMNS,
             Self::Compact(_) => compact::COLUMNS,
             Self::Offsets(_) => offsets::COLUMNS,
+            Self::DropTable(_) => drop_table::COLUMNS,
         }
     }
 
@@ -85,6 +90,7 @@ impl TopicCommand {
             Self::Trim(args) => trim::run(context, args).await,
             Self::Compact(args) => compact::run(context, args).await,
             Self::Offsets(args) => offsets::run(context, args).await,
+            Self::DropTable(args) => drop_table::run(context, args).await,
         }
     }
 }

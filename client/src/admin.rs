@@ -24,7 +24,7 @@ use kafka_protocol::messages::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName,
 };
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::extensions::{BALANCER_QUERY, TABLE_STATUS};
+use ottla_protocol::extensions::{BALANCER_QUERY, TABLE_DROP, TABLE_STATUS};
 pub use ottla_protocol::messages::TieredPartitionStatus;
 
 use crate::error::ClientError;
@@ -367,6 +367,14 @@ pub async fn table_status<T: Transport>(
 ) -> Result<Option<Bytes>, T::Error> {
     let body = Bytes::from(topic.unwrap_or_default().to_owned());
     call_extension(client, TABLE_STATUS.tag(), body).await
+}
+
+/// Sends a JSON request to drop an Iceberg table. `None` from Kafka or an earlier release.
+pub async fn drop_table<T: Transport>(
+    client: &T,
+    request: Bytes,
+) -> Result<Option<Bytes>, T::Error> {
+    call_extension(client, TABLE_DROP.tag(), request).await
 }
 
 async fn call_extension<T: Transport>(

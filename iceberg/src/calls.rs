@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::messages::DescribeClusterRequest;
+use ottla_iceberg_model::names::TableId;
 use ottla_iceberg_model::round::Assignment;
 use ottla_iceberg_model::status::Problem;
 use ottla_protocol::extensions::TABLE_CALL;
@@ -20,6 +21,8 @@ pub(crate) const CONVERT_TIMEOUT: Duration = Duration::from_secs(300);
 pub(crate) enum Call {
     Convert(Box<Assignment>),
     Report,
+    /// Asks a coordinator to bring its tables up to date within this time. The response has their lags.
+    Flush(Vec<TableId>, Duration),
 }
 
 pub(crate) fn encode(message: &impl Serialize) -> Bytes {

@@ -24,9 +24,13 @@ pub(crate) trait Catalog: Debug + Send + Sync {
     async fn open(&self, table: &TableId, empty: TableMetadata) -> Result<Version, Problem>;
 
     /// Fails if a table that once existed may only seem to be gone.
-    async fn check_not_lost(&self, _table: &TableId) -> Result<(), Problem> {
-        Ok(())
-    }
+    async fn check_not_lost(&self, table: &TableId) -> Result<(), Problem>;
+
+    /// Loads the table if it exists, also after its topic was recreated. Commits need the returned id.
+    async fn find(&self, table: &TableId) -> Result<Option<(TableId, Version)>, Problem>;
+
+    /// Whether other engines can write to its tables.
+    fn is_shared(&self) -> bool;
 
     /// Applies a change if the table is still as in `base`. After an error the change may have been applied,
     /// or still be applied later: the caller must open the table again, and delete nothing.
@@ -43,4 +47,9 @@ pub(crate) fn conflict() -> Problem {
         "another writer changed the table first",
         "the broker will retry; if this persists, stop that writer",
     )
+}
+
+/// The name of a table after its topic was recreated.
+fn former_name(name: &str, topic_id: &str) -> String {
+    format!("{name}_{topic_id:.8}")
 }

@@ -12,6 +12,7 @@ use ottla_platform::memory::Purpose;
 use ottla_protocol::model::{MonoTime, NodeId, Offset, Uuid};
 use parking_lot::Mutex;
 
+use crate::baselines::Baselines;
 use crate::catalog::Catalog;
 use crate::catalog::builtin::BuiltinCatalog;
 use crate::catalog::rest::RestCatalog;
@@ -40,6 +41,7 @@ pub(crate) struct Context {
     pub(crate) parts: IcebergParts,
     pub(crate) workers: Workers,
     pub(crate) known_tables: KnownTables,
+    pub(crate) baselines: Baselines,
     /// Since when each topic has waited for a mirror to copy a schema.
     pub(crate) schema_waits: Mutex<BTreeMap<Uuid, MonoTime>>,
     warehouse: Option<Warehouse>,
@@ -65,6 +67,7 @@ impl Context {
         Self {
             workers: Workers::new(parts.replicas.memory().pool(Purpose::Tables), &parts.host),
             known_tables: KnownTables::load(&parts.replicas),
+            baselines: Baselines::load(&parts.replicas),
             schema_waits: Mutex::default(),
             warehouse,
             tables: Mutex::new((Offset::NONE, Arc::default())),
@@ -116,7 +119,7 @@ impl Context {
     }
 
     /// The first partition that has a leader decides. Two brokers may disagree for a moment, which is safe.
-    pub(crate) fn is_coordinator(&self, table: &TopicTable) -> bool {
-        self.leaders(table).into_iter().flatten().next() == Some(self.parts.me)
+    pub(crate) fn coordinator(&self, table: &TopicTable) -> Option<NodeId> {
+        self.leaders(table).into_iter().flatten().next()
     }
 }

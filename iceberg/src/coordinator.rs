@@ -52,11 +52,16 @@ struct Step {
     problems: Vec<Problem>,
 }
 
-pub(crate) async fn run(context: Arc<Context>, survey: Arc<Survey>, topic: TopicTable) {
+pub(crate) async fn run(
+    context: Arc<Context>,
+    survey: Arc<Survey>,
+    topic: TopicTable,
+    published: Arc<Mutex<Published>>,
+) {
     let mut coordinator = Coordinator {
         context: &context,
         topic: &topic,
-        published: survey.register(&topic),
+        published,
         maintenance: Maintenance::default(),
         sweeper: Sweeper::default(),
         must_test_commit: false,
@@ -81,10 +86,9 @@ pub(crate) async fn run(context: Arc<Context>, survey: Arc<Survey>, topic: Topic
         let is_idle = !step.has_rows && failing_for.is_none();
         let ended = parts.clock.mono();
         parts.sleep(PAUSE_MIN).await;
-        while !step.has_backlog
-            && parts.clock.mono().since(began) < pause
-            && !(is_idle && survey.has_seen_lag(&topic, ended))
-        {
+        let is_requested = || coordinator.published.lock().is_round_requested;
+        let is_due = || is_requested() || (is_idle && survey.has_seen_lag(&topic, ended));
+        while !step.has_backlog && parts.clock.mono().since(began) < pause && !is_due() {
             parts.sleep(PAUSE_MIN).await;
         }
     }
@@ -120,7 +124,7 @@ impl<'a> Coordinator<'a> {
         if !step.has_backlog && step.problems.is_empty() {
             self.published.lock().complete_at = Some(began);
         }
-        table.commit(Change::default()).await?;
+        Box::pin(table.expire(&self.sweeper.swept)).await?;
         self.sweeper.start_if_due(self.context, table.metadata());
         Box::pin(self.maintenance.run_if_due(table, &self.topic.config)).await;
         step.has_backlog |= self.maintenance.has_backlog;

@@ -4,16 +4,14 @@
 //! the rows that its topic has deleted.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::time::Duration;
 
 use ottla_replication::replicas::Replicas;
 use tokio::sync::watch;
 
 use crate::parts::IcebergParts;
+use crate::state_file;
 
 const FILE: &str = "ottla-tables";
-const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// By the URI of a table's directory, so another store gets new tables.
 #[derive(Debug)]
@@ -38,21 +36,7 @@ impl KnownTables {
         self.0.send_if_modified(|all| all.remove(uri));
     }
 
-    /// Saves each change. It runs apart from the tables' work, which must not wait for a log disk.
     pub(crate) async fn keep_saved(&self, parts: &IcebergParts) {
-        let mut changes = self.0.subscribe();
-        if !changes.borrow().is_empty() {
-            changes.mark_changed();
-        }
-        while changes.changed().await.is_ok() {
-            let text = serde_json::json!(*changes.borrow_and_update()).to_string();
-            let replicas = Arc::clone(&parts.replicas);
-            let write = move || replicas.write_state_file(FILE, Some(&text));
-            if let Ok(Err(error)) = parts.host.run_blocking(write).await {
-                tracing::debug!(%error, "cannot save the list of Iceberg tables");
-                parts.sleep(RETRY_INTERVAL).await;
-                changes.mark_changed();
-            }
-        }
+        state_file::keep_saved(parts, FILE, self.0.subscribe()).await;
     }
 }

@@ -10,15 +10,18 @@
 //! Invariant: a table holds its own offsets, so any task may be dropped at any point. Without a table, one
 //! task waits for the metadata to change.
 
+mod baselines;
 mod calls;
 mod catalog;
 mod context;
 mod coordinator;
+mod deletion;
 mod known_tables;
 mod maintenance;
 mod objects;
 mod parts;
 pub mod server;
+mod state_file;
 mod survey;
 mod sweep;
 mod table;
@@ -30,21 +33,32 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, join};
+use futures_util::future::{BoxFuture, join3};
+use ottla_iceberg_model::admin::{DropRequest, DropResponse};
 use ottla_iceberg_model::status::TableStatus;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::{Offset, PartitionId, Uuid};
 use ottla_replication::movable::movable;
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use self::calls::Call;
 use self::context::{Context, TopicTable};
 pub use self::parts::{IcebergParts, TableStore};
-use self::survey::Survey;
+use self::survey::{Published, Survey};
 
 /// How soon a new coordinator begins its work.
 const TICK: Duration = Duration::from_millis(250);
 const SURVEY_INTERVAL: Duration = Duration::from_secs(2);
+/// Limits how often a series of metadata changes is searched for new tables.
+const BASELINE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A coordinator, which stops when this is dropped.
+struct Running {
+    table: TopicTable,
+    published: Arc<Mutex<Published>>,
+    task: JoinSet<()>,
+}
 
 /// One node's part in all tables.
 #[derive(Debug)]
@@ -65,7 +79,8 @@ impl Iceberg {
                 biased;
                 () = stopping.stopped() => {}
                 () = self.context.known_tables.keep_saved(&self.context.parts) => {}
-                _ = join(self.coordinate(), self.observe()) => {}
+                () = self.context.baselines.keep_saved(&self.context.parts) => {}
+                _ = join3(self.take_baselines(), self.coordinate(), self.observe()) => {}
             }
         })
     }
@@ -73,25 +88,74 @@ impl Iceberg {
     /// Runs a coordinator for each table that is this broker's, and restarts it when its config changes.
     async fn coordinate(&self) {
         let context = &self.context;
-        let mut running: BTreeMap<Uuid, (TopicTable, JoinSet<()>)> = BTreeMap::new();
+        let (mut running, mut closing) = (BTreeMap::<Uuid, Running>::new(), JoinSet::new());
         loop {
-            let mut before = std::mem::take(&mut running);
-            for table in context.tables().iter().filter(|table| context.is_coordinator(table)) {
-                let kept = before.remove(&table.topic_id).and_then(|(old, mut task)| {
-                    (old == *table && task.try_join_next().is_none()).then_some(task)
+            let (mut before, me) = (std::mem::take(&mut running), Some(context.parts.me));
+            for table in context.tables().iter().filter(|table| context.coordinator(table) == me) {
+                let kept = before.remove(&table.topic_id).and_then(|mut old| {
+                    (old.table == *table && old.task.try_join_next().is_none()).then_some(old)
                 });
-                let task = kept.unwrap_or_else(|| {
-                    let work = coordinator::run(
-                        Arc::clone(context),
-                        Arc::clone(&self.survey),
-                        table.clone(),
-                    );
-                    JoinSet::from_iter([movable(Box::pin(work))])
-                });
-                running.insert(table.topic_id, (table.clone(), task));
+                running.insert(table.topic_id, kept.unwrap_or_else(|| self.start(table)));
             }
-            drop(before);
+            for (topic, Running { table, published, .. }) in before {
+                if context.parts.metadata.image().topic_by_id(topic).is_none() {
+                    let last = published.lock().clone();
+                    closing.spawn(movable(Box::pin(deletion::close(
+                        Arc::clone(context),
+                        table.id,
+                        last,
+                    ))));
+                }
+            }
+            while closing.try_join_next().is_some() {}
             self.pause(TICK, running.is_empty()).await;
+        }
+    }
+
+    fn start(&self, table: &TopicTable) -> Running {
+        let published = self.survey.register(table);
+        let work = coordinator::run(
+            Arc::clone(&self.context),
+            Arc::clone(&self.survey),
+            table.clone(),
+            Arc::clone(&published),
+        );
+        Running {
+            table: table.clone(),
+            published,
+            task: JoinSet::from_iter([movable(Box::pin(work))]),
+        }
+    }
+
+    /// Takes those of new topics and local replicas. The survey adds the others.
+    ///
+    /// A topic that gets its mode within [`BASELINE_INTERVAL`] of its creation counts as created with it.
+    async fn take_baselines(&self) {
+        let Context { parts, baselines, .. } = &*self.context;
+        let mut previous = parts.metadata.image();
+        loop {
+            let image = parts.metadata.image();
+            let tables = self.context.tables();
+            baselines
+                .set_tables(tables.iter().map(|table| table.id.directory()).collect(), image.end());
+            for table in tables.iter() {
+                let Some(topic) = image.topic_by_id(table.topic_id) else { continue };
+                if previous.topic_by_id(topic.id).is_none() {
+                    let empty = topic
+                        .iter()
+                        .filter(|(index, _)| image.restore_point(topic.id, *index).is_none());
+                    baselines.record(&table.id, empty.map(|(index, _)| (index.0, 0..0)));
+                } else if let Some(entry) = parts.topics.by_id(topic.id) {
+                    let marks = entry.partitions().map(|(index, one)| (index, one.watermarks()));
+                    baselines.record(
+                        &table.id,
+                        marks.map(|(index, marks)| (index, marks.log_start.0..marks.log_end.0)),
+                    );
+                }
+            }
+            previous = image;
+            parts.sleep(BASELINE_INTERVAL).await;
+            parts.metadata.await_change_after(previous.end()).await;
         }
     }
 
@@ -131,6 +195,23 @@ impl Iceberg {
         self.survey.compaction_limit(table, partition.0, self.context.parts.clock.mono())
     }
 
+    /// Brings the topics' tables up to date. Returns a warning for each that may still lack records.
+    pub fn prepare_deletion(
+        self: Arc<Self>,
+        topics: Vec<Uuid>,
+        timeout: Duration,
+    ) -> BoxFuture<'static, BTreeMap<Uuid, String>> {
+        Box::pin(async move { deletion::prepare(&self.context, &topics, timeout).await })
+    }
+
+    pub fn drop_table(self: Arc<Self>, request: DropRequest) -> BoxFuture<'static, DropResponse> {
+        Box::pin(async move {
+            let dropped = deletion::drop_table(&self.context, &request).await;
+            dropped
+                .map_or_else(DropResponse::Refused, |location| DropResponse::Dropped { location })
+        })
+    }
+
     /// Answers another node, or this one. The response is empty for an unknown call.
     pub fn serve(self: Arc<Self>, call: Bytes) -> BoxFuture<'static, Bytes> {
         Box::pin(async move {
@@ -149,6 +230,9 @@ impl Iceberg {
                         converted = work => calls::encode(&converted),
                     }
                 }
+                Ok(Call::Flush(tables, timeout)) => calls::encode(
+                    &deletion::flush(&self.context, &self.survey, &tables, timeout).await,
+                ),
                 Err(_) => Bytes::new(),
             }
         })

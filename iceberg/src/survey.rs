@@ -38,6 +38,11 @@ pub(crate) struct Published {
     /// Set while a round runs.
     #[serde(skip)]
     pub(crate) round_began: Option<MonoTime>,
+    #[serde(skip)]
+    pub(crate) is_round_requested: bool,
+    /// The offsets that each partition was last seen to have, for when the topic is deleted.
+    #[serde(skip)]
+    pub(crate) logs: BTreeMap<i32, Range<i64>>,
     pub(crate) problems: Vec<Problem>,
     pub(crate) maintenance_problems: Vec<Problem>,
     pub(crate) notes: Vec<String>,
@@ -47,6 +52,7 @@ impl Published {
     pub(crate) fn begin_round(&mut self, now: MonoTime) {
         self.first_round_began.get_or_insert(now);
         self.round_began = Some(now);
+        self.is_round_requested = false;
     }
 
     /// A table that has never caught up is unknown at first, and then at least as late as it has tried.
@@ -111,11 +117,16 @@ impl Survey {
         published
     }
 
+    /// `None` unless this broker coordinates the table.
+    pub(crate) fn published(&self, table: &TableId) -> Option<Arc<Mutex<Published>>> {
+        self.coordinators.lock().get(&table.directory())?.upgrade()
+    }
+
     pub(crate) fn report(&self, context: &Context) -> ByTable<Report> {
         let parts = &context.parts;
         let report = |table: &TopicTable| {
             let (key, entry) = (table.id.directory(), parts.topics.by_id(table.topic_id)?);
-            let published = self.coordinators.lock().get(&key).and_then(Weak::upgrade);
+            let published = self.published(&table.id);
             let coordinated =
                 published.map(|published| published.lock().clone().at(parts.clock.mono()));
             let lag = coordinated.as_ref().and_then(|one| one.lag(parts.clock.mono()));
@@ -143,6 +154,11 @@ impl Survey {
             let key = table.id.directory();
             let reports: Vec<Report> =
                 responses.iter_mut().filter_map(|response| response.remove(&key)).collect();
+            let logs = || reports.iter().flat_map(|report| report.readable.clone());
+            context.baselines.record(&table.id, logs());
+            if let Some(published) = self.published(&table.id) {
+                published.lock().logs.extend(logs());
+            }
             let (status, offsets) = combine(context, table, &reports);
             let (old_offsets, old_time) =
                 before.remove(&key).map(|old| (old.offsets, old.complete_at)).unzip();

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use ottla_config::iceberg::TableConfig;
 use ottla_iceberg_files::manifest_list;
 use ottla_iceberg_model::columns::{Columns, Rules};
-use ottla_iceberg_model::expiry::expired_snapshots;
+use ottla_iceberg_model::expiry::{expired_refs, expired_snapshots, lists_to_sweep};
 use ottla_iceberg_model::manifest::{ManifestFile, SnapshotKey};
 use ottla_iceberg_model::metadata::{
-    CLUSTER_ID_PROPERTY, COLUMNS_PROPERTY, CONNECT_TYPES_PROPERTY, Change, FORMAT_VERSION,
-    PROGRESS_PROPERTY, Properties, TOPIC_ID_PROPERTY, TOPIC_PROPERTY, TableMetadata,
-    UNREADABLE_PROPERTY, json_property,
+    CLUSTER_ID_PROPERTY, COLUMNS_PROPERTY, CONNECT_TYPES_PROPERTY, Change, EXPIRED_LISTS_PROPERTY,
+    FORMAT_VERSION, PROGRESS_PROPERTY, PROGRESS_SEQUENCE_PROPERTY, Properties, TOPIC_ID_PROPERTY,
+    TOPIC_PROPERTY, TableMetadata, UNREADABLE_PROPERTY, json_property,
 };
 use ottla_iceberg_model::names::{FileKind, TableId, table_tag};
 use ottla_iceberg_model::round::{Progress, Target};
@@ -18,13 +18,13 @@ use ottla_iceberg_model::snapshot::{Edit, Snapshot};
 use ottla_iceberg_model::status::{Contents, Problem};
 use ottla_protocol::model::MonoTime;
 
-use crate::catalog::Version;
+use crate::catalog::{Version, conflict};
 use crate::context::{Context, TopicTable};
 
 #[derive(Debug)]
 pub(crate) struct Table<'a> {
     pub(crate) context: &'a Context,
-    id: &'a TableId,
+    id: TableId,
     version: Version,
     /// When the catalog last had this version.
     pub(crate) confirmed_at: MonoTime,
@@ -64,7 +64,45 @@ impl<'a> Table<'a> {
         }
         let empty = TableMetadata::new(uuid, location, properties, parts.clock.now().wall);
         let version = warehouse.catalog.open(id, empty).await?;
-        Self { context, id, version, confirmed_at: parts.clock.mono(), is_stale: false }.checked()
+        Self::new(context, (id.clone(), version)).await
+    }
+
+    /// Like [`Self::open`], but it creates and renames nothing.
+    pub(crate) async fn find(context: &'a Context, id: &TableId) -> Result<Option<Self>, Problem> {
+        let Some(found) = context.warehouse()?.catalog.find(id).await? else { return Ok(None) };
+        Self::new(context, found).await.map(Some)
+    }
+
+    async fn new(context: &'a Context, (id, version): (TableId, Version)) -> Result<Self, Problem> {
+        let confirmed_at = context.parts.clock.mono();
+        let mut table = Self { context, id, version, confirmed_at, is_stale: false }.checked()?;
+        if table.metadata().is_rolled_back() {
+            Box::pin(table.restore_progress()).await?;
+        }
+        Ok(table)
+    }
+
+    /// Returns to the offsets of the current snapshot, so that the later records are converted again.
+    async fn restore_progress(&mut self) -> Result<(), Problem> {
+        let unknown = || {
+            Problem::new(
+                "the table was rolled back to a snapshot whose offsets are unknown",
+                format!(
+                    "undo the rollback, or set the table's property {PROGRESS_SEQUENCE_PROPERTY} to 0 \
+                     to continue without the rows that it removed"
+                ),
+            )
+        };
+        let history = self.metadata().ancestors(self.metadata().current_snapshot_id);
+        let own = history.into_iter().find(|snapshot| snapshot.is_own()).ok_or_else(unknown)?;
+        let list = self.context.warehouse()?.objects.read(&own.manifest_list).await?;
+        let progress = manifest_list::progress(&list)?.ok_or_else(unknown)?;
+        self.commit_snapshot(&self.target(), &Edit::default(), Some(&progress)).await?;
+        tracing::warn!(
+            topic = self.id.topic,
+            "an Iceberg table was rolled back; converting its later records again"
+        );
+        Ok(())
     }
 
     fn checked(self) -> Result<Self, Problem> {
@@ -141,19 +179,52 @@ impl<'a> Table<'a> {
         }
     }
 
-    /// Commits a change together with the expiry of old snapshots, unless there is neither.
-    pub(crate) async fn commit(&mut self, change: Change) -> Result<(), Problem> {
+    fn expiry(&self) -> Change {
         let parts = &self.context.parts;
-        let retention = parts.config.get().broker.iceberg.snapshot_retention;
-        let change = Change {
-            expired: expired_snapshots(self.metadata(), retention, parts.clock.now().wall),
-            ..change
-        };
+        let (retention, now) =
+            (parts.config.get().broker.iceberg.snapshot_retention, parts.clock.now().wall);
+        Change {
+            expired: expired_snapshots(self.metadata(), retention, now),
+            expired_refs: expired_refs(self.metadata(), now),
+            ..Change::default()
+        }
+    }
+
+    /// Expires old snapshots, and forgets the expired manifest lists that are `swept`.
+    pub(crate) async fn expire(&mut self, swept: &BTreeSet<String>) -> Result<(), Problem> {
+        if !self.context.warehouse()?.catalog.is_shared() {
+            return self.commit(Change::default()).await;
+        }
+        if self.expiry() == Change::default() && self.metadata().expired_lists().is_disjoint(swept)
+        {
+            return Ok(());
+        }
+        // No commit can require that there is no new tag or retention setting.
+        let current = Self::find(self.context, &self.id).await?;
+        *self = current.filter(|table| table.id == self.id).ok_or_else(conflict)?;
+        let (mut change, before) = (self.expiry(), self.metadata().expired_lists());
+        let lists = &(&before - swept) | &lists_to_sweep(self.metadata(), &change.expired);
+        change
+            .properties
+            .extend((lists != before).then(|| json_property(EXPIRED_LISTS_PROPERTY, &lists)));
+        self.commit(change).await
+    }
+
+    /// Commits a change, unless it is empty. Without other writers, the same commit expires old snapshots.
+    pub(crate) async fn commit(&mut self, mut change: Change) -> Result<(), Problem> {
+        let catalog = &self.context.warehouse()?.catalog;
+        if !catalog.is_shared() {
+            change.expired = self.expiry().expired;
+        }
         if change != Change::default() {
             self.is_stale = true;
-            self.version =
-                self.context.warehouse()?.catalog.commit(self.id, &self.version, change).await?;
-            (self.is_stale, self.confirmed_at) = (false, parts.clock.mono());
+            let version = catalog.commit(&self.id, &self.version, change).await?;
+            // A catalog may respond with a later version than the commit made.
+            if version.metadata.is_rolled_back() {
+                return Err(conflict());
+            }
+            self.version = version;
+            (self.is_stale, self.confirmed_at) = (false, self.context.parts.clock.mono());
         }
         Ok(())
     }
@@ -198,7 +269,8 @@ impl<'a> Table<'a> {
         let (manifests, summary) =
             applied.ok_or_else(|| Problem::internal("a commit would lose or duplicate rows"))?;
         let parent_snapshot_id = parent.map(|parent| parent.snapshot_id);
-        let encode = move || Ok(manifest_list::write(key, parent_snapshot_id, &manifests)?);
+        let copy = progress.cloned().map_or_else(|| self.progress(), Ok)?;
+        let encode = move || Ok(manifest_list::write(key, parent_snapshot_id, &manifests, &copy)?);
         let list = context.workers.manifests.run(encode).await?;
         let snapshot = Snapshot {
             snapshot_id: key.id,
@@ -213,10 +285,12 @@ impl<'a> Table<'a> {
             summary,
             schema_id: Some(metadata.current_schema_id),
         };
-        let properties = progress
-            .map(|progress| json_property(PROGRESS_PROPERTY, progress))
-            .into_iter()
-            .collect();
+        let properties = progress.map_or_else(Properties::new, |progress| {
+            Properties::from([
+                json_property(PROGRESS_PROPERTY, progress),
+                json_property(PROGRESS_SEQUENCE_PROPERTY, &key.sequence),
+            ])
+        });
         self.commit(Change { snapshot: Some(snapshot), properties, ..Change::default() }).await
     }
 }

@@ -40,7 +40,7 @@ pub(crate) async fn convert(
     })?;
     let (mut converted, mut sources) = (Converted::default(), Vec::new());
     for (partition, position) in &assignment.partitions {
-        match Source::open(parts, table.topic_id, *partition, position.clone()).await {
+        match Source::open(context, table, *partition, position.clone()).await {
             Ok(source) => sources.push(source),
             Err(problem) => converted.problems.push(problem),
         }

@@ -101,6 +101,8 @@ extensions! {
     /// The status of the Iceberg tables whose topics the client may describe, as JSON. The request's field is
     /// empty, or one topic's name.
     TABLE_STATUS: DescribeCluster, Tag(0x6f69), DescribeCluster, Service;
+    /// Removes a table from the built-in Iceberg catalog, as JSON.
+    TABLE_DROP: DescribeCluster, Tag(0x6f6b), AlterCluster, Local;
     /// A call between a table's coordinator and the leaders of its topic, as JSON.
     TABLE_CALL: DescribeCluster, Tag(0x6f6a), Broker, Local;
     /// A REST call of the schema registry: an int32 length, a JSON header of that length, and the body.

@@ -3,7 +3,10 @@
 //! Behaviour: deletes topics by name, and from version 6 on also by id (KIP-516). Each name and id gets one
 //! result. Duplicates, including two references to the same topic, are rejected. The data becomes invisible
 //! at once and leaves the disk soon after.
-//! Differences from Apache Kafka: results are ordered; Kafka shuffles them.
+//! Differences from Apache Kafka: results are ordered; Kafka shuffles them. A topic's Iceberg table gets its
+//! last records first; if it cannot, the successful result has a message.
+
+use std::time::Duration;
 
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
@@ -22,6 +25,9 @@ const DISABLED_FROM: i16 = 3;
 
 /// From this version on THROTTLING_QUOTA_EXCEEDED is understood.
 const THROTTLED_FROM: i16 = 5;
+
+/// How long Iceberg tables may delay a deletion, within half of the request's timeout.
+const TABLE_WAIT_MAX: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
 pub(crate) struct DeleteTopics;
@@ -52,10 +58,24 @@ impl ApiHandler for DeleteTopics {
             id: topic.topic_id,
         });
         let topics: Vec<TopicToDelete> = names.chain(states).collect();
+        let id = |topic: &TopicToDelete| match &topic.name {
+            Some(name) => ctx.services.metadata.image().topic(name).map(|known| known.id),
+            None => Some(topic.id),
+        };
+        let wait = match u64::try_from(request.timeout_ms) {
+            Ok(millis @ 1..) => TABLE_WAIT_MAX.min(Duration::from_millis(millis / 2)),
+            _ => TABLE_WAIT_MAX,
+        };
+        let flushing =
+            ctx.services.tables.prepare_deletion(topics.iter().filter_map(id).collect(), wait);
         Reply::staged(async move {
+            let mut warnings = flushing.await;
             let command = DeleteTopicsCommand { topics: topics.clone() };
             let results = match controller.submit(command).await {
-                Ok(reply) => reply.into_iter().map(|topic| result(topic, version)).collect(),
+                Ok(reply) => reply
+                    .into_iter()
+                    .map(|topic| result(warnings.remove(&topic.id), topic, version))
+                    .collect(),
                 Err(code) => topics.into_iter().map(|topic| error_result(topic, code)).collect(),
             };
             DeleteTopicsResponse::default().with_responses(results)
@@ -108,9 +128,9 @@ fn error_result(topic: TopicToDelete, code: ErrorCode) -> DeletableTopicResult {
         .with_error_message(None)
 }
 
-fn result(topic: DeletedTopic, version: i16) -> DeletableTopicResult {
+fn result(warning: Option<String>, topic: DeletedTopic, version: i16) -> DeletableTopicResult {
     let (code, message) = match topic.result {
-        Ok(()) => (ErrorCode::None, None),
+        Ok(()) => (ErrorCode::None, warning),
         Err(ControllerError::TopicDeletionDisabled) if version < DISABLED_FROM => {
             (ErrorCode::InvalidRequest, None)
         }

@@ -28,6 +28,7 @@ const EXAMPLES: &[&str] = &[
     "ottla topic trim orders --before @-2h --dry-run",
     "ottla topic compact prices",
     "ottla topic offsets orders",
+    "ottla topic drop-table orders --dry-run",
     "echo ann:paid | ottla produce orders --key-separator :",
     "ottla consume orders --last 10 --format json",
     "ottla consume orders --group app",

@@ -13,6 +13,7 @@ use ottla_client::{Client, admin};
 use ottla_protocol::error_code::ErrorCode;
 use serde::Serialize;
 
+use super::describe::iceberg;
 use crate::context::{ConfirmArgs, Confirmation, Context};
 use crate::failure::Failure;
 use crate::output::{CellKind, Column, Report};
@@ -72,17 +73,23 @@ pub(super) async fn run(context: &Context, args: &DeleteArgs) -> Result<Report, 
     }
     let count = items.len();
     let prompt = format!("Delete {count} {}", if count == 1 { "topic" } else { "topics" });
-    match context.confirm(report(&items), args.danger, &prompt) {
+    let mut preview = report(&items);
+    if args.danger.dry_run || !args.danger.yes {
+        preview.notes.extend(table_notes(&client, &items).await);
+    }
+    match context.confirm(preview, args.danger, &prompt) {
         Confirmation::Stop(preview) => return Ok(preview.with_errors(selection.failures)),
         Confirmation::Proceed => {}
     }
     let names: Vec<String> = items.iter().map(|item| item.name.clone()).collect();
     let results = admin::delete_topics(&client, &names).await?;
-    let mut failures = selection.failures;
+    let (mut failures, mut warnings) = (selection.failures, Vec::new());
     for result in results {
         if result.code.is_none()
             || (args.if_exists && result.code == ErrorCode::UnknownTopicOrPartition)
         {
+            let warning = result.message.filter(|text| result.code.is_none() && !text.is_empty());
+            warnings.extend(warning.map(|text| format!("warning: {}: {text}", result.name)));
             for item in items.iter_mut().filter(|item| item.name == result.name) {
                 item.state = "deleted";
             }
@@ -93,7 +100,21 @@ pub(super) async fn run(context: &Context, args: &DeleteArgs) -> Result<Report, 
             failures.push(failure.explain_throttle(result.throttle_time_ms));
         }
     }
-    Ok(report(&items).with_errors(failures))
+    Ok(warnings.into_iter().fold(report(&items), Report::note).with_errors(failures))
+}
+
+/// A client that may not see the status still gets the deletion's own warning.
+async fn table_notes(client: &Client, items: &[Item]) -> Vec<String> {
+    let tables = iceberg::fetch(client, None).await.map(|all| all.tables).unwrap_or_default();
+    let affected = tables.iter().filter(|table| items.iter().any(|item| item.name == table.topic));
+    let notes = affected.map(|table| {
+        let lag = table.lag_records.map_or_else(|| "unknown".to_owned(), |lag| lag.to_string());
+        format!(
+            "note: {}: the Iceberg table {} stays, and gets up to 10 s to catch up; its lag is {lag}",
+            table.topic, table.name
+        )
+    });
+    notes.collect()
 }
 
 /// Reads `delete.topic.enable`, because DeleteTopics has no validate-only mode. False if it cannot be read.

@@ -1,7 +1,7 @@
 //! `ottla topic describe`: shows each topic's summary, partitions, tiered storage status, Iceberg table and
 //! non-default configs. Read-only.
 
-mod iceberg;
+pub(super) mod iceberg;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

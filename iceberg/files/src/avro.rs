@@ -73,12 +73,17 @@ pub(crate) fn write(
     Ok(writer.into_inner()?.into())
 }
 
+/// Returns the file's metadata, and the bytes after it.
+pub(crate) fn header(file: &[u8]) -> Result<(Record, &[u8]), FileError> {
+    let mut rest = file.strip_prefix(MAGIC).ok_or_else(|| invalid("it is not Avro"))?;
+    Ok((next(&*parse(METADATA_SCHEMA)?, &mut rest)?, rest))
+}
+
 pub(crate) fn read<T>(
     file: &[u8],
     convert: impl Fn(Record) -> Result<T, FileError>,
 ) -> Result<Vec<T>, FileError> {
-    let mut rest = file.strip_prefix(MAGIC).ok_or_else(|| invalid("it is not Avro"))?;
-    let mut metadata: Record = next(&*parse(METADATA_SCHEMA)?, &mut rest)?;
+    let (mut metadata, mut rest) = header(file)?;
     let marker = rest.split_off(..MARKER.len()).ok_or_else(|| invalid("it is truncated"))?;
     let schema = parse(&metadata.required::<String>("avro.schema")?)?;
     let codec = metadata.optional::<String>("avro.codec")?.map_or(Ok(Codec::Null), |name| {

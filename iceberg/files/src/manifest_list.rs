@@ -3,6 +3,8 @@
 use apache_avro::types::Value;
 use bytes::Bytes;
 use ottla_iceberg_model::manifest::{Counts, ManifestFile, PartitionSummary, SnapshotKey};
+use ottla_iceberg_model::metadata::PROGRESS_PROPERTY;
+use ottla_iceberg_model::round::Progress;
 
 use crate::FileError;
 use crate::avro::{self, Record, invalid, nullable, record};
@@ -16,6 +18,7 @@ pub fn write(
     snapshot: SnapshotKey,
     parent: Option<i64>,
     manifests: &[ManifestFile],
+    progress: &Progress,
 ) -> Result<Bytes, FileError> {
     let parent = parent.map_or_else(|| "null".to_owned(), |id| id.to_string());
     let metadata = [
@@ -23,6 +26,7 @@ pub fn write(
         ("snapshot-id", &snapshot.id.to_string()),
         ("parent-snapshot-id", &parent),
         ("sequence-number", &snapshot.sequence.to_string()),
+        (PROGRESS_PROPERTY, &serde_json::to_string(progress).map_err(invalid)?),
     ];
     avro::write(&SCHEMA.replace('\n', ""), &metadata, manifests.iter().map(encode))
 }
@@ -31,6 +35,15 @@ pub fn write(
 /// The file is damaged, or lacks something that format version 2 requires.
 pub fn read(file: &[u8]) -> Result<Vec<ManifestFile>, FileError> {
     avro::read(file, decode)
+}
+
+/// The table's progress as of the list's snapshot. `None` if 0.2.0 or another engine wrote it.
+///
+/// # Errors
+/// The file is damaged.
+pub fn progress(file: &[u8]) -> Result<Option<Progress>, FileError> {
+    let json: Option<String> = avro::header(file)?.0.optional(PROGRESS_PROPERTY)?;
+    json.map(|json| serde_json::from_str(&json).map_err(invalid)).transpose()
 }
 
 fn encode(manifest: &ManifestFile) -> Result<Value, FileError> {

@@ -1,10 +1,10 @@
-//! The response to `TABLE_STATUS`, and the description of a table that the CLI and the console build from it.
+//! The messages of `TABLE_STATUS` and `TABLE_DROP`, and the description of a table for the CLI and the console.
 
 use serde::{Deserialize, Serialize};
 
 use crate::health::TableState;
 use crate::queries::{self, CatalogAddress, Query};
-use crate::status::TableStatus;
+use crate::status::{Problem, TableStatus};
 
 /// Why a client gets [`Response::Denied`].
 pub const DENIAL: &str = "a table's status needs the Describe permission on the cluster";
@@ -43,4 +43,18 @@ pub struct Description {
     pub state: TableState,
     pub catalog: Option<CatalogAddress>,
     pub queries: Vec<Query>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DropRequest {
+    pub name: String,
+    pub is_dry_run: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DropResponse {
+    Dropped { location: String },
+    Refused(Problem),
+    Denied,
 }

@@ -22,6 +22,10 @@ pub const TOPIC_ID_PROPERTY: &str = "ottla.topic-id";
 pub const CLUSTER_ID_PROPERTY: &str = "ottla.cluster-id";
 /// [`Progress`](crate::round::Progress), as JSON.
 pub const PROGRESS_PROPERTY: &str = "ottla.progress";
+/// The sequence number of the snapshot that last changed the progress. 0.2.0 does not write it.
+pub const PROGRESS_SEQUENCE_PROPERTY: &str = "ottla.progress-sequence";
+/// The manifest lists of expired snapshots that a sweep has yet to read, as a JSON list. It is optional.
+pub const EXPIRED_LISTS_PROPERTY: &str = "ottla.expired-lists";
 /// [`Columns::origins`], as JSON.
 pub const COLUMNS_PROPERTY: &str = "ottla.columns";
 /// Present if the table has [`Rules::has_connect_types`].
@@ -68,12 +72,18 @@ pub struct TableMetadata {
 }
 
 /// A branch or tag.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Reference {
     pub snapshot_id: i64,
     #[serde(rename = "type")]
     pub kind: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub min_snapshots_to_keep: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_snapshot_age_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_ref_age_ms: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,6 +104,7 @@ pub struct Change {
     /// The new head of the main branch.
     pub snapshot: Option<Snapshot>,
     pub expired: BTreeSet<i64>,
+    pub expired_refs: BTreeSet<String>,
     pub properties: Properties,
 }
 
@@ -164,6 +175,43 @@ impl TableMetadata {
             .rfind(|snapshot| Some(snapshot.snapshot_id) == self.current_snapshot_id)
     }
 
+    /// A snapshot and its ancestors, newest first.
+    #[must_use]
+    pub fn ancestors(&self, head: Option<i64>) -> Vec<&Snapshot> {
+        let mut by_id: BTreeMap<_, _> =
+            self.snapshots.iter().map(|one| (one.snapshot_id, one)).collect();
+        let head = head.and_then(|id| by_id.remove(&id));
+        std::iter::successors(head, |child| by_id.remove(&child.parent_snapshot_id?)).collect()
+    }
+
+    /// The main branch with a new head, and the retention that it has.
+    #[must_use]
+    pub fn main_at(&self, snapshot_id: i64) -> Reference {
+        let before = self.refs.get(MAIN_BRANCH).cloned().unwrap_or_default();
+        Reference { snapshot_id, kind: "branch".to_owned(), ..before }
+    }
+
+    /// Whether another engine has taken the main branch back to before the snapshot that the progress
+    /// describes. A rollback leaves properties as they are.
+    #[must_use]
+    pub fn is_rolled_back(&self) -> bool {
+        let sequence = self.parse_property(PROGRESS_SEQUENCE_PROPERTY).unwrap_or_else(|_| {
+            let appends = self
+                .snapshots
+                .iter()
+                .filter(|one| one.is_own_append() && one.summary.added_records.0 > 0);
+            appends.map(|one| one.sequence_number).max().unwrap_or_default()
+        });
+        let history = self.ancestors(self.current_snapshot_id);
+        let reached = history.iter().find(|one| one.sequence_number <= sequence);
+        reached.is_some_and(|one| one.sequence_number < sequence)
+    }
+
+    #[must_use]
+    pub fn expired_lists(&self) -> BTreeSet<String> {
+        self.parse_property(EXPIRED_LISTS_PROPERTY).unwrap_or_default()
+    }
+
     /// # Errors
     /// There is no such spec.
     pub fn spec(&self, id: i32) -> Result<&PartitionSpec, Problem> {
@@ -220,13 +268,11 @@ impl TableMetadata {
             self.last_updated_ms = timestamp_ms;
             self.last_sequence_number = snapshot.sequence_number;
             self.current_snapshot_id = Some(snapshot_id);
-            self.refs.insert(
-                MAIN_BRANCH.to_owned(),
-                Reference { snapshot_id, kind: "branch".to_owned() },
-            );
+            self.refs.insert(MAIN_BRANCH.to_owned(), self.main_at(snapshot_id));
             self.snapshot_log.push(HistoryEntry { snapshot_id, timestamp_ms });
             self.snapshots.push(snapshot);
         }
+        self.refs.retain(|name, _| !change.expired_refs.contains(name));
         self.snapshots.retain(|snapshot| !change.expired.contains(&snapshot.snapshot_id));
         self.snapshot_log.retain(|entry| !change.expired.contains(&entry.snapshot_id));
         let oldest_schema = self.snapshots.first().and_then(|snapshot| snapshot.schema_id);

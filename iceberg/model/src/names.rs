@@ -27,6 +27,12 @@ impl TableId {
         }
     }
 
+    /// Whether `other` may take this table's name: it is the same table, or that of the recreated topic.
+    #[must_use]
+    pub fn makes_way_for(&self, other: &Self) -> bool {
+        self.topic == other.topic && self.name == other.name
+    }
+
     #[must_use]
     pub fn directory(&self) -> String {
         format!("{ROOT}{}-{}", self.name, self.topic_id)

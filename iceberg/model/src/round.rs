@@ -1,7 +1,9 @@
 //! A round: the coordinator assigns each partition to its leader, and commits their files and offsets.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
+use ottla_protocol::model::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::columns::Columns;
@@ -15,6 +17,7 @@ use crate::status::{Gap, GapCause, Problem};
 const GAPS_MAX: usize = 20;
 
 /// All that a table remembers of its topic. It is a table property, so it changes together with the files.
+/// Each manifest list has a copy, for a rollback to its snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     /// The topic's partition count when the table began.
@@ -26,11 +29,34 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// `None` means the log start offset. A partition that was added later is owed all its records.
+    /// `None` means where the log began when the mode was set. A partition that was added later is owed all
+    /// its records.
     #[must_use]
     pub fn position(&self, partition: i32) -> Option<Position> {
         let stored = self.positions.get(&partition).cloned();
         stored.or_else(|| (partition >= self.initial_partitions).then(Position::default))
+    }
+
+    pub fn add_gaps(&mut self, gaps: &[Gap]) {
+        let missed =
+            gaps.iter().filter(|gap| matches!(gap.cause, GapCause::Deleted | GapCause::Removed));
+        self.missed_offsets += missed.map(|gap| gap.offsets).sum::<u64>();
+        self.gaps.extend_from_slice(gaps);
+        self.gaps.drain(..self.gaps.len().saturating_sub(GAPS_MAX));
+    }
+
+    /// Passes the offsets that the partitions of a deleted topic had, as gaps.
+    pub fn close(&mut self, logs: &BTreeMap<i32, Range<i64>>, now: Timestamp) {
+        for (&partition, log) in logs {
+            let first = || Position { next: log.start, ..Position::default() };
+            let position = self.position(partition).unwrap_or_else(first);
+            let (from, to) = (position.next, log.end);
+            if from < to {
+                let (cause, offsets) = (GapCause::Deleted, to.abs_diff(from));
+                self.add_gaps(&[Gap { partition, cause, from, to, offsets, found_at_ms: now.0 }]);
+                self.positions.insert(partition, Position { next: to, ..position });
+            }
+        }
     }
 }
 
@@ -108,13 +134,7 @@ impl Outcome {
         let progress = &mut self.progress;
         progress.positions.extend(converted.positions);
         progress.error_rows += converted.error_rows;
-        let missed = converted
-            .gaps
-            .iter()
-            .filter(|gap| matches!(gap.cause, GapCause::Deleted | GapCause::Removed));
-        progress.missed_offsets += missed.map(|gap| gap.offsets).sum::<u64>();
-        progress.gaps.extend(converted.gaps.iter().cloned());
-        progress.gaps.drain(..progress.gaps.len().saturating_sub(GAPS_MAX));
+        progress.add_gaps(&converted.gaps);
         self.new_gaps.extend(converted.gaps);
         self.edit.added.extend(converted.manifests);
         self.edit.added_bytes += converted.bytes;

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::manifest::{Counts, ManifestFile};
+use crate::names::FileName;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -17,6 +18,18 @@ pub struct Snapshot {
     #[serde(default)]
     pub summary: Summary,
     pub schema_id: Option<i32>,
+}
+
+impl Snapshot {
+    /// Whether Ottla wrote it, and not another engine.
+    #[must_use]
+    pub fn is_own(&self) -> bool {
+        FileName::parse(&self.manifest_list).is_some()
+    }
+
+    pub(crate) fn is_own_append(&self) -> bool {
+        self.summary.operation == Operation::Append && self.is_own()
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -91,7 +91,7 @@ pub struct Gap {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum GapCause {
-    /// The log start offset passed the table.
+    /// The log start offset passed the table, or the topic was deleted.
     Deleted,
     /// By log compaction, or as the accepted loss of damaged records.
     Removed,

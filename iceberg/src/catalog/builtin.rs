@@ -1,6 +1,7 @@
 //! The catalog in the object store: a commit creates `vN.metadata.json`, which only one writer can do.
 //!
-//! Invariant: the highest version is never deleted, so a listing always finds the current one.
+//! Invariants: the highest version is never deleted, so a listing always finds the current one. A table has a
+//! name until it is dropped or its files are deleted.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -10,7 +11,7 @@ use ottla_iceberg_model::status::Problem;
 use ottla_protocol::model::NodeId;
 use tokio::sync::OnceCell;
 
-use super::{Catalog, Version, conflict};
+use super::{Catalog, Version, conflict, former_name};
 use crate::objects::Objects;
 
 /// A query engine reads a version some time after it has learnt the name.
@@ -37,7 +38,7 @@ fn entry_name(table: &str) -> String {
     format!("{ROOT}catalog/{table}")
 }
 
-/// The names of all tables that were ever created.
+/// The names of all tables, also of those whose files were deleted.
 pub(crate) async fn table_names(objects: &Objects) -> Result<Vec<String>, Problem> {
     let prefix = entry_name("");
     Ok(objects
@@ -49,8 +50,23 @@ pub(crate) async fn table_names(objects: &Objects) -> Result<Vec<String>, Proble
         .collect())
 }
 
-/// The table that last had this name. Any text may be given.
+/// The table with this name, unless its files were deleted. Any text may be given.
 pub(crate) async fn find(objects: &Objects, name: &str) -> Result<Option<TableId>, Problem> {
+    let Some(table) = read_entry(objects, name).await? else { return Ok(None) };
+    Ok(versions(objects, &table).await?.pop().map(|_| table))
+}
+
+/// Frees a name that [`find`] has found. The table's files stay.
+pub(crate) async fn remove(objects: &Objects, name: &str) -> Result<(), Problem> {
+    objects.request(objects.store.delete(&entry_name(name))).await
+}
+
+/// Shortened, so that it is still a valid name with its suffix.
+fn name_after_recreation(table: &TableId) -> String {
+    former_name(&format!("{:.191}", table.name), &table.topic_id)
+}
+
+async fn read_entry(objects: &Objects, name: &str) -> Result<Option<TableId>, Problem> {
     let entry = entry_name(name);
     if !ottla_config::iceberg::is_table_name(name)
         || objects.size(&objects.uri(&entry)).await?.is_none()
@@ -142,6 +158,36 @@ impl BuiltinCatalog {
         Ok(version)
     }
 
+    /// Gives the table its name. Only the table of an earlier topic with the same name makes way.
+    async fn claim_name(&self, table: &TableId) -> Result<(), Problem> {
+        let (objects, name) = (&self.objects, &table.name);
+        let encode =
+            |table: &TableId| serde_json::to_vec(table).map(Bytes::from).map_err(Problem::internal);
+        let (entry, own) = (entry_name(name), encode(table)?);
+        if objects.request(objects.store.get_small(&entry)).await.is_ok_and(|found| found == own) {
+            return Ok(());
+        }
+        let holder = find(objects, name).await?;
+        if let Some(holder) = holder.filter(|holder| holder.directory() != table.directory()) {
+            if !holder.makes_way_for(table) {
+                return Err(Problem::new(
+                    format!("the name {name} belongs to the table of another topic"),
+                    format!(
+                        "set another ottla.iceberg.table.name, or run `ottla topic drop-table {name}`"
+                    ),
+                ));
+            }
+            // This coordinator has missed its topic's deletion, or two clusters share the store.
+            if read_entry(objects, &name_after_recreation(table)).await?.as_ref() == Some(table) {
+                return Ok(());
+            }
+            let to = name_after_recreation(&holder);
+            objects.request(objects.store.put_small(&entry_name(&to), encode(&holder)?)).await?;
+            tracing::info!(from = name, to, "renamed the Iceberg table of a deleted topic");
+        }
+        objects.request(objects.store.put_small(&entry, own)).await
+    }
+
     async fn write_if_changed(&self, name: &str, bytes: Bytes) -> Result<(), Problem> {
         let objects = &self.objects;
         if objects.request(objects.store.get_small(name)).await.is_ok_and(|found| found == bytes) {
@@ -156,12 +202,11 @@ impl Catalog for BuiltinCatalog {
     async fn open(&self, table: &TableId, empty: TableMetadata) -> Result<Version, Problem> {
         let objects = &self.objects;
         self.is_store_checked.get_or_try_init(|| self.check_store()).await?;
+        self.claim_name(table).await?;
         let version = match versions(objects, table).await?.pop() {
             Some(number) => self.load(table, number).await?,
             None => self.publish(table, Version { metadata: empty, number: 1 }).await?,
         };
-        let entry = serde_json::to_vec(table).map_err(Problem::internal)?;
-        self.write_if_changed(&entry_name(&table.name), entry.into()).await?;
         self.write_if_changed(&hint_name(table), version.number.to_string().into()).await?;
         Ok(version)
     }
@@ -174,6 +219,15 @@ impl Catalog for BuiltinCatalog {
                 "mount or restore them; to build the table anew, set ottla.iceberg.mode=off for ten seconds",
             )
         })
+    }
+
+    async fn find(&self, table: &TableId) -> Result<Option<(TableId, Version)>, Problem> {
+        let Some(number) = versions(&self.objects, table).await?.pop() else { return Ok(None) };
+        Ok(Some((table.clone(), self.load(table, number).await?)))
+    }
+
+    fn is_shared(&self) -> bool {
+        false
     }
 
     async fn commit(

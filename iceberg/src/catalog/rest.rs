@@ -19,7 +19,7 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use self::client::RestClient;
-use super::{Catalog, Version, conflict};
+use super::{Catalog, Version, conflict, former_name};
 
 #[derive(Debug)]
 pub(crate) struct RestCatalog {
@@ -134,6 +134,32 @@ impl Catalog for RestCatalog {
         self.version(table, &self.create(&table.name, &empty).await?)
     }
 
+    /// A new table would lack the rows that the topic has deleted.
+    async fn check_not_lost(&self, table: &TableId) -> Result<(), Problem> {
+        self.client.configure().await?;
+        self.load(&table.name).await?.map(drop).ok_or_else(|| {
+            Problem::new(
+                format!("the table {}.{} has vanished from the catalog", self.namespace, table.name),
+                "if it was renamed, set ottla.iceberg.table.name to its new name; to build it anew, \
+                 set ottla.iceberg.mode=off for ten seconds",
+            )
+        })
+    }
+
+    async fn find(&self, table: &TableId) -> Result<Option<(TableId, Version)>, Problem> {
+        self.client.configure().await?;
+        for name in [table.name.clone(), former_name(&table.name, &table.topic_id)] {
+            if let Some(found) = self.load(&name).await?.filter(|found| belongs_to(found, table)) {
+                return Ok(Some((TableId { name, ..table.clone() }, self.version(table, &found)?)));
+            }
+        }
+        Ok(None)
+    }
+
+    fn is_shared(&self) -> bool {
+        true
+    }
+
     async fn commit(
         &self,
         table: &TableId,
@@ -164,9 +190,4 @@ fn deleted_topic_id<'a>(response: &'a Value, ours: &TableMetadata) -> Option<&'a
         |name: &str| property(response, name) == ours.properties.get(name).map(String::as_str);
     property(response, TOPIC_ID_PROPERTY)
         .filter(|_| is_same(TOPIC_PROPERTY) && is_same(CLUSTER_ID_PROPERTY))
-}
-
-/// The name of a table after its topic was recreated.
-fn former_name(name: &str, topic_id: &str) -> String {
-    format!("{name}_{topic_id:.8}")
 }

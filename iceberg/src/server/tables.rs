@@ -60,13 +60,14 @@ impl Tables {
         let (objects, configured) = (self.objects()?, self.context.tables());
         let mut tables: BTreeMap<String, TableId> =
             configured.iter().map(|table| (table.id.name.clone(), table.id.clone())).collect();
-        let mut others = self.request(builtin::table_names(objects)).await?;
-        others.retain(|name| !tables.contains_key(name));
-        for names in others.chunks(CONCURRENCY) {
+        let stored = self.request(builtin::table_names(objects)).await?;
+        for names in stored.chunks(CONCURRENCY) {
             let lookups: Vec<_> =
                 names.iter().map(|name| self.request(builtin::find(objects, name))).collect();
             let found = try_join_all(lookups).await?;
-            tables.extend(found.into_iter().flatten().map(|table| (table.name.clone(), table)));
+            tables.extend(
+                names.iter().zip(found).filter_map(|(name, table)| Some((name.clone(), table?))),
+            );
         }
         tables.retain(|_, table| self.may_read(caller, table, None));
         Ok(tables.into_keys().collect())
@@ -80,12 +81,14 @@ impl Tables {
     ) -> Result<(String, Bytes), CatalogError> {
         let (objects, tables) = (self.objects()?, self.context.tables());
         let may_read = |table: &TableId| self.may_read(caller, table, Some(&*self.audit));
-        let configured = tables.iter().find(|table| table.id.name == name);
+        // A hidden table is looked up too, so that an outage does not tell it from a missing one.
+        let stored = self.request(builtin::find(objects, name)).await?;
+        let configured = tables.iter().find(|table| {
+            table.id.name == name && stored.as_ref().is_none_or(|one| one.makes_way_for(&table.id))
+        });
         let (uri, json) = match configured {
             Some(table) if may_read(&table.id) => self.await_current(&table.id).await?,
             _ => {
-                // A hidden table is looked up too, so that an outage does not tell it from a missing one.
-                let stored = self.request(builtin::find(objects, name)).await?;
                 let table = stored.filter(|table| configured.is_none() && may_read(table));
                 let table = table.ok_or(CatalogError::NoTable)?;
                 self.request(builtin::current(objects, &table))

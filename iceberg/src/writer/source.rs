@@ -7,10 +7,11 @@ use ottla_config::topic::Durability;
 use ottla_iceberg_model::cursor::{Chunk, Cursor};
 use ottla_iceberg_model::position::Position;
 use ottla_iceberg_model::status::Problem;
-use ottla_protocol::model::{LeaderEpoch, Offset, PartitionId, Uuid};
+use ottla_protocol::model::{LeaderEpoch, Offset, PartitionId};
 use ottla_replication::partition::{Isolation, Partition, PartitionError, ReadPlan};
 use ottla_storage::{AbortedTxn, LogRead, LogSlice, MinOneBatch, ReadError};
 
+use crate::context::{Context, TopicTable};
 use crate::parts::IcebergParts;
 
 const CHUNK_BYTES: u32 = 1 << 20;
@@ -29,20 +30,26 @@ pub(super) struct Source {
 
 impl Source {
     pub(super) async fn open(
-        parts: &IcebergParts,
-        topic: Uuid,
+        context: &Context,
+        table: &TopicTable,
         index: i32,
         position: Option<Position>,
     ) -> Result<Self, Problem> {
+        let (parts, topic) = (&context.parts, table.topic_id);
         let failed = || Problem::in_partition(index, NOT_LEADER);
         let entry = parts.topics.by_id(topic).ok_or_else(failed)?;
         let partition = entry.leader_partition(index).map_err(|_| failed())?;
         let (epoch, marks) = (partition.leader_epoch(), partition.watermarks());
-        let first = || Position {
-            next: marks.log_start.0,
-            epochs: Vec::new(),
-            epochs_start: marks.log_start.0,
-            initial_end: marks.high_watermark.0,
+        let first = || {
+            let now = marks.log_start.0..marks.high_watermark.0;
+            let then = context.baselines.get(&table.id, index).unwrap_or_else(|| now.clone());
+            let next = then.start.min(now.start);
+            Position {
+                next,
+                epochs: Vec::new(),
+                epochs_start: next,
+                initial_end: then.end.min(now.end),
+            }
         };
         let mirrored =
             entry.mirror.as_ref().and_then(|mirror| mirror.partition(PartitionId(index)));

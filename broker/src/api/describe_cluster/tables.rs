@@ -1,10 +1,11 @@
 //! Authorizes the requests about Iceberg tables, which arrive in tagged fields of DescribeCluster.
 //!
-//! The status needs Describe on the cluster, and shows only topics that the client may describe.
+//! The status needs Describe on the cluster, and shows only topics that the client may describe. Dropping a
+//! table needs Alter on the cluster.
 
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
-use ottla_iceberg_model::admin::{Response, Tables};
-use ottla_protocol::extensions::{TABLE_CALL, TABLE_STATUS};
+use ottla_iceberg_model::admin::{DropResponse, Response, Tables};
+use ottla_protocol::extensions::{TABLE_CALL, TABLE_DROP, TABLE_STATUS};
 use ottla_security::acl::{Operation, ResourceKind};
 
 use crate::api::handler::{Reply, RequestContext};
@@ -22,6 +23,9 @@ pub(super) fn respond(
                 .with_unknown_tagged_field(TABLE_CALL.tag(), served.await)
         }));
     }
+    if let Some(request) = fields.get(&TABLE_DROP.tag()) {
+        return drop_table(ctx, request);
+    }
     let wanted = fields.get(&TABLE_STATUS.tag())?.clone();
     if !ctx.may_use(&TABLE_STATUS) {
         return Some(reply(&Response::Denied));
@@ -38,6 +42,21 @@ pub(super) fn respond(
         }
         reply(&Response::Status(Tables { catalog, tables }))
     })))
+}
+
+fn drop_table(ctx: &RequestContext, request: &[u8]) -> Option<Reply<DescribeClusterResponse>> {
+    let reply = |response: DropResponse| {
+        let field = serde_json::to_vec(&response).unwrap_or_default().into();
+        Reply::message(
+            DescribeClusterResponse::default().with_unknown_tagged_field(TABLE_DROP.tag(), field),
+        )
+    };
+    if !ctx.may_use(&TABLE_DROP) {
+        return Some(reply(DropResponse::Denied));
+    }
+    let dropping =
+        ctx.services.tables.service.as_ref()?.drop_table(serde_json::from_slice(request).ok()?);
+    Some(Reply::Held(Box::pin(async move { reply(dropping.await) })))
 }
 
 fn reply(response: &Response) -> Reply<DescribeClusterResponse> {

@@ -1,10 +1,13 @@
 //! Connects `ottla_iceberg` to the broker. No other file needs the cargo feature `iceberg`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use ottla_iceberg::{Iceberg, IcebergParts, TableStore, server};
+use ottla_iceberg_model::admin::{DropRequest, DropResponse};
 use ottla_iceberg_model::status::TableStatus;
 use ottla_protocol::model::{Offset, PartitionId, Uuid};
 
@@ -68,6 +71,18 @@ impl TableService for IcebergService {
 
     fn serve(&self, call: Bytes) -> BoxFuture<'static, Bytes> {
         Arc::clone(&self.0).serve(call)
+    }
+
+    fn prepare_deletion(
+        &self,
+        topics: Vec<Uuid>,
+        timeout: Duration,
+    ) -> BoxFuture<'static, BTreeMap<Uuid, String>> {
+        Arc::clone(&self.0).prepare_deletion(topics, timeout)
+    }
+
+    fn drop_table(&self, request: DropRequest) -> BoxFuture<'static, DropResponse> {
+        Arc::clone(&self.0).drop_table(request)
     }
 
     fn compaction_limit(&self, topic: Uuid, partition: PartitionId) -> Option<Offset> {

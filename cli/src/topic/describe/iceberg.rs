@@ -43,7 +43,10 @@ pub(super) enum TableItem {
 }
 
 /// The status of one topic's table or of all tables, or why there is none.
-pub(super) async fn fetch(client: &Client, topic: Option<&str>) -> Result<Tables, String> {
+pub(in crate::topic) async fn fetch(
+    client: &Client,
+    topic: Option<&str>,
+) -> Result<Tables, String> {
     let body = admin::table_status(client, topic).await.map_err(|error| error.to_string())?;
     match body.and_then(|body| serde_json::from_slice(&body).ok()) {
         Some(Response::Status(tables)) => Ok(tables),

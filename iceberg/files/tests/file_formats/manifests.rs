@@ -7,6 +7,7 @@ use ottla_iceberg_model::manifest::{
     ColumnStats, Counts, DataFile, EntryStatus, ManifestEntry, ManifestFile, SnapshotKey,
 };
 use ottla_iceberg_model::partitioning::{PartitionSpec, PartitionValue};
+use ottla_iceberg_model::round::Progress;
 use ottla_iceberg_model::schema::{Primitive, Schema, Type};
 
 const JAVA: [&[u8]; 2] =
@@ -66,7 +67,10 @@ fn round_trip(schema: &Schema, spec: &PartitionSpec, entries: &[ManifestEntry]) 
     assert_eq!(apache_avro::Reader::new(&bytes[..]).unwrap().flatten().count(), entries.len());
     let list = [listed.clone(), ManifestFile { has_deletes: true, ..ManifestFile::default() }];
     assert_eq!(
-        manifest_list::read(&manifest_list::write(KEY, Some(1), &list).unwrap()).unwrap(),
+        manifest_list::read(
+            &manifest_list::write(KEY, Some(1), &list, &Progress::default()).unwrap()
+        )
+        .unwrap(),
         list
     );
     listed
@@ -88,7 +92,10 @@ fn other_writers_are_read_and_summarized_alike() {
 fn headers_equal_those_of_java() {
     let (schema, spec) = table();
     let key = manifest_list::read(JAVA[0]).unwrap()[0].snapshot;
-    let list = manifest_list::write(key, None, &[]).unwrap();
+    let progress = Progress { error_rows: 7, ..Progress::default() };
+    let list = manifest_list::write(key, None, &[], &progress).unwrap();
+    assert_eq!(manifest_list::progress(&list).unwrap(), Some(progress));
+    assert_eq!(manifest_list::progress(JAVA[0]).unwrap(), None);
     assert_eq!(manifest_list::read(&list).unwrap(), []);
     for name in
         ["avro.schema", "format-version", "snapshot-id", "parent-snapshot-id", "sequence-number"]

@@ -147,10 +147,11 @@ impl Matcher<'_> {
         }
         let own = || origin.history.iter().filter(|usage| usage.field.record == field.record);
         let next = own().filter(|usage| usage.last > revision).min_by_key(|usage| usage.first);
-        let previous =
-            own().filter(|usage| usage.first <= revision).max_by_key(|usage| usage.first);
-        // The name was free again when this schema used it.
-        let is_reused = previous.is_some_and(|usage| usage.field.name != field.name);
+        // An older schema had already renamed the column, so the name was free for another field.
+        let is_reused = own().any(|usage| {
+            usage.first <= revision
+                && (usage.field.name == origin.name || usage.field.aliases.contains(&field.name))
+        });
         let is_foreign = !origin.history.is_empty() && own().next().is_none();
         if is_reused || is_foreign || !origin.has_name(&field.name) {
             return None;

@@ -38,12 +38,13 @@ pub(super) fn commit(base: &TableMetadata, change: Change) -> Value {
     }
     if let Some(snapshot) = change.snapshot {
         updates.push(json!({"action": "add-snapshot", "snapshot": snapshot}));
-        updates.push(json!({
-            "action": "set-snapshot-ref",
-            "ref-name": MAIN_BRANCH,
-            "type": "branch",
-            "snapshot-id": snapshot.snapshot_id,
-        }));
+        let mut update = json!(base.main_at(snapshot.snapshot_id));
+        update["action"] = "set-snapshot-ref".into();
+        update["ref-name"] = MAIN_BRANCH.into();
+        updates.push(update);
+    }
+    for name in change.expired_refs {
+        updates.push(json!({"action": "remove-snapshot-ref", "ref-name": name}));
     }
     // Catalogs on older releases of Iceberg accept only one id in an update.
     for id in change.expired {
@@ -61,6 +62,12 @@ fn requirements(base: &TableMetadata, change: &Change) -> Vec<Value> {
         json!({"type": "assert-table-uuid", "uuid": base.table_uuid}),
         json!({"type": "assert-ref-snapshot-id", "ref": MAIN_BRANCH, "snapshot-id": head}),
     ];
+    // What expires depends on where the other branches and tags are.
+    if !change.expired.is_empty() || !change.expired_refs.is_empty() {
+        all.extend(base.refs.iter().filter(|(name, _)| *name != MAIN_BRANCH).map(|(name, named)| {
+            json!({"type": "assert-ref-snapshot-id", "ref": name, "snapshot-id": named.snapshot_id})
+        }));
+    }
     let mut require =
         |name: &str, id: i32| all.push(json!({"type": format!("assert-{name}"), name: id}));
     // A spec and the columns' origins refer to the schema's fields.

@@ -1,0 +1,144 @@
+//! The end of a table: its last round before the topic is deleted, the gaps afterwards, and dropping its name.
+//!
+//! Invariant: a table delays its topic's deletion for a limited time, and never prevents it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ottla_iceberg_model::admin::DropRequest;
+use ottla_iceberg_model::names::TableId;
+use ottla_iceberg_model::snapshot::Edit;
+use ottla_iceberg_model::status::Problem;
+use ottla_protocol::model::Uuid;
+
+use crate::calls::{self, Call};
+use crate::catalog::builtin;
+use crate::context::{Context, TopicTable};
+use crate::survey::{Published, Survey};
+use crate::table::Table;
+
+const POLL: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the gaps of a deleted topic wait for the store or the catalog.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
+
+/// Has the coordinators flush the topics' tables. Returns a warning for each that may still lack records.
+pub(crate) async fn prepare(
+    context: &Context,
+    topics: &[Uuid],
+    timeout: Duration,
+) -> BTreeMap<Uuid, String> {
+    let mut by_node = BTreeMap::<_, Vec<TopicTable>>::new();
+    for table in context.tables().iter().filter(|table| topics.contains(&table.topic_id)) {
+        by_node.entry(context.coordinator(table)).or_default().push(table.clone());
+    }
+    let calls = by_node.iter().map(|(node, tables)| async move {
+        let call =
+            Call::Flush(tables.iter().map(|table| table.id.clone()).collect(), timeout * 2 / 3);
+        calls::send::<Vec<Option<u64>>>(&context.parts, (*node)?, &call, timeout).await.ok()
+    });
+    let (responses, mut warnings) = (join_all(calls).await, BTreeMap::new());
+    for (tables, lags) in by_node.values().zip(responses) {
+        for (at, table) in tables.iter().enumerate() {
+            let state = match lags.as_ref().and_then(|lags| *lags.get(at)?) {
+                Some(0) => continue,
+                Some(lag) => format!("lacks the topic's last {lag} offsets"),
+                None => "may lack records: its lag was unknown".to_owned(),
+            };
+            warnings.insert(table.topic_id, format!("the Iceberg table {} {state}", table.id.name));
+        }
+    }
+    warnings
+}
+
+/// Waits for a complete round of each table that works. Returns the offsets that each lacks then.
+pub(crate) async fn flush(
+    context: &Context,
+    survey: &Survey,
+    tables: &[TableId],
+    timeout: Duration,
+) -> Vec<Option<u64>> {
+    let (parts, began) = (&context.parts, context.parts.clock.mono());
+    let is_done = |table: &TableId| {
+        survey.published(table).is_some_and(|published| {
+            let mut published = published.lock();
+            let is_done = published.complete_at > Some(began) || !published.problems.is_empty();
+            published.is_round_requested |= !is_done;
+            is_done
+        })
+    };
+    let mut waiting = tables.to_vec();
+    while !waiting.is_empty() && parts.clock.mono().since(began) < timeout {
+        parts.sleep(POLL).await;
+        waiting.retain(|table| !is_done(table));
+    }
+    survey.refresh(context).await;
+    tables.iter().map(|table| survey.status(table)?.lag_records).collect()
+}
+
+/// Records the offsets that a deleted topic's table never got, in the log and as gaps.
+pub(crate) async fn close(context: Arc<Context>, id: TableId, last: Published) {
+    let lags = last.logs.iter().map(|(partition, log)| {
+        (log.end - last.offsets.get(partition).unwrap_or(&log.start)).max(0)
+    });
+    let offsets_max @ 1.. = lags.sum::<i64>() else { return };
+    tracing::warn!(
+        topic = id.topic,
+        offsets_max,
+        "a topic was deleted before its Iceberg table had all records"
+    );
+    let (parts, began) = (&context.parts, context.parts.clock.mono());
+    while let Err(problem) = commit_gaps(&context, &id, &last).await {
+        if parts.clock.mono().since(began) > CLOSE_TIMEOUT {
+            tracing::warn!(topic = id.topic, %problem, "cannot record an Iceberg table's last gaps");
+            return;
+        }
+        parts.sleep(RETRY_INTERVAL).await;
+    }
+}
+
+async fn commit_gaps(context: &Context, id: &TableId, last: &Published) -> Result<(), Problem> {
+    let Some(mut table) = Table::find(context, id).await? else {
+        // An unmounted disk looks empty.
+        return last
+            .contents
+            .as_ref()
+            .map_or(Ok(()), |_| Err(Problem::unusable_table("the table has vanished")));
+    };
+    let mut progress = table.progress()?;
+    progress.close(&last.logs, context.parts.clock.now().wall);
+    if progress != table.progress()? {
+        table.commit_snapshot(&table.target(), &Edit::default(), Some(&progress)).await?;
+    }
+    Ok(())
+}
+
+/// Removes a table from the built-in catalog, and returns the location of its files.
+pub(crate) async fn drop_table(
+    context: &Context,
+    request: &DropRequest,
+) -> Result<String, Problem> {
+    let (warehouse, name) = (context.warehouse()?, &request.name);
+    if warehouse.catalog.is_shared() {
+        return Err(Problem::new("the tables are in an external catalog", "drop the table there"));
+    }
+    let table = builtin::find(&warehouse.objects, name).await?.ok_or_else(|| {
+        Problem::new(
+            format!("the catalog has no table {name}"),
+            "give its name without the namespace",
+        )
+    })?;
+    if context.tables().iter().any(|written| written.id == table) {
+        return Err(Problem::new(
+            format!("a topic still writes to the table {name}"),
+            "set its ottla.iceberg.mode=off first",
+        ));
+    }
+    if !request.is_dry_run {
+        builtin::remove(&warehouse.objects, name).await?;
+        tracing::info!(name, topic = table.topic, "dropped an Iceberg table");
+    }
+    Ok(warehouse.objects.uri(&table.directory()))
+}

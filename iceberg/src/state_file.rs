@@ -1,0 +1,32 @@
+//! Saves a value in the log directories, apart from the tables' work, which must not wait for a log disk.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Serialize;
+use tokio::sync::watch;
+
+use crate::parts::IcebergParts;
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Writes each change as JSON. A value that was always empty gets no file.
+pub(crate) async fn keep_saved<T: Serialize + Default + PartialEq + Send + Sync>(
+    parts: &IcebergParts,
+    file: &'static str,
+    mut changes: watch::Receiver<T>,
+) {
+    if *changes.borrow() != T::default() {
+        changes.mark_changed();
+    }
+    while changes.changed().await.is_ok() {
+        let text = serde_json::json!(*changes.borrow_and_update()).to_string();
+        let replicas = Arc::clone(&parts.replicas);
+        let write = move || replicas.write_state_file(file, Some(&text));
+        if let Ok(Err(error)) = parts.host.run_blocking(write).await {
+            tracing::debug!(file, %error, "cannot save the state of Iceberg tables");
+            parts.sleep(RETRY_INTERVAL).await;
+            changes.mark_changed();
+        }
+    }
+}
