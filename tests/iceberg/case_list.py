@@ -16,12 +16,14 @@ import column_cases
 import engine_cases
 import failure_cases
 import kit
+import lifecycle_cases
 import table_cases
 from checks import same
 from fixture import Run
 
 Case = Callable[[Run], None]
-QUICK = [table_cases.dev, table_cases.records, column_cases.avro_types, column_cases.evolution, column_cases.bad_json, catalog_cases.secured]
+QUICK = [table_cases.dev, table_cases.records, column_cases.avro_types, column_cases.evolution, column_cases.bad_json, catalog_cases.secured,
+         column_cases.debezium, lifecycle_cases.deletion]
 STANDARD = [
     *QUICK, table_cases.records_s3, column_cases.protobuf_types, column_cases.json_schema_types, column_cases.json_types, column_cases.row_groups,
     table_cases.wrong_settings, table_cases.mirrored, table_cases.compacted, table_cases.partitioning, table_cases.retention, table_cases.topic_changes,
@@ -29,7 +31,8 @@ STANDARD = [
     failure_cases.unclean_election, failure_cases.restore, failure_cases.restore_small_gap, catalog_cases.external_token, catalog_cases.external_oauth,
     failure_cases.vanished_table, failure_cases.vanished_before_expiry, failure_cases.damaged_file, column_cases.ranges, column_cases.unions,
     table_cases.smallest_budget,
-    catalog_cases.tokens,
+    catalog_cases.tokens, column_cases.json_numbers, column_cases.unicode_names, column_cases.long_partition, column_cases.swapped_names,
+    lifecycle_cases.early_loss, lifecycle_cases.table_names, lifecycle_cases.rollback, lifecycle_cases.foreign_files,
 ]
 ENGINES = [engine_cases.polars, engine_cases.clickhouse, engine_cases.spark, engine_cases.trino]
 CASES = {case.__name__.replace("_", "-"): case for case in STANDARD + ENGINES}

@@ -4,15 +4,17 @@ import functools
 import hashlib
 import json
 from collections.abc import Iterator
+from datetime import date, datetime
+from decimal import Decimal
 from typing import Any
 
 import pyarrow.parquet
 import samples
-from checks import same
+from checks import becomes, same
 from comparisons import wait_until_tidy
 from deployment import DAY_MS, SHORT_SNAPSHOTS, Cluster, table_config
 from fixture import Run
-from readers import OPERATORS, DuckDb, Filter, PyIceberg
+from readers import EPOCH, OPERATORS, DuckDb, Filter, PyIceberg
 from samples import Column, avro_encoder, check_filters, encode_json, write_columns
 
 
@@ -190,3 +192,69 @@ def bad_json(run: Run) -> None:
         same(sorted(values), sorted(document.values()), f"the values at offset {row['_kafka_offset']}")
     same([row["_kafka_value"] for row in rows if row["_kafka_error"]], bad, "the bytes of bad records")
     same(DuckDb(cluster).offsets(topic, Filter("v", 10)), [10], "the last record")
+
+
+def json_numbers(run: Run) -> None:
+    """An integer and a later fraction share a column, ids stay exact, a declared time partitions the table, and a split is noted."""
+    cluster = Cluster(run)
+    topic = cluster.create_table("quakes", "json")
+    for count, record in enumerate(({"id": 1, "mag": 2}, {"id": 2**63 - 1, "mag": 4.5}), 1):
+        cluster.send(topic, [encode_json(record)])
+        cluster.wait_for_rows(topic, count)
+    same(DuckDb(cluster).query("SELECT id FROM ottla.kafka.quakes WHERE mag >= 4.5"), [(2**63 - 1,)], "the strong ones")
+    cluster.configure(topic, {"ottla.iceberg.column.types": "felt:timestamptz, cost:decimal(9,2)", "ottla.iceberg.partition.by": "year(felt)"})
+    becomes(lambda: [str(field.transform) for field in cluster.load(topic).spec().fields], ["year"], "the spec")
+    cluster.send(topic, [encode_json({"mag": "strong", "felt": "1970-01-01T00:00:00Z", "cost": 0.1})])
+    cluster.wait_for_rows(topic, 3)
+    for reader in (PyIceberg(cluster), DuckDb(cluster)):
+        same([reader.offsets(topic, where) for where in (Filter("felt", EPOCH), Filter("cost", Decimal("0.10")))], [[2], [2]], "the declared columns")
+    same(cluster.describe(topic)["notes"], ["the field mag is split between the columns mag and mag_string"], "the notes")
+
+
+def unicode_names(run: Run) -> None:
+    """Readers filter by non-Latin columns, also in a table that is partitioned by one."""
+    cluster = Cluster(run)
+    topic = cluster.create_table("people", "json", config={"ottla.iceberg.partition.by": "город"})
+    cluster.send(topic, [encode_json({"Город": city, "価格": price}) for city, price in (("Брно", 1.5), ("Рим", 2.5))])
+    cluster.wait_for_rows(topic, 2)
+    for reader in (PyIceberg(cluster), DuckDb(cluster)):
+        same([reader.offsets(topic, where) for where in (Filter("город", "Рим"), Filter("価格", 1.5))], [[1], [0]], "the rows")
+
+
+def long_partition(run: Run) -> None:
+    """A partition value that would bloat the manifests makes an error row."""
+    cluster = Cluster(run)
+    topic = cluster.create_table("visits", "json", config={"ottla.iceberg.partition.by": "city"})
+    cluster.send(topic, [encode_json({"city": city}) for city in ("Brno", "x" * 100_000)])
+    same(cluster.wait_for_rows(topic, 2)["error_rows"], 1, "rows with an error")
+
+
+def swapped_names(run: Run) -> None:
+    """Columns follow a subject's versions when two fields swap names, although the newer schema has the lower id."""
+    cluster = Cluster(run)
+    schemas = [f'syntax = "proto3"; message M {{ int32 {a} = 1; int32 {b} = 2; }}' for a, b in (("lat", "lon"), ("lon", "lat"))]
+    cluster.register("staging", "PROTOBUF", schemas[1])
+    topic = cluster.create_table("places", "schema")
+    for count, schema in enumerate([*schemas, schemas[0]], 1):
+        cluster.send(topic, [cluster.register("places-value", "PROTOBUF", schema) + bytes.fromhex("080a 1014")])
+        cluster.wait_for_rows(topic, count)
+    same([(row.get("lon"), row.get("lat")) for row in PyIceberg(cluster).scan(topic)], [(10, 20)] * 3, "the rows in PyIceberg")
+    same(DuckDb(cluster).query("SELECT lon, lat FROM ottla.kafka.places WHERE lon = 10"), [(10, 20)] * 3, "the rows in DuckDB")
+
+
+def debezium(run: Run) -> None:
+    """Debezium's dates, times and decimals get SQL types."""
+    cluster, noon = Cluster(run), datetime.fromisoformat("1970-01-01T12:00:00")
+    types = {
+        "time.Date": ({"type": "int"}, 20513, date(2026, 3, 1)), "time.Time": ({"type": "int"}, 5, 5000),
+        "time.Timestamp": ({"type": "long"}, DAY_MS // 2, noon), "time.NanoTimestamp": ({"type": "long"}, DAY_MS * 500_000, noon),
+        "time.ZonedTimestamp": ({"type": "string"}, "1970-01-01T01:00:00.000000+01:00", EPOCH),
+        "data.VariableScaleDecimal": (samples.avro_record("Number", scale="int", value="bytes"), {"scale": 2, "value": b"\xfe\x0b"}, Decimal("-5.01")),
+    }
+    fields = {name.partition(".")[2]: ["null", kind | {"connect.name": f"io.debezium.{name}"}] for name, (kind, _, _) in types.items()}
+    _, written, expected = zip(*types.values(), strict=True)
+    encode = avro_encoder(cluster, "changes-value", after=samples.avro_record("Value", **fields), op="string")
+    cluster.send(cluster.create_table("changes", "schema"), [encode({"after": dict(zip(fields, written, strict=True)), "op": "c"})])
+    cluster.wait_for_rows("changes", 1)
+    (row,) = PyIceberg(cluster).scan("changes")
+    same((*row["after"].values(), row["op"], row["_kafka_rest"]), (*expected, "c", None), "the row")

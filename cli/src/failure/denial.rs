@@ -97,7 +97,7 @@ fn cluster_operation(command: &str) -> &'static str {
         | ("mirror", _)
         | ("user", "set" | "delete" | "import")
         | ("broker", "drain" | "maintain" | "resume" | "remove")
-        | ("topic", "compact")
+        | ("topic", "compact" | "drop-table")
         | ("partition", "accept-loss")
         | ("cluster", "scrub" | "finalize-upgrade")
         | ("partition", "move" | "rebalance" | "elect" | "cancel" | "unpin")

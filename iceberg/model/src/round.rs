@@ -45,17 +45,18 @@ impl Progress {
         self.gaps.drain(..self.gaps.len().saturating_sub(GAPS_MAX));
     }
 
-    /// Passes the offsets that the partitions of a deleted topic had, as gaps.
-    pub fn close(&mut self, logs: &BTreeMap<i32, Range<i64>>, now: Timestamp) {
-        for (&partition, log) in logs {
-            let first = || Position { next: log.start, ..Position::default() };
-            let position = self.position(partition).unwrap_or_else(first);
-            let (from, to) = (position.next, log.end);
-            if from < to {
-                let (cause, offsets) = (GapCause::Deleted, to.abs_diff(from));
-                self.add_gaps(&[Gap { partition, cause, from, to, offsets, found_at_ms: now.0 }]);
-                self.positions.insert(partition, Position { next: to, ..position });
-            }
+    /// Adds the offsets that a deleted topic had beyond the table as gaps, once. The positions stay, because
+    /// a restore can bring the topic back.
+    pub fn close(&mut self, logs: &BTreeMap<i32, Range<i64>>, Timestamp(found_at_ms): Timestamp) {
+        let gaps = logs.iter().filter_map(|(&partition, log)| {
+            let (from, to) = (self.position(partition).map_or(log.start, |at| at.next), log.end);
+            let (cause, offsets) = (GapCause::Deleted, to.abs_diff(from));
+            (from < to).then_some(Gap { partition, cause, from, to, offsets, found_at_ms })
+        });
+        let gaps: Vec<_> = gaps.collect();
+        let range = |gap: &Gap| (gap.partition, gap.from, gap.to);
+        if gaps.last().map(range) != self.gaps.last().map(range) {
+            self.add_gaps(&gaps);
         }
     }
 }

@@ -2,6 +2,8 @@
 
 use ottla_config::iceberg::Mode;
 use ottla_iceberg_files::convert::Converter;
+use ottla_iceberg_model::columns::Revision;
+use ottla_schema::Format;
 use serde_json::{Value, json};
 
 use crate::table::{Table, field, record, rows};
@@ -93,4 +95,75 @@ fn huge_schemas_get_a_bounded_table() {
     let rows = table.convert(&[value]);
     assert_eq!(rows[0]["f997"], 1);
     assert_eq!(rows[0]["_kafka_rest"], r#"{"f998":1,"f999":1,"f1000":1}"#);
+}
+
+fn renamed(name: &str, alias: &str) -> Value {
+    json!({"name": name, "aliases": [alias], "type": "int"})
+}
+
+#[test]
+fn an_old_producer_keeps_its_column_when_its_name_is_used_again() {
+    for order in [[0, 1, 2], [0, 2, 1], [2, 0, 1], [2, 1, 0], [1, 0, 2], [1, 2, 0]] {
+        let mut table = Table::new(Mode::Schema);
+        let values = [
+            table.avro(json!([field("price", "int")]), json!({"price": 1})),
+            table.avro(json!([renamed("net", "price")]), json!({"net": 2})),
+            table.avro(
+                json!([renamed("net", "price"), field("price", "int")]),
+                json!({"net": 3, "price": 4}),
+            ),
+        ];
+        table.convert(&order.map(|at| &values[at]));
+        assert_eq!(
+            table.convert(&values),
+            json!([{"net": 1}, {"net": 2}, {"net": 3, "price": 4}]),
+            "{order:?}"
+        );
+        assert_eq!(table.settings.columns.notes(), [""; 0]);
+    }
+}
+
+#[test]
+fn a_column_of_two_record_types_is_not_renamed_for_one() {
+    let mut table = Table::new(Mode::Schema);
+    let other = record("Other", json!([field("id", "int")])).to_string();
+    let values = [
+        table.avro(json!([field("id", "int")]), json!({"id": 1})),
+        table.encode(Format::Avro, &other, r#"{"id":2}"#),
+        table.avro(json!([renamed("order", "id")]), json!({"order": 3})),
+    ];
+    assert_eq!(table.convert(&values), json!([{"id": 1}, {"id": 2}, {"order": 3}]));
+    assert_eq!(
+        table.settings.columns.notes(),
+        ["the field order is split between the columns id and order"]
+    );
+}
+
+#[test]
+fn renamed_columns_without_a_history_keep_their_fields() {
+    for order in [[0, 1, 2, 3, 4], [4, 3, 2, 1, 0], [1, 0, 4, 2, 3]] {
+        let mut table = Table::new(Mode::Schema);
+        let values = [
+            table.avro(json!([field("a", "int")]), json!({"a": 1})),
+            table.avro(json!([renamed("b", "a")]), json!({"b": 1})),
+            table.avro(json!([renamed("c", "b")]), json!({"c": 1})),
+            table.protobuf("message M { int32 x = 1; }", json!({"x": 1})),
+            table.protobuf("message M { int32 y = 1; }", json!({"y": 1})),
+        ];
+        table.settings.columns.rules.keeps_history = false;
+        let before = table.convert(&values);
+        assert!(!json!(table.settings.columns.origins).to_string().contains(r#""h""#));
+        table.settings.columns.rules.keeps_history = true;
+        for at in order {
+            assert_eq!(table.convert(&[&values[at]])[0], before[at], "{order:?}");
+            assert_eq!(table.describe(), "c int, y int");
+        }
+    }
+}
+
+#[test]
+fn a_later_version_with_a_lower_id_is_newer() {
+    let ids = [7, 3, 2, 8];
+    let revisions = (0..ids.len()).map(|at| Revision::new(ids[..at].iter().copied(), ids[at]));
+    assert!(revisions.is_sorted_by(|a, b| a < b));
 }

@@ -107,6 +107,7 @@ fn no_records_stall_a_table() {
     for seed in 0..20 {
         println!("seed {seed}");
         let (mut table, mut random) = (Table::new(Mode::Raw), Rng::with_seed(seed));
+        table.settings.columns.rules.keeps_history = seed % 2 == 0;
         for _ in 0..3 {
             table.settings.mode = if random.bool() { Mode::Json } else { Mode::Schema };
             check(&mut table, &mut random);

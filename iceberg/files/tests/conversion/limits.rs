@@ -132,3 +132,14 @@ fn rows_are_converted_without_allocating() {
         assert!(calls < 15_000, "{calls} allocations");
     }
 }
+
+#[test]
+fn an_oversized_partition_value_is_an_error_row() {
+    let mut table = Table::new(Mode::Json);
+    let values = [1_024, 1_025].map(|len| json!({"s": "x".repeat(len)}).to_string());
+    table.convert(&values);
+    table.partition_by("identity", "s");
+    let files = table.write(&rows(&values));
+    assert_eq!((table.error_rows, &files[0].file.partition[..]), (1, &[Null][..]));
+    assert_eq!(read(&files[0])[0]["_kafka_value"], values[1]);
+}

@@ -2,11 +2,13 @@
 
 #![cfg(test)]
 
+mod declared;
 mod evolution;
 mod formats;
 mod fuzz;
 mod json;
 mod limits;
+mod properties;
 mod table;
 
 #[global_allocator]

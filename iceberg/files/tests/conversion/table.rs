@@ -7,12 +7,12 @@ use arrow_array::types::{
     Date32Type, Decimal128Type, Float32Type, Float64Type, Int32Type, Int64Type,
     TimestampMicrosecondType,
 };
-use arrow_array::{Array, StructArray};
+use arrow_array::{Array, RecordBatchReader as _, StructArray};
 use arrow_schema::DataType;
 use ottla_config::iceberg::Mode;
 use ottla_iceberg_files::NewFile;
 use ottla_iceberg_files::convert::{Converter, Push, Settings};
-use ottla_iceberg_model::columns::{Columns, KAFKA_COLUMNS};
+use ottla_iceberg_model::columns::{Columns, KAFKA_COLUMNS, Revision, Rules};
 use ottla_iceberg_model::cursor::Row;
 use ottla_iceberg_model::partitioning::{PartitionField, PartitionSpec};
 use ottla_iceberg_model::schema::{Field, Nested, Type};
@@ -39,7 +39,7 @@ impl Table {
         let _running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
         let settings = Settings {
             mode,
-            columns: Columns::initial(),
+            columns: new_columns(),
             spec: PartitionSpec::default(),
             memory_bytes: 40 << 20,
         };
@@ -80,9 +80,12 @@ impl Table {
     /// Removes the rows that it takes.
     pub(crate) fn job(&mut self, rows: &mut &[Row<'_>]) -> Vec<NewFile> {
         let mut resolve = |id| {
-            let found =
-                if let SchemaId::Number(id) = id { self.schemas.get(id as usize) } else { None };
-            Some(found.cloned().ok_or_else(|| "no such schema".into()))
+            let SchemaId::Number(id) = id else { return Some(Err("no such schema".into())) };
+            let found = self
+                .schemas
+                .get(id as usize)
+                .map(|schema| (Arc::clone(schema), Revision::new([], id)));
+            Some(found.ok_or_else(|| "no such schema".into()))
         };
         let mut converter = Converter::new(self.settings.clone()).unwrap();
         while let Some(row) = rows.first() {
@@ -131,11 +134,37 @@ impl Table {
         rows.into()
     }
 
+    /// The values' top-level fields as an engine finds them: by id, under their current names.
+    pub(crate) fn query(&self, files: &[NewFile]) -> Vec<Value> {
+        let (mut rows, columns) = (Vec::new(), &self.settings.columns.schema.fields);
+        for file in files {
+            let stored = ParquetRecordBatchReader::try_new(file.bytes.clone(), 1).unwrap().schema();
+            let current = |name: &str| {
+                let id = &stored.field_with_name(name).unwrap().metadata()["PARQUET:field_id"];
+                &columns.iter().find(|column| column.id.to_string() == *id).unwrap().name
+            };
+            for row in read(file) {
+                let cells = row
+                    .as_object()
+                    .unwrap()
+                    .iter()
+                    .filter(|(name, _)| !KAFKA_COLUMNS[..4].contains(&name.as_str()));
+                rows.push(cells.map(|(name, value)| (current(name), value.clone())).collect());
+            }
+        }
+        rows
+    }
+
     /// The columns before Kafka's.
     pub(crate) fn describe(&self) -> String {
         let fields = &self.settings.columns.schema.fields;
         describe_fields(&fields[..fields.len() - KAFKA_COLUMNS.len()])
     }
+}
+
+pub(crate) fn new_columns() -> Columns {
+    let rules = Rules { keeps_history: true, has_connect_types: true, ..Rules::default() };
+    Columns { rules, ..Columns::initial() }
 }
 
 pub(crate) fn record(name: &str, fields: Value) -> Value {

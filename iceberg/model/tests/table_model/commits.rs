@@ -106,7 +106,10 @@ fn expiry_spares_what_a_reader_may_use() {
         [12_999, 13_000, 99_000].map(|now| expired(&table, now)),
         [vec![1], vec![1, 2], vec![1, 2, 3]]
     );
-    table.refs.insert("audit".to_owned(), Reference { snapshot_id: 2, kind: "tag".to_owned() });
+    table.refs.insert(
+        "audit".to_owned(),
+        Reference { snapshot_id: 2, kind: "tag".to_owned(), ..Reference::default() },
+    );
     let change =
         Change { expired: expired(&table, 99_000).into_iter().collect(), ..Change::default() };
     let garbage = Garbage::of(&table.clone().with(change, Timestamp(0))).unwrap();
@@ -128,4 +131,14 @@ fn only_our_own_old_files_are_garbage() {
         !garbage.contains("data/1-ab-1-1-1.parquet")
             && !garbage.contains("metadata/v1.metadata.json")
     );
+}
+
+#[test]
+fn a_deleted_topics_last_offsets_are_counted_once() {
+    let positions = [(0, Position { next: 4, ..Position::default() })].into();
+    let mut progress = Progress { initial_partitions: 3, positions, ..Progress::default() };
+    for now in [1, 2] {
+        progress.close(&[(0, 0..10), (1, 5..7), (2, 3..3)].into(), Timestamp(now));
+        assert_eq!((progress.missed_offsets, progress.gaps.len()), (8, 2));
+    }
 }

@@ -5,4 +5,5 @@
 mod commits;
 mod month;
 mod offsets;
+mod other_engines;
 mod partitioning;

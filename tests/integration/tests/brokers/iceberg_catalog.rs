@@ -7,12 +7,14 @@ use base64::engine::general_purpose::STANDARD;
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::{
-    AlterUserScramCredentialsRequest, CreateTopicsRequest, DeleteTopicsRequest, TopicName,
+    AlterUserScramCredentialsRequest, CreateTopicsRequest, DeleteTopicsRequest,
+    DescribeClusterRequest, TopicName,
 };
 use ottla_authentication::{ClientSecurity, Stream};
 use ottla_broker::Broker;
 use ottla_integration::registry::request_text;
 use ottla_integration::typed::call;
+use ottla_protocol::extensions::TABLE_DROP;
 use ottla_security::acl::Operation;
 use ottla_security::sasl::Mechanism;
 use serde_json::{Value, json};
@@ -250,5 +252,23 @@ async fn a_token_ends_with_its_password_or_user() {
     )
     .await;
     assert_eq!(catalog.get(TABLES, &bearer(&second)).await.0, 401);
+    catalog.broker.shutdown().await;
+}
+
+#[tokio::test]
+async fn only_an_administrator_drops_a_table() {
+    let mut catalog = Catalog::secured().await;
+    catalog.create("orders.eu").await;
+    catalog.delete("orders.eu", "orders_eu").await;
+    let body = json!({"name": "orders_eu", "is_dry_run": false}).to_string();
+    let request =
+        DescribeClusterRequest::default().with_unknown_tagged_field(TABLE_DROP.tag(), body.into());
+    for (mechanism, user, password, status) in
+        [("SCRAM-SHA-256", "ann", "first", 200), ("PLAIN", "admin", "secret", 404)]
+    {
+        let login = as_user(Mechanism::from_name(mechanism).unwrap(), user, password);
+        call(&mut connect(&catalog.broker, &login).await.unwrap(), 0, &request).await;
+        assert_eq!(catalog.get(ORDERS, &basic("admin:secret")).await.0, status, "{user}");
+    }
     catalog.broker.shutdown().await;
 }

@@ -1,0 +1,151 @@
+"""Cases about a table's first and last records, its name, and what other engines do to it."""
+
+import json
+import shutil
+from typing import Any
+
+import pyarrow.parquet
+from catalog_cases import start_external
+from checks import becomes, same, until
+from cluster_client import numbered
+from comparisons import gaps
+from deployment import DAY_MS, Cluster, table_config
+from fixture import Run
+from readers import PyIceberg
+from samples import encode_json
+
+MINIMUM = "history.expire.min-snapshots-to-keep"
+
+
+def names(cluster: Cluster) -> set[str]:
+    return {name for _, name in cluster.catalog().list_tables("kafka")}
+
+
+def wait_for_problem(cluster: Cluster, topic: str, words: str) -> None:
+    until(f"a problem with {words!r}", lambda: words in str(cluster.describe(topic)["problems"]))
+
+
+def deletion(run: Run) -> None:
+    """A Kafka client's deletion waits for the table's last rows. Without the store, the loss is stated and becomes a gap."""
+    cluster = Cluster(run)
+    for topic in ("orders", "stuck"):
+        cluster.send(cluster.create(topic), [b"first"])
+        cluster.configure(topic, table_config() | {"ottla.iceberg.lag.ms": DAY_MS})
+        cluster.wait_for_rows(topic, 1)
+        cluster.send(topic, numbered("last", 100))
+    cluster.delete("orders")
+    same(len(PyIceberg(cluster).rows("orders")), 101, "the rows")
+    assert "its lag is 100" in cluster.cli.attempt("topic", "delete", "stuck", "--dry-run", output="table").stderr
+    away = cluster.store.root.rename(run.folder / "away")
+    done = cluster.cli.attempt("topic", "delete", "stuck", "--yes", output="table")
+    assert done.returncode == 0 and "last 100 offsets" in done.stderr, done
+    away.rename(cluster.store.root)
+    becomes(lambda: gaps(json.loads(cluster.load("stuck").properties["ottla.progress"])), [("deleted", 1, 101)], "the gaps")
+    assert "deleted before its Iceberg table" in cluster.nodes[0].log.read_text()
+
+
+def early_loss(run: Run) -> None:
+    """Records that are deleted after the mode was set, but before the first commit, are a gap, also after a restart."""
+    cluster = Cluster(run)
+    cluster.send(cluster.create("old"), numbered("before", 5))
+    cluster.trim("old", 3)
+    away = cluster.store.root.rename(run.folder / "away")
+    cluster.create_table("new")
+    wait_for_problem(cluster, "new", "cause")
+    cluster.configure("old", table_config())
+    wait_for_problem(cluster, "old", "cause")
+    for topic in ("old", "new"):
+        cluster.send(topic, numbered("lost", 10))
+        cluster.trim(topic, 10)
+    cluster.kill(0)
+    away.rename(cluster.store.root)
+    cluster.revive(0)
+    becomes(lambda: gaps(cluster.wait_for_rows("new", 0)), [("deleted", 0, 10)], "the new topic's gaps")
+    same(gaps(cluster.wait_for_rows("old", 5)), [("deleted", 3, 10)], "the old topic's gaps")
+
+
+def table_names(run: Run) -> None:
+    """A table has a name until it is dropped or its files are deleted, whichever topic wants that name."""
+    cluster = Cluster(run)
+    cluster.send(cluster.create_table("pay.eu"), [b"deleted"])
+    location = cluster.wait_for_rows("pay.eu", 1)["location"]
+    cluster.delete("pay.eu")
+    cluster.send(cluster.create_table("pay.eu"), [b"recreated"])
+    cluster.wait_for_rows("pay.eu", 1)
+
+    def values() -> list[bytes | None]:
+        return [row.value for name in sorted(names(cluster)) for row in PyIceberg(cluster).rows(name)]
+
+    same(values(), [b"recreated", b"deleted"], "the tables' rows")
+    shutil.rmtree(cluster.store.path(location))
+    for refused in ("pay_eu", "missing"):
+        cluster.cli("topic", "drop-table", refused, "--yes", codes=(1,))
+    cluster.configure("pay.eu", {"ottla.iceberg.mode": "off"})
+    cluster.send(cluster.create_table("pay-eu"), [b"other"])
+    cluster.cli("topic", "drop-table", "pay_eu", "--dry-run")
+    wait_for_problem(cluster, "pay-eu", "drop-table pay_eu")
+    same(values(), [b"recreated"], "the rows while another topic wants the name")
+    cluster.cli("topic", "drop-table", "pay_eu", "--yes")
+    cluster.wait_for_rows("pay-eu", 1)
+    same(values(), [b"other"], "the rows after the drop")
+
+
+def shared_table(run: Run) -> Cluster:
+    """The table `people` in an external catalog. It keeps its snapshots."""
+    cluster, proxy = start_external(run, lambda _: {"token": "token"})
+    proxy.tokens.add("token")
+    cluster.wait_for_rows(cluster.create_table("people", "json", config={"ottla.iceberg.partition.by": "none"}), 0)
+    cluster.load("people").transaction().set_properties({MINIMUM: "50"}).commit_transaction()
+    return cluster
+
+
+def add_people(cluster: Cluster, ids: range, rows: int) -> dict[str, Any]:
+    """Also waits for the merge, with which another engine's commit would conflict."""
+    cluster.send("people", [encode_json({"id": one}) for one in ids], timestamp=DAY_MS)
+    becomes(lambda: cluster.wait_for_rows("people", rows)["files"], 1, "the files")
+    return cluster.wait_for_rows("people", rows)
+
+
+def rollback(run: Run) -> None:
+    """After a rollback, each offset is a row again or a gap. A renamed table is a problem until the topic follows it."""
+    cluster = shared_table(run)
+    add_people(cluster, range(3), 3)
+    good = cluster.load("people").current_snapshot().snapshot_id
+    add_people(cluster, range(3, 6), 6)
+    cluster.trim("people", 4)
+    cluster.load("people").manage_snapshots().rollback_to_snapshot(good).commit()
+    same(gaps(add_people(cluster, range(6, 9), 8)), [("deleted", 3, 4)], "the gaps")
+    same([row["id"] for row in PyIceberg(cluster).scan("people")], [0, 1, 2, 4, 5, 6, 7, 8], "the ids")
+    cluster.catalog().rename_table("kafka.people", "kafka.staff")
+    wait_for_problem(cluster, "people", "vanished")
+    cluster.configure("people", {"ottla.iceberg.table.name": "staff"})
+    add_people(cluster, range(9, 10), 9)
+    same(names(cluster), {"staff"}, "the tables")
+
+
+def foreign_files(run: Run) -> None:
+    """Expiry and retention delete the files of another engine that they free, but none that is tagged, imported or unknown."""
+    cluster = shared_table(run)
+    folder = cluster.store.path(add_people(cluster, range(4), 4)["location"])
+    table, imported, unknown = cluster.load("people"), cluster.store.root / "imported.parquet", folder / "data/uncommitted"
+    unknown.touch()
+    pyarrow.parquet.write_table(pyarrow.table({"id": [9]}), imported)
+    table.add_files([imported.as_uri()])
+    table.delete("id = 9 or id = 0")
+    table.delete("id = 1")
+    table.manage_snapshots().create_tag(table.current_snapshot().snapshot_id, "audit").commit()
+    table.delete("id = 2")
+
+    def stored() -> list[list[int]]:
+        return sorted(pyarrow.parquet.read_table(path)["id"].to_pylist() for path in folder.rglob("*.parquet"))
+
+    table.transaction().remove_properties(MINIMUM).commit_transaction()
+    becomes(stored, [[2, 3], [3]], "the files of the tag and the current snapshot")
+    cluster.load("people").transaction().set_properties({"history.expire.max-ref-age-ms": "1"}).commit_transaction()
+    becomes(stored, [[3]], "the files after the tag has expired")
+    same([row["id"] for row in PyIceberg(cluster).scan("people")], [3], "the ids")
+    cluster.configure("people", {"ottla.iceberg.retention.ms": DAY_MS})
+    becomes(stored, [], "the files after the retention")
+    becomes(lambda: cluster.load("people").properties["ottla.expired-lists"], "[]", "the lists that are left to sweep")
+    same(len(list(folder.rglob("*.avro"))), 2, "the last snapshot's manifest and list")
+    assert imported.exists() and unknown.exists()
