@@ -78,7 +78,7 @@ def tokens(run: Run) -> None:
     """A token has no room for its password. With a secret it survives a restart, also for a user of the JAAS config."""
     listeners, password = "PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0", os.urandom(200).hex()
     cluster = Cluster(run, settings={
-        "listeners": listeners, "advertised.listeners": listeners, "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256",
+        "listeners": listeners, "advertised.listeners": listeners, "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
         "listener.name.sasl_plaintext.plain.sasl.jaas.config": f'x.PlainLoginModule required user_bob="{password}";',
         "listener.name.sasl_plaintext.scram-sha-256.sasl.jaas.config": f'x.ScramLoginModule required user_eve="{password}";',
         "ottla.iceberg.catalog.token.secret": "s" * 32})

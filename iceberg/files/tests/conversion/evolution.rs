@@ -167,3 +167,16 @@ fn a_later_version_with_a_lower_id_is_newer() {
     let revisions = (0..ids.len()).map(|at| Revision::new(ids[..at].iter().copied(), ids[at]));
     assert!(revisions.is_sorted_by(|a, b| a < b));
 }
+
+#[test]
+fn an_upgrade_notes_an_undone_rename_and_keeps_the_column() {
+    let mut table = Table::new(Mode::Schema);
+    let values = ["a", "b", "a"].map(|name| {
+        table.protobuf(&format!("message M {{ int32 {name} = 1; }}"), json!({name: 1}))
+    });
+    table.settings.columns.rules.keeps_history = false;
+    table.convert(&values);
+    table.settings.columns.rules.keeps_history = true;
+    assert_eq!(table.convert(&values[2..]), json!([{"b": 1}]));
+    assert_eq!(table.settings.columns.notes(), ["the field a is in the column b"]);
+}

@@ -137,7 +137,15 @@ fn check_history(random: &mut Rng, is_avro: bool) {
         }
         for field in &history[version] {
             let names = true_names(field, &history[version + 1..], is_avro);
-            assert!(names.iter().any(|name| row[name] == field.name), "{context}");
+            let (column, _) =
+                row.as_object().unwrap().iter().find(|cell| *cell.1 == field.name).unwrap();
+            // A dropped field has a suffix if a newer one had its name first.
+            let name = column.split('_').next().unwrap();
+            assert!(names.contains(name), "{context}");
+            assert!(
+                name == column || table.settings.columns.notes().concat().contains(column),
+                "{context}"
+            );
         }
     }
 }

@@ -65,17 +65,20 @@ impl Evolution<'_> {
         for (Member { field, .. }, choice) in members.iter().zip(assigned) {
             let Some(Choice { index, renames: true }) = *choice else { continue };
             let mut origin = self.origins[&fields[index].id].clone();
+            renamed.push((index, origin.name.clone()));
             naming::clear(&mut fields[index], &origin);
             origin.aliases.retain(|alias| *alias != field.name);
             origin.aliases.push(std::mem::replace(&mut origin.name, field.name.clone()));
             origin.schema_id = self.schema_id(field);
             self.origins.insert(fields[index].id, origin);
-            renamed.push(index);
         }
-        for index in renamed {
-            naming::assign(fields, index, self.origins);
-            self.has_changed = true;
+        for (index, _) in &renamed {
+            naming::assign(fields, *index, self.origins);
         }
+        for (_, former) in &renamed {
+            naming::pass_on(fields, former, self.origins);
+        }
+        self.has_changed |= !renamed.is_empty();
     }
 
     fn schema_id(&self, field: &Declaration) -> Option<i32> {

@@ -91,9 +91,8 @@ impl Matcher<'_> {
     }
 
     fn has_column(&self, name: &str) -> bool {
-        self.columns().any(|(_, origin)| {
-            origin.name == name || (origin.history.is_empty() && origin.has_name(name))
-        })
+        self.columns()
+            .any(|(_, origin)| origin.name == name || origin.had_name_before_history(name))
     }
 
     fn has_member(&self, name: &str) -> bool {
@@ -169,11 +168,8 @@ impl Matcher<'_> {
 
 /// For a column that has held the field's number, and has another name.
 fn match_number(origin: &Origin, field: &Declaration, revision: Revision) -> Option<(Match, bool)> {
-    let is_newer = match origin.schema_id {
-        Some(id) if origin.history.is_empty() => revision.0 > id,
-        Some(id) => revision.0 >= id,
-        None => !origin.has_name(&field.name),
-    };
+    let is_newer =
+        Some(revision.0) >= origin.schema_id && !origin.had_name_before_history(&field.name);
     let has_successor = origin
         .history
         .iter()

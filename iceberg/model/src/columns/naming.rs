@@ -54,8 +54,7 @@ pub(super) fn assign(fields: &mut [Field], index: usize, origins: &Origins) {
         base = format!("{base}_{}", type_suffix(&fields[index].ty, origin.encoding));
     }
     let (mut name, mut number) = (base.clone(), 1);
-    let is_reserved = base.starts_with(KAFKA_PREFIX) || RESERVED.contains(&base.as_str());
-    while (is_reserved && number == 1) || find(&name).is_some() {
+    while (is_reserved(&base) && number == 1) || find(&name).is_some() {
         number += 1;
         name = format!("{base}_{number}");
     }
@@ -63,6 +62,23 @@ pub(super) fn assign(fields: &mut [Field], index: usize, origins: &Origins) {
         fields[index].doc.get_or_insert_with(|| origin.name.clone());
     }
     fields[index].name = name;
+}
+
+/// After a rename, another column of a field with the former name no longer needs its suffix.
+pub(super) fn pass_on(fields: &mut [Field], former: &str, origins: &Origins) {
+    let plain = sanitize(former);
+    let is_second =
+        |field: &&mut Field| origins.get(&field.id).is_some_and(|one| one.name == former);
+    if !is_reserved(&plain)
+        && fields.iter().all(|field| field.name != plain)
+        && let Some(field) = fields.iter_mut().find(is_second)
+    {
+        field.name = plain;
+    }
+}
+
+fn is_reserved(name: &str) -> bool {
+    name.starts_with(KAFKA_PREFIX) || RESERVED.contains(&name)
 }
 
 pub(super) fn sanitize(source: &str) -> String {

@@ -30,6 +30,12 @@ pub struct Origin {
 }
 
 impl Origin {
+    /// Whether it lost this name before it had a history. Such a column never takes the name back, because
+    /// that could rename it at an upgrade, without a new schema.
+    pub(super) fn had_name_before_history(&self, name: &str) -> bool {
+        self.has_name(name) && self.history.iter().all(|usage| usage.field.name != self.name)
+    }
+
     pub(super) fn has_name(&self, name: &str) -> bool {
         self.name == name || self.aliases.iter().any(|alias| alias == name)
     }

@@ -23,6 +23,11 @@ pub(super) fn find(fields: &[Field], origins: &Origins, path: &str, notes: &mut 
                 "the field {field} is in the column {path}{name}; {path}{plain} has {other}"
             ));
         }
+        let newest =
+            origin.history.iter().max_by_key(|usage| usage.last).map(|usage| &usage.field.name);
+        if let Some(former) = newest.filter(|newest| *newest != field) {
+            notes.push(format!("the field {former} is in the column {path}{name}"));
+        }
         if let Some(fields) = struct_fields(&column.ty) {
             find(fields, origins, &format!("{path}{name}."), notes);
         }
