@@ -1,4 +1,4 @@
-//! The end of a table: its last round before the topic is deleted, the gaps afterwards, and dropping its name.
+//! The end of a table: its last round before a topic's deletion, the gaps after it, and dropping its name.
 //!
 //! Invariant: a table delays its topic's deletion for a limited time, and never prevents it.
 

@@ -1,4 +1,4 @@
-//! The messages of `TABLE_STATUS` and `TABLE_DROP`, and the description of a table for the CLI and the console.
+//! The messages of `TABLE_STATUS` and `TABLE_DROP`, and a table's description for the CLI and the console.
 
 use serde::{Deserialize, Serialize};
 

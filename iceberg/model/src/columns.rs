@@ -168,10 +168,11 @@ impl Columns {
     #[must_use]
     pub fn declared_column(&self, name: &str) -> Option<i32> {
         let declared = self.rules.declared.get(name)?;
+        let holds = |ty: &Primitive| ty == declared || matching::widens(declared, ty);
         let fitting = self.value_columns().filter(|(field, origin)| {
             origin.has_name(name)
                 && origin.encoding == Encoding::Plain
-                && matches!(&field.ty, Type::Primitive(ty) if ty == declared || matching::widens(declared, ty))
+                && matches!(&field.ty, Type::Primitive(ty) if holds(ty))
         });
         fitting.min_by_key(|(_, origin)| origin.name != name).map(|(field, _)| field.id)
     }

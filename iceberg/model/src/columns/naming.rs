@@ -1,4 +1,4 @@
-//! Chooses column names that every engine accepts: unique, lowercase, without ASCII punctuation, and not reserved.
+//! Chooses column names that every engine accepts: unique, lowercase, without punctuation, and not reserved.
 
 use std::collections::BTreeSet;
 
