@@ -267,41 +267,40 @@ impl Broker {
         faults: Option<Arc<Faults>>,
         store: Option<Arc<dyn ObjectStore>>,
     ) -> Result<Self, StartError> {
+        let settings = &configuration.broker;
         let clock = options.clock.unwrap_or_else(SystemClock::shared);
         let random = Arc::new(RandomSource::seeded(options.seed.unwrap_or_else(random_seed)));
         let (node_id, host) = (NodeId(configuration.broker.node.node_id), options.host);
         let host_env = HostEnv { clock: Arc::clone(&clock), host: host.clone() };
         let Preflight { access, tier, table_store } =
-            Preflight::run(&configuration.broker, &host_env, (&fs, &dirs), store)?;
-        let listeners = bind_all(&host, &configuration.broker).await?;
-        let http_port = bind_http(&host, &configuration.broker).await?;
-        let [registry_port, catalog_port] = bind_services(&host, &configuration.broker).await?;
-        let gateways = gateways(&host, &configuration.broker, &listeners);
+            Preflight::run(settings, &host_env, (&fs, &dirs), store)?;
+        let listeners = bind_all(&host, settings).await?;
+        let http_port = bind_http(&host, settings).await?;
+        let [registry_port, catalog_port] = bind_services(&host, settings).await?;
+        let gateways = gateways(&host, settings, &listeners);
         let ((stop, stopping), mut tasks) = (StopTrigger::new(), JoinSet::new());
         let startup = StartupProgress::new("its log directories");
         let http = http_port.as_ref().map(|port| port.address);
         if let Some(BoundListener { socket, .. }) = http_port {
-            let parts =
-                (Arc::clone(&startup), http::HttpTls::from_config(&access, &configuration.broker));
+            let parts = (Arc::clone(&startup), http::HttpTls::from_config(&access, settings));
             tasks.spawn(movable(http::serve(socket, parts, Arc::clone(&clock), stopping.clone())));
         }
         let addresses = listeners.iter().map(BoundListener::name_and_address).collect();
-        let endpoints = endpoints(&configuration.broker, &listeners, gateways);
-        let advertised = advertised(&configuration.broker, &listeners);
-        let (ports, listeners): (Vec<_>, Vec<_>) = listeners
-            .into_iter()
-            .partition(|bound| is_for_peers(&configuration.broker, &bound.name));
+        let endpoints = endpoints(settings, &listeners, gateways);
+        let advertised = advertised(settings, &listeners);
+        let (ports, listeners): (Vec<_>, Vec<_>) =
+            listeners.into_iter().partition(|bound| is_for_peers(settings, &bound.name));
         let incarnation = random.next_uuid();
         let entry = JoinParts {
-            own_address: local_peer_address(&configuration.broker, &ports, &listeners),
-            config: &configuration.broker,
+            own_address: local_peer_address(settings, &ports, &listeners),
+            config: settings,
             fs,
             dirs: &dirs,
             clock: Arc::clone(&clock),
             random: &random,
             dial: Arc::new(host.clone()),
             host: host.clone(),
-            memory: MemoryBudget::from_config(&configuration.broker, host.usable_memory()),
+            memory: MemoryBudget::from_config(settings, host.usable_memory()),
             auth: None,
             join_only_reason: None,
             controllers: Vec::new(),
@@ -316,7 +315,7 @@ impl Broker {
         let (storage, mut ports) = opened?;
         startup.set_waiting_for("its partitions, and registration with a controller");
         let (replicas, metadata, member) = storage.into_parts();
-        let broker = registration(&configuration.broker, advertised, incarnation, &replicas, &host);
+        let broker = registration(settings, advertised, incarnation, &replicas, &host);
         let metrics = Arc::new(Metrics::new(&api::names()));
         let config = Arc::new(LiveConfig::new(configuration));
         let tier = tier.map(|tier| tier.open(&config, &host_env, &replicas)).transpose()?;

@@ -30,12 +30,6 @@ pub(crate) fn resident_memory() -> Option<u64> {
     number_in("/proc/self/status", "VmRSS:").map(|kib| kib << 10)
 }
 
-/// How many memory maps a process may have.
-#[must_use]
-pub fn memory_maps_max() -> Option<u64> {
-    number_in("/proc/sys/vm/max_map_count", "")
-}
-
 fn number_in(path: &str, after: &str) -> Option<u64> {
     let text = fs::read_to_string(path).ok()?;
     text.split_once(after)?.1.split_whitespace().next()?.parse().ok()

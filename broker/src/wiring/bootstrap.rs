@@ -155,7 +155,7 @@ pub fn machine_limits() -> BrokerLimits {
     BrokerLimits {
         replicas: Some(REPLICAS_MAX),
         memory_mib: memory::usable_memory().map(|bytes| bytes >> 20),
-        memory_maps: memory::memory_maps_max(),
+        memory_maps: None,
     }
 }
 

@@ -113,7 +113,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
     broker("ottla.max.partitions.per.broker", Long).default("-1").at_least(-1).used(
         "Maximum number of partition replicas on this broker; new topics and partitions beyond \
-         it are rejected. -1 derives the limit from the broker's memory and `vm.max_map_count`, \
+         it are rejected. -1 derives the limit from `ottla.memory.bytes`, \
          up to 200000.",
     ),
     broker("ottla.memory.bytes", Long).default("-1").at_least(-1).used(

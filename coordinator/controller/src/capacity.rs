@@ -13,7 +13,7 @@ use ottla_protocol::model::NodeId;
 /// The memory charged for a partition with one replica, and of one replica of a Raft group.
 const SINGLE_KIB: u64 = 12;
 const REPLICATED_KIB: u64 = 100;
-/// A Raft group has six buffers that the allocator maps one by one; the kernel merges most neighbours.
+/// Only brokers up to 0.2.0 report a limit on maps. Their Raft groups have buffers that are mapped one by one.
 const REPLICATED_MAPS: u64 = 2;
 
 const REPLICAS: &str = "ottla.limit.replicas";
