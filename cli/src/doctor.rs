@@ -30,6 +30,7 @@ use ottla_client::metadata::ClusterView;
 use ottla_client::producer::{Producer, ProducerSettings, Target};
 use ottla_client::quorum;
 use ottla_client::records::Step as RecordStep;
+use ottla_protocol::check::Check;
 use serde::Serialize;
 use serde_json::json;
 
@@ -62,6 +63,8 @@ enum Outcome {
     Ok,
     Warning,
     Failed,
+    #[serde(rename = "not checked")]
+    NotChecked,
 }
 
 /// One diagnostic step and its result.
@@ -96,6 +99,10 @@ impl StepTimer {
         Self { step, target: target.into(), started: Instant::now() }
     }
 
+    fn not_checked(self, cause: impl ToString) -> Step {
+        self.finish(Outcome::NotChecked, cause.to_string())
+    }
+
     fn finish(self, result: Outcome, detail: impl Into<String>) -> Step {
         Step {
             step: self.step,
@@ -111,6 +118,14 @@ impl StepTimer {
 }
 
 impl Step {
+    fn check(&self) -> Check<&'static str> {
+        match self.result {
+            Outcome::Ok | Outcome::Warning => Check::Passed,
+            Outcome::NotChecked => Check::NotChecked(self.step),
+            Outcome::Failed => Check::Failed(self.step),
+        }
+    }
+
     /// Whether clients fail if this step does.
     fn is_needed_by_clients(&self) -> bool {
         !self.is_stale && ![object_store::BACKUP_STEP, failing_tasks::STEP].contains(&self.step)
@@ -148,7 +163,7 @@ pub(crate) async fn run(context: &Context, args: &DoctorArgs) -> Result<Report, 
             Ok(client) => {
                 let view = client.metadata(None).await?;
                 steps.push(timer.finish(Outcome::Ok, summary(&view)));
-                steps.extend(check_quorum(&client).await);
+                steps.push(check_quorum(&client).await);
                 let view = check_advertised((&client, security), view, &address, &mut steps).await;
                 Box::pin(stale_addresses::mark(&client, &view, &mut steps)).await;
                 steps.extend(controllers::check(&client, security).await);
@@ -182,17 +197,21 @@ pub(crate) async fn run(context: &Context, args: &DoctorArgs) -> Result<Report, 
 const MAX_CLOCK_SKEW_MS: i64 = 5_000;
 
 /// Reports a lost majority of the controllers, or else compares this machine's clock with the cluster's.
-/// `None` if the cluster does not report its time.
-async fn check_quorum(client: &Client) -> Option<Step> {
+async fn check_quorum(client: &Client) -> Step {
     let timer = StepTimer::start("clock", "");
-    let quorum = quorum::describe(client).await.ok()?;
+    let quorum = match quorum::describe(client).await {
+        Ok(quorum) => quorum,
+        Err(error) => return timer.not_checked(error),
+    };
     if let Some(error) = quorum.no_majority_error() {
         let step = StepTimer { step: "quorum", target: "controllers".to_owned(), ..timer };
         let Failure { message, fix, .. } = error.into();
-        return Some(Step { fix, ..step.finish(Outcome::Failed, message) });
+        return Step { fix, ..step.finish(Outcome::Failed, message) };
     }
-    (quorum.now > 0)
-        .then(|| clock_skew_step(timer, jiff::Timestamp::now().as_millisecond() - quorum.now))
+    if quorum.now <= 0 {
+        return timer.not_checked("the cluster does not report its time");
+    }
+    clock_skew_step(timer, jiff::Timestamp::now().as_millisecond() - quorum.now)
 }
 
 fn clock_skew_step(timer: StepTimer, ahead_ms: i64) -> Step {
@@ -353,7 +372,7 @@ async fn write_and_read(
 fn report(steps: &[Step]) -> Report {
     let failed: Vec<&Step> = steps.iter().filter(|s| s.result == Outcome::Failed).collect();
     let blocking = failed.iter().find(|step| step.is_needed_by_clients());
-    let verdict = match blocking.or_else(|| failed.iter().find(|step| !step.is_stale)) {
+    let mut verdict = match blocking.or_else(|| failed.iter().find(|step| !step.is_stale)) {
         None if !failed.is_empty() => stale_addresses::verdict(&failed),
         None if steps.iter().any(|step| step.result == Outcome::Warning) => {
             "clients can work with this cluster, with the warnings above".to_owned()
@@ -367,9 +386,14 @@ fn report(steps: &[Step]) -> Report {
             format!("clients fail at {} ({}): {}", first.step, first.target, first.detail)
         }
     };
+    if let Check::NotChecked(mut names) = Check::from_iter(steps.iter().map(Step::check)) {
+        names.dedup();
+        verdict = format!("{verdict}; not checked: {}", names.join(", "));
+    }
     let mut report = Report::table("doctor", COLUMNS, rows::from_items(steps));
     report.items = vec![json!({
         "healthy": failed.is_empty(),
+        "complete": steps.iter().all(|step| step.result != Outcome::NotChecked),
         "verdict": verdict,
         "steps": steps,
     })];

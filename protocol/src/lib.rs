@@ -7,6 +7,7 @@
 //! size.
 
 pub mod backoff;
+pub mod check;
 pub mod error_code;
 pub mod extensions;
 pub mod frame;

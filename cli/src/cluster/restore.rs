@@ -13,6 +13,7 @@ use ottla_broker::backup::{
     RestoreResponse, TopicReport,
 };
 use ottla_client::Client;
+use ottla_protocol::check::Check;
 use ottla_protocol::error_code::ErrorCode;
 use serde_json::{Value, json};
 
@@ -174,7 +175,11 @@ fn report(restored: &RestoreReport) -> Report {
 }
 
 fn row(topic: &TopicReport) -> Value {
-    json!(topic)
+    let mut row = json!(topic);
+    if let Check::NotChecked(_) = topic.completeness() {
+        row["gone"] = Value::Null;
+    }
+    row
 }
 
 fn notes(restored: &RestoreReport) -> Vec<String> {
@@ -202,6 +207,15 @@ fn notes(restored: &RestoreReport) -> Vec<String> {
         notes.push(format!(
             "lost: at least {lost} offsets, which had not been uploaded when the lost cluster \
              last reported"
+        ));
+    }
+    let unknown = Vec::from_iter(
+        restored.topics.iter().filter(|row| row.unknown_ends > 0).map(|row| &*row.topic),
+    );
+    if !unknown.is_empty() {
+        notes.push(format!(
+            "not checked for lost records, because the store lacks their end offsets: {}",
+            unknown.join(", ")
         ));
     }
     let empty: Vec<&str> = restored
@@ -286,5 +300,17 @@ mod tests {
         assert!(notes.contains("1 offset of groups lowered"), "{notes}");
         assert_eq!(report.exit(), Exit::ItemFailed);
         assert!(super::report(&RestoreReport::default()).notes.len() == 1);
+    }
+
+    #[test]
+    fn an_unknown_loss_is_not_shown_as_none() {
+        let topic =
+            TopicReport { topic: "a".to_owned(), unknown_ends: 1, ..TopicReport::default() };
+        assert_eq!(row(&topic)["gone"], Value::Null);
+        let notes = notes(&RestoreReport { topics: vec![topic], ..RestoreReport::default() });
+        assert!(
+            notes.iter().any(|note| note.starts_with("not checked for lost records")),
+            "{notes:?}"
+        );
     }
 }

@@ -9,6 +9,7 @@ use clap::Args;
 use ottla_config::key::Scope;
 use ottla_config::secret::{is_sensitive, redacted};
 use ottla_config::{catalog, properties};
+use ottla_protocol::check::Check;
 use serde::Serialize;
 
 use super::REDACTED;
@@ -94,14 +95,20 @@ pub(super) fn show(args: &ShowArgs) -> Report {
 
 /// Checks whether the server would accept the file; exit code 3 if not.
 pub(super) fn check(args: &CheckArgs) -> Report {
-    let check::CheckResult { keys, mut notes, warnings, mut errors } =
-        check::run(&args.file, &args.settings);
+    let checked = check::run(&args.file, &args.settings);
+    let omitted = match checked.result() {
+        Check::NotChecked(what) => Some(format!("not checked: {}", what.join(", "))),
+        Check::Passed | Check::Failed(_) => None,
+    };
+    let scope = if omitted.is_some() { " as far as checked" } else { "" };
+    let check::CheckResult { keys, mut notes, warnings, mut errors, .. } = checked;
+    notes.extend(omitted);
     notes.extend(replaced_lines(&args.file).into_iter().flatten());
     notes.extend(warnings.iter().map(|text| format!("warning: {text}")));
     let items = notes.iter().map(|note| serde_json::json!({ "note": note })).collect();
     if errors.is_empty() {
         let suffix = if warnings.is_empty() { "" } else { ", with the warnings above" };
-        notes.push(format!("{}: {keys} keys, valid{suffix}", args.file.display()));
+        notes.push(format!("{}: {keys} keys, valid{scope}{suffix}", args.file.display()));
     }
     // A missing file is a usage error, not a failed check.
     if args.file.exists() {

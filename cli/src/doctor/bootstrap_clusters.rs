@@ -1,6 +1,6 @@
 //! Checks that all bootstrap addresses lead to one cluster. A client uses whichever responds first.
 //!
-//! Invariant: an address whose metadata cannot be read is not compared.
+//! Invariant: an address whose metadata cannot be read is reported as not checked.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,9 +28,11 @@ pub(super) async fn check(connections: Vec<Connection>, timeout: Duration) -> Op
     }
     let timer = StepTimer::start("cluster", "bootstrap addresses");
     let found = join_all(connections.into_iter().map(|connection| identify(connection, timeout)));
-    let clusters = merge(found.await.into_iter().flatten());
+    let found = found.await;
+    let is_incomplete = found.iter().any(Option::is_none);
+    let clusters = merge(found.into_iter().flatten());
     if clusters.len() < 2 {
-        return None;
+        return is_incomplete.then(|| timer.not_checked("some of them do not name their cluster"));
     }
     let each = clusters.iter().map(|cluster| {
         let brokers: Vec<String> = cluster.brokers.iter().map(i32::to_string).collect();

@@ -24,7 +24,12 @@ pub(super) async fn check(client: &Client, security: Option<&ClientSecurity>) ->
     if !has_login && !has_authorizer(client).await {
         return Vec::new();
     }
-    let controllers = quorum::controllers(client).await.unwrap_or_default();
+    let timer = StepTimer::start("controller", "");
+    let controllers = match quorum::controllers(client).await {
+        Ok(controllers) => controllers,
+        Err(ClientError::Unsupported { .. }) => Vec::new(),
+        Err(error) => return vec![timer.not_checked(error)],
+    };
     let probes = controllers.iter().map(|(node, address)| probe(*node, address));
     let probes = futures_util::future::join_all(probes).await;
     let mut steps: Vec<Step> = probes.into_iter().flatten().collect();

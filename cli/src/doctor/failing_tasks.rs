@@ -1,6 +1,6 @@
 //! The steps of `ottla doctor` for the reads, loads and background tasks that keep failing on a broker.
 //!
-//! There are none if the client may not describe the cluster, or the cluster does not report them.
+//! There are none if the cluster does not report them.
 
 use std::time::Duration;
 
@@ -15,8 +15,12 @@ pub(super) const STEP: &str = "broker task";
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn check(client: &Client) -> Vec<Step> {
-    let Ok(Ok(Some(report))) = tokio::time::timeout(TIMEOUT, balancer::report(client)).await else {
-        return Vec::new();
+    let timer = StepTimer::start(STEP, "");
+    let report = match tokio::time::timeout(TIMEOUT, balancer::report_for_planning(client)).await {
+        Ok(Ok(Some(report))) => report,
+        Ok(Ok(None)) => return Vec::new(),
+        Ok(Err(failure)) => return vec![timer.not_checked(failure.message)],
+        Err(_) => return vec![timer.not_checked("the controller does not respond")],
     };
     // The backup has a step of its own, with its age.
     let is_shown = |risk: &Risk| {

@@ -2,13 +2,15 @@
 //!
 //! On request, the active controller writes, reads and deletes an object with the brokers' credentials. The
 //! CLI does not open the store itself, because it may have different credentials.
-//! Invariant: the access step is omitted if the client may not alter the cluster, or tiered storage is off.
+//! Invariant: the access step is omitted if the cluster is known to have no store.
 
 use std::time::Duration;
 
 use ottla_broker::backup::{RestoreRequest, RestoreResponse};
 use ottla_client::Client;
+use ottla_client::error::ClientError;
 use ottla_client::metadata::ClusterView;
+use ottla_protocol::error_code::ErrorCode;
 
 use super::{Outcome, Step, StepTimer};
 use crate::store_status;
@@ -31,6 +33,13 @@ pub(super) async fn check_backup(client: &Client, view: &ClusterView) -> Vec<Ste
     });
     let problems: Vec<Step> = problems.collect();
     match statuses.iter().map(|(_, status)| status.backup_age_seconds).max() {
+        Some(_) if problems.is_empty() && statuses.len() < view.brokers.len() => {
+            vec![timer.not_checked(format!(
+                "only {} of {} brokers report it",
+                statuses.len(),
+                view.brokers.len()
+            ))]
+        }
         Some(age) if problems.is_empty() => vec![timer.finish(Outcome::Ok, format!("{age} s old"))],
         _ => problems,
     }
@@ -41,7 +50,14 @@ pub(super) async fn check_access(client: &Client) -> Option<Step> {
     let query = RestoreRequest { check: true, ..RestoreRequest::new() };
     loop {
         let request = |version| query.to_request(version);
-        let response = client.send_to_controller(request, |_| false).await.ok()?;
+        let response = match client.send_to_controller(request, |_| false).await {
+            Ok(response) => response,
+            Err(ClientError::Unsupported { .. }) => return None,
+            Err(error) => return Some(timer.not_checked(error)),
+        };
+        if response.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
+            return Some(timer.not_checked("this needs the Alter permission on the cluster"));
+        }
         match RestoreResponse::from_response(&response)? {
             RestoreResponse::Running(_) => tokio::time::sleep(POLL_INTERVAL).await,
             RestoreResponse::Done(_) => {

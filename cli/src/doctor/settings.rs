@@ -1,7 +1,7 @@
 //! Warns of broker and topic configs that affect security or data but have no effect in Ottla.
 //!
 //! This module fetches the configs, and `ottla_config::ignored` classifies them. It skips Apache Kafka, where
-//! they do have an effect, and resources that the client may not describe.
+//! they do have an effect. A resource that cannot be described is reported as not checked.
 //! It also passes the brokers' configs to `config_drift`, on any cluster, and to `replication_factor`.
 
 use kafka_protocol::messages::DescribeConfigsRequest;
@@ -22,10 +22,19 @@ use super::{Outcome, Step, StepTimer, config_drift, replication_factor};
 const TOPICS_PER_REQUEST: usize = 1_000;
 
 pub(super) async fn check(client: &Client, view: &ClusterView) -> Vec<Step> {
-    let described = view.brokers.iter().map(|broker| describe_broker(client, broker.id));
-    let described: Vec<(i32, Vec<ConfigEntry>)> =
-        futures_util::future::join_all(described).await.into_iter().flatten().collect();
-    let mut steps = config_drift::check(&described);
+    let results = view.brokers.iter().map(|broker| describe_broker(client, broker.id));
+    let (mut described, mut steps) = (Vec::new(), Vec::new());
+    for (result, broker) in
+        futures_util::future::join_all(results).await.into_iter().zip(&view.brokers)
+    {
+        match result {
+            Ok(entries) => described.push((broker.id, entries)),
+            Err(cause) => steps.push(
+                StepTimer::start("settings", format!("broker {}", broker.id)).not_checked(cause),
+            ),
+        }
+    }
+    steps.extend(config_drift::check(&described));
     steps.extend(Box::pin(replication_factor::check(client, &described)).await);
     let broker_steps: Vec<Vec<Step>> =
         described.into_iter().filter_map(|(id, entries)| check_broker(id, entries)).collect();
@@ -40,13 +49,11 @@ pub(super) async fn check(client: &Client, view: &ClusterView) -> Vec<Step> {
     steps
 }
 
-/// `None` if the broker does not respond in time.
-async fn describe_broker(client: &Client, id: i32) -> Option<(i32, Vec<ConfigEntry>)> {
+async fn describe_broker(client: &Client, id: i32) -> Result<Vec<ConfigEntry>, String> {
     let resource = Resource::Broker(Some(id));
     let describing = configs::describe(client, &resource);
-    let entries =
-        tokio::time::timeout(client.options().connect_timeout, describing).await.ok()?.ok()?;
-    Some((id, entries))
+    let result = tokio::time::timeout(client.options().connect_timeout, describing).await;
+    result.map_err(|_| "the broker does not respond")?.map_err(|error| error.to_string())
 }
 
 /// `None` if the broker is not Ottla.
@@ -73,8 +80,16 @@ async fn check_topics(client: &Client, names: &[String]) -> Vec<Step> {
     };
     let request =
         DescribeConfigsRequest::default().with_resources(names.iter().map(resource).collect());
-    let Ok(response) = client.send_any(|_| request.clone()).await else { return Vec::new() };
-    let mut steps = Vec::new();
+    let timer = StepTimer::start("settings", "topics");
+    let response = match client.send_any(|_| request.clone()).await {
+        Ok(response) => response,
+        Err(error) => return vec![timer.not_checked(error)],
+    };
+    let refused = response.results.iter().filter(|result| result.error_code != 0).count();
+    let mut steps =
+        Vec::from_iter((refused > 0).then(|| {
+            timer.not_checked(format!("cannot describe the configs of {refused} of them"))
+        }));
     for result in &response.results {
         let topic = Resource::Topic(result.resource_name.to_string());
         let overrides = result

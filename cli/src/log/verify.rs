@@ -2,8 +2,11 @@
 //!
 //! It repairs nothing.
 
+use std::io::ErrorKind;
+
 use ottla_offline::verify::{VerifyReport, verify};
 use ottla_offline::{Finding, FindingKind, Severity};
+use ottla_protocol::check::Check;
 use serde_json::{Value, json};
 
 use super::{PathArgs, location, progress_callback, read_failure};
@@ -42,6 +45,7 @@ pub(super) fn run(args: &PathArgs) -> Result<Report, Failure> {
                     "records": report.records,
                     "bytes": report.bytes,
                     "worst": report.max_severity().map(severity_name),
+                    "complete": checks(&report).all(|one| !matches!(one, Check::NotChecked(_))),
                     "findings": found,
                 }));
                 rows.extend(found);
@@ -67,7 +71,7 @@ fn findings(report: &VerifyReport) -> Vec<Value> {
         .iter()
         .map(|finding| {
             json!({
-                "severity": severity_name(finding.severity()),
+                "severity": if is_denied(finding) { "not checked" } else { severity_name(finding.severity()) },
                 "path": finding.path.display().to_string(),
                 "finding": finding.kind.to_string(),
             })
@@ -84,23 +88,46 @@ pub(super) const fn severity_name(severity: Severity) -> &'static str {
     }
 }
 
+/// Such a file may well be intact.
+fn is_denied(finding: &Finding) -> bool {
+    let FindingKind::Unreadable(error) = &finding.kind else { return false };
+    error.kind() == ErrorKind::PermissionDenied
+}
+
+fn checks(report: &VerifyReport) -> impl Iterator<Item = Check<&Finding>> {
+    report.findings.iter().map(|finding| match finding.kind {
+        FindingKind::DeletedReplica | FindingKind::CutOff => Check::NotChecked(finding),
+        _ if is_denied(finding) => Check::NotChecked(finding),
+        _ if finding.severity() >= Severity::BitRot => Check::Failed(finding),
+        _ => Check::Passed,
+    })
+}
+
 fn summary(path: &str, report: &VerifyReport) -> String {
     let is_old = |finding: &Finding| matches!(finding.kind, FindingKind::OldFormat { .. });
     let bit_rot = format!("auxiliary data is damaged, but the records are intact; {REPAIR}");
-    let verdict = match report.max_severity() {
+    let unread = checks(report).filter(|one| matches!(one, Check::NotChecked(_))).count();
+    let read = report.findings.iter().filter(|finding| !is_denied(finding));
+    let verdict = match read.map(Finding::severity).max() {
         // Repairable findings do not matter if a broker cannot open the log.
         Some(Severity::Notice | Severity::Repairable) if report.findings.iter().any(is_old) => {
             "intact, but in an old format that Ottla cannot open: `ottla log export` extracts \
              its records"
         }
+        None | Some(Severity::Notice) if unread > 0 => "no damage in what was read",
         None => "good",
         Some(Severity::Notice) => "good, with notices",
         Some(Severity::Repairable) => REPAIR,
         Some(Severity::BitRot) => &bit_rot,
         Some(Severity::DataLoss) => "damaged",
     };
+    let unread = if unread > 0 {
+        format!("; not checked: {}", units::count(unread, "path"))
+    } else {
+        String::new()
+    };
     format!(
-        "{path}: {verdict}; {} partitions, {} segments, {} batches, {} records, {}",
+        "{path}: {verdict}{unread}; {} partitions, {} segments, {} batches, {} records, {}",
         report.partitions,
         report.segments,
         report.batches,
@@ -122,5 +149,20 @@ mod tests {
         assert!(summarize(vec![missing()]).contains("repairs it: indexes on first use"));
         let old = summarize(vec![finding(FindingKind::OldFormat { magic: 1 }), missing()]);
         assert!(old.contains("ottla log export") && !old.contains("repairs"), "{old}");
+    }
+
+    #[test]
+    fn what_was_not_read_is_neither_good_nor_damaged() {
+        for kind in [
+            FindingKind::DeletedReplica,
+            FindingKind::Unreadable(ErrorKind::PermissionDenied.into()),
+        ] {
+            let findings = vec![Finding { path: "a-0".into(), kind }];
+            let text = summary("data", &VerifyReport { findings, ..VerifyReport::default() });
+            assert!(
+                text.starts_with("data: no damage in what was read; not checked: 1 path;"),
+                "{text}"
+            );
+        }
     }
 }

@@ -7,6 +7,7 @@ use std::fmt::{Debug, Write as _};
 use std::path::Path;
 use std::sync::mpsc;
 
+use ottla_protocol::check::Check;
 use tracing::field::Field;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, SubscriberExt};
@@ -23,6 +24,25 @@ pub(crate) struct CheckResult {
     pub(crate) notes: Vec<String>,
     pub(crate) warnings: Vec<String>,
     pub(crate) errors: Vec<Failure>,
+    pub(crate) not_checked: Vec<&'static str>,
+}
+
+/// The keys that name something which only a running broker uses.
+const NOT_CONTACTED: [(&str, &str); 7] = [
+    ("controller.quorum.voters", "the other nodes"),
+    ("controller.quorum.bootstrap.servers", "the other nodes"),
+    ("ottla.remote.store", "access to the object store"),
+    ("ottla.iceberg.store", "access to the object store"),
+    ("ottla.iceberg.rest.uri", "access to the Iceberg catalog"),
+    ("sasl.oauthbearer.jwks.endpoint.url", "the OAuth provider's keys"),
+    ("ottla.mirror.config.dir", "the mirrors' client files"),
+];
+
+impl CheckResult {
+    pub(crate) fn result(&self) -> Check<Vec<&str>> {
+        let failed = self.errors.iter().map(|failure| Check::Failed(&*failure.message));
+        failed.chain(self.not_checked.iter().map(|what| Check::NotChecked(*what))).collect()
+    }
 }
 
 /// Checks what `ottla serve -c FILE --set …` would do in this environment.
@@ -47,7 +67,19 @@ pub(crate) fn run(file: &Path, settings: &[String]) -> CheckResult {
     let start_error = result
         .err()
         .map(|error| bad(start_failure(&error).message).with_target(file.display().to_string()));
+    // A listener's own key has a prefix.
+    let is_set = |key: &str| {
+        configured
+            .loaded
+            .values
+            .iter()
+            .any(|(name, value)| name.ends_with(key) && !value.is_empty())
+    };
+    let mut not_checked =
+        Vec::from_iter(NOT_CONTACTED.iter().filter(|(key, _)| is_set(key)).map(|(_, what)| *what));
+    not_checked.dedup();
     CheckResult {
+        not_checked,
         keys: configured.loaded.values.len(),
         warnings: configured.loaded.warnings().into_iter().chain(logged.try_iter()).collect(),
         errors: misspelt.chain(start_error).collect(),
@@ -71,5 +103,18 @@ impl<S: Subscriber> Layer<S> for WarningCollector {
             };
         });
         self.0.send(line).ok();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_config::catalog;
+    use ottla_config::key::Scope;
+
+    #[test]
+    fn every_key_that_is_not_checked_exists() {
+        for (key, _) in super::NOT_CONTACTED {
+            assert!(catalog::lookup(Scope::Broker, key).is_some(), "{key}");
+        }
     }
 }

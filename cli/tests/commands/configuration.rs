@@ -247,6 +247,7 @@ fn an_https_store_needs_ca_certificates() {
             .unwrap();
         let text = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.success(), is_valid, "{text}");
+        assert_eq!(text.contains("not checked: access to the object store"), is_valid, "{text}");
         assert!(
             is_valid || text.contains("ca-certificates") && !text.contains("ssl.client.auth"),
             "{text}"

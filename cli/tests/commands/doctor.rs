@@ -289,3 +289,20 @@ fn a_default_replication_factor_above_the_number_of_brokers_is_reported() {
         assert!(printed.contains("factor is 3, but the cluster has 1 broker"), "{printed}");
     }
 }
+
+#[test]
+fn the_steps_that_a_client_may_not_run_are_named() {
+    let cluster = TestCluster::builder()
+        .config("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+        .config("allow.everyone.if.no.acl.found", "true")
+        .start_blocking()
+        .unwrap();
+    // With this ACL, nobody else may describe the cluster.
+    assert_eq!(run(cluster.bootstrap(), "acl grant ann describe cluster", &[]).0, Some(0));
+    let (exit, printed) = run(cluster.bootstrap(), "doctor", &[]);
+    assert_eq!(exit, Some(0), "{printed}");
+    assert!(
+        printed.contains("not checked: clock, settings, object store, broker task"),
+        "{printed}"
+    );
+}

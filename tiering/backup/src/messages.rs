@@ -9,6 +9,7 @@ use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 
 use bytes::Bytes;
 use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+use ottla_protocol::check::Check;
 use serde::{Deserialize, Serialize};
 
 const TAG: i32 = ottla_protocol::extensions::RESTORE.tag();
@@ -134,6 +135,9 @@ pub struct TopicReport {
     /// The number of offsets that existed at the last backup and are lost. This is a lower bound.
     #[serde(rename = "gone")]
     pub lost_offsets: i64,
+    /// The partitions whose end offset the backup lacks, so that their loss is unknown.
+    #[serde(default)]
+    pub unknown_ends: usize,
     /// The timestamp of the newest restored record.
     pub newest: Option<i64>,
     /// Whether the topic used tiered storage.
@@ -141,6 +145,17 @@ pub struct TopicReport {
     /// Whether it is compacted and was backed up. A topic that is neither is restored empty.
     #[serde(default)]
     pub compacted: bool,
+}
+
+impl TopicReport {
+    /// Whether the topic has all offsets that it had at the last backup.
+    pub fn completeness(&self) -> Check<&str> {
+        match (self.lost_offsets, self.unknown_ends) {
+            (0, 0) => Check::Passed,
+            (0, _) => Check::NotChecked(&self.topic),
+            _ => Check::Failed(&self.topic),
+        }
+    }
 }
 
 fn tagged_field<T: Serialize>(value: &T) -> BTreeMap<i32, Bytes> {

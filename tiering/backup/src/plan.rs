@@ -117,6 +117,7 @@ pub(crate) fn plan(lost: LostCluster, stored: &StoredPartitions, now: Timestamp)
             let begins = stored.map(|stored| stored.begins.clone()).unwrap_or_default();
             row.records += boundary.restored_end().since(boundary.start);
             row.lost_offsets += end.map_or(0, |end| boundary.lost_offsets(*end));
+            row.unknown_ends += usize::from(end.is_none());
             row.bytes += stored.map_or(0, |stored| stored.bytes);
             row.newest = row.newest.max(boundary.tail.newest.map(|newest| newest.0));
             let last = begins.epochs.last().map(|last| last.epoch);
