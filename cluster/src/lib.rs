@@ -42,6 +42,7 @@ pub mod replica_directories;
 mod replica_reports;
 pub mod request_handler;
 pub mod restored;
+pub mod service_call;
 pub mod start;
 pub mod throttle;
 pub mod token_expiry;

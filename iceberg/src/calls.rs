@@ -1,9 +1,8 @@
-//! The calls between brokers, as JSON in a tagged field of DescribeCluster.
+//! The calls between brokers about tables.
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use kafka_protocol::messages::DescribeClusterRequest;
+pub(crate) use ottla_broker_cluster::service_call::encode;
 use ottla_iceberg_model::round::Assignment;
 use ottla_iceberg_model::status::Problem;
 use ottla_protocol::extensions::TABLE_CALL;
@@ -22,34 +21,14 @@ pub(crate) enum Call {
     Report,
 }
 
-pub(crate) fn encode(message: &impl Serialize) -> Bytes {
-    serde_json::to_vec(message).unwrap_or_default().into()
-}
-
 pub(crate) async fn send<T: DeserializeOwned>(
     parts: &IcebergParts,
     node: NodeId,
     call: &Call,
     timeout: Duration,
 ) -> Result<T, Problem> {
-    let failed = |cause: String| {
-        Problem::new(
-            cause,
-            "check that broker; the table continues when it is back or its partitions have new leaders",
-        )
-    };
-    let tag = TABLE_CALL.tag();
-    let request = DescribeClusterRequest::default().with_unknown_tagged_field(tag, encode(call));
-    let response = parts
-        .requests
-        .send(node, 0, &request, timeout)
-        .await
-        .map_err(|error| failed(error.to_string()))?;
-    let parsed = response
-        .unknown_tagged_fields
-        .get(&tag)
-        .and_then(|field| serde_json::from_slice(field).ok());
-    parsed.ok_or_else(|| {
-        failed(format!("broker {node} is stopping, overloaded or built without tables"))
-    })
+    let fix =
+        "check that broker; the table continues when it is back or its partitions have new leaders";
+    let result = parts.requests.call(node, &TABLE_CALL, call, timeout).await;
+    result.map_err(|error| Problem::new(error.to_string(), fix))
 }

@@ -139,7 +139,7 @@ impl Iceberg {
                 Ok(Call::Convert(assignment)) => {
                     let parts = &self.context.parts;
                     let mut stopping = parts.stopping.clone();
-                    let work = parts.within(
+                    let work = parts.clock.timeout(
                         calls::CONVERT_TIMEOUT,
                         writer::convert(&self.context, &assignment),
                     );

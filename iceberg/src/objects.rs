@@ -17,7 +17,7 @@ use ottla_platform::clock::Clock;
 use ottla_platform::random::RandomSource;
 use ottla_replication::workers::computing;
 
-use crate::parts::{TableStore, within};
+use crate::parts::TableStore;
 
 /// For each [`PART_BYTES`]. It is shorter than the store's own retries, so that an outage shows soon.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -72,7 +72,7 @@ impl Objects {
         timeout: Duration,
         request: BoxFuture<'_, Result<T, StoreError>>,
     ) -> Result<T, Problem> {
-        match within(&self.clock, timeout, request).await {
+        match self.clock.timeout(timeout, request).await {
             Some(Err(error)) if error.is_not_found() => Err(Problem::unusable_table(error.cause)),
             Some(result) => result.map_err(|error| Problem::new(error.cause, error.hint)),
             None => Err(Problem::new(

@@ -1,4 +1,4 @@
-//! The handles that tables need from the broker, and timeouts on its clock.
+//! The handles that tables need from the broker.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,27 +49,5 @@ pub struct IcebergParts {
 impl IcebergParts {
     pub(crate) async fn sleep(&self, span: Duration) {
         self.clock.sleep_until(self.clock.mono().plus(span)).await;
-    }
-
-    /// `None` at the timeout.
-    pub(crate) fn within<T>(
-        &self,
-        timeout: Duration,
-        work: impl Future<Output = T>,
-    ) -> impl Future<Output = Option<T>> {
-        within(&self.clock, timeout, Box::pin(work))
-    }
-}
-
-/// `None` at the timeout.
-pub(crate) async fn within<T>(
-    clock: &Clock,
-    timeout: Duration,
-    work: impl Future<Output = T>,
-) -> Option<T> {
-    tokio::select! {
-        biased;
-        done = work => Some(done),
-        () = clock.sleep_until(clock.mono().plus(timeout)) => None,
     }
 }

@@ -28,6 +28,25 @@ pub trait TimeSource: Send + Sync + fmt::Debug {
     fn sleep_until(&self, deadline: MonoTime) -> Sleep;
 }
 
+impl dyn TimeSource {
+    /// The work's result, or `None` once `limit` has passed on this clock.
+    pub fn timeout<F: Future>(
+        &self,
+        limit: Duration,
+        work: F,
+    ) -> impl Future<Output = Option<F::Output>> + use<F> {
+        // Boxed, so that the caller's future does not hold the work twice.
+        let (work, expiry) = (Box::pin(work), self.sleep_until(self.mono().plus(limit)));
+        async move {
+            tokio::select! {
+                biased;
+                done = work => Some(done),
+                () = expiry => None,
+            }
+        }
+    }
+}
+
 /// A shared time source.
 pub type Clock = Arc<dyn TimeSource>;
 

@@ -155,7 +155,7 @@ impl Tables {
             let _permit = self.permits.acquire().await;
             request.await
         };
-        let result = self.context.parts.within(STORE_TIMEOUT, limited).await;
+        let result = self.context.parts.clock.timeout(STORE_TIMEOUT, limited).await;
         let timed_out =
             || Err(Problem::new("a request timed out", "check the store and the network to it"));
         result.unwrap_or_else(timed_out).map_err(|problem| self.unavailable(&problem))

@@ -62,7 +62,7 @@ impl Source {
         let needs_flush = entry.config.durability == Durability::PageCache;
         let mut source = Self { cursor, partition, epoch, needs_flush };
         let compared =
-            parts.within(TIMEOUT, source.rewind_if_diverged()).await.ok_or_else(failed)?;
+            parts.clock.timeout(TIMEOUT, source.rewind_if_diverged()).await.ok_or_else(failed)?;
         compared.map_err(|cause| Problem::in_partition(index, cause))?;
         source.cursor.skip_deleted(marks.log_start.0);
         if needs_flush && !source.cursor.is_done() {
@@ -107,7 +107,7 @@ impl Source {
     }
 
     pub(super) async fn read(&mut self, parts: &IcebergParts) -> Result<Chunk, Problem> {
-        let read = parts.within(TIMEOUT, self.try_read(parts)).await;
+        let read = parts.clock.timeout(TIMEOUT, self.try_read(parts)).await;
         let read =
             read.unwrap_or_else(|| Err("its disk or tiered storage does not respond".to_owned()));
         read.map_err(|cause| Problem::in_partition(self.cursor.partition, cause))

@@ -138,7 +138,7 @@ impl Follower {
         let leader = SchemasTopic::get(parts)?.leader()?;
         if leader == parts.me {
             let log = LeaderLog::open(parts)?;
-            let read = parts.within(REQUEST_TIMEOUT, log.read(parts, from)).await;
+            let read = parts.clock.timeout(REQUEST_TIMEOUT, log.read(parts, from)).await;
             return read
                 .unwrap_or_else(|| Err(RegistryError::unavailable("reading _schemas timed out")));
         }
@@ -191,7 +191,7 @@ impl Follower {
         let leader = SchemasTopic::get(parts)?.leader()?;
         if leader == parts.me {
             let log = LeaderLog::open(parts)?;
-            parts.within(LONG_POLL, log.wait_for(from)).await;
+            parts.clock.timeout(LONG_POLL, log.wait_for(from)).await;
             return Ok(());
         }
         let call = LeaderCall::Wait { from };

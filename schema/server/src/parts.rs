@@ -63,15 +63,6 @@ pub struct RegistryParts {
 }
 
 impl RegistryParts {
-    /// Returns `None` at the timeout.
-    pub(crate) async fn within<T>(
-        &self,
-        timeout: Duration,
-        work: impl Future<Output = T>,
-    ) -> Option<T> {
-        within(&self.clock, timeout, Box::pin(work)).await
-    }
-
     /// Repeats an attempt while the registry is unavailable. At the timeout, returns the last cause.
     pub(crate) async fn retry<T, F: Future<Output = Result<T, RegistryError>>>(
         &self,
@@ -90,7 +81,7 @@ impl RegistryParts {
                 }
             }
         };
-        let result = self.within(timeout, attempts).await;
+        let result = self.clock.timeout(timeout, attempts).await;
         let timed_out = || RegistryError::Unavailable(format!("timed out after {timeout:?}"));
         result.unwrap_or_else(|| Err(cause.unwrap_or_else(timed_out)))
     }
@@ -114,19 +105,6 @@ impl RegistryParts {
                 RegistryError::Uncertain(format!("broker {node} sent a malformed reply"))
             })?;
         Ok((result?, payload))
-    }
-}
-
-/// Returns `None` at the timeout.
-pub(crate) async fn within<T>(
-    clock: &Clock,
-    timeout: Duration,
-    work: impl Future<Output = T>,
-) -> Option<T> {
-    tokio::select! {
-        biased;
-        done = work => Some(done),
-        () = clock.sleep_until(clock.now().mono.plus(timeout)) => None,
     }
 }
 

@@ -221,7 +221,7 @@ impl Registry {
         caller: &Caller,
         routed: &Arc<Request>,
     ) -> Result<RestResponse, RegistryError> {
-        let caught_up = self.parts.within(IMPLICIT_TIMEOUT, self.follower.catch_up()).await;
+        let caught_up = self.parts.clock.timeout(IMPLICIT_TIMEOUT, self.follower.catch_up()).await;
         let failure = match caught_up {
             Some(result) => result.err(),
             None => Some(RegistryError::unavailable("reading _schemas timed out")),
@@ -283,7 +283,7 @@ impl Registry {
 
     /// Tries to catch up, for a request that can succeed without it.
     async fn refresh(&self) {
-        self.parts.within(REFRESH_TIMEOUT, self.follower.catch_up()).await;
+        self.parts.clock.timeout(REFRESH_TIMEOUT, self.follower.catch_up()).await;
     }
 
     async fn write(
@@ -336,7 +336,7 @@ impl Registry {
         let result = tokio::select! {
             biased;
             () = stopping.stopped() => None,
-            result = self.parts.within(timeout, Box::pin(self.serve_call(call, payload))) => result,
+            result = self.parts.clock.timeout(timeout, self.serve_call(call, payload)) => result,
         };
         let error = match result {
             Some(Ok(reply)) => return Some(reply),
@@ -356,7 +356,7 @@ impl Registry {
                 Ok(reply(&chunk, &chunk.batches))
             }
             LeaderCall::Wait { from } => {
-                self.parts.within(LONG_POLL, log.wait_for(from)).await;
+                self.parts.clock.timeout(LONG_POLL, log.wait_for(from)).await;
                 Ok(reply(&(), &[]))
             }
             LeaderCall::Write { caller, request } => {

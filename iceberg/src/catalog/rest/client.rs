@@ -24,8 +24,6 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::Value;
 use tokio::sync::OnceCell;
 
-use crate::parts::within;
-
 const TIMEOUT: Duration = Duration::from_secs(20);
 const RESPONSE_BYTES_MAX: usize = 32 << 20;
 /// Parsing a longer response would delay the thread's other tasks.
@@ -179,7 +177,7 @@ impl RestClient {
             Ok::<_, String>((head.status.as_u16(), body.map_err(|error| error.to_string())?))
         });
         let timed_out = || Err(format!("no response within {} s", TIMEOUT.as_secs()));
-        within(clock, TIMEOUT, exchange).await.unwrap_or_else(timed_out).map_err(|cause| {
+        clock.timeout(TIMEOUT, exchange).await.unwrap_or_else(timed_out).map_err(|cause| {
             Problem::new(
                 format!("a request to the catalog at {} failed: {cause}", server.endpoint.address),
                 "check the catalog, ottla.iceberg.rest.uri and ottla.iceberg.rest.ca.file",

@@ -23,7 +23,6 @@ use super::browser::BrowserPolicy;
 use super::login::Logins;
 use super::parts::ListenerParts;
 use crate::message::{Caller, Refusal};
-use crate::parts::within;
 
 /// How long a connection may be without a complete request head. Longer than clients and load balancers
 /// keep an idle connection, so that they close it first.
@@ -131,7 +130,7 @@ impl Client<'_> {
         let Server { parts, logins, .. } = &*self.connection.server;
         let address = self.connection.peer.ip();
         let login = Box::pin(logins.authenticate(address, authorization, self.certificate));
-        let Some(login) = within(&parts.clock, READ_TIMEOUT, login).await else {
+        let Some(login) = parts.clock.timeout(READ_TIMEOUT, login).await else {
             let message = "too many failed logins for this user or address: retry later";
             return Err(Refusal::new(ErrorCode::TooManyRequests, message));
         };
@@ -162,7 +161,7 @@ impl Client<'_> {
     /// The body is too long, too slow or incomplete.
     pub async fn read_body(self, body: Incoming, bytes_max: usize) -> Result<Bytes, Refusal> {
         let Server { parts, budget, .. } = &*self.connection.server;
-        let body = within(&parts.clock, READ_TIMEOUT, budget.read(body, bytes_max)).await;
+        let body = parts.clock.timeout(READ_TIMEOUT, budget.read(body, bytes_max)).await;
         body.ok_or_else(|| {
             Refusal::new(ErrorCode::BadRequest, "the request body did not arrive in time")
         })?
