@@ -417,6 +417,7 @@ impl Layers {
 
     pub(super) fn verification(&self) -> PartitionVerifier {
         PartitionVerifier {
+            me: self.base.node_id,
             leaders: Arc::clone(&self.leaders),
             requests: Arc::clone(&self.requests),
             config: Arc::clone(&self.base.config),

@@ -13,7 +13,8 @@ use kafka_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
 use kafka_protocol::messages::{
-    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, TopicName, TransactionalId,
+    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, FindCoordinatorRequest, TopicName,
+    TransactionalId,
 };
 use ottla_broker_cluster::broker_client::{BrokerClient, BrokerRequestError};
 use ottla_broker_cluster::leaders::Leaders;
@@ -29,6 +30,9 @@ use ottla_storage::VerificationMode;
 
 /// The first version in which every error of a transaction has its own code (KIP-890).
 const VERSION: i16 = 5;
+/// FindCoordinator's version for a single key, and its key type for a transactional id.
+const FIND_VERSION: i16 = 3;
+const TRANSACTION_KEY: i8 = 1;
 /// The initial backoff for coordinators of older releases, which do not wait for the previous transaction's
 /// markers themselves. It doubles up to `add.partitions.to.txn.retry.backoff.ms`.
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
@@ -51,6 +55,7 @@ pub type RejectedPartitions = BTreeMap<(TopicName, i32), ErrorCode>;
 /// Sends verification requests to transaction coordinators, local or remote.
 #[derive(Debug)]
 pub struct PartitionVerifier {
+    pub me: NodeId,
     pub leaders: Arc<Leaders>,
     pub requests: Arc<BrokerClient>,
     pub config: Arc<LiveConfig>,
@@ -97,6 +102,9 @@ impl PartitionVerifier {
         write: &TransactionalWrite,
         request: &AddPartitionsToTxnRequest,
     ) -> Result<RejectedPartitions, ErrorCode> {
+        if self.leaders.image().topic(TRANSACTION_STATE).is_none() {
+            self.create_coordinators(&write.transactional_id).await;
+        }
         let coordinator =
             self.coordinator(&write.transactional_id).ok_or(ErrorCode::CoordinatorNotAvailable)?;
         let result = self.requests.send(coordinator, VERSION, request, REQUEST_TIMEOUT).await;
@@ -109,6 +117,17 @@ tracing::warn!(node = %coordinator, %error, "a request to a transaction coordina
 ErrorCode::UnknownServerError
         })?;
         parse_response(response)
+    }
+
+    /// A producer that comes from another cluster never looks for its coordinator here, and would retry until
+    /// it times out. Only a coordinator may refuse it, because this broker's metadata may be behind.
+    async fn create_coordinators(&self, id: &TransactionalId) {
+        let find =
+            FindCoordinatorRequest::default().with_key(id.0.clone()).with_key_type(TRANSACTION_KEY);
+        let sent = Box::pin(self.requests.send(self.me, FIND_VERSION, &find, REQUEST_TIMEOUT));
+        if let Err(error) = sent.await {
+            tracing::debug!(%error, "cannot create the transaction coordinators");
+        }
     }
 
     /// The leader of the id's partition of `__transaction_state`.
