@@ -69,8 +69,9 @@ impl CredentialChange {
 
 /// Describes every user, or only one, which must then exist.
 pub async fn describe<T: Transport>(client: &T, only: Option<&str>) -> Result<Vec<User>, T::Error> {
-    let names = only.map(|name| vec![UserName::default().with_name(text(name))]);
-    let build = |_| DescribeUserScramCredentialsRequest::default().with_users(names.clone());
+    // An empty list means all users too. Kafka never responds to a null list that it must deny.
+    let names = Vec::from_iter(only.map(|name| UserName::default().with_name(text(name))));
+    let build = |_| DescribeUserScramCredentialsRequest::default().with_users(Some(names.clone()));
     let response = client.send(Route::Any, build).await?;
     ClientError::check("users", response.error_code, response.error_message.as_deref())?;
     let users = response.results.iter().map(|found| {
