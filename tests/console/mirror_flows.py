@@ -51,4 +51,20 @@ def mirrors(stage: Stage) -> None:
     expect(orders).to_contain_text(re.compile("■.*unknown"))
 
 
-MIRROR_FLOWS = [mirrors]
+def mirrored_group(stage: Stage) -> None:
+    """A copied group's page advises starting its consumers only after the promotion."""
+    source = stage.broker()
+    stage.run(source, "produce", "orders", stdin="one\ntwo\n")
+    stage.run(source, "group", "seek", "app", "--topic", "orders", "--to", "1", "--yes")
+    Path(stage.folder.name, "old.properties").write_text(f"bootstrap.servers={source.bootstrap}\n")
+    broker = stage.broker(f"ottla.mirror.config.dir={stage.folder.name}", "ottla.mirror.sync.interval.ms=200")
+    stage.run(broker, "mirror", "create", "old")
+    page = stage.page(broker.link)
+    page.get_by_role("navigation").get_by_role("link", name="Groups").click()
+    page.get_by_role("link", name="app", exact=True).click()
+    expect(page.get_by_role("main")).to_contain_text("A mirror copies this group's offsets")
+    stage.run(broker, "mirror", "promote", "old")
+    expect(page.get_by_role("main")).to_contain_text("Start the application with this group.id")
+
+
+MIRROR_FLOWS = [mirrors, mirrored_group]

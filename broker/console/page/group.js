@@ -7,7 +7,7 @@ import { Reset } from './reset.js';
 import { ABORTING, useAbort } from './transactions.js';
 import { count, number, short, span, time, zone } from './words.js';
 
-const KINDS = { 'up-to-date': 'good', 'nothing-committed': 'idle', unanswered: 'warn', rebalancing: 'warn', slow: 'warn', stuck: 'warn' };
+const KINDS = { 'up-to-date': 'good', 'nothing-committed': 'idle', mirrored: 'idle', unanswered: 'warn', rebalancing: 'warn', slow: 'warn', stuck: 'warn' };
 /** Where the record itself may be the cause. Not `stuck`: nobody is to lose a record on a guess. */
 const SKIPPABLE = new Set(['failing', 'hanging']);
 /** Where members are there and get nowhere. Not `transaction`: a healthy producer has one open most of the time. */

@@ -36,6 +36,8 @@ pub(crate) enum Cause {
     NoConsumers,
     /// A share group has no members.
     NoWorkers,
+    /// The group has no members, and a mirror copies its offsets.
+    Mirrored,
     Rebalancing,
     Missing,
     Failing,

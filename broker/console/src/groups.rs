@@ -101,10 +101,12 @@ pub(crate) async fn describe(
     let sample = context.sample().await?;
     let group = sample.group(name)?;
     let members = members::describe(&context.user, name, group).await;
-    let GroupDetails { partitions, lag, reasons } = match group.is_share() {
+    let GroupDetails { partitions, lag, mut reasons } = match group.is_share() {
         true => share_groups::details(context, &sample, group, members.as_deref()).await,
         false => details(context, &sample, (name, group), members.as_deref()).await?,
     };
+    let topics = Vec::from_iter(group.commits.iter().map(|(partition, _)| &*partition.0));
+    crate::mirrors::explain_idle_group(context, name, &topics, &mut reasons).await;
     let is_stale = sample.has_gap_for(group);
     let members = members.map(|all| all.iter().map(Member::json).collect::<Vec<_>>());
     Ok(json!({

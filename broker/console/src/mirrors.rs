@@ -1,6 +1,6 @@
-//! The mirrors page, and the mark on a mirror topic's page.
+//! The mirrors page, and what the pages of topics and groups say about mirrors.
 //!
-//! The status is requested as the viewer, so it has only the topics that the viewer may describe.
+//! A status that is shown is requested as the viewer, so it has only the topics that the viewer may describe.
 
 use std::sync::Arc;
 
@@ -8,23 +8,26 @@ use kafka_protocol::messages::DescribeClusterRequest;
 use ottla_mirroring_model::admin::{
     MirrorStatus, PartitionStatus, Request, Response, TAG, TopicStatus,
 };
+use ottla_mirroring_model::patterns::NameFilter;
 use ottla_mirroring_model::summary::shared_problems;
 use serde_json::{Value, json};
 
+use crate::client::KafkaClient;
 use crate::context::QueryContext;
+use crate::diagnosis::{Cause, Reason};
 use crate::error::{ConsoleError, check};
 use crate::health::CONTROLLER_TIMEOUT;
 use crate::topics::{ListArgs, TopicArgs};
 
-async fn status(context: &QueryContext) -> Result<Vec<MirrorStatus>, ConsoleError> {
+async fn status(client: &KafkaClient) -> Result<Vec<MirrorStatus>, ConsoleError> {
     let invalid = |error: serde_json::Error| ConsoleError::unavailable(error.to_string());
     let body = serde_json::to_vec(&Request::Status { mirror: None, is_fresh: false });
     let request = DescribeClusterRequest::default()
         .with_unknown_tagged_field(TAG, body.map_err(invalid)?.into());
-    let clock = context.user.clock();
+    let clock = client.clock();
     let response = tokio::select! {
         biased;
-        response = context.user.call(None, request) => response?,
+        response = client.call(None, request) => response?,
         () = clock.sleep_until(clock.now().mono.plus(CONTROLLER_TIMEOUT)) => {
             return Err(ConsoleError::unavailable("the controller's mirror status timed out"));
         }
@@ -84,7 +87,7 @@ fn topics(mirrors: &[MirrorStatus]) -> impl Iterator<Item = (&MirrorStatus, &Top
 }
 
 pub(crate) async fn list(context: &QueryContext, args: ListArgs) -> Result<Value, ConsoleError> {
-    let mirrors = status(context).await?;
+    let mirrors = status(&context.user).await?;
     let found = topics(&mirrors).filter(|(_, topic)| args.matches(&topic.name));
     let found: Vec<_> = found.map(|one| (Arc::from(&*one.1.name), one)).collect();
     let count = found.len();
@@ -109,7 +112,39 @@ pub(crate) async fn list(context: &QueryContext, args: ListArgs) -> Result<Value
 
 /// Null for a topic that belongs to no mirror.
 pub(crate) async fn topic(context: &QueryContext, args: TopicArgs) -> Result<Value, ConsoleError> {
-    let mirrors = status(context).await?;
+    let mirrors = status(&context.user).await?;
     let found = topics(&mirrors).find(|(_, topic)| topic.name == args.name);
     Ok(found.map(|(mirror, topic)| row(mirror, topic)).into())
+}
+
+/// Replaces the advice to start a group's consumers if they belong on a mirror's source. Every viewer of the
+/// group needs that, so the broker asks, and nothing else of the status is shown.
+pub(crate) async fn explain_idle_group(
+    context: &QueryContext,
+    group: &str,
+    its_topics: &[&str],
+    reasons: &mut [Reason],
+) {
+    let is_idle =
+        |reason: &&mut Reason| matches!(reason.cause, Cause::NoConsumers | Cause::NoWorkers);
+    let Some(reason) = reasons.iter_mut().find(is_idle) else {
+        return;
+    };
+    let Ok(mirrors) = status(&context.internal).await else {
+        reason.advice += " If its topics belong to a mirror, wait for their promotion.";
+        return;
+    };
+    let is_copied = topics(&mirrors).any(|(mirror, topic)| {
+        (topic.phase.follows_source() || topic.is_paused())
+            && its_topics.contains(&&*topic.name)
+            && NameFilter::groups(&mirror.definition).is_ok_and(|filter| filter.matches(group))
+    });
+    if is_copied {
+        (reason.cause, reason.since) = (Cause::Mirrored, None);
+        "A mirror copies this group's offsets from another cluster."
+            .clone_into(&mut reason.explanation);
+        let advice = "Start its consumers here only after the promotion, or both clusters process the \
+            same records. To try the copy, use another group.id.";
+        advice.clone_into(&mut reason.advice);
+    }
 }
