@@ -32,6 +32,8 @@ pub(crate) struct Progress {
     last_shown: Option<Instant>,
     terminal: bool,
     shows_time_left: bool,
+    /// When the count last grew.
+    advanced: Instant,
     /// The last text of [`Self::explain`], and when it was printed.
     explained: Option<(String, Instant)>,
 }
@@ -68,6 +70,7 @@ impl Progress {
             last_shown: None,
             terminal: std::io::stderr().is_terminal(),
             shows_time_left: false,
+            advanced: started,
             explained: None,
         }
     }
@@ -77,8 +80,8 @@ impl Progress {
     }
 
     pub(crate) fn set(&mut self, done: u64, total: u64) {
-        (self.records, self.total) = (done, Some(total));
-        self.add(0, 0);
+        (self.records, self.total) = (self.records.min(done), Some(total));
+        self.add(done - self.records, 0);
     }
 
     /// Prints what the work waits for above the bar, if that has changed.
@@ -94,8 +97,11 @@ impl Progress {
         }
     }
 
-    /// At the average rate so far.
+    /// At the average rate so far; unknown while nothing advances.
     fn time_left(&self) -> Option<Duration> {
+        if self.now.duration_since(self.advanced) >= LOG_INTERVAL {
+            return None;
+        }
         let left = self.total?.checked_sub(self.records).filter(|left| *left > 0)?;
         let seconds = self.now.duration_since(self.started).as_secs_f64();
         Duration::try_from_secs_f64((seconds * left as f64 / self.records as f64).ceil()).ok()
@@ -105,6 +111,9 @@ impl Progress {
         self.records += records;
         self.bytes += bytes;
         self.now = now;
+        if records > 0 {
+            self.advanced = now;
+        }
         let interval = if self.terminal { REDRAW_INTERVAL } else { LOG_INTERVAL };
         let due = match self.last_shown {
             Some(last) => now.duration_since(last) >= interval,
@@ -281,6 +290,8 @@ mod tests {
         assert_eq!(progress.text(), "copied 0 of 4 offsets");
         progress.add_now(1, 0);
         assert_eq!(progress.text(), "30s left, copied 1 of 4 offsets");
+        progress.now += LOG_INTERVAL;
+        assert_eq!(progress.text(), "copied 1 of 4 offsets");
     }
 
     #[test]

@@ -45,7 +45,7 @@ pub use consumer::{
     ResolvedRegex, TargetEpoch, TopicIdPartition, by_topic, matching_topics,
 };
 pub use effects::{Action, Effects};
-pub use mirrored::may_copy_offset;
+pub use mirrored::{may_be_copied, may_copy_offset};
 pub use offsets::CommittedOffset;
 pub use rebalance_counters::RebalanceCounters;
 pub use record::{GroupValue, MemberValue, OffsetValue, RecordError};

@@ -1,12 +1,14 @@
-//! The calls between the active controller and other nodes, as JSON in a tagged field of DescribeCluster.
+//! The calls between the active controller and other nodes.
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use kafka_protocol::messages::DescribeClusterRequest;
-use ottla_mirroring_model::admin::Request;
+use ottla_broker_cluster::service_call::CallError;
+pub(crate) use ottla_broker_cluster::service_call::encode;
+use ottla_mirroring_model::admin::{Refusal, Request};
 use ottla_mirroring_model::progress::Report;
 use ottla_mirroring_model::throttle::Demand;
+use ottla_mirroring_model::write_limits::WriteLimits;
+use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::extensions::MIRROR_CALL;
 use ottla_protocol::model::{NodeId, Offset};
 use serde::de::DeserializeOwned;
@@ -22,6 +24,17 @@ pub(crate) enum Call {
     /// The end of the committed metadata.
     MetadataEnd,
     Poll(Poll),
+    /// The id of the cluster that the node's client file for this mirror leads to.
+    SourceId(String),
+    /// For the partitions of these topic ids that the broker leads.
+    Preview(Vec<(u128, Intent)>),
+}
+
+/// The operation of a dry run.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Intent {
+    Promote,
+    Reverse { finish: bool, limits: WriteLimits },
 }
 
 /// Asks a broker about the partitions that it leads.
@@ -40,31 +53,32 @@ pub(crate) struct Polled {
     pub(crate) reports: Vec<(u128, i32, Report)>,
 }
 
-pub(crate) fn encode(message: &impl Serialize) -> Bytes {
-    serde_json::to_vec(message).unwrap_or_default().into()
-}
-
-/// `None` without a usable response.
 pub(crate) async fn to_node<T: DeserializeOwned>(
     parts: &MirroringParts,
     node: NodeId,
     call: &Call,
     timeout: Duration,
-) -> Option<T> {
-    let tag = MIRROR_CALL.tag();
-    let request = DescribeClusterRequest::default().with_unknown_tagged_field(tag, encode(call));
-    let response = parts.requests.send(node, 0, &request, timeout).await;
-    let response =
-        response.inspect_err(|error| tracing::debug!(%error, "a mirror call failed")).ok()?;
-    serde_json::from_slice(response.unknown_tagged_fields.get(&tag)?).ok()
+) -> Result<T, CallError> {
+    let result = parts.requests.call(node, &MIRROR_CALL, call, timeout).await;
+    result.inspect_err(|error| tracing::debug!(%error, "a mirror call failed"))
 }
 
 pub(crate) async fn to_controller<T: DeserializeOwned>(
     parts: &MirroringParts,
     call: &Call,
     timeout: Duration,
-) -> Option<T> {
-    to_node(parts, parts.controller()?, call, timeout).await
+) -> Result<T, Refusal> {
+    let node = parts.controller().ok_or(ErrorCode::NotController)?;
+    to_node(parts, node, call, timeout).await.map_err(|error| {
+        let (code, fix) = match error {
+            CallError::Request(_) | CallError::Unfinished(_) => (
+                ErrorCode::NotController,
+                "check `ottla cluster health`, and run the command again",
+            ),
+            _ => (ErrorCode::UnsupportedVersion, "run the same release on all nodes"),
+        };
+        Refusal::new(code, format!("the active controller gave no result: {error}"), fix)
+    })
 }
 
 /// `None` unless this node is still the active controller.
@@ -76,7 +90,7 @@ pub(crate) async fn metadata_end(parts: &MirroringParts) -> Option<i64> {
 
 /// Waits until this node has all metadata that was committed before the call, and returns whether it has.
 pub(crate) async fn catch_up(parts: &MirroringParts) -> bool {
-    let Some(end) = to_controller(parts, &Call::MetadataEnd, TIMEOUT).await else { return false };
+    let Ok(end) = to_controller(parts, &Call::MetadataEnd, TIMEOUT).await else { return false };
     parts.metadata.applied(Offset(end)).await;
     parts.metadata.image().end() >= Offset(end)
 }

@@ -1,12 +1,12 @@
 //! What all of a node's mirroring tasks share, and how they are started.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use ottla_client::Client;
 use ottla_client::metadata::ClusterView;
 use ottla_mirroring_model::admin::Problem;
 use ottla_mirroring_model::operations;
+use ottla_platform::clock::Clock;
 use ottla_replication::movable::movable;
 use tokio::task::JoinSet;
 
@@ -24,6 +24,7 @@ pub(crate) struct Context {
 pub(crate) struct SourceView {
     pub(crate) client: Arc<Client>,
     pub(crate) cluster: ClusterView,
+    pub(crate) clock: Clock,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,19 +53,8 @@ impl Context {
                 cluster.cluster_id.as_deref().unwrap_or_default(),
             )?;
         }
-        Ok(SourceView { client, cluster })
+        Ok(SourceView { client, cluster, clock: Arc::clone(&self.parts.clock) })
     }
-}
-
-/// Limits the wait for the source.
-pub(crate) async fn within<T, E: From<Problem>>(
-    limit: Duration,
-    work: impl Future<Output = Result<T, E>>,
-) -> Result<T, E> {
-    tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
-        let cause = format!("the source did not respond within {} s", limit.as_secs());
-        Err(Problem::new(cause, "check the source cluster and the network to it").into())
-    })
 }
 
 /// Starts a task that ends when the returned set is dropped.

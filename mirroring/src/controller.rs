@@ -11,10 +11,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ottla_coordinator::metadata::{MetadataImage, MirrorTopic, TopicImage};
 use ottla_mirroring_model::admin::{MirrorState, MirrorStatus, Phase, Problem, TopicStatus};
-use ottla_mirroring_model::cursor::Stop;
+use ottla_mirroring_model::cursor::{Stop, with_names};
+use ottla_mirroring_model::cutover::{self, Step};
 use ottla_mirroring_model::entries::name_some;
-use ottla_mirroring_model::operations::{self, UpdateTopics};
-use ottla_mirroring_model::progress::{Observed, Report, SourceOffsets, TopicProgress};
+use ottla_mirroring_model::operations::{self, Selected, UpdateTopics};
+use ottla_mirroring_model::progress::{
+    Observed, Report, SourceOffsets, TopicProgress, WRITTEN_BACK_INTERVAL,
+};
 use ottla_mirroring_model::{throttle, write_back};
 use ottla_protocol::model::{MonoTime, Uuid};
 use parking_lot::Mutex;
@@ -23,7 +26,7 @@ use tokio::task::JoinSet;
 
 use self::sync::Synced;
 use crate::calls::{self, Call, Poll, Polled};
-use crate::context::{Context, SourceView, TopicScope, spawn, within};
+use crate::context::{Context, SourceView, TopicScope, spawn};
 use crate::topics::{self, Bounds, SOURCE_TIMEOUT};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -88,6 +91,27 @@ struct State {
     source_problem: Option<Problem>,
     source_bootstrap: Option<String>,
     share: Option<f64>,
+    /// When reversals' progress is next stored.
+    written_back_due: MonoTime,
+    /// A dry run waits for a copy of the metadata.
+    is_sync_wanted: bool,
+}
+
+impl State {
+    /// At most one for each topic that is being copied.
+    fn warnings(&self, image: &MetadataImage, mirror: &str) -> Vec<String> {
+        let copies =
+            image.mirrors().topics_of(mirror).filter(|(_, own)| own.phase == Phase::Mirroring);
+        let warnings =
+            copies.filter_map(|(id, own)| {
+                let (name, observed) =
+                    (image.topic_name(id)?, self.partitions.get(&id)?.iter().enumerate());
+                Some(name_some(observed.filter_map(|(index, one)| {
+                    Some(format!("{name}-{index} {}", one.warning(own)?))
+                })))
+            });
+        warnings.filter(|text| !text.is_empty()).collect()
+    }
 }
 
 impl Controller {
@@ -128,17 +152,22 @@ impl Controller {
         let mut reports = self.poll_brokers(&image, verify).await;
         let now = parts.clock.now();
         let source = self.observe_source().await;
-        let mut updates = UpdateTopics::default();
+        let (selected, mut steps) =
+            (operations::select(&image, &self.name, &[]).unwrap_or_default(), Vec::new());
         {
             let mut state = self.state.lock();
             let mut known = std::mem::take(&mut state.partitions);
             state.source_problem = source.as_ref().err().cloned();
-            state.waiting_for.clear();
+            let stores_written_back =
+                image.stores_mirror_progress() && now.mono >= state.written_back_due;
+            if stores_written_back {
+                state.written_back_due = now.mono.plus(WRITTEN_BACK_INTERVAL);
+            }
             let source = source.as_ref().ok();
             if let Some((view, _)) = source {
                 state.source_bootstrap = Some(view.client.options().bootstrap.join(","));
             }
-            for (topic, old) in operations::select(&image, &self.name, &[]).unwrap_or_default() {
+            for &(topic, old) in &selected {
                 let mut partitions = known.remove(&topic.id).unwrap_or_default();
                 partitions.resize_with(old.partitions.len(), Observed::default);
                 for (index, observed) in (0..).zip(&mut partitions) {
@@ -157,16 +186,27 @@ impl Controller {
                     source_partitions: found.map(|found| found.partitions.len()),
                     synced_limits: synced.limits(topic.id, old.generation),
                     tombstone_retention: compacted.map(|entry| entry.config.delete_retention),
+                    stores_written_back,
                 };
                 let (new, waiting_for) = progress.advance(now.mono);
-                if new.phase.to_string() != old.phase.to_string() {
-                    tracing::info!(mirror = self.name, topic = %topic.name, phase = %new.phase, "a mirror topic changes its phase");
-                }
-                updates.0.extend((new != **old).then(|| (topic.id, Arc::clone(old), new)));
-                state.waiting_for.extend(waiting_for.map(|text| (topic.id, text)));
+                steps.push(Step { name: &topic.name, old, new, waiting_for });
                 state.partitions.insert(topic.id, partitions);
             }
         }
+        cutover::keep_together(&mut steps);
+        self.take_steps(&selected, steps).await;
+    }
+
+    async fn take_steps(&self, topics: &[Selected<'_>], steps: Vec<Step<'_>>) {
+        let (mut updates, mut waiting) = (UpdateTopics::default(), BTreeMap::new());
+        for (&(topic, old), Step { new, waiting_for, .. }) in topics.iter().zip(steps) {
+            if new.phase.to_string() != old.phase.to_string() {
+                tracing::info!(mirror = self.name, topic = %topic.name, phase = %new.phase, "a mirror topic changes its phase");
+            }
+            updates.0.extend((new != **old).then(|| (topic.id, Arc::clone(old), new)));
+            waiting.extend(waiting_for.map(|text| (topic.id, text)));
+        }
+        self.state.lock().waiting_for = waiting;
         self.update_topics(updates).await;
     }
 
@@ -213,8 +253,14 @@ impl Controller {
 
     async fn observe_source(&self) -> Result<(SourceView, Bounds), Problem> {
         let observe = async {
-            let view =
-                within(SOURCE_TIMEOUT, self.context.view(&self.name, TopicScope::Mirrored)).await?;
+            let view = self.context.view(&self.name, TopicScope::Mirrored);
+            let view = self
+                .context
+                .parts
+                .clock
+                .timeout(SOURCE_TIMEOUT, view)
+                .await
+                .unwrap_or_else(topics::timed_out)?;
             let bounds = topics::bounds(&view, &Vec::from_iter(&view.cluster.topics)).await;
             Ok((view, bounds))
         };
@@ -242,7 +288,8 @@ impl Controller {
     /// The current metadata with the last round's observations; `None` if the mirror is deleted.
     pub(crate) fn latest(&self) -> Option<Arc<MirrorStatus>> {
         let (image, now) = (self.context.parts.metadata.image(), self.context.parts.clock.now());
-        let mut findings = self.synced.lock().findings.clone();
+        let synced = Arc::clone(&self.synced.lock());
+        let mut findings = synced.findings.clone();
         let (state, unknown) = (self.state.lock(), Observed::default());
         let status = |(topic, own): (&TopicImage, &Arc<MirrorTopic>)| {
             let observed = state
@@ -257,7 +304,12 @@ impl Controller {
                 phase: own.phase,
                 waiting_for: state.waiting_for.get(&topic.id).cloned(),
                 partitions: partitions
-                    .map(|((index, one), seen)| seen.status(own, index, one, now))
+                    .map(|((index, one), seen)| {
+                        let mut status = seen.status(own, index, one, now);
+                        status.problem =
+                            status.problem.map(|found| with_names(found, &self.name, &topic.name));
+                        status
+                    })
                     .collect(),
             }
         };
@@ -267,7 +319,8 @@ impl Controller {
         if let Some(problem) = &state.source_problem {
             findings.problems = vec![problem.clone()];
         }
-        findings.notes.extend(topics.iter().filter_map(write_back::skipped_note));
+        findings.notes.extend(topics.iter().flat_map(write_back::skipped_notes));
+        findings.notes.extend(state.warnings(&image, &self.name));
         let fenced = image
             .mirrors()
             .topics_of(&self.name)
@@ -283,8 +336,18 @@ impl Controller {
         {
             findings.notes.extend(findings.problems.drain(..).map(|problem| problem.cause));
         }
+        findings.problems.extend(synced.missing_offsets.clone());
+        let (groups, skips_deleted) = (synced.groups, image.mirrors().skips_deleted(&self.name));
         let (name, source_bootstrap) = (self.name.clone(), state.source_bootstrap.clone());
-        Some(Arc::new(MirrorStatus { name, definition, source_bootstrap, topics, findings }))
+        Some(Arc::new(MirrorStatus {
+            name,
+            definition,
+            source_bootstrap,
+            groups,
+            skips_deleted,
+            topics,
+            findings,
+        }))
     }
 }
 

@@ -3,11 +3,13 @@
 //! Every call compares both clusters, so it keeps no state and can be cancelled at any point.
 //! Invariant: without a problem, every group was listed, and was copied or is named in a note.
 
+pub(crate) mod access;
 pub(crate) mod configs;
 pub(crate) mod report;
 mod scope;
 pub(crate) mod side;
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,14 +19,14 @@ use ottla_client::Client;
 use ottla_client::groups::{self, ListedGroup, PendingOffsets};
 use ottla_client::leaders::Responses;
 use ottla_coordinator::metadata::MirroredEntry;
-use ottla_mirroring_model::admin::{Findings, Phase};
-use ottla_mirroring_model::entries::{SourceEntries, follows_source};
+use ottla_mirroring_model::admin::{Findings, Phase, Problem};
+use ottla_mirroring_model::entries::{SourceEntries, follows_source, name_some};
 use ottla_mirroring_model::patterns::NameFilter;
 use ottla_protocol::backoff::Backoff;
 use ottla_protocol::error_code::ErrorCode;
 
 use crate::parts::MirroringParts;
-use report::{Access, Report};
+use report::{Access, Report, has_members};
 use scope::{Offsets, Position, Positions, Scope};
 use side::{Group, Side};
 
@@ -38,6 +40,38 @@ const LOCAL_WRITES: usize = 256;
 /// The client has one connection to each broker.
 const SOURCE_WRITES: usize = 8;
 
+/// The result of [`copy`].
+#[derive(Debug, Default)]
+pub(crate) struct Copied {
+    pub(crate) findings: Findings,
+    /// The source's groups with offsets in the mirror's topics; `None` after a problem.
+    pub(crate) count: Option<usize>,
+    /// By topic, the groups that refuse newer offsets although their members may read other topics.
+    refused: BTreeMap<String, BTreeSet<String>>,
+    /// Each group, with a promoted topic in which it has an offset only on the source.
+    missing: BTreeSet<String>,
+}
+
+impl Copied {
+    /// Why the topic's cutover would lose offsets.
+    pub(crate) fn obstacle(&self, topic: &str) -> Option<Problem> {
+        let groups = name_some(self.refused.get(topic)?);
+        Some(Problem::new(
+            format!(
+                "groups cannot get their offsets in {topic} while they have members in the receiving cluster: {groups}"
+            ),
+            "stop those members until the command has finished, or run `ottla mirror create` with --exclude-groups",
+        ))
+    }
+
+    pub(crate) fn missing_offsets(&self, mirror: &str) -> Option<Problem> {
+        (!self.missing.is_empty()).then(|| Problem::new(
+format!("groups have offsets in promoted topics only on the source: {}", name_some(&self.missing)),
+format!("set them with `ottla group seek`, or run `ottla mirror create {mirror}` with --exclude-groups"),
+))
+    }
+}
+
 /// Copies the offsets of the partitions in `limits`, up to those limits. `refresh` also writes unchanged
 /// offsets, so that they do not expire.
 pub(crate) async fn copy(
@@ -46,24 +80,39 @@ pub(crate) async fn copy(
     mirror: &str,
     limits: &BTreeMap<(String, i32), i64>,
     refresh: bool,
-) -> Findings {
-    let (image, mut findings) = (parts.metadata.image(), Findings::default());
-    let filter = match image.mirrors().definitions().get(mirror).map(NameFilter::groups) {
-        Some(Ok(filter)) => filter,
-        Some(Err(problem)) => return problem.into(),
-        None => return findings,
+) -> Copied {
+    let (image, mut findings, mut result) =
+        (parts.metadata.image(), Findings::default(), Copied::default());
+    let Some(definition) = image.mirrors().definitions().get(mirror) else { return result };
+    let filter = match NameFilter::groups(definition) {
+        Ok(filter) => filter,
+        Err(problem) => return Copied { findings: problem.into(), ..result },
     };
     let (forward, back) = Scope::split(&image, mirror, limits);
     let (there, here) = (Side::Source(source), Side::Local(parts));
     let mut on_source = BTreeMap::new();
     for (from, to, scope) in [(there, here, &forward), (here, there, &back)] {
         if !scope.is_empty() {
-            let (report, done) = Default::default();
+            let (report, done, found) = Default::default();
             let on_source = &mut on_source;
-            let transfer = Transfer { from, to, scope, refresh, on_source, report, done };
+            let transfer = Transfer {
+                from,
+                to,
+                scope,
+                refresh,
+                on_source,
+                report,
+                done,
+                found,
+                result: &mut result,
+            };
             findings.extend(Box::pin(transfer.run(parts, &filter)).await);
         }
     }
+    if !forward.is_empty() && findings.problems.is_empty() {
+        findings.problems.extend(access::check_visible(source, definition, &on_source).await.err());
+    }
+    result.count = result.count.filter(|_| findings.problems.is_empty());
     if follows_source(&image, mirror) {
         let copied = groups_with_configs(&image.mirrors().entries_of(mirror));
         match configs::read(source, &filter, &on_source, copied).await {
@@ -75,7 +124,7 @@ pub(crate) async fn copy(
             Err(error) => findings.problems.push(crate::source::problem(&error)),
         }
     }
-    findings
+    Copied { findings, ..result }
 }
 
 fn groups_with_configs(entries: &BTreeSet<MirroredEntry>) -> BTreeSet<String> {
@@ -96,6 +145,30 @@ struct Transfer<'a> {
     report: Report,
     /// The groups that a retry skips.
     done: BTreeSet<String>,
+    /// The groups that have offsets within the scope.
+    found: BTreeSet<String>,
+    result: &'a mut Copied,
+}
+
+/// The offsets that a group of the destination needs, and those that it has.
+struct Change {
+    group: Group,
+    offsets: Offsets,
+    current: Positions,
+}
+
+impl Change {
+    /// The topic of each offset that is ahead of, or behind, the one in `positions`.
+    fn topics<'a>(
+        &'a self,
+        order: Ordering,
+        positions: &'a Positions,
+    ) -> impl Iterator<Item = &'a String> {
+        let found = self.offsets.iter().filter(move |(key, new)| {
+            Some(new.offset).cmp(&positions.get(*key).map(|old| old.committed().offset)) == order
+        });
+        found.map(|(key, _)| &key.0)
+    }
 }
 
 impl Transfer<'_> {
@@ -112,6 +185,9 @@ impl Transfer<'_> {
             if !self.report.is_retriable
                 || now >= *deadline.get_or_insert_with(|| now.plus(RETRY_TIMEOUT))
             {
+                if !self.writes_back() {
+                    self.result.count = Some(self.found.len());
+                }
                 return self.report.into();
             }
             self.report.clear_problems();
@@ -130,9 +206,11 @@ impl Transfer<'_> {
         *self.on_source = if self.writes_back() { self.to.list().await.0 } else { listed };
         for groups in groups.chunks(GROUPS_PER_STEP) {
             let origin = self.read_origin(groups).await;
+            self.found.extend(origin.keys().cloned());
             self.note_members(&origin).await;
             let changes = self.compare(groups, &origin).await;
             self.write(&changes).await;
+            self.note_refused_rewinds(&changes).await;
         }
     }
 
@@ -190,12 +268,11 @@ impl Transfer<'_> {
         }
     }
 
-    /// Returns the groups of the destination with the offsets that they need.
     async fn compare(
         &mut self,
         groups: &[Group],
         origin: &BTreeMap<String, Positions>,
-    ) -> Vec<(Group, Offsets)> {
+    ) -> Vec<Change> {
         let (mut targets, mut changes) = (Vec::new(), Vec::new());
         let mut outage = None;
         for group in groups {
@@ -228,16 +305,18 @@ impl Transfer<'_> {
                     let (offsets, is_ahead) =
                         self.scope.changes(&origin[&group.id], &current, refresh);
                     if is_ahead {
-                        let place = self.to.name();
-                        let note = format!(
-                            "groups that are further ahead on {place} are not moved back; `ottla group \
-                             seek` can do that"
-                        );
-                        self.report.note(&group.id, note);
+                        self.report.note_ahead(&group.id, self.to);
                     }
+                    let missing = origin[&group.id].keys().filter(|key| {
+                        self.scope.phase(key) == Some(Phase::Promoted)
+                            && !current.contains_key(*key)
+                    });
+                    self.result
+                        .missing
+                        .extend(missing.map(|(topic, _)| format!("{} in {topic}", group.id)));
                     match offsets.is_empty() {
                         true => self.done.extend([group.id]),
-                        false => changes.push((group, offsets)),
+                        false => changes.push(Change { group, offsets, current }),
                     }
                 }
                 Err(code) => self.report.failed(self.to, Access::Read, &group.id, code),
@@ -246,18 +325,46 @@ impl Transfer<'_> {
         changes
     }
 
-    async fn write(&mut self, changes: &[(Group, Offsets)]) {
+    async fn write(&mut self, changes: &[Change]) {
         let (to, scope) = (self.to, self.scope);
         let writes = stream::iter(0..changes.len()).map(|at| async move {
-            let (group, offsets) = &changes[at];
-            (group.id.clone(), to.write(group, offsets, scope).await)
+            let Change { group, offsets, .. } = &changes[at];
+            (at, to.write(group, offsets, scope).await)
         });
         let mut writes =
             writes.buffer_unordered(if self.writes_back() { SOURCE_WRITES } else { LOCAL_WRITES });
-        while let Some((group, code)) = writes.next().await {
-            match code {
-                ErrorCode::None => self.done.extend([group]),
-                code => self.report.failed(to, Access::Write, &group, code),
+        while let Some((at, code)) = writes.next().await {
+            let change @ Change { group, current, .. } = &changes[at];
+            let advanced = Vec::from_iter(change.topics(Ordering::Greater, current));
+            // The source has these offsets, so undoing a promotion needs no permission to commit.
+            if code.is_none() || self.writes_back() && advanced.is_empty() {
+                self.done.insert(group.id.clone());
+                continue;
+            }
+            self.report.failed(to, Access::Write, &group.id, code);
+            if has_members(code) && (group.is_share || self.writes_back()) {
+                for topic in advanced {
+                    self.result.refused.entry(topic.clone()).or_default().insert(group.id.clone());
+                }
+            }
+        }
+    }
+
+    /// OffsetFetch does not tell a copy from a local commit, which the coordinator never moves back.
+    async fn note_refused_rewinds(&mut self, changes: &[Change]) {
+        let is_ahead = |change: &Change, positions: &Positions| {
+            change.topics(Ordering::Less, positions).next().is_some()
+        };
+        let rewinds =
+            Vec::from_iter(changes.iter().filter(|change| is_ahead(change, &change.current)));
+        let groups = Vec::from_iter(rewinds.iter().map(|change| change.group.clone()));
+        let mut fetched = self.to.fetch(&groups, PendingOffsets::Ignore).await;
+        for change in rewinds {
+            let after = fetched
+                .remove(&change.group.id)
+                .and_then(|found| self.within_scope(found.ok()?).ok());
+            if after.is_some_and(|after| is_ahead(change, &after)) {
+                self.report.note_ahead(&change.group.id, self.to);
             }
         }
     }

@@ -6,14 +6,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use ottla_broker_metadata::topics::TopicEntry;
-use ottla_mirroring_model::admin::Phase;
+use ottla_mirroring_model::admin::{Findings, Phase};
 use ottla_protocol::model::{LeaderEpoch, Uuid};
 use ottla_replication::partition::Partition;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
-use crate::calls::{self, Poll, Polled};
+use crate::calls::{self, Intent, Poll, Polled};
 use crate::context::{Context, spawn};
 use crate::link::Link;
 use crate::worker::{Assignment, Worker};
@@ -70,6 +71,18 @@ impl Workers {
         for (_, mut task) in running.into_values() {
             task.shutdown().await;
         }
+    }
+
+    pub(crate) async fn preview(&self, topics: &[(u128, Intent)]) -> Vec<((u128, i32), Findings)> {
+        let mut previews = Vec::new();
+        for (topic, intent) in topics {
+            let id = Uuid::from_u128(*topic);
+            for ((_, index), (worker, _)) in self.running.lock().range((id, 0)..=(id, i32::MAX)) {
+                let (key, worker) = ((*topic, *index), Arc::clone(worker));
+                previews.push(async move { (key, worker.preview(intent).await) });
+            }
+        }
+        join_all(previews).await
     }
 
     pub(crate) fn poll(&self, poll: &Poll) -> Polled {

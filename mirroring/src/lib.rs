@@ -17,6 +17,7 @@ mod link;
 mod memory;
 mod parts;
 mod pool;
+mod preview;
 mod requests;
 mod security;
 mod source;
@@ -24,6 +25,7 @@ mod survey;
 mod topic_sync;
 mod topics;
 mod worker;
+mod write_limits;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,10 +34,9 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use ottla_mirroring_model::admin::{MirrorStatus, Request, Response};
 use ottla_platform::stop::StopSignal;
-use ottla_protocol::error_code::ErrorCode;
 
 use self::calls::Call;
-use self::context::Context;
+use self::context::{Context, TopicScope};
 use self::controller::Controllers;
 use self::leader::Workers;
 pub use self::parts::MirroringParts;
@@ -107,7 +108,7 @@ impl Mirroring {
             }
             let response =
                 calls::to_controller(parts, &Call::Admin(request), FORWARD_TIMEOUT).await;
-            response.unwrap_or_else(|| Response::Refused(ErrorCode::NotController.into()))
+            response.unwrap_or_else(Response::Refused)
         })
     }
 
@@ -117,6 +118,11 @@ impl Mirroring {
             let parts = &self.context.parts;
             match serde_json::from_slice(&call) {
                 Ok(Call::Poll(poll)) => calls::encode(&self.workers.poll(&poll)),
+                Ok(Call::Preview(topics)) => calls::encode(&self.workers.preview(&topics).await),
+                Ok(Call::SourceId(mirror)) => {
+                    let view = self.context.view(&mirror, TopicScope::Mirrored).await;
+                    calls::encode(&view.map(|view| view.cluster.cluster_id.unwrap_or_default()))
+                }
                 Ok(Call::MetadataEnd) => calls::encode(&calls::metadata_end(parts).await),
                 Ok(Call::Admin(request)) => calls::encode(
                     &requests::execute(&self.context, &self.controllers, request).await,

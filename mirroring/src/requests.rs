@@ -6,20 +6,21 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kafka_protocol::messages::DescribeClusterRequest;
+use ottla_client::metadata::TopicView;
 use ottla_coordinator::metadata::Validation;
 use ottla_mirroring_model::admin::{
     Findings, MirrorState, MirrorStatus, Operation, Phase, Plan, PlannedTopic, Problem, Refusal,
     Request, Response, Settings, TAG, TopicChange,
 };
-use ottla_mirroring_model::entries::AdoptEntries;
+use ottla_mirroring_model::entries::{AdoptEntries, name_some};
 use ottla_mirroring_model::operations::{self, Define, Operate};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::Offset;
 
 use crate::context::{Context, SourceView, TopicScope};
 use crate::controller::Controllers;
-use crate::topic_sync::TopicSync;
-use crate::{calls, security, survey, topics};
+use crate::topic_sync::{TopicSync, TopicsSynced};
+use crate::{calls, preview, security, survey, topics};
 
 const TIMEOUT: Duration = Duration::from_secs(25);
 
@@ -44,6 +45,15 @@ pub(crate) async fn execute(
                     .collect();
                 status(context, controllers, Some(mirror), true, Some((id, ids))).await
             }
+            Request::Preview { mirror, topics, operation } => {
+                operations::definition(&context.parts.metadata.image(), &mirror)?;
+                let found =
+                    controllers.reconcile(context).into_iter().find(|one| one.name == mirror);
+                let controller = found.ok_or(ErrorCode::NotController)?;
+                Box::pin(preview::run(context, &controller, &topics, operation))
+                    .await
+                    .map(Response::Preview)
+            }
             Request::Check { mirror, settings } => define(context, mirror, settings, true).await,
             Request::Create { mirror, settings, dry_run } => {
                 define(context, mirror, settings, dry_run).await
@@ -56,9 +66,9 @@ pub(crate) async fn execute(
             }
         }
     };
-    let result = tokio::time::timeout(TIMEOUT, Box::pin(work)).await;
+    let result = context.parts.clock.timeout(TIMEOUT, work).await;
     result
-        .unwrap_or_else(|_| Err(ErrorCode::RequestTimedOut.into()))
+        .unwrap_or_else(|| Err(ErrorCode::RequestTimedOut.into()))
         .unwrap_or_else(Response::Refused)
 }
 
@@ -104,13 +114,24 @@ async fn define(
         parts.metadata.submit(command).await??;
     }
     let sync = TopicSync { parts, view, mirror, definition, adopt, is_preview };
-    let mut findings: Findings =
-        Box::pin(sync.run()).await.map_or_else(Into::into, |(findings, _)| findings);
+    let TopicsSynced { mut findings, replicas, .. } =
+        Box::pin(sync.run()).await.unwrap_or_else(|problem| TopicsSynced {
+            findings: problem.into(),
+            ..TopicsSynced::default()
+        });
     if adopt {
         findings.notes.extend(Box::pin(adopt_entries(&sync)).await?);
     }
     let selected = sync.selected()?;
     let bounds = topics::bounds(view, &selected).await;
+    let image = parts.metadata.image();
+    let replicas = |name: &str| {
+        image
+            .topic(name)
+            .map(|own| own.replication_factor())
+            .or_else(|| replicas.get(name).copied())
+    };
+    findings.notes.extend(fewer_replicas(&selected, replicas));
     let planned = selected.iter().map(|topic| {
         let each = topic
             .partitions
@@ -122,6 +143,7 @@ async fn define(
             partitions: topic.partitions.len(),
             records,
             bytes: None,
+            replicas: replicas(&topic.name),
         }
     });
     let mut plan = Box::new(Plan {
@@ -133,8 +155,19 @@ async fn define(
         missing_users: None,
         findings,
     });
-    Box::pin(survey::complete(parts, &view.client, &mut plan)).await;
+    Box::pin(survey::complete(&sync, &mut plan)).await;
     Ok(Response::Plan(plan))
+}
+
+fn fewer_replicas(
+    topics: &[&TopicView],
+    replicas: impl Fn(&str) -> Option<usize>,
+) -> Option<String> {
+    let names = name_some(topics.iter().filter_map(|topic| {
+        let (here, there) = (replicas(&topic.name)?, topic.partitions.first()?.replicas.len());
+        (here < there).then(|| format!("{} ({here} instead of {there})", topic.name))
+    }));
+    (!names.is_empty()).then(|| format!("fewer replicas than on the source: {names}; --replication-factor sets those of new topics"))
 }
 
 /// The survey reports entries that cannot be read.
@@ -222,7 +255,7 @@ async fn prepare_promotion(
     )?;
     if command.topics.is_empty() && definition.state == MirrorState::Active {
         let is_preview = command.validation == Validation::Only;
-        let (findings, _) =
+        let TopicsSynced { findings, .. } =
             TopicSync { parts, view, mirror, definition, adopt: false, is_preview }.run().await?;
         findings.problems.into_iter().next().map_or(Ok(()), Err)?;
     }

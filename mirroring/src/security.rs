@@ -1,15 +1,16 @@
 //! Reads the source's ACLs and quotas for [`CopyEntries`], and fences the source's topics.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kafka_protocol::messages::DescribeClusterRequest;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::{DescribeClusterRequest, MetadataRequest, TopicName};
 use ottla_client::configs::{self, Resource};
 use ottla_client::error::ClientError;
-use ottla_client::{Client, acls, quotas};
+use ottla_client::{Client, acls, quotas, text};
 use ottla_mirroring_model::admin::{Findings, Problem};
 use ottla_mirroring_model::entries::{
-    CopyEntries, SourceEntries, fence, follows_source, name_some,
+    CopyEntries, SourceEntries, fence, fence_notes, follows_source, name_some,
 };
 use ottla_protocol::error_code::ErrorCode;
 use ottla_security::acl::{Acl, AclFilter, Operation, PatternFilter, ResourceKind};
@@ -105,6 +106,7 @@ pub(crate) async fn read_acls(
         let note = "the source's ACLs have no effect here until authorizer.class.name is set";
         findings.notes.push(note.to_owned());
     }
+    findings.notes.extend(fence_notes(&parts.metadata.image(), &acls));
     Some(acls)
 }
 
@@ -144,6 +146,32 @@ pub(crate) async fn may_cluster(source: &Client, operation: Operation) -> Option
     let build =
         |_| DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
     is_authorized(source.send_any(build).await.ok()?.cluster_authorized_operations, operation)
+}
+
+/// Whether the mirror's principal has a permission on each topic, as far as the source says.
+pub(crate) async fn may_topics(
+    source: &Client,
+    topics: &[&str],
+    operation: Operation,
+) -> Result<BTreeMap<String, bool>, ClientError> {
+    let build = |version| {
+        let topic = |name| MetadataRequestTopic::default().with_name(Some(TopicName(text(name))));
+        // Only these versions report permissions, and the oldest would create missing topics.
+        let asked = if version >= 8 { topics } else { &[] };
+        MetadataRequest::default()
+            .with_topics(Some(asked.iter().copied().map(topic).collect()))
+            .with_allow_auto_topic_creation(version < 4)
+            .with_include_topic_authorized_operations(version >= 8)
+    };
+    let found = source.send_any(build).await?.topics.into_iter();
+    Ok(found
+        .filter_map(|topic| {
+            Some((
+                topic.name?.to_string(),
+                is_authorized(topic.topic_authorized_operations, operation)?,
+            ))
+        })
+        .collect())
 }
 
 /// Denies or allows again all writes to the topics on the source. Super users are not affected.
@@ -222,7 +250,7 @@ async fn denies_without_acl(source: &Client) -> bool {
     })
 }
 
-fn fence_problem(error: ClientError) -> Problem {
+pub(crate) fn fence_problem(error: ClientError) -> Problem {
     match error_code(&error) {
         Some(ErrorCode::SecurityDisabled | ErrorCode::UnsupportedVersion) => Problem::new(
             "the source has no authorizer, so ACLs cannot fence it",

@@ -1,32 +1,38 @@
 //! Completes the plan of `mirror check` and `mirror create`: sizes, counts, permissions, users and producers.
 //!
-//! It writes to neither cluster. A part that fails or is too slow stays unknown, with a note.
+//! It writes to neither cluster. A part that fails or is too slow is reported as not checked, which is a
+//! problem if a migration depends on it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{DescribeDelegationTokenRequest, MetadataRequest, TopicName};
+use kafka_protocol::messages::DescribeDelegationTokenRequest;
 use ottla_client::error::ClientError;
 use ottla_client::groups::PendingOffsets;
-use ottla_client::offsets::{self, Isolation, Partition};
-use ottla_client::{Client, acls, admin, text, transactions, users};
+use ottla_client::offsets::Partition;
+use ottla_client::transactions::ActiveProducer;
+use ottla_client::{Client, acls, admin, transactions, users};
 use ottla_mirroring_model::admin::{Findings, Mirror, Plan, PlannedTopic, Problem};
 use ottla_mirroring_model::entries::{fence, is_fence, name_some};
+use ottla_mirroring_model::operations::check_source;
 use ottla_mirroring_model::patterns::NameFilter;
+use ottla_mirroring_model::progress::OpenTransaction;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_security::acl::Operation;
 
-use crate::groups::configs;
+use crate::calls::{self, Call};
 use crate::groups::report::{Access, Report};
 use crate::groups::side::{Group, Side, local_leaders};
+use crate::groups::{access, configs};
 use crate::parts::MirroringParts;
 use crate::security::{self, error_code};
+use crate::topic_sync::{SCHEMAS_TOPIC, TopicSync};
+use crate::write_limits;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-const SCHEMAS_TOPIC: &str = "_schemas";
+
 /// Kafka and Ottla 0.1 count producer ids from 0. Later releases start at a random id above this one.
 const LOW_PRODUCER_IDS: i64 = 1 << 40;
 /// About the next hundred blocks of producer ids, with their gaps.
@@ -34,36 +40,46 @@ const UPCOMING_PRODUCER_IDS: i64 = 1 << 32;
 
 type Checked = Result<Findings, ClientError>;
 
-pub(crate) async fn complete(parts: &MirroringParts, source: &Arc<Client>, plan: &mut Plan) {
+pub(crate) async fn complete(sync: &TopicSync<'_>, plan: &mut Plan) {
+    let (parts, source) = (sync.parts, &*sync.view.client);
     let Plan { definition, topics, groups, acls, quotas, missing_users, findings } = plan;
     let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
     let mut names: Vec<&str> = names.iter().map(String::as_str).collect();
     names.sort_unstable();
     let survey = Survey { parts, source, definition, topics: &names };
-    let checks = [
+    let required = [
         survey.run("permissions", Box::pin(survey.permissions())),
-        survey.run("topic sizes", Box::pin(survey.sizes(topics))),
         survey.run("groups", Box::pin(survey.groups(groups))),
         survey.run("ACLs and quotas", Box::pin(survey.entries(acls, quotas))),
+    ];
+    let going_back = async {
+        Ok(write_limits::survey(sync)
+            .await
+            .unwrap_or_else(|problem| Findings::not_checked("going back", problem.cause)))
+    };
+    let others = [
+        survey.run("topic sizes", Box::pin(survey.sizes(topics))),
         survey.run("SCRAM users", Box::pin(survey.users(missing_users))),
         survey.run("delegation tokens", Box::pin(survey.tokens())),
         survey.run("producer ids", Box::pin(survey.producers())),
+        survey.run("open transactions", Box::pin(survey.transactions())),
+        survey.run("limits for going back", Box::pin(going_back)),
     ];
-    join_all(checks).await.into_iter().for_each(|found| findings.extend(found));
-}
-
-/// Whether `_schemas` exists here, and never had a record or a mirror.
-pub(crate) async fn is_registry_empty(parts: &MirroringParts) -> bool {
-    let image = parts.metadata.image();
-    // A promoted topic must not become read-only again.
-    if image.topic(SCHEMAS_TOPIC).is_some_and(|topic| image.mirrors().topic(topic.id).is_some()) {
-        return false;
+    let (required, others, nodes) =
+        futures_util::join!(join_all(required), join_all(others), survey.nodes(sync.mirror));
+    for result in required {
+        let fix = "check the source and the mirror's permissions, and run the command again";
+        findings.extend(
+            result.unwrap_or_else(|what| Problem::new(format!("not checked: {what}"), fix).into()),
+        );
     }
-    let [leader] = local_leaders(parts, SCHEMAS_TOPIC)[..] else { return false };
-    let query = [((SCHEMAS_TOPIC.to_owned(), 0), offsets::LATEST)].into();
-    let ends =
-        offsets::list_at(&Side::Local(parts), leader, query, Isolation::ReadUncommitted).await;
-    ends.is_ok_and(|ends| ends.values().all(|end| end.is_ok_and(|end| end.offset == 0)))
+    for result in others {
+        findings.extend(
+            result
+                .unwrap_or_else(|what| Findings { not_checked: vec![what], ..Findings::default() }),
+        );
+    }
+    findings.extend(nodes);
 }
 
 fn notes(notes: impl IntoIterator<Item = String>) -> Findings {
@@ -79,16 +95,48 @@ struct Survey<'a> {
 }
 
 impl Survey<'_> {
-    async fn run(&self, what: &str, check: BoxFuture<'_, Checked>) -> Findings {
-        let cause = tokio::select! {
-            biased;
-            result = check => match result {
-                Ok(findings) => return findings,
-                Err(error) => error.to_string(),
-            },
-            () = self.parts.sleep(TIMEOUT) => format!("no result within {TIMEOUT:?}"),
+    /// The error says what was not checked, and why.
+    async fn run(&self, what: &str, check: BoxFuture<'_, Checked>) -> Result<Findings, String> {
+        let cause = match self.parts.clock.timeout(TIMEOUT, check).await {
+            Some(Ok(findings)) => return Ok(findings),
+            Some(Err(error)) => error.to_string(),
+            None => format!("no result within {TIMEOUT:?}"),
         };
-        notes([format!("the source's {what} were not checked: {cause}")])
+        Err(format!("the source's {what}: {cause}"))
+    }
+
+    /// Any broker may lead a partition, and any controller may become the active one.
+    async fn nodes(&self, mirror: &str) -> Findings {
+        let (parts, call, mut findings) =
+            (self.parts, Call::SourceId(mirror.to_owned()), Findings::default());
+        let mut nodes =
+            BTreeSet::from_iter(parts.metadata.image().brokers().map(|one| one.registration.id));
+        if let Some(cluster) = &parts.cluster {
+            match Box::pin(cluster.metadata.confirm_voters()).await {
+                Ok(voters) => nodes.extend(voters.iter().map(|voter| voter.node)),
+                Err(error) => {
+                    findings = Findings::not_checked("the controllers' client files", error)
+                }
+            }
+        }
+        nodes.remove(&parts.me);
+        let asked =
+            Vec::from_iter(nodes.iter().map(|node| {
+                calls::to_node::<Result<String, Problem>>(parts, *node, &call, TIMEOUT)
+            }));
+        for (result, node) in join_all(asked).await.into_iter().zip(nodes) {
+            match result.map(|id| check_source(self.definition, &id?)) {
+                Ok(Ok(())) => {}
+                Ok(Err(Problem { cause, fix, .. })) => findings
+                    .problems
+                    .push(Problem::new(format!("node {node} cannot use the source: {cause}"), fix)),
+                Err(error) => findings.extend(Findings::not_checked(
+                    &format!("the client file of node {node}"),
+                    error,
+                )),
+            }
+        }
+        findings
     }
 
     fn is_planned(&self, topic: &str) -> bool {
@@ -109,33 +157,20 @@ impl Survey<'_> {
                 "allow the mirror's principal Describe on the source cluster, to list all groups";
             findings.notes.push(note.to_owned());
         }
-        let build = |version| {
-            let topic =
-                |name| MetadataRequestTopic::default().with_name(Some(TopicName(text(name))));
-            // Only these versions report permissions, and the oldest would create missing topics.
-            let asked = if version >= 8 { self.topics } else { &[] };
-            MetadataRequest::default()
-                .with_topics(Some(asked.iter().copied().map(topic).collect()))
-                .with_allow_auto_topic_creation(version < 4)
-                .with_include_topic_authorized_operations(version >= 8)
-        };
-        let (mut denied, mut allowed) = (BTreeSet::new(), 0);
-        for topic in self.source.send_any(build).await?.topics {
-            match security::is_authorized(topic.topic_authorized_operations, Operation::Read) {
-                Some(true) => allowed += 1,
-                Some(false) => denied.extend(topic.name.map(|name| name.to_string())),
-                None => {}
-            }
-        }
+        let may_read = security::may_topics(self.source, self.topics, Operation::Read).await?;
+        let denied =
+            Vec::from_iter(may_read.iter().filter(|(_, may)| !**may).map(|(name, _)| name));
         if !denied.is_empty() {
             findings.problems.push(Problem::new(
                 format!("the mirror's principal may not read these topics: {}", name_some(denied)),
                 "allow it Read on them, or run `ottla mirror create` with --exclude-topics",
             ));
-        } else if allowed < self.topics.len() && refusal != Some(ErrorCode::SecurityDisabled) {
-            findings
-                .notes
-                .push("the source does not say whether the mirror may read its topics".to_owned());
+        } else if may_read.len() < self.topics.len() && refusal != Some(ErrorCode::SecurityDisabled)
+        {
+            findings.extend(Findings::not_checked(
+                "the permission to read the topics",
+                "the source does not report it",
+            ));
         }
         Ok(findings)
     }
@@ -173,8 +208,11 @@ impl Survey<'_> {
                 Err(code) => report.failed(side, Access::Read, &group, code),
             }
         }
-        *count = Some(found);
         let mut findings = Findings::from(report);
+        findings
+            .problems
+            .extend(access::check_visible(self.source, self.definition, &listed).await.err());
+        *count = findings.problems.is_empty().then_some(found);
         findings.extend(configs::read(self.source, &filter, &listed, BTreeSet::new()).await?.1);
         Ok(findings)
     }
@@ -225,7 +263,7 @@ impl Survey<'_> {
         if next == 0 {
             return Ok(Findings::default());
         }
-        let (mut here, mut there) = (ByLeader::new(), ByLeader::new());
+        let mut here = ByLeader::new();
         for topic in image.topics() {
             // The producers of a copy are the source's.
             if image.mirrors().topic(topic.id).is_none() && !self.is_planned(&topic.name) {
@@ -234,36 +272,60 @@ impl Survey<'_> {
                 }
             }
         }
+        let here = producers(Side::Local(self.parts), here).await?;
+        let there = match self.source_producers().await {
+            // Kafka before 3.0, whose ids are all low.
+            Err(ClientError::Unsupported { .. }) => Vec::new(),
+            found => found?,
+        };
+        let [here, there] =
+            [here, there].map(|all| all.iter().map(|(_, state)| state.producer).collect());
+        Ok(notes(producer_overlaps(&here, next, &there)))
+    }
+
+    async fn transactions(&self) -> Checked {
+        let (all, now) = (self.source_producers().await?, self.parts.clock.now().wall);
+        let hanging = name_some(all.iter().filter_map(|((topic, index), state)| {
+            let idle_seconds = now.0.saturating_sub(state.last_timestamp) / 1_000;
+            let open = OpenTransaction {
+                producer: state.producer,
+                first_offset: state.txn_start_offset,
+                idle_seconds,
+            };
+            (open.first_offset >= 0 && open.may_hang()).then(|| {
+                format!("{topic}-{index} (producer {}, silent for {idle_seconds} s)", open.producer)
+            })
+        }));
+        Ok(notes((!hanging.is_empty()).then(|| format!("a promotion would wait for open transactions: {hanging}; see `ottla txn hanging` on the source"))))
+    }
+
+    async fn source_producers(&self) -> Result<Producers, ClientError> {
+        let mut partitions = ByLeader::new();
         for topic in self.source.metadata(Some(self.topics)).await?.topics {
             for partition in topic.partitions {
-                there
+                partitions
                     .entry(partition.leader)
                     .or_default()
                     .push((topic.name.clone(), partition.index));
             }
         }
-        let here = producer_ids(Side::Local(self.parts), here).await?;
-        let there = match producer_ids(Side::Source(self.source), there).await {
-            // Kafka before 3.0, whose ids are all low.
-            Err(ClientError::Unsupported { .. }) => BTreeSet::new(),
-            ids => ids?,
-        };
-        Ok(notes(producer_overlaps(&here, next, &there)))
+        producers(Side::Source(self.source), partitions).await
     }
 }
 
 type ByLeader = BTreeMap<i32, Vec<Partition>>;
+type Producers = Vec<(Partition, ActiveProducer)>;
 
-async fn producer_ids(side: Side<'_>, partitions: ByLeader) -> Result<BTreeSet<i64>, ClientError> {
-    let mut ids = BTreeSet::new();
+async fn producers(side: Side<'_>, partitions: ByLeader) -> Result<Producers, ClientError> {
+    let mut all = Vec::new();
     for (leader, partitions) in partitions {
         for (key, result) in transactions::describe_producers_at(&side, leader, partitions).await? {
             let found =
                 result.map_err(|code| ClientError::rejected(format!("topic {}", key.0), code))?;
-            ids.extend(found.iter().map(|state| state.producer));
+            all.extend(found.into_iter().map(|state| (key.clone(), state)));
         }
     }
-    Ok(ids)
+    Ok(all)
 }
 
 /// `next` is the lowest id that this cluster has not allocated.

@@ -7,6 +7,7 @@ use kafka_protocol::messages::describe_configs_response::DescribeConfigsResult;
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeConfigsRequest};
 use ottla_client::configs::Resource;
 use ottla_client::metadata::TopicView;
+use ottla_client::offsets::{self, Isolation};
 use ottla_coordinator::metadata::{MetadataImage, SourceTopic, SyncMirrorTopics, topic_name};
 use ottla_mirroring_model::admin::{Findings, Mirror, MirrorState, Problem};
 use ottla_mirroring_model::cursor::source_error;
@@ -17,12 +18,13 @@ use ottla_protocol::extensions::BALANCER_QUERY;
 use ottla_protocol::model::{LeaderEpoch, Offset};
 
 use crate::context::SourceView;
+use crate::groups::side::{Side, local_leaders};
 use crate::parts::MirroringParts;
+use crate::source;
 use crate::topics::{Bounds, bounds};
-use crate::{source, survey};
 
 const DYNAMIC_TOPIC_CONFIG: i8 = 1;
-const SCHEMAS_TOPIC: &str = "_schemas";
+pub(crate) const SCHEMAS_TOPIC: &str = "_schemas";
 
 /// One comparison of the source's topics with this cluster's.
 #[derive(Debug)]
@@ -36,6 +38,16 @@ pub(crate) struct TopicSync<'a> {
     pub(crate) is_preview: bool,
 }
 
+/// The result of [`TopicSync::run`].
+#[derive(Debug, Default)]
+pub(crate) struct TopicsSynced {
+    pub(crate) findings: Findings,
+    /// The topics that could not be created or updated.
+    pub(crate) failed: BTreeMap<String, Problem>,
+    /// The replication factors of new topics.
+    pub(crate) replicas: BTreeMap<String, usize>,
+}
+
 impl<'a> TopicSync<'a> {
     fn own_topics(&self, image: &MetadataImage) -> BTreeMap<String, bool> {
         let own = image.mirrors().topics_of(self.mirror);
@@ -47,12 +59,17 @@ impl<'a> TopicSync<'a> {
 
     /// The topics that match the patterns, and those that the mirror has already.
     pub(crate) fn selected(&self) -> Result<Vec<&'a TopicView>, Problem> {
-        let (filter, own) =
-            (NameFilter::topics(self.definition)?, self.own_topics(&self.parts.metadata.image()));
+        let image = self.parts.metadata.image();
+        let (filter, own) = (NameFilter::topics(self.definition)?, self.own_topics(&image));
+        let is_outdated =
+            |name: &str| !self.adopt && image.mirrors().was_promoted(self.mirror, name);
         let all = self.view.cluster.topics.iter();
         let users = all.filter(|topic| !topic.internal && !topic_name::is_internal(&topic.name));
         Ok(users
-            .filter(|topic| own.contains_key(&topic.name) || filter.matches(&topic.name))
+            .filter(|topic| {
+                own.contains_key(&topic.name)
+                    || filter.matches(&topic.name) && !is_outdated(&topic.name)
+            })
             .collect())
     }
 
@@ -93,13 +110,22 @@ impl<'a> TopicSync<'a> {
         std::iter::once(settings.to_owned()).chain((!local.is_empty()).then_some(topics)).collect()
     }
 
-    /// Also returns the topics that could not be created or updated.
-    pub(crate) async fn run(&self) -> Result<(Findings, BTreeSet<String>), Problem> {
+    fn outdated_note(&self, own: &BTreeMap<String, bool>) -> Option<String> {
+        let image = self.parts.metadata.image();
+        let names = self.view.cluster.topics.iter().map(|topic| &topic.name);
+        let names = name_some(names.filter(|name| {
+            !own.contains_key(*name) && image.mirrors().was_promoted(self.mirror, name)
+        }));
+        (!names.is_empty() && !self.adopt).then(|| format!("topics that were promoted and then deleted here are copied again only with --adopt: {names}"))
+    }
+
+    pub(crate) async fn run(&self) -> Result<TopicsSynced, Problem> {
         let own = self.own_topics(&self.parts.metadata.image());
         let (mut selected, mut findings) = (self.selected()?, Findings::default());
         if selected.is_empty() {
             findings.notes.push("no topic of the source matches the mirror's patterns".to_owned());
         }
+        findings.notes.extend(self.outdated_note(&own));
         let adds = self.definition.state == MirrorState::Active;
         let filter = NameFilter::topics(self.definition)?;
         selected.retain(|topic| {
@@ -108,6 +134,7 @@ impl<'a> TopicSync<'a> {
         });
         let (mut failed, mut omitted) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
         let mut topics = self.describe(&selected, &mut failed).await?;
+        let mut replicas = BTreeMap::new();
         while !topics.is_empty() {
             let preview = self.is_preview.then(|| self.definition.clone());
             let (mirror, now) = (self.mirror.to_owned(), self.parts.clock.now().wall);
@@ -120,6 +147,7 @@ impl<'a> TopicSync<'a> {
                 )
             })?;
             failed.extend(synced.failed);
+            replicas.extend(synced.replicas);
             synced
                 .omitted
                 .into_iter()
@@ -130,11 +158,11 @@ impl<'a> TopicSync<'a> {
             .iter()
             .map(|(key, topics)| format!("{key} is not copied for {}", name_some(topics)));
         findings.notes.extend(notes);
-        let (names, problems) = failed.into_iter().unzip();
-        Ok((Findings { problems, ..findings }, names))
+        findings.problems.extend(failed.iter().map(|(_, problem)| problem.clone()));
+        Ok(TopicsSynced { findings, failed: failed.into_iter().collect(), replicas })
     }
 
-    async fn describe(
+    pub(crate) async fn describe(
         &self,
         topics: &[&TopicView],
         failed: &mut Vec<(String, Problem)>,
@@ -169,8 +197,9 @@ impl<'a> TopicSync<'a> {
             match self.source_topic(topic, existing(topic), &bounds, config) {
                 Ok(mut found) => {
                     found.adopt |=
-                        topic.name == SCHEMAS_TOPIC && survey::is_registry_empty(self.parts).await;
+                        topic.name == SCHEMAS_TOPIC && is_registry_empty(self.parts).await;
                     found.may_share_objects |= may_share_backup;
+                    found.translate_configs();
                     described.push(found);
                 }
                 Err(Problem { cause, fix, .. }) => {
@@ -227,4 +256,18 @@ async fn is_ottla(view: &SourceView) -> bool {
     let request = |_| DescribeClusterRequest::default().with_unknown_tagged_field(tag, "?".into());
     let response = view.client.send_any(request).await;
     response.ok().is_none_or(|response| response.unknown_tagged_fields.contains_key(&tag))
+}
+
+/// Whether `_schemas` exists here, and never had a record or a mirror.
+async fn is_registry_empty(parts: &MirroringParts) -> bool {
+    let image = parts.metadata.image();
+    // A promoted topic must not become read-only again.
+    if image.topic(SCHEMAS_TOPIC).is_some_and(|topic| image.mirrors().topic(topic.id).is_some()) {
+        return false;
+    }
+    let [leader] = local_leaders(parts, SCHEMAS_TOPIC)[..] else { return false };
+    let query = [((SCHEMAS_TOPIC.to_owned(), 0), offsets::LATEST)].into();
+    let ends =
+        offsets::list_at(&Side::Local(parts), leader, query, Isolation::ReadUncommitted).await;
+    ends.is_ok_and(|ends| ends.values().all(|end| end.is_ok_and(|end| end.offset == 0)))
 }

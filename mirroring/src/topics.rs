@@ -12,13 +12,18 @@ use ottla_mirroring_model::cursor::{Stop, needs_new_copy, source_error};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::Uuid;
 
-use crate::context::{SourceView, within};
+use crate::context::SourceView;
 use crate::source;
 
 pub(crate) const SOURCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The start and end offset of each partition that has a leader.
 pub(crate) type Bounds = BTreeMap<Partition, Result<(i64, i64), Problem>>;
+
+pub(crate) fn timed_out<T>() -> Result<T, Problem> {
+    let cause = format!("the source did not respond within {} s", SOURCE_TIMEOUT.as_secs());
+    Err(Problem::new(cause, "check the source cluster and the network to it"))
+}
 
 /// The source's topic, if it is still the one with this id.
 pub(crate) fn find<'a>(view: &'a SourceView, name: &str, id: Uuid) -> Result<&'a TopicView, Stop> {
@@ -72,7 +77,7 @@ async fn bounds_at(view: &SourceView, leader: i32, partitions: Vec<Partition>) -
     };
     let both =
         async { Ok::<_, Problem>([list(offsets::EARLIEST).await?, list(offsets::LATEST).await?]) };
-    let both = within(SOURCE_TIMEOUT, both).await;
+    let both = view.clock.timeout(SOURCE_TIMEOUT, both).await.unwrap_or_else(timed_out);
     let get = |partition: &Partition, which: usize| {
         let found = both.as_ref().map_err(Clone::clone)?[which].get(partition).copied();
         found

@@ -4,6 +4,8 @@
 
 mod append;
 mod copy;
+mod preview;
+mod retention;
 mod verify;
 mod write_back;
 
@@ -16,7 +18,7 @@ use ottla_coordinator::metadata::{MirrorPartition, MirrorTopic};
 use ottla_mirroring_model::admin::{Phase, Problem};
 use ottla_mirroring_model::batches::{Fetched, RawBatch};
 use ottla_mirroring_model::cursor::Stop;
-use ottla_mirroring_model::progress::Report;
+use ottla_mirroring_model::progress::{OpenTransaction, Report};
 use ottla_protocol::model::{LeaderEpoch, MonoTime, Offset, ProducerEpoch, ProducerId};
 use ottla_replication::partition::Partition;
 use ottla_storage::PartitionLog;
@@ -78,10 +80,17 @@ impl Worker {
     /// The offsets are read last, so that they include what was appended before a stop.
     pub(crate) fn report(&self) -> Option<Report> {
         let report = self.report.lock().clone();
+        let now = self.parts().clock.now().wall;
         let report = self.partition.try_inspect(|log, marks| Report {
             epoch: self.epoch.0,
             high_watermark: marks.high_watermark.0,
             log_end: marks.log_end.0,
+            log_start: Some(marks.log_start.0),
+            oldest_transaction: log.producers().oldest_open().map(|(id, entry)| OpenTransaction {
+                producer: id.0,
+                first_offset: entry.txn_first.unwrap_or(marks.last_stable).0,
+                idle_seconds: now.0.saturating_sub(entry.last_timestamp.0).max(0) / 1_000,
+            }),
             open_producers: open_transactions(log).into_iter().map(|(id, _)| id.0).collect(),
             ..report
         });
@@ -101,7 +110,7 @@ impl Worker {
                 let mut report = self.report.lock();
                 (report.generation, report.is_stopped, report.is_failed) =
                     (Some(state.generation), false, false);
-                report.skipping = None;
+                (report.skipping, report.unchanged_at) = (None, None);
                 report.is_checked &= state.phase == Phase::Stopping;
             }
             let work = async {
@@ -128,7 +137,7 @@ impl Worker {
                 (Phase::Stopping | Phase::FailingOver, None) => self.stop(in_flight).await,
                 _ if own.failure.is_some() => Ok(()),
                 (Phase::Mirroring | Phase::Promoting, None) => {
-                    Box::pin(self.copy(own.start, in_flight, copy)).await.map(never)
+                    Box::pin(self.copy(in_flight, copy)).await.map(never)
                 }
                 (phase, Some(cutover)) if phase.writes_back() => {
                     Box::pin(self.write_back(cutover, phase)).await.map(never)
@@ -151,6 +160,9 @@ impl Worker {
     }
 
     async fn stop(&self, in_flight: &mut InFlight) -> Result<(), Stop> {
+        if self.current().state.phase == Phase::Stopping {
+            Box::pin(self.check_retention()).await?;
+        }
         // A successor that was elected before this generation could still be copying.
         self.confirm_leadership().await?;
         self.report.lock().is_stopped = true;

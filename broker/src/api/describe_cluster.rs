@@ -10,6 +10,7 @@
 mod backup;
 mod balancer;
 mod mirroring;
+mod service_calls;
 mod tables;
 
 use std::sync::Arc;
@@ -46,9 +47,8 @@ impl ApiHandler for DescribeCluster {
             Some(Err(refusal)) => return Reply::message(refusal.to_kafka()),
             None => {}
         }
-        if let Some(reply) =
-            mirroring::respond(ctx, &request).or_else(|| tables::respond(ctx, &request))
-        {
+        let services = [service_calls::respond, mirroring::respond, tables::respond];
+        if let Some(reply) = services.iter().find_map(|respond| respond(ctx, &request)) {
             return reply;
         }
         if let Some((code, message)) = endpoint_error(request.endpoint_type) {

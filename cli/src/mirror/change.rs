@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::Client;
 use ottla_mirroring_model::admin::{
-    MirrorStatus, Operation, Phase, Request, Response, TopicChange, TopicStatus,
+    Findings, MirrorStatus, Operation, Phase, Request, Response, TopicChange, TopicStatus,
 };
 use ottla_protocol::error_code::ErrorCode;
 use serde_json::json;
@@ -51,7 +51,12 @@ impl Change<'_> {
         // A failover with --yes must not wait for a preview that asks the source.
         if danger.dry_run || skips || (prompt.is_some() && !danger.yes) {
             let changes = self.send(true).await?;
-            let mut preview = self.report(&changes, true).await?;
+            let mut preview = match self.operation {
+                Operation::Promote { .. } | Operation::Reverse { .. } => {
+                    self.predict(&changes).await?
+                }
+                _ => self.report(&changes, true).await?,
+            };
             if skips {
                 notes = losses::of_skipping(&self.status(&changes, true).await?);
                 preview.notes.clone_from(&notes);
@@ -72,7 +77,66 @@ impl Change<'_> {
             return self.wait(changes).await;
         }
         let report = self.report(&changes, false).await?;
+        notes.extend(self.still_promoted().await);
         Ok(notes.into_iter().chain(self.started_note()).fold(report, Report::note))
+    }
+
+    /// The dry run of a promotion or a reversal. It fails if the real command would not finish.
+    async fn predict(&self, changes: &[TopicChange]) -> Result<Report, Failure> {
+        let Selection { mirror, topics } = self.selection;
+        let request = Request::Preview {
+            mirror: mirror.clone(),
+            topics: topics.clone(),
+            operation: self.operation,
+        };
+        let mut findings = match requests::call(self.client, &request).await {
+            Ok(Response::Preview(findings)) => findings,
+            Ok(_) => return Err(requests::bad_response()),
+            // Brokers of 0.2.0 refuse the request.
+            Err(failure) if failure.exit == Exit::ItemFailed => {
+                Findings::not_checked("whether it would finish", failure.message)
+            }
+            Err(failure) => return Err(failure),
+        };
+        let mut status = self.status(changes, false).await?;
+        let is_promotion = matches!(self.operation, Operation::Promote { .. });
+        status.topics.retain(|topic| {
+            if is_promotion { topic.phase.follows_source() } else { topic.phase.writes_back() }
+        });
+        findings.notes.append(&mut status.findings.notes);
+        match status.lag().records {
+            Some(0) => {}
+            Some(lag) => findings
+                .notes
+                .push(format!("it would wait for {lag} offsets that are not copied yet")),
+            None => findings.not_checked.push("the lag: it is unknown".to_owned()),
+        }
+        status.findings = findings;
+        let mut report = self.table(changes).with_errors(problems::of_status(&status));
+        report.notes.extend(problems::notes(&status.findings));
+        report
+            .notes
+            .extend(problems::conclusion(&status.findings).filter(|_| report.errors.is_empty()));
+        Ok(report)
+    }
+
+    /// Resuming the whole mirror may come too late to cancel a promotion.
+    async fn still_promoted(&self) -> Option<String> {
+        let Selection { mirror, topics } = self.selection;
+        if !matches!(self.operation, Operation::Resume { .. }) || !topics.is_empty() {
+            return None;
+        }
+        let request = Request::Status { mirror: Some(mirror.clone()), is_fresh: false };
+        let all = requests::status(self.client, &request).await.ok()?.topics.into_iter();
+        let names = Vec::from_iter(
+            all.filter(|topic| topic.phase == Phase::Promoted).map(|topic| topic.name),
+        );
+        (!names.is_empty()).then(|| {
+            format!(
+                "still promoted: {}; `ottla mirror reverse {mirror} --finish` undoes that",
+                problems::some_names(&names)
+            )
+        })
     }
 
     /// The question before an operation that gives up records.
@@ -135,10 +199,12 @@ impl Change<'_> {
         let is_failover = self.operation == Operation::Failover;
         // A note about groups whose offsets differ ends with the cutover.
         let mut notes = BTreeSet::new();
+        let mut groups = None;
         let (status, errors) = loop {
             // A failover must not wait for the source.
             let status = self.status(&changes, !is_failover).await?;
             notes.extend(problems::notes(&status.findings));
+            groups = status.groups.or(groups);
             let mut pending = status.clone();
             pending.topics.retain(|topic| !self.is_done(&waiter, topic));
             let errors = if is_failover { Vec::new() } else { self.obstacles(&pending) };
@@ -173,6 +239,15 @@ impl Change<'_> {
         if !is_failover {
             report.notes.extend(notes);
             report.notes.extend(problems::of_status(&status).iter().map(problems::warning));
+        }
+        if changes.iter().any(|change| change.from.follows_source())
+            && matches!(self.operation, Operation::Promote { .. })
+        {
+            let groups = groups.map_or_else(
+                || "an unknown number of groups".to_owned(),
+                |count| units::count(count, "group"),
+            );
+            report.notes.push(format!("the mirror has copied the offsets of {groups}"));
         }
         Ok(report.note(self.finished_note(changes.len())))
     }

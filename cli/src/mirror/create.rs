@@ -1,6 +1,6 @@
 //! `ottla mirror check` and `create`: a mirror's settings, and the plan of what it copies.
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use ottla_client::Client;
 use ottla_mirroring_model::admin::{MirrorState, Plan, Request, Response, Settings, Throttle};
 
@@ -18,6 +18,7 @@ pub(super) const COLUMNS: &[Column] = &[
     Column::number("PARTITIONS", "partitions"),
     Column::number("RECORDS", "records"),
     Column::new("SIZE", "bytes", CellKind::Bytes),
+    Column::number("REPLICAS", "replicas"),
 ];
 
 #[derive(Args, Debug)]
@@ -55,9 +56,18 @@ pub(crate) struct MirrorArgs {
     /// Copy quotas again after --no-quotas
     #[arg(long, conflicts_with = "no_quotas")]
     quotas: bool,
+    /// When the source deletes records before they are copied [default: skip]
+    #[arg(long, value_name = "ACTION")]
+    on_deleted: Option<OnDeleted>,
     /// Make existing topics read-only copies, which continue if their last records match the source's
     #[arg(long)]
     adopt: bool,
+}
+
+#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+enum OnDeleted {
+    Skip,
+    Stop,
 }
 
 impl MirrorArgs {
@@ -74,6 +84,7 @@ impl MirrorArgs {
             replication_factor: self.replication_factor,
             copies_acls: (self.acls || self.no_acls).then_some(self.acls),
             copies_quotas: (self.quotas || self.no_quotas).then_some(self.quotas),
+            skips_deleted: self.on_deleted.map(|action| action == OnDeleted::Skip),
             adopt: self.adopt,
         }
     }
@@ -93,8 +104,10 @@ fn parse_throttle(text: &str) -> Result<Throttle, &'static str> {
 
 pub(super) async fn check(client: &Client, args: &MirrorArgs) -> Result<Report, Failure> {
     let request = Request::Check { mirror: args.mirror.clone(), settings: args.settings() };
-    let report = report(CHECK, &args.mirror, &*plan(client, &request).await?);
-    Ok(if report.errors.is_empty() { report.note("no problems found") } else { report })
+    let plan = plan(client, &request).await?;
+    Ok(problems::conclusion(&plan.findings)
+        .into_iter()
+        .fold(report(CHECK, &args.mirror, &plan), Report::note))
 }
 
 pub(super) async fn create(

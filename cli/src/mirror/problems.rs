@@ -5,10 +5,12 @@
 use std::collections::BTreeMap;
 
 use ottla_mirroring_model::admin::{Findings, MirrorStatus, PartitionStatus, Problem, TopicStatus};
+use ottla_protocol::check::Check;
 
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::escape_line;
+use crate::units;
 
 const NAMES_MAX: usize = 5;
 const PROBLEM: &str = "MIRROR_PROBLEM";
@@ -71,7 +73,22 @@ pub(super) fn warning(failure: &Failure) -> String {
 }
 
 pub(super) fn notes(findings: &Findings) -> impl Iterator<Item = String> {
-    findings.notes.iter().map(|note| format!("note: {}", escape_line(note)))
+    let notes = findings.notes.iter().map(|note| format!("note: {}", escape_line(note)));
+    notes.chain(
+        findings.not_checked.iter().map(|what| format!("not checked: {}", escape_line(what))),
+    )
+}
+
+/// The last line of a check. Failures speak for themselves.
+pub(super) fn conclusion(findings: &Findings) -> Option<String> {
+    match findings.result() {
+        Check::Passed => Some("no problems found".to_owned()),
+        Check::NotChecked(all) => Some(format!(
+            "incomplete: {} could not be made; the others passed",
+            units::count(all.len(), "check")
+        )),
+        Check::Failed(_) => None,
+    }
 }
 
 /// A line for each reason for which topics stay in a transition.

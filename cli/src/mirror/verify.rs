@@ -7,6 +7,7 @@ use ottla_mirroring_model::admin::{
     MirrorStatus, PartitionStatus, Problem, Request, TopicStatus, Verdict,
 };
 use ottla_mirroring_model::summary::Lag;
+use ottla_protocol::check::Check;
 use serde_json::{Value, json};
 
 use super::problems;
@@ -24,6 +25,7 @@ pub(super) const COLUMNS: &[Column] = &[
     Column::number("COMPARED", "compared"),
     Column::number("NOT-COPIED", "not_copied"),
     Column::text("RESULT", "result"),
+    Column::number("NOT-COMPARED", "not_compared"),
 ];
 
 pub(super) async fn run(
@@ -73,16 +75,19 @@ fn compared<'a>(topics: impl IntoIterator<Item = &'a TopicStatus>) -> i64 {
 }
 
 fn row(topic: &TopicStatus) -> Value {
-    let verdicts = || topic.partitions.iter().map(verdict);
-    let result = if verdicts().any(|one| matches!(one, Some(Verdict::Differs(_)))) {
-        "differs"
-    } else if verdicts().all(|one| one == Some(&Verdict::Same)) {
-        "same"
-    } else {
-        "unknown"
+    let results = topic
+        .partitions
+        .iter()
+        .map(|one| verdict(one).map_or(Check::NotChecked("no result"), Verdict::result));
+    let result = match Check::from_iter(results) {
+        Check::Passed => "same",
+        Check::NotChecked(_) => "unknown",
+        Check::Failed(_) => "differs",
     };
+    let not_compared: Option<i64> =
+        topic.partitions.iter().map(|one| one.verification.as_ref()?.not_compared).sum();
     let (compared, not_copied) = (compared([topic]), topic.lag().records);
-    json!({"topic": topic.name, "compared": compared, "not_copied": not_copied, "result": result})
+    json!({"topic": topic.name, "compared": compared, "not_copied": not_copied, "result": result, "not_compared": not_compared})
 }
 
 fn report(mirror: &MirrorStatus) -> Report {

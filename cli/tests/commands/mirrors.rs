@@ -130,6 +130,7 @@ fn a_source_with_late_records_is_not_reversed() {
     // Both logs have the same end offset.
     source.produce("orders", 0, &[(b"k", b"late"), (b"k", b"later")]).unwrap();
     append(&target);
+    expect(new, "mirror reverse old --dry-run", 3, "the source has other records");
     expect(new, "mirror reverse old", 1, "PARTITION_FAILED");
     expect(new, "mirror verify old", 3, "DIFFERS");
 }
@@ -164,14 +165,19 @@ fn records_are_given_up_only_with_consent() {
     let (source, dir) = (source(), tempfile::tempdir().unwrap());
     let target = target(&source, dir.path());
     let new = target.bootstrap();
-    for line in ["mirror create old", "mirror status --wait", "mirror pause old", "mirror status"] {
+    for line in [
+        "mirror create old --on-deleted stop",
+        "mirror status --wait",
+        "mirror pause old",
+        "mirror status",
+    ] {
         expect(new, line, 0, "orders");
     }
     append(&source);
     expect(source.bootstrap(), "topic trim orders --before end --yes", 0, "");
     expect(new, "mirror resume old", 0, "");
     expect(new, "mirror status --wait", 3, "PARTITION_FAILED");
-    expect(new, "mirror promote old", 1, "orders");
+    expect(new, "mirror promote old", 1, "mirror resume old orders --skip-deleted");
     expect(new, "mirror resume old --skip-deleted", 2, "orders-0: skips offsets 2 to 3");
     expect(new, "mirror resume old --skip-deleted --yes", 0, "");
     expect(new, "mirror status --wait --partitions", 0, "mirroring\t4\t4\t0");
@@ -183,6 +189,33 @@ fn records_are_given_up_only_with_consent() {
     }
     expect(new, "mirror delete old", 0, "promoted\tdetached");
     append(&target);
+}
+
+#[test]
+fn a_new_mirror_skips_what_the_source_deleted_first() {
+    let (source, dir) = (source(), tempfile::tempdir().unwrap());
+    let target = target(&source, dir.path());
+    let new = target.bootstrap();
+    for line in ["mirror create old", "mirror status --wait", "mirror pause old", "mirror status"] {
+        expect(new, line, 0, "orders");
+    }
+    append(&source);
+    expect(source.bootstrap(), "topic trim orders --before end --yes", 0, "");
+    expect(new, "mirror resume old", 0, "");
+    expect(new, "mirror status --wait", 0, "orders-0 (2 of the offsets 2 to 3)");
+}
+
+#[test]
+fn a_promotion_is_undone_while_only_the_source_has_new_records() {
+    let (source, dir) = (source(), tempfile::tempdir().unwrap());
+    let target = target(&source, dir.path());
+    let new = target.bootstrap();
+    expect(new, "mirror create old", 0, "orders");
+    expect(new, "mirror promote old", 0, "offsets of 0 groups");
+    append(&source);
+    expect(new, "mirror status", 3, "mirror reverse old orders --finish");
+    expect(new, "mirror reverse old --finish", 0, "promoted\tmirroring");
+    expect(new, "mirror status --wait --partitions", 0, "mirroring\t4\t4\t0");
 }
 
 #[test]

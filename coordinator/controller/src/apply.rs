@@ -298,6 +298,9 @@ impl MetadataImage {
             Arc::make_mut(&mut self.restore_points).retain(|(topic_id, _), _| *topic_id != id);
         }
         if self.mirrors.topic(id).is_some() {
+            if self.stores_mirror_progress() {
+                Arc::make_mut(&mut self.mirrors).remember_name(id, &topic.name);
+            }
             Arc::make_mut(&mut self.mirrors).apply(&MirrorRecord::Retired { id });
         }
         delta.configs.remove(&configs);

@@ -22,6 +22,11 @@ const EPOCH_GAP: i32 = 100_000;
 /// Set even if this cluster's default is the same, so that a new default cannot delete copied records.
 const ALWAYS_SET: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
 
+/// Before Kafka 4.0, this is the default of both [`TIMESTAMP_LIMITS`]. Before 3.6, it is the only limit.
+const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
+const TIMESTAMP_LIMITS: [&str; 2] =
+    ["message.timestamp.after.max.ms", "message.timestamp.before.max.ms"];
+
 /// A topic as its source describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceTopic {
@@ -41,6 +46,19 @@ pub struct SourceTopic {
     pub adopt: bool,
 }
 
+impl SourceTopic {
+    /// Replaces the keys of earlier Kafka releases with today's.
+    pub fn translate_configs(&mut self) {
+        let Some(difference) = self.configs.remove(TIMESTAMP_DIFFERENCE) else { return };
+        self.overrides.retain(|key| key != TIMESTAMP_DIFFERENCE);
+        for key in TIMESTAMP_LIMITS {
+            if self.configs.get(key).is_none_or(|limit| limit.parse() == Ok(i64::MAX)) {
+                self.configs.insert(key.to_owned(), difference.clone());
+            }
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SyncMirrorTopics {
     pub mirror: String,
@@ -55,6 +73,8 @@ pub struct SyncedTopics {
     pub failed: Vec<(String, MirrorProblem)>,
     /// Topics with a config that is not copied, and its key.
     pub omitted: Vec<(String, String)>,
+    /// The replication factor of each topic that gets new partitions.
+    pub replicas: Vec<(String, usize)>,
     /// Topics that need another command, because this one is full.
     pub remaining: Vec<SourceTopic>,
 }
@@ -82,7 +102,17 @@ impl Command for SyncMirrorTopics {
                 .omitted
                 .extend(omitted.into_iter().map(|key| (source.name.clone(), key)));
             match self.sync(image, context, &source, configs) {
-                Ok(records) => decision.records.extend(records),
+                Ok(records) => {
+                    decision.reply.replicas.extend(records.iter().find_map(
+                        |record| match record {
+                            MetadataRecord::Partition { replicas, .. } => {
+                                Some((source.name.clone(), replicas.len()))
+                            }
+                            _ => None,
+                        },
+                    ));
+                    decision.records.extend(records);
+                }
                 Err(problem) => decision.reply.failed.push((source.name, problem)),
             }
         }
@@ -115,6 +145,9 @@ impl SyncMirrorTopics {
             }
             (_, Some(_)) => Ok(Vec::new()),
             _ if definition.state != MirrorState::Active => Ok(Vec::new()),
+            _ if !source.adopt && image.mirrors().was_promoted(&self.mirror, name) => {
+                Ok(Vec::new())
+            }
             (None, _) => self.create(image, context, definition, source, configs),
             (Some(topic), None)
                 if source.adopt
@@ -153,6 +186,7 @@ impl SyncMirrorTopics {
             complete_at: self.now,
             is_fenced: false,
             was_reversed: false,
+            cutover_id: None,
             partitions: new_partitions(&source.starts).collect(),
         }
     }

@@ -12,6 +12,7 @@ use ottla_security::acl::Acl;
 use ottla_security::quota::QuotaEntity;
 use serde::{Deserialize, Serialize};
 
+use super::release::Release;
 use super::text;
 
 /// The topic configs that follow the source. The others depend on a cluster's brokers and storage.
@@ -122,6 +123,12 @@ impl MirrorPhase {
         matches!(self, Self::Reversing | Self::FailingBack)
     }
 
+    /// Whether a promotion or a failback is in progress.
+    #[must_use]
+    pub const fn is_cutting_over(self) -> bool {
+        matches!(self, Self::Promoting | Self::Stopping | Self::FailingBack)
+    }
+
     /// Whether the topic is an ordinary one again.
     #[must_use]
     pub const fn is_independent(self) -> bool {
@@ -165,6 +172,9 @@ pub struct MirrorTopic {
     pub is_fenced: bool,
     /// The source's records beyond the cutover may come from a reversal.
     pub was_reversed: bool,
+    /// The same for the topics of one promotion or failback, while it is in progress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cutover_id: Option<u64>,
     /// By index. Partitions that were added after the cutover are missing.
     pub partitions: Vec<MirrorPartition>,
 }
@@ -173,6 +183,12 @@ impl MirrorTopic {
     #[must_use]
     pub fn partition(&self, partition: PartitionId) -> Option<&MirrorPartition> {
         self.partitions.get(usize::try_from(partition.0).ok()?)
+    }
+
+    /// Topics of a mirror with the same key cut over together. Those without an id count as one command's.
+    #[must_use]
+    pub fn cutover_key(&self) -> Option<(bool, Option<u64>)> {
+        self.phase.is_cutting_over().then_some((self.phase.writes_back(), self.cutover_id))
     }
 
     /// Whether only the mirror appends to the partition.
@@ -208,15 +224,21 @@ pub struct MirrorPartition {
     pub failure: Option<MirrorProblem>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_written_back: Option<SkippedOffsets>,
+    /// What the source deleted before it was copied.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<SkippedOffsets>,
+    /// A reversal has sent the offsets below this one to the source, and perhaps more in the last seconds.
+    #[serde(with = "text", default, skip_serializing_if = "Option::is_none")]
+    pub written_back: Option<Offset>,
 }
 
-/// The offsets that reversals left out, because this cluster had deleted their records.
+/// Offsets whose records were deleted before they reached the other cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SkippedOffsets {
     pub first: i64,
     pub last: i64,
-    /// Other offsets between the two were written back.
+    /// Other offsets between the two did reach it.
     pub count: i64,
 }
 
@@ -281,6 +303,39 @@ pub enum MirrorRecord {
         #[serde(with = "text")]
         id: Uuid,
     },
+    /// See [`MirrorsImage::skips_deleted`]. It is no part of [`Mirror`], which 0.2.0 parses strictly.
+    SkipsDeleted {
+        mirror: String,
+        is_on: bool,
+    },
+    /// Only in a snapshot: see [`MirrorsImage::was_promoted`].
+    Promoted {
+        mirror: String,
+        topic: String,
+    },
+    /// Only in a snapshot: see [`MirrorsImage::was_fenced`].
+    Fenced {
+        topic: String,
+    },
+}
+
+impl MirrorRecord {
+    /// The first release that reads it.
+    pub(super) fn release(&self) -> Release {
+        let has_progress =
+            |one: &MirrorPartition| one.skipped.is_some() || one.written_back.is_some();
+        match self {
+            Self::SkipsDeleted { .. } | Self::Promoted { .. } | Self::Fenced { .. } => {
+                Release::V0_3
+            }
+            Self::Topic { state, .. }
+                if state.cutover_id.is_some() || state.partitions.iter().any(has_progress) =>
+            {
+                Release::V0_3
+            }
+            _ => Release::V0_2,
+        }
+    }
 }
 
 /// All mirrors of a cluster.
@@ -290,6 +345,10 @@ pub struct MirrorsImage {
     topics: BTreeMap<Uuid, Arc<MirrorTopic>>,
     entries: BTreeMap<String, Arc<BTreeSet<MirroredEntry>>>,
     retired: BTreeSet<Uuid>,
+    skipping: BTreeSet<String>,
+    /// By mirror and topic.
+    promoted: BTreeSet<(String, String)>,
+    fenced: BTreeSet<String>,
 }
 
 impl MirrorsImage {
@@ -326,6 +385,36 @@ impl MirrorsImage {
         self.retired.contains(&id)
     }
 
+    /// Whether the mirror continues when the source deletes records before they are copied.
+    #[must_use]
+    pub fn skips_deleted(&self, mirror: &str) -> bool {
+        self.skipping.contains(mirror)
+    }
+
+    /// Whether the mirror's last deleted topic of this name was cut over. The source's is then outdated.
+    #[must_use]
+    pub fn was_promoted(&self, mirror: &str, topic: &str) -> bool {
+        self.promoted.contains(&(mirror.to_owned(), topic.to_owned()))
+    }
+
+    /// Whether a deleted topic of this name left a fence on its source. A fence outlasts its mirror.
+    #[must_use]
+    pub fn was_fenced(&self, topic: &str) -> bool {
+        self.fenced.contains(topic)
+    }
+
+    /// Keeps what must outlast a topic that is being deleted.
+    pub(super) fn remember_name(&mut self, id: Uuid, name: &str) {
+        let Some(state) = self.topics.get(&id) else { return };
+        self.fenced.extend(state.is_fenced.then(|| name.to_owned()));
+        let key = (state.mirror.clone(), name.to_owned());
+        if state.phase == MirrorPhase::Promoted || state.phase.writes_back() {
+            self.promoted.insert(key);
+        } else {
+            self.promoted.remove(&key);
+        }
+    }
+
     pub(super) fn apply(&mut self, record: &MirrorRecord) {
         match record {
             MirrorRecord::Definition { name, definition: Some(definition) } => {
@@ -334,6 +423,8 @@ impl MirrorsImage {
             MirrorRecord::Definition { name, definition: None } => {
                 self.definitions.remove(name);
                 self.entries.remove(name);
+                self.skipping.remove(name);
+                self.promoted.retain(|(mirror, _)| mirror != name);
             }
             MirrorRecord::Topic { id, state } => {
                 self.topics.insert(*id, Arc::new(state.clone()));
@@ -351,12 +442,23 @@ impl MirrorsImage {
                 self.topics.remove(id);
                 self.retired.insert(*id);
             }
+            MirrorRecord::SkipsDeleted { mirror, is_on } => {
+                self.skipping.remove(mirror);
+                self.skipping.extend(is_on.then(|| mirror.clone()));
+            }
+            MirrorRecord::Promoted { mirror, topic } => {
+                self.promoted.insert((mirror.clone(), topic.clone()));
+            }
+            MirrorRecord::Fenced { topic } => {
+                self.fenced.insert(topic.clone());
+            }
         }
     }
 
     pub(super) fn record_count(&self) -> usize {
         let entries: usize = self.entries.values().map(|entries| entries.len()).sum();
-        self.definitions.len() + self.topics.len() + entries + self.retired.len()
+        let names = self.skipping.len() + self.promoted.len() + self.fenced.len();
+        self.definitions.len() + self.topics.len() + names + entries + self.retired.len()
     }
 
     pub(super) fn to_records(&self) -> impl Iterator<Item = MirrorRecord> {
@@ -373,6 +475,23 @@ impl MirrorsImage {
                 is_copied: true,
             })
         });
-        definitions.chain(retired).chain(topics).chain(entries)
+        let skipping = self
+            .skipping
+            .iter()
+            .cloned()
+            .map(|mirror| MirrorRecord::SkipsDeleted { mirror, is_on: true });
+        let promoted = self
+            .promoted
+            .iter()
+            .cloned()
+            .map(|(mirror, topic)| MirrorRecord::Promoted { mirror, topic });
+        let fenced = self.fenced.iter().cloned().map(|topic| MirrorRecord::Fenced { topic });
+        definitions
+            .chain(retired)
+            .chain(topics)
+            .chain(entries)
+            .chain(skipping)
+            .chain(promoted)
+            .chain(fenced)
     }
 }

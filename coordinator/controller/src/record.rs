@@ -407,7 +407,7 @@ impl MetadataRecord {
             Self::RemoteDeletionPending { .. }
             | Self::RemoteDeletionCompleted { .. }
             | Self::PartitionRestored { .. } => 4,
-            Self::Mirror(_) => 5,
+            Self::Mirror(record) => record.release().record_version(),
             Self::Feature { name, level } if name == RELEASE_FEATURE => {
                 Release::from_level(*level).record_version()
             }

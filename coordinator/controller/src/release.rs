@@ -67,6 +67,8 @@ pub enum StoredFormat {
     Mirror,
     /// 0.1.0 cannot load the config of a topic that has one.
     IcebergKey,
+    /// 0.2.0 cannot read which topics cut over together, skipped offsets, or the names of deleted topics.
+    MirrorProgress,
 }
 
 impl StoredFormat {
@@ -76,6 +78,7 @@ impl StoredFormat {
             | Self::ProtobufEdition
             | Self::Mirror
             | Self::IcebergKey => Release::V0_2,
+            Self::MirrorProgress => Release::V0_3,
         }
     }
 
@@ -85,6 +88,7 @@ impl StoredFormat {
             Self::CompactedRestorePoint => "Restoring a compacted topic",
             Self::ProtobufEdition => "Registering a Protobuf schema with an edition",
             Self::Mirror => "Creating a mirror",
+            Self::MirrorProgress => "Letting a mirror skip deleted records",
             Self::IcebergKey => "Configuring an Iceberg table",
         }
     }

@@ -35,6 +35,12 @@ impl MetadataImage {
             self.finalized_release()
         )))
     }
+
+    /// Whether [`StoredFormat::MirrorProgress`] may be written.
+    #[must_use]
+    pub fn stores_mirror_progress(&self) -> bool {
+        StoredFormat::MirrorProgress.since() <= self.finalized_release()
+    }
 }
 
 pub(super) fn finalizing_record(release: Release) -> MetadataRecord {

@@ -15,6 +15,7 @@ use super::request::{
     CommitPartition, CommitTopic, DeleteTopic, DeletedTopic, FetchOffsetsRequest, MissingGroup,
     OffsetCommitRequest, Stability,
 };
+use crate::metadata::MetadataImage;
 use crate::shard::ShardRecord;
 
 /// An offset that a group has committed.
@@ -164,7 +165,7 @@ impl Offsets {
         &mut self,
         now: Now,
         metadata_max: usize,
-        producer: Option<ProducerId>,
+        committer: Committer<'_>,
         request: &OffsetCommitRequest,
         records: &mut Vec<ShardRecord>,
     ) -> Vec<TopicOutcome> {
@@ -174,11 +175,12 @@ impl Offsets {
         let mut outcomes = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
+            let is_copied = committer.is_copy(&topic.topic);
             for partition in &topic.partitions {
                 let too_large =
                     partition.metadata.as_ref().is_some_and(|m| exceeds(m, metadata_max));
                 if !too_large {
-                    let value = offset_value(now, expiry, topic, partition);
+                    let value = offset_value(now, expiry, topic, partition, is_copied);
                     records.push(offset_record(
                         &request.group_id,
                         &topic.topic,
@@ -187,9 +189,13 @@ impl Offsets {
                     ));
                     let (group, name, index) =
                         (&request.group_id, &topic.topic, partition.partition);
-                    match producer {
-                        None => self.put(group, name, index, value),
-                        Some(producer) => self.put_pending(producer, (group, name, index), value),
+                    match committer {
+                        Committer::Transaction(_, producer) => {
+                            self.put_pending(producer, (group, name, index), value)
+                        }
+                        Committer::Client(_) | Committer::Mirror => {
+                            self.put(group, name, index, value)
+                        }
                     }
                 }
                 let error = too_large.then_some(GroupError::OffsetMetadataTooLarge);
@@ -292,6 +298,25 @@ impl Offsets {
     }
 }
 
+/// The origin of a commit. The image tells which topics belong to a mirror.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Committer<'a> {
+    Client(&'a MetadataImage),
+    Transaction(&'a MetadataImage, ProducerId),
+    Mirror,
+}
+
+impl Committer<'_> {
+    /// See [`OffsetValue::is_copied`].
+    fn is_copy(self, topic: &str) -> Option<bool> {
+        let (Self::Client(image) | Self::Transaction(image, _)) = self else { return Some(true) };
+        if image.mirrors().definitions().is_empty() {
+            return None;
+        }
+        image.mirrors().topic(image.topic(topic)?.id).map(|_| false)
+    }
+}
+
 impl OffsetCommitRequest {
     /// Validates a commit to a group that does not exist. Only commits without membership are allowed.
     pub(crate) fn check_without_group(&self) -> Result<(), GroupError> {
@@ -356,6 +381,7 @@ fn offset_value(
     expiry: Option<Timestamp>,
     topic: &CommitTopic,
     partition: &CommitPartition,
+    is_copied: Option<bool>,
 ) -> OffsetValue {
     // The record version with an expiry time has no leader epoch or topic id.
     let plain = expiry.is_none();
@@ -366,6 +392,7 @@ fn offset_value(
         commit_timestamp: now.wall,
         expire_timestamp: expiry,
         topic_id: if plain { topic.topic_id } else { Uuid::nil() },
+        is_copied: is_copied.filter(|_| plain),
     }
 }
 

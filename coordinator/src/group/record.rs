@@ -28,6 +28,8 @@ const GROUP_VALUE: i16 = 3;
 const GROUP_VALUE_MAX: i16 = 4;
 /// The first flexible version of both value types.
 const FIRST_FLEXIBLE: i16 = 4;
+/// Ottla's tag for [`OffsetValue::is_copied`].
+const COPIED_TAG: u16 = 10_000;
 
 /// A committed offset as stored.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -39,6 +41,8 @@ pub struct OffsetValue {
     pub expire_timestamp: Option<Timestamp>,
     /// Nil when it is not known.
     pub topic_id: Uuid,
+    /// Whether a mirror wrote it. Stored only for the topics of mirrors, and not by 0.2.0.
+    pub is_copied: Option<bool>,
 }
 
 /// A classic group as stored.
@@ -120,12 +124,16 @@ impl OffsetValue {
         put_varint(&mut out, self.metadata.len() + 1);
         out.put_slice(self.metadata.as_bytes());
         out.put_i64(self.commit_timestamp.get());
-        if self.topic_id.is_nil() {
-            put_varint(&mut out, 0);
-        } else {
-            // One tagged field: tag 0, 16 bytes.
-            out.put_slice(&[1, 0, 16]);
+        let has_id = !self.topic_id.is_nil();
+        put_varint(&mut out, usize::from(has_id) + usize::from(self.is_copied.is_some()));
+        if has_id {
+            // Tag 0, 16 bytes.
+            out.put_slice(&[0, 16]);
             out.put_slice(self.topic_id.as_bytes());
+        }
+        if let Some(is_copied) = self.is_copied {
+            put_varint(&mut out, COPIED_TAG.into());
+            out.put_slice(&[1, is_copied.into()]);
         }
         out.freeze()
     }
@@ -145,15 +153,25 @@ impl OffsetValue {
             1 => Some(Timestamp(input.i64("expire timestamp")?)).filter(|at| at.get() != -1),
             _ => None,
         };
-        let mut topic_id = Uuid::nil();
+        let (mut topic_id, mut is_copied) = (Uuid::nil(), None);
         input.tags(|tag, field| {
             if tag == 0
                 && let Ok(id) = <[u8; 16]>::try_from(field)
             {
                 topic_id = Uuid::from_bytes(id);
+            } else if u16::try_from(tag) == Ok(COPIED_TAG) {
+                is_copied = Some(field == [1]);
             }
         })?;
-        Ok(Self { offset, leader_epoch, metadata, commit_timestamp, expire_timestamp, topic_id })
+        Ok(Self {
+            offset,
+            leader_epoch,
+            metadata,
+            commit_timestamp,
+            expire_timestamp,
+            topic_id,
+            is_copied,
+        })
     }
 }
 

@@ -17,7 +17,7 @@ use super::events;
 use super::expiry::{GroupRetention, expire_offsets};
 use super::kind::{Group, GroupKind, Groups, Subscribed};
 use super::mirrored::{self, LastCopies};
-use super::offsets::{CommittedOffset, Offsets};
+use super::offsets::{CommittedOffset, Committer, Offsets};
 use super::oversized::OversizedGroups;
 use super::queries::describe_missing;
 use super::rebalance_counters::RebalanceCounters;
@@ -453,7 +453,13 @@ impl GroupShard {
             None => request.check_without_group()?,
         }
         let max = self.settings.offset_metadata_max;
-        let outcomes = self.offsets.commit(now, max, None, request, &mut effects.records);
+        let outcomes = self.offsets.commit(
+            now,
+            max,
+            Committer::Client(&self.image),
+            request,
+            &mut effects.records,
+        );
         if self.offsets.for_group(&request.group_id).is_some() {
             self.ensure_group(&request.group_id);
         }
@@ -473,7 +479,13 @@ impl GroupShard {
             topic.partitions.retain(|entry| self.offsets.get(&id, name, entry.partition).is_none());
         }
         let max = self.settings.offset_metadata_max;
-        let outcomes = self.offsets.commit(now, max, None, &request, &mut effects.records);
+        let outcomes = self.offsets.commit(
+            now,
+            max,
+            Committer::Client(&self.image),
+            &request,
+            &mut effects.records,
+        );
         self.ensure_group_for_offsets(&id);
         effects.reply(token, Reply::CommitOffsets(Ok(outcomes)));
     }
@@ -485,11 +497,27 @@ impl GroupShard {
         generations: &[u64],
         effects: &mut Effects,
     ) -> Result<Vec<super::reply::TopicOutcome>, GroupError> {
-        if self.groups.any(&request.group_id).is_some_and(|group| group.member_count() > 0) {
-            return Err(GroupError::NonEmptyGroup);
-        }
         mirrored::retain_allowed(&mut request, generations, &self.image, &self.offsets)?;
-        self.on_commit(now, &request, effects)
+        let mut is_complete = true;
+        if let Some(group) = self.groups.any(&request.group_id) {
+            // The offsets that an operator could delete are not in use.
+            group.check_delete_offsets()?;
+            if group.member_count() > 0 {
+                let subscribed = group.subscribed();
+                is_complete = mirrored::retain_unused(
+                    &mut request,
+                    |topic| subscribed.contains(topic),
+                    &self.offsets,
+                );
+            }
+        }
+        let max = self.settings.offset_metadata_max;
+        let outcomes =
+            self.offsets.commit(now, max, Committer::Mirror, &request, &mut effects.records);
+        self.ensure_group_for_offsets(&request.group_id);
+        let has_error =
+            outcomes.iter().flat_map(|topic| &topic.partitions).any(|one| one.error.is_some());
+        if is_complete || has_error { Ok(outcomes) } else { Err(GroupError::NonEmptyGroup) }
     }
 
     fn on_transactional_commit(
@@ -503,7 +531,8 @@ impl GroupShard {
             Some(group) => group.check_transactional_commit(request, &self.image)?,
             None => request.check_without_group()?,
         }
-        let (max, producer) = (self.settings.offset_metadata_max, Some(producer.id));
+        let max = self.settings.offset_metadata_max;
+        let producer = Committer::Transaction(&self.image, producer.id);
         let outcomes = self.offsets.commit(now, max, producer, request, &mut effects.records);
         if self.offsets.has_open_transaction(&request.group_id) {
             self.ensure_group(&request.group_id);

@@ -7,6 +7,7 @@ pub use ottla_controller::{
     FailoverLoss, Mirror, MirrorPhase as Phase, MirrorProblem as Problem, MirrorState,
     SkippedOffsets,
 };
+use ottla_protocol::check::Check;
 use ottla_protocol::error_code::ErrorCode;
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +24,8 @@ pub enum Request {
     Create { mirror: String, settings: Settings, dry_run: bool },
     /// Without topic names, applies to the whole mirror.
     Change { mirror: String, topics: Vec<String>, operation: Operation, dry_run: bool },
+    /// What would keep a promotion or a reversal from finishing. Starts neither.
+    Preview { mirror: String, topics: Vec<String>, operation: Operation },
     /// Starts comparing each partition that has no [`Verification`] with this id, and returns the status.
     Verify { mirror: String, topics: Vec<String>, id: u64 },
 }
@@ -39,6 +42,8 @@ pub struct Settings {
     pub replication_factor: Option<i16>,
     pub copies_acls: Option<bool>,
     pub copies_quotas: Option<bool>,
+    /// Whether a partition continues when the source deletes records before they are copied.
+    pub skips_deleted: Option<bool>,
     /// Existing topics become read-only and continue from the source, if their last records match.
     pub adopt: bool,
 }
@@ -86,6 +91,7 @@ pub enum Response {
     Plan(Box<Plan>),
     /// For `Change`: every topic that the operation covers, also if it needed no change.
     Changed(Vec<TopicChange>),
+    Preview(Findings),
     Refused(Refusal),
 }
 
@@ -129,18 +135,32 @@ pub struct Findings {
     pub problems: Vec<Problem>,
     /// Omissions and advice.
     pub notes: Vec<String>,
+    /// The checks that could not be made, each with its cause.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub not_checked: Vec<String>,
 }
 
 impl Findings {
     pub fn extend(&mut self, other: Self) {
         self.problems.extend(other.problems);
         self.notes.extend(other.notes);
+        self.not_checked.extend(other.not_checked);
+    }
+
+    #[must_use]
+    pub fn not_checked(what: &str, cause: impl std::fmt::Display) -> Self {
+        Self { not_checked: vec![format!("{what}: {cause}")], ..Self::default() }
+    }
+
+    pub fn result(&self) -> Check<Vec<&String>> {
+        let failed = self.problems.iter().map(|problem| Check::Failed(&problem.cause));
+        failed.chain(self.not_checked.iter().map(Check::NotChecked)).collect()
     }
 }
 
 impl From<Problem> for Findings {
     fn from(problem: Problem) -> Self {
-        Self { problems: vec![problem], notes: Vec::new() }
+        Self { problems: vec![problem], ..Self::default() }
     }
 }
 
@@ -166,6 +186,8 @@ pub struct PlannedTopic {
     pub records: Option<i64>,
     /// Of one replica, without tiered storage.
     pub bytes: Option<u64>,
+    /// The replication factor in this cluster.
+    pub replicas: Option<usize>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -175,6 +197,10 @@ pub struct MirrorStatus {
     /// The bootstrap servers at which the source last responded to this controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_bootstrap: Option<String>,
+    /// The groups with offsets in the mirror's topics, as of the last copy from the source.
+    pub groups: Option<usize>,
+    #[serde(default)]
+    pub skips_deleted: bool,
     pub topics: Vec<TopicStatus>,
     /// Those that concern no single partition.
     #[serde(flatten)]
@@ -207,6 +233,9 @@ pub struct PartitionStatus {
     pub failover: Option<FailoverLoss>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_written_back: Option<SkippedOffsets>,
+    /// What the source deleted before it was copied.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<SkippedOffsets>,
     pub problem: Option<Problem>,
     /// Copying has stopped until an operator acts. Other problems are retried.
     pub is_failed: bool,
@@ -220,6 +249,8 @@ pub struct Verification {
     /// Offsets compared so far, and in all.
     pub compared: i64,
     pub total: i64,
+    /// The source's offsets before this cluster's log start, and the copied ones after an open transaction.
+    pub not_compared: Option<i64>,
     /// `None` while it runs.
     pub result: Option<Verdict>,
 }
@@ -229,6 +260,16 @@ pub struct Verification {
 pub enum Verdict {
     Same,
     Differs(String),
-    /// One side could not be read.
+    /// Some offsets could not be compared.
     Unknown(String),
+}
+
+impl Verdict {
+    pub fn result(&self) -> Check<&str> {
+        match self {
+            Self::Same => Check::Passed,
+            Self::Differs(cause) => Check::Failed(cause),
+            Self::Unknown(cause) => Check::NotChecked(cause),
+        }
+    }
 }

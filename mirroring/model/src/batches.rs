@@ -39,7 +39,7 @@ pub struct RawBatch {
 }
 
 impl RawBatch {
-    fn parse(mut bytes: Bytes) -> Result<Self, String> {
+    pub(crate) fn parse(mut bytes: Bytes) -> Result<Self, String> {
         if bytes.get(MAGIC_POSITION).is_some_and(|magic| *magic < 2) {
             bytes = legacy::convert(&bytes, DECOMPRESSED_BYTES_MAX)?;
         }
@@ -99,6 +99,12 @@ impl Fetched {
             let size = usize::try_from(length).map_or(rest.len(), |length| LOG_OVERHEAD + length);
             (size <= rest.len()).then(|| rest.split_to(size))
         })
+    }
+
+    /// Whether the first message is from before Kafka 0.11.
+    #[must_use]
+    pub fn has_old_format(&self) -> bool {
+        self.records.get(MAGIC_POSITION).is_some_and(|magic| *magic < 2)
     }
 
     #[must_use]

@@ -184,6 +184,42 @@ impl Comparison {
     }
 }
 
+/// The source's offsets that a comparison leaves out, apart from the lag.
+#[derive(Clone, Debug)]
+pub struct Omitted {
+    /// Before this cluster's log start offset.
+    pub missing: Range<Offset>,
+    /// Copied, but after the start of an open transaction.
+    pub unstable: Range<Offset>,
+}
+
+impl Omitted {
+    #[must_use]
+    pub fn count(&self) -> i64 {
+        [&self.missing, &self.unstable]
+            .iter()
+            .map(|range| range.end.since(range.start).max(0))
+            .sum()
+    }
+
+    /// The verdict for the whole partition, given that for the compared offsets.
+    #[must_use]
+    pub fn apply(&self, compared: Verdict) -> Verdict {
+        let text =
+            |range: &Range<Offset>| format!("offsets {} to {}", range.start, range.end.plus(-1));
+        match compared {
+            Verdict::Same if !self.missing.is_empty() => {
+                Verdict::Differs(format!("only the source has {}", text(&self.missing)))
+            }
+            Verdict::Same if !self.unstable.is_empty() => Verdict::Unknown(format!(
+                "{} were not compared, because a transaction is open there",
+                text(&self.unstable)
+            )),
+            verdict => verdict,
+        }
+    }
+}
+
 impl Digest {
     fn matches(&self, other: &Self) -> bool {
         (self.key, self.content) == (other.key, other.content)

@@ -3,6 +3,7 @@
 //! Invariant: nothing is appended before the source has shown that it still has the copy's last batch, or has
 //! removed it. An offset is left out only if the source's log has a gap there, or the metadata allows it.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use ottla_protocol::error_code::ErrorCode;
@@ -44,6 +45,12 @@ pub fn needs_new_copy(cause: impl Into<String>) -> Problem {
     Problem { fix_deletes_copy: true, ..Problem::new(cause, NEW_COPY) }
 }
 
+/// Puts the names into the commands of a fix.
+#[must_use]
+pub fn with_names(problem: Problem, mirror: &str, topic: &str) -> Problem {
+    Problem { fix: problem.fix.replace("NAME TOPIC", &format!("{mirror} {topic}")), ..problem }
+}
+
 /// The source's error for one partition.
 #[must_use]
 pub fn source_error(code: ErrorCode) -> Problem {
@@ -60,6 +67,13 @@ pub fn source_error(code: ErrorCode) -> Problem {
             return Problem { fix_deletes_copy: true, ..Problem::new(cause, DELETED_TOPIC) };
         }
         ErrorCode::MessageTooLarge => "raise max.message.bytes of the source's topic",
+        ErrorCode::InvalidTimestamp => {
+            "raise message.timestamp.before.max.ms and message.timestamp.after.max.ms of the source's \
+             topic, or message.timestamp.difference.max.ms before Kafka 3.6"
+        }
+        ErrorCode::UnsupportedForMessageFormat => {
+            "set message.format.version of the source's topic to 0.11.0 or later"
+        }
         ErrorCode::InvalidTopicException => {
             "if the source's schema registry protects the topic, turn it off during the reversal"
         }
@@ -143,6 +157,28 @@ impl Cursor {
     #[must_use]
     pub fn recheck_position(&self) -> Offset {
         Self::new(self.log.clone(), self.start).position()
+    }
+
+    /// The offsets that the source has deleted before they were copied, according to this response.
+    #[must_use]
+    pub fn deleted_first(&self, fetched: &Fetched) -> Option<Range<Offset>> {
+        let offsets = self.log.end.max(self.start)..fetched.log_start;
+        (fetched.error == ErrorCode::OffsetOutOfRange && !offsets.is_empty()).then_some(offsets)
+    }
+
+    /// For a source without topic ids. A copy without records has no batch to compare, so only the source's
+    /// log start offset shows that its topic is a new one.
+    pub fn check_not_recreated(&self, log_start: Offset, fetched: &Fetched) -> Result<(), Stop> {
+        let (start, theirs) = (log_start.max(self.start), fetched.log_start);
+        if !fetched.error.is_none()
+            || start < self.log.end
+            || !(Offset::ZERO..start).contains(&theirs)
+        {
+            return Ok(());
+        }
+        Err(Stop::Fail(needs_new_copy(format!(
+            "the source's log start offset went back from {start} to {theirs}, as when its topic is recreated"
+        ))))
     }
 
     /// Handles the response to a fetch at [`Self::position`].
@@ -232,8 +268,8 @@ impl Cursor {
             let last = source_start.plus(-1);
             return Err(Stop::Fail(Problem::new(
                 format!("the source deleted offsets {next} to {last} before they were copied"),
-                "raise the source's retention or the throttle, then continue without them with \
-                 `ottla mirror resume NAME TOPIC --skip-deleted`",
+                "continue without them with `ottla mirror resume NAME TOPIC --skip-deleted`; \
+                 `ottla mirror create` with --on-deleted skip always does",
             )));
         }
         if source_start > self.position() {
@@ -397,5 +433,18 @@ mod tests {
             let later = cursor.advance(&fetched("", 9), compacts, at(60));
             assert_eq!(later.ok().map(|_| cursor.end().0), end);
         }
+    }
+
+    #[test]
+    fn an_empty_copy_notices_a_recreated_topic_by_its_log_start() {
+        let (cursor, new_topic) = (reconnected(), fetched("2:c=1", 3));
+        assert_eq!(
+            cursor.check_not_recreated(Offset(1), &new_topic),
+            Ok(()),
+            "its last batch decides"
+        );
+        assert!(matches!(cursor.check_not_recreated(Offset(2), &new_topic), Err(Stop::Fail(_))));
+        let same_topic = Fetched { log_start: Offset(2), ..new_topic };
+        assert_eq!(cursor.check_not_recreated(Offset(2), &same_topic), Ok(()));
     }
 }

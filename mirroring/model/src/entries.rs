@@ -156,7 +156,29 @@ pub fn fence(topic: &str) -> Acl {
 #[must_use]
 pub fn is_fence(image: &MetadataImage, acl: &Acl) -> bool {
     let state = image.topic(&acl.name).and_then(|topic| image.mirrors().topic(topic.id));
-    state.is_some_and(|state| state.is_fenced) && *acl == fence(&acl.name)
+    (state.is_some_and(|state| state.is_fenced) || image.mirrors().was_fenced(&acl.name))
+        && *acl == fence(&acl.name)
+}
+
+/// Names the source's ACLs that look like a fence, unless a topic of this cluster accounts for them.
+#[must_use]
+pub fn fence_notes(image: &MetadataImage, source: &[Acl]) -> Vec<String> {
+    let note = |applies: &dyn Fn(&Acl) -> bool, effect: &str| {
+        let found = source.iter().filter(|acl| **acl == fence(&acl.name) && applies(acl));
+        let names = name_some(found.map(|acl| &acl.name));
+        (!names.is_empty()).then(|| {
+            format!("the source's ACLs deny everyone writes to {names}, as a fence does: {effect}")
+        })
+    };
+    let copied = note(
+        &|acl| !is_fence(image, acl),
+        "they are copied, so delete them here after the promotion",
+    );
+    let own = note(
+        &|acl| image.mirrors().was_fenced(&acl.name),
+        "this cluster has fenced these topics, so they are not copied",
+    );
+    copied.into_iter().chain(own).collect()
 }
 
 /// The first names and the number of the others, so that a finding stays short.

@@ -234,7 +234,15 @@ mod tests {
         let topics =
             vec![TopicStatus { name: "orders".into(), phase, waiting_for: None, partitions }];
         let findings = Findings::default();
-        MirrorStatus { name: "old".into(), definition, source_bootstrap: None, topics, findings }
+        MirrorStatus {
+            name: "old".into(),
+            definition,
+            source_bootstrap: None,
+            groups: None,
+            skips_deleted: false,
+            topics,
+            findings,
+        }
     }
 
     fn risks(status: &MirrorStatus, visible: Option<&BTreeSet<String>>) -> Vec<Risk> {

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a command that is repeated changes nothing more, and a refused one changes nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_controller::{
@@ -16,6 +16,7 @@ use crate::admin::{
     Mirror, MirrorState, MirrorStatus, Operation, Phase, Problem, Refusal, Settings, Throttle,
     TopicChange,
 };
+use crate::cursor::with_names;
 use crate::patterns::{self, NameFilter};
 
 pub fn definition<'a>(image: &'a MetadataImage, name: &str) -> Result<&'a Mirror, Refusal> {
@@ -25,12 +26,14 @@ pub fn definition<'a>(image: &'a MetadataImage, name: &str) -> Result<&'a Mirror
     })
 }
 
+pub type Selected<'a> = (&'a TopicImage, &'a Arc<MirrorTopic>);
+
 /// The named topics of a mirror, or all, in the order of their names.
 pub fn select<'a>(
     image: &'a MetadataImage,
     mirror: &'a str,
     names: &[String],
-) -> Result<Vec<(&'a TopicImage, &'a Arc<MirrorTopic>)>, Refusal> {
+) -> Result<Vec<Selected<'a>>, Refusal> {
     definition(image, mirror)?;
     let all = image.mirrors().topics_of(mirror);
     let mut all =
@@ -94,7 +97,11 @@ pub struct Define {
 
 impl Define {
     pub fn resolve(&self, image: &MetadataImage) -> Result<Mirror, Problem> {
-        if let Err(error) = image.require_format(StoredFormat::Mirror) {
+        let format = match self.settings.skips_deleted {
+            Some(true) => StoredFormat::MirrorProgress,
+            _ => StoredFormat::Mirror,
+        };
+        if let Err(error) = image.require_format(format) {
             return Err(Problem::new(error.to_string(), "see the manual's page on upgrades"));
         }
         if self.source_cluster == image.cluster_id() {
@@ -138,19 +145,29 @@ impl Command for Define {
     type Reply = Result<(), Problem>;
 
     fn decide(self, image: &MetadataImage, _: &mut DecideContext<'_>) -> Decision<Self::Reply> {
-        match self.resolve(image) {
-            Ok(mirror) if image.mirrors().definitions().get(&self.name) != Some(&mirror) => {
-                Decision {
-                    records: vec![definition_record(&self.name, Some(mirror))],
-                    reply: Ok(()),
-                }
-            }
-            unchanged => Decision::reply_only(unchanged.map(drop)),
+        let mirror = match self.resolve(image) {
+            Ok(mirror) => mirror,
+            Err(problem) => return Decision::reply_only(Err(problem)),
+        };
+        let old = image.mirrors().definitions().get(&self.name);
+        let mut records = Vec::from_iter(
+            (old != Some(&mirror)).then(|| definition_record(&self.name, Some(mirror))),
+        );
+        let default = old.is_none().then(|| image.stores_mirror_progress());
+        if let Some(is_on) = self.settings.skips_deleted.or(default)
+            && is_on != image.mirrors().skips_deleted(&self.name)
+        {
+            records.push(MetadataRecord::Mirror(MirrorRecord::SkipsDeleted {
+                mirror: self.name,
+                is_on,
+            }));
         }
+        Decision { records, reply: Ok(()) }
     }
 }
 
-/// Replaces the state of each topic that still has the one from which the new state was derived.
+/// Replaces the state of each topic that still has the one from which the new state was derived. The topics
+/// of one cutover change only if all of them do.
 #[derive(Clone, Debug, Default)]
 pub struct UpdateTopics(pub Vec<(Uuid, Arc<MirrorTopic>, MirrorTopic)>);
 
@@ -158,8 +175,12 @@ impl Command for UpdateTopics {
     type Reply = ();
 
     fn decide(self, image: &MetadataImage, _: &mut DecideContext<'_>) -> Decision<()> {
-        let current =
-            self.0.into_iter().filter(|(id, old, _)| image.mirrors().topic(*id) == Some(old));
+        let (current, outdated): (Vec<_>, Vec<_>) =
+            self.0.into_iter().partition(|(id, old, _)| image.mirrors().topic(*id) == Some(old));
+        let held = BTreeSet::from_iter(outdated.iter().filter_map(|(_, old, _)| old.cutover_key()));
+        let current = current
+            .into_iter()
+            .filter(|(_, old, _)| old.cutover_key().is_none_or(|key| !held.contains(&key)));
         Decision { records: current.map(|(id, _, new)| topic_record(id, new)).collect(), reply: () }
     }
 }
@@ -250,7 +271,9 @@ impl Operate {
     ) -> Result<Vec<TopicChange>, Refusal> {
         let old = definition(image, &self.mirror)?;
         let (mut changes, mut deleted) = (Vec::new(), Vec::new());
-        for (topic, state) in select(image, &self.mirror, &self.topics)? {
+        let covered = self.covered(image)?;
+        let cutover_id = self.cutover_id(image, &covered);
+        for (topic, state) in covered {
             let (name, from) = (topic.name.to_string(), state.phase);
             let refuse = |fix| Err(Problem::new(format!("topic {name} is {from}"), fix).into());
             let to = match transition(self.operation, from) {
@@ -265,7 +288,7 @@ impl Operate {
                     None
                 }
                 Transition::To(phase) => {
-                    let next = self.next_state(topic, state, phase)?;
+                    let next = self.next_state(image, topic, state, phase, cutover_id)?;
                     records.extend(next.map(|next| topic_record(topic.id, next)));
                     Some(phase)
                 }
@@ -289,6 +312,39 @@ impl Operate {
         let new = self.next_definition(old.clone(), &changes);
         records.extend((new.as_ref() != Some(old)).then(|| definition_record(&self.mirror, new)));
         Ok(changes)
+    }
+
+    /// The named topics. Cancelling a cutover also covers its other topics, which must not finish alone.
+    fn covered<'a>(&'a self, image: &'a MetadataImage) -> Result<Vec<Selected<'a>>, Refusal> {
+        let named = select(image, &self.mirror, &self.topics)?;
+        if !matches!(
+            self.operation,
+            Operation::Pause | Operation::Resume { .. } | Operation::Reverse { finish: false }
+        ) {
+            return Ok(named);
+        }
+        let ids = BTreeSet::from_iter(named.iter().map(|(topic, _)| topic.id));
+        let cancelled = BTreeSet::from_iter(named.iter().filter_map(|(_, state)| state.cutover_id));
+        let mut all = select(image, &self.mirror, &[])?;
+        all.retain(|(topic, state)| {
+            ids.contains(&topic.id) || state.cutover_id.is_some_and(|id| cancelled.contains(&id))
+        });
+        Ok(all)
+    }
+
+    /// A command that is repeated keeps its id. Any other takes its topics out of their earlier cutovers.
+    fn cutover_id(&self, image: &MetadataImage, covered: &[Selected<'_>]) -> Option<u64> {
+        let cuts_over = |phase| match transition(self.operation, phase) {
+            Transition::To(to) => to.is_cutting_over(),
+            _ => false,
+        };
+        let moving = covered.iter().filter(|(_, state)| cuts_over(state.phase));
+        let own = Vec::from_iter(moving.map(|(_, state)| state.cutover_id));
+        let all = || image.mirrors().topics_of(&self.mirror).map(|(_, state)| state.cutover_id);
+        let first = *own.first()?;
+        let repeated = first.filter(|_| all().filter(|id| *id == first).eq(own));
+        let new = || all().flatten().max().map_or(0, |highest| highest + 1);
+        image.stores_mirror_progress().then(|| repeated.unwrap_or_else(new))
     }
 
     fn next_definition(&self, mut mirror: Mirror, changes: &[TopicChange]) -> Option<Mirror> {
@@ -317,11 +373,14 @@ impl Operate {
     /// `None` if nothing changes.
     fn next_state(
         &self,
+        image: &MetadataImage,
         topic: &TopicImage,
         old: &MirrorTopic,
         phase: Phase,
+        cutover_id: Option<u64>,
     ) -> Result<Option<MirrorTopic>, Problem> {
-        let mut state = MirrorTopic { phase, ..old.clone() };
+        let cutover_id = cutover_id.filter(|_| phase.is_cutting_over());
+        let mut state = MirrorTopic { phase, cutover_id, ..old.clone() };
         state.is_fenced |= self.operation == Operation::Promote { fence: true };
         if phase.writes_back() {
             state.was_reversed = true;
@@ -330,15 +389,17 @@ impl Operate {
             state.partitions.resize(topic.partitions.len(), added);
         }
         for (index, partition) in (0..).zip(&mut state.partitions) {
+            if phase.writes_back() && !old.was_reversed && image.stores_mirror_progress() {
+                partition.written_back = partition.cutover;
+            }
             if let Some(start) = self.source_starts.get(&(topic.name.to_string(), index)) {
                 partition.start = partition.start.max(*start);
             }
             match (&partition.failure, phase) {
                 (Some(Problem { cause, fix, .. }), Phase::Promoting | Phase::Stopping) => {
-                    return Err(Problem::new(
-                        format!("{}-{index} has failed: {cause}", topic.name),
-                        fix,
-                    ));
+                    let problem =
+                        Problem::new(format!("{}-{index} has failed: {cause}", topic.name), fix);
+                    return Err(with_names(problem, &self.mirror, &topic.name));
                 }
                 (None, _) | (_, Phase::Paused) => {}
                 // The failure may come from a comparison, which must then run again.
@@ -370,6 +431,8 @@ mod tests {
                 name: "old".into(),
                 definition: Mirror::of_everything(source.into()),
                 source_bootstrap: None,
+                groups: None,
+                skips_deleted: false,
                 topics: vec![topic],
                 findings: Findings::default(),
             };

@@ -9,7 +9,7 @@ use ottla_controller::{MirrorPartition, MirrorTopic};
 use ottla_protocol::model::{MonoTime, Now, Offset, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::admin::{FailoverLoss, PartitionStatus, Phase, Problem, Verification};
+use crate::admin::{FailoverLoss, PartitionStatus, Phase, Problem, SkippedOffsets, Verification};
 use crate::cursor::END_REVERSAL;
 use crate::write_back::add_skipped;
 
@@ -17,7 +17,40 @@ use crate::write_back::add_skipped;
 const QUIET_TIME: Duration = Duration::from_secs(2);
 /// How long a partition may lack a report, as during an election, before that is a problem.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
+const LEADER: &str = "the leader; if this lasts, see `ottla cluster health`";
 const COMPLETE_AT_INTERVAL_MIN: Duration = Duration::from_secs(60);
+
+/// How often a reversal's progress is written to the metadata log.
+pub const WRITTEN_BACK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A partition's oldest open transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenTransaction {
+    pub producer: i64,
+    pub first_offset: i64,
+    /// The age of its producer's last record.
+    pub idle_seconds: i64,
+}
+
+impl OpenTransaction {
+    /// Whether it has outlasted the clients' default `transaction.timeout.ms`.
+    #[must_use]
+    pub const fn may_hang(&self) -> bool {
+        self.idle_seconds >= 60
+    }
+
+    #[must_use]
+    pub fn problem(&self, is_local: bool) -> Problem {
+        let Self { producer, first_offset, idle_seconds } = self;
+        let place = if is_local { "here" } else { "on the source" };
+        Problem::new(
+            format!(
+                "an open transaction of producer {producer} {place}, from offset {first_offset}, whose last record is {idle_seconds} s old"
+            ),
+            format!("let its application finish it, or end it {place} with `ottla txn abort`"),
+        )
+    }
+}
 
 /// What a leader knows of its partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +60,14 @@ pub struct Report {
     pub epoch: i32,
     pub high_watermark: i64,
     pub log_end: i64,
+    pub log_start: Option<i64>,
     pub open_producers: Vec<i64>,
+    pub oldest_transaction: Option<OpenTransaction>,
+    /// See [`MirrorPartition`] for these two.
+    pub skipped: Option<SkippedOffsets>,
+    pub written_back: Option<i64>,
+    /// A failback found nothing to write back when the log ended here.
+    pub unchanged_at: Option<i64>,
     /// No leader copies anything in this generation.
     pub is_stopped: bool,
     /// Both logs passed the checks that the phase requires.
@@ -40,6 +80,13 @@ pub struct Report {
     pub problem: Option<Problem>,
     pub is_failed: bool,
     pub verification: Option<Verification>,
+}
+
+impl Report {
+    /// The failback only undoes a cutover, so the source may be ahead and in use.
+    fn is_undo(&self) -> bool {
+        self.unchanged_at == Some(self.log_end)
+    }
 }
 
 /// The latest time at which the original had nothing that the copy lacks now.
@@ -128,7 +175,7 @@ impl Observed {
             _ if partition.failure.is_some() => None,
             Phase::Promoted => partition.cutover.map(Offset::get),
             phase if phase.writes_back() => {
-                own.filter(|own| own.is_checked).and(self.source).map(|(_, end)| end)
+                own.filter(|own| own.is_checked).and_then(|_| self.common_end())
             }
             phase if phase.follows_source() => {
                 // The offsets of a recreated or truncated topic mean other records.
@@ -138,6 +185,22 @@ impl Observed {
             }
             _ => None,
         }
+    }
+
+    fn common_end(&self) -> Option<i64> {
+        Some(self.source?.1.min(self.report.as_ref()?.high_watermark))
+    }
+
+    /// What an operator should know before a promotion.
+    #[must_use]
+    pub fn warning(&self, state: &MirrorTopic) -> Option<String> {
+        let (own, (start, end)) = self.current(state).zip(self.source)?;
+        if let Some(first) = own.log_start.filter(|first| *first > start) {
+            return Some(format!("lacks the source's offsets {start} to {}", first - 1));
+        }
+        // A copy that lags has old transactions which the source has ended.
+        let open = own.oldest_transaction.filter(|open| open.may_hang() && own.log_end >= end)?;
+        Some(format!("has {}", open.problem(false).cause))
     }
 
     fn current(&self, state: &MirrorTopic) -> Option<&Report> {
@@ -161,20 +224,27 @@ impl Observed {
     }
 
     /// Why the clusters cannot swap roles yet.
-    fn check_equal(&self, state: &MirrorTopic, now: MonoTime) -> Result<(), &'static str> {
-        let own = self.current(state).ok_or("the leader")?;
+    fn check_equal(&self, state: &MirrorTopic, now: MonoTime) -> Result<(), String> {
+        let own = self.current(state).ok_or(LEADER)?;
         let (_, source_end) = self.source.ok_or("the source's end offset")?;
+        if own.is_undo() && own.is_checked && source_end > own.log_end {
+            return Ok(());
+        }
+        let (is_local, is_equal) =
+            (state.phase.writes_back(), [own.high_watermark, own.log_end] == [source_end; 2]);
+        if !own.open_producers.is_empty() && (is_local || is_equal) {
+            let open = own.oldest_transaction.ok_or("an open transaction")?.problem(is_local);
+            return Err(format!("{}; {}", open.cause, open.fix));
+        }
         let conditions = [
-            (
-                own.open_producers.is_empty() || !state.phase.writes_back(),
-                "an open transaction here",
-            ),
-            ([own.high_watermark, own.log_end] == [source_end; 2], "the remaining records"),
-            (own.open_producers.is_empty(), "an open transaction"),
+            (is_equal, "the remaining records; stop the producers, and check the throttle"),
             (own.is_checked, "the comparison with the source"),
-            (self.is_quiet(now), "two seconds without a write to the source"),
+            (self.is_quiet(now), "two seconds without a write to the source; stop its producers"),
         ];
-        conditions.iter().find(|(is_met, _)| !is_met).map_or(Ok(()), |(_, missing)| Err(missing))
+        conditions
+            .iter()
+            .find(|(is_met, _)| !is_met)
+            .map_or(Ok(()), |(_, missing)| Err((*missing).to_owned()))
     }
 
     #[must_use]
@@ -233,6 +303,7 @@ impl Observed {
             cutover,
             failover: partition.failover.clone().or_else(|| cutover.is_none().then(|| self.loss())),
             not_written_back: partition.not_written_back,
+            skipped: partition.skipped,
             problem,
             is_failed,
             verification: own.and_then(|own| own.verification.clone()),
@@ -244,7 +315,10 @@ impl Observed {
             let cause = "the partition has no leader in this cluster that the controller can reach";
             return Some(Problem::new(cause, "see `ottla cluster health`"));
         }
-        if self.is_source_ahead && state.phase.writes_back() {
+        if self.is_source_ahead
+            && state.phase.writes_back()
+            && !self.current(state).is_some_and(Report::is_undo)
+        {
             return Some(Problem::new("the source has records of another producer", END_REVERSAL));
         }
         self.current(state)
@@ -264,8 +338,9 @@ fn with_safe_fix(problem: Problem, phase: Phase) -> Problem {
 fn late_writes(cutover: i64) -> Problem {
     Problem::new(
         format!("the source got records after the promotion, from offset {cutover} on"),
-        "move that producer, and copy its records with `ottla consume` and `ottla produce`; \
-         `ottla mirror delete` ends this check",
+        "if this cluster has no new records, undo the promotion with `ottla mirror reverse NAME TOPIC \
+         --finish`; otherwise move that producer, and copy its records with `ottla consume` and \
+         `ottla produce`; `ottla mirror delete` ends this check",
     )
 }
 
@@ -279,6 +354,8 @@ pub struct TopicProgress<'a> {
     pub synced_limits: Option<&'a [Option<i64>]>,
     /// `delete.retention.ms`, if the topic is compacted.
     pub tombstone_retention: Option<Duration>,
+    /// Whether this round stores a reversal's progress.
+    pub stores_written_back: bool,
 }
 
 impl TopicProgress<'_> {
@@ -290,6 +367,15 @@ impl TopicProgress<'_> {
             let Some(own) = observed.current(self.state) else { continue };
             if own.is_failed {
                 partition.failure.clone_from(&own.problem);
+            }
+            if let Some(skipped) =
+                own.skipped.filter(|new| partition.skipped.is_none_or(|old| old.last < new.last))
+            {
+                (partition.skipped, partition.start) =
+                    (Some(skipped), partition.start.max(Offset(skipped.last).next()));
+            }
+            if self.stores_written_back && self.state.was_reversed {
+                partition.written_back = partition.written_back.max(own.written_back.map(Offset));
             }
             if let Some(offsets) = &own.skipping {
                 partition.not_written_back = add_skipped(partition.not_written_back, offsets);
@@ -303,14 +389,22 @@ impl TopicProgress<'_> {
             Phase::FailingBack => {
                 self.check_equal(now).and_then(|()| self.check_synced()).map(|()| {
                     (next.phase, next.was_reversed) = (Phase::Mirroring, false);
-                    for partition in &mut next.partitions {
-                        let not_written_back = partition.not_written_back;
-                        *partition = MirrorPartition { not_written_back, ..Default::default() };
+                    for (partition, observed) in next.partitions.iter_mut().zip(self.partitions) {
+                        let MirrorPartition { not_written_back, skipped, .. } = *partition;
+                        let written_back =
+                            partition.written_back.and_then(|_| observed.common_end().map(Offset));
+                        *partition = MirrorPartition {
+                            not_written_back,
+                            skipped,
+                            written_back,
+                            ..Default::default()
+                        };
                     }
                 })
             }
             _ => Ok(()),
         };
+        next.cutover_id = next.cutover_id.filter(|_| next.phase.is_cutting_over());
         next.generation += u64::from(next.phase != self.state.phase);
         (next, waiting.err())
     }
@@ -323,10 +417,7 @@ impl TopicProgress<'_> {
         Some(Timestamp(oldest)).filter(|oldest| *oldest >= self.state.complete_at.plus(interval))
     }
 
-    fn check_each(
-        &self,
-        check: impl Fn(&Observed) -> Result<(), &'static str>,
-    ) -> Result<(), String> {
+    fn check_each(&self, check: impl Fn(&Observed) -> Result<(), String>) -> Result<(), String> {
         let mut all = self.partitions.iter().enumerate();
         all.try_for_each(|(index, one)| {
             check(one).map_err(|missing| format!("{missing} (partition {index})"))
@@ -342,7 +433,7 @@ impl TopicProgress<'_> {
     }
 
     fn check_synced(&self) -> Result<(), String> {
-        let ends = self.partitions.iter().map(|one| one.source.map(|(_, end)| end));
+        let ends = self.partitions.iter().map(Observed::common_end);
         let is_synced = self.synced_limits.is_some_and(|limits| ends.eq(limits.iter().copied()));
         is_synced
             .then_some(())
@@ -351,7 +442,10 @@ impl TopicProgress<'_> {
 
     fn finish_promotion(&self, next: &mut MirrorTopic, now: MonoTime) -> Result<(), String> {
         self.check_each(|one| {
-            one.current(self.state).filter(|own| own.is_stopped).map(drop).ok_or("the leader")
+            one.current(self.state)
+                .filter(|own| own.is_stopped)
+                .map(drop)
+                .ok_or_else(|| LEADER.to_owned())
         })?;
         self.check_equal(now).inspect_err(|_| next.phase = Phase::Promoting)?;
         self.check_synced()?;
@@ -381,4 +475,4 @@ impl TopicProgress<'_> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use ottla_protocol::model::{Offset, ProducerEpoch, ProducerId};
 use ottla_protocol::records::{BatchBuilder, Compression, ControlRecord, increment_sequence};
 
-use crate::admin::{SkippedOffsets, TopicStatus};
+use crate::admin::{PartitionStatus, SkippedOffsets, TopicStatus};
 use crate::batches::{Fetched, RawBatch, WRITE_BACK_IDS};
 use crate::entries::name_some;
 
@@ -26,6 +26,7 @@ pub enum Write {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WriteBack {
+    /// Derived from the offset at which its sequence began.
     /// Markers use the next id, so that they leave this one's state alone.
     producer: ProducerId,
     sequence: i32,
@@ -41,9 +42,14 @@ impl WriteBack {
     /// Continues after the source's last batch; `None` if another producer wrote that.
     #[must_use]
     pub fn after(self, last: &RawBatch) -> Option<Self> {
-        let sequence = match last.header.producer_id.0.checked_sub(self.producer.0)? {
+        // A later id means that the reversal began again, in an empty log.
+        let producer = ProducerId(last.header.producer_id.0 & !1);
+        if !(self.producer..=Self::new(last.header.base_offset).producer).contains(&producer) {
+            return None;
+        }
+        let sequence = match last.header.producer_id.0 - producer.0 {
             0 => increment_sequence(last.header.last_sequence(), 1),
-            1 => {
+            _ => {
                 let records = last.records().ok()?;
                 let record = records.iter().next()?.ok()?;
                 let Ok(ControlRecord::EndTxn(marker)) =
@@ -53,9 +59,8 @@ impl WriteBack {
                 };
                 marker.coordinator_epoch
             }
-            _ => return None,
         };
-        Some(Self { sequence, next: last.header.next_offset(), ..self })
+        Some(Self { producer, sequence, next: last.header.next_offset() })
     }
 
     /// The requests for a local `read_committed` fetch at [`Self::next`].
@@ -144,16 +149,26 @@ pub fn add_skipped(known: Option<SkippedOffsets>, offsets: &Range<i64>) -> Optio
     })
 }
 
-/// One note for each topic, so that repartition topics cannot hide another one.
+/// Each topic has its own notes, so that repartition topics cannot hide another one.
 #[must_use]
-pub fn skipped_note(topic: &TopicStatus) -> Option<String> {
-    let partitions = name_some(topic.partitions.iter().filter_map(|one| {
-        let SkippedOffsets { first, last, count } = one.not_written_back?;
-        Some(format!("{}-{} ({count} of the offsets {first} to {last})", topic.name, one.partition))
-    }));
-    (!partitions.is_empty()).then(|| {
-        format!("the source lacks records that were deleted here before they were written back: {partitions}")
-    })
+pub fn skipped_notes(topic: &TopicStatus) -> Vec<String> {
+    let note = |text: &str, offsets: fn(&PartitionStatus) -> Option<SkippedOffsets>| {
+        let partitions = name_some(topic.partitions.iter().filter_map(|one| {
+            let SkippedOffsets { first, last, count } = offsets(one)?;
+            Some(format!(
+                "{}-{} ({count} of the offsets {first} to {last})",
+                topic.name, one.partition
+            ))
+        }));
+        (!partitions.is_empty()).then(|| format!("{text}: {partitions}"))
+    };
+    let here =
+        note("skipped records that the source deleted before they were copied", |one| one.skipped);
+    let there = note(
+        "the source lacks records that were deleted here before they were written back",
+        |one| one.not_written_back,
+    );
+    here.into_iter().chain(there).collect()
 }
 
 #[cfg(test)]

@@ -16,6 +16,17 @@ pub(crate) enum Access {
     Write,
 }
 
+/// Whether a commit was refused because the group has members.
+pub(super) const fn has_members(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::NonEmptyGroup
+            | ErrorCode::UnknownMemberId
+            | ErrorCode::IllegalGeneration
+            | ErrorCode::RebalanceInProgress
+    )
+}
+
 /// Each finding with the groups that it concerns.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
@@ -27,6 +38,11 @@ pub(crate) struct Report {
 impl Report {
     pub(super) fn note(&mut self, group: &str, text: impl Into<String>) {
         self.notes.entry(text.into()).or_default().insert(group.to_owned());
+    }
+
+    pub(super) fn note_ahead(&mut self, group: &str, side: Side<'_>) {
+        let place = side.name();
+        self.note(group, format!("groups that are further ahead on {place} are not moved back; `ottla group seek` can do that"));
     }
 
     pub(super) fn note_redeliveries(&mut self, group: &str, partitions: &[Redelivery]) {
@@ -72,10 +88,7 @@ impl Report {
             Access::Write => ("commit", "Read"),
         };
         let (reason, advice) = match code {
-            ErrorCode::NonEmptyGroup
-            | ErrorCode::UnknownMemberId
-            | ErrorCode::IllegalGeneration
-            | ErrorCode::RebalanceInProgress => {
+            code if has_members(code) => {
                 return self
                     .note(group, format!("groups with members on {place} keep their offsets"));
             }
@@ -121,6 +134,7 @@ impl From<Report> for Findings {
         Self {
             problems: report.problems.into_iter().map(problem).collect(),
             notes: report.notes.into_iter().map(|(note, groups)| text(note, groups)).collect(),
+            ..Self::default()
         }
     }
 }

@@ -1,13 +1,14 @@
 //! Decides which of a group's offsets are written to the other cluster, without I/O.
 //!
-//! This cluster's coordinator applies [`may_copy_offset`] again, atomically with the commit.
+//! This cluster's coordinator applies [`may_copy_offset`] again, atomically with the commit. Only it knows
+//! which commits are copies.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_client::groups::Committed;
 use ottla_client::offsets::Partition;
-use ottla_coordinator::group::may_copy_offset;
+use ottla_coordinator::group::{may_be_copied, may_copy_offset};
 use ottla_coordinator::metadata::{MetadataImage, MirrorPhase, MirrorTopic};
 use ottla_mirroring_model::share_groups::{self, Redelivery, ShareProgress};
 
@@ -23,7 +24,7 @@ pub(crate) enum Position {
 
 impl Position {
     /// A share group's start offset looks like a commit without an epoch.
-    fn committed(&self) -> Committed {
+    pub(super) fn committed(&self) -> Committed {
         match self {
             Self::Consumer(committed) => committed.clone(),
             Self::Share(share) => Committed::at(share.start),
@@ -115,7 +116,15 @@ impl Scope {
                 (-1, current.is_none_or(is_due))
             } else {
                 let epoch = value.epoch.min(state.first_epoch.0 - 1).max(0);
-                (epoch, may_copy_offset(state, current.map(|old| (old.offset, old.epoch)), offset))
+                (
+                    epoch,
+                    may_copy_offset(
+                        state,
+                        current
+                            .map(|old| (old.offset, may_be_copied(old.epoch, state.first_epoch))),
+                        offset,
+                    ),
+                )
             };
             // Metadata may describe records after its offset, and would be wrong for a lower one.
             let metadata = if offset == value.offset { value.metadata } else { String::new() };
@@ -155,6 +164,7 @@ mod tests {
             complete_at: Timestamp(0),
             is_fenced: false,
             was_reversed: false,
+            cutover_id: None,
             partitions: Vec::new(),
         });
         let key = || ("t".to_owned(), 0);

@@ -209,7 +209,7 @@ impl Side<'_> {
         Ok(found.map(|all| positions(all, convert)))
     }
 
-    /// Returns the first error code. Each coordinator refuses a group that has members.
+    /// Returns the first error code. Only this cluster's consumer groups take offsets despite members.
     pub(super) async fn write(self, group: &Group, offsets: &Offsets, scope: &Scope) -> ErrorCode {
         let (id, node) = (&group.id, group.coordinator);
         let codes = if group.is_share {

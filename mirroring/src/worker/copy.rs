@@ -1,10 +1,13 @@
 //! Copies a partition from the source. The next fetch runs while the last response is being committed.
 
 use std::convert::Infallible;
+use std::ops::Range;
 
 use ottla_mirroring_model::admin::{Problem, Verdict};
+use ottla_mirroring_model::batches::Fetched;
 use ottla_mirroring_model::cursor::{Cursor, LocalLog, Stop, needs_new_copy};
 use ottla_mirroring_model::tombstones::TombstoneCheck;
+use ottla_mirroring_model::write_back::add_skipped;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::Offset;
 
@@ -32,16 +35,54 @@ struct Reader {
 impl Worker {
     pub(super) async fn copy(
         &self,
+        in_flight: &mut InFlight,
+        state: &mut CopyState,
+    ) -> Result<Infallible, Stop> {
+        let mut start = self.own(&self.current().state).start;
+        loop {
+            let deleted = self.copy_from(start, in_flight, state).await?;
+            start = deleted.end;
+            self.record_deleted(deleted).await;
+        }
+    }
+
+    /// Only the first skip waits for the metadata: a source that deletes every second would stay ahead.
+    async fn record_deleted(&self, Range { start: from, end: to }: Range<Offset>) {
+        tracing::warn!(partition = %self.partition.name(), %from, %to, "the source deleted records before they were copied");
+        let stored = self.own(&self.current().state).skipped;
+        let known = stored.into_iter().chain(self.report.lock().skipped).max_by_key(|one| one.last);
+        self.report.lock().skipped = add_skipped(known, &(from.0..to.0));
+        self.wait_for(|state| self.own(state).skipped.is_some()).await;
+    }
+
+    /// Returns the offsets to skip, if the source has deleted them and the mirror allows that.
+    fn check_log_start(
+        &self,
+        cursor: &Cursor,
+        fetched: &Fetched,
+    ) -> Result<Option<Range<Offset>>, Stop> {
+        let state = self.current().state;
+        if state.source_id.is_nil() {
+            let (own, log_start) = (self.own(&state), self.partition.watermarks().log_start);
+            // Before a failback, this cluster deleted records by itself.
+            if own.written_back < Some(log_start) && own.not_written_back.is_none() {
+                cursor.check_not_recreated(log_start, fetched)?;
+            }
+        }
+        Ok(cursor
+            .deleted_first(fetched)
+            .filter(|_| self.parts().metadata.image().mirrors().skips_deleted(&state.mirror)))
+    }
+
+    /// Ends with offsets that must be skipped.
+    async fn copy_from(
+        &self,
         start: Offset,
         in_flight: &mut InFlight,
         CopyState { cursor, tombstones }: &mut CopyState,
-    ) -> Result<Infallible, Stop> {
-        let mut reader = Reader {
-            source: self.locate().await?,
-            queue: Queue::Backlog,
-            session: None,
-            keeps_turn: false,
-        };
+    ) -> Result<Range<Offset>, Stop> {
+        let source = self.locate().await?;
+        let mut reader = Reader { source, queue: Queue::Backlog, session: None, keeps_turn: false };
         let known = cursor
             .take()
             .filter(|(from, old)| *from == start && old.end() == self.partition.log_end());
@@ -54,15 +95,15 @@ impl Worker {
             let asked = self.parts().clock.now().wall;
             let commit = async { Ok(in_flight.wait().await?) };
             let (delivery, ()) = futures_util::try_join!(self.fetch(&mut reader, cursor), commit)?;
+            if let Some(deleted) = self.check_log_start(cursor, &delivery.fetched)? {
+                return Ok(deleted);
+            }
             let was_checked = cursor.is_checked();
             let (source_start, source_end) =
                 (delivery.fetched.log_start, delivery.fetched.high_watermark);
             let (topic, now, before) = (self.current(), self.parts().clock.now(), cursor.end());
-            let step = cursor.advance(
-                &delivery.fetched,
-                topic.entry.config.cleanup_policy.compact,
-                now,
-            )?;
+            let compacts = topic.entry.config.cleanup_policy.compact;
+            let step = cursor.advance(&delivery.fetched, compacts, now)?;
             tombstones.needs_comparison |= step.needs_comparison;
             if step.has_removals && before > start {
                 self.on_compaction(tombstones);

@@ -7,7 +7,7 @@ use ottla_client::connection::Connection;
 use ottla_client::offsets::{Isolation, LATEST};
 use ottla_mirroring_model::admin::{Problem, Verdict, Verification};
 use ottla_mirroring_model::batches::Fetched;
-use ottla_mirroring_model::comparison::{Comparison, Side};
+use ottla_mirroring_model::comparison::{Comparison, Omitted, Side};
 use ottla_mirroring_model::cursor::{Stop, source_error};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::Offset;
@@ -19,6 +19,8 @@ use crate::link::Located;
 /// After so many empty responses, the rest of a compacted log is a gap. Any other log is unreadable later.
 const EMPTY_UNTIL_GAP: u32 = 5;
 const EMPTY_MAX: u32 = 100;
+/// How long a check waits for a transaction that was open when it began.
+pub(super) const TRANSACTION_WAIT: Duration = Duration::from_secs(10);
 
 /// Reads one source partition on a connection of its own.
 pub(super) struct SourceReader<'a> {
@@ -79,14 +81,55 @@ impl Worker {
             };
             let on_progress =
                 |compared, total| update(&|own| (own.compared, own.total) = (compared, total));
-            let range = Offset::ZERO..end.unwrap_or(Offset(i64::MAX));
-            let verdict = match Box::pin(self.compare(range, on_progress)).await {
-                Ok(verdict) => verdict,
-                Err(Stop::Fail(problem)) => Verdict::Differs(problem.cause),
-                Err(Stop::Retry(problem)) => Verdict::Unknown(problem.cause),
-            };
+            let verdict =
+                match Box::pin(self.verify(end.unwrap_or(Offset(i64::MAX)), on_progress)).await {
+                    Ok((verdict, omitted)) => {
+                        update(&|own| own.not_compared = Some(omitted.count()));
+                        omitted.apply(verdict)
+                    }
+                    Err(Stop::Fail(problem)) => Verdict::Differs(problem.cause),
+                    Err(Stop::Retry(problem)) => Verdict::Unknown(problem.cause),
+                };
             update(&|own| own.result = Some(verdict.clone()));
         }
+    }
+
+    /// Compares all that is copied below `end`, and returns what it had to leave out.
+    async fn verify(
+        &self,
+        end: Offset,
+        on_progress: impl Fn(i64, i64),
+    ) -> Result<(Verdict, Omitted), Stop> {
+        let (source, clock) = (self.locate().await?, &self.parts().clock);
+        let copied = end.min(self.partition.high_watermark());
+        let copied = copied.min(source.offset(LATEST, Isolation::ReadUncommitted).await?);
+        let deadline = clock.mono().plus(TRANSACTION_WAIT);
+        let stable = loop {
+            let theirs = source.offset(LATEST, Isolation::ReadCommitted).await?;
+            let stable = theirs.min(self.partition.watermarks().last_stable);
+            if stable >= copied || clock.mono() >= deadline {
+                break stable;
+            }
+            self.parts().sleep(RETRY_BACKOFF).await;
+        };
+        let verdict = self.compare(Offset::ZERO..end, on_progress).await?;
+        // In this order, because the copy's log start follows the source's.
+        let start = self.first_comparable().min(copied);
+        let source_start = self.locate().await?.log_start().await?;
+        Ok((
+            verdict,
+            Omitted {
+                missing: source_start..start,
+                unstable: stable.max(start).max(source_start)..copied,
+            },
+        ))
+    }
+
+    /// A crash or a new leader can bring back deleted records that a reversal has left out.
+    fn first_comparable(&self) -> Offset {
+        let skipped = self.own(&self.current().state).not_written_back;
+        let kept = skipped.map_or(Offset::ZERO, |skipped| Offset(skipped.last).next());
+        kept.max(self.partition.watermarks().log_start)
     }
 
     /// Compares the part of `wanted` that is committed in both clusters.
@@ -106,9 +149,7 @@ impl Worker {
                 "the source ends at offset {source_end}, before this copy"
             )));
         }
-        // A crash or a new leader can bring back deleted records that a reversal has left out.
-        let kept = own.not_written_back.map_or(Offset::ZERO, |skipped| Offset(skipped.last).next());
-        let start = wanted.start.max(marks.log_start).max(kept).max(source.log_start().await?);
+        let start = wanted.start.max(self.first_comparable()).max(source.log_start().await?);
         let stable = source.offset(LATEST, Isolation::ReadCommitted).await?;
         let end = wanted.end.min(marks.last_stable).min(stable).max(start);
         let compacts = topic.entry.config.cleanup_policy.compact;

@@ -14,6 +14,7 @@ use kafka_protocol::messages::write_txn_markers_request::{
 use kafka_protocol::messages::{ProduceRequest, TopicName, WriteTxnMarkersRequest};
 use ottla_client::offsets::{Isolation, LATEST};
 use ottla_mirroring_model::admin::{Phase, Problem, Verdict};
+use ottla_mirroring_model::batches::Fetched;
 use ottla_mirroring_model::cursor::{END_REVERSAL, Stop, source_error};
 use ottla_mirroring_model::write_back::{Write, WriteBack, add_skipped};
 use ottla_protocol::error_code::ErrorCode;
@@ -47,9 +48,20 @@ impl Worker {
     ) -> Result<Infallible, Stop> {
         self.wait_for(|state| !state.is_fenced).await;
         self.parts().sleep(START_DELAY).await;
+        let is_final = phase == Phase::FailingBack;
+        if is_final && self.can_undo(cutover).await? {
+            self.clear_problem();
+            self.report.lock().unchanged_at = Some(cutover.0);
+            self.report.lock().is_checked = true;
+            // A write that was accepted before this phase may still arrive.
+            while self.partition.log_end() == cutover {
+                self.parts().sleep(IDLE_BACKOFF).await;
+            }
+            self.report.lock().is_checked = false;
+        }
         let source = self.locate().await?;
         let mut position = self.find_position(&source, cutover).await?;
-        let is_final = phase == Phase::FailingBack;
+        self.record_progress(position);
         self.report.lock().is_checked = !is_final;
         loop {
             let marks = self.partition.watermarks();
@@ -57,15 +69,8 @@ impl Worker {
                 self.report.lock().is_checked = !is_final;
                 self.write_some(&source, &mut position).await?;
             } else if position.next == marks.log_end && !self.report.lock().is_checked {
-                // A tombstone that has expired here leaves an older record alive on the source.
-                let compacts = self.current().entry.config.cleanup_policy.compact;
-                let from = if compacts { Offset::ZERO } else { cutover };
-                match Box::pin(self.compare(from..position.next, |_, _| {})).await? {
-                    Verdict::Same => self.report.lock().is_checked = true,
-                    Verdict::Differs(cause) | Verdict::Unknown(cause) => {
-                        return Err(diverged(cause));
-                    }
-                }
+                self.compare_written(cutover, position.next).await?;
+                self.report.lock().is_checked = true;
             } else {
                 self.parts().sleep(IDLE_BACKOFF).await;
             }
@@ -73,7 +78,64 @@ impl Worker {
         }
     }
 
-    async fn find_position(&self, source: &Located, cutover: Offset) -> Result<WriteBack, Stop> {
+    /// Whether this log is still a part of the source's, so that copying can simply continue.
+    pub(super) async fn can_undo(&self, cutover: Offset) -> Result<bool, Stop> {
+        let has_markers = self
+            .own(&self.current().state)
+            .failover
+            .is_some_and(|loss| !loss.aborted_producers.is_empty());
+        let last_records = cutover.plus(-OFFSETS_COMPARED)..cutover;
+        Ok(self.partition.log_end() == cutover
+            && !has_markers
+            && Box::pin(self.compare(last_records, |_, _| {})).await? == Verdict::Same)
+    }
+
+    pub(super) async fn compare_written(&self, cutover: Offset, end: Offset) -> Result<(), Stop> {
+        // A tombstone that has expired here leaves an older record alive on the source.
+        let compacts = self.current().entry.config.cleanup_policy.compact;
+        let from = if compacts { Offset::ZERO } else { cutover };
+        match Box::pin(self.compare(from..end, |_, _| {})).await? {
+            Verdict::Same => Ok(()),
+            Verdict::Differs(cause) | Verdict::Unknown(cause) => Err(diverged(cause)),
+        }
+    }
+
+    fn record_progress(&self, position: WriteBack) {
+        self.report.lock().written_back = Some(position.next.0);
+    }
+
+    /// Continues in a source that has deleted all its records. It may still know the earlier producer id.
+    fn position_in_empty_log(&self, end: Offset) -> Result<WriteBack, Stop> {
+        // A reversal that began before the upgrade to 0.3.0 was finalized has stored nothing.
+        let stored = self.own(&self.current().state).written_back.unwrap_or(end);
+        let sent = self.report.lock().written_back.map_or(stored, |sent| stored.max(Offset(sent)));
+        if sent.max(self.partition.watermarks().log_start) < end {
+            return Err(diverged(format!(
+                "the source has deleted offsets from {sent} on, which another producer may have written"
+            )));
+        }
+        Ok(WriteBack::new(end))
+    }
+
+    pub(super) async fn plan(
+        &self,
+        position: &mut WriteBack,
+        fetched: Fetched,
+    ) -> Result<Vec<Write>, Problem> {
+        let (mut next, bytes_max) =
+            (*position, self.current().entry.config.max_message_bytes.to_usize());
+        let planned =
+            self.parts().host.run_blocking(move || (next.plan(&fetched, bytes_max), next));
+        let writes;
+        (writes, *position) = planned.await.map_err(local_problem)?;
+        writes.map_err(unreadable)
+    }
+
+    pub(super) async fn find_position(
+        &self,
+        source: &Located,
+        cutover: Offset,
+    ) -> Result<WriteBack, Stop> {
         let _permit = self.link.local_reads.acquire().await;
         let mut reader = SourceReader::new(source);
         let end = source.offset(LATEST, Isolation::ReadUncommitted).await?;
@@ -102,6 +164,9 @@ impl Worker {
         if end == cutover {
             return Ok(start);
         }
+        if source.log_start().await? >= end {
+            return self.position_in_empty_log(end);
+        }
         let batches = reader.peek(end.plus(-1)).await?.batches(end.plus(-1)).map_err(unreadable)?;
         let last = batches
             .first()
@@ -128,17 +193,13 @@ impl Worker {
             drop(permit);
             self.record_skip(from.0..to.0).await;
             tracing::warn!(partition = %self.partition.name(), %from, %to, "deleted records are not written back");
-            position.skip_to(to)
+            position.skip_to(to).map_err(unreadable)?
         } else {
-            let (mut next, bytes_max) =
-                (*position, self.current().entry.config.max_message_bytes.to_usize());
-            let planned =
-                self.parts().host.run_blocking(move || (next.plan(&fetched, bytes_max), next));
-            let writes;
-            (writes, *position) = planned.await.map_err(local_problem)?;
-            writes
+            self.plan(position, fetched).await?
         };
-        for write in writes.map_err(unreadable)? {
+        // Before the requests, because one without a response may have been written.
+        self.record_progress(*position);
+        for write in writes {
             match write {
                 Write::Batch { offset, bytes } => {
                     self.link.budget.throttle(bytes.len(), Duration::ZERO).await;

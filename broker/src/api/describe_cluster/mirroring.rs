@@ -10,7 +10,7 @@ use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_authorization::Permissions;
 use ottla_mirroring_model::admin::{MirrorStatus, Problem, Refusal, Request, Response, TAG};
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::extensions::{MIRROR_CALL, MIRROR_COMMAND, MIRROR_QUERY};
+use ottla_protocol::extensions::{MIRROR_COMMAND, MIRROR_QUERY};
 use ottla_security::acl::{CLUSTER_NAME, Operation, ResourceKind};
 
 use crate::api::handler::{Reply, RequestContext};
@@ -26,10 +26,6 @@ pub(super) fn respond(
     let (fields, mirroring) = (&request.unknown_tagged_fields, Arc::clone(&ctx.services.mirroring));
     let reply =
         |tag, field| DescribeClusterResponse::default().with_unknown_tagged_field(tag, field);
-    if let Some(call) = fields.get(&MIRROR_CALL.tag()).filter(|_| ctx.may_use(&MIRROR_CALL)) {
-        let served = mirroring.serve(call.clone());
-        return Some(Reply::staged(async move { reply(MIRROR_CALL.tag(), served.await) }));
-    }
     let request = authorize(ctx, fields.get(&TAG)?);
     let alter = 1 << Operation::Alter.id();
     let viewer = ctx.permissions().filter(|permissions| {
@@ -87,8 +83,9 @@ fn restrict(status: &mut MirrorStatus, viewer: &Permissions) {
     status.topics.retain(|topic| {
         viewer.authorized_operations(describe, ResourceKind::Topic, &topic.name) != 0
     });
-    status.source_bootstrap = None;
+    (status.source_bootstrap, status.groups) = (None, None);
     status.findings.notes.clear();
+    status.findings.not_checked.clear();
     status.findings.problems.truncate(1);
     status.findings.problems.fill(Problem::new(
         "the mirror cannot reach its source, or cannot copy a part of it",

@@ -4,7 +4,7 @@
 
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_iceberg_model::admin::{Response, Tables};
-use ottla_protocol::extensions::{TABLE_CALL, TABLE_STATUS};
+use ottla_protocol::extensions::TABLE_STATUS;
 use ottla_security::acl::{Operation, ResourceKind};
 
 use crate::api::handler::{Reply, RequestContext};
@@ -15,13 +15,6 @@ pub(super) fn respond(
     request: &DescribeClusterRequest,
 ) -> Option<Reply<DescribeClusterResponse>> {
     let (fields, service) = (&request.unknown_tagged_fields, &ctx.services.tables);
-    if let Some(call) = fields.get(&TABLE_CALL.tag()).filter(|_| ctx.may_use(&TABLE_CALL)) {
-        let served = service.serve(call.clone());
-        return Some(Reply::staged(async move {
-            DescribeClusterResponse::default()
-                .with_unknown_tagged_field(TABLE_CALL.tag(), served.await)
-        }));
-    }
     let wanted = fields.get(&TABLE_STATUS.tag())?.clone();
     if !ctx.may_use(&TABLE_STATUS) {
         return Some(reply(&Response::Denied));

@@ -3,7 +3,9 @@
 use ottla_protocol::error_code::ErrorCode;
 
 use super::*;
+use crate::release::Release;
 use crate::testing::Cluster;
+use crate::upgrade::finalizing_record;
 use crate::{Backup, CreatePartitions, CreateTopics, DeleteTopics, TopicToDelete};
 
 const ID: Uuid = Uuid::from_u128(7 << 100);
@@ -94,5 +96,37 @@ fn stored_mirror_records_keep_their_format() {
     assert_eq!(lines.clone().count(), 5);
     for line in lines {
         assert_eq!(MetadataRecord::decode(line.as_bytes()).unwrap().encode().unwrap(), line);
+    }
+}
+
+#[test]
+fn the_old_timestamp_limit_applies_unless_a_new_one_is_set() {
+    let ([after, before], unlimited) = (TIMESTAMP_LIMITS, &*i64::MAX.to_string());
+    for (configs, expected) in [
+        (&[(TIMESTAMP_DIFFERENCE, unlimited)][..], [unlimited, unlimited]),
+        (&[(TIMESTAMP_DIFFERENCE, "9"), (after, "5"), (before, unlimited)], ["5", "9"]),
+    ] {
+        let mut topic = source(1, configs);
+        topic.translate_configs();
+        assert_eq!(TIMESTAMP_LIMITS.map(|key| &*topic.configs[key]), expected);
+    }
+}
+
+#[test]
+fn the_name_of_a_promoted_topic_is_stored_once_the_upgrade_is_finalized() {
+    for (release, is_stored) in [(Release::V0_2, false), (Release::V0_3, true)] {
+        let mut cluster = Cluster::new(1);
+        sync(&mut cluster, source(1, &[]));
+        let old = MirrorTopic::clone(cluster.image.mirrors().topic(ID).unwrap());
+        let state = MirrorTopic { phase: MirrorPhase::Promoted, is_fenced: true, ..old };
+        let promotion = MetadataRecord::Mirror(MirrorRecord::Topic { id: ID, state });
+        let records =
+            [finalizing_record(release), promotion, MetadataRecord::TopicRemoved { id: ID }];
+        cluster.image.apply_all(&records).unwrap();
+        let mut image = MetadataImage::default();
+        image.apply_all(&cluster.image.snapshot()).unwrap();
+        let mirrors = image.mirrors();
+        assert_eq!([mirrors.was_promoted("m", "t"), mirrors.was_fenced("t")], [is_stored; 2]);
+        assert_eq!(mirrors.to_records().map(|record| record.release()).max(), Some(release));
     }
 }

@@ -128,6 +128,7 @@ prop_compose! {
         commit in 0..i64::MAX,
         expire_timestamp in timestamp(),
         id: u128,
+        is_copied: Option<bool>,
     ) -> OffsetValue {
         let plain = expire_timestamp.is_none();
         OffsetValue {
@@ -137,6 +138,7 @@ prop_compose! {
             commit_timestamp: Timestamp(commit),
             expire_timestamp,
             topic_id: if plain { Uuid::from_u128(id) } else { Uuid::nil() },
+            is_copied: is_copied.filter(|_| plain),
         }
     }
 }

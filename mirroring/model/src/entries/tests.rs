@@ -75,6 +75,7 @@ fn the_fence_of_a_detached_topic_is_not_copied() {
         complete_at: Timestamp(0),
         is_fenced: true,
         was_reversed: false,
+        cutover_id: None,
         partitions: Vec::new(),
     };
     let records = [

@@ -4,7 +4,7 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{LeaderEpoch, Uuid};
 
 use super::*;
-use crate::admin::SkippedOffsets;
+
 use crate::cursor::{needs_new_copy, source_error};
 
 /// One partition whose leader has ten records, observed every two seconds.
@@ -13,6 +13,10 @@ struct Topic {
     observed: [Observed; 1],
     synced: Option<[Option<i64>; 1]>,
     now: Now,
+}
+
+pub(crate) fn state(phase: Phase) -> MirrorTopic {
+    Topic::new(phase).state
 }
 
 impl Topic {
@@ -26,6 +30,7 @@ impl Topic {
             complete_at: Timestamp(0),
             is_fenced: false,
             was_reversed: false,
+            cutover_id: None,
             partitions: vec![MirrorPartition::default()],
         };
         let now = Now { wall: Timestamp(0), mono: MonoTime::default() };
@@ -52,6 +57,7 @@ impl Topic {
             source_partitions: Some(1),
             synced_limits: self.synced.as_ref().map(|limits| &limits[..]),
             tombstone_retention: None,
+            stores_written_back: true,
         };
         self.state = progress.advance(self.now.mono).0;
         self.state.phase
@@ -152,4 +158,22 @@ fn group_offsets_are_not_copied_from_a_truncated_source() {
         topic.round(Some(source_end), |_| {});
         assert_eq!(topic.observed[0].offset_limit(&topic.state, &topic.state.partitions[0]), limit);
     }
+}
+
+#[test]
+fn a_failback_passes_a_source_that_is_ahead_only_if_this_log_is_unchanged() {
+    let mut topic = Topic::new(Phase::FailingBack);
+    topic.synced = Some([Some(10)]);
+    assert_eq!(topic.round(Some(12), |_| {}), Phase::FailingBack);
+    assert_eq!(topic.round(Some(12), |own| own.unchanged_at = Some(9)), Phase::FailingBack);
+    assert_eq!(topic.round(Some(13), |own| own.unchanged_at = Some(10)), Phase::Mirroring);
+}
+
+#[test]
+fn a_reversals_progress_outlasts_its_leader() {
+    let mut topic = Topic::new(Phase::Reversing);
+    topic.state.was_reversed = true;
+    topic.round(Some(10), |own| own.written_back = Some(10));
+    topic.round(Some(10), |_| {});
+    assert_eq!(topic.state.partitions[0].written_back, Some(Offset(10)));
 }

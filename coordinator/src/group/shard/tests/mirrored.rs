@@ -37,6 +37,7 @@ fn image(phase: MirrorPhase, generation: u64) -> Arc<MetadataImage> {
         complete_at: Timestamp(0),
         is_fenced: false,
         was_reversed: false,
+        cutover_id: None,
         partitions: Vec::new(),
     };
     let records = [
@@ -109,4 +110,23 @@ fn a_copied_commit_expires_only_while_others_are_copied() {
     assert_eq!(copy(&mut fixture, "other", 1, 1), Ok(7));
     fixture.advance(fixture.settings.retention_check_interval);
     assert_eq!(fixture.fetch("t", 0), -1);
+}
+
+#[test]
+fn a_local_commit_with_the_fetched_epoch_is_not_rewound() {
+    let mut fixture = mirroring();
+    copy(&mut fixture, GROUP, 1, 7).unwrap();
+    let mut request = simple_commit("t", 9);
+    request.topics[0].partitions[0].leader_epoch = 3;
+    fixture.commit(request).unwrap();
+    assert_eq!(copy(&mut fixture, GROUP, 1, 7), Ok(9));
+}
+
+#[test]
+fn members_do_not_keep_a_missing_offset_from_being_copied() {
+    let mut fixture = mirroring();
+    fixture.stable(&["a"]);
+    assert_eq!(copy(&mut fixture, GROUP, 1, 7), Ok(7));
+    assert_eq!(copy(&mut fixture, GROUP, 1, 8), Err(GroupError::NonEmptyGroup));
+    assert_eq!(fixture.fetch("t", 0), 7);
 }

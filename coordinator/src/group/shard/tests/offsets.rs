@@ -52,6 +52,7 @@ fn a_consumer_without_membership_makes_a_simple_group() {
         commit_timestamp: fixture.now().wall,
         expire_timestamp: None,
         topic_id: Uuid::nil(),
+        is_copied: None,
     };
     assert_eq!(records, [offset_record(GROUP, "t", 0, &value)]);
     assert_eq!(fixture.state(), GroupState::Empty);
@@ -289,6 +290,7 @@ fn a_transactions_offsets_wait_for_its_end() {
             commit_timestamp: Fixture::new().now().wall,
             expire_timestamp: None,
             topic_id: Uuid::nil(),
+            is_copied: None,
         };
         offset_record(GROUP, "t", 0, &value)
     };

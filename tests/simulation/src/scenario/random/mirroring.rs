@@ -132,7 +132,13 @@ pub(super) async fn start(world: &Rc<World>) -> io::Result<()> {
         topic.may_be_overtaken.set(false);
     }
     let replicas = world.pick(&[1, 2, 3, 3, 3, 3, 3, 5]).unwrap_or(1).min(world.setup.brokers);
-    let settings = Settings { replication_factor: replicas.try_into().ok(), ..Settings::default() };
+    // Half of the runs stop at records that the source has deleted.
+    let skips_deleted = world.one_in(2).then_some(false);
+    let settings = Settings {
+        replication_factor: replicas.try_into().ok(),
+        skips_deleted,
+        ..Settings::default()
+    };
     admin::ask(world, &Request::Create { mirror: NAME.to_owned(), settings, dry_run: false })
         .await?;
     world.note(format!("create the mirror with {replicas} replicas"));

@@ -37,6 +37,12 @@ pub(super) async fn ask_status(
     };
     let mut topics = mirrors.into_iter().flat_map(|mirror| mirror.topics);
     let status = topics.find(|one| one.name == topic.name).ok_or(ErrorKind::NotFound)?;
+    if !topic.may_be_overtaken.get()
+        && !topic.had_loss.get()
+        && let Some(one) = status.partitions.iter().find(|one| one.skipped.is_some())
+    {
+        world.fail("mirror-lost", format!("{} has skipped records: {one:?}", topic.name));
+    }
     for failed in status.partitions.iter().filter(|one| one.is_failed) {
         let cause = failed.problem.as_ref().map_or("", |problem| &problem.cause);
         let offers_skip = failed.problem.iter().any(|one| one.fix.contains("--skip-deleted"));

@@ -84,7 +84,11 @@ async fn verify(world: &World, topic: &Topic, next_id: &Cell<u64>) -> io::Result
         if let Some(Verdict::Unknown(_)) = result {
             next_id.set(world.next_value());
         }
-        require(result == Some(&Verdict::Same), || format!("{one:?}"))
+        // A power loss has brought back records that the source had deleted, and the copy with it.
+let target = Target { topic: topic.name, partition: one.partition };
+let trimmed_before = topic.partition(target).borrow().trimmed_before;
+let is_untrimmed = one.source_start.is_some_and(|start| start < trimmed_before) && matches!(result, Some(Verdict::Differs(cause)) if cause.starts_with("only the source has offsets"));
+require(result == Some(&Verdict::Same) || is_untrimmed, || format!("{one:?}"))
     })
 }
 
@@ -95,6 +99,9 @@ async fn check_topic(world: &World, topic: &Topic) -> io::Result<Phase> {
         admin::change(world, topics, Operation::Resume { skip_deleted: true }).await?;
     } else if phase == Phase::Reversing {
         admin::change(world, topics, Operation::Reverse { finish: true }).await?;
+    } else if status.waiting_for.as_ref().is_some_and(|what| what.starts_with("the other topics")) {
+        // One of them may have failed, and is resumed only after this one.
+        admin::change(world, topics, PROMOTE).await?;
     }
     let is_settled = matches!(phase, Phase::Mirroring | Phase::Promoted) && !has_failed;
     require(is_settled, || format!("{status:?}"))?;
