@@ -109,14 +109,21 @@ class Client:
     def trim(self, topic: str, offset: int, partition: int = 0) -> None:
         same(result(self.admin.delete_records([TopicPartition(topic, partition, offset)])).low_watermark, offset, "the log start offset")
 
-    def commit(self, group: str, topic: str, offset: int) -> None:
+    def commit(self, group: str, topic: str, offset: int, **fields: object) -> None:
         with contextlib.closing(rdkafka.Consumer({**self.settings, "group.id": group})) as consumer:
             until("the coordinator", lambda: committed_offsets(consumer, topic))
-            same(consumer.commit(offsets=[TopicPartition(topic, 0, offset)], asynchronous=False)[0].error, None, "the commit's error")
+            same(consumer.commit(offsets=[TopicPartition(topic, 0, offset, **fields)], asynchronous=False)[0].error, None, "the commit's error")
 
     def committed(self, group: str, topic: str) -> int:
         with contextlib.closing(rdkafka.Consumer({**self.settings, "group.id": group})) as consumer:
             return until("the coordinator", lambda: committed_offsets(consumer, topic))[0].offset
+
+    def join(self, stack: contextlib.ExitStack, group: str, topic: str) -> rdkafka.Consumer:
+        """A member that commits nothing."""
+        consumer = stack.enter_context(contextlib.closing(rdkafka.Consumer({**self.settings, "group.id": group, "enable.auto.commit": False})))
+        consumer.subscribe([topic])
+        until("the assignment", lambda: consumer.poll(0.2) is None and consumer.assignment())
+        return consumer
 
     def members(self, group: str) -> list[Any]:
         return result(self.admin.describe_consumer_groups([group])).members

@@ -46,8 +46,8 @@ def promote(run: Run, kafka: Kafka) -> None:
     idle, unfinished = kafka.create(run.name("idle")), begin(kafka.transactional(run.name("open")), topic, [b"open"])
     identical(kafka, ottla, topic, idle)
     same(ottla.values(topic), committed * 2, "the committed records")
-    ottla.mirror("promote", "--dry-run")
-    same(wire.produce(ottla.bootstrap, topic, b"early")[0], wire.POLICY_VIOLATION, "the error after a dry run")
+    ottla.mirror("promote", idle, "--dry-run")
+    same(wire.produce(ottla.bootstrap, idle, b"early")[0], wire.POLICY_VIOLATION, "the error after a dry run")
     command = run.start("promote", ottla.cli.command("mirror", "promote", NAME, topic))
     until("the promotion to wait", lambda: "transaction" in (ottla.status()[topic, 0]["waiting_for"] or ""))
     # A promotion that began later has finished, so the first one has had enough time.

@@ -138,10 +138,10 @@ def recreated(run: Run, kafka: Kafka) -> None:
 
 
 def retention(run: Run, kafka: Kafka) -> None:
-    """Retention overtakes a paused mirror. It skips the deleted records only when told to."""
+    """Retention overtakes a paused mirror with `--on-deleted stop`. It skips the deleted records only when told to."""
     topic = kafka.create(run.name("orders"))
     kafka.send(topic, numbered("copied", 10))
-    ottla = run.mirror(kafka)
+    ottla = run.mirror(kafka, "--on-deleted", "stop")
     identical(kafka, ottla, topic)
     pause(ottla, topic)
     kafka.send(topic, numbered("expired", 10))
@@ -204,7 +204,7 @@ def missing_topic(run: Run, kafka: Kafka) -> None:
     late = kafka.create(run.name("late"))
     kafka.send(late, [b"late"])
     unfinished.commit_transaction(TIMEOUT)
-    until("the last step", lambda: "last copy" in (ottla.status()[topic, 0]["waiting_for"] or ""))
+    until("the wait for the lost topic", lambda: gone in (ottla.status()[topic, 0]["waiting_for"] or ""))
     notes = ottla.notes("promote", "--timeout", "5s", codes=(CONDITION_NOT_MET,))
     for part in (f"lacks {late}", "mirror resume", f"{gone}-0", "mirror failover"):
         contains(notes, part)

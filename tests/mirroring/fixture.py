@@ -9,7 +9,7 @@ from pathlib import Path
 from checks import TIMEOUT, same
 from cluster_client import Settings
 from destination import Ottla
-from source import Kafka
+from source import Kafka, OldKafka
 
 
 @dataclass
@@ -43,7 +43,7 @@ class Run:
     def ottla(self, settings: Settings | None = None) -> Ottla:
         return Ottla(self.stack, self.binary, self.folder, self.replicas, {"ottla.mirror.sync.interval.ms": 500, **(settings or {})})
 
-    def mirror(self, kafka: Kafka, *options: object, proxied: bool = False, settings: Settings | None = None) -> Ottla:
+    def mirror(self, kafka: Kafka | OldKafka, *options: object, proxied: bool = False, settings: Settings | None = None) -> Ottla:
         """A new cluster that mirrors this case's topics and groups."""
         ottla = self.ottla(settings)
         ottla.connect({"bootstrap.servers": kafka.proxied if proxied else kafka.bootstrap})

@@ -12,10 +12,14 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
+import check_cases
 import cutover_cases
 import fault_cases
 import kit
 import metadata_cases
+import migration_cases
+import offset_cases
+import progress_cases
 import record_cases
 import share_cases
 from checks import same
@@ -54,6 +58,20 @@ CASES = [
     Case(metadata_cases.users, replicas=(1,)),
     Case(metadata_cases.schemas),
     Case(metadata_cases.fence),
+    Case(offset_cases.local_commit),
+    Case(offset_cases.busy_group),
+    Case(offset_cases.busy_source_group, replicas=(1,)),
+    Case(offset_cases.hidden_groups, replicas=(1,)),
+    Case(check_cases.open_transaction),
+    Case(check_cases.reverse_preview),
+    Case(check_cases.shorter_copy, replicas=(1,)),
+    Case(check_cases.promote_preview, replicas=(1,)),
+    Case(check_cases.client_files, replicas=(3,)),
+    Case(progress_cases.together),
+    Case(progress_cases.undo),
+    Case(progress_cases.purged),
+    Case(progress_cases.emptied_source),
+    Case(progress_cases.deleted_promoted, replicas=(1,)),
     Case(share_cases.share_group),
     Case(share_cases.share_backlog, replicas=(1,)),
     # The application's id is fixed, so it runs once on a Kafka.
@@ -61,6 +79,11 @@ CASES = [
     Case(cutover_cases.consumers, brokers=2),
     Case(fault_cases.leader_faults, brokers=2),
     Case(fault_cases.unclean_election, brokers=2),
+    Case(migration_cases.migration, brokers=0, replicas=(3,)),
+    Case(migration_cases.foreign_producer, brokers=0),
+    Case(migration_cases.old_format, brokers=0, replicas=(1,)),
+    Case(migration_cases.old_timestamps, brokers=0, replicas=(1,)),
+    Case(migration_cases.without_ids, brokers=0, replicas=(1,)),
     Case(record_cases.old_source, brokers=0, replicas=(1,)),
     Case(record_cases.tiered_source, brokers=0, replicas=(1,)),
 ]

@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import socket
 import subprocess
 import uuid
 from pathlib import Path
@@ -109,3 +110,28 @@ class Kafka(Client):
         # The broker learns of the user after the controller has responded.
         assert Client(self.bootstrap, settings | scram(user)).admin.cluster_id(TIMEOUT)
         return settings | scram(user)
+
+
+def listens(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+class OldKafka(Client):
+    """Kafka 2.8 with ZooKeeper and the protocol of 2.7, so without topic ids. `stack` stops both."""
+
+    def __init__(self, stack: contextlib.ExitStack, folder: Path) -> None:
+        libs = jars(CACHE, "kafka", version="2.8.2")
+        main = ("-Dzookeeper.admin.enableServer=false", "org.apache.zookeeper.server.ZooKeeperServerMain")
+        keeper = Broker(java(libs, "128m", "ERROR", *main, "{dir}/settings"), folder / "zookeeper", listens)
+        broker = Broker(java(libs, "512m", "INFO", "kafka.Kafka", "{dir}/settings"), folder / "broker")
+        own = {"zookeeper.connect": keeper.bootstrap, "listeners": f"PLAINTEXT://{broker.bootstrap}", "log.dirs": broker.directory / "data",
+               "inter.broker.protocol.version": "2.7", "log.message.format.version": "2.7", "log.cleaner.enable": "false"}
+        address = {"clientPortAddress": "127.0.0.1", "clientPort": keeper.port}
+        for node, settings in ((keeper, address | {"dataDir": keeper.directory}), (broker, ONE_NODE | SMALL | own)):
+            (node.directory / "settings").write_text(properties(settings))
+            stack.callback(node.stop, 0)
+            node.start()
+        super().__init__(broker.bootstrap)
+        self.proxied = self.bootstrap
+        becomes(lambda: len(wire.metadata(self.bootstrap, "none")[0]), 1, "Kafka's broker")

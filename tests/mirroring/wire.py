@@ -8,7 +8,7 @@ from typing import NamedTuple
 from perf_wire import Reader, Wire, crc32c, text, varint
 
 LATEST, EARLIEST = -1, -2
-NOT_ENOUGH_REPLICAS, POLICY_VIOLATION = 19, 44
+NOT_ENOUGH_REPLICAS, POLICY_VIOLATION, INVALID_PRODUCER_ID_MAPPING = 19, 44, 49
 ONE = struct.pack(">i", 1)
 
 
@@ -104,12 +104,13 @@ def init_producer(bootstrap: str) -> tuple[int]:
     return (producer,)
 
 
-def produce(bootstrap: str, topic: str, value: bytes, producer: int = -1, sequence: int = -1) -> tuple[int, int]:
+def produce(bootstrap: str, topic: str, value: bytes, producer: int = -1, sequence: int = -1, transaction: str = "") -> tuple[int, int]:
     """Sends one record to partition 0, and returns the error code and the offset."""
     record, now = bytes([0, 0, 0, 1]) + varint(len(value)) + value + b"\0", int(time.time() * 1000)
-    checked = struct.pack(">hiqqqhii", 0, 0, now, now, producer, min(producer, 0), sequence, 1) + varint(len(record)) + record
+    checked = struct.pack(">hiqqqhii", 16 if transaction else 0, 0, now, now, producer, min(producer, 0), sequence, 1) + varint(len(record)) + record
     batch = struct.pack(">qiibI", 0, len(checked) + 9, -1, 2, crc32c(checked)) + checked
-    body = struct.pack(">hhii", -1, -1, 15_000, 1) + text(topic) + struct.pack(">iii", 1, 0, len(batch)) + batch
+    body = text(transaction) if transaction else struct.pack(">h", -1)
+    body += struct.pack(">hii", -1, 15_000, 1) + text(topic) + struct.pack(">iii", 1, 0, len(batch)) + batch
     return call(partitions(bootstrap, topic)[0].address, 0, 7, body).get(f">4x{len(text(topic))}x8xhq")
 
 
