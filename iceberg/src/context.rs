@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use ottla_authentication::HostEnv;
 use ottla_config::iceberg::TableConfig;
+use ottla_coordinator::metadata::StoredFormat;
 use ottla_iceberg_model::names::TableId;
 use ottla_iceberg_model::status::Problem;
 use ottla_platform::memory::Purpose;
 use ottla_protocol::model::{MonoTime, NodeId, Offset, Uuid};
 use parking_lot::Mutex;
 
+use crate::baselines::Baselines;
 use crate::catalog::Catalog;
 use crate::catalog::builtin::BuiltinCatalog;
 use crate::catalog::rest::RestCatalog;
@@ -39,6 +41,7 @@ pub(crate) struct Context {
     pub(crate) parts: IcebergParts,
     pub(crate) workers: Workers,
     pub(crate) known_tables: KnownTables,
+    pub(crate) baselines: Baselines,
     /// Since when each topic has waited for a mirror to copy a schema.
     pub(crate) schema_waits: Mutex<BTreeMap<Uuid, MonoTime>>,
     warehouse: Option<Warehouse>,
@@ -64,6 +67,7 @@ impl Context {
         Self {
             workers: Workers::new(parts.replicas.memory().pool(Purpose::Tables), &parts.host),
             known_tables: KnownTables::load(&parts.replicas),
+            baselines: Baselines::load(&parts.replicas),
             schema_waits: Mutex::default(),
             warehouse,
             tables: Mutex::new((Offset::NONE, Arc::default())),
@@ -99,6 +103,11 @@ impl Context {
         Arc::clone(&cached.1)
     }
 
+    /// Whether no broker of 0.2.0 can write to a table any more.
+    pub(crate) fn has_column_rules(&self) -> bool {
+        self.parts.metadata.image().require_format(StoredFormat::ColumnRules).is_ok()
+    }
+
     /// The leader of each partition.
     pub(crate) fn leaders(&self, table: &TopicTable) -> Vec<Option<NodeId>> {
         let image = self.parts.metadata.image();
@@ -110,7 +119,7 @@ impl Context {
     }
 
     /// The first partition that has a leader decides. Two brokers may disagree for a moment, which is safe.
-    pub(crate) fn is_coordinator(&self, table: &TopicTable) -> bool {
-        self.leaders(table).into_iter().flatten().next() == Some(self.parts.me)
+    pub(crate) fn coordinator(&self, table: &TopicTable) -> Option<NodeId> {
+        self.leaders(table).into_iter().flatten().next()
     }
 }

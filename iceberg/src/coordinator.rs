@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use ottla_config::iceberg::Mode;
 use ottla_iceberg_model::metadata::Change;
 use ottla_iceberg_model::partitioning;
 use ottla_iceberg_model::round::{Assignment, Converted, Outcome, Target};
@@ -51,11 +52,16 @@ struct Step {
     problems: Vec<Problem>,
 }
 
-pub(crate) async fn run(context: Arc<Context>, survey: Arc<Survey>, topic: TopicTable) {
+pub(crate) async fn run(
+    context: Arc<Context>,
+    survey: Arc<Survey>,
+    topic: TopicTable,
+    published: Arc<Mutex<Published>>,
+) {
     let mut coordinator = Coordinator {
         context: &context,
         topic: &topic,
-        published: survey.register(&topic),
+        published,
         maintenance: Maintenance::default(),
         sweeper: Sweeper::default(),
         must_test_commit: false,
@@ -80,10 +86,9 @@ pub(crate) async fn run(context: Arc<Context>, survey: Arc<Survey>, topic: Topic
         let is_idle = !step.has_rows && failing_for.is_none();
         let ended = parts.clock.mono();
         parts.sleep(PAUSE_MIN).await;
-        while !step.has_backlog
-            && parts.clock.mono().since(began) < pause
-            && !(is_idle && survey.has_seen_lag(&topic, ended))
-        {
+        let is_requested = || coordinator.published.lock().is_round_requested;
+        let is_due = || is_requested() || (is_idle && survey.has_seen_lag(&topic, ended));
+        while !step.has_backlog && parts.clock.mono().since(began) < pause && !is_due() {
             parts.sleep(PAUSE_MIN).await;
         }
     }
@@ -110,24 +115,30 @@ impl<'a> Coordinator<'a> {
 
     async fn advance(&mut self, table: &mut Table<'_>) -> Result<Step, Problem> {
         let mut notes = self.prepare(table).await?;
+        notes.extend(self.maintenance.note.clone());
+        // Before the round, so that no status shows the rows of a split field without its note.
+        self.published.lock().notes = notes;
         let began = self.context.parts.clock.mono();
         let mut step = self.round(table).await?;
         self.publish_table(table)?;
         if !step.has_backlog && step.problems.is_empty() {
             self.published.lock().complete_at = Some(began);
         }
-        table.commit(Change::default()).await?;
+        Box::pin(table.expire(&self.sweeper.swept)).await?;
         self.sweeper.start_if_due(self.context, table.metadata());
         Box::pin(self.maintenance.run_if_due(table, &self.topic.config)).await;
         step.has_backlog |= self.maintenance.has_backlog;
-        notes.extend(self.maintenance.note.clone());
-        self.published.lock().notes = notes;
         Ok(step)
     }
 
-    /// Makes the table match the topic's config, and returns notes on the parts that it cannot match yet.
+    /// Makes the table match the topic's config, and returns notes on its columns and partitions.
     async fn prepare(&mut self, table: &mut Table<'_>) -> Result<Vec<String>, Problem> {
-        table.commit_columns(table.metadata().columns()?.with_kafka_columns()).await?;
+        let mut columns = table.columns(&self.topic.config)?.with_kafka_columns();
+        if self.topic.config.mode == Mode::Json {
+            columns.add_declared_columns();
+        }
+        let column_notes = columns.notes();
+        table.commit_columns(columns).await?;
         let metadata = table.metadata();
         let known = (&metadata.partition_specs[..], metadata.last_partition_id);
         let (spec, notes) = partitioning::resolve(
@@ -150,7 +161,7 @@ impl<'a> Coordinator<'a> {
             table.commit_snapshot(&table.target(), &Edit::default(), None).await?;
             self.must_test_commit = false;
         }
-        Ok(notes)
+        Ok([column_notes, notes].concat())
     }
 
     async fn round(&self, table: &mut Table<'_>) -> Result<Step, Problem> {
@@ -196,7 +207,7 @@ impl<'a> Coordinator<'a> {
                 .current_snapshot()
                 .map(|snapshot| snapshot.manifest_list.clone())
                 .unwrap_or_default(),
-            columns: metadata.columns()?,
+            columns: table.columns(&self.topic.config)?,
             spec: metadata.spec(metadata.default_spec_id)?.clone(),
             partitions: BTreeMap::new(),
         };

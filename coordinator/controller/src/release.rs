@@ -69,6 +69,8 @@ pub enum StoredFormat {
     IcebergKey,
     /// 0.2.0 cannot read which topics cut over together, skipped offsets, or the names of deleted topics.
     MirrorProgress,
+    /// 0.2.0 cannot load a topic's column types, and drops the history of a table's columns.
+    ColumnRules,
 }
 
 impl StoredFormat {
@@ -78,7 +80,7 @@ impl StoredFormat {
             | Self::ProtobufEdition
             | Self::Mirror
             | Self::IcebergKey => Release::V0_2,
-            Self::MirrorProgress => Release::V0_3,
+            Self::MirrorProgress | Self::ColumnRules => Release::V0_3,
         }
     }
 
@@ -90,6 +92,7 @@ impl StoredFormat {
             Self::Mirror => "Creating a mirror",
             Self::MirrorProgress => "Letting a mirror skip deleted records",
             Self::IcebergKey => "Configuring an Iceberg table",
+            Self::ColumnRules => "Declaring column types or partitioning by a non-ASCII name",
         }
     }
 }

@@ -55,7 +55,7 @@ pub struct TableStatus {
     /// How long ago the table had every committed record. `None` while a new coordinator catches up.
     pub lag_ms: Option<u64>,
     pub problems: Vec<Problem>,
-    /// Remarks that need no action, such as a partition column that no record has had yet.
+    /// Remarks on a table that works, such as a field that is split between two columns.
     pub notes: Vec<String>,
 }
 
@@ -91,7 +91,7 @@ pub struct Gap {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum GapCause {
-    /// The log start offset passed the table.
+    /// The log start offset passed the table, or the topic was deleted.
     Deleted,
     /// By log compaction, or as the accepted loss of damaged records.
     Removed,

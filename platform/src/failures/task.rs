@@ -75,6 +75,10 @@ tasks! {
         "fix the cause, and restart the broker if this remains";
     CoordinatorLoad = "coordinator_load", Error, 0, "load a coordinator",
         "repair the partition, or move its leadership to another replica";
+    StateMemory = "state_memory", Error, 30, "accept new producers or groups",
+        "raise ottla.memory.bytes, or free state: see docs/limits.md#producers-groups-and-transactions";
+    Memory = "memory", Warning, 60, "get enough memory",
+        "raise ottla.memory.bytes, or move load to other brokers";
     StoreCheck = "store_check", Error, 0, "take writes",
         "see docs/disaster-recovery.md#tiered-topics-after-a-restore-of-the-disks; an unclean \
          election continues after the uploaded records";
@@ -97,6 +101,8 @@ tasks! {
         "fix the cause, and retry with `ottla topic compact`";
     Scrub = "scrub", Warning, 0, "verify its replicas",
         "fix the cause, and retry with `ottla cluster scrub`";
+    // Health reports the damage itself as an error.
+    Repair = "repair", Warning, 30, "repair a replica", SEE_LOG;
     FileRemoval = "file_removal", Warning, 30, "remove deleted files", CHECK_DISK;
     RecoveryCheckpoint = "recovery_checkpoint", Warning, 30, "save its recovery points", CHECK_DISK;
     LogStartCheckpoint = "log_start_checkpoint", Warning, 30, "save its log start offsets", CHECK_DISK;

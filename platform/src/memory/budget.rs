@@ -93,9 +93,9 @@ impl PoolSpec {
 
 /// Every pool, in the order of [`Purpose`].
 pub const POOLS: &[PoolSpec] = &[
-    pool(Purpose::Replicas, Share::State, "replicas", 25),
-    pool(Purpose::Producers, Share::State, "producers", 5),
-    pool(Purpose::Coordinators, Share::State, "coordinators", 10),
+    pool(Purpose::Replicas, Share::State, "replicas", 30),
+    pool(Purpose::Producers, Share::State, "producers", 4),
+    pool(Purpose::Coordinators, Share::State, "coordinators", 6),
     // Clients.
     pool(Purpose::Connections, Share::Clients, "connections", 9),
     pool(Purpose::Sessions, Share::Clients, "sessions", 1),
@@ -180,6 +180,12 @@ impl MemoryBudget {
     #[must_use]
     pub fn pool(&self, purpose: Purpose) -> &Pool {
         &self.pools[purpose as usize]
+    }
+
+    /// The part of the process's `resident` bytes that exceeds all reservations.
+    #[must_use]
+    pub fn unaccounted(&self, resident: u64) -> u64 {
+        resident.saturating_sub(self.pools.iter().map(|pool| pool.usage().used as u64).sum())
     }
 
     pub fn pools(&self) -> impl Iterator<Item = (&'static PoolSpec, &Pool)> {

@@ -113,7 +113,9 @@ impl PartitionLog {
             epochs: LeaderEpochCache::default(),
             producers: ProducerState::default(),
             verifications: Verifications::default(),
+            extra_snapshots: listing.snapshots.clone(),
             snapshots: listing.snapshots,
+            memory: super::memory::LogMemory::new(&ctx.resources.state),
             tail: TailCache::new(Arc::clone(&ctx.resources.tail)),
             durability: Durability::new(Offset::ZERO),
             seals: seal_file,
@@ -147,7 +149,7 @@ impl PartitionLog {
         // sync failed.
         log.dir.cache = PageCacheTrust::Untrusted;
         report.segments = log.segments.len();
-        log.debug_validate();
+        log.finish_change();
         Ok((log, report))
     }
 
@@ -167,6 +169,7 @@ impl PartitionLog {
             self.rebuild_epochs(report)?;
         }
         self.load_producers(ctx, report)?;
+        self.retain_extra_snapshots();
         self.trim_epochs();
         self.find_missing_segments(ctx)?;
         self.load_damage_markers();

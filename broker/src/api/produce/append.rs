@@ -118,7 +118,7 @@ impl Appender {
         // Kafka reports the log start offset if the log rejected the records.
         let log_start = || log_start(partition);
         partition
-            .admit_produce(records.len())
+            .admit_produce_from(write.sequence.map(|batch| batch.producer()), records.len())
             .map_err(|error| Rejection::from_log_error(&error, log_start()))?;
         let batch = batch.map_err(|error| Rejection::from_batch_error(&error, log_start()))?;
         let charge = |bytes| ctx.services.pool(Purpose::Requests).charge(bytes);
