@@ -49,7 +49,7 @@ def foreign_producer(run: Run) -> None:
 def old_format(run: Run) -> None:
     """Format 1 grows in the copy. The promotion waits until `retention.bytes` keeps all of the source's records."""
     kafka = OldKafka(run.stack, run.folder / "kafka")
-    topic = kafka.create(run.name("orders"), 1, {"message.format.version": "0.10.2", "segment.bytes": 1 << 20, "retention.bytes": 1_600_000})
+    topic = kafka.create(run.name("orders"), 1, {"message.format.version": "0.10.2", "segment.bytes": 1 << 20, "retention.bytes": 1_200_000})
     kafka.send(topic, numbered("r", 32_000))
     ottla = run.mirror(kafka)
     caught_up(kafka, ottla, topic)
