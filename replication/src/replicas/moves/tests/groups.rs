@@ -13,9 +13,10 @@ use ottla_storage::{AppendOrigin, LeaderAppend, LeaderBatch, LogManifest};
 
 use super::{MOVE, STEP, directory, name, new_partition, now, open, other_dir, prepared};
 use crate::partition::{Partition, RemoteState};
+use crate::raft::UploadedLog;
 use crate::raft::journal::{Journal, MoveStage, Record};
 use crate::raft::reidentify::{
-    BackupCheck, ElectedLog, LocalLog, NewFormation, UploadedLog, identify, identity_of,
+    BackupCheck, ElectedLog, LocalLog, NewFormation, identify, identity_of,
 };
 use crate::raft::{
     Group, GroupError, GroupId, GroupLog, GroupParts, GroupSettings, OnDamage, ReplicaId, Vote,
