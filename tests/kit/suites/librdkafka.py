@@ -2,6 +2,7 @@
 topic creation, num.partitions=4, one broker, an authorizer (0081)."""
 
 import json
+import os
 import re
 import shlex
 import time
@@ -61,7 +62,9 @@ def kafka_home(folder: Path) -> str:
     common.run([common.KIT / "kafka", "fetch"], 600)
     script = folder / "bin" / "kafka-topics.sh"
     script.parent.mkdir(parents=True, exist_ok=True)
-    script.write_text(f'#!/bin/sh\nexec {shlex.quote(str(common.KIT / "kafka"))} tool kafka-topics "$@"\n')
+    # The suite's own KAFKA_VERSION would select jars that were not fetched, and a layout cannot download them.
+    version = f"KAFKA_VERSION={shlex.quote(os.environ['KAFKA_VERSION'])}" if "KAFKA_VERSION" in os.environ else "-u KAFKA_VERSION"
+    script.write_text(f'#!/bin/sh\nexec env {version} {shlex.quote(str(common.KIT / "kafka"))} tool kafka-topics "$@"\n')
     script.chmod(0o755)
     return str(folder)
 
