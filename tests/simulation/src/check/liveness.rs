@@ -2,7 +2,7 @@
 //!
 //! - C30: while a bound is in force, no client waits longer than that for a write or a read.
 //! - C31: a replica that its leader has dropped from the ISR is listed again, by any broker, only once it has
-//!   all records that were committed meanwhile.
+//!   all records that were committed meanwhile, except in the last second before it entered.
 //!
 //! The checks do not decide whether a majority is healthy. The scenario declares that with `Op::Bound`.
 
@@ -12,7 +12,7 @@ use super::Findings;
 use crate::history::{Event, Kind, Op, Produce};
 
 const MILLI: u64 = 1_000_000;
-/// How old a broker's view of an ISR may be.
+/// How old a broker's view of an ISR may be, and the high watermark that a replica must reach to enter.
 const PROPAGATION: u64 = 1_000 * MILLI;
 
 pub(super) fn check(events: &[Event], findings: &mut Findings) {
@@ -60,8 +60,8 @@ fn check_progress(events: &[Event], findings: &mut Findings) {
 
 fn check_isr(events: &[Event], findings: &mut Findings) {
     let mut committed = BTreeMap::new();
-    // For each replica: the times at which its leader omitted it from the ISR, with the committed end offset.
-    let mut absences: BTreeMap<_, Vec<(u64, i64)>> = BTreeMap::new();
+    // For each replica: when a leader omitted it from the ISR, that leader, and the committed end offset.
+    let mut absences: BTreeMap<_, Vec<(u64, i32, i64)>> = BTreeMap::new();
     for event in events {
         match &event.op {
             Op::Produce(Produce { topic, partition, values, offset: Some(base), .. }) => {
@@ -74,9 +74,13 @@ fn check_isr(events: &[Event], findings: &mut Findings) {
                     let absent = absences.entry((topic, *partition, *replica)).or_default();
                     if !isr.contains(replica) {
                         let committed = committed.get(&(topic, *partition)).copied().unwrap_or(0);
-                        absent.extend((node == leader).then_some((event.t, committed)));
-                    } else if let Some((_, needed)) =
-                        absent.iter().rfind(|(at, _)| at + PROPAGATION <= event.t)
+                        absent.extend((node == leader).then_some((event.t, *node, committed)));
+                        continue;
+                    }
+                    let is_old = |at: &u64| at + PROPAGATION <= event.t;
+                    // Once it has entered, it may lag like any member.
+                    absent.retain(|(at, by, _)| by != node || is_old(at));
+                    if let Some((.., needed)) = absent.iter().rfind(|(at, ..)| is_old(at))
                         && end < needed
                     {
                         let message = format!(
@@ -122,25 +126,42 @@ mod tests {
         assert_eq!([wait(0, 16), wait(12, 18), wait(24, 99)], [1, 1, 1]);
     }
 
+    /// Node 1 leads, and the log of node 3 ends at `end`.
+    fn view(node: i32, isr: &[i32], end: i64) -> Op {
+        let (isr, log_ends) = (isr.to_vec(), vec![(3, end)]);
+        Op::Isr { topic: "log".to_owned(), partition: 0, node, leader: 1, isr, log_ends }
+    }
+
+    fn ten_records() -> Op {
+        let (topic, session, values) = ("log".to_owned(), String::new(), (0..10).collect());
+        Op::Produce(Produce { topic, partition: 0, session, seq: 0, values, offset: Some(0) })
+    }
+
     #[test]
     fn a_replica_returns_to_the_isr_only_with_what_was_committed() {
         let returns = |meanwhile: &[i32], end| {
-            let topic = || "log".to_owned();
-            let view = |node, isr: &[i32]| {
-                let (isr, log_ends) = (isr.to_vec(), vec![(3, end)]);
-                Op::Isr { topic: topic(), partition: 0, node, leader: 1, isr, log_ends }
-            };
-            let (session, values, offset) = (String::new(), vec![7], Some(9));
-            let batch = Produce { topic: topic(), partition: 0, session, seq: 0, values, offset };
             found(vec![
-                (1, Kind::Ok, Op::Produce(batch)),
-                (2, Kind::Ok, view(1, meanwhile)),
-                (4, Kind::Ok, view(2, &[1, 2, 3])),
+                (1, Kind::Ok, ten_records()),
+                (2, Kind::Ok, view(1, meanwhile, end)),
+                (4, Kind::Ok, view(2, &[1, 2, 3], end)),
             ])
         };
         assert_eq!(returns(&[1, 2], 9), 1);
         assert_eq!(returns(&[1, 2], 10), 0);
         assert_eq!(returns(&[1, 2, 3], 9), 0, "an ISR member may lag");
         assert_eq!(returns(&[], 9), 0, "a guessed leader's empty ISR is ignored");
+    }
+
+    #[test]
+    fn a_replica_may_lack_what_was_committed_just_before_it_entered() {
+        let enters_at = |second| {
+            found(vec![
+                (1, Kind::Ok, ten_records()),
+                (2, Kind::Ok, view(1, &[1, 2], 9)),
+                (second, Kind::Ok, view(1, &[1, 2, 3], 9)),
+                (4, Kind::Ok, view(2, &[1, 2, 3], 9)),
+            ])
+        };
+        assert_eq!([enters_at(2), enters_at(3)], [0, 2]);
     }
 }
