@@ -38,6 +38,8 @@ const FAILED_STEP_INTERVAL: Duration = Duration::from_secs(15);
 
 /// How often the log directories are probed.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// Short, because the first probe writes a new directory's reserve file, without which a full disk stops the broker.
+const FIRST_PROBE_DELAY: Duration = Duration::from_millis(100);
 
 /// How often transactions that are open for too long are logged.
 const LATE_TRANSACTION_INTERVAL: Duration = Duration::from_secs(5 * 60);
@@ -81,12 +83,13 @@ pub fn spawn(tasks: &mut Supervisor<'_>, context: Maintenance) {
     let interval = log.recovery_checkpoint_interval;
     let schedule = Schedule { first: interval.min(FIRST_CHECKPOINT_DELAY), interval };
     spawn_step(tasks, &context, Task::RecoveryCheckpoint, schedule, checkpoint_recovery_points);
+    let schedule = Schedule { first: FIRST_PROBE_DELAY, interval: PROBE_INTERVAL };
+    spawn_step(tasks, &context, Task::DiskProbe, schedule, probe_directories);
     let steps: Vec<(Task, Duration, Step)> = vec![
         (Task::LogStartCheckpoint, log.start_offset_checkpoint_interval, checkpoint_log_starts),
         (Task::ProducerExpiry, log.producer_id_expiration_check_interval, expire_producers),
         (Task::FileRemoval, REMOVAL_INTERVAL, remove_deleted),
         (Task::Flush, FLUSH_INTERVAL, flush_due),
-        (Task::DiskProbe, PROBE_INTERVAL, probe_directories),
         (Task::TransactionCheck, LATE_TRANSACTION_INTERVAL, check_transactions),
     ];
     if log.cleaner.enabled {
