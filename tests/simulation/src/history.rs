@@ -139,6 +139,11 @@ pub enum Access {
 pub enum Op {
     Produce(Produce),
     Poll(Poll),
+    /// The partition's next `Poll` went to a replica that Metadata did not name as the leader.
+    FollowerRead {
+        topic: String,
+        partition: i32,
+    },
     /// A fetch that failed with OFFSET_OUT_OF_RANGE.
     OutOfRange {
         topic: String,

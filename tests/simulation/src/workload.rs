@@ -336,7 +336,8 @@ impl ReaderTask {
     }
 
     async fn run_connection(&mut self, from: &mut i64) -> io::Result<()> {
-        let mut node = self.workload.leader(self.partition, &mut self.random).await;
+        let leader = self.workload.leader(self.partition, &mut self.random).await;
+        let mut node = leader;
         if self.reads_followers && self.random.one_in(3) {
             node = self.random.pick(&self.workload.nodes()).copied();
         }
@@ -349,7 +350,7 @@ impl ReaderTask {
             let bytes = i32::try_from(self.random.between(200..8_000)).unwrap_or(200);
             let fetched = connection.fetch(target, *from, bytes).await?;
             match fetched.error {
-                ErrorCode::None => self.record_poll(node, *from, &fetched),
+                ErrorCode::None => self.record_poll(node, leader, *from, &fetched),
                 ErrorCode::OffsetOutOfRange => {
                     self.record_out_of_range(node, *from);
                     *from = connection.earliest(target).await?;
@@ -399,7 +400,15 @@ impl ReaderTask {
         }
     }
 
-    fn record_poll(&self, node: i32, from: i64, fetched: &Fetched) {
+    fn record_poll(&self, node: i32, leader: Option<i32>, from: i64, fetched: &Fetched) {
+        if leader != Some(node) {
+            let (topic, partition) = (self.workload.topic.to_string(), self.partition);
+            self.workload.history.record(
+                &self.name,
+                Kind::Info,
+                Op::FollowerRead { topic, partition },
+            );
+        }
         let poll = to_poll(&self.workload, self.partition, node, (from, fetched));
         self.workload.history.record(&self.name, Kind::Ok, Op::Poll(poll));
     }

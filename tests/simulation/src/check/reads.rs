@@ -13,11 +13,13 @@ struct Partition {
     /// The highest end offset of any read.
     readable_to: i64,
     /// The last log start offset seen: one for all replicas, or one per replica with retention, which each
-    /// replica applies independently.
+    /// replica applies independently. A follower has its own too, because it may not know yet that a deletion
+    /// is committed.
     log_starts: BTreeMap<Option<i32>, i64>,
     /// The highest offset of any DeleteRecords request.
     delete_requested: i64,
     delete_acknowledged: i64,
+    is_follower_read: bool,
     corrupt: bool,
     /// Offsets may be missing.
     compacted: bool,
@@ -38,6 +40,9 @@ pub(super) fn check(events: &[Event], findings: &mut Findings) {
             (Op::DeleteRecords { topic, partition, before }, Kind::Ok) => {
                 let state = all.entry((topic.clone(), *partition)).or_default();
                 state.delete_acknowledged = state.delete_acknowledged.max(*before);
+            }
+            (Op::FollowerRead { topic, partition }, _) => {
+                all.entry((topic.clone(), *partition)).or_default().is_follower_read = true;
             }
             (Op::Corrupted { topic, partition }, _) => {
                 all.entry((topic.clone(), *partition)).or_default().corrupt = true;
@@ -94,7 +99,8 @@ fn check_poll(
         );
         findings.add("C14", message);
     }
-    let replica = (state.delete_requested == i64::MAX).then_some(node);
+    let is_follower = std::mem::take(&mut state.is_follower_read);
+    let replica = (is_follower || state.delete_requested == i64::MAX).then_some(node);
     let before = state.log_starts.insert(replica, poll.log_start).unwrap_or(0);
     if poll.log_start < before {
         let message = format!(

@@ -169,6 +169,21 @@ fn a_log_start_that_goes_back_is_found() {
     };
     assert_eq!(starts([0, 2]), Vec::<&str>::new());
     assert_eq!(starts([2, 0]), ["C14"]);
+    let at_follower = |leader, [first, second]: [i64; 2]| {
+        let mark =
+            || event(9, Kind::Info, Op::FollowerRead { topic: "t".to_owned(), partition: 0 });
+        let asked = event(8, Kind::Invoke, deleted.clone());
+        failed_checks(with([
+            asked,
+            read_from(leader),
+            mark(),
+            read_from(first),
+            mark(),
+            read_from(second),
+        ]))
+    };
+    assert_eq!(at_follower(2, [0, 2]), Vec::<&str>::new(), "a follower may lag");
+    assert_eq!(at_follower(2, [2, 0]), ["C14"]);
     let after_a_start = |cluster_size| {
         let started = event(9, Kind::Info, Op::Started { node: 1, cluster_size });
         let asked = event(8, Kind::Invoke, deleted.clone());
