@@ -97,6 +97,7 @@ pub fn run(plan: &RunOptions) -> (Outcome, String) {
     }
     // These take seeds that have no addition above.
     match plan.seed % 64 {
+        30 => setup.needs_backup = true,
         40 => setup.add_clone(),
         46 => setup.add_unmounted_store(),
         54 => setup.add_restore_from_store(&mut random),

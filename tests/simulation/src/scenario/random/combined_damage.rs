@@ -28,12 +28,15 @@ enum Damage {
 /// Returns once the partition has a leader again.
 pub(super) async fn run(world: &World, view: &PartitionView, has_backup: bool) {
     use Damage::{BitFlipped, Removed, SealsRemoved, Shortened, TailRemoved};
-    let intact = world.pick(&view.replicas).filter(|_| !has_backup || world.one_in(4));
+    let needs_backup = has_backup && world.setup.needs_backup;
+    let intact =
+        world.pick(&view.replicas).filter(|_| !has_backup || (!needs_backup && world.one_in(4)));
     let victims: Vec<_> =
         view.replicas.iter().copied().filter(|node| Some(*node) != intact).collect();
     victims.iter().for_each(|node| faults::start(world, FaultKind::Kill, *node, 1_000));
     sleep(50).await;
     let common = world.pick(&[TailRemoved, TailRemoved, Removed, Shortened]);
+    let common = if needs_backup { Some(TailRemoved) } else { common };
     for node in victims {
         let kinds = [Removed, Removed, TailRemoved, Shortened, BitFlipped, SealsRemoved];
         for kind in (0..world.below(3)).filter_map(|_| world.pick(&kinds)).chain(common) {

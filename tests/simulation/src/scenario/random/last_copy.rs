@@ -43,7 +43,7 @@ pub(super) async fn run(world: &World) -> Option<()> {
     }
     let current = admin::refresh_view(world).await?;
     current.find(view.target()).filter(|current| current.replicas == view.replicas)?;
-    if view.replicas.len() > 1 && !world.one_in(3) {
+    if view.replicas.len() > 1 && (world.setup.needs_backup || !world.one_in(3)) {
         combined_damage::run(world, &view, is_compacted(&view)).await;
         await_repair(world, &view.replicas).await;
         return Some(());

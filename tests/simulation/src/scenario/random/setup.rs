@@ -87,6 +87,8 @@ pub(super) struct Setup {
     pub loses_majority: bool,
     /// The brokers of a second cluster, which restores this one from the store.
     pub successors: i32,
+    /// Damage to a compacted topic leaves its newest records only in the backup.
+    pub needs_backup: bool,
     pub has_clone: bool,
     /// Records and producers expire within the run.
     pub has_expiry: bool,
@@ -135,6 +137,7 @@ impl Setup {
             old_copies: None,
             loses_majority: false,
             successors: 0,
+            needs_backup: false,
             has_clone: false,
             has_expiry: false,
             has_secret: false,
