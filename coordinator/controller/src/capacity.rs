@@ -13,7 +13,7 @@ use ottla_protocol::model::NodeId;
 /// The memory charged for a partition with one replica, and of one replica of a Raft group.
 const SINGLE_KIB: u64 = 12;
 const REPLICATED_KIB: u64 = 100;
-/// Only brokers up to 0.2.0 report a limit on maps. Their Raft groups have buffers that are mapped one by one.
+/// Only brokers up to 0.2.0 report a limit on maps. Their Raft groups' buffers are mapped one by one.
 const REPLICATED_MAPS: u64 = 2;
 
 const REPLICAS: &str = "ottla.limit.replicas";

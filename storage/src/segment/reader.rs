@@ -31,6 +31,8 @@ use crate::leader_epoch::LeaderEpochCache;
 const READ_BYTES: usize = 120 << 10;
 /// A larger batch gets its buffer only once its CRC shows that the length is right.
 const UNCHECKED_BYTES_MAX: usize = 16 << 20;
+/// A larger batch is verified in pieces if its bytes are not needed, because many threads may do that at once.
+const VERIFIED_WHOLE_MAX: usize = (1 << 20) + READ_BYTES;
 
 /// The start of a batch, or the end of a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -170,7 +172,7 @@ impl SegmentReader {
     /// # Errors
     /// The batch is damaged or unreadable. The reader does not advance.
     pub fn next_batch(&mut self) -> Result<Option<(Frame, Bytes)>, LogError> {
-        let Some(frame) = self.verify_next().map_err(|error| self.report(error))? else {
+        let Some(frame) = self.verify_next(usize::MAX).map_err(|error| self.report(error))? else {
             return Ok(None);
         };
         Ok(Some((frame, self.buffer.split_to(frame.header.size()))))
@@ -182,9 +184,10 @@ impl SegmentReader {
     /// As [`Self::next_batch`].
     pub fn verify_up_to(&mut self, position: u64) -> Result<(), LogError> {
         while self.at.position < position
-            && let Some(frame) = self.verify_next().map_err(|error| self.report(error))?
+            && let Some(frame) =
+                self.verify_next(VERIFIED_WHOLE_MAX).map_err(|error| self.report(error))?
         {
-            self.buffer.advance(frame.header.size());
+            self.buffer.advance(frame.header.size().min(self.buffer.len()));
         }
         Ok(())
     }
@@ -207,7 +210,9 @@ impl SegmentReader {
         {
             // Its CRC is right, but its offset may be damaged too, or it may be a record's value.
             let mut trial = Self { at: BatchBoundary::before(&frame), ..self.clone() };
-            if trial.verify_next().is_ok() && trial.check_successor(&frame).is_ok() {
+            if trial.verify_next(VERIFIED_WHOLE_MAX).is_ok()
+                && trial.check_successor(&frame).is_ok()
+            {
                 self.at = BatchBoundary::before(&frame);
                 return Ok(());
             }
@@ -222,8 +227,8 @@ impl SegmentReader {
         self.damage.record(&self.dir, LogError::from_scan(error, path, self.at.offset))
     }
 
-    /// Verifies the next batch, and leaves its bytes at the start of the buffer.
-    fn verify_next(&mut self) -> Result<Option<Frame>, ScanError> {
+    /// Verifies the next batch, and leaves its bytes at the start of the buffer unless it exceeds `load_max`.
+    fn verify_next(&mut self, load_max: usize) -> Result<Option<Frame>, ScanError> {
         let (at, end) = (self.at, self.expected.end);
         let fault = |fault| ScanError::Fault { position: at.position, fault };
         if self.is_at_end() {
@@ -238,13 +243,15 @@ impl SegmentReader {
         self.fill(HEADER)?;
         let header = self.expected.check(&self.buffer, at).map_err(fault)?;
         let frame = Frame { position: at.position, header };
-        if header.size() > UNCHECKED_BYTES_MAX.max(self.buffer.len()) {
+        if header.size() > UNCHECKED_BYTES_MAX.min(load_max).max(self.buffer.len()) {
             verify_crc(&*self.file, &frame)?;
         }
-        self.fill(header.size())?;
-        Batch::parse(&self.buffer)
-            .and_then(|batch| batch.check_crc())
-            .map_err(|error| fault(error.into()))?;
+        if header.size() <= load_max.max(self.buffer.len()) {
+            self.fill(header.size())?;
+            Batch::parse(&self.buffer)
+                .and_then(|batch| batch.check_crc())
+                .map_err(|error| fault(error.into()))?;
+        }
         match self.indexed_offset(at.position) {
             Some(last) if last != header.last_offset() => {
                 return Err(fault(FrameFault::Indexed {
@@ -294,5 +301,36 @@ impl SegmentReader {
             self.buffer = self.file.read_bytes_at(self.at.position, len.min(left).max(needed))?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::IoSlice;
+
+    use ottla_protocol::model::Timestamp;
+    use ottla_protocol::records::{BatchBuilder, Codec, Compression, NewRecord};
+
+    use super::*;
+    use crate::fs::{FileSystem, MemoryFileSystem, OpenMode};
+
+    #[test]
+    fn a_large_batch_is_verified_without_loading_it() {
+        let (mut batch, value) =
+            (BatchBuilder::new(Compression::new(Codec::None, None)), vec![7; 3 << 20]);
+        batch.push(NewRecord { value: Some(&value), ..NewRecord::at(Timestamp(0)) }).unwrap();
+        let (batch, fs) = (batch.build().unwrap(), MemoryFileSystem::new());
+        fs.create_dir_all("/data".as_ref()).unwrap();
+        let file = fs.open("/data/log".as_ref(), OpenMode::Create).unwrap();
+        file.write_all_at(&[IoSlice::new(&batch)], 0).unwrap();
+        let end = BatchBoundary { position: batch.len() as u64, offset: Offset(1) };
+        let open = || SegmentReader::of_file(Arc::clone(&file), Offset::ZERO, end);
+        let mut reader = open();
+        reader.verify_next(VERIFIED_WHOLE_MAX).unwrap();
+        assert!(reader.at() == end && reader.buffer.len() <= READ_BYTES);
+        open().verify_up_to(end.position).unwrap();
+        assert_eq!(open().next_batch().unwrap().unwrap().1, batch);
+        file.write_all_at(&[IoSlice::new(&[8])], 2 << 20).unwrap();
+        assert!(matches!(open().verify_up_to(end.position), Err(LogError::Damaged(_))));
     }
 }
