@@ -7,6 +7,7 @@
 
 mod running_transactions;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
@@ -95,10 +96,33 @@ fn row(range: &&DamagedRange) -> Value {
 struct Selection<'a> {
     client: &'a Client,
     topics: Vec<(String, Vec<i32>)>,
+    /// The brokers of each partition of these topics.
+    replicas: BTreeMap<(String, i32), Vec<i32>>,
     timeout: Duration,
 }
 
-impl Selection<'_> {
+impl<'a> Selection<'a> {
+    async fn resolve(
+        client: &'a Client,
+        selectors: &[String],
+        timeout: Duration,
+    ) -> Result<Self, Failure> {
+        let (mut topics, mut replicas) = (Vec::new(), BTreeMap::new());
+        for selector in PartitionSelector::parse_all(selectors)? {
+            let found = select::topics(client, std::slice::from_ref(&selector.topic)).await?;
+            found.failures.into_iter().try_for_each(Err)?;
+            for topic in &found.topics {
+                selector.resolve(topic)?;
+                topics.push((topic.name.clone(), selector.partitions.clone()));
+                for partition in &topic.partitions {
+                    replicas
+                        .insert((topic.name.clone(), partition.index), partition.replicas.clone());
+                }
+            }
+        }
+        Ok(Self { client, topics, replicas, timeout })
+    }
+
     /// The damaged ranges, ordered by their ends, once no repair is running and `given_up` is gone.
     async fn settled_ranges(
         &self,
@@ -132,6 +156,16 @@ impl Selection<'_> {
                         .any(|range| range.broker == gone.broker && contains(range, gone))
             });
             if !is_pending && ranges.iter().all(|range| range.status != RepairStatus::Repairing) {
+                let responds = |id: &i32| {
+                    report.brokers.iter().any(|one| one.id == *id && one.damaged_ranges.is_some())
+                };
+                for range in &mut ranges {
+                    // "No intact copy" may date from before a broker went down.
+                    let brokers = self.replicas.get(&(range.topic.clone(), range.partition));
+                    if !brokers.into_iter().flatten().all(responds) {
+                        range.status = RepairStatus::Waiting;
+                    }
+                }
                 ranges.sort_by_key(|range| {
                     (range.topic.clone(), range.partition, range.to, -range.from)
                 });
@@ -153,15 +187,7 @@ impl Selection<'_> {
 pub(super) async fn run(context: &Context, args: &AcceptLossArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
     let timeout = context.settings.timeout.unwrap_or(DEFAULT_TIMEOUT);
-    let mut selection = Selection { client: &client, topics: Vec::new(), timeout };
-    for selector in PartitionSelector::parse_all(&args.topics)? {
-        let found = select::topics(&client, std::slice::from_ref(&selector.topic)).await?;
-        found.failures.into_iter().try_for_each(Err)?;
-        for topic in &found.topics {
-            selector.resolve(topic)?;
-            selection.topics.push((topic.name.clone(), selector.partitions.clone()));
-        }
-    }
+    let selection = Selection::resolve(&client, &args.topics, timeout).await?;
     let shown = selection.settled_ranges(None).await?;
     let lost = losses(&shown);
     let table = |notes: Vec<String>| Report {

@@ -102,6 +102,16 @@ fn a_repair_that_keeps_failing_is_reported_until_it_succeeds() {
 }
 
 #[test]
+fn a_loss_is_not_accepted_right_after_a_replica_has_crashed() {
+    let mut cluster = Cluster::with_segments("delete");
+    cluster.restart_all(|cluster| ALL.into_iter().for_each(|id| cluster.flip(id, 1)));
+    assert!(!cluster.run("cluster scrub", "").0);
+    cluster.await_output("cluster health", "offset 1 of s-0 has no intact copy");
+    cluster.kill(&[2]);
+    cluster.await_output("partition accept-loss s --yes", "may still have these records");
+}
+
+#[test]
 fn compacted_replicas_lose_only_the_records_that_none_of_them_has() {
     let mut cluster = Cluster::new();
     cluster.await_success("topic create s:1:3 -c cleanup.policy=compact -c min.insync.replicas=3");
