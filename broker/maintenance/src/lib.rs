@@ -38,7 +38,7 @@ const FAILED_STEP_INTERVAL: Duration = Duration::from_secs(15);
 
 /// How often the log directories are probed.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// Short, because the first probe writes a new directory's reserve file, without which a full disk stops the broker.
+/// Short, because the first probe writes a new directory's reserve file, which a full disk needs.
 const FIRST_PROBE_DELAY: Duration = Duration::from_millis(100);
 
 /// How often transactions that are open for too long are logged.

@@ -31,7 +31,7 @@ use crate::leader_epoch::LeaderEpochCache;
 const READ_BYTES: usize = 120 << 10;
 /// A larger batch gets its buffer only once its CRC shows that the length is right.
 const UNCHECKED_BYTES_MAX: usize = 16 << 20;
-/// A larger batch is verified in pieces if its bytes are not needed, because many threads may do that at once.
+/// A larger batch is verified in pieces if its bytes are not needed: many threads may verify at once.
 const VERIFIED_WHOLE_MAX: usize = (1 << 20) + READ_BYTES;
 
 /// The start of a batch, or the end of a segment.
