@@ -1,6 +1,4 @@
 //! The binary's allocator, which returns freed memory to the system. The libraries set none.
-//!
-//! `docs/memory.md` compares it with the alternatives.
 
 use std::time::Duration;
 
