@@ -139,8 +139,11 @@ impl Catalog for RestCatalog {
         self.client.configure().await?;
         self.load(&table.name).await?.map(drop).ok_or_else(|| {
             Problem::new(
-                format!("the table {}.{} has vanished from the catalog", self.namespace, table.name),
-                "if it was renamed, set ottla.iceberg.table.name to its new name; to build it anew, \
+                format!(
+                    "the table {}.{} has vanished from the catalog",
+                    self.namespace, table.name
+                ),
+                "if it was renamed, set ottla.iceberg.table.name to its new name; to rebuild it, \
                  set ottla.iceberg.mode=off for ten seconds",
             )
         })
