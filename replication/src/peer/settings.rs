@@ -51,7 +51,7 @@ pub struct PeerSettings {
     /// sync does. Round trips between cloud zones are longer.
     pub near_round_trip: Duration,
     /// How long a commit notification may wait to be piggybacked on the next batch, which halves the cost of
-    /// a sparse load. Consumers that fetch from followers see the last records this much later.
+    /// a sparse load. It ends within the leader's lease, which the notification renews.
     pub commit_notify_delay: Duration,
     /// How long small appends may be batched for a spare follower.
     pub spare_linger: Duration,
@@ -91,7 +91,7 @@ impl Default for PeerSettings {
             append_window_bytes: 4 << 20,
             priority_bytes: 256 << 10,
             near_round_trip: Duration::from_micros(400),
-            commit_notify_delay: Duration::from_millis(100),
+            commit_notify_delay: Duration::from_millis(500),
             spare_linger: Duration::from_millis(20),
             bulk_bytes_per_second: 64 << 20,
             bulk_chunk_bytes: 256 << 10,

@@ -47,6 +47,8 @@ type Request = AppendEntriesRequest<TypeConfig>;
 /// Sending, verifying and writing this many bytes takes about as long as an empty append.
 const SMALL_BYTES: usize = 64 << 10;
 const SMALL_ENTRIES: usize = 128;
+/// Followers act on the commit of an entry without records, such as a deletion, so they learn of it sooner.
+const RECORDLESS_NOTIFY_DELAY: Duration = Duration::from_millis(100);
 
 /// Splits the entries of a request so that no frame is too large.
 fn split_request(request: &Request, bytes_max: usize) -> impl Iterator<Item = AppendPart<'_>> {
@@ -95,9 +97,13 @@ fn is_continuation(before: &Request, next: &Request) -> bool {
     before.vote == next.vote && last_log_id(&whole) == next.prev_log_id
 }
 
+const fn has_records(entry: &Entry) -> bool {
+    matches!(entry.payload, Payload::Batch(Batch::Stored { .. }))
+}
+
 /// Whether the entries are all record batches, and few and small.
 fn is_small(entries: &[Entry]) -> bool {
-    entries.iter().all(|entry| matches!(entry.payload, Payload::Batch(Batch::Stored { .. })))
+    entries.iter().all(has_records)
         && entries.len() < SMALL_ENTRIES
         && (1..SMALL_BYTES).contains(&entries.iter().map(payload_bytes).sum())
 }
@@ -134,6 +140,8 @@ pub(super) struct AppendStream<'s, S, I> {
     sent_bytes: usize,
     /// The last entry that was sent.
     last_sent: Option<LogId>,
+    /// The index of the last sent entry without records, until its commit is sent too.
+    unnotified_recordless: Option<u64>,
     /// A delayed commit notification, or entries that can commit without this follower.
     held: Option<HeldRequest>,
     spare: SpareFollower,
@@ -162,6 +170,7 @@ where
             sent: VecDeque::new(),
             sent_bytes: 0,
             last_sent: None,
+            unnotified_recordless: None,
             held: None,
             spare: SpareFollower::new(client.spare_linger()),
             probe: None,
@@ -224,7 +233,9 @@ where
             timer = Some((until, due));
         }
         let until = if self.is_commit_only(&request) {
-            let latest = now.plus(self.client.commit_notify_delay);
+            let limit =
+                self.unnotified_recordless.map_or(Duration::MAX, |_| RECORDLESS_NOTIFY_DELAY);
+            let latest = now.plus(self.client.commit_notify_delay.min(limit));
             Some(timer.as_ref().map_or(latest, |timer| timer.0))
         } else {
             self.spare_deadline(&request, now)
@@ -327,6 +338,11 @@ where
     }
 
     async fn send(&mut self, request: Request, has_waited: bool) {
+        let recordless =
+            request.entries.iter().rfind(|entry| !has_records(entry)).map(|entry| entry.index);
+        let committed = request.leader_commit.map(|id| id.index);
+        self.unnotified_recordless =
+            recordless.or(self.unnotified_recordless).filter(|index| Some(*index) > committed);
         let is_eager = !has_waited && is_small(&request.entries);
         let sent_eagerly_at = is_eager.then(|| self.client.links.shared.now());
         for part in split_request(&request, self.client.links.shared.settings.append_bytes_max) {
