@@ -1,7 +1,8 @@
 //! DescribeProducers (key 61), version 0.
 //!
 //! Behaviour: returns a partition's idempotent and transactional producers, with their epoch, last sequence,
-//! last timestamp and the first offset of an open transaction (KIP-664).
+//! last timestamp and the first offset of an open transaction (KIP-664). Followers answer too, which
+//! `kafka-transactions find-hanging --broker-id` relies on.
 //! Differences from Apache Kafka: none intended.
 
 use kafka_protocol::messages::describe_producers_response::{
@@ -59,7 +60,7 @@ fn producers(
             Err(error) => (ErrorCode::InvalidTopicException, Some(error.to_string())),
         });
     };
-    let partition = entry.leader_partition(index).map_err(|none| (none.code(), None))?;
+    let partition = entry.serving(index).map_err(|none| (none.code(), None))?;
     partition
         .inspect(|log, _| {
             log.producers().iter().map(|(id, entry)| producer_state(id.0, entry)).collect()
