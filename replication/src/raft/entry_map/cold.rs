@@ -13,7 +13,7 @@ use super::{EntryMap, EntryMapBuilder, point};
 use crate::raft::journal::{ANCHOR_GAP, EntryPosition, GroupRecords};
 
 /// Applied entries that stay in memory, at about four bytes each, for followers that lag a little.
-const KEPT: u64 = if cfg!(test) { 16 } else { 8_192 };
+const KEPT: u64 = if cfg!(test) { 16 } else { 2_048 };
 /// The minimum number of applied entries loaded at startup: a new leader resends up to 16 to each follower.
 const KEPT_AT_START: u64 = if cfg!(test) { 16 } else { 32 };
 
