@@ -553,6 +553,7 @@ impl Broker {
         let services = &self.services;
         let upkeep = Maintenance {
             tables: Box::new(services.tables.clone()),
+            metadata: Arc::clone(&services.metadata),
             replicas: Arc::clone(&services.replicas),
             topics: Arc::clone(&services.topics),
             config: Arc::clone(&services.config),

@@ -7,6 +7,7 @@
 mod dump;
 mod items;
 pub(crate) mod location;
+mod pending_replay;
 mod records;
 mod stale_files;
 mod stat;

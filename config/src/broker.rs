@@ -162,6 +162,8 @@ pub struct LogConfig {
     pub dirs: Vec<PathBuf>,
     /// Produce requests are rejected below this much free space; `None` derives it from the disk's size.
     pub min_free_bytes: Option<u64>,
+    pub is_wal_enabled: bool,
+    pub wal_sync_interval: Duration,
     /// `ottla.retention.paused`
     pub is_retention_paused: bool,
     /// Whether fetches verify the batches that they send from files.
@@ -456,6 +458,8 @@ impl LogConfig {
             dirs: dirs.into_iter().map(PathBuf::from).collect(),
             min_free_bytes: u64::try_from(typed.long("ottla.log.dir.min.free.bytes")?).ok(),
             is_retention_paused: typed.boolean("ottla.retention.paused")?,
+            is_wal_enabled: typed.boolean("ottla.wal.enable")?,
+            wal_sync_interval: typed.millis("ottla.wal.sync.interval.ms")?,
             verify_fetches: typed.boolean("ottla.fetch.verify")?,
             scrub_interval: typed.millis("ottla.scrub.interval.ms")?,
             scrub_bytes_per_second: typed.long("ottla.scrub.bytes.per.second")?.unsigned_abs(),

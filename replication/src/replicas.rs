@@ -38,6 +38,7 @@ use ottla_storage::activity::DiskCondition;
 use ottla_storage::flush::{FlushOptions, FlushTotals};
 use ottla_storage::fs::{DiskId, FileSystem};
 use ottla_storage::log_dir::{DirStage, LogDirError, PartitionDirName};
+use ottla_storage::wal::WalFileSystem;
 use ottla_storage::{
     LogError, LogResources, LogSettings, OpenContext, PartitionLog, RemoteStateFile, Shutdown,
     UnsyncedDamage,
@@ -54,6 +55,7 @@ use self::recovery_flush::RecoveryFlushes;
 use self::removal::Removal;
 pub use self::scrub::{Scrub, ScrubPass, ScrubState};
 pub use self::stalls::StallMonitor;
+use crate::executor::workers;
 use crate::partition::remote::{RemoteState, load_remote_state};
 use crate::partition::{Partition, PartitionParts, ReplicationMode};
 use crate::raft::journal::{Journal, JournalError, RemovalKind};
@@ -203,6 +205,7 @@ impl Replicas {
         new_id: impl FnMut() -> Uuid,
     ) -> Result<Self, OpenError> {
         let fs = monitored_fs::monitored(fs, paths);
+        let fs = WalFileSystem::wrap(fs, paths, |step| workers::blocking(step));
         let directories = Directories::open(&fs, identity, paths, flush, new_id)?;
         let node = identity.node;
         let memory = MemoryBudget::default();

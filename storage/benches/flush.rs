@@ -42,7 +42,7 @@ impl FlushTarget for Log {
 
     fn begin(&self) -> FlushJob {
         let up_to = Offset(self.end.load(Ordering::SeqCst) as i64);
-        FlushJob { up_to, files: vec![Arc::clone(&self.file)], dirs: Vec::new() }
+        FlushJob { up_to, files: vec![Arc::clone(&self.file)], ..FlushJob::default() }
     }
 
     fn complete(&self, job: FlushJob, result: io::Result<()>) {

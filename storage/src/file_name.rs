@@ -74,6 +74,8 @@ pub const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
 pub const PARTITION_METADATA: &str = "partition.metadata";
 /// A log directory's identity.
 pub const META_PROPERTIES_FILE: &str = "meta.properties";
+/// The write-ahead log of a log directory.
+pub const WAL_FILE: &str = "ottla-wal";
 /// An Ottla-specific file with the index checksums of sealed segments. Kafka ignores it.
 pub const SEGMENT_SEALS: &str = "segment-seals";
 /// The offsets next to the gaps in a mirror's last segment. Kafka ignores this file.

@@ -7,15 +7,15 @@
 //! # Flow
 //!
 //! ```text
-//!   append ─ request(log) ──┐                              ┌─ fdatasync each (few files) ─┐
-//!   append ─ request(log) ──┼─> queue ──> batch ─ begin() ─┤                              ├─> complete()
-//!   append ─ request(log) ──┘                              └─ one syncfs (many files) ────┘
+//!   append ─ request(log) ──┐                              ┌─ write-ahead log (small appends) ─┐
+//!   append ─ request(log) ──┼─> queue ──> batch ─ begin() ─┼─ fdatasync each (few files) ──────┼─> complete()
+//!   append ─ request(log) ──┘                              └─ one syncfs (many files) ─────────┘
 //! ```
 //!
-//! The queue fills while the previous batch is synced, so there is no timer, and a busier disk gets larger
-//! batches. `begin` is called as late as possible, so the job covers all appends up to that moment.
+//! The queue fills while the previous batch is synced, so a busier disk gets larger batches. `begin` is called
+//! as late as possible, so the job covers all appends up to that moment.
 //!
-//! While a large batch runs, a second thread syncs the logs that have only a few new records (`priority`).
+//! A second thread syncs the logs with large appends, so that small ones do not wait for them.
 //!
 //! The appending thread may run the flush inline ([`DeferredFlush`]), because on an idle broker two thread
 //! switches cost more than the fsync of a fast disk. If the disk stalls during an inline flush, the flush
@@ -29,7 +29,7 @@
 
 mod batch;
 mod disk_sync;
-mod priority;
+mod logged;
 mod queue;
 mod strategy;
 #[cfg(test)]
@@ -46,17 +46,13 @@ use std::time::Duration;
 use ottla_protocol::model::Offset;
 
 use crate::fs::{File, FileSystem, FlushScheduler, PendingFlushes};
+use crate::wal::{APPEND_BYTES_MAX, Appended};
 
 pub use batch::SyncReport;
 pub use disk_sync::DiskSync;
 pub use queue::FlushQueue;
 pub use strategy::SyncPolicy;
 pub use thread::{FlushOptions, FlushThread};
-
-/// Flushes of at least this size always run on the flush thread. Reading and validating this much takes
-/// longer than waking that thread, and the next request can be read during the sync. Also, a whole segment of
-/// dirty pages would block a client's thread until all of it is written.
-const INLINE_BYTES_LIMIT: u64 = 64 << 10;
 
 /// A log that can be flushed.
 pub trait FlushTarget: Send + Sync + fmt::Debug {
@@ -83,13 +79,14 @@ impl FlushTicket {
         Self { is_queued: AtomicBool::new(false), bytes: AtomicU64::new(0) }
     }
 
-    /// Sets the amount appended since the log's last flush began. Without it, a flush gets no priority.
+    /// Sets the amount appended since the log's last flush began. Without it, a flush counts as small.
     pub fn set_bytes(&self, bytes: u64) {
-        self.bytes.store(bytes, Ordering::Relaxed);
+        // Only the start of a flush lowers it, or a log that was left to the second thread could be missed.
+        self.bytes.fetch_max(bytes, Ordering::Relaxed);
     }
 
-    fn bytes(&self) -> u64 {
-        self.bytes.load(Ordering::Relaxed)
+    fn is_large(&self) -> bool {
+        self.bytes.load(Ordering::Relaxed) > APPEND_BYTES_MAX
     }
 
     /// Marks the log as queued. Returns false if it already was.
@@ -99,6 +96,7 @@ impl FlushTicket {
 
     /// Lets the next request queue the log again.
     fn release(&self) {
+        self.bytes.store(0, Ordering::Relaxed);
         self.is_queued.store(false, Ordering::Release);
     }
 }
@@ -112,6 +110,8 @@ pub struct FlushJob {
     pub files: Vec<Arc<dyn File>>,
     /// Directories with unsynced entries: new segments, renames and removals.
     pub dirs: Vec<PathBuf>,
+    /// Set if the job has one file, of which only these bytes are not durable.
+    pub appended: Option<Appended>,
 }
 
 impl FlushJob {
@@ -247,7 +247,7 @@ impl FlushCoordinator {
         let deferred = target.ticket().try_acquire() && shared.enqueue_deferred(Arc::clone(target));
         deferred.then(|| DeferredFlush {
             shared: Arc::clone(shared),
-            may_block: bytes < INLINE_BYTES_LIMIT,
+            may_block: bytes <= APPEND_BYTES_MAX,
         })
     }
 

@@ -33,6 +33,7 @@ pub mod sim;
 #[cfg(test)]
 mod tests;
 
+use std::any::Any;
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -120,7 +121,7 @@ pub trait PendingFlushes: Send + Sync {
 }
 
 /// Operations on a tree of files and directories.
-pub trait FileSystem: Send + Sync + fmt::Debug {
+pub trait FileSystem: Any + Send + Sync + fmt::Debug {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>>;
     /// Creates a directory and its parents. An existing directory is not an error.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
@@ -168,6 +169,10 @@ pub trait FileSystem: Send + Sync + fmt::Debug {
     fn zeroes_lost_writes(&self, _dir: &Path) -> bool {
         false
     }
+    /// Whether overwriting a file in `dir` needs no free space, on which a write-ahead log relies.
+    fn overwrites_in_place(&self, _dir: &Path) -> bool {
+        false
+    }
 
     /// Takes an exclusive lock on the file at `path` (created if absent), held until the guard
     /// drops. `WouldBlock` when another process, or another guard of this one, holds it.
@@ -178,7 +183,7 @@ pub trait FileSystem: Send + Sync + fmt::Debug {
 pub trait LockGuard: Send + Sync + fmt::Debug {}
 
 /// An open file. Positions are explicit: a handle has no cursor and may be shared.
-pub trait File: Send + Sync + fmt::Debug {
+pub trait File: Any + Send + Sync + fmt::Debug {
     /// Reads at most `buf.len()` bytes at `position`; 0 at or past the end.
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize>;
     /// Writes all of `parts`, in order, from `position` on, or fails; after a failure any prefix

@@ -25,6 +25,7 @@ pub mod seal;
 pub mod segment;
 mod settings;
 mod time_search;
+pub mod wal;
 
 pub use cleaner::merge::MergeError;
 pub use error::{AppendError, Damage, DamageFault, LogError, ReadError};

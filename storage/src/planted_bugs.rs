@@ -23,11 +23,15 @@ pub enum PlantedStorageBug {
     RestoreLeavesOpen = 7,
     /// A restored partition continues right after the uploaded records.
     RestoreReusesOffsets = 8,
+    /// A checkpoint frees entries of the write-ahead log without syncing their segments.
+    WalSkipsSegmentSync = 9,
+    /// The write-ahead log keeps the entries of a segment that is truncated, replaced or deleted.
+    WalKeepsStaleEntries = 10,
 }
 
 impl PlantedStorageBug {
     /// All bugs, with their command-line names.
-    pub const ALL: [(&'static str, Self); 8] = [
+    pub const ALL: [(&'static str, Self); 10] = [
         ("ack-before-fsync", Self::AckBeforeFsync),
         ("no-dedup", Self::NoDedup),
         ("truncate-on-bad-checksum", Self::TruncateOnBadChecksum),
@@ -36,6 +40,8 @@ impl PlantedStorageBug {
         ("early-eviction", Self::EarlyEviction),
         ("restore-leaves-open", Self::RestoreLeavesOpen),
         ("restore-reuses-offsets", Self::RestoreReusesOffsets),
+        ("wal-skips-segment-sync", Self::WalSkipsSegmentSync),
+        ("wal-keeps-stale-entries", Self::WalKeepsStaleEntries),
     ];
 
     /// Whether the bug is enabled in this process.

@@ -8,7 +8,7 @@
 
 use std::io::{self, IoSlice};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ottla_protocol::model::{MonoTime, Now, Offset, Timestamp};
@@ -58,6 +58,8 @@ pub(crate) struct Segment {
     key: HandleKey,
     /// Kept open while the file has unsynced bytes, because a new handle might miss a write-back error.
     pinned: Option<Arc<dyn File>>,
+    /// The last pinned handle, which the write-ahead log holds until the file is synced.
+    unpinned: Option<Weak<dyn File>>,
     created: Timestamp,
     /// When the first batch was appended; `None` where an earlier process appended it.
     first_append: Option<MonoTime>,
@@ -107,6 +109,7 @@ impl Segment {
             size: lengths.log.unwrap_or(0),
             key: dir.handles.new_key(),
             pinned: None,
+            unpinned: None,
             created: now,
             first_append: None,
             spacing: IndexSpacing::default(),
@@ -190,9 +193,11 @@ impl Segment {
         self.pinned.as_ref()
     }
 
-    /// Releases the pinned handle once everything is synced.
+    /// Releases the pinned handle once everything is durable.
     pub(crate) fn unpin(&mut self) {
-        self.pinned = None;
+        if let Some(file) = self.pinned.take() {
+            self.unpinned = Some(Arc::downgrade(&file));
+        }
     }
 
     /// Writes `parts`, the concatenated batches of `headers`. An index write error does not fail the append:
@@ -210,7 +215,8 @@ impl Segment {
         index_interval: u32,
     ) -> io::Result<()> {
         if self.pinned.is_none() {
-            self.pinned = Some(self.file(dir)?);
+            let last = self.unpinned.take().and_then(|file| file.upgrade());
+            self.pinned = Some(last.map_or_else(|| self.file(dir), Ok)?);
         }
         let Some(file) = &self.pinned else { return Err(io::ErrorKind::NotFound.into()) };
         file.write_all_at(parts, self.size)?;
@@ -298,6 +304,7 @@ impl Segment {
             _ => self.file(dir)?,
         };
         dir.handles.evict(self.key);
+        self.unpinned = None;
         file.set_len(position)?;
         file.sync_data()?;
         self.truncate_txn_index(dir, offset)?;
@@ -377,6 +384,6 @@ impl Segment {
     pub(crate) fn close_handles(&mut self, dir: &PartitionDir) {
         dir.handles.evict(self.key);
         self.indexes.get_mut().close_handles(dir);
-        self.pinned = None;
+        (self.pinned, self.unpinned) = (None, None);
     }
 }

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_storage::file_name::WAL_FILE;
 use ottla_storage::fs::{
     DirEntry, DiskId, DiskSpace, File, FileSystem, FlushScheduler, LockGuard, MemoryFileSystem,
     OpenMode,
@@ -51,6 +52,7 @@ enum Backend {
 #[derive(Debug)]
 struct TestFile {
     file: Arc<dyn File>,
+    is_wal: bool,
     health: Arc<AtomicU8>,
 }
 
@@ -127,7 +129,11 @@ impl FileSystem for TestDisk {
             inject_io_fault(&self.health)?;
         }
         let file = self.inner().open(path, mode)?;
-        Ok(Arc::new(TestFile { file, health: Arc::clone(&self.health) }))
+        Ok(Arc::new(TestFile {
+            file,
+            is_wal: path.ends_with(WAL_FILE),
+            health: Arc::clone(&self.health),
+        }))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -194,6 +200,10 @@ impl FileSystem for TestDisk {
         self.inner().zeroes_lost_writes(dir)
     }
 
+    fn overwrites_in_place(&self, dir: &Path) -> bool {
+        self.inner().overwrites_in_place(dir)
+    }
+
     fn boot_id(&self) -> Option<String> {
         self.inner().boot_id()
     }
@@ -209,7 +219,10 @@ impl File for TestFile {
     }
 
     fn write_all_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<()> {
-        inject_write_fault(&self.health)?;
+        match self.is_wal && position < self.file.len()? {
+            true => inject_io_fault(&self.health)?,
+            false => inject_write_fault(&self.health)?,
+        }
         self.file.write_all_at(parts, position)
     }
 

@@ -7,10 +7,12 @@ mod compaction;
 mod fast_forward;
 pub mod late_transactions;
 mod scrubber;
+mod wal;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_broker_metadata::service::MetadataService;
 use ottla_broker_metadata::topics::Topics;
 use ottla_platform::clock::Clock;
 use ottla_platform::failures::{RoundFailures, Subject, Supervisor, Task, TaskReporter};
@@ -58,6 +60,7 @@ pub trait TableOffsets: std::fmt::Debug + Send + Sync {
 #[derive(Debug)]
 pub struct Maintenance {
     pub replicas: Arc<Replicas>,
+    pub metadata: Arc<MetadataService>,
     pub topics: Arc<Topics>,
     pub tables: Box<dyn TableOffsets>,
     pub config: Arc<LiveConfig>,
@@ -85,6 +88,9 @@ pub fn spawn(tasks: &mut Supervisor<'_>, context: Maintenance) {
     spawn_step(tasks, &context, Task::RecoveryCheckpoint, schedule, checkpoint_recovery_points);
     let schedule = Schedule { first: FIRST_PROBE_DELAY, interval: PROBE_INTERVAL };
     spawn_step(tasks, &context, Task::DiskProbe, schedule, probe_directories);
+    if !context.replicas.is_volatile() {
+        spawn_step(tasks, &context, Task::WalCheckpoint, schedule, wal::maintain);
+    }
     let steps: Vec<(Task, Duration, Step)> = vec![
         (Task::LogStartCheckpoint, log.start_offset_checkpoint_interval, checkpoint_log_starts),
         (Task::ProducerExpiry, log.producer_id_expiration_check_interval, expire_producers),

@@ -429,6 +429,7 @@ impl Layers {
     pub(super) fn maintenance(&self, tables: Tables) -> Maintenance {
         Maintenance {
             tables: Box::new(tables),
+            metadata: Arc::clone(&self.metadata),
             replicas: Arc::clone(&self.replicas),
             topics: Arc::clone(&self.topics),
             config: Arc::clone(&self.base.config),

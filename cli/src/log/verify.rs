@@ -28,6 +28,7 @@ pub(super) fn run(args: &PathArgs) -> Result<Report, Failure> {
     let (mut items, mut rows, mut failures) = (Vec::new(), Vec::new(), Vec::new());
     let (mut notes, mut corrupt) = (Vec::new(), false);
     for path in &args.paths {
+        let pending = super::pending_replay::check(path);
         let verified = location::open(path).and_then(|(fs, path)| {
             verify(&*fs, &path, &mut progress_callback(&mut progress))
                 .map_err(|error| read_failure(&error))
@@ -35,7 +36,10 @@ pub(super) fn run(args: &PathArgs) -> Result<Report, Failure> {
         match verified {
             Ok(report) => {
                 let found = findings(&report);
-                notes.push(summary(&path.display().to_string(), &report));
+                notes.push(match pending {
+                    Some(_) => format!("{}: not checked before the replay", path.display()),
+                    None => summary(&path.display().to_string(), &report),
+                });
                 corrupt |= report.max_severity() >= Some(Severity::BitRot);
                 items.push(json!({
                     "path": path.display().to_string(),
@@ -45,13 +49,14 @@ pub(super) fn run(args: &PathArgs) -> Result<Report, Failure> {
                     "records": report.records,
                     "bytes": report.bytes,
                     "worst": report.max_severity().map(severity_name),
-                    "complete": checks(&report).all(|one| !matches!(one, Check::NotChecked(_))),
+                    "complete": pending.is_none() && checks(&report).all(|one| !matches!(one, Check::NotChecked(_))),
                     "findings": found,
                 }));
                 rows.extend(found);
             }
             Err(failure) => failures.push(failure),
         }
+        failures.extend(pending);
     }
     drop(progress);
     let empty = rows.is_empty();

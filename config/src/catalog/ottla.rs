@@ -221,6 +221,14 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(1_000)
         .cluster_wide()
         .used("Time from the end of one pass of the scrubber to the start of the next."),
+    broker("ottla.wal.enable", Boolean).default("true").cluster_wide().used(
+        "Whether small appends become durable through one write-ahead log per log directory, on \
+         ext4 and XFS. With false, each flush syncs every segment that was written.",
+    ),
+    broker("ottla.wal.sync.interval.ms", Int).default("3").between(0, 100).cluster_wide().used(
+        "Least time between syncs of the write-ahead log while many partitions are written at \
+         once. A lower value takes more disk writes for a lower latency.",
+    ),
     topic("ottla.durability", String)
         .default("fsync")
         .one_of(DURABILITY)

@@ -71,6 +71,8 @@ pub enum StoredFormat {
     MirrorProgress,
     /// 0.2.0 cannot load a topic's column types, and drops the history of a table's columns.
     ColumnRules,
+    /// 0.2.0 would not replay it after a power loss.
+    WriteAheadLog,
 }
 
 impl StoredFormat {
@@ -80,7 +82,7 @@ impl StoredFormat {
             | Self::ProtobufEdition
             | Self::Mirror
             | Self::IcebergKey => Release::V0_2,
-            Self::MirrorProgress | Self::ColumnRules => Release::V0_3,
+            Self::MirrorProgress | Self::ColumnRules | Self::WriteAheadLog => Release::V0_3,
         }
     }
 
@@ -91,6 +93,7 @@ impl StoredFormat {
             Self::ProtobufEdition => "Registering a Protobuf schema with an edition",
             Self::Mirror => "Creating a mirror",
             Self::MirrorProgress => "Letting a mirror skip deleted records",
+            Self::WriteAheadLog => "Using a write-ahead log",
             Self::IcebergKey => "Configuring an Iceberg table",
             Self::ColumnRules => "Declaring column types or partitioning by a non-ASCII name",
         }

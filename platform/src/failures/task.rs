@@ -107,6 +107,7 @@ tasks! {
     RecoveryCheckpoint = "recovery_checkpoint", Warning, 30, "save its recovery points", CHECK_DISK;
     LogStartCheckpoint = "log_start_checkpoint", Warning, 30, "save its log start offsets", CHECK_DISK;
     Flush = "flush", Warning, 30, "flush its logs", CHECK_DISK;
+    WalCheckpoint = "wal_checkpoint", Warning, 30, "checkpoint a write-ahead log", CHECK_DISK;
     DiskProbe = "disk_probe", Warning, 30, "check its disks", SEE_LOG;
     ProducerExpiry = "producer_expiry", Warning, 30, "expire producers", SEE_LOG;
     TransactionCheck = "transaction_check", Warning, 30, "look for late transactions", SEE_LOG;
@@ -121,6 +122,8 @@ tasks! {
         "report its replicas' log directories", SEE_LOG;
     DirectoryMove = "directory_move", Warning, 30, "move a replica to another log directory",
         "fix the cause, or cancel the move by moving the replica to its current directory";
+    FailedMove = "failed_move", Warning, 0, "finish a move to another log directory",
+        "fix the cause and repeat the move, or cancel it by moving the replica to its current directory";
     Controller = "controller", Error, 30, "work as the active controller", SEE_LOG;
     Membership = "membership", Warning, 30, "keep its session with the controller", SEE_LOG;
     ReplicaSets = "replica_sets", Warning, 30, "change the replicas or the leader of a partition",

@@ -562,16 +562,19 @@ enum AppendedAs {
 
 impl GroupLogEvents for GroupLog {
     fn on_flushed(&self, flushed: Offset) {
-        {
+        let is_first = {
             let mut flushes = self.flushes.lock();
             flushes.flushed = flushes.flushed.max(flushed);
-        }
+            flushes.recorded.1 == Offset::ZERO
+        };
         self.complete_durable_io();
-        self.record_synced();
+        // Later offsets wait for the tick, at which all groups share the journal's syncs.
+        if is_first {
+            self.record_synced();
+        }
     }
 
     fn on_tick(&self) {
-        // The last flushes before a log became idle may have come too soon to be recorded.
         self.record_synced();
         self.anchor_commit_point();
     }

@@ -20,7 +20,7 @@ use ottla_storage::log_dir::{
     DirIdentity, DirStage, LogDir, LogDirCandidate, LogDirError, PartitionDirEntry,
     PartitionDirName, choose_log_dir,
 };
-use ottla_storage::{LogError, partition_metadata};
+use ottla_storage::{LogError, partition_metadata, wal};
 use tokio::sync::Notify;
 
 use super::ownership::{check_unique_ids, reject_kafka_directory};
@@ -430,6 +430,10 @@ fn load_directory(
     flushers: &mut Flushers,
     failure_signal: &Arc<Notify>,
 ) -> Result<Directory, OpenError> {
+    wal::replay(&**fs, dir.path()).map_err(|error| LogDirError::Offline {
+        path: dir.path().to_path_buf(),
+        reason: error.to_string(),
+    })?;
     let contents = dir.scan()?;
     let mut partition_dirs = BTreeSet::new();
     let mut removals = Vec::new();

@@ -12,7 +12,9 @@ use std::time::Duration;
 use ottla_platform::failures::{RoundFailures, Subject};
 use ottla_protocol::model::{Now, Offset, TopicPartition};
 use ottla_storage::checkpoint::{CheckpointKind, PartitionOffsets};
-use ottla_storage::log_dir::SpaceLevel;
+use ottla_storage::file_name::WAL_FILE;
+use ottla_storage::log_dir::{SpaceLevel, is_disk_fault};
+use ottla_storage::wal::{Wal, WalFileSystem, WalSettings};
 use ottla_storage::{CloseStep, LogHealth, PartitionLog};
 
 use super::directories::Directory;
@@ -156,6 +158,41 @@ impl Replicas {
         failed
     }
 
+    /// Starts and checkpoints the write-ahead logs, or closes them if there are no `settings`.
+    pub fn maintain_wals(
+        &self,
+        settings: Option<WalSettings>,
+        now: Now,
+        new_salt: fn() -> io::Result<u64>,
+    ) -> RoundFailures {
+        let directories = self.directories.all().iter().filter(|dir| dir.is_responsive());
+        let failed = directories.filter_map(|directory| {
+            let done = self.with_wal(directory, |wal| match settings {
+                Some(settings) => {
+                    wal.maintain(settings, directory.log_dir().health(), now.mono, new_salt)
+                }
+                None => wal.close(),
+            });
+            Some((directory_subject(directory), done.err()?.to_string()))
+        });
+        failed.collect()
+    }
+
+    fn with_wal(
+        &self,
+        directory: &Directory,
+        step: impl FnOnce(&Wal) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let wal = WalFileSystem::wal(&*self.fs, directory.log_dir().path());
+        wal.map_or(Ok(()), |wal| step(wal)).inspect_err(|error| {
+            if is_disk_fault(error) {
+                directory
+                    .dir_handle()
+                    .sync_failed(&format!("a checkpoint of {WAL_FILE} failed: {error}"));
+            }
+        })
+    }
+
     /// Removes the segment files that are due for deletion.
     pub fn remove_deleted_segments(&self, now: Now) -> RoundFailures {
         let mut failed = Vec::new();
@@ -210,11 +247,7 @@ impl Replicas {
     ) -> RoundFailures {
         let mut failed = Vec::new();
         for partition in self.responsive_partitions() {
-            let taken = partition.maintain(|log, _| match log.producer_snapshot_due() {
-                true => log.take_producer_snapshot(),
-                false => Ok(()),
-            });
-            if let Ok(Err(error)) = taken {
+            if let Ok(Err(error)) = partition.maintain(|log, _| log.checkpoint_producers()) {
                 tracing::warn!(partition = %partition.name(), %error, "cannot write a producer snapshot");
                 partition.report_log_error(&error);
                 failed.push((Subject::partition(partition.name()), error.to_string()));
@@ -384,6 +417,10 @@ impl Replicas {
                 if !close_together(directory, logs, now) {
                     unclean.insert(directory.id());
                 }
+            }
+            if let Err(error) = self.with_wal(directory, Wal::close) {
+                tracing::error!(%error, "cannot close the write-ahead log");
+                unclean.insert(directory.id());
             }
             if let Some(journal) = directory.journal_if_open() {
                 record_first_offsets(&journal, &open);

@@ -166,6 +166,10 @@ impl FileSystem for Monitored {
         run(self.disk(dir), Kind::Access, || self.inner.zeroes_lost_writes(dir))
     }
 
+    fn overwrites_in_place(&self, dir: &Path) -> bool {
+        run(self.disk(dir), Kind::Access, || self.inner.overwrites_in_place(dir))
+    }
+
     fn boot_id(&self) -> Option<String> {
         self.inner.boot_id()
     }

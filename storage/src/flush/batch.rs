@@ -10,17 +10,26 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::disk_sync::{DiskSync, clone_error};
 use super::strategy::SyncMethod;
-use super::{FlushJob, FlushTarget};
+use super::{FlushJob, FlushTarget, logged};
 use crate::fs::FileSystem;
 use crate::parallel;
+use crate::wal::WalFileSystem;
+
+/// Syncing a file by itself takes about this many times the disk writes that `syncfs` needs for it.
+const FILE_SYNC_COST: u64 = 4;
 
 /// Statistics of one batch, for metrics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SyncReport {
     pub logs: usize,
+    /// The logs that went through a write-ahead log. Their files are not counted.
+    pub logged: usize,
+    /// How long after this batch's start the next one should begin.
+    pub spacing: Duration,
     pub files: usize,
     pub dirs: usize,
     /// One `syncfs` covered all files and directories.
@@ -47,8 +56,41 @@ pub(super) fn run(
             Err(_) => tracing::error!(?target, "a log panicked when its flush began"),
         }
     }
+    let logged = logged::commit(started.iter().map(|(_, job)| job));
+    let mut report =
+        SyncReport { logs: started.len(), spacing: logged.spacing, ..SyncReport::default() };
+    let mut unlogged = Vec::new();
+    for ((target, job), result) in started.into_iter().zip(logged.results) {
+        match result {
+            Some(result) => {
+                report.logged += 1;
+                report.failed += usize::from(result.is_err());
+                complete(&*target, job, result);
+            }
+            None => unlogged.push((target, job)),
+        }
+    }
+    if unlogged.is_empty() {
+        return report;
+    }
+    let deferred = WalFileSystem::wal(fs, disk).map_or(0, |wal| wal.unsynced_segments());
+    let choose = |files| match files as u64 * FILE_SYNC_COST < deferred {
+        true => SyncMethod::PerFile,
+        false => choose(files),
+    };
+    sync_directly(fs, disk, choose, unlogged, threads, report)
+}
+
+fn sync_directly(
+    fs: &dyn FileSystem,
+    disk: &Path,
+    choose: impl FnOnce(usize) -> SyncMethod,
+    started: Vec<(Arc<dyn FlushTarget>, FlushJob)>,
+    threads: usize,
+    mut report: SyncReport,
+) -> SyncReport {
     let files = started.iter().map(|(_, job)| job.files.len()).sum();
-    let mut report = SyncReport { logs: started.len(), files, ..SyncReport::default() };
+    report.files = files;
     // Most batches of a busy broker have no directories, and an empty map does not allocate.
     let mut dirs: BTreeMap<PathBuf, Option<io::Error>> = BTreeMap::new();
     for (_, job) in &started {

@@ -2,7 +2,7 @@
 //!
 //! The queue is a state machine without I/O or threads.
 //!
-//! Invariant: at most one main batch and one priority batch run at a time.
+//! Invariant: at most one main batch and one batch of large appends run at a time, and no log is in both.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,53 +11,94 @@ use parking_lot::Mutex;
 
 use super::FlushTarget;
 use super::batch;
-use super::priority::{self, PriorityFlushes};
 use super::strategy::{SyncPolicy, SyncStrategy};
 use crate::fs::FileSystem;
 
-/// The logs waiting for the next batch, and whether a batch is running.
+type Target = Arc<dyn FlushTarget>;
+
+/// The logs waiting for the next batch, and the running batches.
 #[derive(Debug, Default)]
 pub struct FlushQueue {
-    waiting: Vec<Arc<dyn FlushTarget>>,
-    running: bool,
+    waiting: Vec<Target>,
+    main: Running,
+    large: Running,
     finished: u64,
-    pub(super) priority: PriorityFlushes,
+}
+
+/// The sorted addresses of a batch's logs, which keep none of them alive.
+#[derive(Debug, Default)]
+struct Running(Vec<usize>);
+
+impl Running {
+    fn has(&self, target: &Target) -> bool {
+        self.0.binary_search(&Arc::as_ptr(target).addr()).is_ok()
+    }
+
+    const fn is_idle(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    fn start(
+        &mut self,
+        waiting: &mut Vec<Target>,
+        takes: impl Fn(&Target) -> bool,
+    ) -> Option<Vec<Target>> {
+        if !self.is_idle() {
+            return None;
+        }
+        let batch: Vec<_> = waiting.extract_if(.., |target| takes(target)).collect();
+        self.0.extend(batch.iter().map(|target| Arc::as_ptr(target).addr()));
+        self.0.sort_unstable();
+        (!batch.is_empty()).then_some(batch)
+    }
 }
 
 impl FlushQueue {
     /// Adds a log. The caller holds the log's ticket, so the log is queued only once.
-    pub fn enqueue(&mut self, target: Arc<dyn FlushTarget>) {
+    pub fn enqueue(&mut self, target: Target) {
         self.waiting.push(target);
     }
 
-    /// Takes all queued logs, unless a batch is running or the queue is empty. The caller must call
-    /// [`Self::finish`] after the batch.
-    pub fn take_batch(&mut self) -> Option<Vec<Arc<dyn FlushTarget>>> {
-        if self.running || self.waiting.is_empty() {
-            return None;
-        }
-        let batch = self.priority.take_main(&mut self.waiting);
-        self.running = !batch.is_empty();
-        self.running.then_some(batch)
+    /// Takes the queued logs as the main batch, unless one is running. The caller must call [`Self::finish`]
+    /// after the batch.
+    pub fn take_batch(&mut self) -> Option<Vec<Target>> {
+        self.main.start(&mut self.waiting, |target| !self.large.has(target))
     }
 
-    /// Whether the log that was queued last may start a priority batch.
-    pub(super) fn has_priority_work(&self) -> bool {
-        self.priority.is_main_large()
-            && self.waiting.last().is_some_and(priority::is_small)
-            && self.priority.may_start(&self.waiting)
+    /// As [`Self::take_batch`], without the logs that have large appends.
+    pub(super) fn take_small_batch(&mut self) -> Option<Vec<Target>> {
+        self.main.start(&mut self.waiting, |target| {
+            !target.ticket().is_large() && !self.large.has(target)
+        })
     }
 
-    pub(super) fn take_priority_batch(&mut self) -> Option<Vec<Arc<dyn FlushTarget>>> {
-        self.priority.take(&mut self.waiting)
+    /// Takes the logs with large appends. The caller must call [`Self::finish_large`] after the batch.
+    pub(super) fn take_large_batch(&mut self) -> Option<Vec<Target>> {
+        self.large
+            .start(&mut self.waiting, |target| target.ticket().is_large() && !self.main.has(target))
     }
 
-    /// Marks the running batch as done.
+    pub(super) fn has_large_appends(&self) -> bool {
+        self.waiting.iter().any(|target| target.ticket().is_large())
+    }
+
+    /// Marks the main batch as done.
     pub fn finish(&mut self) {
-        debug_assert!(self.running, "finish requires a running batch");
-        self.running = false;
+        debug_assert!(!self.main.is_idle(), "finish requires a running batch");
+        self.main.0.clear();
         self.finished += 1;
-        self.priority.finish_main();
+    }
+
+    pub(super) fn finish_large(&mut self) {
+        self.large.0.clear();
+    }
+
+    pub(super) const fn is_main_running(&self) -> bool {
+        !self.main.is_idle()
+    }
+
+    pub(super) const fn is_large_running(&self) -> bool {
+        !self.large.is_idle()
     }
 
     #[must_use]
@@ -67,7 +108,7 @@ impl FlushQueue {
 
     #[must_use]
     pub fn is_running(&self) -> bool {
-        self.running || self.priority.is_running()
+        self.is_main_running() || self.is_large_running()
     }
 }
 
@@ -95,7 +136,7 @@ impl InlineRunner {
 
     pub(super) fn pending_batch(&self) -> Option<u64> {
         let queue = self.queue.lock();
-        (queue.running || queue.waiting() > 0).then_some(queue.finished)
+        (queue.is_running() || queue.waiting() > 0).then_some(queue.finished)
     }
 
     /// Runs batches until the queue is empty. Returns at once if a batch is already running, because that

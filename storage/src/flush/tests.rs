@@ -59,6 +59,7 @@ impl FlushTarget for Log {
             up_to: Offset(self.end.load(Ordering::SeqCst) as i64),
             files: vec![Arc::clone(&self.file)],
             dirs: std::mem::take(&mut *self.dirs.lock()),
+            appended: None,
         }
     }
 
@@ -367,7 +368,7 @@ fn a_large_flush_runs_on_the_flush_thread_even_on_an_idle_disk() {
     let mut passed = 0;
     while passed < 10 {
         log.append();
-        if let Some(deferred) = flush.request_deferred(&target(&log), super::INLINE_BYTES_LIMIT) {
+        if let Some(deferred) = flush.request_deferred(&target(&log), APPEND_BYTES_MAX + 1) {
             deferred.flush();
             passed += 1;
         }
@@ -638,25 +639,24 @@ fn a_small_flush_completes_while_a_large_one_runs() {
 }
 
 #[test]
-fn a_log_is_never_in_the_main_and_the_priority_batch() {
+fn a_log_is_never_in_the_main_and_the_large_batch() {
     let (_, fs, root) = simulated(1);
     let [busy, quiet] = ["busy", "quiet"].map(|name| target(&Log::new(&*fs, &root.join(name)).0));
     let mut queue = FlushQueue::default();
     let request = |queue: &mut FlushQueue, log: &Arc<dyn FlushTarget>, bytes| {
+        log.ticket().release();
         log.ticket().set_bytes(bytes);
         queue.enqueue(Arc::clone(log));
     };
     let is_only = |batch: Option<Vec<Arc<dyn FlushTarget>>>, log: &Arc<dyn FlushTarget>| matches!(batch.as_deref(), Some([only]) if Arc::ptr_eq(only, log));
     request(&mut queue, &busy, 1 << 20);
-    assert!(is_only(queue.take_batch(), &busy));
+    assert!(queue.take_small_batch().is_none() && is_only(queue.take_large_batch(), &busy));
     request(&mut queue, &busy, 100);
     request(&mut queue, &quiet, 100);
-    assert!(is_only(queue.take_priority_batch(), &quiet));
-    request(&mut queue, &quiet, 100);
+    assert!(is_only(queue.take_small_batch(), &quiet));
+    request(&mut queue, &quiet, 1 << 20);
+    queue.finish_large();
+    assert!(queue.is_running() && queue.take_large_batch().is_none());
     queue.finish();
-    assert!(queue.is_running() && is_only(queue.take_batch(), &busy));
-    queue.priority.finish();
-    assert!(queue.take_priority_batch().is_none(), "the main batch is small");
-    queue.finish();
-    assert!(is_only(queue.take_batch(), &quiet));
+    assert!(is_only(queue.take_small_batch(), &busy) && is_only(queue.take_large_batch(), &quiet));
 }

@@ -1,6 +1,6 @@
 //! The flush thread of one disk: how it sleeps, wakes and stops, and how it detects stalled inline flushes.
 //!
-//! The first large batch starts a second thread for priority batches. The syncs themselves are in `batch`.
+//! The first large append starts a second thread for such appends. The syncs themselves are in `batch`.
 //!
 //! Invariants: a request either wakes the thread, or finds it awake and is seen before it sleeps. Dropping
 //! the thread's owner flushes the queued logs and joins the thread.
@@ -66,7 +66,7 @@ pub(super) struct Shared {
     state: Mutex<State>,
     /// Wakes the flush thread, and callers that wait for a batch on another thread.
     changed: Condvar,
-    priority_work: Condvar,
+    large_work: Condvar,
     /// Equal to the queue's length; read without the lock by a thread that spins.
     waiting: AtomicUsize,
 }
@@ -82,7 +82,7 @@ struct State {
     queue: FlushQueue,
     asleep: bool,
     stopping: bool,
-    /// The number of callers waiting for all earlier requests. No priority batch starts meanwhile.
+    /// The number of callers waiting for all earlier requests. The main batch takes all logs meanwhile.
     drain_waiters: usize,
     /// When the last batch was done, and how long it took.
     last_sync: Option<(MonoTime, Duration)>,
@@ -133,9 +133,6 @@ impl Shared {
         let mut state = self.state.lock();
         state.queue.enqueue(target);
         self.waiting.store(state.queue.waiting(), Ordering::Release);
-        if state.queue.has_priority_work() {
-            self.priority_work.notify_one();
-        }
         state
     }
 
@@ -152,7 +149,7 @@ impl Shared {
     /// Queues a log without waking the thread. Returns false if another thread will check the queue anyway.
     pub(super) fn enqueue_deferred(&self, target: Arc<dyn FlushTarget>) -> bool {
         let state = self.push(target);
-        state.asleep && !state.queue.is_running()
+        state.asleep && !state.queue.is_main_running()
     }
 
     pub(super) fn flush_deferred(&self, may_wait: bool) {
@@ -161,6 +158,7 @@ impl Shared {
         let may_block = may_wait && self.options.on_stall.is_some();
         if may_block
             && state.queue.waiting() == 1
+            && !state.queue.is_large_running()
             && now.is_some_and(|now| state.is_fast_and_idle(now))
             && let Some(targets) = state.queue.take_batch()
         {
@@ -211,7 +209,7 @@ impl Shared {
     pub(super) fn in_order(&self, work: impl FnOnce()) {
         let mut state = self.state.lock();
         state.drain_waiters += 1;
-        self.changed.wait_while(&mut state, |state| state.queue.priority.is_running());
+        self.changed.wait_while(&mut state, |state| state.queue.is_large_running());
         MutexGuard::unlocked(&mut state, work);
         state.drain_waiters -= 1;
     }
@@ -224,22 +222,32 @@ impl Shared {
         true
     }
 
-    /// Runs a batch taken from the queue, then wakes the threads that wait for its end.
-    fn run(&self, targets: Vec<Arc<dyn FlushTarget>>) {
+    /// Runs a main batch, then wakes the threads that wait for its end. Returns the pause before the next one.
+    fn run(&self, targets: Vec<Arc<dyn FlushTarget>>) -> Duration {
         self.waiting.store(0, Ordering::Release);
         let (report, last) = self.run_measured(targets);
+        let mut state = self.record(report, last);
+        state.queue.finish();
+        state.inline.is_running = false;
+        self.wake_after_batch(state);
+        last.map_or(Duration::ZERO, |(_, took)| report.spacing.saturating_sub(took))
+    }
+
+    fn record(
+        &self,
+        report: SyncReport,
+        last: Option<(MonoTime, Duration)>,
+    ) -> MutexGuard<'_, State> {
         if let Some(on_batch) = &self.options.on_batch {
             on_batch(report);
         }
         let mut state = self.state.lock();
-        state.queue.finish();
-        state.inline.is_running = false;
         if let Some((_, took)) = last {
             state.last_sync = last;
             state.totals.count += 1;
             state.totals.time += took;
         }
-        self.wake_after_batch(state);
+        state
     }
 
     fn wake_after_batch(&self, mut state: MutexGuard<'_, State>) {
@@ -267,8 +275,8 @@ impl Shared {
         let method = if report.whole_disk { SyncMethod::WholeDisk } else { SyncMethod::PerFile };
         let done = clock();
         let took = done.since(start);
-        let synced = report.failed == 0 && report.files + report.dirs > 0;
-        if synced {
+        let synced = report.failed == 0 && report.logged + report.files + report.dirs > 0;
+        if synced && report.logged == 0 {
             self.strategy.lock().record_duration(method, report.files + report.dirs, took);
         }
         // A batch with nothing to sync is no measurement of the disk.
@@ -289,28 +297,25 @@ impl Shared {
         }
     }
 
-    fn run_priority_batches(&self) {
+    fn run_large_batches(&self) {
         let mut state = self.state.lock();
         while !state.stopping {
             let may_start = state.drain_waiters == 0;
-            let Some(targets) = may_start.then(|| state.queue.take_priority_batch()).flatten()
-            else {
-                self.priority_work.wait(&mut state);
+            let Some(targets) = may_start.then(|| state.queue.take_large_batch()).flatten() else {
+                self.large_work.wait(&mut state);
                 continue;
             };
             MutexGuard::unlocked(&mut state, || {
-                let per_file = |_| SyncMethod::PerFile;
-                let report = batch::run(&*self.fs, &self.disk, per_file, targets, SYNC_THREADS);
-                self.options.on_batch.iter().for_each(|on_batch| on_batch(report));
-                let mut state = self.state.lock();
-                state.queue.priority.finish();
+                let (report, last) = self.run_measured(targets);
+                let mut state = self.record(report, last);
+                state.queue.finish_large();
                 self.wake_after_batch(state);
             });
         }
     }
 
     fn run_until_stopped<'scope>(&'scope self, scope: &'scope thread::Scope<'scope, '_>) {
-        let mut has_priority_thread = false;
+        let mut has_second_thread = false;
         loop {
             for _ in 0..self.options.spins {
                 if self.waiting() > 0 {
@@ -320,7 +325,19 @@ impl Shared {
             }
             let mut state = self.state.lock();
             let targets = loop {
-                if let Some(targets) = state.queue.take_batch() {
+                if !has_second_thread && state.queue.has_large_appends() {
+                    let builder = thread::Builder::new().name("flush-large".to_owned());
+                    has_second_thread =
+                        builder.spawn_scoped(scope, || self.run_large_batches()).is_ok();
+                }
+                let batch = match has_second_thread && state.drain_waiters == 0 && !state.stopping {
+                    true => state.queue.take_small_batch(),
+                    false => state.queue.take_batch(),
+                };
+                if state.queue.waiting() > 0 {
+                    self.large_work.notify_one();
+                }
+                if let Some(targets) = batch {
                     break targets;
                 }
                 if state.stopping && !state.queue.is_running() {
@@ -330,15 +347,12 @@ impl Shared {
                 self.sleep(&mut state);
                 state.asleep = false;
             };
-            let is_large = state.queue.priority.is_main_large();
             drop(state);
-            if is_large && !has_priority_thread {
-                // Without the thread, small flushes wait for the next batch.
-                let builder = thread::Builder::new().name("flush-priority".to_owned());
-                has_priority_thread =
-                    builder.spawn_scoped(scope, || self.run_priority_batches()).is_ok();
+            let pause = self.run(targets);
+            if !pause.is_zero() {
+                // The thread counts as awake, so requests do not end the pause.
+                self.changed.wait_for(&mut self.state.lock(), pause);
             }
-            self.run(targets);
         }
     }
 }
@@ -369,7 +383,7 @@ impl FlushThread {
             options,
             state: Mutex::new(State::default()),
             changed: Condvar::new(),
-            priority_work: Condvar::new(),
+            large_work: Condvar::new(),
             waiting: AtomicUsize::new(0),
         });
         let run = Arc::clone(&shared);
@@ -391,7 +405,7 @@ impl Drop for FlushThread {
     fn drop(&mut self) {
         self.shared.state.lock().stopping = true;
         self.shared.changed.notify_all();
-        self.shared.priority_work.notify_one();
+        self.shared.large_work.notify_one();
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {

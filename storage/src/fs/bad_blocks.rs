@@ -8,20 +8,23 @@ use std::path::Path;
 use rustix::io::Errno;
 
 use super::{File, FileSystem, OpenMode};
-use crate::file_name::{FileStage, LEADER_EPOCH_CHECKPOINT, META_PROPERTIES_FILE, SegmentFileName};
+use crate::file_name::{
+    FileStage, LEADER_EPOCH_CHECKPOINT, META_PROPERTIES_FILE, SegmentFileName, WAL_FILE,
+};
 
 /// The unit in which reads fail.
 pub const BLOCK_BYTES: u64 = 4096;
 /// An upper bound on the page size.
 pub(super) const PAGE_BYTES_MAX: u64 = 64 << 10;
 /// Not zero, which is what a lost write leaves.
-const FILLER: u8 = 0xa5;
+pub(crate) const FILLER: u8 = 0xa5;
 
 /// Whether a file has checksums, and can be rebuilt or copied from elsewhere.
 #[must_use]
 pub fn is_repairable(path: &Path) -> bool {
     path.file_name().and_then(|name| name.to_str()).is_some_and(|name| {
         name == LEADER_EPOCH_CHECKPOINT
+            || name == WAL_FILE
             || SegmentFileName::parse(name).is_some_and(|name| name.stage == FileStage::Live)
     })
 }

@@ -99,6 +99,12 @@ impl FileSystem for OsFileSystem {
         is_local && fs::read_to_string("/proc/self/mounts").is_ok_and(is_ordered)
     }
 
+    #[cfg(target_os = "linux")]
+    fn overwrites_in_place(&self, dir: &Path) -> bool {
+        use syncfs_support::{EXT4, XFS};
+        rustix::fs::statfs(dir).is_ok_and(|found| matches!(found.f_type as u32, EXT4 | XFS))
+    }
+
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         let mut options = OpenOptions::new();
         options.read(true);

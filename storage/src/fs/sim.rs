@@ -378,6 +378,10 @@ impl FileSystem for SimFileSystem {
         self.state.lock().options.lost_blocks == LostBlocks::Zeros
     }
 
+    fn overwrites_in_place(&self, _dir: &Path) -> bool {
+        true
+    }
+
     fn boot_id(&self) -> Option<String> {
         Some(format!("boot {}", self.state.lock().boots))
     }

@@ -411,7 +411,9 @@ impl PartitionLog {
     ) -> Result<(), AppendError> {
         let interval = self.settings.index_interval_bytes;
         let dir = self.dir.clone();
+        let appended = self.durability.appended.take();
         let Err(error) = self.active_mut().append(&dir, headers, parts, interval) else {
+            self.durability.appended = appended.and_then(|range| range.extended(parts));
             return Ok(());
         };
         if is_out_of_descriptors(&error) {

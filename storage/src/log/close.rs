@@ -2,12 +2,14 @@
 //!
 //! The snapshot format is in `producer_state`.
 
+use std::sync::Arc;
+
 use ottla_protocol::model::{Now, Offset};
 
 use super::PartitionLog;
 use crate::error::LogError;
 use crate::file_name::{FileKind, SegmentFileName};
-use crate::fs::OpenMode;
+use crate::fs::{File, OpenMode};
 use crate::producer_state::snapshot::{self, Expiry};
 use crate::segment::Segment;
 
@@ -24,33 +26,51 @@ impl PartitionLog {
         self.log_end.since(last) >= SNAPSHOT_AFTER
     }
 
+    /// Writes a producer snapshot if one is due, to bound the replay after a restart. No flush waits for it:
+    /// if a power loss damages it, recovery starts from an older one.
+    ///
+    /// # Errors
+    ///
+    /// The file cannot be written.
+    pub fn checkpoint_producers(&mut self) -> Result<(), LogError> {
+        if self.producer_snapshot_due() {
+            self.write_producer_snapshot()?;
+            self.durability.unsynced_snapshot = Some(self.log_end);
+        }
+        Ok(())
+    }
+
     /// Writes a producer snapshot at the log end offset. The next flush makes it durable. Every roll calls
-    /// this. Calling it at every recovery point checkpoint too bounds the replay after a restart.
+    /// this.
     ///
     /// # Errors
     ///
     /// The file cannot be written. No data is lost, but recovery replays more.
     pub fn take_producer_snapshot(&mut self) -> Result<(), LogError> {
-        let offset = self.log_end;
-        if self.snapshots.contains(&offset) {
-            return Ok(());
+        if self.durability.unsynced_snapshot.take_if(|at| *at == self.log_end).is_some()
+            || !self.snapshots.contains(&self.log_end)
+        {
+            let file = self.write_producer_snapshot()?;
+            self.durability.add_file(file);
+            self.durability.add_dir(self.dir.root.to_path_buf());
         }
-        let name = SegmentFileName::live(offset, FileKind::ProducerSnapshot);
-        let path = self.dir.path(name);
-        match self.dir.write_small(&path, &snapshot::encode(&self.producers)) {
-            Ok(file) => self.durability.add_file(file),
-            Err(error) => {
+        Ok(())
+    }
+
+    fn write_producer_snapshot(&mut self) -> Result<Arc<dyn File>, LogError> {
+        let offset = self.log_end;
+        let path = self.dir.path(SegmentFileName::live(offset, FileKind::ProducerSnapshot));
+        let file =
+            self.dir.write_small(&path, &snapshot::encode(&self.producers)).map_err(|error| {
                 // Best effort: the CRC would also reveal a partial snapshot.
                 let _ = self.dir.remove(&path);
-                return Err(LogError::io("write", &path)(error));
-            }
-        }
-        let dir = self.dir.root.to_path_buf();
-        self.durability.add_dir(dir);
+                self.durability.unsynced_snapshot = Some(offset);
+                LogError::io("write", &path)(error)
+            })?;
         self.snapshots.insert(offset);
         self.extra_snapshots.insert(offset);
         self.prune_snapshots();
-        Ok(())
+        Ok(file)
     }
 
     /// Makes the producer snapshot at the base of segment `index` durable, before earlier batches are

@@ -22,6 +22,7 @@ use crate::file_name::LEADER_EPOCH_CHECKPOINT;
 use crate::flush::FlushJob;
 use crate::fs::{File, is_out_of_descriptors};
 use crate::leader_epoch::LeaderEpochCache;
+use crate::wal::{Appended, SegmentFile};
 
 /// The state of the leader epoch checkpoint file relative to memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -44,6 +45,10 @@ pub(super) struct Durability {
     dirty_files: Vec<Arc<dyn File>>,
     gap_file: Option<Weak<dyn File>>,
     dirty_dirs: Vec<PathBuf>,
+    /// All changes to the active segment since the last flush began, if they were a few appended bytes.
+    pub(super) appended: Option<Appended>,
+    /// The last producer snapshot, if no flush covers it.
+    pub(super) unsynced_snapshot: Option<Offset>,
     in_flight: Option<FlushJob>,
     /// The log was truncated to this offset during the running job, so the job covers nothing beyond it.
     in_flight_bound: Offset,
@@ -58,6 +63,8 @@ impl Durability {
             dirty_files: Vec::new(),
             gap_file: None,
             dirty_dirs: Vec::new(),
+            appended: None,
+            unsynced_snapshot: None,
             in_flight: None,
             in_flight_bound: Offset(i64::MAX),
             epoch_file: EpochFileState::Saved,
@@ -79,6 +86,7 @@ impl Durability {
 
     /// Records a durable truncation to `end`.
     pub(super) fn on_truncate(&mut self, end: Offset) {
+        self.appended = None;
         self.flushed = self.flushed.min(end);
         self.in_flight_bound = self.in_flight_bound.min(end);
     }
@@ -169,10 +177,16 @@ impl PartitionLog {
         job.up_to = self.log_end;
         job.files.append(&mut self.durability.dirty_files);
         job.dirs.append(&mut self.durability.dirty_dirs);
-        if let Some(file) = self.active().pinned()
-            && self.durability.flushed < self.log_end
-        {
-            job.files.push(Arc::clone(file));
+        let (appended, size) = (self.durability.appended.take(), self.active().size());
+        job.appended = appended.filter(|range| job.is_empty() && range.end() == size);
+        match self.active().pinned().filter(|_| self.durability.flushed < self.log_end).cloned() {
+            Some(file) => {
+                self.durability.appended = SegmentFile::of(&*file).map(|_| Appended::at(size));
+                job.files.push(file);
+            }
+            None => {
+                self.durability.appended = appended.filter(|range| *range == Appended::at(size))
+            }
         }
         // A roll adds the closed segment's files, so only the active segment is checked here.
         self.durability.in_flight = Some(job.clone());

@@ -83,6 +83,7 @@ impl PartitionLog {
         };
         self.seal_active();
         self.segments.push(segment);
+        self.durability.appended = None;
         self.charge_memory();
         self.durability.add_dir(dir);
         self.check_writable()

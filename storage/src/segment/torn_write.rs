@@ -9,7 +9,7 @@ use std::ops::Range;
 use ottla_protocol::model::Offset;
 use ottla_protocol::records::{BatchHeader, CRC_START, HEADER};
 
-use crate::fs::File;
+use crate::fs::{File, bad_blocks};
 
 const SECTOR_BYTES: u64 = 512;
 /// More than a header has in a row. A lost write may begin within a sector.
@@ -27,6 +27,9 @@ pub(crate) fn is_corruption(
 ) -> io::Result<bool> {
     let len = invalid.end.saturating_sub(invalid.start).min(READ_BYTES_MAX);
     let bytes = file.read_bytes_at(invalid.start, len as usize)?;
+    if bytes.starts_with(&[bad_blocks::FILLER; HEADER]) {
+        return Ok(true);
+    }
     let written = complete_batch(&bytes, expected).or_else(|| is_followed.then_some(&bytes[..]));
     Ok(written.is_some_and(|written| !has_lost_sector(written, invalid.start, expected)))
 }

@@ -291,6 +291,10 @@ impl FileSystem for HostDisk {
         self.shared.sim.zeroes_lost_writes(dir)
     }
 
+    fn overwrites_in_place(&self, dir: &Path) -> bool {
+        self.shared.sim.overwrites_in_place(dir)
+    }
+
     fn boot_id(&self) -> Option<String> {
         self.shared.sim.boot_id()
     }

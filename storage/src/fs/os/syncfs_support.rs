@@ -32,10 +32,14 @@ pub(super) enum Reason {
     Kernel,
 }
 
+/// Also ext2 and ext3.
+pub(super) const EXT4: u32 = 0xef53;
+pub(super) const XFS: u32 = 0x5846_5342;
+
 /// Local and in-memory file systems whose `syncfs` writes everything.
 const RELIABLE_FILE_SYSTEMS: [u32; 6] = [
-    0xef53,      // ext2, ext3, ext4
-    0x5846_5342, // XFS
+    EXT4,
+    XFS,
     0x9123_683e, // Btrfs
     0xf2f5_2010, // F2FS
     0x0102_1994, // tmpfs

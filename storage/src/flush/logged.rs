@@ -1,0 +1,46 @@
+//! Makes the small appends of a flush batch durable through their log directories' write-ahead logs.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::FlushJob;
+use super::disk_sync::clone_error;
+use crate::wal::{SegmentFile, Wal};
+
+/// What the WALs did for a list of jobs.
+#[derive(Debug, Default)]
+pub(super) struct Logged {
+    /// The result of each job; `None` if its files must be synced.
+    pub(super) results: Vec<Option<io::Result<()>>>,
+    pub(super) spacing: Duration,
+}
+
+pub(super) fn commit<'a>(jobs: impl Iterator<Item = &'a FlushJob> + Clone) -> Logged {
+    let mut logged = Logged { results: jobs.clone().map(|_| None).collect(), ..Logged::default() };
+    let appends =
+        jobs.enumerate().filter_map(|(number, job)| match (&job.files[..], &job.dirs[..]) {
+            // A replay finds a file by its name, so that must be durable already.
+            ([file], []) => Some((number, SegmentFile::of(&**file)?, job.appended?)),
+            _ => None,
+        });
+    let mut wals: Vec<Arc<Wal>> = Vec::new();
+    for (_, segment, _) in appends.clone() {
+        if !wals.iter().any(|wal| segment.uses(wal)) {
+            wals.extend(segment.wal());
+        }
+    }
+    for wal in wals {
+        let own = appends.clone().filter(|(_, segment, _)| segment.uses(&wal));
+        match wal.commit(own.clone()) {
+            Ok(commit) => {
+                commit.durable.iter().for_each(|number| logged.results[*number] = Some(Ok(())));
+                logged.spacing = logged.spacing.max(commit.spacing);
+            }
+            Err(error) => {
+                own.for_each(|(number, ..)| logged.results[number] = Some(Err(clone_error(&error))))
+            }
+        }
+    }
+    logged
+}
