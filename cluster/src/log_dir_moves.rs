@@ -51,6 +51,10 @@ impl LogDirMoves {
     pub async fn run(self, mut stopping: StopSignal) {
         let failures = self.failures.of(Task::DirectoryMove);
         loop {
+            let failed = self.replicas.failed_moves().into_iter();
+            self.failures.of(Task::FailedMove).record_round(
+                failed.map(|(name, cause)| (Subject::partition(&name), cause)).collect(),
+            );
             let next = self.replicas.next_move();
             failures
                 .retain(|subject| Some(subject) == next.as_ref().map(Subject::partition).as_ref());

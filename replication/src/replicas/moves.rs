@@ -23,8 +23,8 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use crate::executor::lock::Mutex;
 use ottla_protocol::model::{Offset, TopicPartition, Uuid};
-use ottla_storage::PartitionLog;
 use ottla_storage::log_dir::{DirStage, PartitionDirName};
+use ottla_storage::{LogError, PartitionLog};
 use tokio::sync::Notify;
 
 use super::directories::Directory;
@@ -98,6 +98,8 @@ impl Move {
 #[derive(Debug, Default)]
 pub(super) struct Moves {
     running: Mutex<BTreeMap<TopicPartition, Arc<Move>>>,
+    /// The moves that have failed, with their causes, until they are repeated or cancelled.
+    failed: Mutex<BTreeMap<TopicPartition, (Arc<Move>, String)>>,
     /// The directories for replicas that do not exist yet.
     preferred: Mutex<BTreeMap<TopicPartition, Uuid>>,
     changed: Notify,
@@ -149,13 +151,20 @@ impl Replicas {
         if current_target == Some(to.id()) {
             return Ok(());
         }
-        if current_target.is_some() {
-            self.cancel_move(name);
-        }
+        self.cancel_move(name);
         if hosted.directory.id() == to.id() {
             return Ok(());
         }
         let dir_name = PartitionDirName::in_stage(name.clone(), DirStage::Future, unique);
+        // A restart resumes the moves that have a folder. The first step reports a lasting error.
+        let created = self.fs.create_dir_all(&path.join(dir_name.text()));
+        if let Err(source) = created.and_then(|()| self.fs.sync_dir(path)) {
+            to.report_log_error(&LogError::Io {
+                action: "create a folder in",
+                path: path.into(),
+                source,
+            });
+        }
         self.begin_move(&hosted, to, dir_name);
         Ok(())
     }
@@ -191,12 +200,17 @@ impl Replicas {
 
     /// Cancels a move and removes its copy.
     pub(super) fn cancel_move(&self, name: &TopicPartition) {
-        let Some(job) = self.moves.running.lock().remove(name) else { return };
+        let failed = self.moves.failed.lock().remove(name).map(|(job, _)| job);
+        let job = self.moves.running.lock().remove(name).or(failed);
+        let Some(job) = job else { return };
+        self.moves.changed.notify_one();
         job.cancelled.store(true, Ordering::Release);
         // Waits for the step that is under way.
         let mut log = job.log.lock();
         log.take();
-        self.discard_future(&job.to, &job.dir_name);
+        if job.to.is_online() {
+            self.discard_future(&job.to, &job.dir_name);
+        }
     }
 
     /// Durably discards what failed moves have copied of a log that is about to be rebuilt. A restart would
@@ -244,6 +258,17 @@ impl Replicas {
     /// Completes when there may be a move to advance.
     pub async fn move_requested(&self) {
         self.moves.changed.notified().await;
+    }
+
+    /// The moves that have ended with an error, and why.
+    #[must_use]
+    pub fn failed_moves(&self) -> Vec<(TopicPartition, String)> {
+        self.moves
+            .failed
+            .lock()
+            .iter()
+            .map(|(name, (_, cause))| (name.clone(), cause.clone()))
+            .collect()
     }
 
     /// A partition that is being moved, if any.

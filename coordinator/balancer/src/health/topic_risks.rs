@@ -214,6 +214,9 @@ fn offline_fix(
         return Fix::watch("wait until the elected broker has downloaded the backup");
     }
     let advice = match replica_failure(context, partitions) {
+        Some(failure) if partitions.iter().any(|one| !one.failed_to_start.is_empty()) => format!(
+            "{failure}; give up damaged records with `ottla partition accept-loss`; if the replicas are lost"
+        ),
         Some(failure) => format!("{failure}; if the replicas are lost"),
         None if has(VoterProblem::LogLost) && !has(VoterProblem::BrokerDown) => {
             "check that their disks are mounted; if the copies are lost".to_owned()

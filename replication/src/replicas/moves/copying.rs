@@ -118,6 +118,13 @@ impl Replicas {
                 self.moves.running.lock().remove(name);
                 slot.take();
                 self.handle_move_error(job, &error);
+                // An offline replica is reported as such, and its copy may be the one to continue with.
+                if !job.partition.is_offline() && !job.cancelled.load(Ordering::Acquire) {
+                    self.moves
+                        .failed
+                        .lock()
+                        .insert(name.clone(), (Arc::clone(job), error.to_string()));
+                }
                 MoveStep::Ended
             }
         }

@@ -470,3 +470,39 @@ fn a_log_without_its_last_records_keeps_its_end() {
     let offsets: Vec<i64> = contents(&partition).into_iter().map(|batch| batch.0).collect();
     assert_eq!(offsets, [0, 1, 2, 3, 10], "the fourth batch is empty");
 }
+
+/// A partition with committed records, whose move has been requested and not begun.
+fn queued_move(sim: &SimFileSystem) -> (Replicas, PathBuf) {
+    let replicas = open(sim);
+    let partition = replicas.open_partition(new_partition(0, History::New), now(0)).unwrap();
+    append(&partition, 0);
+    await_commit(&partition);
+    let from = directory(&replicas);
+    replicas.alter_directory(&name(), other_dir(&from), MOVE).unwrap();
+    (replicas, from)
+}
+
+#[test]
+fn a_queued_move_survives_a_power_loss() {
+    let sim =
+        SimFileSystem::new(1, SimOptions { keep_name_per_million: 0, ..SimOptions::default() });
+    let (replicas, from) = queued_move(&sim);
+    drop(replicas);
+    sim.crash();
+    let replicas = open(&sim);
+    replicas.open_partition(new_partition(1, History::Existing), now(0)).unwrap();
+    replicas.resume_moves();
+    assert!(matches!(advance(&replicas), MoveStep::Moved { .. }));
+    assert_eq!(directory(&replicas), other_dir(&from));
+}
+
+#[test]
+fn a_failed_move_is_reported_until_it_is_cancelled() {
+    let sim = SimFileSystem::new(1, SimOptions::default());
+    let (replicas, from) = queued_move(&sim);
+    sim.fail_always(OpMatcher::op(Op::Write).on("-future"), DiskError::NoSpace);
+    assert_eq!(advance(&replicas), MoveStep::Ended);
+    assert!(matches!(&replicas.failed_moves()[..], [(_, cause)] if cause.contains("No space")));
+    replicas.alter_directory(&name(), &from, MOVE).unwrap();
+    assert_eq!(replicas.failed_moves(), []);
+}
