@@ -17,9 +17,10 @@ use ottla_authentication::{AuthSetupError, Authenticator, Credentials, HostEnv};
 use ottla_authorization::{Audit, Permissions};
 use ottla_config::BrokerConfig;
 use ottla_config::security::AuthorizerConfig;
+use ottla_coordinator::metadata::StoredFormat;
 use ottla_protocol::model::NodeId;
 use ottla_security::Principal;
-use ottla_security::acl::{AclSet, Authorizer};
+use ottla_security::acl::{AclSet, Authorizer, unmatched_groups_warning};
 use ottla_security::sasl::TokenCredential;
 use ottla_security::sasl::scram::{ScramCredential, ScramHash};
 use parking_lot::Mutex;
@@ -61,6 +62,7 @@ pub(crate) struct AccessControl {
     /// Held until startup takes and spawns it.
     audit_writer: Mutex<Option<AuditWriter>>,
     users: Arc<UserStore>,
+    has_groups_claim: bool,
 }
 
 /// A snapshot of a user's SCRAM credentials.
@@ -89,6 +91,14 @@ impl Credentials for UserStore {
 
     fn accepts_any_audience(&self) -> bool {
         self.takes_any_token.load(Ordering::Relaxed)
+    }
+
+    /// In doubt the groups count, so that an early login cannot escape their deny ACLs.
+    fn supports_groups(&self) -> bool {
+        let loaded = self.metadata.get().filter(|metadata| metadata.is_loaded());
+        loaded.is_none_or(|metadata| {
+            metadata.image().require_format(StoredFormat::GroupPrincipals).is_ok()
+        })
     }
 }
 
@@ -130,6 +140,7 @@ impl AccessControl {
             audit_log,
             audit_writer: Mutex::new(writer),
             users,
+            has_groups_claim: config.security.has_groups_claim,
         })
     }
 
@@ -176,6 +187,22 @@ impl AccessControl {
     /// Logs a warning if stored ACLs can match no client.
     pub(crate) fn warn_of_invalid_acls(&self, acls: &AclSet) {
         if let Some(note) = self.authorizer.as_ref().and_then(|_| invalid_acl_warning(acls)) {
+            tracing::warn!("{note}");
+        }
+        self.warn_of_group_acls(acls.iter().map(|acl| acl.principal.as_str()));
+    }
+
+    /// Whether clients get the groups in their OAuth tokens.
+    pub(crate) fn has_group_principals(&self) -> bool {
+        self.has_groups_claim && self.users.supports_groups()
+    }
+
+    /// Logs a warning if ACLs with these principals name groups, and no client has any.
+    pub(crate) fn warn_of_group_acls<'a>(&self, principals: impl Iterator<Item = &'a str>) {
+        if self.authorizer.is_some()
+            && !self.has_group_principals()
+            && let Some(note) = unmatched_groups_warning(principals)
+        {
             tracing::warn!("{note}");
         }
     }

@@ -104,11 +104,11 @@ impl Audit for DecisionLogger {
     fn record(&self, decision: &AuditEvent<'_>) {
         let AccessRequest { principal, host, operation, resource, name } = decision.query;
         let name = line::truncate_name(name);
-        let allowed = decision.verdict.allowed;
+        let (allowed, group) = (decision.verdict.allowed, decision.verdict.rule.group());
         if allowed {
-            tracing::debug!(target: "audit", %principal, host, ?operation, ?resource, name, "allowed");
+            tracing::debug!(target: "audit", %principal, host, ?operation, ?resource, name, group, "allowed");
         } else {
-            tracing::info!(target: "audit", %principal, host, ?operation, ?resource, name, "denied");
+            tracing::info!(target: "audit", %principal, host, ?operation, ?resource, name, group, "denied");
         }
         if let Some(audit_log) =
             self.0.as_ref().filter(|audit_log| !allowed || audit_log.logs_allowed())

@@ -8,8 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
+use kafka_protocol::messages::SaslAuthenticateResponse;
 use ottla_authentication::AuthSession;
 use ottla_authorization::{Audit, Permissions};
+use ottla_platform::clock::Clock;
 use ottla_protocol::model::MonoTime;
 use ottla_security::Principal;
 use ottla_security::acl::{AclSet, Authorizer};
@@ -73,8 +76,8 @@ impl ClientSession {
     }
 
     /// The session of a client that another broker has authenticated.
-    pub(crate) fn forwarded((kind, name): (String, String), may_delegate: bool) -> Self {
-        Self::new(Arc::new(AuthSession::forwarded(Principal { kind, name }, may_delegate)))
+    pub(crate) fn forwarded(principal: Principal, may_delegate: bool) -> Self {
+        Self::new(Arc::new(AuthSession::forwarded(principal, may_delegate)))
     }
 
     pub(crate) const fn session(&self) -> &Arc<AuthSession> {
@@ -120,10 +123,18 @@ impl ClientSession {
         (nanos > 0).then(|| MonoTime::from_start(Duration::from_nanos(nanos)))
     }
 
-    /// The principal's type and name, for forwarding to another broker.
-    pub(crate) fn principal_parts(&self) -> (String, String) {
-        let principal = self.session.principal();
-        (principal.kind.clone(), principal.name.clone())
+    /// As [`AuthSession::authenticate`]. The new token may have other groups, and so other permissions.
+    pub(crate) async fn reauthenticate(
+        &self,
+        message: &Bytes,
+        clock: &Clock,
+    ) -> Result<SaslAuthenticateResponse, Option<SaslAuthenticateResponse>> {
+        let before = self.session.principal();
+        let result = self.session.authenticate(message, clock).await;
+        if self.session.principal() != before {
+            *self.permissions.lock() = None;
+        }
+        result
     }
 
     /// The client's permissions under these ACLs. They are cached until the ACLs change.
@@ -139,7 +150,7 @@ impl ClientSession {
                 Arc::clone(permissions)
             }
             _ => {
-                let principal = Arc::clone(self.session.principal());
+                let principal = self.session.principal();
                 let host = host.to_canonical().to_string();
                 let (authorizer, acls) = (Arc::clone(authorizer), Arc::clone(acls));
                 let audit = Some(Arc::clone(decisions));

@@ -94,7 +94,9 @@ impl LocalBroker {
     /// requires no client certificate.
     fn console_listener(&self) -> Option<(String, ListenerSecurity)> {
         let secured = self.client_listeners();
-        let users = secured.iter().position(|(_, security)| security.sasl.is_some());
+        let users = secured.iter().position(|(_, security)| security.has_http_logins());
+        let users =
+            users.or_else(|| secured.iter().position(|(_, security)| security.sasl.is_some()));
         let open = || {
             secured.iter().position(|(_, security)| {
                 security.tls.as_ref().is_none_or(|tls| tls.client_auth != ClientAuth::Required)
@@ -198,17 +200,22 @@ impl Host for LocalBroker {
             let delay = services.configuration().broker.security.failure_delay;
             let result = authenticator.authenticate_user(&security, delay, (name, secret)).await;
             if let Some(audit_log) = services.access.audit_log() {
-                let outcome = result.as_ref().map(|session| &**session.principal());
-                audit_log.record_login(peer.ip(), &listener, outcome.map_err(ToString::to_string));
+                let outcome = result.as_ref().map(|session| session.principal());
+                audit_log.record_login(
+                    peer.ip(),
+                    &listener,
+                    outcome.as_deref().map_err(ToString::to_string),
+                );
             }
             let session = result.map_err(|error| match error {
                 AuthError::Sasl(message) => message,
                 error => error.to_string(),
             })?;
-            let principal = session.principal();
-            let names = (principal.kind.clone(), principal.name.clone());
-            let credentials = services.access.user_credentials(&names.1);
-            let client = ClientSession::forwarded(names, session.may_delegate());
+            let credentials = services.access.user_credentials(session.user_name());
+            let client = ClientSession::forwarded(
+                Principal::clone(&session.principal()),
+                session.may_delegate(),
+            );
             let listener = Arc::from(listener);
             let connection = ConnectionInfo { id: 0, peer, local, listener, client };
             let login = Some(LoginSnapshot { session, credentials, accounts: security.sasl });
@@ -221,7 +228,7 @@ impl Host for LocalBroker {
 
 impl Caller for UserCaller {
     fn principal(&self) -> Principal {
-        (**self.connection.client.session().principal()).clone()
+        (*self.connection.client.session().principal()).clone()
     }
 
     fn address(&self) -> IpAddr {
@@ -236,7 +243,7 @@ impl Caller for UserCaller {
         let security = config.security.listener(&self.connection.listener);
         !session.is_expired(self.services.clock.now().mono)
             && security.is_some_and(|security| security.sasl == *accounts)
-            && self.services.access.user_credentials(&session.principal().name) == *credentials
+            && self.services.access.user_credentials(session.user_name()) == *credentials
     }
 
     fn visibility(&self) -> Option<Visibility> {

@@ -13,7 +13,7 @@ use ottla_protocol::messages::AuthorizerSettings;
 use ottla_security::Principal;
 use ottla_security::acl::{
     AccessDecision, AccessRequest, Acl, AclSet, Authorizer, CLUSTER_NAME, Operation, PatternKind,
-    Permission, ResourceKind, Rule, WILDCARD,
+    Permission, ResourceKind, Rule, WILDCARD, unmatched_groups_warning,
 };
 use serde_json::{Value, json};
 
@@ -46,7 +46,7 @@ pub(crate) struct ListArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct RuleArgs {
-    /// A user's name, a principal such as `User:ann`, or `*`
+    /// A user's name, a principal such as `User:ann` or `Group:ops`, or `*`
     user: String,
     /// The operation, such as read, write, describe, create, delete, alter or all
     #[arg(requires = "resource")]
@@ -99,6 +99,9 @@ pub(crate) struct CheckArgs {
     /// The client address to check
     #[arg(long, default_value = "127.0.0.1")]
     host: String,
+    /// A group in the user's OAuth token; repeat it for several
+    #[arg(long, value_name = "GROUP")]
+    member_of: Vec<String>,
 }
 
 const COLUMNS: &[Column] = &[
@@ -292,8 +295,15 @@ async fn grant(context: &Context, args: &RuleArgs) -> Result<Report, Failure> {
         let report = Report::table("acl grant", COLUMNS, acls.iter().map(row).collect());
         return Ok(Report { dry_run: true, ..report });
     }
-    let results = acls::create(&context.client().await?, &acls).await?;
+    let client = context.client().await?;
+    let results = acls::create(&client, &acls).await?;
     require_authorizer(results.iter().map(|result| result.code))?;
+    if let Some(warning) = unmatched_groups_warning([args.user.as_str()])
+        && let Ok((_, Some(AuthorizerSettings { has_groups: false, .. }))) =
+            describe_acls(&client).await
+    {
+        warn(&warning);
+    }
     let granted = acls.iter().zip(&results).filter(|(_, result)| result.code.is_none());
     let report = Report::table("acl grant", COLUMNS, granted.map(|(acl, _)| row(acl)).collect());
     let failed = acls.iter().zip(&results).filter(|(_, result)| !result.code.is_none());
@@ -422,12 +432,24 @@ async fn check(context: &Context, args: &CheckArgs) -> Result<Report, Failure> {
     };
     let user = principal(&args.user);
     let (kind, user_name) = user.split_once(':').unwrap_or(("User", &args.user));
-    let requester = Principal { kind: kind.to_owned(), name: user_name.to_owned() };
+    let mut requester = Principal::new(kind, user_name);
+    if settings.has_groups {
+        requester = requester.with_groups(args.member_of.clone());
+        if args.member_of.is_empty()
+            && kind == "User"
+            && acls.iter().any(|acl| acl.group().is_some())
+        {
+            warn("ACLs for groups were not checked: name the user's groups with --member-of");
+        }
+    } else if let Some(warning) = unmatched_groups_warning(acls.iter().map(|acl| &*acl.principal)) {
+        warn(&warning);
+    }
     let query =
         AccessRequest { principal: &requester, host: &args.host, operation, resource, name: &name };
     let decision = authorizer.authorize(&acls, query);
     let reason = match decision.rule {
         Rule::SuperUser => "super.users has it".to_owned(),
+        Rule::SuperGroup(group) => format!("super.users has Group:{group}"),
         Rule::Acl(acl) => {
             let verb = acl.permission.name().to_lowercase();
             let operation = acl.operation.name().to_lowercase();
@@ -487,7 +509,11 @@ async fn settings_from_configs(
     let mut withheld = vec![SUPER_USERS, ALLOW_WITHOUT_ACL];
     withheld.retain(|key| entries.iter().any(|entry| entry.name == *key && entry.value.is_none()));
     let allow_without_acl = value(ALLOW_WITHOUT_ACL).eq_ignore_ascii_case("true");
-    Ok((AuthorizerSettings { allow_without_acl, super_users: value(SUPER_USERS) }, withheld))
+    // Kafka may have a plugin for groups.
+    Ok((
+        AuthorizerSettings { allow_without_acl, super_users: value(SUPER_USERS), has_groups: true },
+        withheld,
+    ))
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ mod config_drift;
 mod connectivity;
 mod controllers;
 mod failing_tasks;
+mod group_acls;
 mod handshake;
 mod identity;
 mod object_store;

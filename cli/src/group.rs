@@ -8,6 +8,7 @@ mod describe;
 mod lag;
 mod list;
 mod remove_members;
+mod retention;
 mod seek;
 mod time_lag;
 

@@ -207,8 +207,11 @@ pub fn group(
     let effective = layers.effective();
     let broker = TypedValues::new(Scope::Broker, &effective);
     let mut entries = Vec::new();
-    let shown =
-        |key: &&ConfigKey| key.visibility == Visibility::Public || overrides.contains_key(key.name);
+    let shown = |key: &&ConfigKey| {
+        key.visibility == Visibility::Public
+            || overrides.contains_key(key.name)
+            || (key.name.starts_with(catalog::OTTLA_PREFIX) && broker.is_set(key.name))
+    };
     for key in catalog::keys(Scope::Group).filter(shown) {
         // An Ottla-specific broker default is listed only when it is set.
         let broker_name = Some(broker_default_of_group_key(key.name))

@@ -11,7 +11,10 @@ use crate::catalog::{self, reason};
 use crate::key::{ConfigKey, Effect, Impact, Scope};
 use crate::layers::Values;
 use crate::providers::{self, Providers};
+use crate::security::is_built_in_authorizer;
 use crate::tiered_storage::plugin;
+use crate::topic_policy;
+use crate::value::split_list;
 
 mod combinations;
 mod unknown;
@@ -61,6 +64,55 @@ pub fn warning_for_key(key: &ConfigKey, text: &str) -> Option<Warning> {
         impact: reason.impact,
         reason: reason.text.to_owned(),
     })
+}
+
+/// Each key that lists a custom assignor class, with a warning.
+pub(crate) fn unknown_assignors(values: &Values) -> Vec<(&'static str, String)> {
+    const BUILT_IN: [(&str, &[&str]); 2] = [
+        (
+            "group.consumer.assignors",
+            &["uniform", "range", "assignor.UniformAssignor", "assignor.RangeAssignor"],
+        ),
+        ("group.streams.assignors", &["sticky", "streams.assignor.StickyTaskAssignor"]),
+    ];
+    let warnings = BUILT_IN.into_iter().filter_map(|(key, known)| {
+        let mut names = split_list(values.get(key)?);
+        names.retain(|name| {
+            !known.contains(&name.trim_start_matches("org.apache.kafka.coordinator.group."))
+        });
+        let names = (!names.is_empty()).then(|| names.join(", "))?;
+        Some((
+            key,
+            format!("{key} has {names}, which no group can use: {}", reason::JAVA_CLASSES.text),
+        ))
+    });
+    warnings.collect()
+}
+
+/// One line for each setting of a mirror's source that guards something, and would not apply on a node with
+/// the settings `own`. Each line starts with the key.
+#[must_use]
+pub fn lost_in_migration(source: &Values, own: &Values) -> Vec<String> {
+    // How the source's brokers log in to each other does not concern its clients.
+    let known = source.keys().filter(|name| catalog::broker_key(name).is_some());
+    let warnings = known
+        .filter_map(|name| warning_for_name(name, source))
+        .filter(|one| one.reason != reason::LOGIN.text);
+    let mut lines = Vec::from_iter(warnings.map(|warning| warning.to_string()));
+    lines.extend(unknown_assignors(source).into_iter().map(|(_, line)| line));
+    let authorizer = source
+        .get("authorizer.class.name")
+        .filter(|class| !class.is_empty() && !is_built_in_authorizer(class));
+    lines.extend(
+        authorizer
+            .map(|class| format!("authorizer.class.name is {class}, but Ottla applies only ACLs")),
+    );
+    let is_set =
+        |values: &Values| values.get(topic_policy::KEY).is_some_and(|rules| !rules.is_empty());
+    if is_set(source) && !is_set(own) {
+        lines.push(format!("{} is not copied, and this cluster has none", topic_policy::KEY));
+    }
+    lines
 }
 
 /// The topic keys that [`warning_for_key`] can warn of.

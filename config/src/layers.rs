@@ -14,6 +14,7 @@ use crate::error::ConfigError;
 use crate::key::{Scope, UpdateMode};
 use crate::providers::has_placeholder;
 use crate::secret::RedactedValues;
+use crate::topic_policy::{self, TopicPolicy};
 pub use crate::value::Values;
 
 /// The cluster-wide dynamic defaults that a new cluster records. With eligible leader replicas (KIP-966),
@@ -110,12 +111,18 @@ impl ConfigLayers {
 
 /// Whether a stored dynamic value takes part in [`ConfigLayers::effective`].
 pub(crate) fn is_applied(name: &str, text: &str) -> bool {
-    !is_invalid_group_default(name, text) && !has_placeholder(text)
+    !is_invalid_new_key(name, text) && !has_placeholder(text)
 }
 
 /// Earlier releases stored these keys unchecked. An invalid value must not keep the broker from starting.
-fn is_invalid_group_default(name: &str, text: &str) -> bool {
-    catalog::ottla_group_default(name).is_some_and(|key| key.parse(text).is_err())
+fn is_invalid_new_key(name: &str, text: &str) -> bool {
+    if name == topic_policy::KEY {
+        return TopicPolicy::parse(text.trim()).is_err();
+    }
+    let is_new = catalog::ottla_group_default(name).is_some()
+        || name.starts_with("ottla.share.")
+        || name.starts_with("ottla.wal.");
+    is_new && catalog::broker_key(name).is_some_and(|key| key.parse(text).is_err())
 }
 
 /// The brokers that a dynamic config applies to.

@@ -49,6 +49,7 @@ pub mod share_groups;
 pub mod spelling;
 pub mod tiered_storage;
 pub mod topic;
+pub mod topic_policy;
 mod typed;
 pub mod units;
 pub mod value;

@@ -34,8 +34,12 @@ const SECRET_REQUIRED: &str = "ottla.cluster.secret.required";
 const SECRET_MECHANISM: &str = "SCRAM-SHA-512";
 /// The size limit for that mechanism's messages, which are much shorter in practice.
 const SECRET_MESSAGE_BYTES_MAX: u32 = 4_096;
-/// The supported SASL mechanisms.
-const SUPPORTED_MECHANISMS: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
+const KERBEROS: &str = "GSSAPI";
+/// The key that enables group principals.
+pub const GROUPS_CLAIM: &str = "ottla.oauth.groups.claim";
+pub const KERBEROS_RULES: &str = "sasl.kerberos.principal.to.local.rules";
+/// The SASL mechanisms that need no system library.
+const BUILT_IN_MECHANISMS: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
 
 /// All security settings of a broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +47,8 @@ pub struct SecurityConfig {
     listeners: Vec<(String, ListenerSecurity)>,
     /// `None` disables authorization: every operation is allowed.
     pub authorizer: Option<AuthorizerConfig>,
+    /// Whether [`GROUPS_CLAIM`] is set.
+    pub has_groups_claim: bool,
     /// `None` disables delegation tokens.
     pub delegation: Option<DelegationConfig>,
     /// The delay before the response to a failed authentication.
@@ -165,6 +171,8 @@ pub struct SaslConfig {
     /// The maximum message size before authentication completes.
     pub message_bytes_max: u32,
     pub tokens: OAuthBearerConfig,
+    /// The rules that map a Kerberos principal to a user name.
+    pub kerberos_rules: Vec<String>,
 }
 
 /// One SASL mechanism of a listener.
@@ -195,6 +203,8 @@ pub struct OAuthBearerConfig {
     /// Whether the operator explicitly allowed tokens from any issuer.
     pub any_issuer: bool,
     pub subject_claim: String,
+    /// A JSON pointer to the user's groups.
+    pub groups_claim: Option<String>,
     pub clock_skew: Duration,
 }
 
@@ -229,6 +239,7 @@ impl SecurityConfig {
         Ok(Self {
             listeners: by_listener,
             authorizer: AuthorizerConfig::from_typed(typed)?,
+            has_groups_claim: groups_claim(typed)?.is_some(),
             delegation: DelegationConfig::from_typed(typed)?,
             failure_delay: typed.millis("connection.failed.authentication.delay.ms")?,
             peers: PeerConfig {
@@ -261,6 +272,22 @@ impl SecurityConfig {
     }
 }
 
+fn groups_claim(typed: TypedValues<'_>) -> Result<Option<String>, ConfigError> {
+    let pointer = typed.text(GROUPS_CLAIM)?;
+    let is_name = |name: &str| {
+        !name.is_empty() && name.split('~').skip(1).all(|rest| rest.starts_with(['0', '1']))
+    };
+    match pointer.strip_prefix('/') {
+        _ if pointer.is_empty() => Ok(None),
+        Some(names) if names.split('/').all(is_name) => Ok(Some(pointer)),
+        _ => {
+            let reason = "write a JSON pointer such as /groups or /realm_access/roles, with ~1 for a \
+                          slash in a claim's name";
+            Err(ConfigError::invalid(GROUPS_CLAIM, pointer, reason))
+        }
+    }
+}
+
 /// The settings of the cluster secret that controller listeners require, if one is configured.
 fn cluster_secret(
     typed: TypedValues<'_>,
@@ -280,6 +307,10 @@ fn cluster_secret(
     Ok(Some(ClusterSecretConfig { path: PathBuf::from(path), is_required }))
 }
 
+pub(crate) fn is_built_in_authorizer(class: &str) -> bool {
+    class == STANDARD_AUTHORIZER || ZOOKEEPER_AUTHORIZERS.contains(&class)
+}
+
 impl AuthorizerConfig {
     fn from_typed(typed: TypedValues<'_>) -> Result<Option<Self>, ConfigError> {
         const CLASS: &str = "authorizer.class.name";
@@ -287,7 +318,7 @@ impl AuthorizerConfig {
         if class.is_empty() {
             return Ok(None);
         }
-        if class != STANDARD_AUTHORIZER && !ZOOKEEPER_AUTHORIZERS.contains(&class.as_str()) {
+        if !is_built_in_authorizer(&class) {
             let reason = format!(
                 "Ottla runs no Java classes; use the built-in {STANDARD_AUTHORIZER}, or leave \
                  the value empty"
@@ -322,6 +353,12 @@ impl ListenerSecurity {
         self.tls.is_none() && self.sasl.is_none()
     }
 
+    /// Whether the listener checks passwords or tokens, which HTTP clients can send too.
+    #[must_use]
+    pub fn has_http_logins(&self) -> bool {
+        self.sasl.iter().flat_map(|sasl| &sasl.mechanisms).any(|one| one.name != KERBEROS)
+    }
+
     /// Whether clients must authenticate, with SASL or a certificate.
     #[must_use]
     pub fn requires_auth(&self) -> bool {
@@ -339,6 +376,7 @@ impl ListenerSecurity {
             mechanisms: vec![MechanismConfig { name, jaas, session_max }],
             message_bytes_max: SECRET_MESSAGE_BYTES_MAX,
             tokens: OAuthBearerConfig::default(),
+            kerberos_rules: Vec::new(),
         };
         Self { tls: self.tls.clone(), sasl: Some(sasl) }
     }
@@ -410,19 +448,30 @@ impl SaslConfig {
     fn from_settings(settings: &ListenerSettings<'_>, listener: &str) -> Result<Self, ConfigError> {
         const ENABLED: &str = "sasl.enabled.mechanisms";
         let enabled = settings.list(ENABLED)?;
-        let unsupported =
-            enabled.iter().find(|name| !SUPPORTED_MECHANISMS.contains(&name.as_str()));
+        let unsupported = enabled
+            .iter()
+            .find(|name| *name != KERBEROS && !BUILT_IN_MECHANISMS.contains(&name.as_str()));
         if let Some(name) = unsupported {
             return Err(ConfigError::Rejected(format!(
                 "{ENABLED} of listener {listener} has {name}, which Ottla does not support: set \
-                 it to one or more of {}",
-                SUPPORTED_MECHANISMS.join(", ")
+                 it to one or more of {}, {KERBEROS}",
+                BUILT_IN_MECHANISMS.join(", ")
             )));
         }
         if enabled.is_empty() {
             return Err(ConfigError::Rejected(format!(
                 "listener {listener} uses SASL, but {ENABLED} has no mechanism for it"
             )));
+        }
+        if enabled.iter().any(|name| name == KERBEROS)
+            && !settings.for_mechanism(KERBEROS).is_overridden("sasl.jaas.config")
+        {
+            return reject(format!(
+                "{ENABLED} of listener {listener} has {KERBEROS}, which needs a keytab: set \
+                 listener.name.{}.gssapi.sasl.jaas.config, or enable only some of {}",
+                listener.to_lowercase(),
+                BUILT_IN_MECHANISMS.join(", ")
+            ));
         }
         let mechanisms =
             enabled.into_iter().map(|name| MechanismConfig::from_settings(settings, name));
@@ -435,7 +484,7 @@ impl SaslConfig {
         listener: &str,
     ) -> Result<Self, ConfigError> {
         const ACCOUNTS: &str = "sasl.jaas.config";
-        if SUPPORTED_MECHANISMS
+        if BUILT_IN_MECHANISMS
             .iter()
             .any(|name| settings.for_mechanism(name).is_overridden(ACCOUNTS))
         {
@@ -457,6 +506,7 @@ impl SaslConfig {
             mechanisms,
             message_bytes_max: u32::try_from(message_bytes).unwrap_or_default(),
             tokens: OAuthBearerConfig::from_settings(&settings.for_mechanism("OAUTHBEARER"))?,
+            kerberos_rules: settings.for_mechanism(KERBEROS).list(KERBEROS_RULES)?,
         })
     }
 }
@@ -491,6 +541,7 @@ impl OAuthBearerConfig {
             issuer: settings.text("sasl.oauthbearer.expected.issuer")?,
             any_issuer: settings.boolean("sasl.oauthbearer.allow.unverified.issuer")?,
             subject_claim: settings.text_or_empty("sasl.oauthbearer.sub.claim.name")?,
+            groups_claim: groups_claim(settings.typed)?,
             clock_skew: Duration::from_secs(seconds.max(0).unsigned_abs()),
         })
     }

@@ -46,13 +46,13 @@ impl ServiceListener {
             clients.is_empty() || clients.iter().any(|(_, client)| client.requires_auth());
         let wanted = typed.text(&service.key("sasl.listener"))?;
         let sasl = clients.iter().find(|(name, client)| {
-            client.sasl.is_some() && (wanted.is_empty() || name.eq_ignore_ascii_case(&wanted))
+            client.has_http_logins() && (wanted.is_empty() || name.eq_ignore_ascii_case(&wanted))
         });
         if sasl.is_none() && !wanted.is_empty() {
             return Err(ConfigError::invalid(
                 service.key("sasl.listener"),
                 wanted,
-                "name a client listener that uses SASL",
+                "name a client listener that uses SASL with passwords or tokens",
             ));
         }
         let allowed_hosts = typed.list(&service.key("allowed.hosts"))?;

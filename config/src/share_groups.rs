@@ -9,6 +9,13 @@ use crate::error::ConfigError;
 use crate::typed::TypedValues;
 use crate::units::ByteSize;
 
+/// The keys of the backoff, its maximum and the delay. Groups and brokers use the same names.
+pub const WAIT_KEYS: [&str; 3] = [
+    "ottla.share.retry.backoff.ms",
+    "ottla.share.retry.backoff.max.ms",
+    "ottla.share.delivery.delay.ms",
+];
+
 /// Share groups (KIP-932).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShareConfig {
@@ -32,6 +39,8 @@ pub struct ShareConfig {
     pub isolation_level: String,
     /// The default of `share.renew.acknowledge.enable`.
     pub renew_enabled: bool,
+    /// The defaults of [`WAIT_KEYS`].
+    pub waits: [Duration; 3],
     pub coordinator: ShareCoordinatorConfig,
     pub dead_letters: DeadLetterConfig,
 }
@@ -64,7 +73,9 @@ pub struct DeadLetterConfig {
 impl ShareConfig {
     pub(crate) fn from_typed(typed: TypedValues<'_>) -> Result<Self, ConfigError> {
         let deliveries = typed.int("group.share.delivery.count.limit")?;
+        let [backoff, backoff_max, delay] = WAIT_KEYS.map(|key| typed.millis(key));
         Ok(Self {
+            waits: [backoff?, backoff_max?, delay?],
             size_max: typed.count("group.share.max.size")?,
             sessions_max: typed.count("group.share.max.share.sessions")?,
             session_timeout: typed.millis("group.share.session.timeout.ms")?,

@@ -22,6 +22,7 @@ mod requests;
 mod security;
 mod source;
 mod survey;
+mod survey_rules;
 mod topic_sync;
 mod topics;
 mod worker;

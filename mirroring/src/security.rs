@@ -8,12 +8,15 @@ use kafka_protocol::messages::{DescribeClusterRequest, MetadataRequest, TopicNam
 use ottla_client::configs::{self, Resource};
 use ottla_client::error::ClientError;
 use ottla_client::{Client, acls, quotas, text};
+use ottla_coordinator::metadata::StoredFormat;
 use ottla_mirroring_model::admin::{Findings, Problem};
 use ottla_mirroring_model::entries::{
     CopyEntries, SourceEntries, fence, fence_notes, follows_source, name_some,
 };
 use ottla_protocol::error_code::ErrorCode;
-use ottla_security::acl::{Acl, AclFilter, Operation, PatternFilter, ResourceKind};
+use ottla_security::acl::{
+    Acl, AclFilter, Operation, PatternFilter, ResourceKind, unmatched_groups_warning,
+};
 use ottla_security::quota::{EntityKind, EntityName, QuotaEntity, QuotaValue, Quotas};
 
 use crate::parts::MirroringParts;
@@ -106,7 +109,13 @@ pub(crate) async fn read_acls(
         let note = "the source's ACLs have no effect here until authorizer.class.name is set";
         findings.notes.push(note.to_owned());
     }
-    findings.notes.extend(fence_notes(&parts.metadata.image(), &acls));
+    let image = parts.metadata.image();
+    if !parts.config.get().broker.security.has_groups_claim
+        || image.require_format(StoredFormat::GroupPrincipals).is_err()
+    {
+        findings.notes.extend(unmatched_groups_warning(acls.iter().map(|acl| &*acl.principal)));
+    }
+    findings.notes.extend(fence_notes(&image, &acls));
     Some(acls)
 }
 

@@ -29,7 +29,7 @@ use crate::groups::{access, configs};
 use crate::parts::MirroringParts;
 use crate::security::{self, error_code};
 use crate::topic_sync::{SCHEMAS_TOPIC, TopicSync};
-use crate::write_limits;
+use crate::{survey_rules, write_limits};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -57,7 +57,15 @@ pub(crate) async fn complete(sync: &TopicSync<'_>, plan: &mut Plan) {
             .await
             .unwrap_or_else(|problem| Findings::not_checked("going back", problem.cause)))
     };
+    let planned = topics.clone();
+    let policy = async {
+        let conflicts = survey_rules::policy_conflicts(sync, &planned).await;
+        Ok(conflicts
+            .unwrap_or_else(|problem| Findings::not_checked("the topic policy", problem.cause)))
+    };
     let others = [
+        survey.run("broker settings", Box::pin(survey_rules::ignored_settings(sync))),
+        survey.run("conflicts with the topic policy", Box::pin(policy)),
         survey.run("topic sizes", Box::pin(survey.sizes(topics))),
         survey.run("SCRAM users", Box::pin(survey.users(missing_users))),
         survey.run("delegation tokens", Box::pin(survey.tokens())),

@@ -138,14 +138,20 @@ extensions! {
     DAMAGED_LOGS: DescribeLogDirs, Tag(10_111), DescribeCluster, Local;
     /// `allow.everyone.if.no.acl.found` as one byte, then `super.users` as text.
     AUTHORIZER_SETTINGS: DescribeAcls, Tag(10_102), DescribeCluster, Local;
+    /// An empty field beside `AUTHORIZER_SETTINGS`, if clients get the groups in their OAuth tokens.
+    GROUP_PRINCIPALS: DescribeAcls, ResponseTag(10_160), DescribeCluster, Local;
     /// Imports the request's only upsertion: one byte for the mechanism, the stored key, and the server key.
     /// The upsertion names mechanism 0, so that a broker without this extension refuses it.
     SCRAM_IMPORT: AlterUserScramCredentials, Tag(10_130), AlterCluster, Controller;
     /// Per member, one byte: whether the rebalance waits for it.
     BLOCKS_REBALANCE: DescribeGroups, Tag(10_110), DescribeGroup, Local;
     /// Per partition, as int64: locked records, waiting records, highest delivery count, dead letters,
-    /// pending dead letters.
+    /// pending dead letters. If records wait for a time: the next due time, and 1 if new records wait too.
     SHARE_DELIVERY_STATS: DescribeShareGroupOffsets, ResponseTag(10_000), DescribeGroup, Local;
+    /// Per state batch, the Unix millisecond at which its retry backoff ends, as int64.
+    SHARE_DUE_TIME: WriteShareGroupState, Tag(10_161), None, Local;
+    /// Per state batch, its stored `SHARE_DUE_TIME`.
+    SHARE_STORED_DUE_TIME: ReadShareGroupState, ResponseTag(SHARE_DUE_TIME.tag()), None, Local;
     /// A request that names partitions gets their `SHARE_DELIVERY_STATS` from the leader.
     SHARE_LEADER_STATS: DescribeShareGroupOffsets, PeerLink, Broker, Local;
     /// Per partition, the matches of a console search as JSON, instead of the records. The filter is in the

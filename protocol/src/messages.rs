@@ -57,7 +57,8 @@ pub use self::share_fetch::{
 pub use self::share_state::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
     ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse, ShareDeliveryStats,
-    ShareStateWrite, StateSummary, WriteShareGroupStateRequest, WriteShareGroupStateResponse,
+    ShareStateWrite, ShareWait, StateSummary, WriteShareGroupStateRequest,
+    WriteShareGroupStateResponse,
 };
 pub use self::streams_groups::*;
 pub use self::tiered_status::TieredPartitionStatus;

@@ -149,7 +149,28 @@ pub struct AclFilter {
     pub permission: Option<Permission>,
 }
 
+/// The warning for the `Group:` ACLs among these, on a cluster whose principals have no groups.
+pub fn unmatched_groups_warning<'a>(
+    principals: impl IntoIterator<Item = &'a str>,
+) -> Option<String> {
+    let example = principals.into_iter().find(|principal| group_name(principal).is_some())?;
+    Some(format!(
+        "ACLs for groups, such as {example:?}, neither allow nor deny anything until \
+         ottla.oauth.groups.claim is set on every node and any upgrade is finalized"
+    ))
+}
+
+fn group_name(principal: &str) -> Option<&str> {
+    principal.strip_prefix(crate::principal::GROUP)?.strip_prefix(':')
+}
+
 impl Acl {
+    /// The name in a principal of the form `Group:NAME`.
+    #[must_use]
+    pub fn group(&self) -> Option<&str> {
+        group_name(&self.principal)
+    }
+
     /// Checks that the principal and host are well formed. As in Kafka, a host name is accepted in place of
     /// an address.
     ///

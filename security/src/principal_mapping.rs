@@ -3,7 +3,11 @@
 //! Parses and applies the rules like Kafka's `SslPrincipalMapper` (KIP-371). It does not parse certificates.
 //! Invariant: the first rule that matches the whole name applies. A name that matches no rule has no user.
 
-use ottla_regex::{Captures, Charset, Regex, Syntax};
+use ottla_regex::{Charset, Regex, Syntax};
+
+mod kerberos;
+
+pub use kerberos::{KerberosRules, NoUser};
 
 /// The size limit of a compiled pattern.
 const PATTERN_BYTES_MAX: usize = 10 << 20;
@@ -37,6 +41,16 @@ enum Case {
     Upper,
 }
 
+impl Case {
+    fn apply(self, name: String) -> String {
+        match self {
+            Self::Same => name,
+            Self::Lower => name.to_lowercase(),
+            Self::Upper => name.to_uppercase(),
+        }
+    }
+}
+
 /// Why mapping rules are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MappingError {
@@ -45,6 +59,11 @@ pub enum MappingError {
          by L or U"
     )]
     Syntax(String),
+    #[error(
+        "Invalid rule: `{0}`; write DEFAULT or RULE:[N:FORMAT](MATCH)s/FROM/TO/, where FORMAT \
+         refers to $0 up to $N"
+    )]
+    KerberosSyntax(String),
     #[error(
         "cannot compile the pattern `{pattern}` ({cause}); look-around and back-references are \
          not supported"
@@ -55,6 +74,12 @@ pub enum MappingError {
          for a group, and \\$ for a dollar sign"
     )]
     Replacement(String),
+}
+
+impl MappingError {
+    fn pattern(pattern: &str, error: &ottla_regex::Error) -> Self {
+        Self::Pattern { pattern: pattern.to_owned(), cause: error.to_string() }
+    }
 }
 
 impl MappingRules {
@@ -89,12 +114,7 @@ impl Rule {
             return Some(name.to_owned());
         };
         let captures = pattern.captures(name)?;
-        let replaced = expand(replacement, &captures);
-        Some(match case {
-            Case::Same => replaced,
-            Case::Lower => replaced.to_lowercase(),
-            Case::Upper => replaced.to_uppercase(),
-        })
+        Some(case.apply(expand(replacement, |group| Some(captures.get(group)?.as_str()))))
     }
 }
 
@@ -113,11 +133,10 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), MappingError> {
     };
     let rest = skip_comma(rest).ok_or_else(invalid)?;
     let compiled = ottla_regex::compile(pattern, Syntax::Java, Charset::Any, PATTERN_BYTES_MAX);
-    let pattern = compiled.map_err(|error| MappingError::Pattern {
-        pattern: pattern.to_owned(),
-        cause: error.to_string(),
-    })?;
-    let replacement = parse_replacement(replacement, &pattern)
+    let pattern = compiled.map_err(|error| MappingError::pattern(pattern, &error))?;
+    // Kafka keeps the number of a missing group as text, if the pattern has any group.
+    let missing_group = (pattern.captures_len() > 1).then_some(Part::Literal('$'));
+    let replacement = parse_replacement(replacement, &pattern, missing_group)
         .ok_or_else(|| MappingError::Replacement(replacement.to_owned()))?;
     Ok((Rule::Replace { pattern, replacement, case }, rest))
 }
@@ -143,7 +162,11 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
 /// Parses Java's replacement syntax: `$1` and `${name}` are groups, and a backslash escapes the next
 /// character. Returns `None` where Java would throw, which makes Kafka reject every client that the rule
 /// matches.
-fn parse_replacement(replacement: &str, pattern: &Regex) -> Option<Vec<Part>> {
+fn parse_replacement(
+    replacement: &str,
+    pattern: &Regex,
+    missing_group: Option<Part>,
+) -> Option<Vec<Part>> {
     let groups = pattern.captures_len();
     let mut parts = Vec::new();
     let mut rest = replacement.chars().peekable();
@@ -166,12 +189,7 @@ fn parse_replacement(replacement: &str, pattern: &Regex) -> Option<Vec<Part>> {
                     group = Some(longer);
                     rest.next();
                 }
-                match group {
-                    Some(group) => Part::Group(group),
-                    // Kafka keeps the number of a missing group as text, if the pattern has any group.
-                    None if groups > 1 => Part::Literal('$'),
-                    None => return None,
-                }
+                group.map(Part::Group).or(missing_group)?
             }
             other => Part::Literal(other),
         });
@@ -179,12 +197,12 @@ fn parse_replacement(replacement: &str, pattern: &Regex) -> Option<Vec<Part>> {
     Some(parts)
 }
 
-fn expand(replacement: &[Part], captures: &Captures<'_>) -> String {
+fn expand<'a>(replacement: &[Part], captured: impl Fn(usize) -> Option<&'a str>) -> String {
     let mut text = String::new();
     for part in replacement {
         match *part {
             Part::Literal(c) => text.push(c),
-            Part::Group(group) => text.push_str(captures.get(group).map_or("", |m| m.as_str())),
+            Part::Group(group) => text.push_str(captured(group).unwrap_or_default()),
         }
     }
     text

@@ -9,6 +9,7 @@
 //! Invariants: a failed or finished exchange accepts no more messages. No error reveals whether the user name
 //! or the secret was wrong.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use subtle::ConstantTimeEq as _;
@@ -27,10 +28,13 @@ pub enum Mechanism {
     Plain,
     Scram(ScramHash),
     OAuthBearer,
+    /// Kerberos. It needs a system library, so the exchanges of this crate fail with it.
+    Gssapi,
 }
 
 impl Mechanism {
-    pub const ALL: [Self; 4] = [
+    /// The mechanisms that this crate implements.
+    pub const BUILT_IN: [Self; 4] = [
         Self::Plain,
         Self::Scram(ScramHash::Sha256),
         Self::Scram(ScramHash::Sha512),
@@ -44,22 +48,23 @@ impl Mechanism {
             Self::Plain => "PLAIN",
             Self::Scram(hash) => hash.mechanism(),
             Self::OAuthBearer => "OAUTHBEARER",
+            Self::Gssapi => "GSSAPI",
         }
     }
 
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|mechanism| mechanism.name() == name)
+        Self::BUILT_IN.into_iter().chain([Self::Gssapi]).find(|mechanism| mechanism.name() == name)
     }
 
-    /// The account that a client's first message names. `None` for OAUTHBEARER or a malformed message.
+    /// The account that a client's first message names. `None` for a token, a ticket or a malformed message.
     #[must_use]
     pub fn login_name(self, first_message: &[u8]) -> Option<LoginName> {
         let text = std::str::from_utf8(first_message).ok()?;
         match self {
             Self::Plain => plain::login_name(text),
             Self::Scram(hash) => scram::login_name(hash, text),
-            Self::OAuthBearer => None,
+            Self::OAuthBearer | Self::Gssapi => None,
         }
     }
 }
@@ -102,6 +107,7 @@ pub struct TokenCredential {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     pub user: String,
+    pub groups: BTreeSet<String>,
     /// When the credential expires, in Unix milliseconds. `None` means never.
     pub expires_ms: Option<i64>,
     /// Whether the client used a delegation token instead of the user's own credentials.
@@ -109,8 +115,8 @@ pub struct Identity {
 }
 
 impl Identity {
-    fn without_expiry(user: impl Into<String>) -> Self {
-        Self { user: user.into(), expires_ms: None, is_delegated: false }
+    pub fn without_expiry(user: impl Into<String>) -> Self {
+        Self { user: user.into(), groups: BTreeSet::new(), expires_ms: None, is_delegated: false }
     }
 }
 
@@ -145,7 +151,7 @@ pub struct Exchange(State);
 
 enum State {
     Plain,
-    Scram(scram::Server),
+    Scram(Box<scram::Server>),
     Token(oauth::Server),
     Finished,
 }
@@ -162,8 +168,9 @@ impl Exchange {
     pub fn begin(mechanism: Mechanism, nonce: String) -> Self {
         Self(match mechanism {
             Mechanism::Plain => State::Plain,
-            Mechanism::Scram(hash) => State::Scram(scram::Server::new(hash, nonce)),
+            Mechanism::Scram(hash) => State::Scram(Box::new(scram::Server::new(hash, nonce))),
             Mechanism::OAuthBearer => State::Token(oauth::Server::default()),
+            Mechanism::Gssapi => State::Finished,
         })
     }
 

@@ -49,6 +49,7 @@ function May({ answer }) {
     }
   };
   return html`<form class="line" onSubmit=${submit}><label>May <input name="user" placeholder="user" required /></label>
+      ${answer.acls.rows?.some((/** @type {any} */ of) => of.principal.startsWith('Group:')) && html`<label>in <input name="groups" placeholder="group; group" /></label>`}
       <select name="operation" aria-label="Operation"><${Options} all=${answer.operations.filter((/** @type {string} */ of) => of !== 'ALL')} /></select>
       <${What} resources=${answer.resources} /><button class="main">Ask</button></form>
     <div role="status">${said.verdict && html`<p><${State} kind=${said.verdict.allowed ? 'good' : 'bad'}>${said.verdict.allowed ? 'Yes' : 'No'}</${State}> ${said.verdict.says}</p>

@@ -7,7 +7,7 @@ import { Reset } from './reset.js';
 import { ABORTING, useAbort } from './transactions.js';
 import { count, number, short, span, time, zone } from './words.js';
 
-const KINDS = { 'up-to-date': 'good', 'nothing-committed': 'idle', mirrored: 'idle', unanswered: 'warn', rebalancing: 'warn', slow: 'warn', stuck: 'warn' };
+const KINDS = { 'up-to-date': 'good', 'nothing-committed': 'idle', mirrored: 'idle', 'not-due': 'idle', unanswered: 'warn', rebalancing: 'warn', slow: 'warn', stuck: 'warn' };
 /** Where the record itself may be the cause. Not `stuck`: nobody is to lose a record on a guess. */
 const SKIPPABLE = new Set(['failing', 'hanging']);
 /** Where members are there and get nowhere. Not `transaction`: a healthy producer has one open most of the time. */
@@ -92,10 +92,12 @@ const Places = ({ answer }) => html`<table><thead><tr><th scope="col">Topic</th>
 /** The partitions of a share group. @param {{places: any[]}} props */
 const SharePlaces = ({ places }) => html`<table><thead><tr><th scope="col">Topic</th><th scope="col" class="right">Partition</th><th scope="col" class="right more">Start offset</th><th scope="col" class="right more">End</th><th scope="col" class="right">Lag</th>
     <th scope="col" class="right more" title="Records that a worker holds">Locked</th><th scope="col" class="right more" title="Records that wait for another delivery">Waiting</th>
-    <th scope="col" class="right more" title="The most deliveries of one of these records">Deliveries</th><th scope="col" class="right more" title="Written since the partition's leader took over">Dead letters</th></tr></thead>
+    <th scope="col" class="right more" title="The most deliveries of one of these records">Deliveries</th><th scope="col" class="right more" title="Written since the partition's leader took over">Dead letters</th>
+    ${places.some((of) => of.next_due) && html`<th scope="col" class="more" title="When the next retry backoff or delivery delay ends">Next due</th>`}</tr></thead>
   <tbody>${places.map((of) => html`<tr key=${`${of.topic}/${of.partition}`}><th scope="row"><a data-row href=${to(['topics', of.topic], { from: 'offset', at: of.committed, partition: String(of.partition) })}>${of.topic}</a></th>
     <td class="right">${of.partition}</td><td class="right more">${of.committed}</td><td class="right more">${of.end}</td><td class="right"><${Lag} lag=${of.lag} waits=${of.waits_ms} /></td>
-    ${[of.locked, of.waiting, of.deliveries, of.dead_letters].map((figure) => html`<td class="right more">${figure == null ? html`<span class="dim">unknown</span>` : number(figure)}</td>`)}</tr>`)}</tbody></table>`;
+    ${[of.locked, of.waiting, of.deliveries, of.dead_letters].map((figure) => html`<td class="right more">${figure == null ? html`<span class="dim">unknown</span>` : number(figure)}</td>`)}
+    ${places.some((other) => other.next_due) && html`<td class="more">${of.next_due ? time(of.next_due) : ''}</td>`}</tr>`)}</tbody></table>`;
 
 /** @param {{members: any[]}} props */
 const Members = ({ members }) => html`<table><thead><tr><th scope="col">Client</th><th scope="col">Host</th><th scope="col">Partitions</th><th scope="col" class="more">Member id</th></tr></thead>

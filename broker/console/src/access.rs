@@ -19,6 +19,9 @@ use crate::error::ConsoleError;
 pub(crate) struct AccessQuery {
     /// `ann`, or `User:ann`.
     user: String,
+    /// The groups in the user's token, separated by semicolons.
+    #[serde(default)]
+    groups: String,
     #[serde(default)]
     host: String,
     /// For example `READ`.
@@ -85,7 +88,8 @@ pub(crate) async fn check_access(
         let explanation = "All operations are allowed: authorizer.class.name is not set.";
         return Ok(json!({ "allowed": true, "says": explanation }));
     };
-    let principal = principal(&query.user);
+    let groups = query.groups.split(';').map(str::trim).filter(|name| !name.is_empty());
+    let principal = principal(&query.user).with_groups(groups.map(str::to_owned));
     let resource = parse_name(ResourceKind::ALL, ResourceKind::name, &query.resource)?;
     let operation = parse_name(Operation::ALL, Operation::name, &query.operation)?;
     let mut set = AclSet::default();
@@ -98,6 +102,7 @@ pub(crate) async fn check_access(
     let verdict = authorizer.authorize(&set, question);
     let (explanation, rule) = match verdict.rule {
         Rule::SuperUser => (format!("{principal} is one of super.users."), None),
+        Rule::SuperGroup(group) => (format!("Group:{group} is one of super.users."), None),
         Rule::Acl(acl) => (format!("Matching ACL for {principal}:"), Some(row(acl))),
         Rule::NoMatch => {
             (format!("{name} has ACLs, and none of them lets {principal} do this."), None)

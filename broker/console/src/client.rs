@@ -66,7 +66,8 @@ impl KafkaClient {
 
     /// A cache key: clients with the same key see the same resources.
     pub(crate) fn view_key(&self) -> String {
-        format!("{} from {}", self.caller.principal(), self.caller.address())
+        // Unlike the text form, this includes the groups.
+        format!("{:?} from {}", self.caller.principal(), self.caller.address())
     }
 
     /// The resources that the user may describe; `None` means all.

@@ -36,6 +36,8 @@ pub(crate) enum Cause {
     NoConsumers,
     /// A share group has no members.
     NoWorkers,
+    /// A share group's records wait for a retry backoff or a delivery delay.
+    NotDue,
     /// The group has no members, and a mirror copies its offsets.
     Mirrored,
     Rebalancing,

@@ -3,6 +3,7 @@
 //! Builds the rows and explains the lag. The offsets come from `sample`.
 
 use futures_util::future::join_all;
+use ottla_client::share_groups::ShareOffset;
 use serde_json::{Value, json};
 
 use crate::context::QueryContext;
@@ -57,6 +58,7 @@ pub(crate) async fn details(
             "waiting": work.map(|work| work.waiting),
             "deliveries": work.map(|work| work.max_deliveries),
             "dead_letters": work.map(|work| work.dead_letters),
+            "next_due": work.and_then(|work| work.wait).map(|wait| wait.next_due),
         });
         (row, lag.unwrap_or(0), since)
     });
@@ -65,7 +67,10 @@ pub(crate) async fn details(
     let is_known = group.lag.is_some() && !sample.has_gap_for(group);
     let has_workers = members.map_or(group.state != "Empty", |members| !members.is_empty());
     let (cause, explanation, advice) =
-        explain(is_known.then_some(lag), !rows.is_empty(), has_workers);
+        match explain(is_known.then_some(lag), !rows.is_empty(), has_workers) {
+            (Cause::Slow, ..) if group.shares.values().all(has_nothing_due) => NOT_DUE,
+            other => other,
+        };
     let reason = Reason {
         cause,
         explanation: explanation.to_owned(),
@@ -81,6 +86,22 @@ pub(crate) async fn details(
         lag,
         reasons: vec![reason],
     }
+}
+
+const NOT_DUE: (Cause, &str, &str) = (
+    Cause::NotDue,
+    "The records wait for the group's retry backoff or delivery delay.",
+    "More workers would not help. Several deliveries of a record mean that workers fail on it.",
+);
+
+fn has_nothing_due(partition: &ShareOffset) -> bool {
+    let Some(lag) = partition.lag else { return false };
+    lag == 0
+        || partition.in_flight.is_some_and(|work| {
+            work.wait.is_some_and(|wait| {
+                wait.holds_back_new_records || lag <= work.waiting + work.locked
+            })
+        })
 }
 
 /// The cause, its description, and what to do.

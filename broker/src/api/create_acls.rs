@@ -44,6 +44,7 @@ impl ApiHandler for CreateAcls {
             let rejected = result((ErrorCode::SecurityDisabled.code(), message));
             return Reply::message(response.with_results(vec![rejected; count]));
         }
+        ctx.services.access.warn_of_group_acls(request.creations.iter().map(|acl| &*acl.principal));
         let controller = ctx.controller();
         let command = CreateAclsCommand(request.creations.iter().map(binding).collect());
         Reply::staged(async move {

@@ -33,14 +33,11 @@ impl ApiHandler for CreateDelegationToken {
         ctx: &RequestContext,
         request: CreateDelegationTokenRequest,
     ) -> Reply<CreateDelegationTokenResponse> {
-        let requester = Principal::clone(ctx.connection.client.session().principal());
+        let requester = ctx.connection.client.session().principal().without_groups();
         let owner = match request.owner_principal_name.filter(|name| !name.is_empty()) {
             Some(name) => {
                 let kind = request.owner_principal_type.filter(|kind| !kind.is_empty());
-                Principal {
-                    kind: kind.as_deref().unwrap_or(USER).to_owned(),
-                    name: name.to_string(),
-                }
+                Principal::new(kind.as_deref().unwrap_or(USER), name.to_string())
             }
             None => requester.clone(),
         };
@@ -85,7 +82,9 @@ fn authorization_error(
     owner: &Principal,
     requester: &Principal,
 ) -> Option<ErrorCode> {
-    if !ctx.connection.client.session().may_delegate() {
+    let session = ctx.connection.client.session();
+    // A login with the token would have no groups, and so escape their deny ACLs.
+    if !session.may_delegate() || !session.principal().groups.is_empty() {
         return Some(ErrorCode::DelegationTokenRequestNotAllowed);
     }
     let permissions = ctx.permissions().filter(|_| owner != requester)?;

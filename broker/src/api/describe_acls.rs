@@ -48,6 +48,7 @@ impl ApiHandler for DescribeAcls {
             let settings = AuthorizerSettings {
                 allow_without_acl: authorizer.allow_without_acl,
                 super_users: users.join(";"),
+                has_groups: ctx.services.access.has_group_principals(),
             };
             settings.write(&mut response.unknown_tagged_fields);
         }

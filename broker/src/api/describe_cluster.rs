@@ -130,7 +130,7 @@ fn endpoint_error(endpoint_type: i8) -> Option<(ErrorCode, String)> {
 
 /// The reply is held, so that a connection has one such request in progress, as with HTTP.
 fn call_registry(ctx: &RequestContext, request: RestRequest) -> Reply<DescribeClusterResponse> {
-    let principal = Principal::clone(ctx.connection.client.session().principal());
+    let principal = Principal::clone(&ctx.connection.client.session().principal());
     let caller = Caller { principal, address: ctx.connection.peer.ip() };
     let registry = Arc::clone(&ctx.services.registry);
     Reply::Held(Box::pin(async move {

@@ -60,7 +60,7 @@ impl ApiHandler for DescribeDelegationToken {
         let permissions = ctx.permissions();
         let may_see = |token: &DelegationToken| {
             let (kind, owner) = (ResourceKind::DelegationToken, token.owner.to_string());
-            token.concerns(session.principal())
+            token.concerns(&session.principal().without_groups())
                 || permissions.as_ref().is_none_or(|permissions| {
                     permissions.may(Operation::Describe, kind, &token.token_id)
                         || permissions.may(Operation::DescribeTokens, ResourceKind::User, &owner)

@@ -10,7 +10,6 @@ use std::time::Duration;
 use kafka_protocol::messages::{ExpireDelegationTokenRequest, ExpireDelegationTokenResponse};
 use ottla_coordinator::metadata::ExpireToken;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_security::Principal;
 use ottla_security::delegation::TokenHmac;
 
 use super::handler::{ApiHandler, Reply, RequestContext, Route};
@@ -38,7 +37,7 @@ impl ApiHandler for ExpireDelegationToken {
             );
         }
         let command = ExpireToken {
-            requester: Principal::clone(session.principal()),
+            requester: session.principal().without_groups(),
             hmac: TokenHmac(request.hmac.to_vec()),
             after: u64::try_from(request.expiry_time_period_ms).ok().map(Duration::from_millis),
             now: ctx.now.wall,

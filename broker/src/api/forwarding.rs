@@ -20,11 +20,10 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::NodeId;
 use ottla_replication::peer::ControlError;
 
-use self::envelope::{Envelope, ForwardedResponse, pack, unpack};
+use self::envelope::{ClientIdentity, Envelope, ForwardedResponse, pack, unpack};
 use super::active_controller::RetryFlag;
 use super::entry::ApiEntry;
 use super::handler::{ConnectionInfo, Dispatched, Outcome, RequestContext};
-use crate::client_session::ClientSession;
 use crate::cluster::FORWARD;
 use crate::cluster::request_handler::control_error;
 use crate::metadata::service::RETRY_BACKOFF;
@@ -52,8 +51,7 @@ pub(super) fn to_controller(
             peer: ctx.connection.peer,
             local: ctx.connection.local,
             origin_node: ctx.services.node_id.0,
-            principal: Some(ctx.connection.client.principal_parts()),
-            may_delegate: ctx.connection.client.session().may_delegate(),
+            identity: ClientIdentity::of(&ctx.connection.client),
             supports_throttle: true,
             is_for_broker: false,
             filter: None,
@@ -169,9 +167,7 @@ impl ForwardedRequest {
                 peer: envelope.peer,
                 local: envelope.local,
                 listener: Arc::from(envelope.listener),
-                client: envelope.principal.map_or_else(ClientSession::default, |names| {
-                    ClientSession::forwarded(names, envelope.may_delegate)
-                }),
+                client: envelope.identity.into_session(),
             }),
             version: envelope.version,
             correlation_id: envelope.correlation,
@@ -260,7 +256,7 @@ mod tests {
                 peer: address,
                 local: address,
                 listener: Arc::from("PLAINTEXT"),
-                client: ClientSession::default(),
+                client: crate::client_session::ClientSession::default(),
             }),
             version,
             correlation_id: 7,
@@ -325,8 +321,7 @@ mod tests {
             peer: ([127, 0, 0, 1], 1).into(),
             local: ([127, 0, 0, 1], 2).into(),
             origin_node: 2,
-            principal: None,
-            may_delegate: false,
+            identity: ClientIdentity::default(),
             supports_throttle: false,
             is_for_broker: false,
             filter: None,

@@ -149,7 +149,7 @@ impl QuotaAccounting {
 }
 
 fn client(ctx: &RequestContext) -> Client<'_> {
-    let user = &ctx.connection.client.session().principal().name;
+    let user = ctx.connection.client.session().user_name();
     Client { user, id: ctx.client_id.as_deref().unwrap_or_default() }
 }
 

@@ -56,6 +56,7 @@ fn with_state(result: PartitionResult, state: Option<StoredState>) -> PartitionR
             .with_last_offset(batch.last)
             .with_delivery_state(batch.state)
             .with_delivery_count(batch.deliveries)
+            .with_unknown_tagged_fields(batch.tagged_fields())
     });
     result
         .with_state_epoch(state.state_epoch)

@@ -7,7 +7,6 @@
 use kafka_protocol::messages::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
 use ottla_coordinator::metadata::RenewToken;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_security::Principal;
 use ottla_security::delegation::TokenHmac;
 
 use super::handler::{ApiHandler, Reply, RequestContext, Route};
@@ -36,7 +35,7 @@ impl ApiHandler for RenewDelegationToken {
             );
         }
         let command = RenewToken {
-            requester: Principal::clone(session.principal()),
+            requester: session.principal().without_groups(),
             hmac: TokenHmac(request.hmac.to_vec()),
             period: wire::positive_duration(request.renew_period_ms),
             now: ctx.now.wall,

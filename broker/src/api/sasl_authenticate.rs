@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 
-use super::handler::{ApiHandler, Reply, RequestContext};
+use super::handler::{ApiHandler, HandlerOutput, Reply, RequestContext};
 
 /// From this version on a response has the session lifetime.
 const LIFETIME_FROM: i16 = 1;
@@ -25,15 +25,20 @@ impl ApiHandler for SaslAuthenticate {
         ctx: &RequestContext,
         request: SaslAuthenticateRequest,
     ) -> Reply<SaslAuthenticateResponse> {
-        let (session, version) = (Arc::clone(ctx.connection.client.session()), ctx.version);
+        let (connection, version) = (Arc::clone(&ctx.connection), ctx.version);
         let services = Arc::clone(&ctx.services);
         let clock = Arc::clone(&services.clock);
         // The connection's later requests depend on the result, so they must wait.
         Reply::Held(Box::pin(async move {
-            session.prepare(&request.auth_bytes).await;
-            let response = match session.authenticate(&request.auth_bytes, clock.now()) {
+            let response = match connection.client.reauthenticate(&request.auth_bytes, &clock).await
+            {
                 Ok(response) => response,
-                Err(failure) => {
+                Err(None) => {
+                    return Reply::Done(HandlerOutput::Disconnect(
+                        "a Kerberos token was replayed".to_owned(),
+                    ));
+                }
+                Err(Some(failure)) => {
                     let delay = services.configuration().broker.security.failure_delay;
                     clock.sleep_until(clock.now().mono.plus(delay)).await;
                     failure

@@ -10,7 +10,7 @@ use ottla_coordinator::metadata::SHARE_VERSION;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, Uuid};
 use ottla_security::acl::Operation;
-use ottla_share::partition::{AcknowledgeType, AcknowledgementBatch};
+use ottla_share::partition::{AcknowledgeType, AcknowledgementBatch, Departure};
 use ottla_share::state::SharePartitionKey;
 
 use super::handler::RequestContext;
@@ -99,7 +99,7 @@ impl SessionMember {
         );
         if matches!(begun, Ok(SessionOutcome::Open { replaced: true, .. })) {
             // The member no longer knows the records of its previous session, so release them.
-            ctx.services.share_partitions.release_member(&self.group, &self.id);
+            ctx.services.share_partitions.release_member(&self.group, &self.id, Departure::Lost);
         }
         begun
     }
@@ -172,7 +172,7 @@ impl SessionMember {
     /// Ends the member's reading on this broker, and releases its unacknowledged records to other members.
     pub(super) fn leave(&self, ctx: &RequestContext) {
         let sharing = &ctx.services.share_partitions;
-        sharing.release_member(&self.group, &self.id);
+        sharing.release_member(&self.group, &self.id, Departure::Closed);
         sharing.evict_idle(&self.group);
     }
 }

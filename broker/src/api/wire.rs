@@ -65,7 +65,7 @@ where
 
 /// A principal from the type and name in a request.
 pub(crate) fn principal(kind: &str, name: &str) -> Principal {
-    Principal { kind: kind.to_owned(), name: name.to_owned() }
+    Principal::new(kind, name)
 }
 
 /// Converts milliseconds. Zero or less gives `None`, which selects the broker's default.

@@ -36,6 +36,7 @@ impl ApiHandler for WriteShareGroupState {
                 last: data.last_offset,
                 state: data.delivery_state,
                 deliveries: data.delivery_count,
+                due: StateBatch::due_in(&data.unknown_tagged_fields),
             });
             let write = StateWrite {
                 state_epoch: data.state_epoch,

@@ -35,6 +35,9 @@ enum Fields<'a> {
         name: &'a str,
         /// The kind of rule that made the decision.
         rule: &'static str,
+        /// The principal's group that the rule names.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        group: Option<&'a str>,
     },
     Login {
         allowed: bool,
@@ -81,8 +84,9 @@ impl LineBuilder {
                 operation: query.operation.name(),
                 resource: query.resource.name(),
                 name: truncate_name(query.name),
+                group: rule.group().map(truncate_name),
                 rule: match rule {
-                    Rule::SuperUser => "super user",
+                    Rule::SuperUser | Rule::SuperGroup(_) => "super user",
                     Rule::Acl(_) => "ACL",
                     Rule::NoMatch => "no ACL for it",
                     Rule::NoAcl => "no ACL",

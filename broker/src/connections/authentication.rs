@@ -40,7 +40,8 @@ pub(crate) async fn authenticate(
     let admitted =
         authenticator.authenticate(required, security.failure_delay, stream, context).await;
     if let Some(audit_log) = services.access.audit_log() {
-        let principal = admitted.as_ref().map(|client| &**client.session.principal());
+        let principal = admitted.as_ref().map(|client| client.session.principal());
+        let principal = principal.as_deref();
         audit_log.record_login(
             info.peer.ip(),
             &info.listener,

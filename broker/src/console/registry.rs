@@ -33,7 +33,7 @@ pub(crate) fn for_viewer(
     if !services.registry.is_enabled() {
         return None;
     }
-    let principal = (**connection.client.session().principal()).clone();
+    let principal = (*connection.client.session().principal()).clone();
     Some(Arc::new(ViewerRegistry {
         registry: Arc::clone(&services.registry),
         caller: Caller { principal, address: connection.peer.ip() },

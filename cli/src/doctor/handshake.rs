@@ -53,9 +53,9 @@ pub(super) async fn check(
     }
     if let Some(login) = &security.login {
         let timer = StepTimer::start("login", address);
-        let name = login.mechanism.name();
-        match with_timeout(time_limit, security.log_in(&mut stream)).await {
-            Ok(()) => steps.push(timer.finish(Outcome::Ok, format!("{name} {}", login.user))),
+        let name = login.mechanism().name();
+        match with_timeout(time_limit, security.log_in(host_of(address), &mut stream)).await {
+            Ok(()) => steps.push(timer.finish(Outcome::Ok, format!("{name} {}", login.user()))),
             Err(error) => {
                 steps.push(failed_step(timer, &error, ""));
                 return None;

@@ -3,20 +3,22 @@
 //! This module fetches the configs, and `ottla_config::ignored` classifies them. It skips Apache Kafka, where
 //! they do have an effect. A resource that cannot be described is reported as not checked.
 //! It also passes the brokers' configs to `config_drift`, on any cluster, and to `replication_factor`.
+//! The same topic configs show which topics violate the topic policy.
 
 use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::protocol::StrBytes;
 use ottla_client::Client;
 use ottla_client::configs::{self, ConfigEntry, Resource};
-use ottla_client::metadata::ClusterView;
+use ottla_client::metadata::{ClusterView, TopicView};
 use ottla_config::catalog::{self, OTTLA_PREFIX};
 use ottla_config::describe::ConfigSource;
 use ottla_config::ignored;
 use ottla_config::key::Scope;
 use ottla_config::layers::Values;
+use ottla_config::topic_policy::{self, TopicFacts, TopicPolicy, Violation};
 
-use super::{Outcome, Step, StepTimer, config_drift, replication_factor};
+use super::{Outcome, Step, StepTimer, config_drift, group_acls, replication_factor};
 
 /// Keeps each DescribeConfigs request small.
 const TOPICS_PER_REQUEST: usize = 1_000;
@@ -36,16 +38,27 @@ pub(super) async fn check(client: &Client, view: &ClusterView) -> Vec<Step> {
     }
     steps.extend(config_drift::check(&described));
     steps.extend(Box::pin(replication_factor::check(client, &described)).await);
+    let first = described.first().map(|(_, entries)| entries.clone()).unwrap_or_default();
     let broker_steps: Vec<Vec<Step>> =
         described.into_iter().filter_map(|(id, entries)| check_broker(id, entries)).collect();
     if broker_steps.is_empty() {
         return steps;
     }
     steps.extend(broker_steps.concat());
-    let topics: Vec<String> = view.topics.iter().map(|topic| topic.name.clone()).collect();
-    for names in topics.chunks(TOPICS_PER_REQUEST) {
-        steps.extend(check_topics(client, names).await);
+    steps.extend(Box::pin(group_acls::check(client, &first)).await);
+    let settings = first.into_iter().filter_map(|entry| Some((entry.name, entry.value?))).collect();
+    let timer = || StepTimer::start("policy", "topics");
+    let policy = TopicPolicy::from_settings(&settings)
+        .map_err(|cause| steps.push(timer().not_checked(cause)));
+    let (policy, mut violations) = (policy.unwrap_or_default(), Vec::new());
+    for topics in view.topics.chunks(TOPICS_PER_REQUEST) {
+        steps.extend(check_topics(client, topics, (&policy, &mut violations)).await);
     }
+    steps.extend(
+        topic_policy::summarize(&violations)
+            .into_iter()
+            .map(|line| timer().finish(Outcome::Warning, line)),
+    );
     steps
 }
 
@@ -69,17 +82,21 @@ fn check_broker(id: i32, entries: Vec<ConfigEntry>) -> Option<Vec<Step>> {
     Some(warnings.iter().map(|warning| warning_step(&resource, warning)).collect())
 }
 
-async fn check_topics(client: &Client, names: &[String]) -> Vec<Step> {
+async fn check_topics(
+    client: &Client,
+    topics: &[TopicView],
+    (policy, violations): (&TopicPolicy, &mut Vec<Violation>),
+) -> Vec<Step> {
     let keys: Vec<StrBytes> =
         ignored::topic_keys().map(|key| StrBytes::from_static_str(key.name)).collect();
-    let resource = |name: &String| {
+    let resource = |TopicView { name, .. }: &TopicView| {
         DescribeConfigsResource::default()
             .with_resource_type(Resource::Topic(name.clone()).code())
             .with_resource_name(StrBytes::from_string(name.clone()))
-            .with_configuration_keys(Some(keys.clone()))
+            .with_configuration_keys(policy.is_empty().then(|| keys.clone()))
     };
     let request =
-        DescribeConfigsRequest::default().with_resources(names.iter().map(resource).collect());
+        DescribeConfigsRequest::default().with_resources(topics.iter().map(resource).collect());
     let timer = StepTimer::start("settings", "topics");
     let response = match client.send_any(|_| request.clone()).await {
         Ok(response) => response,
@@ -90,7 +107,21 @@ async fn check_topics(client: &Client, names: &[String]) -> Vec<Step> {
         Vec::from_iter((refused > 0).then(|| {
             timer.not_checked(format!("cannot describe the configs of {refused} of them"))
         }));
-    for result in &response.results {
+    for result in response.results.iter().filter(|result| result.error_code == 0) {
+        if !policy.is_empty()
+            && let Some(topic) = topics.iter().find(|topic| *topic.name == *result.resource_name)
+        {
+            let values = result
+                .configs
+                .iter()
+                .filter_map(|one| Some((one.name.to_string(), one.value.as_ref()?.to_string())));
+            // A partition has more replicas while it moves.
+            let replicas = topic.partitions.iter().map(|partition| partition.replicas.len()).min();
+            violations.extend(policy.violations(
+                &topic.name,
+                &TopicFacts::whole(topic.partitions.len(), replicas, &values.collect()),
+            ));
+        }
         let topic = Resource::Topic(result.resource_name.to_string());
         let overrides = result
             .configs

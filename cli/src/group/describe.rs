@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::{GroupOffsets, fetch_offsets};
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::output::{Column, Report};
+use crate::output::{CellKind, Column, Report};
 use crate::rows;
 
 pub(super) const SUMMARY_COLUMNS: &[Column] = &[
@@ -59,6 +59,7 @@ const SHARE_COLUMNS: &[Column] = &[
     Column::number("DELIVERIES", "deliveries"),
     Column::number("DEAD-LETTERS", "dead_letters"),
     Column::number("PENDING-DEAD-LETTERS", "pending_dead_letters"),
+    Column::new("NEXT-DUE", "next_due", CellKind::Time),
 ];
 
 const TASK_COLUMNS: &[Column] = &[
@@ -122,6 +123,8 @@ struct ShareItem {
     dead_letters: i64,
     /// Records that wait to be written to the dead letter topic.
     pending_dead_letters: Option<i64>,
+    /// When the next retry backoff or delivery delay ends.
+    next_due: Option<i64>,
 }
 
 #[derive(Serialize, Debug)]
@@ -172,6 +175,11 @@ pub(super) async fn run(context: &Context, args: &DescribeArgs) -> Result<Report
                     notes.push(format!(
                         "the broker does not report which members block the rebalance of {group}"
                     ));
+                }
+                if offsets.view.kind == ottla_client::share_groups::SHARE {
+                    let topics = offsets.ends.keys().map(|(topic, _)| topic).collect();
+                    notes
+                        .extend(Box::pin(super::retention::warnings(&client, group, topics)).await);
                 }
                 items.push(item(&offsets));
             }
@@ -269,6 +277,7 @@ fn item(offsets: &GroupOffsets) -> Item {
         deliveries: stats.max_deliveries,
         dead_letters: stats.dead_letters,
         pending_dead_letters: stats.pending_dead_letters,
+        next_due: stats.wait.map(|wait| wait.next_due),
     });
     Item {
         group: view.id.clone(),

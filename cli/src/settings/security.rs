@@ -20,6 +20,10 @@ impl Values for Settings {
     fn read_text(&self, path: &Path) -> Result<String, String> {
         read_input(path, SECRET_BYTES_MAX).map_err(|failure| failure.message)
     }
+
+    fn default_jaas_config(&self) -> Result<Option<String>, String> {
+        ottla_config::loader::client_jaas_config(ottla_client_settings::SYSTEM_LOOKUP)
+    }
 }
 
 impl From<SettingsError> for Failure {

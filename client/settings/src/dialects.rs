@@ -50,6 +50,8 @@ const TUNING_KEYS: &[&str] = &[
     "reconnect.backoff.",
     "retries",
     "retry.backoff.",
+    "sasl.kerberos.min.time.before.relogin",
+    "sasl.kerberos.ticket.renew.",
     "send.buffer.bytes",
     "socket.connection.setup.timeout.max.ms",
     "socket.keepalive.enable",
@@ -102,6 +104,9 @@ pub fn ignored(name: &str, value: &str) -> Option<Ignored> {
             parse_bool(value) == Some(true),
             "certificates are always verified; set the CA in ssl.ca.location",
         ),
+        "sasl.kerberos.kinit.cmd" => {
+            unless(value.ends_with("kinit"), "ottla runs no command; set sasl.kerberos.keytab")
+        }
         "ssl.protocol" => unless(matches!(value, "TLS" | "TLSv1.3"), "use ssl.enabled.protocols"),
         "ssl.crl.location" => unless(value.is_empty(), "revocation lists are not checked"),
         "sasl.oauthbearer.method" => unless(value.eq_ignore_ascii_case("oidc"), OAUTH_LIMIT),
@@ -134,6 +139,7 @@ pub fn normalized(key: &str, value: &str) -> Option<String> {
     const FOREVER: &str = "2147483647";
     let value = value.trim();
     let is_optional = key.ends_with(".location")
+        || key.starts_with("sasl.kerberos.")
         || matches!(key, "group.id" | "group.instance.id" | "transactional.id");
     match (key, value) {
         (_, "") if is_optional => None,

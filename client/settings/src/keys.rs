@@ -21,10 +21,17 @@ pub const KEYS: &[Key] = &[
         &[],
         "the listener's protocol: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL",
     ),
-    key("sasl.mechanism", &["sasl.mechanisms"], "SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, OAUTHBEARER"),
+    key(
+        "sasl.mechanism",
+        &["sasl.mechanisms"],
+        "SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, OAUTHBEARER, GSSAPI",
+    ),
     key("sasl.username", &[], "the SASL user name"),
     key("sasl.password", &[], "the SASL password, or the token for OAUTHBEARER"),
     key("sasl.jaas.config", &[], "user name and password in Java's JAAS syntax"),
+    key("sasl.kerberos.service.name", &[], "the brokers' Kerberos service; by default kafka"),
+    key("sasl.kerberos.keytab", &[], "the client's keytab; by default the tickets of kinit"),
+    key("sasl.kerberos.principal", &[], "the client's principal in that keytab"),
     key("sasl.oauthbearer.token.endpoint.url", &[], "where to fetch OAuth tokens"),
     key(
         "sasl.oauthbearer.client.id",

@@ -1,8 +1,10 @@
 //! Reads a client's SASL credentials from librdkafka's keys or from Java's JAAS config.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use ottla_authentication::SecurityProblem;
+use ottla_authentication::kerberos::{KerberosClient, KerberosLogin, TicketSource};
+use ottla_authentication::{ClientLogin, SecurityProblem};
 use ottla_config::Secret;
 use ottla_config::value::split_list;
 use ottla_platform::host::Host;
@@ -13,9 +15,13 @@ use ottla_security::sasl::client::Login;
 use crate::oauth::TokenSource;
 use crate::values::{SettingsError, Values};
 
+const CHOOSE_MECHANISM: &str =
+    "set sasl.mechanism=SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, OAUTHBEARER or GSSAPI";
+
 #[derive(Debug)]
 pub(crate) enum Credentials {
     Fixed(Login),
+    Kerberos(Arc<KerberosClient>),
     Fetched { tokens: Box<TokenSource>, extensions: Secret },
 }
 
@@ -24,11 +30,15 @@ impl Credentials {
         let name = settings.get("sasl.mechanism").unwrap_or("GSSAPI");
         let mechanism = Mechanism::from_name(name).ok_or_else(|| {
             SettingsError::new(format!("sasl.mechanism={name} is not supported"))
-                .fix("set sasl.mechanism=SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER")
+                .fix(CHOOSE_MECHANISM)
         })?;
-        let module = settings.get("sasl.jaas.config").map(LoginModule::parse).transpose();
-        let module =
-            module.map_err(|error| SettingsError::new(format!("sasl.jaas.config: {error}")))?;
+        let module = login_module(settings)?;
+        if mechanism == Mechanism::Gssapi {
+            let client = KerberosClient::new(kerberos_login(settings, module.as_ref())?, host);
+            return Ok(Self::Kerberos(Arc::new(
+                client.map_err(|error| SettingsError::new(error.to_string()))?,
+            )));
+        }
         let jaas = module.map(|module| module.options).unwrap_or_default();
         let value = |key, option| {
             settings.get(key).map(str::to_owned).or_else(|| jaas.get(option).cloned())
@@ -54,14 +64,65 @@ impl Credentials {
         }
     }
 
-    pub(crate) async fn login(&self) -> Result<Login, SecurityProblem> {
+    pub(crate) async fn login(&self) -> Result<ClientLogin, SecurityProblem> {
         match self {
-            Self::Fixed(login) => Ok(login.clone()),
+            Self::Fixed(login) => Ok(login.clone().into()),
+            Self::Kerberos(client) => Ok(ClientLogin::Kerberos(Arc::clone(client))),
             Self::Fetched { tokens, extensions } => {
-                Ok(bearer(tokens.current().await?.expose(), extensions))
+                Ok(bearer(tokens.current().await?.expose(), extensions).into())
             }
         }
     }
+}
+
+fn login_module(settings: &dyn Values) -> Result<Option<LoginModule>, SettingsError> {
+    let credentials =
+        ["sasl.password", "sasl.kerberos.keytab", "sasl.oauthbearer.token.endpoint.url"];
+    let text = match settings.get("sasl.jaas.config") {
+        None if credentials.iter().all(|key| settings.get(key).is_none()) => {
+            settings.default_jaas_config().map_err(SettingsError::new)?
+        }
+        text => text.map(str::to_owned),
+    };
+    let module = text.as_deref().map(LoginModule::parse).transpose();
+    module.map_err(|error| SettingsError::new(format!("sasl.jaas.config: {error}")))
+}
+
+fn kerberos_login(
+    settings: &dyn Values,
+    module: Option<&LoginModule>,
+) -> Result<KerberosLogin, SettingsError> {
+    let option = |name: &str| Some(module?.options.get(name)?.as_str());
+    let service = settings.get("sasl.kerberos.service.name").or_else(|| option("serviceName"));
+    let own_keytab = settings.get("sasl.kerberos.keytab");
+    // GSSAPI is Kafka's default, but a client without any Kerberos setting has forgotten the mechanism.
+    let is_intended = match module {
+        Some(module) => module.simple_name() == "Krb5LoginModule",
+        None => settings.get("sasl.mechanism").or(service).or(own_keytab).is_some(),
+    };
+    if !is_intended {
+        return Err(SettingsError::new(
+            "sasl.mechanism is GSSAPI or unset, but the other settings are not for Kerberos",
+        )
+        .fix(CHOOSE_MECHANISM));
+    }
+    let is = |name: &str| option(name).is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    let keytab = own_keytab
+        .or_else(|| option("keyTab").filter(|_| is("useKeyTab") || !is("useTicketCache")));
+    // librdkafka uses its principal only with a keytab, and its files often have a placeholder.
+    let principal = keytab
+        .and_then(|_| settings.get("sasl.kerberos.principal"))
+        .or_else(|| option("principal"));
+    Ok(KerberosLogin {
+        service: service.unwrap_or("kafka").to_owned(),
+        principal: principal.map(str::to_owned),
+        tickets: match keytab {
+            Some(path) => {
+                TicketSource::Keytab(path.strip_prefix("file:").unwrap_or(path).to_owned())
+            }
+            None => TicketSource::Cache(option("ticketCache").map(str::to_owned)),
+        },
+    })
 }
 
 /// The SASL extensions (KIP-342), as they follow the token in the client's message.
@@ -91,6 +152,7 @@ mod tests {
             ("sasl.jaas.config", "x.Module required extension_c='3';"),
         ];
         let login = Credentials::new(&settings, Host::System).unwrap().login().await.unwrap();
+        let ClientLogin::Secret(login) = login else { panic!("{login:?}") };
         assert_eq!(login.secret, "token\x01a=1\x01b=2\x01c=3");
     }
 }

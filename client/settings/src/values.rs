@@ -17,6 +17,11 @@ pub trait Values {
 
     /// Reads a PEM file that a value names.
     fn read_text(&self, path: &Path) -> Result<String, String>;
+
+    /// The JAAS config to use if the settings have no credentials.
+    fn default_jaas_config(&self) -> Result<Option<String>, String> {
+        Ok(None)
+    }
 }
 
 /// A setting is missing or invalid.

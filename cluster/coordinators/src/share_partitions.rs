@@ -23,17 +23,18 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ottla_broker_cluster::leaders::Leaders;
 use ottla_broker_metadata::topics::Topics;
+use ottla_coordinator::metadata::{ConfigResource, ResourceType};
 use ottla_platform::clock::Clock;
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::log_limiter::LogLimiter;
 use ottla_platform::memory::Pool;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::{ErrorCode, KafkaError};
-use ottla_protocol::messages::ShareDeliveryStats;
+use ottla_protocol::messages::{ShareDeliveryStats, ShareWait};
 use ottla_protocol::model::{MonoTime, TopicName};
 use ottla_replication::lock::Mutex;
 use ottla_replication::partition::Partition;
-use ottla_share::partition::{RecordCounts, SharePartition};
+use ottla_share::partition::{Departure, Limits, RecordCounts, SharePartition, wall_time};
 use ottla_share::state::SharePartitionKey;
 use tokio::sync::Notify;
 
@@ -76,6 +77,7 @@ pub struct SharePartitionStats {
     pub counts: RecordCounts,
     /// The number of dead letters written since this broker became the leader.
     pub dead_letters: i64,
+    pub wait: Option<ShareWait>,
 }
 
 impl SharePartitionStats {
@@ -88,6 +90,7 @@ impl SharePartitionStats {
             max_deliveries: self.counts.deliveries.into(),
             dead_letters: self.dead_letters,
             pending_dead_letters: Some(self.counts.archiving),
+            wait: self.wait,
         }
     }
 }
@@ -198,7 +201,10 @@ impl SharePartitionManager {
         let LoadedState { state_epoch, start, batches } = self.persister.read(&key, epoch).await?;
         let is_new = start < 0;
         let start = if is_new { self.initial_offset(&partition, &config).await? } else { start };
-        let mut records = SharePartition::new(start, &batches);
+        let mut records = SharePartition::restore(start, &batches, self.clock.now());
+        if let Some(warning) = self.retention_warning(&partition.name().topic, &config.limits) {
+            tracing::warn!(group = %key.group, "{warning}");
+        }
         if is_new {
             // Persist the start offset, so that the next leader uses it even if more records are produced
             // meanwhile.
@@ -209,6 +215,17 @@ impl SharePartitionManager {
         // Records that an earlier leader began to archive may not have dead letters yet.
         self.write_dead_letters(&handle);
         Ok(handle)
+    }
+
+    fn retention_warning(&self, topic: &str, limits: &Limits) -> Option<String> {
+        if limits.waits.backoff.is_zero() && limits.waits.delay.is_zero() {
+            return None;
+        }
+        let overrides =
+            self.leaders.image().configs(&ConfigResource::new(ResourceType::Topic, topic)).cloned();
+        let config = self.config.get().topic(&overrides.unwrap_or_default()).ok()?;
+        let retention = config.retention.filter(|_| config.cleanup_policy.delete)?;
+        limits.waits.retention_warning(limits.deliveries_max, topic, retention)
     }
 
     /// The start offset for a group that has not read the partition yet.
@@ -238,6 +255,7 @@ impl SharePartitionManager {
             let (manager, handle) = (Arc::clone(self), Arc::clone(handle));
             tokio::spawn(async move {
                 while let Some(written) = handle.write_next(&manager.persister).await {
+                    manager.schedule_expiry(handle.next_due());
                     if written {
                         // The archiving state is now persisted. Do not wait for the loop to end: a busy
                         // partition always has changes.
@@ -258,7 +276,7 @@ impl SharePartitionManager {
         }
     }
 
-    /// Schedules a check for a lock that expires at `deadline`.
+    /// Schedules a check for a lock or a wait that ends at `deadline`.
     pub fn schedule_expiry(&self, deadline: Option<MonoTime>) {
         let Some(deadline) = deadline else { return };
         let mut next = self.next_expiry.lock();
@@ -302,11 +320,11 @@ impl SharePartitionManager {
 
     /// Releases the records of a member that has left this broker. Leaders evict the share partitions that a
     /// group no longer reads, so that its offsets can be reset.
-    pub fn release_member(self: &Arc<Self>, group: &str, member: &str) {
+    pub fn release_member(self: &Arc<Self>, group: &str, member: &str, departure: Departure) {
         let limits = self.group_config(group).limits;
         let of_group = self.cache.all().into_iter().filter(|handle| *handle.key().group == *group);
         for handle in of_group {
-            handle.release_member(member, &limits);
+            handle.release_member(self.clock.now().mono, member, departure, &limits);
             self.persist(&handle);
         }
     }
@@ -314,7 +332,7 @@ impl SharePartitionManager {
     /// Closes the share sessions of a closed connection.
     pub fn disconnected(self: &Arc<Self>, connection: u64) {
         for (group, member) in self.sessions.disconnected(connection) {
-            self.release_member(&group, &member);
+            self.release_member(&group, &member, Departure::Lost);
             self.evict_idle(&group);
         }
     }
@@ -345,6 +363,11 @@ impl SharePartitionManager {
             topic: Arc::clone(&handle.partition().name().topic),
             counts: handle.counts(),
             dead_letters: handle.dead_letters(),
+            wait: handle.next_due().map(|due| ShareWait {
+                next_due: wall_time(due, self.clock.now()).get(),
+                holds_back_new_records: handle
+                    .holds_back_new_records(&self.group_config(&handle.key().group).limits),
+            }),
         });
         named.collect()
     }

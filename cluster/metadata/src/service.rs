@@ -596,6 +596,12 @@ impl MetadataService {
         let topics = self.parts.settings.auto_created_topics(&self.image(), &names, values);
         let command = CreateTopics { topics, ..CreateTopics::default() };
         let reply = self.submit(command).await?;
+        // A Metadata response has no field for the reason.
+        for error in reply.topics.iter().filter_map(|(_, result)| result.as_ref().err()) {
+            if error.code() == ErrorCode::PolicyViolation {
+                tracing::info!(%error, "refused to auto-create a topic");
+            }
+        }
         Ok(reply
             .topics
             .into_iter()

@@ -1,7 +1,7 @@
 //! Translates the regular expressions that Kafka accepts (RE2/J and Java syntax) for `regex-lite`.
 //!
 //! Adds the syntax that `regex-lite` lacks: quoted text, Unicode categories, and brackets and dashes within a
-//! class. An expression always matches the whole input, never a substring.
+//! class. An expression matches the whole input, unless it is compiled for a search.
 //! The `regex` crate does not fit, because its `(?i)kafka` also matches a name with a Kelvin sign, which
 //! would widen principal mapping rules, and without Unicode it refuses `.` and `\pL`.
 
@@ -41,11 +41,22 @@ pub fn compile(
     charset: Charset,
     bytes_max: usize,
 ) -> Result<Regex, Error> {
-    let translated = Translator { syntax, charset }.translate(text);
-    let build = |text: &str| RegexBuilder::new(text).size_limit(bytes_max).build();
     // Compile it unwrapped first: the added parentheses could make an invalid expression valid.
-    build(&translated)?;
-    build(&format!("^(?:{translated})$"))
+    let unwrapped = compile_search(text, syntax, charset, bytes_max)?;
+    RegexBuilder::new(&format!("^(?:{unwrapped})$")).size_limit(bytes_max).build()
+}
+
+/// As [`compile`], for an expression that matches any part of the input.
+///
+/// # Errors
+/// The expression is invalid or too large.
+pub fn compile_search(
+    text: &str,
+    syntax: Syntax,
+    charset: Charset,
+    bytes_max: usize,
+) -> Result<Regex, Error> {
+    RegexBuilder::new(&Translator { syntax, charset }.translate(text)).size_limit(bytes_max).build()
 }
 
 #[derive(Clone, Copy)]

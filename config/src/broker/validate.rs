@@ -10,6 +10,7 @@ use crate::error::ConfigError;
 use crate::key::Scope;
 use crate::layers::Values;
 use crate::topic;
+use crate::topic_policy::{self, TopicPolicy};
 use crate::typed::TypedValues;
 
 const MEMORY_BYTES_MIN: u64 = 32 << 20;
@@ -59,6 +60,9 @@ pub(crate) fn check_relations(
 ) -> Result<(), ConfigError> {
     config.node.quorum.check(config.node.node_id, &config.listeners)?;
     check_connections(config)?;
+    if let Err(cause) = TopicPolicy::from_settings(effective) {
+        return reject(format!("{} is invalid: {cause}", topic_policy::KEY));
+    }
     if config.node.memory.is_some_and(|memory| memory.0 < MEMORY_BYTES_MIN) {
         return reject(format!(
             "ottla.memory.bytes must be -1, or at least {MEMORY_BYTES_MIN} (32 MiB)"

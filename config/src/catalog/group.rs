@@ -31,6 +31,24 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "Dead letter queue (DLQ) topic for records that no member accepts; if empty, the \
              group skips them.",
     ),
+    group("ottla.share.delivery.delay.ms", Long)
+        .default("0")
+        .between(0, 31_536_000_000)
+        .internal()
+        .used("Time from a record's timestamp until a share group first delivers it."),
+    group("ottla.share.retry.backoff.max.ms", Long)
+        .default("300000")
+        .between(1, 31_536_000_000)
+        .internal()
+        .used("Longest wait of a share group's record after a failed delivery."),
+    group("ottla.share.retry.backoff.ms", Long)
+        .default("0")
+        .between(0, 31_536_000_000)
+        .internal()
+        .used(
+            "Wait of a share group's record after its first failed delivery; it doubles with each \
+             further one. With 0, the record is redelivered at once.",
+        ),
     group("share.assignment.interval.ms", Int)
         .default("1000")
         .at_least(0)

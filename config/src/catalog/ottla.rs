@@ -128,6 +128,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("ottla.mirror.sync.interval.ms", Int).default("5000").at_least(10).cluster_wide().used(
         "How often a mirror copies new topics, configs, group offsets and ACLs from its source.",
     ),
+    broker("ottla.oauth.groups.claim", String).default("").used(
+        "JSON pointer to the user's groups in an OAuth token, such as `/groups`. ACLs and \
+         `super.users` name them as `Group:NAME`. Empty means that clients have no groups.",
+    ),
     broker("ottla.published.port", Int).default("0").between(0, 65_535).used(
         "In a container, the host port that is mapped to the first listener. With \
          `advertised.listeners=auto` it is advertised to clients on the host. 0 uses the \
@@ -221,6 +225,26 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(1_000)
         .cluster_wide()
         .used("Time from the end of one pass of the scrubber to the start of the next."),
+    broker("ottla.share.delivery.delay.ms", Long)
+        .default("0")
+        .between(0, 31_536_000_000)
+        .cluster_wide()
+        .used("Time from a record's timestamp until a share group first delivers it."),
+    broker("ottla.share.retry.backoff.max.ms", Long)
+        .default("300000")
+        .between(1, 31_536_000_000)
+        .cluster_wide()
+        .used("Longest wait of a share group's record after a failed delivery."),
+    broker("ottla.share.retry.backoff.ms", Long)
+        .default("0")
+        .between(0, 31_536_000_000)
+        .cluster_wide()
+        .used("Wait of a share group's record after its first failed delivery; it doubles with each \
+             further one. With 0, the record is redelivered at once."),
+    broker("ottla.topic.policy", String).default("").cluster_wide().used(
+        "Rules for the names, partitions, replication factors and configs of topics, as a JSON \
+         list. The controller refuses a change that violates one.",
+    ),
     broker("ottla.wal.enable", Boolean).default("true").cluster_wide().used(
         "Whether small appends become durable through one write-ahead log per log directory, on \
          ext4 and XFS. With false, each flush syncs every segment that was written.",

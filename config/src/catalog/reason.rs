@@ -30,8 +30,14 @@ pub(super) const JWT_VALIDATOR: Reason = JAVA_SECURITY.satisfied_by(&[
     "org.apache.kafka.common.security.oauthbearer.BrokerJwtValidator",
     "org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator",
 ]);
-pub(super) const KERBEROS: Reason = Reason::security("Kerberos (GSSAPI) is not supported.");
-pub(super) const LOGIN: Reason = Reason::security(
+pub(super) const KERBEROS: Reason = Reason::harmless(
+    "a broker checks tickets for the principal in its JAAS config, and never logs in to the KDC.",
+);
+pub(super) const POLICY_CLASS: Reason = Reason::security(
+    "Ottla runs no Java classes, so the checks of this class are not applied; write them as rules \
+     in `ottla.topic.policy`.",
+);
+pub(crate) const LOGIN: Reason = Reason::security(
     "brokers authenticate to each other on the controller listener, with its own settings or `ottla.cluster.secret.file`.",
 );
 pub(super) const LOG_DIR_HANDLING: Reason =

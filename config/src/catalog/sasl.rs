@@ -10,7 +10,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("sasl.client.callback.handler.class", Class).ignored(reason::LOGIN),
     broker("sasl.enabled.mechanisms", List).default("GSSAPI").distinct().per_broker().used(
         "SASL mechanisms for client authentication: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, \
-             OAUTHBEARER. The default, GSSAPI (Kerberos), is not supported.",
+             OAUTHBEARER, GSSAPI (Kerberos).",
     ),
     broker("sasl.jaas.config", Password).per_broker().used(
         "JAAS configuration with the users and passwords of a SASL mechanism, as `MODULE \
@@ -29,7 +29,9 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .default("DEFAULT")
         .distinct()
         .per_broker()
-        .ignored(reason::KERBEROS),
+        .used(
+            "Rules that map a Kerberos principal to a user name; the first that matches applies.",
+        ),
     broker("sasl.kerberos.service.name", String).per_broker().ignored(reason::KERBEROS),
     broker("sasl.kerberos.ticket.renew.jitter", Double)
         .default("0.05")

@@ -11,7 +11,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "Whether all users have full access to a resource that has no ACL. A boolean, `false` by \
          default.",
     ),
-    broker("alter.config.policy.class.name", Class).low().ignored(reason::JAVA_SECURITY),
+    broker("alter.config.policy.class.name", Class).low().ignored(reason::POLICY_CLASS),
     broker("authorizer.class.name", String).default("").non_null().low().used("Set to the built-in `org.apache.kafka.metadata.authorizer.StandardAuthorizer` to \
          enable authorization with ACLs; empty disables authorization."),
     broker("config.providers", List)
@@ -26,7 +26,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .low()
         .used("Delay before the broker responds to a failed authentication."),
     broker("connections.max.reauth.ms", Long).default("0").used("SASL session lifetime, after which a client must re-authenticate; 0 means never."),
-    broker("create.topic.policy.class.name", Class).low().ignored(reason::JAVA_SECURITY),
+    broker("create.topic.policy.class.name", Class).low().ignored(reason::POLICY_CLASS),
     broker("delegation.token.expiry.check.interval.ms", Long)
         .default("3600000")
         .at_least(1)

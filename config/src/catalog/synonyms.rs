@@ -82,6 +82,7 @@ pub fn broker_default_of_topic_key(name: &str) -> Option<&'static str> {
 pub fn broker_default_of_group_key(name: &str) -> String {
     match name {
         "streams.assignor.name" => "group.streams.assignors".to_owned(),
+        _ if name.starts_with("ottla.") => name.to_owned(),
         _ => format!("group.{name}"),
     }
 }

@@ -8,6 +8,7 @@ use crate::catalog;
 use crate::key::{ConfigKey, Impact, Scope};
 use crate::layers::Values;
 use crate::listener::{Listener, ListenerRole, Listeners, SecurityProtocol};
+use crate::security::GROUPS_CLAIM;
 use crate::typed::TypedValues;
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
@@ -137,6 +138,15 @@ fn unused_protections(listeners: &Listeners, values: &Values) -> Vec<(&'static s
     if is_set(values, MECHANISMS) && !uses_sasl {
         found.push((MECHANISMS, "no listener uses SASL_PLAINTEXT or SASL_SSL."));
     }
+    let uses_oauth = values
+        .iter()
+        .any(|(name, list)| name.ends_with(MECHANISMS) && list.contains("OAUTHBEARER"));
+    if is_set(values, GROUPS_CLAIM)
+        && !(uses_sasl && uses_oauth)
+        && listeners.broker_listeners().next().is_some()
+    {
+        found.push((GROUPS_CLAIM, "no listener enables OAUTHBEARER, so no client has a group."));
+    }
     let is_required =
         values.get(SECRET_REQUIRED).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
     let has_credentials = is_set(values, "ottla.cluster.secret.file")
@@ -185,7 +195,7 @@ fn unused_override(
         "ssl.endpoint.identification.algorithm" | "sasl.mechanism.controller.protocol"
     );
     if is_global || !(is_tls || is_sasl || is_session) {
-        let matters = super::unknown::impact(key.name) != Impact::None;
+        let matters = key.name == GROUPS_CLAIM || super::unknown::impact(key.name) != Impact::None;
         return matters.then(|| format!("{} cannot be set for one listener.", key.name));
     }
     if prefix != prefix.to_lowercase() {
@@ -219,8 +229,9 @@ fn unused_override(
     let enabled = values
         .get(&format!("listener.name.{written}.{MECHANISMS}"))
         .or_else(|| values.get(MECHANISMS));
-    let is_enabled = enabled.is_some_and(|list| {
-        list.split(',').any(|name| name.trim().eq_ignore_ascii_case(mechanism))
-    });
+    let is_enabled = enabled
+        .map_or("GSSAPI", String::as_str)
+        .split(',')
+        .any(|name| name.trim().eq_ignore_ascii_case(mechanism));
     (!is_enabled).then(|| format!("{} is not in {MECHANISMS}.", mechanism.to_uppercase()))
 }

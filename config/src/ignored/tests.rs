@@ -102,3 +102,24 @@ fn no_security_key_is_declared_harmless() {
         }
     }
 }
+
+#[test]
+fn a_migration_warns_of_each_plugin_that_guards_something() {
+    for key in [
+        "create.topic.policy.class.name",
+        "alter.config.policy.class.name",
+        "principal.builder.class",
+        "listener.name.a.plain.sasl.server.callback.handler.class",
+        "client.quota.callback.class",
+        "authorizer.class.name",
+        "group.consumer.assignors",
+        "group.streams.assignors",
+    ] {
+        let source = Values::from([(key.to_owned(), "com.example.Mine".to_owned())]);
+        let lines = lost_in_migration(&source, &Values::new());
+        assert!(matches!(&lines[..], [line] if line.starts_with(key)), "{key}: {lines:?}");
+    }
+    let defaults = catalog::keys(Scope::Broker).filter(|key| key.name.contains("assignors"));
+    let defaults = defaults.map(|key| (key.name.to_owned(), key.default.unwrap().to_owned()));
+    assert!(lost_in_migration(&defaults.collect(), &Values::new()).is_empty());
+}

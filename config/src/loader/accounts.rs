@@ -4,8 +4,6 @@
 //! Invariants: a configured value is never replaced; no password has a default; a source that cannot be used
 //! stays among the unknown settings, which cause a warning.
 
-use std::path::Path;
-
 use super::jaas_file::{self, Module};
 use super::{LoadedConfig, Origin, Sources};
 use crate::catalog::JAAS_FILE_PROPERTY;
@@ -65,7 +63,7 @@ fn listener_key(listener: &Listener, rest: &str) -> String {
 
 fn mechanisms(loaded: &LoadedConfig, listener: &Listener) -> Vec<String> {
     let own = value(loaded, &listener_key(listener, MECHANISMS));
-    split_list(own.or_else(|| value(loaded, MECHANISMS)).unwrap_or_default())
+    split_list(own.or_else(|| value(loaded, MECHANISMS)).unwrap_or("GSSAPI"))
 }
 
 fn module_name(mechanism: &str) -> Option<&'static str> {
@@ -73,6 +71,7 @@ fn module_name(mechanism: &str) -> Option<&'static str> {
         "PLAIN" => Some(PLAIN_MODULE),
         "SCRAM-SHA-256" | "SCRAM-SHA-512" => Some(SCRAM_MODULE),
         "OAUTHBEARER" => Some("OAuthBearerLoginModule"),
+        "GSSAPI" => Some("Krb5LoginModule"),
         _ => None,
     }
 }
@@ -81,11 +80,8 @@ fn module_name(mechanism: &str) -> Option<&'static str> {
 fn read_jaas_file(loaded: &mut LoadedConfig, sources: &Sources) -> Option<(Vec<Module>, Origin)> {
     let origin = loaded.unknown.get(JAAS_FILE_PROPERTY)?.clone();
     let Origin::Environment { variable: name } = &origin else { return None };
-    let (_, rest) = variable(sources, name)?.rsplit_once(&format!("{JAAS_FILE_PROPERTY}="))?;
-    let path = rest.split_whitespace().next()?.trim_matches(['"', '\'', '=']);
-    let modules = (sources.lookup.read)(Path::new(path)).and_then(|bytes| {
-        jaas_file::parse(&String::from_utf8_lossy(&bytes)).map_err(str::to_owned)
-    });
+    let path = jaas_file::path_in(variable(sources, name)?)?;
+    let modules = jaas_file::read(path, sources.lookup);
     match modules {
         Ok(modules) => {
             loaded.unknown.remove(JAAS_FILE_PROPERTY);

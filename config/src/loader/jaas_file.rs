@@ -4,7 +4,11 @@
 //! Invariant: no error quotes the file, because it contains passwords.
 
 use std::iter::Peekable;
+use std::path::Path;
 use std::str::Chars;
+
+use crate::catalog::JAAS_FILE_PROPERTY;
+use crate::providers::Lookup;
 
 /// One `MODULE FLAG KEY="VALUE";` of a section.
 pub(super) struct Module {
@@ -18,6 +22,28 @@ impl Module {
         let class = self.text.split_whitespace().next().unwrap_or_default();
         class.rsplit('.').next() == Some(name)
     }
+}
+
+/// The JAAS file that these options of a JVM name.
+pub(super) fn path_in(options: &str) -> Option<&str> {
+    let (_, rest) = options.rsplit_once(&format!("{JAAS_FILE_PROPERTY}="))?;
+    Some(rest.split_whitespace().next()?.trim_matches(['"', '\'', '=']))
+}
+
+pub(super) fn read(path: &str, lookup: Lookup) -> Result<Vec<Module>, String> {
+    parse(&String::from_utf8_lossy(&(lookup.read)(Path::new(path))?)).map_err(str::to_owned)
+}
+
+/// The section `KafkaClient` of the JAAS file in `KAFKA_OPTS`, as a value of `sasl.jaas.config`.
+///
+/// # Errors
+/// The file cannot be read or parsed.
+pub fn client_jaas_config(lookup: Lookup) -> Result<Option<String>, String> {
+    let options = (lookup.variable)("KAFKA_OPTS").unwrap_or_default();
+    let Some(path) = path_in(&options) else { return Ok(None) };
+    let modules = read(path, lookup)
+        .map_err(|cause| format!("KAFKA_OPTS: cannot use the JAAS file {path}: {cause}"))?;
+    Ok(modules.into_iter().find(|module| module.section == "KafkaClient").map(|module| module.text))
 }
 
 pub(super) fn parse(text: &str) -> Result<Vec<Module>, &'static str> {

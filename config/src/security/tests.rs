@@ -94,7 +94,10 @@ fn unsupported_settings_are_rejected_with_a_suggested_fix() {
     let (ssl, sasl) = (SecurityProtocol::Ssl, SecurityProtocol::SaslSsl);
     let inline = ("ssl.keystore.certificate.chain", "-----BEGIN");
     for (protocol, pairs, part) in [
-        (sasl, &[][..], "has GSSAPI, which Ottla does not support"),
+        (sasl, &[][..], "has GSSAPI, which needs a keytab"),
+        (sasl, &[("sasl.enabled.mechanisms", "NTLM")], "has NTLM, which Ottla does not support"),
+        (sasl, &[("sasl.enabled.mechanisms", "PLAIN"), (GROUPS_CLAIM, "groups")], "JSON pointer"),
+        (sasl, &[("sasl.enabled.mechanisms", "PLAIN"), (GROUPS_CLAIM, "/https://a/groups")], "~1"),
         (sasl, &[("sasl.enabled.mechanisms", "")], "has no mechanism"),
         (ssl, &[inline], "set ssl.keystore.type=PEM"),
         (ssl, &[inline, ("ssl.keystore.location", "/k")], "keep one"),

@@ -8,12 +8,17 @@
 use ottla_config::describe::{self, ConfigSource};
 use ottla_config::key::{ConfigKey, RESTART_REQUIRED, Scope, UpdateMode};
 use ottla_config::layers::Values;
+use ottla_config::security::KERBEROS_RULES;
+use ottla_config::share_groups::WAIT_KEYS;
 use ottla_config::topic::{check_disabling, uses_tiered_storage};
-use ottla_config::value::Value;
+use ottla_config::topic_policy::{self, TopicPolicy};
+use ottla_config::value::{Value, split_list};
 use ottla_config::{BrokerConfig, ConfigError, TopicConfig, alter, catalog, providers};
+use ottla_security::principal_mapping::KerberosRules;
 
 use super::error::ControllerError;
 use super::image::{ConfigResource, MetadataImage};
+use super::release::StoredFormat;
 use super::settings::ControllerSettings;
 
 /// One effective config of a new topic, and its source.
@@ -71,6 +76,29 @@ pub(super) fn check_lengths<'a>(
     }
 }
 
+/// Rejects keys that the nodes of an unfinished upgrade would not apply.
+pub(super) fn check_formats(image: &MetadataImage, named: &[&str]) -> Result<(), ControllerError> {
+    named.iter().try_for_each(|name| match *name {
+        topic_policy::KEY => image.require_format(StoredFormat::TopicPolicy),
+        _ if WAIT_KEYS.contains(name) => image.require_format(StoredFormat::ShareWaits),
+        _ => Ok(()),
+    })
+}
+
+/// Checks the broker keys whose values have a syntax of their own.
+fn check_rules(key: &ConfigKey, text: &str, values: &Values) -> Result<(), ControllerError> {
+    let cause = match key.name {
+        topic_policy::KEY => TopicPolicy::from_settings(values).err(),
+        KERBEROS_RULES => {
+            KerberosRules::parse(&split_list(text)).err().map(|error| error.to_string())
+        }
+        _ => None,
+    };
+    cause.map_or(Ok(()), |cause| {
+        Err(ControllerError::InvalidRequest(format!("{} is invalid: {cause}", key.name)))
+    })
+}
+
 /// Checks all overrides of a topic together.
 pub(super) fn check_topic(
     image: &MetadataImage,
@@ -126,7 +154,7 @@ pub(super) fn check_client_metrics(name: &str, values: &Values) -> Result<(), Co
             "Invalid value {interval} for interval.ms, interval must be between 100 and 3600000 (1 hour)"
         ));
     }
-    let patterns = values.get("match").map(|text| ottla_config::value::split_list(text));
+    let patterns = values.get("match").map(|text| split_list(text));
     match patterns.unwrap_or_default().into_iter().find(|pattern| !is_client_match(pattern)) {
         Some(pattern) => Err(ControllerError::InvalidConfig(format!(
             "Illegal client matching pattern: {pattern}"
@@ -235,7 +263,7 @@ fn needs_listener_prefix(name: &str) -> bool {
 }
 
 fn is_cluster_only(name: &str) -> bool {
-    name.starts_with("ottla.balance")
+    name.starts_with("ottla.balance") || name == topic_policy::KEY
 }
 
 /// Whether every value of this key is rejected for a single broker, even if the key is not read-only.
@@ -288,6 +316,7 @@ pub(super) fn check_broker(
         // An unchanged value may have been stored under looser rules, and must not block other changes.
         if let Some(key) = catalog::broker_key(name).filter(|_| named.contains(&name.as_str())) {
             key.parse(text).map_err(|e| invalid_request(&e))?;
+            check_rules(key, text, values)?;
         }
     }
     let mut layers = settings.layers(image, settings.node_id);

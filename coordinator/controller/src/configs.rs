@@ -19,6 +19,7 @@ use super::image::{ConfigResource, MetadataImage};
 use super::mirrors::MIRRORED_CONFIGS;
 use super::record::{MetadataRecord, ResourceType};
 use super::topic_features::{self, TableNames};
+use super::topic_policy::Policy;
 use super::{features, topic_name};
 
 /// Changes single keys (IncrementalAlterConfigs).
@@ -259,6 +260,7 @@ fn decide(
 ) -> Result<Vec<MetadataRecord>, ControllerError> {
     check(image, context, resource, after, named)?;
     check_eligible_leaders(image, resource, before, after)?;
+    Policy::current(image, context.settings).check_configs(image, resource, (before, after))?;
     let mut records = Vec::new();
     if resource.kind == ResourceType::Topic {
         if MIRRORED_CONFIGS.iter().any(|key| before.get(*key) != after.get(*key)) {
@@ -332,6 +334,7 @@ fn check(
 ) -> Result<(), ControllerError> {
     let settings = context.settings;
     config_rules::check_lengths(values.iter().filter(|(key, _)| named.contains(&key.as_str())))?;
+    config_rules::check_formats(image, named)?;
     match resource.kind {
         ResourceType::Topic => {
             if resource.name.is_empty() {

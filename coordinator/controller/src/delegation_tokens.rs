@@ -350,7 +350,7 @@ mod tests {
         assert_eq!(cluster.run(expire("bob", &hmac, None, 0)), Err(TokenError::OwnerMismatch));
         let other = TokenHmac(vec![7; 64]);
         assert_eq!(cluster.run(renew("ann", &other, 0)), Err(TokenError::NotFound));
-        let team = Principal { kind: "Team".to_owned(), name: "ann".to_owned() };
+        let team = Principal::new("Team", "ann");
         let for_team = CreateToken { owner: team.clone(), ..create(None) };
         assert_eq!(cluster.run(for_team), Err(TokenError::PrincipalType));
         let by_team = CreateToken { renewers: vec![team], ..create(None) };

@@ -130,6 +130,9 @@ pub enum ControllerError {
     InvalidConfig(String),
     #[error("{0}")]
     MirrorTopic(String),
+    /// The violations of `ottla.topic.policy`.
+    #[error("{0}")]
+    Policy(String),
     /// An invalid config request, with the message of the violated rule.
     #[error("{0}")]
     InvalidRequest(String),
@@ -206,6 +209,7 @@ impl ControllerError {
             Self::TooManyPartitions
             | Self::BatchTooLarge
             | Self::BrokerFull(_)
+            | Self::Policy(_)
             | Self::MirrorTopic(_) => ErrorCode::PolicyViolation,
             Self::AssignedTwice(_)
             | Self::AssignmentNotConsecutive

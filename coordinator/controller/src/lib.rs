@@ -62,6 +62,7 @@ mod text;
 mod topic_deletion;
 mod topic_features;
 pub mod topic_name;
+mod topic_policy;
 mod topics;
 mod upgrade;
 mod validate;

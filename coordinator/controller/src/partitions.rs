@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_config::topic_policy::TopicFacts;
 use ottla_protocol::model::{NodeId, PartitionId};
 
 use super::assignment;
@@ -13,6 +14,7 @@ use super::decide::{Command, DecideContext, Decision, RECORDS_PER_COMMAND_MAX, V
 use super::error::ControllerError;
 use super::image::{MetadataImage, TopicImage};
 use super::record::MetadataRecord;
+use super::topic_policy::Policy;
 
 /// Adds partitions (CreatePartitions).
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
@@ -52,10 +54,17 @@ impl Command for CreatePartitions {
             .iter()
             .map(|name| ((*name).clone(), Err(ControllerError::DuplicateTopicName)))
             .collect();
-        let mut records = Vec::new();
+        let (mut records, policy) = (Vec::new(), Policy::current(image, context.settings));
         for topic in self.topics.iter().filter(|topic| !duplicates.contains(&topic.name)) {
             let allowed =
                 image.check_not_mirrored(&topic.name).map_err(ControllerError::MirrorTopic);
+            let grows = |count: &usize| {
+                image.topic(&topic.name).is_some_and(|now| now.partitions.len() < *count)
+            };
+            let partitions = usize::try_from(topic.count).ok().filter(grows);
+            let allowed = allowed.and_then(|()| {
+                policy.check(&topic.name, &TopicFacts { partitions, ..TopicFacts::default() })
+            });
             let result = allowed.and_then(|()| grow(image, context, topic)).and_then(|new| {
                 if records.len() + new.len() > RECORDS_PER_COMMAND_MAX {
                     return Err(ControllerError::UnexpectedlyLarge);

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_config::topic_policy::TopicFacts;
 use ottla_protocol::model::{NodeId, PartitionId, Uuid};
 
 use super::assignment;
@@ -15,6 +16,7 @@ use super::elections::{ElectionPolicy, as_set, choose_leader};
 use super::error::ControllerError;
 use super::image::{MetadataImage, NO_LEADER, PartitionImage, TopicImage};
 use super::record::{MetadataRecord, PartitionChange};
+use super::topic_policy::Policy;
 
 /// Starts, changes or cancels reassignments (AlterPartitionReassignments).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,14 +101,23 @@ impl Command for AlterPartitionReassignments {
     ) -> Decision<AlterPartitionReassignmentsReply> {
         let mut changes: BTreeMap<(Uuid, PartitionId), PartitionChange> = BTreeMap::new();
         let mut reply = AlterPartitionReassignmentsReply::new();
+        let policy = Policy::current(image, context.settings);
         for TopicReassignments { topic, partitions } in self.topics {
             let mut results = Vec::with_capacity(partitions.len());
             for (partition, target) in partitions {
                 let name = (topic.as_str(), partition);
                 let change = reassign(image, context, name, target.as_deref(), self.factor_change);
-                let result = change.map(|change| {
+                let result = change.and_then(|change| {
+                    let factor = image
+                        .topic(&topic)
+                        .and_then(|topic| topic.partition(partition))
+                        .map(|state| state.replication_factor());
+                    let replicas =
+                        target.map(|nodes| nodes.len()).filter(|count| Some(*count) != factor);
+                    policy.check(&topic, &TopicFacts { replicas, ..TopicFacts::default() })?;
                     // If a partition is named twice, the last entry wins: each is decided on the same image.
                     changes.insert((change.topic_id, partition), change);
+                    Ok(())
                 });
                 results.push((partition, result));
             }

@@ -73,6 +73,12 @@ pub enum StoredFormat {
     ColumnRules,
     /// 0.2.0 would not replay it after a power loss.
     WriteAheadLog,
+    /// 0.2.0 would authorize a forwarded request without the client's groups.
+    GroupPrincipals,
+    /// A controller of 0.2.0 would not enforce it.
+    TopicPolicy,
+    /// 0.2.0 would deliver records early, and refuse changes of the group's other configs.
+    ShareWaits,
 }
 
 impl StoredFormat {
@@ -82,7 +88,12 @@ impl StoredFormat {
             | Self::ProtobufEdition
             | Self::Mirror
             | Self::IcebergKey => Release::V0_2,
-            Self::MirrorProgress | Self::ColumnRules | Self::WriteAheadLog => Release::V0_3,
+            Self::MirrorProgress
+            | Self::ColumnRules
+            | Self::WriteAheadLog
+            | Self::GroupPrincipals
+            | Self::TopicPolicy
+            | Self::ShareWaits => Release::V0_3,
         }
     }
 
@@ -94,6 +105,9 @@ impl StoredFormat {
             Self::Mirror => "Creating a mirror",
             Self::MirrorProgress => "Letting a mirror skip deleted records",
             Self::WriteAheadLog => "Using a write-ahead log",
+            Self::GroupPrincipals => "Using group principals",
+            Self::TopicPolicy => "Setting a topic policy",
+            Self::ShareWaits => "Setting a retry backoff or a delivery delay",
             Self::IcebergKey => "Configuring an Iceberg table",
             Self::ColumnRules => "Declaring column types or partitioning by a non-ASCII name",
         }

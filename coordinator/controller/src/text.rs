@@ -81,7 +81,7 @@ impl JsonForm for Principal {
 
     fn from_form(form: String) -> Result<Self, ParseError> {
         match form.split_once(':') {
-            Some((kind, name)) => Ok(Self { kind: kind.to_owned(), name: name.to_owned() }),
+            Some((kind, name)) => Ok(Self::new(kind.to_owned(), name.to_owned())),
             None => Err(ParseError::Principal(form)),
         }
     }

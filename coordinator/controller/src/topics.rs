@@ -17,6 +17,7 @@ use super::image::MetadataImage;
 use super::new_topic::NewTopic;
 use super::record::{MetadataRecord, ResourceType};
 use super::topic_features::{self, TableNames};
+use super::topic_policy::Policy;
 use super::{features, topic_name};
 
 /// Creates topics, for a CreateTopics request or for the broker itself.
@@ -58,13 +59,14 @@ impl Command for CreateTopics {
         let too_many = total_partitions(&unique, context) > RECORDS_PER_COMMAND_MAX;
         let names = ExistingNames::new(image, &unique);
         let mut tables = TableNames::default();
+        let policy = Policy::current(image, context.settings);
         for topic in unique {
             let result = if too_many {
                 Err(ControllerError::TooManyPartitions)
             } else {
-                names
-                    .check(image, &topic.name)
-                    .and_then(|()| create(image, context, &topic, None, &mut tables, &mut records))
+                names.check(image, &topic.name).and_then(|()| {
+                    create(image, context, &topic, (None, &policy), &mut tables, &mut records)
+                })
             };
             if let Ok(created) = &result {
                 for_balancer.extend(balancer_record(image, context, &topic, created));
@@ -85,7 +87,7 @@ impl Command for CreateTopics {
     }
 }
 
-/// Creates one topic, with the given id if that is free.
+/// Creates one topic, with the given id if that is free. It exists elsewhere, so no policy applies.
 pub(super) fn create_with_id(
     image: &MetadataImage,
     context: &mut DecideContext<'_>,
@@ -98,7 +100,14 @@ pub(super) fn create_with_id(
     }
     ExistingNames::new(image, all).check(image, &topic.name)?;
     let mut records = Vec::new();
-    let created = create(image, context, topic, id, &mut TableNames::default(), &mut records)?;
+    let created = create(
+        image,
+        context,
+        topic,
+        (id, &Policy::default()),
+        &mut TableNames::default(),
+        &mut records,
+    )?;
     records.extend(balancer_record(image, context, topic, &created));
     Ok((created.id, records))
 }
@@ -194,7 +203,7 @@ fn create(
     image: &MetadataImage,
     context: &mut DecideContext<'_>,
     topic: &NewTopic,
-    mut wanted_id: Option<Uuid>,
+    (mut wanted_id, policy): (Option<Uuid>, &Policy),
     tables: &mut TableNames,
     records: &mut Vec<MetadataRecord>,
 ) -> Result<CreatedTopic, ControllerError> {
@@ -207,6 +216,11 @@ fn create(
     } else {
         manual_assignments(image, topic)?
     };
+    policy.check_new_topic(
+        &topic.name,
+        (replicas.len(), replicas.first().map(Vec::len)),
+        &configs,
+    )?;
     // Groups and transactions have to work on a full cluster too.
     if !topic_name::is_internal(&topic.name) {
         context.admit(image, &replicas)?;

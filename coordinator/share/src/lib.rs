@@ -9,6 +9,12 @@
 //!                                      (partition's leader)         (share coordinator)
 //! ```
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use ottla_protocol::extensions::SHARE_DUE_TIME;
+use ottla_protocol::model::Timestamp;
+
 pub mod partition;
 mod planted_bugs;
 mod range_map;
@@ -26,6 +32,23 @@ pub struct StateBatch {
     pub state: i8,
     /// The delivery count.
     pub deliveries: i16,
+    /// When the backoff of available records ends.
+    pub due: Option<Timestamp>,
+}
+
+impl StateBatch {
+    /// The batch's tagged fields between a leader and its share coordinator.
+    #[must_use]
+    pub fn tagged_fields(&self) -> BTreeMap<i32, Bytes> {
+        let Some(due) = self.due else { return BTreeMap::new() };
+        BTreeMap::from([(SHARE_DUE_TIME.tag(), Bytes::copy_from_slice(&due.get().to_be_bytes()))])
+    }
+
+    /// The inverse of [`Self::tagged_fields`].
+    #[must_use]
+    pub fn due_in(fields: &BTreeMap<i32, Bytes>) -> Option<Timestamp> {
+        Some(Timestamp(i64::from_be_bytes(*fields.get(&SHARE_DUE_TIME.tag())?.first_chunk()?)))
+    }
 }
 
 /// The persisted delivery states.

@@ -10,13 +10,14 @@
 //! ```text
 //!   available ── acquire ──> locked ── accept ───────────────────> done
 //!       ^                     |  |                                  ^
-//!       └─ release, timeout ──┘  └─ reject, delivery limit ─────────┤
-//!                                └────> archiving ── dead letter ───┘
+//!    backoff <─ release, ─────┘  └─ reject, delivery limit ─────────┤
+//!               timeout          └────> archiving ── dead letter ───┘
 //! ```
 
 mod acknowledge;
 mod deliver;
 mod update;
+mod waits;
 
 use std::borrow::Borrow;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use ottla_protocol::model::MonoTime;
 
 pub use acknowledge::{AcknowledgeError, AcknowledgeType, AcknowledgementBatch};
 pub use update::Update;
+pub use waits::{DelayCutoff, Waits, wall_time};
 
 use crate::planted_bugs::PlantedShareBug;
 use crate::{RangeMap, StateBatch, delivery};
@@ -47,6 +49,16 @@ pub struct Limits {
     pub lock: Duration,
     /// Whether records that no member accepts go to a dead letter topic.
     pub dead_letters: bool,
+    pub waits: Waits,
+}
+
+/// How a member's session has ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Departure {
+    /// The member closed it, so its records have not failed.
+    Closed,
+    /// One of its records may have crashed the member.
+    Lost,
 }
 
 impl Limits {
@@ -99,6 +111,11 @@ enum RecordState {
     Available {
         deliveries: i16,
     },
+    /// Becomes available at the due time.
+    Backoff {
+        deliveries: i16,
+        due: MonoTime,
+    },
     Locked(RecordLock),
     /// The member's acknowledgement is being persisted with this update.
     Acknowledging {
@@ -117,6 +134,7 @@ enum RecordState {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum NextState {
     Available { deliveries: i16 },
+    Backoff { deliveries: i16, due: MonoTime },
     Archiving { deliveries: i16 },
     Done(Done),
 }
@@ -135,6 +153,7 @@ impl From<NextState> for RecordState {
     fn from(next: NextState) -> Self {
         match next {
             NextState::Available { deliveries } => Self::Available { deliveries },
+            NextState::Backoff { deliveries, due } => Self::Backoff { deliveries, due },
             NextState::Archiving { deliveries } if PlantedShareBug::NoDeadLetter.is_active() => {
                 Self::Done(Done { accepted: false, deliveries })
             }
@@ -153,6 +172,21 @@ impl RecordLock {
             NextState::Available { deliveries: self.deliveries }
         } else {
             self.on_reject(limits)
+        }
+    }
+
+    /// The next state if the member could not process the record.
+    fn on_failure(&self, now: MonoTime, limits: &Limits) -> NextState {
+        match self.on_release(limits) {
+            NextState::Available { deliveries }
+                if self.is_delivered && !limits.waits.backoff.is_zero() =>
+            {
+                NextState::Backoff {
+                    deliveries,
+                    due: waits::round_up(now.plus(limits.waits.backoff_after(deliveries))),
+                }
+            }
+            other => other,
         }
     }
 
@@ -180,6 +214,9 @@ pub struct SharePartition {
     next_update: u64,
     /// The number of the update that is being written.
     writing: Option<u64>,
+    /// Whether a record has ever had to wait. Until then nothing looks for waiting records.
+    has_waits: bool,
+    delayed: waits::DelayState,
 }
 
 /// Record counts, for operators.
@@ -187,7 +224,7 @@ pub struct SharePartition {
 pub struct RecordCounts {
     /// Acquired, and not yet done or released.
     pub locked: i64,
-    /// Available for another delivery.
+    /// Available for another delivery, now or after a backoff.
     pub waiting: i64,
     /// Waiting to be written to the dead letter topic.
     pub archiving: i64,
@@ -199,12 +236,11 @@ impl SharePartition {
     /// The estimated memory of the in-flight ranges.
     #[must_use]
     pub fn heap_bytes(&self) -> usize {
-        self.states.heap_bytes() + self.changed.heap_bytes()
+        self.states.heap_bytes() + self.changed.heap_bytes() + self.delayed.heap_bytes()
     }
 
-    /// Restores the persisted state. `start` is the first offset that may not be done.
-    #[must_use]
-    pub fn new(start: i64, stored: &[StateBatch]) -> Self {
+    /// `start` is the first offset that may not be done.
+    fn without_waits(start: i64, stored: &[StateBatch]) -> Self {
         let mut states = RangeMap::default();
         let end = stored.iter().map(|batch| batch.last + 1).max().unwrap_or(start).max(start);
         states.set(start, end - 1, RecordState::Available { deliveries: 0 });
@@ -229,6 +265,8 @@ impl SharePartition {
             start_changed: false,
             next_update: 1,
             writing: None,
+            has_waits: false,
+            delayed: waits::DelayState::default(),
         };
         partition.advance_start();
         partition
@@ -257,6 +295,7 @@ impl SharePartition {
             self.states.iter().find(|(_, _, state)| matches!(state, RecordState::Available { .. }));
         match available {
             Some((first, ..)) => Some(first),
+            None if self.holds_back_new_records(limits) => None,
             None => self.has_capacity(self.in_flight(), limits).then_some(self.end),
         }
     }
@@ -276,10 +315,11 @@ impl SharePartition {
         Some((held_for / 4).max(WAIT_MIN))
     }
 
-    /// The number of records between start and end that are not done.
+    /// The number of records between start and end that are neither done nor in backoff.
     fn in_flight(&self) -> i64 {
-        let open =
-            self.states.iter().filter(|(_, _, state)| !matches!(state, RecordState::Done(_)));
+        let open = self.states.iter().filter(|(_, _, state)| {
+            !matches!(state, RecordState::Done(_) | RecordState::Backoff { .. })
+        });
         open.map(|(first, last, _)| last - first + 1).sum()
     }
 
@@ -288,7 +328,9 @@ impl SharePartition {
     /// record stores them.
     fn has_capacity(&self, in_flight: i64, limits: &Limits) -> bool {
         let ranges = i64::try_from(self.states.len()).unwrap_or(i64::MAX);
-        in_flight < limits.locks_max && ranges < limits.locks_max.saturating_mul(RANGES_PER_LOCK)
+        // Due times make the stored ranges larger.
+        let per_lock = RANGES_PER_LOCK - i64::from(self.has_waits);
+        in_flight < limits.locks_max && ranges < limits.locks_max.saturating_mul(per_lock)
     }
 
     /// Acquires records for a member from batches that were read starting at `from`. The delivery counts once
@@ -303,7 +345,7 @@ impl SharePartition {
     ) -> Vec<Acquired> {
         let mut acquired: Vec<Acquired> = Vec::new();
         let (mut left, mut in_flight) = (options.records_max.max(1), self.in_flight());
-        let mut next = from;
+        let (mut next, is_paused) = (from, self.holds_back_new_records(limits));
         if self.must_acknowledge_first(member, limits) {
             return acquired;
         }
@@ -319,7 +361,8 @@ impl SharePartition {
             if batch.last >= self.end {
                 // A batch that an earlier leader scanned in part already has available records, so the limit
                 // does not apply.
-                if batch.first >= self.end && !self.has_capacity(in_flight, limits) {
+                let is_full = is_paused || !self.has_capacity(in_flight, limits);
+                if batch.first >= self.end && is_full {
                     break;
                 }
                 in_flight += batch.last + 1 - batch.first.max(self.end);
@@ -351,11 +394,8 @@ impl SharePartition {
                 let member = Arc::clone(member);
                 let lock = RecordLock { member, until, deliveries, is_delivered: false };
                 self.states.set(first, last, RecordState::Locked(lock));
-                push_merged(
-                    &mut acquired,
-                    Acquired { first, last, deliveries },
-                    options.batch_size,
-                );
+                let range = Acquired { first, last, deliveries };
+                push_merged(&mut acquired, range, options.batch_size);
                 if is_last_try {
                     return acquired;
                 }
@@ -414,44 +454,58 @@ impl SharePartition {
         self.skip_range(self.start, offset - 1);
     }
 
-    /// Releases records whose locks have expired. Returns true if there were any.
+    /// Releases records whose locks have expired or whose waits have ended. Returns true if there were any.
     pub fn tick(&mut self, now: MonoTime, limits: &Limits) -> bool {
         let is_expired =
             |state: &RecordState| matches!(state, RecordState::Locked(lock) if lock.until <= now);
-        self.release_if(is_expired, limits)
+        let has_expired = self.release_if(is_expired, |lock| lock.on_failure(now, limits));
+        (self.has_waits && self.end_waits(now, limits)) || has_expired
     }
 
     /// Releases all records that a member holds. Returns true if there were any.
-    pub fn release_member(&mut self, member: &str, limits: &Limits) -> bool {
+    pub fn release_member(
+        &mut self,
+        now: MonoTime,
+        member: &str,
+        departure: Departure,
+        limits: &Limits,
+    ) -> bool {
         let is_owned = |state: &RecordState| match state {
             RecordState::Locked(lock) => *lock.member == *member,
             _ => false,
         };
-        self.release_if(is_owned, limits)
+        self.release_if(is_owned, |lock| match departure {
+            Departure::Closed => lock.on_release(limits),
+            Departure::Lost => lock.on_failure(now, limits),
+        })
     }
 
-    fn release_if(&mut self, predicate: impl Fn(&RecordState) -> bool, limits: &Limits) -> bool {
+    fn release_if(
+        &mut self,
+        predicate: impl Fn(&RecordState) -> bool,
+        next: impl Fn(&RecordLock) -> NextState,
+    ) -> bool {
         let ranges = self.ranges(i64::MIN, i64::MAX, predicate);
         for (first, last) in &ranges {
             let Some((_, _, RecordState::Locked(lock))) = self.states.within(*first, *last).next()
             else {
                 continue;
             };
-            let to = lock.on_release(limits);
+            let to = next(lock);
             self.set_state(*first, *last, to.into());
         }
         self.advance_start();
         !ranges.is_empty()
     }
 
-    /// The time at which the next lock expires.
+    /// The time at which the next lock expires or the next wait ends.
     #[must_use]
     pub fn deadline(&self) -> Option<MonoTime> {
         let until = self.states.iter().filter_map(|(_, _, state)| match state {
             RecordState::Locked(lock) => Some(lock.until),
             _ => None,
         });
-        until.min()
+        until.chain(self.next_due()).min()
     }
 
     /// The ranges that wait for dead letters, with their delivery counts.
@@ -481,7 +535,7 @@ impl SharePartition {
         for (first, last, state) in self.states.iter() {
             let records = last - first + 1;
             let deliveries = match state {
-                RecordState::Available { deliveries } => {
+                RecordState::Available { deliveries } | RecordState::Backoff { deliveries, .. } => {
                     counts.waiting += records;
                     *deliveries
                 }
@@ -512,6 +566,7 @@ impl SharePartition {
 
     /// Sets the state of a range and marks it for the next update.
     fn set_state(&mut self, first: i64, last: i64, state: RecordState) {
+        self.has_waits |= state.due().is_some();
         self.states.set(first, last, state);
         self.changed.set(first, last, ());
     }

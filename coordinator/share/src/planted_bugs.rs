@@ -12,6 +12,8 @@ pub enum PlantedShareBug {
     ForgetAccepted,
     /// A record that no member accepts is archived without a dead letter.
     NoDeadLetter,
+    /// A new leader delivers the records that are in backoff at once.
+    ForgetBackoff,
 }
 
 #[cfg(any(test, feature = "defects"))]

@@ -61,17 +61,14 @@ pub struct StoredState {
     pub done: i32,
     pub created: Timestamp,
     pub written: Timestamp,
-    batches: RangeMap<(i8, i16)>,
+    batches: RangeMap<(i8, i16, Option<Timestamp>)>,
 }
 
 impl StoredState {
     #[must_use]
     pub fn batches(&self) -> Vec<StateBatch> {
-        let batches = self.batches.iter().map(|(first, last, (state, deliveries))| StateBatch {
-            first,
-            last,
-            state: *state,
-            deliveries: *deliveries,
+        let batches = self.batches.iter().map(|(first, last, (state, deliveries, due))| {
+            StateBatch { due: *due, first, last, state: *state, deliveries: *deliveries }
         });
         batches.collect()
     }
@@ -83,13 +80,13 @@ impl StoredState {
         }
         self.done = write.done;
         for batch in &write.batches {
-            self.batches.set(batch.first, batch.last, (batch.state, batch.deliveries));
+            self.batches.set(batch.first, batch.last, (batch.state, batch.deliveries, batch.due));
         }
         if self.start > 0 {
             self.batches.clear(0, self.start - 1);
         }
         // Advance the start offset instead of storing leading done ranges.
-        while let Some((first, last, (state, _))) = self.batches.first()
+        while let Some((first, last, (state, ..))) = self.batches.first()
             && first <= self.start
             && delivery::is_final(*state)
         {
@@ -390,7 +387,7 @@ impl Entry {
     }
 }
 
-fn entry_bytes(key: &SharePartitionKey, batches: &RangeMap<(i8, i16)>) -> usize {
+fn entry_bytes(key: &SharePartitionKey, batches: &RangeMap<(i8, i16, Option<Timestamp>)>) -> usize {
     slot_bytes::<SharePartitionKey, Entry>() + key.group.heap_bytes() + batches.heap_bytes()
 }
 

@@ -148,7 +148,7 @@ impl ClientFile {
         if !is_safe_to_show(key, &value) {
             return Err(format!("{key} is malformed, or the line has several settings"));
         }
-        if key.ends_with(".location") {
+        if key.ends_with(".location") || key == "sasl.kerberos.keytab" {
             // A Kubernetes secret has the certificates next to this file, wherever it is mounted.
             let beside = self.location.path.with_file_name(&value);
             if beside.exists() {

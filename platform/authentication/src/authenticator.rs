@@ -24,6 +24,7 @@ use ottla_protocol::frame::{self, RequestFrame, SIZE_PREFIX};
 use ottla_protocol::guard;
 use ottla_protocol::model::MonoTime;
 use ottla_security::Principal;
+use ottla_security::sasl::Mechanism;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -41,6 +42,8 @@ mod console_login;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The most buffer space reserved for one read.
 const READ_CHUNK: usize = 4 * 1024;
+/// The first byte of a GSSAPI exchange (RFC 2743). No API key starts with it.
+const GSSAPI_TOKEN_TAG: u8 = 0x60;
 
 /// Turns an ApiVersions request frame into a response frame.
 pub type ApiVersionsFn<'a> = &'a (dyn Fn(Bytes) -> Result<Bytes, String> + Send + Sync);
@@ -349,6 +352,13 @@ impl SaslConnection<'_> {
         let mut expecting = Expecting::Handshake;
         loop {
             let message = self.next_frame().await?;
+            // Kerberos predates SaslHandshake, and some clients still leave that out.
+            if expecting == Expecting::Handshake
+                && message.first() == Some(&GSSAPI_TOKEN_TAG)
+                && self.negotiation.begin(Mechanism::Gssapi.name())
+            {
+                expecting = Expecting::RawToken;
+            }
             let (reply, identity) = match expecting {
                 Expecting::Handshake => {
                     let (reply, next) = self.on_request(message)?;
@@ -357,9 +367,14 @@ impl SaslConnection<'_> {
                 }
                 Expecting::Authenticate => self.on_authenticate(message).await?,
                 Expecting::RawToken => {
-                    self.negotiation.prepare(&message).await;
-                    let stepped = self.negotiation.step(&message, self.clock.now());
-                    let reply = stepped.map_err(reject)?;
+                    let mut reply =
+                        self.negotiation.step(&message, self.clock).await.map_err(reject)?;
+                    // The last message of GSSAPI has no response, not even an empty one.
+                    if let Some(identity) =
+                        reply.identity.take_if(|done| done.mechanism == Mechanism::Gssapi)
+                    {
+                        return Ok(identity);
+                    }
                     let mut frame = BytesMut::with_capacity(SIZE_PREFIX + reply.bytes.len());
                     frame.put_u32(u32::try_from(reply.bytes.len()).unwrap_or_default());
                     frame.extend_from_slice(&reply.bytes);
@@ -435,8 +450,7 @@ impl SaslConnection<'_> {
         }
         let request: SaslAuthenticateRequest = decode(key, version, body)?;
         let response = SaslAuthenticateResponse::default();
-        self.negotiation.prepare(&request.auth_bytes).await;
-        match self.negotiation.step(&request.auth_bytes, self.clock.now()) {
+        match self.negotiation.step(&request.auth_bytes, self.clock).await {
             Ok(reply) => {
                 let response = response.with_auth_bytes(reply.bytes);
                 let response = match version {
@@ -445,6 +459,7 @@ impl SaslConnection<'_> {
                 };
                 Ok((encode(&response, version, head.correlation_id)?, reply.identity))
             }
+            Err(reason) if self.negotiation.is_replay() => Err(reject(reason)),
             Err(reason) => {
                 let response = response
                     .with_error_code(ErrorCode::SaslAuthenticationFailed.code())

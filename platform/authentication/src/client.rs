@@ -3,6 +3,7 @@
 //! Also derives a broker's client credentials from its listener settings. The caller opens the connection.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,6 +21,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use crate::authenticator::AuthSetupError;
 use crate::diagnosis::SecurityProblem;
 use crate::file_stamps::FileStamps;
+use crate::kerberos::{ClientExchange, KerberosClient};
 use crate::sasl::negotiation::nonce;
 use crate::sasl::{SaslSetupError, jaas_key, parse_login_module};
 use crate::tls::{HostCheck, TlsClient, stamps};
@@ -31,7 +33,84 @@ const RESPONSE_BYTES_MAX: u32 = 1 << 20;
 #[derive(Clone, Debug, Default)]
 pub struct ClientSecurity {
     pub tls: Option<TlsClient>,
-    pub login: Option<Login>,
+    pub login: Option<ClientLogin>,
+}
+
+#[derive(Clone, Debug)]
+pub enum ClientLogin {
+    /// A password or a token.
+    Secret(Login),
+    Kerberos(Arc<KerberosClient>),
+}
+
+impl From<Login> for ClientLogin {
+    fn from(login: Login) -> Self {
+        Self::Secret(login)
+    }
+}
+
+impl ClientLogin {
+    #[must_use]
+    pub const fn mechanism(&self) -> Mechanism {
+        match self {
+            Self::Secret(login) => login.mechanism,
+            Self::Kerberos(_) => Mechanism::Gssapi,
+        }
+    }
+
+    /// Empty if only a token or a ticket names the user.
+    #[must_use]
+    pub fn user(&self) -> &str {
+        match self {
+            Self::Secret(login) => &login.user,
+            Self::Kerberos(client) => client.login().principal.as_deref().unwrap_or_default(),
+        }
+    }
+
+    /// Returns the first message too.
+    async fn begin(&self, host: &str) -> io::Result<(Exchange, Vec<u8>)> {
+        match self {
+            Self::Secret(login) => {
+                let nonce = nonce().ok_or_else(|| {
+                    io::Error::other("the system's random number generator failed")
+                })?;
+                let (exchange, message) = LoginExchange::begin(login, nonce);
+                Ok((Exchange::Secret(login.mechanism, exchange), message))
+            }
+            Self::Kerberos(client) => match Box::pin(client.begin(host)).await {
+                Ok((exchange, message)) => Ok((Exchange::Kerberos(exchange), message)),
+                Err(error) => {
+                    Err(io_error(SecurityProblem::no_ticket(client.login(), host, &error)))
+                }
+            },
+        }
+    }
+}
+
+enum Exchange {
+    Secret(Mechanism, LoginExchange),
+    Kerberos(ClientExchange),
+}
+
+impl Exchange {
+    fn step(&mut self, response: &[u8]) -> Result<Option<Vec<u8>>, SecurityProblem> {
+        let wrong_server = |cause: String| {
+            SecurityProblem::new(cause, "check that you are connecting to the right server")
+        };
+        match self {
+            Self::Secret(mechanism, exchange) => {
+                exchange.step(response).map_err(|error| match (error, *mechanism) {
+                    (ClientError::Token, Mechanism::OAuthBearer) => {
+                        SecurityProblem::authentication_failed(*mechanism, &error.to_string())
+                    }
+                    _ => wrong_server(error.to_string()),
+                })
+            }
+            Self::Kerberos(exchange) => {
+                exchange.step(response).map_err(|error| wrong_server(error.to_string()))
+            }
+        }
+    }
 }
 
 /// The security settings for connecting to other brokers, whose listeners are configured like this broker's.
@@ -87,7 +166,7 @@ impl ClientSecurity {
         let login = security.sasl.as_ref().map(|sasl| login(listener, sasl, &peers.mechanism));
         let login = login.transpose();
         let login = login.map_err(|error| AuthSetupError::Sasl { listener: name(), error })?;
-        Ok(Self { tls, login })
+        Ok(Self { tls, login: login.map(ClientLogin::Secret) })
     }
 
     /// Runs the TLS and SASL handshakes, after which the connection is ready for requests.
@@ -111,7 +190,7 @@ impl ClientSecurity {
             stream = tls.connect(host, stream).await?;
         }
         let Some(login) = &self.login else { return Ok((stream, None)) };
-        let lifetime = authenticate(login, &mut stream, self.tls.is_some()).await?;
+        let lifetime = authenticate(login, host, &mut stream, self.tls.is_some()).await?;
         Ok((stream, lifetime))
     }
 
@@ -120,9 +199,9 @@ impl ClientSecurity {
     /// # Errors
     /// The listener rejects the credentials or does not use SASL. [`SecurityProblem::from_io_error`] suggests
     /// a fix.
-    pub async fn log_in(&self, stream: &mut Stream) -> io::Result<()> {
+    pub async fn log_in(&self, host: &str, stream: &mut Stream) -> io::Result<()> {
         match &self.login {
-            Some(login) => authenticate(login, stream, self.tls.is_some()).await.map(drop),
+            Some(login) => authenticate(login, host, stream, self.tls.is_some()).await.map(drop),
             None => Ok(()),
         }
     }
@@ -140,8 +219,12 @@ pub async fn probe_mechanisms(stream: &mut Stream) -> io::Result<Option<Vec<Stri
 
 /// The broker's credentials: the `username` and `password` in a mechanism's JAAS config.
 fn login(listener: &str, sasl: &SaslConfig, wanted: &str) -> Result<Login, SaslSetupError> {
-    let named = sasl.mechanisms.iter().find(|config| config.name == wanted);
-    let config = named.or_else(|| sasl.mechanisms.first());
+    let mut usable =
+        sasl.mechanisms.iter().filter(|config| config.name != Mechanism::Gssapi.name());
+    let config = usable.clone().find(|config| config.name == wanted).or_else(|| usable.next());
+    if config.is_none() && !sasl.mechanisms.is_empty() {
+        return Err(SaslSetupError::KerberosBetweenNodes);
+    }
     let mechanism =
         config.and_then(|config| Mechanism::from_name(&config.name)).unwrap_or(Mechanism::Plain);
     let key = jaas_key(listener, mechanism);
@@ -155,11 +238,12 @@ fn login(listener: &str, sasl: &SaslConfig, wanted: &str) -> Result<Login, SaslS
 
 /// Returns the lifetime of a session that expires.
 async fn authenticate(
-    login: &Login,
+    login: &ClientLogin,
+    host: &str,
     stream: &mut Stream,
     is_encrypted: bool,
 ) -> io::Result<Option<Duration>> {
-    let mechanism = StrBytes::from_static_str(login.mechanism.name());
+    let mechanism = StrBytes::from_static_str(login.mechanism().name());
     let handshake = SaslHandshakeRequest::default().with_mechanism(mechanism);
     let response = send_request(stream, 1, &handshake).await?;
     match ErrorCode::from_code(response.error_code) {
@@ -170,14 +254,12 @@ async fn authenticate(
         _ => {
             let enabled: Vec<&str> = response.mechanisms.iter().map(|name| &**name).collect();
             return Err(io_error(SecurityProblem::unsupported_mechanism(
-                login.mechanism,
+                login.mechanism(),
                 &enabled,
             )));
         }
     }
-    let nonce =
-        nonce().ok_or_else(|| io::Error::other("the system's random number generator failed"))?;
-    let (mut exchange, mut message) = LoginExchange::begin(login, nonce);
+    let (mut exchange, mut message) = login.begin(host).await?;
     loop {
         let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
         // The oldest version with the session lifetime, so that Kafka 2.2 understands it.
@@ -185,7 +267,10 @@ async fn authenticate(
         if response.error_code != 0 {
             let code = ErrorCode::from_code(response.error_code);
             let reason = response.error_message.as_deref().unwrap_or_else(|| code.message());
-            let problem = SecurityProblem::authentication_failed(login.mechanism, reason);
+            let problem = SecurityProblem::authentication_failed(login.mechanism(), reason);
+            if let ClientLogin::Kerberos(client) = login {
+                client.discard_tickets();
+            }
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, problem));
         }
         match exchange.step(&response.auth_bytes) {
@@ -194,15 +279,7 @@ async fn authenticate(
                 let millis = u64::try_from(response.session_lifetime_ms).unwrap_or(0);
                 return Ok((millis > 0).then(|| Duration::from_millis(millis)));
             }
-            Err(error @ ClientError::Token) if login.mechanism == Mechanism::OAuthBearer => {
-                let reason = error.to_string();
-                let problem = SecurityProblem::authentication_failed(login.mechanism, &reason);
-                return Err(io_error(problem));
-            }
-            Err(error) => {
-                let hint = "check that you are connecting to the right server";
-                return Err(io_error(SecurityProblem::new(error.to_string(), hint)));
-            }
+            Err(problem) => return Err(io_error(problem)),
         }
     }
 }

@@ -9,6 +9,8 @@ use ottla_security::sasl::Mechanism;
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, Error};
 
+use crate::kerberos::{KerberosError, KerberosLogin, TicketSource};
+
 /// The first two bytes of a TLS alert, which arrive in place of a frame's length.
 const TLS_ALERT_PREFIX: u32 = 0x1503;
 const PLAINTEXT_HINT: &str =
@@ -187,6 +189,10 @@ impl SecurityProblem {
                 "check the token's expiry, audience and issuer; the broker's log says why it was \
                  rejected"
             }
+            Mechanism::Gssapi => {
+                "check sasl.kerberos.service.name, and connect by the host name in the broker's \
+                 principal; the broker's log says why the ticket was rejected"
+            }
             Mechanism::Plain => "check sasl.username and sasl.password",
             Mechanism::Scram(_) => {
                 "check sasl.username and sasl.password; `ottla user list` shows the SCRAM users, \
@@ -194,6 +200,18 @@ impl SecurityProblem {
             }
         };
         Self::new(reason, hint)
+    }
+
+    /// The client has no Kerberos ticket for the broker, and cannot get one.
+    pub(crate) fn no_ticket(login: &KerberosLogin, host: &str, error: &KerberosError) -> Self {
+        let first = match login.tickets {
+            TicketSource::Cache(_) => "run `kinit`, or set sasl.kerberos.keytab",
+            TicketSource::Keytab(_) => "check the keytab and its principal with `kinit -kt`",
+        };
+        Self::new(
+            format!("cannot get a Kerberos ticket for {}/{host}: {error}", login.service),
+            format!("{first}; the KDC in krb5.conf (or KRB5_CONFIG) must know this service"),
+        )
     }
 
     /// Explains an implausible frame length, which may be the start of a TLS alert.

@@ -19,6 +19,7 @@ mod client;
 mod diagnosis;
 mod file_stamps;
 pub mod http_client;
+pub mod kerberos;
 pub mod sasl;
 mod session;
 #[cfg(test)]
@@ -26,7 +27,7 @@ mod testing;
 pub mod tls;
 
 pub use authenticator::{ApiVersionsFn, AuthError, AuthSetupError, Authenticated, Authenticator};
-pub use client::{ClientSecurity, PeerSecurity, probe_mechanisms};
+pub use client::{ClientLogin, ClientSecurity, PeerSecurity, probe_mechanisms};
 pub use diagnosis::SecurityProblem;
 pub use ottla_platform::stream::Stream;
 pub use sasl::accounts::Credentials;

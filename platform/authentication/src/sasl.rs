@@ -24,6 +24,7 @@ use accounts::{Credentials, JaasUsers};
 use jwks::JwksSource;
 
 use crate::HostEnv;
+use crate::kerberos::{KerberosError, KerberosServer};
 
 /// Why a listener's SASL cannot be set up.
 #[derive(Debug, thiserror::Error)]
@@ -47,6 +48,13 @@ pub enum SaslSetupError {
          password or remove the user. If the password comes from a variable or a file, that is empty"
     )]
     EmptyPassword { key: String, user: String },
+    #[error("GSSAPI: {0}")]
+    Kerberos(#[from] KerberosError),
+    #[error(
+        "nodes do not use Kerberos among themselves: run `ottla cluster secret FILE`, and set \
+         ottla.cluster.secret.file on every node"
+    )]
+    KerberosBetweenNodes,
     #[error("sasl.oauthbearer.jwks.endpoint.url: {0}")]
     Jwks(String),
     #[error("the system's random number generator failed")]
@@ -58,6 +66,7 @@ pub struct SaslServer {
     mechanisms: Vec<EnabledMechanism>,
     pub(crate) message_bytes_max: usize,
     tokens: JwksSource,
+    kerberos: Option<Arc<KerberosServer>>,
     credentials: Arc<dyn Credentials>,
     secret: [u8; 32],
 }
@@ -90,6 +99,7 @@ impl SaslServer {
         host_env: &HostEnv,
     ) -> Result<Self, SaslSetupError> {
         let (mut mechanisms, mut tokens) = (Vec::new(), JwksSource::Unconfigured);
+        let mut kerberos = None;
         for entry in &config.mechanisms {
             let Some(mechanism) = Mechanism::from_name(&entry.name) else { continue };
             let key = jaas_key(listener, mechanism);
@@ -97,6 +107,11 @@ impl SaslServer {
             check_module(mechanism, module.as_ref(), &key)?;
             if mechanism == Mechanism::OAuthBearer {
                 tokens = JwksSource::new(&config.tokens, module.as_ref(), host_env)?;
+            }
+            if mechanism == Mechanism::Gssapi {
+                let server =
+                    KerberosServer::new(module.as_ref(), &config.kerberos_rules, &host_env.host)?;
+                kerberos = Some(Arc::new(server));
             }
             let users = JaasUsers::from_module(mechanism, module.as_ref(), &key)?;
             let password_digests = users.password_digests(module.as_ref());
@@ -111,6 +126,7 @@ impl SaslServer {
             mechanisms,
             message_bytes_max: config.message_bytes_max as usize,
             tokens,
+            kerberos,
             credentials,
             secret: random_bytes()?,
         })
@@ -122,20 +138,13 @@ impl SaslServer {
         names.map(StrBytes::from_static_str).collect()
     }
 
-    /// Waits briefly for the signing key needed to verify a client's message, if it has to be fetched.
-    pub(crate) async fn prepare_for(&self, mechanism: Mechanism, message: &[u8]) {
-        if mechanism == Mechanism::OAuthBearer {
-            self.tokens.wait_for_key(message).await;
-        }
-    }
-
     /// A hash of all that the user's password is checked against. `None` for an unknown user.
     pub(crate) fn credential_fingerprint(&self, user: &str) -> Option<Vec<u8>> {
         let (mut all, mut is_known) = (Context::new(&SHA256), false);
-        for entry in Mechanism::ALL.into_iter().filter_map(|mechanism| self.find(mechanism)) {
+        for entry in Mechanism::BUILT_IN.into_iter().filter_map(|mechanism| self.find(mechanism)) {
             let stored = match entry.mechanism {
                 Mechanism::Scram(hash) => self.credentials.scram(hash, user),
-                Mechanism::Plain | Mechanism::OAuthBearer => None,
+                Mechanism::Plain | Mechanism::OAuthBearer | Mechanism::Gssapi => None,
             };
             let stored = stored.as_ref().map(|credential| &credential.stored_key[..]);
             if let Some(key) =
@@ -181,6 +190,7 @@ fn check_module(
         Mechanism::Plain => "PlainLoginModule",
         Mechanism::Scram(_) => "ScramLoginModule",
         Mechanism::OAuthBearer => "OAuthBearerLoginModule",
+        Mechanism::Gssapi => "Krb5LoginModule",
     };
     let (key, mechanism_name) = (key.to_owned(), mechanism.name());
     match module {

@@ -1,16 +1,17 @@
 //! The authenticated identity of a connection: its principal, expiry and re-authentication (KIP-368).
 //!
 //! It does not authorize requests.
-//! Invariants: the principal does not change while the connection is open. The response to a failed
-//! re-authentication is the last on the connection.
+//! Invariants: the user does not change while the connection is open, but its groups can. The response to a
+//! failed re-authentication is the last on the connection.
 
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use kafka_protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
 use kafka_protocol::protocol::StrBytes;
+use ottla_platform::clock::Clock;
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::model::{MonoTime, Now};
+use ottla_protocol::model::MonoTime;
 use ottla_security::Principal;
 use parking_lot::Mutex;
 
@@ -21,6 +22,7 @@ use crate::sasl::negotiation::{Negotiation, SaslIdentity};
 /// One connection's identity.
 #[derive(Debug)]
 pub struct AuthSession {
+    /// As of the first authentication.
     principal: Arc<Principal>,
     /// Set if the client authenticated with SASL.
     sasl: Option<SaslSession>,
@@ -63,15 +65,24 @@ impl AuthSession {
     }
 
     pub(crate) fn sasl(identity: SaslIdentity, rules: Arc<SaslServer>) -> Self {
-        let principal = Arc::new(identity.principal.clone());
+        let principal = Arc::clone(&identity.principal);
         let state = Mutex::new(State { identity, reauth: None });
         let sasl = Some(SaslSession { rules, state, failure: OnceLock::new() });
         Self { principal, sasl, may_delegate: true }
     }
 
+    /// The principal, with the groups of the latest authentication.
     #[must_use]
-    pub const fn principal(&self) -> &Arc<Principal> {
-        &self.principal
+    pub fn principal(&self) -> Arc<Principal> {
+        match &self.sasl {
+            Some(sasl) => Arc::clone(&sasl.state.lock().identity.principal),
+            None => Arc::clone(&self.principal),
+        }
+    }
+
+    #[must_use]
+    pub fn user_name(&self) -> &str {
+        &self.principal.name
     }
 
     /// Whether the client authenticated with a delegation token.
@@ -138,37 +149,27 @@ impl AuthSession {
         response
     }
 
-    /// Waits briefly for the signing key that [`Self::authenticate`] needs, if it has to be fetched.
-    pub async fn prepare(&self, message: &[u8]) {
-        let Some(sasl) = &self.sasl else { return };
-        // Re-authentication uses the same mechanism.
-        let mechanism = sasl.state.lock().identity.mechanism;
-        sasl.rules.prepare_for(mechanism, message).await;
-    }
-
     /// Handles SaslAuthenticate on an authenticated connection.
     ///
     /// # Errors
-    /// Re-authentication failed. The error is the response to send before closing the connection.
-    pub fn authenticate(
+    /// Re-authentication failed. The error is the response to send before closing the connection, if any.
+    pub async fn authenticate(
         &self,
         message: &Bytes,
-        now: Now,
-    ) -> Result<SaslAuthenticateResponse, SaslAuthenticateResponse> {
+        clock: &Clock,
+    ) -> Result<SaslAuthenticateResponse, Option<SaslAuthenticateResponse>> {
         let response = SaslAuthenticateResponse::default();
         let text = |text: String| Some(StrBytes::from_string(text));
-        let Some((sasl, mut state, mut reauth)) = self.sasl.as_ref().and_then(|sasl| {
-            let mut state = sasl.state.lock();
-            let reauth = state.reauth.take()?;
-            Some((sasl, state, reauth))
-        }) else {
+        let reauth = self.sasl.as_ref().and_then(|sasl| sasl.state.lock().reauth.take());
+        let (Some(sasl), Some(mut reauth)) = (&self.sasl, reauth) else {
             let message = "SaslAuthenticate request received after successful authentication";
             return Ok(response
                 .with_error_code(ErrorCode::IllegalSaslState.code())
                 .with_error_message(text(message.to_owned())));
         };
-        match reauth.step(message, now) {
+        match reauth.step(message, clock).await {
             Ok(reply) => {
+                let mut state = sasl.state.lock();
                 match reply.identity {
                     Some(identity) => state.identity = identity,
                     None => state.reauth = Some(reauth),
@@ -179,9 +180,10 @@ impl AuthSession {
             }
             Err(reason) => {
                 sasl.fail(reauth.log_reason(&reason));
-                Err(response
+                let response = response
                     .with_error_code(ErrorCode::SaslAuthenticationFailed.code())
-                    .with_error_message(text(reason)))
+                    .with_error_message(text(reason));
+                Err((!reauth.is_replay()).then_some(response))
             }
         }
     }

@@ -72,6 +72,7 @@ impl MockProvider {
             issuer: None,
             any_issuer: false,
             subject_claim: "sub".to_owned(),
+            groups_claim: None,
             clock_skew: Duration::ZERO,
         }
     }

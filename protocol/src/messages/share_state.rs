@@ -100,6 +100,16 @@ pub struct ShareDeliveryStats {
     pub dead_letters: i64,
     /// Records not yet written to the dead letter topic. `None` from brokers of earlier releases.
     pub pending_dead_letters: Option<i64>,
+    pub wait: Option<ShareWait>,
+}
+
+/// Records of a share partition wait for a retry backoff or a delivery delay.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ShareWait {
+    /// When the first of them is due, in Unix milliseconds.
+    pub next_due: i64,
+    /// Whether the records that were never delivered have to wait too.
+    pub holds_back_new_records: bool,
 }
 
 impl ShareDeliveryStats {
@@ -108,7 +118,9 @@ impl ShareDeliveryStats {
     /// Adds the statistics to the partition's tagged fields.
     pub fn write(self, partition: &mut DescribeShareGroupOffsetsResponsePartition) {
         let numbers = [self.locked, self.waiting, self.max_deliveries, self.dead_letters];
-        let numbers = numbers.into_iter().chain(self.pending_dead_letters);
+        let wait =
+            self.wait.iter().flat_map(|wait| [wait.next_due, wait.holds_back_new_records.into()]);
+        let numbers = numbers.into_iter().chain(self.pending_dead_letters).chain(wait);
         let bytes: Vec<u8> = numbers.flat_map(i64::to_be_bytes).collect();
         partition.unknown_tagged_fields.insert(Self::TAG, bytes.into());
     }
@@ -121,7 +133,11 @@ impl ShareDeliveryStats {
         let mut numbers = bytes.chunks_exact(8).filter_map(|chunk| chunk.try_into().ok());
         let mut next = || numbers.next().map(i64::from_be_bytes);
         let (locked, waiting, max_deliveries, dead_letters) = (next()?, next()?, next()?, next()?);
-        Some(Self { locked, waiting, max_deliveries, dead_letters, pending_dead_letters: next() })
+        let pending_dead_letters = next();
+        let wait = next()
+            .zip(next())
+            .map(|(next_due, holds)| ShareWait { next_due, holds_back_new_records: holds != 0 });
+        Some(Self { locked, waiting, max_deliveries, dead_letters, pending_dead_letters, wait })
     }
 }
 
@@ -436,6 +452,8 @@ mod tests {
                 max_deliveries: 3,
                 dead_letters: 4,
                 pending_dead_letters,
+                wait: pending_dead_letters
+                    .map(|_| ShareWait { next_due: 6, holds_back_new_records: true }),
             };
             work.write(&mut partition);
             assert_eq!(ShareDeliveryStats::read(&partition), Some(work));

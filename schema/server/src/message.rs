@@ -4,6 +4,7 @@
 //! a tagged field of DescribeCluster, which every client may send and which other brokers ignore.
 //! Brokers of different releases exchange these messages: add optional fields, and rename none.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::net::IpAddr;
 
@@ -31,6 +32,8 @@ pub struct Caller {
 struct PrincipalFields {
     kind: String,
     name: String,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    groups: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,7 +69,7 @@ pub(crate) enum LeaderCall {
     /// Waits, for a limited time, until records from this offset on are committed.
     Wait { from: i64 },
     /// The payload is the request's body. The reply is a [`RestResponse`].
-    Write { caller: Caller, request: RestRequest },
+    Write { caller: Box<Caller>, request: RestRequest },
     /// The payload is an export.
     Restore { id_gap: i32 },
 }

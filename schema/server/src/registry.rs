@@ -296,7 +296,7 @@ impl Registry {
         if leader == self.parts.me {
             return self.writer.write(caller, routed).await;
         }
-        let call = LeaderCall::Write { caller: caller.clone(), request: request.clone() };
+        let call = LeaderCall::Write { caller: Box::new(caller.clone()), request: request.clone() };
         let reply =
             self.parts.call::<RestResponse>(leader, &call, &request.body, REQUEST_TIMEOUT).await;
         reply.map(|(response, body)| RestResponse { body, ..response })

@@ -75,7 +75,7 @@ impl Permissions {
         acls: Arc<AclSet>,
         audit: Option<Arc<dyn Audit>>,
     ) -> Self {
-        let is_super = authorizer.super_users.contains(&*principal);
+        let is_super = authorizer.super_user_rule(&principal).is_some();
         let skips_checks =
             is_super && !audit.as_ref().is_some_and(|audit| audit.includes_super_users());
         let cache = Mutex::default();

@@ -11,7 +11,7 @@ use std::ops::Bound;
 
 use super::{Acl, Operation, PatternKind, Permission, ResourceKind, WILDCARD};
 use crate::address::{self, Network};
-use crate::principal::{Principal, USER};
+use crate::principal::{GROUP, Principal, USER};
 
 /// ACLs indexed by resource.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
@@ -38,11 +38,25 @@ pub struct AccessRequest<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule<'a> {
     SuperUser,
+    /// `super.users` has this group of the principal.
+    SuperGroup(&'a str),
     Acl(&'a Acl),
     /// The resource has ACLs, but none matches the request.
     NoMatch,
     /// The resource has no ACLs.
     NoAcl,
+}
+
+impl<'a> Rule<'a> {
+    /// The group through which the rule applies, if any.
+    #[must_use]
+    pub fn group(self) -> Option<&'a str> {
+        match self {
+            Self::SuperGroup(group) => Some(group),
+            Self::Acl(acl) => acl.group(),
+            Self::SuperUser | Self::NoMatch | Self::NoAcl => None,
+        }
+    }
 }
 
 /// An authorization result and its reason.
@@ -171,6 +185,21 @@ fn common_prefix<'a>(name: &'a str, other: &str) -> &'a str {
 }
 
 impl Authorizer {
+    /// The rule that makes the principal a super user, if there is one.
+    #[must_use]
+    pub fn super_user_rule<'a>(&self, principal: &'a Principal) -> Option<Rule<'a>> {
+        if principal.groups.is_empty() {
+            return self.super_users.contains(principal).then_some(Rule::SuperUser);
+        }
+        if self.super_users.contains(&principal.without_groups()) {
+            return Some(Rule::SuperUser);
+        }
+        let mut groups = self.super_users.iter().filter(|entry| entry.kind == GROUP);
+        groups
+            .find_map(|entry| principal.groups.get(&entry.name))
+            .map(|group| Rule::SuperGroup(group))
+    }
+
     /// Authorizes a request, and returns the deciding rule with the result.
     #[must_use]
     pub fn authorize<'a>(
@@ -178,8 +207,8 @@ impl Authorizer {
         acls: &'a AclSet,
         request: AccessRequest<'a>,
     ) -> AccessDecision<'a> {
-        if self.super_users.contains(request.principal) {
-            return AccessDecision { allowed: true, rule: Rule::SuperUser };
+        if let Some(rule) = self.super_user_rule(request.principal) {
+            return AccessDecision { allowed: true, rule };
         }
         let (mut has_acls, mut allowed_by) = (false, None);
         let client = Client::from_request(&request);
@@ -251,7 +280,10 @@ impl<'a> Client<'a> {
     fn matches(&self, acl: &Acl) -> bool {
         let Some((kind, name)) = acl.principal.split_once(':') else { return false };
         let is_any_user = kind == USER && name == WILDCARD;
-        (is_any_user || (kind == self.principal.kind && name == self.principal.name))
+        let groups = &self.principal.groups;
+        let is_member =
+            !groups.is_empty() && kind == GROUP && (name == WILDCARD || groups.contains(name));
+        (is_any_user || is_member || (kind == self.principal.kind && name == self.principal.name))
             && self.matches_host(&acl.host)
     }
 

@@ -77,6 +77,7 @@ impl LoginExchange {
             Mechanism::Plain => {
                 (Self(State::AwaitingResult), format!("\0{user}\0{secret}").into_bytes())
             }
+            Mechanism::Gssapi => (Self(State::AwaitingResult), Vec::new()),
             Mechanism::OAuthBearer => {
                 let message = format!("n,,\x01auth=Bearer {secret}\x01\x01");
                 (Self(State::AwaitingResult), message.into_bytes())
@@ -215,7 +216,11 @@ mod tests {
                 Step::Continue(_) => panic!("expected the exchange to end"),
             }
         };
-        let ann = Identity { user: "ann".to_owned(), expires_ms: Some(1_000), is_delegated: true };
+        let ann = Identity {
+            expires_ms: Some(1_000),
+            is_delegated: true,
+            ..Identity::without_expiry("ann")
+        };
         assert_eq!(enter(true, 1_000), Ok(ann));
         let refused = Err(SaslError::Proof("SCRAM-SHA-512"));
         assert_eq!(enter(true, 1_001), refused, "the token has expired");

@@ -19,6 +19,8 @@ use serde_json::{Map, Value};
 
 use super::{CredentialStore, Identity, SaslError, Step};
 
+mod groups;
+
 /// The empty message with which a client acknowledges an error.
 const ERROR_ACK: &[u8] = b"\x01";
 /// 2048 bits, as RFC 7518 requires. The library would accept 1024.
@@ -36,6 +38,8 @@ pub struct TokenRules {
     pub issuer: Option<String>,
     /// The claim that contains the user name.
     pub subject_claim: String,
+    /// A JSON pointer to the user's groups.
+    pub groups_claim: Option<String>,
     /// The allowed clock skew.
     pub skew_ms: i64,
 }
@@ -68,6 +72,16 @@ pub enum TokenError {
     Issuer,
     #[error("its subject claim is missing or empty")]
     Subject,
+    #[error("its groups claim is neither a name nor a list of names")]
+    MalformedGroups,
+    #[error(
+        "it has more than {} groups, or {} bytes of their names",
+        groups::COUNT_MAX,
+        groups::BYTES_MAX
+    )]
+    TooManyGroups,
+    #[error("the issuer has left out its groups: let it send only the groups of this application")]
+    OmittedGroups,
 }
 
 /// The public keys of a JWKS (RFC 7517).
@@ -211,7 +225,13 @@ impl TokenRules {
         let user = text(&self.subject_claim).map(|user| user.trim_matches(|c| c <= ' '));
         let user = user.filter(|user| !user.trim().is_empty());
         let user = user.ok_or(TokenError::Subject)?.to_owned();
-        Ok(Identity { user, expires_ms: Some(expiry), is_delegated: false })
+        let groups = self.groups_claim.as_ref().map(|pointer| groups::read(claims, pointer));
+        Ok(Identity {
+            user,
+            groups: groups.transpose()?.unwrap_or_default(),
+            expires_ms: Some(expiry),
+            is_delegated: false,
+        })
     }
 }
 
@@ -302,6 +322,7 @@ mod tests {
                  "x": BASE64.encode(x), "y": BASE64.encode(y)},
             ]});
             TokenRules {
+                groups_claim: None,
                 keys: Keys::parse(&keys.to_string()).unwrap(),
                 audiences: vec!["kafka".to_owned()],
                 any_audience: false,
@@ -418,7 +439,7 @@ mod tests {
         let message = format!("n,,\x01auth=Bearer {token}\x01traceId=1\x01\x01");
         let done = begin().step(message.as_bytes(), &accounts, NOW).unwrap();
         let expires_ms = Some(NOW + 60_000);
-        let ann = Identity { user: "ann".to_owned(), expires_ms, is_delegated: false };
+        let ann = Identity { expires_ms, ..Identity::without_expiry("ann") };
         assert_eq!(done, Step::Done(Vec::new(), ann));
         let mut late = begin();
         let challenge = late.step(message.as_bytes(), &accounts, NOW + 90_000).unwrap();

@@ -295,7 +295,14 @@ impl TokenCredential {
     /// Returns the owner's identity, which expires with the token, and the credential.
     fn into_parts(self) -> (Identity, ScramCredential) {
         let Self { owner, expires_ms, credential } = self;
-        (Identity { user: owner, expires_ms: Some(expires_ms), is_delegated: true }, credential)
+        (
+            Identity {
+                expires_ms: Some(expires_ms),
+                is_delegated: true,
+                ..Identity::without_expiry(owner)
+            },
+            credential,
+        )
     }
 }
 

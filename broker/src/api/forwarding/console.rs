@@ -10,7 +10,7 @@ use bytes::Bytes;
 use ottla_console::{ConsoleRequest, SchemaRegistry, SearchFilter};
 use ottla_protocol::model::NodeId;
 
-use super::{ATTEMPT_TIMEOUT, Envelope, ForwardedResponse, pack};
+use super::{ATTEMPT_TIMEOUT, ClientIdentity, Envelope, ForwardedResponse, pack};
 use crate::api::handler::Outcome;
 use crate::client_session::ConnectionInfo;
 use crate::cluster::FORWARD;
@@ -47,8 +47,7 @@ pub(crate) async fn to_broker(
         local: connection.local,
         // The request counts as if the user had connected to that broker.
         origin_node: node.0,
-        principal: Some(connection.client.principal_parts()),
-        may_delegate: connection.client.session().may_delegate(),
+        identity: ClientIdentity::of(&connection.client),
         supports_throttle: true,
         is_for_broker: true,
         filter,

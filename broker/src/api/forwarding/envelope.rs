@@ -1,12 +1,16 @@
 //! The encoding of a request that one broker forwards to another, and of its response.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ottla_console::SearchFilter;
 use ottla_protocol::model::Offset;
+use ottla_security::Principal;
 use serde::{Deserialize, Serialize};
+
+use crate::client_session::ClientSession;
 
 /// The request header and the client's identity, sent with the body.
 #[derive(Debug, Serialize, Deserialize)]
@@ -21,12 +25,8 @@ pub(super) struct Envelope {
     /// The broker that the client is connected to.
     #[serde(rename = "through")]
     pub(super) origin_node: i32,
-    /// The client's principal type and name. Older brokers omit it.
-    #[serde(default)]
-    pub(super) principal: Option<(String, String)>,
-    /// Whether the client may request delegation tokens.
-    #[serde(default)]
-    pub(super) may_delegate: bool,
+    #[serde(flatten)]
+    pub(super) identity: ClientIdentity,
     /// Whether the response may include a throttle time.
     #[serde(default, rename = "takes_pause")]
     pub(super) supports_throttle: bool,
@@ -43,6 +43,36 @@ pub(super) struct Envelope {
     /// and returns all batches, which the console's broker then searches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) decoding_filter: Option<SearchFilter>,
+}
+
+/// Who the forwarding broker has authenticated.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct ClientIdentity {
+    /// The principal's type and name. Older brokers omit it.
+    principal: Option<(String, String)>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    groups: BTreeSet<String>,
+    /// Whether the client may request delegation tokens.
+    may_delegate: bool,
+}
+
+impl ClientIdentity {
+    pub(super) fn of(client: &ClientSession) -> Self {
+        let Principal { kind, name, groups } = Principal::clone(&client.session().principal());
+        Self {
+            principal: Some((kind, name)),
+            groups,
+            may_delegate: client.session().may_delegate(),
+        }
+    }
+
+    pub(super) fn into_session(self) -> ClientSession {
+        let Self { principal, groups, may_delegate } = self;
+        principal.map_or_else(ClientSession::default, |(kind, name)| {
+            ClientSession::forwarded(Principal { kind, name, groups }, may_delegate)
+        })
+    }
 }
 
 /// The controller's response frame, with its metadata end offset and the client's throttle time.

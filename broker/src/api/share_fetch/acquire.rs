@@ -118,7 +118,7 @@ impl PendingShareFetch {
                 member: Arc::clone(&self.member.id),
                 options: AcquireOptions { records_max: records, ..self.limits },
                 bytes_max: bytes.min(PARTITION_BYTES_MAX),
-                now: self.ctx.services.clock.now().mono,
+                now: self.ctx.services.clock.now(),
                 watch: Arc::clone(watch),
             };
             let fetched = match opened {

@@ -116,7 +116,9 @@ enum FirstBytes {
 
 impl IncomingPeerAuth {
     fn is_broker(&self, principal: &Principal) -> bool {
-        self.authorizer.as_ref().is_none_or(|authorizer| authorizer.super_users.contains(principal))
+        self.authorizer
+            .as_ref()
+            .is_none_or(|authorizer| authorizer.super_user_rule(principal).is_some())
     }
 
     async fn peek_first_bytes(&self, stream: &Stream) -> FirstBytes {
@@ -153,7 +155,7 @@ impl IncomingPeerAuth {
                 "a delegation token cannot authenticate a broker".to_owned()
             }
             Ok(Authenticated { stream, buffered, session }) if buffered.is_empty() => {
-                let who = session.principal();
+                let who = &session.principal();
                 if self.is_broker(who) {
                     let incoming = Incoming { stream, local, peer };
                     return Some(Admitted { incoming, may_be_client: false });

@@ -5,9 +5,10 @@
 
 use std::io;
 
+use ottla_protocol::model::Timestamp;
 use ottla_protocol::records::{BatchHeader, HEADER, ReadCommittedFilter, Visibility};
 use ottla_replication::partition::PartitionRead;
-use ottla_share::partition::LogBatch;
+use ottla_share::partition::{DelayCutoff, LogBatch};
 use ottla_storage::LogSlice;
 
 /// A batch and its byte range in the read.
@@ -27,14 +28,17 @@ pub(super) struct BatchScanner<'a> {
     position: usize,
     scanned: Vec<ScannedBatch>,
     error: Option<io::Error>,
+    cutoff: Option<DelayCutoff>,
+    /// The first offset and maximum timestamp of the batch that ended the scan, because it is not due.
+    pub(super) delayed: Option<(i64, Timestamp)>,
 }
 
 impl<'a> BatchScanner<'a> {
-    pub(super) fn new(read: &'a PartitionRead) -> Self {
+    pub(super) fn new(read: &'a PartitionRead, cutoff: Option<DelayCutoff>) -> Self {
         let aborted = read.aborted.iter().flatten();
         let filter =
             ReadCommittedFilter::new(aborted.map(|txn| (txn.producer_id, txn.first_offset)));
-        Self { read, filter, position: 0, scanned: Vec::new(), error: None }
+        Self { read, filter, position: 0, scanned: Vec::new(), error: None, cutoff, delayed: None }
     }
 
     /// Returns the batches scanned so far.
@@ -48,7 +52,7 @@ impl<'a> BatchScanner<'a> {
         }
     }
 
-    fn read_header(&mut self) -> io::Result<LogBatch> {
+    fn read_header(&mut self) -> io::Result<Option<LogBatch>> {
         let mut head = [0; HEADER];
         copy_bytes(&self.read.read.slices, self.position, &mut head)?;
         let header = BatchHeader::parse(&head)
@@ -56,10 +60,16 @@ impl<'a> BatchScanner<'a> {
         let (first, last) = (header.base_offset, header.last_offset());
         let is_deliverable = self.filter.classify(&header) == Visibility::Visible;
         let batch = LogBatch { first: first.get(), last: last.get(), is_deliverable };
+        if self.cutoff.is_some_and(|cutoff| {
+            is_deliverable && cutoff.is_delayed(batch.first, header.max_timestamp)
+        }) {
+            self.delayed = Some((batch.first, header.max_timestamp));
+            return Ok(None);
+        }
         let to = self.position + header.size();
         self.scanned.push(ScannedBatch { batch, from: self.position, to });
         self.position = to;
-        Ok(batch)
+        Ok(Some(batch))
     }
 }
 
@@ -71,7 +81,7 @@ impl Iterator for BatchScanner<'_> {
         if !has_header || self.error.is_some() {
             return None;
         }
-        self.read_header().map_err(|error| self.error = Some(error)).ok()
+        self.read_header().map_err(|error| self.error = Some(error)).ok()?
     }
 }
 

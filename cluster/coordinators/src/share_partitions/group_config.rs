@@ -6,11 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_config::share_groups::ShareConfig;
+use ottla_config::share_groups::{ShareConfig, WAIT_KEYS};
 use ottla_coordinator::metadata::{ConfigResource, MetadataImage, ResourceType};
 use ottla_protocol::model::{Timestamp, TopicName};
 use ottla_replication::partition::Isolation;
-use ottla_share::partition::Limits;
+use ottla_share::partition::{Limits, Waits};
 
 /// See the [module](self).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,7 +88,8 @@ fn iso_duration(text: &str) -> Option<Duration> {
 impl ShareGroupConfig {
     pub(super) fn resolve(group: &str, broker: &ShareConfig, image: &MetadataImage) -> Self {
         let resource = ConfigResource::new(ResourceType::Group, group);
-        let text = |key: &str| image.config(&resource, key).map(str::trim);
+        let overrides = image.configs(&resource);
+        let text = |key: &str| Some(overrides.as_ref()?.get(key)?.trim());
         let number = |key: &str, default: i64| {
             text(key).and_then(|text| text.parse().ok()).unwrap_or(default)
         };
@@ -101,8 +102,14 @@ impl ShareGroupConfig {
         let group_topic = text("errors.deadletterqueue.topic.name");
         let dead_letters = group_topic.unwrap_or(&broker.dead_letters.default_topic);
         let dead_letters = Some(dead_letters).filter(|name| !name.is_empty());
+        let [backoff, backoff_max, delay] = std::array::from_fn(|index| {
+            text(WAIT_KEYS[index])
+                .and_then(|text| text.parse().ok())
+                .map_or(broker.waits[index], Duration::from_millis)
+        });
         Self {
             limits: Limits {
+                waits: Waits { backoff, backoff_max, delay },
                 locks_max: number("share.partition.max.record.locks", broker.locks_max),
                 deliveries_max: i16::try_from(deliveries).unwrap_or(i16::MAX),
                 lock: Duration::from_millis(lock.unsigned_abs()),

@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use ottla_platform::memory::{Pool, Reservation};
 use ottla_protocol::error_code::{ErrorCode, KafkaError};
-use ottla_protocol::model::{LeaderEpoch, MonoTime, Offset};
+use ottla_protocol::model::{LeaderEpoch, MonoTime, Now, Offset};
 use ottla_replication::dir_handle::LogDirHandle;
 use ottla_replication::lock::{Mutex, MutexGuard};
 use ottla_replication::partition::{Partition, PartitionError, PartitionRead, ReadPlan};
 use ottla_replication::wait::Watch;
 use ottla_share::partition::{
-    AcknowledgeError, AcknowledgementBatch, AcquireOptions, Acquired, Limits, RecordCounts,
-    SharePartition, Update,
+    AcknowledgeError, AcknowledgementBatch, AcquireOptions, Acquired, Departure, Limits,
+    RecordCounts, SharePartition, Update,
 };
 use ottla_share::state::SharePartitionKey;
 use ottla_storage::{LogSlice, MinOneBatch, ReadError};
@@ -90,7 +90,7 @@ pub struct AcquireRequest {
     pub member: Arc<str>,
     pub options: AcquireOptions,
     pub bytes_max: u32,
-    pub now: MonoTime,
+    pub now: Now,
     /// If no records are found, fires when some may be available.
     pub watch: Arc<Watch>,
 }
@@ -202,19 +202,21 @@ impl ShareHandle {
         let mut state = self.state.lock();
         self.check_usable(&state)?;
         let limits = &config.limits;
-        if state.records.tick(request.now, limits) {
+        if state.records.tick(request.now.mono, limits) {
             self.on_release(&mut state);
         }
         // After expiring locks, because released records may have been deleted from the log.
-        let start = self.partition.watermarks().log_start.get();
-        state.records.advance_log_start(start);
+        let marks = self.partition.watermarks();
+        state.records.advance_log_start(marks.log_start.get());
+        // New records start their delay even while an earlier one blocks the scan.
+        state.records.delay_cutoff(request.now, marks.high_watermark.get(), limits);
         let mut seen = Offset::NONE;
         if state.records.must_acknowledge_first(&request.member, limits) {
             // Do not join the wait queue: the available records are for the members in it.
-            let max_wait = state.records.max_wait(request.now, &request.member, limits);
+            let max_wait = state.records.max_wait(request.now.mono, &request.member, limits);
             return Ok(AcquireResult { max_wait, ..AcquireResult::default() });
         }
-        if state.is_write_overdue(request.now) {
+        if state.is_write_overdue(request.now.mono) {
             // The wait queue is woken when the write completes.
             seen = self.partition.watermarks().bound(config.isolation);
         } else if let Some(from) = state.records.next_available(limits) {
@@ -247,7 +249,7 @@ impl ShareHandle {
         let position = state.waiters.join(&request.watch, config, seen);
         self.wake_waiters(&mut state);
         let wait_guard = Some(WaitGuard { handle: Arc::clone(self), position });
-        let max_wait = state.records.max_wait(request.now, &request.member, limits);
+        let max_wait = state.records.max_wait(request.now.mono, &request.member, limits);
         Ok(AcquireResult { wait_guard, max_wait, ..AcquireResult::default() })
     }
 
@@ -276,9 +278,15 @@ impl ShareHandle {
         limits: &Limits,
         (from, read): (i64, PartitionRead),
     ) -> Result<AcquireResult, ErrorCode> {
-        let mut batches = BatchScanner::new(&read);
+        let cutoff =
+            state.records.delay_cutoff(request.now, read.watermarks.high_watermark.get(), limits);
+        let mut batches = BatchScanner::new(&read, cutoff);
         let AcquireRequest { member, options, now, .. } = request;
-        let acquired = state.records.acquire(*now, member, *options, (from, &mut batches), limits);
+        let acquired =
+            state.records.acquire(now.mono, member, *options, (from, &mut batches), limits);
+        if let Some(batch) = batches.delayed {
+            state.records.wait_for_batch(*now, batch, limits);
+        }
         let scanned = batches.finish().map_err(|error| {
             tracing::error!(partition = %self.partition.name(), %error, "a batch cannot be read");
             ErrorCode::KafkaStorageError
@@ -351,9 +359,15 @@ impl ShareHandle {
         Some(state.wait_for(update))
     }
 
-    pub(super) fn release_member(&self, member: &str, limits: &Limits) {
+    pub(super) fn release_member(
+        &self,
+        now: MonoTime,
+        member: &str,
+        departure: Departure,
+        limits: &Limits,
+    ) {
         let mut state = self.state.lock();
-        if state.records.release_member(member, limits) {
+        if state.records.release_member(now, member, departure, limits) {
             self.on_release(&mut state);
         }
     }
@@ -365,7 +379,16 @@ impl ShareHandle {
         }
     }
 
-    /// The time at which the next lock expires.
+    /// When the next waiting record is due.
+    pub(super) fn next_due(&self) -> Option<MonoTime> {
+        self.state.lock().records.next_due()
+    }
+
+    pub(super) fn holds_back_new_records(&self, limits: &Limits) -> bool {
+        self.state.lock().records.holds_back_new_records(limits)
+    }
+
+    /// The time at which the next lock expires or the next wait ends.
     #[must_use]
     pub fn deadline(&self) -> Option<MonoTime> {
         self.state.lock().records.deadline()
@@ -452,7 +475,7 @@ impl ShareHandle {
 
     /// Writes the pending changes and returns whether that succeeded; `None` if there were none.
     pub(super) async fn write_next(&self, persister: &StatePersister) -> Option<bool> {
-        let update = self.next_update(persister.clock.now().mono)?;
+        let update = self.next_update(persister.clock.now())?;
         let epochs = (self.epoch, self.state_epoch);
         let written = persister.write(&self.key, epochs, &update).await;
         if let Err(code) = written {
@@ -463,12 +486,12 @@ impl ShareHandle {
         Some(written.is_ok())
     }
 
-    pub(super) fn next_update(&self, now: MonoTime) -> Option<Update> {
+    pub(super) fn next_update(&self, now: Now) -> Option<Update> {
         let mut state = self.state.lock();
-        let update = if state.closed.is_none() { state.records.take_update() } else { None };
+        let update = if state.closed.is_none() { state.records.take_update(now) } else { None };
         state.is_writing = update.is_some();
         if state.is_writing {
-            state.unwritten_since.get_or_insert(now);
+            state.unwritten_since.get_or_insert(now.mono);
         }
         update
     }

@@ -105,6 +105,7 @@ impl StatePersister {
                 last: entry.last_offset,
                 state: entry.delivery_state,
                 deliveries: entry.delivery_count,
+                due: StateBatch::due_in(&entry.unknown_tagged_fields),
             });
             Ok(LoadedState {
                 state_epoch: entry.state_epoch,
@@ -131,6 +132,7 @@ impl StatePersister {
                 .with_last_offset(entry.last)
                 .with_delivery_state(entry.state)
                 .with_delivery_count(entry.deliveries)
+                .with_unknown_tagged_fields(entry.tagged_fields())
         };
         let state = ShareStateWrite {
             partition: key.partition,

@@ -91,6 +91,6 @@ pub(super) async fn acquire(
         return Ok(AcquireResult::default());
     }
     // Locks start when the records have arrived.
-    let request = AcquireRequest { now: clock.now().mono, ..request.clone() };
+    let request = AcquireRequest { now: clock.now(), ..request.clone() };
     handle.acquire_remote(&request, config, (from, read))
 }

@@ -58,7 +58,7 @@ impl Fixture {
         let partition = replicas.open_partition(new, now()).expect("a new partition");
         let key = SharePartitionKey { group: "g".into(), topic: Uuid::from_u128(5), partition: 0 };
         let epochs = (partition.leader_epoch(), 0);
-        let queue = SharePartition::new(0, &[]);
+        let queue = SharePartition::restore(0, &[], now());
         let handle = ShareHandle::new(
             key,
             Arc::clone(&partition),
@@ -106,7 +106,7 @@ fn acquire_request(member: &str, watch: &Arc<Watch>) -> AcquireRequest {
         member: member.into(),
         options: AcquireOptions { records_max: 1, batch_size: 1, strict: true },
         bytes_max: 1 << 20,
-        now: now().mono,
+        now: now(),
         watch: Arc::clone(watch),
     }
 }
@@ -189,7 +189,7 @@ async fn waiting_members_are_woken_one_at_a_time() {
     assert_eq!(offsets(&fixture.acquire("third", &watches[2])), [1]);
     waiting[2] = None;
     assert_eq!(woken(), [true, true, true, false], "no records remain");
-    fixture.handle.release_member("first", &fixture.config.limits);
+    fixture.handle.release_member(now().mono, "first", Departure::Lost, &fixture.config.limits);
     assert_eq!(woken(), [true; 4], "a member released a record");
 }
 
@@ -257,17 +257,20 @@ async fn nothing_is_delivered_while_a_state_write_is_overdue() {
         fixture
             .handle
             .acquire(
-                &AcquireRequest { now: later, ..acquire_request("m", &watch) },
+                &AcquireRequest {
+                    now: Now { mono: later, ..now() },
+                    ..acquire_request("m", &watch)
+                },
                 &fixture.config,
             )
             .unwrap()
     };
     let delivery = Delivery::from_acquired(&fixture.handle, &"m".into(), fetch()).unwrap();
     fixture.handle.revalidate(now().mono).unwrap();
-    let update = fixture.handle.next_update(now().mono).unwrap();
+    let update = fixture.handle.next_update(now()).unwrap();
     assert_eq!(delivery.confirm().await.unwrap().send(later, &limits).acquired, []);
     fixture.handle.complete_write(&update, Err(ErrorCode::CoordinatorNotAvailable));
-    let retry = fixture.handle.next_update(later).unwrap();
+    let retry = fixture.handle.next_update(Now { mono: later, ..now() }).unwrap();
     let waiting = fetch();
     assert!(waiting.acquired.is_empty() && !watch.has_fired());
     fixture.handle.complete_write(&retry, Ok(()));

@@ -1,5 +1,7 @@
 //! Tests of the accounts from a JAAS file and from Bitnami's variables.
 
+use std::path::Path;
+
 use super::*;
 use crate::loader::load;
 use crate::providers::Lookup;

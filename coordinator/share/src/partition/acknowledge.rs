@@ -150,7 +150,7 @@ impl SharePartition {
                     NextState::Done(Done { accepted: true, deliveries: lock.deliveries })
                 }
                 AcknowledgeType::Gap => NextState::Done(SKIPPED),
-                AcknowledgeType::Release => lock.on_release(limits),
+                AcknowledgeType::Release => lock.on_failure(now, limits),
                 AcknowledgeType::Reject => lock.on_reject(limits),
             };
             let update = self.next_update;

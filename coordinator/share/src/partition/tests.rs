@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_protocol::model::{Now, Timestamp};
 use proptest::prelude::*;
 
 use super::*;
@@ -12,11 +13,15 @@ const RECORDS: i64 = 30;
 const LOCK: Duration = Duration::from_millis(100);
 
 fn limits(dead_letters: bool) -> Limits {
-    Limits { locks_max: 20, deliveries_max: 3, lock: LOCK, dead_letters }
+    Limits { locks_max: 20, deliveries_max: 3, lock: LOCK, dead_letters, waits: Waits::default() }
 }
 
 fn at(millis: u64) -> MonoTime {
     MonoTime::from_start(Duration::from_millis(millis))
+}
+
+fn wall(millis: u64) -> Now {
+    Now { mono: at(millis), wall: Timestamp(millis.cast_signed()) }
 }
 
 fn options(records_max: i64) -> AcquireOptions {
@@ -98,7 +103,7 @@ struct Model {
     /// Acknowledgements, each with the update that will persist it.
     pending_acks: Vec<(u64, i64, AcknowledgeType)>,
     stored_start: i64,
-    stored: RangeMap<(i8, i16)>,
+    stored: RangeMap<(i8, i16, Option<Timestamp>)>,
     writing: Option<Update>,
     dead_lettered: BTreeSet<i64>,
 }
@@ -106,7 +111,7 @@ struct Model {
 impl Model {
     fn new(dead_letters: bool) -> Self {
         Self {
-            partition: SharePartition::new(0, &[]),
+            partition: SharePartition::without_waits(0, &[]),
             limits: limits(dead_letters),
             now: 0,
             held: BTreeMap::new(),
@@ -149,7 +154,12 @@ impl Model {
                 self.partition.tick(at(self.now), &self.limits);
             }
             Step::Leave { member } => {
-                self.partition.release_member(&member.to_string(), &self.limits);
+                self.partition.release_member(
+                    now,
+                    &member.to_string(),
+                    Departure::Lost,
+                    &self.limits,
+                );
                 self.held.retain(|_, (entry, _)| *entry != member);
             }
             Step::Write { is_stored, is_confirmed } => self.write(is_stored, is_confirmed),
@@ -194,12 +204,16 @@ impl Model {
 
     fn write(&mut self, is_stored: bool, is_confirmed: bool) {
         let Some(update) = self.writing.take() else {
-            self.writing = self.partition.take_update();
+            self.writing = self.partition.take_update(wall(self.now));
             return;
         };
         if is_stored {
             for entry in &update.batches {
-                self.stored.set(entry.first, entry.last, (entry.state, entry.deliveries));
+                self.stored.set(
+                    entry.first,
+                    entry.last,
+                    (entry.state, entry.deliveries, entry.due),
+                );
             }
             self.stored_start = update.start;
             if update.start > 0 {
@@ -218,13 +232,15 @@ impl Model {
     }
 
     fn fail_over(&mut self) {
-        let stored = self.stored.iter().map(|(first, last, (state, deliveries))| StateBatch {
+        let stored = self.stored.iter().map(|(first, last, (state, deliveries, due))| StateBatch {
+            due: *due,
             first,
             last,
             state: *state,
             deliveries: *deliveries,
         });
-        self.partition = SharePartition::new(self.stored_start, &stored.collect::<Vec<_>>());
+        self.partition =
+            SharePartition::restore(self.stored_start, &stored.collect::<Vec<_>>(), wall(self.now));
         self.writing = None;
         self.pending_acks.clear();
         // Locks are lost with the old leader; members find out at their next acknowledgement.
@@ -264,8 +280,11 @@ proptest! {
     fn guarantees_hold_when_members_and_leaders_fail(
         steps in prop::collection::vec(step(), 1..120),
         dead_letters in any::<bool>(),
+        backoff in prop_oneof![Just(0), 1..90u64],
     ) {
         let mut model = Model::new(dead_letters);
+        model.limits.waits.backoff = Duration::from_millis(backoff);
+        model.limits.waits.backoff_max = LOCK;
         steps.into_iter().for_each(|step| model.step(step));
         model.finish();
     }
@@ -284,7 +303,7 @@ fn whole_batches_are_acquired_unless_the_limit_is_strict() {
     let limits = limits(false);
     let loose = AcquireOptions { records_max: 2, batch_size: 100, strict: false };
     let batches = [batch(0, 9), batch(10, 19)];
-    let mut partition = SharePartition::new(0, &[]);
+    let mut partition = SharePartition::without_waits(0, &[]);
     let got = partition.acquire(at(0), &member(), loose, (0, &batches), &limits);
     assert_eq!(got, [Acquired { first: 0, last: 9, deliveries: 1 }]);
     let got = partition.acquire(at(0), &member(), options(2), (10, &batches[1..]), &limits);
@@ -296,14 +315,14 @@ fn whole_batches_are_acquired_unless_the_limit_is_strict() {
 fn an_unaccepted_record_is_archived_after_its_last_delivery() {
     for (dead_letters, ends) in [(false, true), (true, false)] {
         let limits = limits(dead_letters);
-        let mut partition = SharePartition::new(0, &[]);
+        let mut partition = SharePartition::without_waits(0, &[]);
         for delivery in 1..=3 {
             let from = partition.next_available(&limits).unwrap();
             let got =
                 partition.acquire(at(0), &member(), options(1), (from, &[batch(0, 0)]), &limits);
             assert_eq!(got, [Acquired { first: 0, last: 0, deliveries: delivery }]);
             assert!(partition.deliver(at(0), "m", &got, &limits));
-            partition.release_member("m", &limits);
+            partition.release_member(at(0), "m", Departure::Lost, &limits);
         }
         assert_eq!(
             partition.start() == 1,
@@ -322,7 +341,7 @@ fn an_unaccepted_record_is_archived_after_its_last_delivery() {
 #[test]
 fn acknowledgements_are_all_or_nothing() {
     let limits = limits(false);
-    let mut partition = SharePartition::new(0, &[]);
+    let mut partition = SharePartition::without_waits(0, &[]);
     partition.acquire(at(0), &member(), options(3), (0, &[batch(0, 2)]), &limits);
     let ack =
         |first, last| AcknowledgementBatch { first, last, types: vec![AcknowledgeType::Accept] };
@@ -333,18 +352,18 @@ fn acknowledgements_are_all_or_nothing() {
     let other = partition.acknowledge(at(0), "n", &[ack(0, 0)], &limits);
     assert_eq!(other, Err(AcknowledgeError::NotLocked(0)));
     assert_eq!(partition.acknowledge(at(0), "m", &[ack(0, 2)], &limits), Ok(Some(1)));
-    let update = partition.take_update().unwrap();
+    let update = partition.take_update(wall(0)).unwrap();
     assert_eq!((update.start, update.batches), (3, Vec::new()));
 }
 
 #[test]
 fn deleted_records_do_not_block_the_partition() {
     let limits = limits(false);
-    let mut partition = SharePartition::new(0, &[]);
+    let mut partition = SharePartition::without_waits(0, &[]);
     partition.acquire(at(0), &member(), options(1), (0, &[batch(0, 9)]), &limits);
     partition.advance_log_start(5);
     assert_eq!(partition.next_available(&limits), Some(5));
-    partition.release_member("m", &limits);
+    partition.release_member(at(0), "m", Departure::Lost, &limits);
     partition.advance_log_start(20);
     assert_eq!((partition.start(), partition.end()), (20, 20));
 }
@@ -352,17 +371,21 @@ fn deleted_records_do_not_block_the_partition() {
 #[test]
 fn done_records_survive_a_lost_write_response() {
     let limits = limits(false);
-    let mut partition = SharePartition::new(0, &[]);
+    let mut partition = SharePartition::without_waits(0, &[]);
     partition.acquire(at(0), &member(), options(3), (0, &[batch(0, 2)]), &limits);
     let accept =
         |first, last| AcknowledgementBatch { first, last, types: vec![AcknowledgeType::Accept] };
     partition.acknowledge(at(0), "m", &[accept(1, 2)], &limits).unwrap();
-    partition.take_update().unwrap();
+    partition.take_update(wall(0)).unwrap();
     partition.complete_write(true);
     partition.acknowledge(at(0), "m", &[accept(0, 0)], &limits).unwrap();
-    assert_eq!(partition.take_update().unwrap().start, 3, "the stored start offset advances");
+    assert_eq!(
+        partition.take_update(wall(0)).unwrap().start,
+        3,
+        "the stored start offset advances"
+    );
     partition.complete_write(false);
-    let again = partition.take_update().unwrap();
+    let again = partition.take_update(wall(0)).unwrap();
     let stored_states: Vec<_> =
         again.batches.iter().map(|entry| (entry.first, entry.last, entry.state)).collect();
     assert_eq!(again.start, 0);
@@ -372,7 +395,7 @@ fn done_records_survive_a_lost_write_response() {
 #[test]
 fn ranges_at_the_maximum_offset_do_not_overflow() {
     let limits = limits(false);
-    let mut partition = SharePartition::new(0, &[]);
+    let mut partition = SharePartition::without_waits(0, &[]);
     partition.acquire(at(0), &member(), options(3), (0, &[batch(0, 2)]), &limits);
     let types = vec![AcknowledgeType::Accept, AcknowledgeType::Reject];
     let end = AcknowledgementBatch { first: i64::MAX - 1, last: i64::MAX, types };
@@ -384,14 +407,19 @@ fn ranges_at_the_maximum_offset_do_not_overflow() {
 fn a_last_delivery_includes_no_other_record_of_its_batch() {
     let limits = limits(false);
     let loose = AcquireOptions { records_max: 500, batch_size: 500, strict: false };
-    let stored =
-        |offset, state, deliveries| StateBatch { first: offset, last: offset, state, deliveries };
+    let stored = |offset, state, deliveries| StateBatch {
+        first: offset,
+        last: offset,
+        state,
+        deliveries,
+        due: None,
+    };
     let states = [
         stored(0, delivery::AVAILABLE, 2),
         stored(1, delivery::ACKNOWLEDGED, 1),
         stored(2, delivery::AVAILABLE, 1),
     ];
-    let mut partition = SharePartition::new(0, &states);
+    let mut partition = SharePartition::without_waits(0, &states);
     let got = partition.acquire(at(0), &member(), loose, (0, &[batch(0, 2)]), &limits);
     assert_eq!(got, [Acquired { first: 0, last: 0, deliveries: 3 }]);
     let from = partition.next_available(&limits).unwrap();
@@ -413,7 +441,7 @@ fn state_stays_bounded_behind_an_unacknowledged_record() {
         last: offset,
         types: vec![AcknowledgeType::Accept],
     };
-    let mut partition = SharePartition::new(0, &[]);
+    let mut partition = SharePartition::without_waits(0, &[]);
     partition.acquire(at(0), &member(), options(1), (0, &[batch(0, 0)]), &limits);
     let mut next = 2;
     while let Some(from) = partition.next_available(&limits) {
@@ -421,12 +449,12 @@ fn state_stays_bounded_behind_an_unacknowledged_record() {
         // Each record follows an undeliverable offset, as with transaction markers.
         partition.acquire(at(0), &"n".into(), options(1), (from, &[batch(next, next)]), &limits);
         partition.acknowledge(at(0), "n", &[accept(next)], &limits).unwrap();
-        partition.take_update().unwrap();
+        partition.take_update(wall(0)).unwrap();
         partition.complete_write(true);
         next += 2;
     }
     partition.acknowledge(at(0), "m", &[accept(0)], &limits).unwrap();
-    partition.take_update().unwrap();
+    partition.take_update(wall(0)).unwrap();
     partition.complete_write(true);
     assert_eq!(
         (partition.start(), partition.next_available(&limits)),
@@ -437,9 +465,10 @@ fn state_stays_bounded_behind_an_unacknowledged_record() {
 #[test]
 fn a_batch_partly_delivered_by_an_earlier_leader_does_not_block() {
     let limits = limits(false);
-    let stored = StateBatch { first: 0, last: 24, state: delivery::AVAILABLE, deliveries: 1 };
+    let stored =
+        StateBatch { first: 0, last: 24, state: delivery::AVAILABLE, deliveries: 1, due: None };
     // More records are available than may be in flight, and the batch has unscanned records.
-    let mut partition = SharePartition::new(0, &[stored]);
+    let mut partition = SharePartition::without_waits(0, &[stored]);
     let from = partition.next_available(&limits).unwrap();
     let got = partition.acquire(at(0), &member(), options(5), (from, &[batch(0, 29)]), &limits);
     assert_eq!(got, [Acquired { first: 0, last: 4, deliveries: 2 }]);
@@ -447,7 +476,7 @@ fn a_batch_partly_delivered_by_an_earlier_leader_does_not_block() {
 
 #[test]
 fn a_member_whose_records_fill_the_locks_waits_by_how_long_it_has_had_them() {
-    let (mut partition, limits) = (SharePartition::new(0, &[]), limits(false));
+    let (mut partition, limits) = (SharePartition::without_waits(0, &[]), limits(false));
     let member: Arc<str> = Arc::from("ahead");
     let mut take = |millis, records| {
         let from = partition.next_available(&limits).unwrap();
@@ -467,8 +496,9 @@ fn a_member_whose_records_fill_the_locks_waits_by_how_long_it_has_had_them() {
 #[test]
 fn a_member_that_holds_records_gets_no_last_delivery() {
     let limits = limits(false);
-    let last = StateBatch { first: 1, last: 1, state: delivery::AVAILABLE, deliveries: 2 };
-    let mut partition = SharePartition::new(0, &[last]);
+    let last =
+        StateBatch { first: 1, last: 1, state: delivery::AVAILABLE, deliveries: 2, due: None };
+    let mut partition = SharePartition::without_waits(0, &[last]);
     let mut fetch =
         |from| partition.acquire(at(0), &member(), options(5), (from, &[batch(0, 1)]), &limits);
     assert_eq!(fetch(0), [Acquired { first: 0, last: 0, deliveries: 1 }]);
@@ -482,8 +512,9 @@ fn a_member_that_holds_records_gets_no_last_delivery() {
 #[test]
 fn compacted_records_that_fill_the_locks_do_not_stop_the_partition() {
     let limits = limits(false);
-    let released = StateBatch { first: 0, last: 19, state: delivery::AVAILABLE, deliveries: 1 };
-    let mut partition = SharePartition::new(0, &[released]);
+    let released =
+        StateBatch { first: 0, last: 19, state: delivery::AVAILABLE, deliveries: 1, due: None };
+    let mut partition = SharePartition::without_waits(0, &[released]);
     let got = partition.acquire(at(0), &member(), options(5), (0, &[batch(25, 29)]), &limits);
     assert_eq!(got, [Acquired { first: 25, last: 29, deliveries: 1 }]);
     assert_eq!(partition.start(), 25);
@@ -491,8 +522,9 @@ fn compacted_records_that_fill_the_locks_do_not_stop_the_partition() {
 
 #[test]
 fn a_record_deleted_from_the_log_still_gets_its_dead_letter() {
-    let rejected = StateBatch { first: 3, last: 4, state: delivery::ARCHIVING, deliveries: 1 };
-    let mut partition = SharePartition::new(0, &[rejected]);
+    let rejected =
+        StateBatch { first: 3, last: 4, state: delivery::ARCHIVING, deliveries: 1, due: None };
+    let mut partition = SharePartition::without_waits(0, &[rejected]);
     partition.advance_log_start(10);
     assert_eq!(partition.archiving(), [Acquired { first: 3, last: 4, deliveries: 1 }]);
     partition.finish_archiving(3, 4);
@@ -502,11 +534,13 @@ fn a_record_deleted_from_the_log_still_gets_its_dead_letter() {
 #[test]
 fn a_delivery_counts_only_once_its_response_is_sent() {
     let limits = limits(false);
-    let mut partition = SharePartition::new(0, &[]);
+    let mut partition = SharePartition::without_waits(0, &[]);
     let first = [Acquired { first: 0, last: 2, deliveries: 1 }];
     let ways: [fn(&mut SharePartition, &[Acquired], &Limits); 3] = [
         |partition, got, _| partition.withdraw("m", got),
-        |partition, _, limits| assert!(partition.release_member("m", limits)),
+        |partition, _, limits| {
+            assert!(partition.release_member(at(0), "m", Departure::Lost, limits))
+        },
         |partition, _, limits| assert!(partition.tick(at(100), limits)),
     ];
     for take_back in ways {
@@ -526,7 +560,7 @@ fn a_delivery_counts_only_once_its_response_is_sent() {
     );
     assert!(partition.deliver(at(60), "m", &first, &limits));
     assert_eq!(partition.deadline(), Some(at(160)), "the lock starts with the response");
-    partition.release_member("m", &limits);
+    partition.release_member(at(0), "m", Departure::Lost, &limits);
     let got = partition.acquire(at(60), &member(), options(3), (0, &[batch(0, 2)]), &limits);
     assert_eq!(got, [Acquired { first: 0, last: 2, deliveries: 2 }]);
 }

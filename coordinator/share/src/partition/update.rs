@@ -2,7 +2,9 @@
 //!
 //! At most one update is in flight, so that an old update cannot overwrite a newer one.
 
-use super::{Done, NextState, RecordState, SharePartition};
+use ottla_protocol::model::{MonoTime, Now};
+
+use super::{Done, NextState, RecordState, SharePartition, wall_time};
 use crate::{StateBatch, delivery};
 
 /// A state change to persist at the share coordinator.
@@ -16,16 +18,29 @@ pub struct Update {
 }
 
 impl RecordState {
+    /// The end of the backoff, with a pending acknowledgement applied.
+    pub(super) const fn due(&self) -> Option<MonoTime> {
+        match self {
+            Self::Backoff { due, .. }
+            | Self::Acknowledging { to: NextState::Backoff { due, .. }, .. } => Some(*due),
+            _ => None,
+        }
+    }
+
     /// The stored form of this state, with a pending acknowledgement applied. Locks are not stored: a new
     /// leader redelivers locked records.
     const fn stored(&self) -> (i8, i16) {
         match self {
-            Self::Available { deliveries } => (delivery::AVAILABLE, *deliveries),
+            Self::Available { deliveries } | Self::Backoff { deliveries, .. } => {
+                (delivery::AVAILABLE, *deliveries)
+            }
             Self::Locked(lock) => (delivery::AVAILABLE, lock.deliveries.saturating_sub(1)),
             Self::Archiving { deliveries } => (delivery::ARCHIVING, *deliveries),
             Self::Done(done) => done.stored(),
             Self::Acknowledging { to, .. } => match to {
-                NextState::Available { deliveries } => (delivery::AVAILABLE, *deliveries),
+                NextState::Available { deliveries } | NextState::Backoff { deliveries, .. } => {
+                    (delivery::AVAILABLE, *deliveries)
+                }
                 NextState::Archiving { deliveries } => (delivery::ARCHIVING, *deliveries),
                 NextState::Done(done) => done.stored(),
             },
@@ -42,7 +57,7 @@ impl Done {
 
 impl SharePartition {
     /// Takes the pending changes; `None` if there are none or an update is in flight.
-    pub fn take_update(&mut self) -> Option<Update> {
+    pub fn take_update(&mut self, now: Now) -> Option<Update> {
         if self.writing.is_some() || (self.changed.is_empty() && !self.start_changed) {
             return None;
         }
@@ -54,11 +69,13 @@ impl SharePartition {
         for (first, last, ()) in changed.iter() {
             for (first, last, entry) in self.states.within(first.max(start), last) {
                 let (state, deliveries) = entry.stored();
-                let next = StateBatch { first, last, state, deliveries };
+                let due = entry.due().map(|due| wall_time(due, now));
+                let next = StateBatch { first, last, state, deliveries, due };
                 match batches.last_mut() {
                     Some(previous)
                         if previous.last + 1 == first
-                            && (previous.state, previous.deliveries) == (state, deliveries) =>
+                            && (previous.state, previous.deliveries, previous.due)
+                                == (state, deliveries, due) =>
                     {
                         previous.last = last;
                     }

@@ -21,6 +21,8 @@ const UPDATE: i16 = 1;
 const VERSION: i16 = 0;
 /// Bytes of a state batch.
 const BATCH_BYTES: usize = 20;
+/// Ottla's tagged field of a state batch. It takes one byte, because a snapshot can have thousands.
+const DUE_FIELD: u8 = 111;
 
 /// A decoded record key.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -74,7 +76,13 @@ fn put_batches(out: &mut BytesMut, batches: &[StateBatch]) {
         out.put_i64(batch.last);
         out.put_i8(batch.state);
         out.put_i16(batch.deliveries);
-        out.put_u8(0);
+        match batch.due {
+            Some(due) => {
+                out.put_slice(&[1, DUE_FIELD, 8]);
+                out.put_i64(due.get());
+            }
+            None => out.put_u8(0),
+        }
     }
 }
 
@@ -92,13 +100,19 @@ fn read_batches(input: &mut FieldReader<'_>) -> Result<Vec<StateBatch>, RecordEr
     let count = input.count_of("state batches", BATCH_BYTES)?;
     let mut batches = Vec::with_capacity(count);
     for _ in 0..count {
-        batches.push(StateBatch {
+        let mut batch = StateBatch {
             first: input.i64("first offset")?,
             last: input.i64("last offset")?,
             state: input.i8("delivery state")?,
             deliveries: input.i16("delivery count")?,
-        });
-        input.tags(|_, _| {})?;
+            due: None,
+        };
+        input.tags(|tag, field| {
+            if tag == i64::from(DUE_FIELD) {
+                batch.due = field.try_into().ok().map(i64::from_be_bytes).map(Timestamp);
+            }
+        })?;
+        batches.push(batch);
     }
     Ok(batches)
 }
@@ -181,7 +195,7 @@ impl StateRecord {
             batches: RangeMap::default(),
         };
         for batch in read_batches(&mut input)? {
-            state.batches.set(batch.first, batch.last, (batch.state, batch.deliveries));
+            state.batches.set(batch.first, batch.last, (batch.state, batch.deliveries, batch.due));
         }
         state.done = read_done(&mut input)?;
         Ok(Self::Snapshot(partition, Some(state)))

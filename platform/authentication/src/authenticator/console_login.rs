@@ -33,7 +33,7 @@ impl Authenticator {
     ) -> Result<Arc<AuthSession>, AuthError> {
         let rules = security.sasl.as_ref().and_then(|sasl| self.rules(sasl));
         let rules = rules.ok_or_else(|| AuthError::Sasl("the listener has no users".to_owned()))?;
-        for mechanism in Mechanism::ALL {
+        for mechanism in Mechanism::BUILT_IN {
             if name.is_empty() != (mechanism == Mechanism::OAuthBearer) {
                 continue;
             }
@@ -79,8 +79,7 @@ impl Authenticator {
         }
         let (mut exchange, mut message) = LoginExchange::begin(login, nonce()?);
         for _ in 0..STEPS_MAX {
-            negotiation.prepare(&message).await;
-            let reply = negotiation.step(&message, self.host_env.clock.now()).ok()?;
+            let reply = negotiation.step(&message, &self.host_env.clock).await.ok()?;
             if reply.identity.is_some() {
                 return reply.identity;
             }

@@ -56,9 +56,15 @@ fn security(session_max: Option<Duration>) -> ListenerSecurity {
         issuer: None,
         any_issuer: false,
         subject_claim: "sub".into(),
+        groups_claim: None,
         clock_skew: Duration::ZERO,
     };
-    let sasl = SaslConfig { mechanisms: vec![plain, scram], message_bytes_max: 1024, tokens };
+    let sasl = SaslConfig {
+        mechanisms: vec![plain, scram],
+        message_bytes_max: 1024,
+        tokens,
+        kerberos_rules: Vec::new(),
+    };
     ListenerSecurity { tls: None, sasl: Some(sasl) }
 }
 
@@ -135,18 +141,24 @@ async fn a_client_authenticates_and_reauthenticates() {
     let response = fixture.send(2, &auth_request("\0ann\0geheim")).await;
     assert_eq!((response.error_code, response.session_lifetime_ms), (0, 60_000));
     let authenticated = fixture.server.await.unwrap().unwrap();
-    assert_eq!(**authenticated.session.principal(), Principal::user("ann"));
+    assert_eq!(*authenticated.session.principal(), Principal::user("ann"));
     // Re-authentication succeeds for the same user and fails for another.
     let session = authenticated.session;
     fixture.clock.advance(Duration::from_secs(50));
+    let clock: Clock = fixture.clock.clone();
     let now = || TimeSource::now(&*fixture.clock);
     assert_eq!(session.handshake("PLAIN").error_code, 0);
-    let renewed = session.authenticate(&Bytes::from_static(b"\0ann\0geheim"), now()).unwrap();
+    let renewed =
+        session.authenticate(&Bytes::from_static(b"\0ann\0geheim"), &clock).await.unwrap();
     assert_eq!((renewed.error_code, renewed.session_lifetime_ms), (0, 60_000));
     fixture.clock.advance(Duration::from_secs(59));
     assert!(!session.is_expired(now().mono));
     assert_eq!(session.handshake("PLAIN").error_code, 0);
-    let other = session.authenticate(&Bytes::from_static(b"\0bob\0anders"), now()).unwrap_err();
+    let other = session
+        .authenticate(&Bytes::from_static(b"\0bob\0anders"), &clock)
+        .await
+        .unwrap_err()
+        .unwrap();
     assert!(other.error_message.unwrap().contains("Cannot change principals"));
     assert!(session.failure().is_some(), "the connection must close, to prevent password guessing");
     assert!(session.failure_at_close().unwrap().ends_with("(user 'bob')"));
@@ -212,21 +224,20 @@ async fn a_token_is_accepted_once_its_key_is_fetched() {
     };
     assert_eq!(fixture.send(2, &token_request("ann")).await.error_code, 0);
     let session = fixture.server.await.unwrap().unwrap().session;
-    assert_eq!(**session.principal(), Principal::user("ann"));
+    assert_eq!(*session.principal(), Principal::user("ann"));
     // The client re-authenticates with a token signed by a new key.
     provider.rotate_keys(&["second"]);
     assert_eq!(session.handshake("OAUTHBEARER").error_code, 0);
-    let (message, now) = (token_request("ann").auth_bytes, TimeSource::now(&*fixture.clock));
-    let mut prepared = std::pin::pin!(session.prepare(&message));
+    let (message, clock): (_, Clock) = (token_request("ann").auth_bytes, fixture.clock.clone());
+    let mut waiting = std::pin::pin!(session.authenticate(&message, &clock));
     tokio::select! {
         biased;
-        () = &mut prepared => panic!("the key is not there yet"),
+        _ = &mut waiting => panic!("the key is not there yet"),
         () = std::future::ready(()) => {}
     }
     // The next JWKS request waits for a short backoff.
     fixture.clock.advance(Duration::from_millis(10));
-    prepared.await;
-    assert_eq!(session.authenticate(&message, now).unwrap().error_code, 0);
+    assert_eq!(waiting.await.unwrap().error_code, 0);
 }
 
 #[tokio::test]
@@ -270,7 +281,8 @@ async fn our_own_client_authenticates() {
     for (user, allowed) in [("ann", true), ("eve", false)] {
         let Fixture { client, server, .. } = connect(None);
         let (user, secret) = (user.to_owned(), "geheim".to_owned());
-        let login = Some(Login { mechanism: Mechanism::Plain, user, secret, is_delegated: false });
+        let login =
+            Some(Login { mechanism: Mechanism::Plain, user, secret, is_delegated: false }.into());
         let knock = crate::ClientSecurity { tls: None, login };
         let entered = knock.handshake("localhost", Stream::Custom(Box::new(client))).await;
         assert_eq!(entered.is_ok(), allowed);
@@ -321,9 +333,9 @@ async fn our_own_client_suggests_what_to_check_in_a_rejected_token() {
     let (_, token) = std::str::from_utf8(&message).unwrap().split_once(' ').unwrap();
     let (user, secret) = (String::new(), token.trim_end_matches('\x01').to_owned());
     let login = Login { mechanism: Mechanism::OAuthBearer, user, secret, is_delegated: false };
-    let client = crate::ClientSecurity { tls: None, login: Some(login) };
+    let client = crate::ClientSecurity { tls: None, login: Some(login.into()) };
     let mut stream = Stream::Custom(Box::new(fixture.client));
-    let error = client.log_in(&mut stream).await.unwrap_err();
+    let error = client.log_in("localhost", &mut stream).await.unwrap_err();
     let problem = diagnosis::SecurityProblem::from_io_error(&error).unwrap();
     assert!(problem.hint.contains("expiry, audience and issuer"), "{problem:?}");
 }
@@ -336,17 +348,17 @@ async fn a_token_rejected_at_reauthentication_is_explained_whatever_the_client_d
         assert_eq!(fixture.handshake(1, "OAUTHBEARER").await, 0);
         let valid = provider.first_message_with(r#""sub":"ann","aud":"kafka""#);
         fixture.send(2, &SaslAuthenticateRequest::default().with_auth_bytes(valid.into())).await;
-        let now = TimeSource::now(&*fixture.clock);
+        let clock: Clock = fixture.clock.clone();
         let session = fixture.server.await.unwrap().unwrap().session;
         assert_eq!(session.handshake("OAUTHBEARER").error_code, 0);
         assert_eq!(session.failure_at_close(), None);
         let invalid = Bytes::from(provider.first_message_with(r#""sub":"ann","aud":"wiki""#));
-        session.authenticate(&invalid, now).unwrap();
+        session.authenticate(&invalid, &clock).await.unwrap();
         assert_eq!(session.failure(), None, "the connection stays open for the acknowledgement");
         match next {
             "disconnect" => {}
             "handshake" => assert_ne!(session.handshake("OAUTHBEARER").error_code, 0),
-            message => assert!(session.authenticate(&Bytes::from(message), now).is_err()),
+            message => assert!(session.authenticate(&Bytes::from(message), &clock).await.is_err()),
         }
         assert!(session.failure_at_close().unwrap().contains("another audience"), "{next:?}");
     }
@@ -387,10 +399,10 @@ async fn only_the_logged_reason_describes_the_account() {
         security.sasl.as_mut().unwrap().mechanisms[1].jaas = Some(Secret::new(line));
         let Fixture { client, server, .. } = connect_with(security, Arc::new(StoredCredentials));
         let (user, secret) = (user.to_owned(), "new".to_owned());
-        let login = Some(Login { mechanism, user, secret, is_delegated });
+        let login = Some(Login { mechanism, user, secret, is_delegated }.into());
         let mut stream = Stream::Custom(Box::new(client));
         let client = crate::ClientSecurity { tls: None, login };
-        let sent = client.log_in(&mut stream).await.unwrap_err().to_string();
+        let sent = client.log_in("localhost", &mut stream).await.unwrap_err().to_string();
         let logged = server.await.unwrap().unwrap_err().to_string();
         assert!(logged.contains(expected) && !sent.contains(expected), "{logged}\n{sent}");
     }

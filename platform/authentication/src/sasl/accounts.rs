@@ -28,6 +28,11 @@ pub trait Credentials: Send + Sync {
     fn accepts_any_audience(&self) -> bool {
         false
     }
+
+    /// Whether every node understands a principal's groups, so that forwarded requests keep them.
+    fn supports_groups(&self) -> bool {
+        true
+    }
 }
 
 /// The users defined in a JAAS config.
@@ -53,7 +58,7 @@ impl JaasUsers {
                 return Ok(Self::Passwords(users.collect()));
             }
             Mechanism::Scram(hash) => hash,
-            Mechanism::OAuthBearer => return Ok(Self::None),
+            Mechanism::OAuthBearer | Mechanism::Gssapi => return Ok(Self::None),
         };
         let mut users = BTreeMap::new();
         for (user, password) in logins(module) {
@@ -116,6 +121,12 @@ impl<'a> CurrentAccounts<'a> {
             && rules.credentials.accepts_any_audience()
         {
             Arc::make_mut(token_rules).any_audience = true;
+        }
+        if let Some(token_rules) = &mut tokens
+            && token_rules.groups_claim.is_some()
+            && !rules.credentials.supports_groups()
+        {
+            Arc::make_mut(token_rules).groups_claim = None;
         }
         Self { rules, mechanism, tokens }
     }

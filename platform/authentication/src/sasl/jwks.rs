@@ -58,6 +58,7 @@ impl JwksSource {
             any_audience: config.any_audience,
             issuer: config.issuer.clone(),
             subject_claim: config.subject_claim.clone(),
+            groups_claim: config.groups_claim.clone(),
             skew_ms: i64::try_from(config.clock_skew.as_millis()).unwrap_or(i64::MAX),
         };
         let file = url.strip_prefix("file://").or_else(|| url.strip_prefix("file:"));

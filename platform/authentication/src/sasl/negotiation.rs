@@ -9,17 +9,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_protocol::model::{MonoTime, Now};
+use ottla_platform::clock::Clock;
+use ottla_protocol::model::MonoTime;
 use ottla_security::Principal;
-use ottla_security::sasl::{Exchange, LoginName, Mechanism, Step};
+use ottla_security::sasl::{Exchange, LoginName, Mechanism, SaslError, Step};
 
 use super::accounts::CurrentAccounts;
 use super::{SaslServer, failed_login, random_bytes};
+use crate::kerberos::ServerExchange;
 
 /// The result of authentication: the principal, the mechanism and the expiry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SaslIdentity {
-    pub(crate) principal: Principal,
+    pub(crate) principal: Arc<Principal>,
     pub(crate) mechanism: Mechanism,
     pub(crate) expires: Option<MonoTime>,
     /// Whether the client used a delegation token.
@@ -44,12 +46,22 @@ pub(crate) struct Negotiation {
     previous: Option<SaslIdentity>,
     /// The account that the client's first message named.
     login: Option<(Mechanism, LoginName)>,
+    kerberos: ServerExchange,
     token_rejection: Option<String>,
+    is_replay: bool,
 }
 
 impl Negotiation {
     pub(crate) fn new(rules: Arc<SaslServer>, previous: Option<SaslIdentity>) -> Self {
-        Self { rules, exchange: None, previous, login: None, token_rejection: None }
+        Self {
+            rules,
+            exchange: None,
+            previous,
+            login: None,
+            kerberos: ServerExchange::default(),
+            token_rejection: None,
+            is_replay: false,
+        }
     }
 
     pub(crate) fn rules(&self) -> &SaslServer {
@@ -64,14 +76,13 @@ impl Negotiation {
         true
     }
 
-    /// See [`SaslServer::prepare_for`]. Call this before [`Self::step`].
-    pub(crate) async fn prepare(&self, message: &[u8]) {
-        if let Some((mechanism, _)) = &self.exchange {
-            self.rules.prepare_for(*mechanism, message).await;
-        }
+    /// Whether the exchange failed on a Kerberos token that was seen before. A client's concurrent logins can
+    /// look alike. It retries after a closed connection, but not after an error response.
+    pub(crate) const fn is_replay(&self) -> bool {
+        self.is_replay
     }
 
-    /// Why the client's OAuth token was rejected, if it was.
+    /// Why the client's OAuth token or Kerberos ticket was rejected, if it was.
     pub(crate) fn token_rejection(&self) -> Option<String> {
         self.token_rejection.clone()
     }
@@ -87,7 +98,11 @@ impl Negotiation {
     ///
     /// # Errors
     /// Authentication failed. The error is the message for the client.
-    pub(crate) fn step(&mut self, message: &[u8], now: Now) -> Result<SaslReply, String> {
+    pub(crate) async fn step(
+        &mut self,
+        message: &[u8],
+        clock: &Clock,
+    ) -> Result<SaslReply, String> {
         let Some((mechanism, mut exchange)) = self.exchange.take() else {
             return Err("SaslAuthenticate came before SaslHandshake".to_owned());
         };
@@ -107,8 +122,24 @@ impl Negotiation {
         let Some(rule) = self.rules.find(mechanism) else {
             return Err("no such mechanism".to_owned());
         };
-        let accounts = CurrentAccounts::new(&self.rules, rule, now.mono);
-        let step = exchange.step(message, &accounts, now.wall.get());
+        if mechanism == Mechanism::OAuthBearer {
+            self.rules.tokens.wait_for_key(message).await;
+        }
+        let now = clock.now();
+        let step = match self.rules.kerberos.as_ref().filter(|_| mechanism == Mechanism::Gssapi) {
+            Some(server) => {
+                Box::pin(server.step(&mut self.kerberos, message)).await.map_err(|error| {
+                    self.token_rejection = Some(format!("Kerberos: {error}"));
+                    self.is_replay = error.is_replay();
+                    SaslError::Proof(mechanism.name())
+                })
+            }
+            None => exchange.step(
+                message,
+                &CurrentAccounts::new(&self.rules, rule, now.mono),
+                now.wall.get(),
+            ),
+        };
         match step.map_err(|error| error.to_string())? {
             Step::Continue(bytes) => {
                 self.token_rejection = exchange.pending_error().map(ToString::to_string);
@@ -117,7 +148,8 @@ impl Negotiation {
             }
             Step::Done(bytes, identity) => {
                 let is_delegated = identity.is_delegated;
-                let principal = Principal::user(identity.user);
+                let principal =
+                    Arc::new(Principal::user(identity.user).with_groups(identity.groups));
                 self.check_same_principal(&principal)?;
                 let token = identity.expires_ms.map(|end| (end - now.wall.get()).max(0));
                 let token = token.map(|left| Duration::from_millis(left.unsigned_abs()));
@@ -137,7 +169,7 @@ impl Negotiation {
         let Some(previous) = self.previous.as_ref().map(|previous| &previous.principal) else {
             return Ok(());
         };
-        if previous == principal {
+        if previous.without_groups() == principal.without_groups() {
             return Ok(());
         }
         Err(format!(

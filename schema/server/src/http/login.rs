@@ -98,7 +98,7 @@ impl Logins {
         let context = (&self.parts.clock, &versions as ApiVersionsFn<'_>);
         let result = authenticator.authenticate(security, Duration::ZERO, stream, context).await;
         let client = result.inspect_err(|error| self.record_refusal(address, error)).ok()?;
-        let principal = Principal::clone(client.session.principal());
+        let principal = Principal::clone(&client.session.principal());
         if principal == Principal::anonymous() {
             return Some((client.stream, None));
         }
@@ -177,7 +177,8 @@ impl Logins {
             AuthError::Sasl(message) => message,
             other => other.to_string(),
         });
-        let outcome = result.as_ref().map(|session| &**session.principal()).map_err(|cause| {
+        let principal = result.as_ref().map(|session| session.principal());
+        let outcome = principal.as_deref().map_err(|&cause| {
             let account = authenticator.describe_account(security, &user);
             let reason =
                 account.map_or_else(|| cause.clone(), |account| format!("{cause} ({account})"));
@@ -191,7 +192,7 @@ impl Logins {
         if let Some(attempt) = attempt {
             self.delay.succeeded(attempt);
         }
-        let principal = Principal::clone(session.principal());
+        let principal = Principal::clone(&session.principal());
         self.remember(
             key,
             CachedLogin { session, at: self.parts.clock.now().mono, user, scram, config },
@@ -245,7 +246,7 @@ impl Logins {
             && !login.session.is_expired(now)
             && Arc::ptr_eq(&login.config, &self.parts.config.get())
             && login.scram == self.scram_credentials(&login.user);
-        is_valid.then(|| Principal::clone(login.session.principal()))
+        is_valid.then(|| Principal::clone(&login.session.principal()))
     }
 
     fn remember(&self, key: LoginKey, login: CachedLogin) {

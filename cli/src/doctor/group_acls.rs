@@ -1,0 +1,22 @@
+//! Warns of `Group:` ACLs on a cluster whose clients have no groups: a deny ACL then protects nothing.
+
+use ottla_client::configs::ConfigEntry;
+use ottla_client::{Client, acls};
+use ottla_security::acl::unmatched_groups_warning;
+
+use super::{Outcome, Step, StepTimer};
+
+/// `broker` has the configs of one Ottla broker.
+pub(super) async fn check(client: &Client, broker: &[ConfigEntry]) -> Option<Step> {
+    let authorizer = broker.iter().find(|entry| entry.name == "authorizer.class.name")?;
+    authorizer.value.as_ref().filter(|class| !class.is_empty())?;
+    let timer = StepTimer::start("settings", "ACLs");
+    match acls::describe(client, &acls::ALL).await {
+        Ok((_, Some(settings))) if settings.has_groups => None,
+        Ok((all, _)) => Some(timer.finish(
+            Outcome::Warning,
+            unmatched_groups_warning(all.iter().map(|acl| &*acl.principal))?,
+        )),
+        Err(error) => Some(timer.not_checked(error)),
+    }
+}

@@ -1,0 +1,118 @@
+//! Checks a client's Kerberos ticket against the listener's keytab. The server never contacts the KDC.
+//!
+//! Invariants: the keytab is read for every login, so new keys need no restart. The user comes from the
+//! ticket, never from the authorization id that the client requests.
+
+use std::sync::Arc;
+
+use ottla_platform::host::Host;
+use ottla_security::jaas::LoginModule;
+use ottla_security::principal_mapping::KerberosRules;
+use ottla_security::sasl::{Identity, Step};
+use tokio::sync::Semaphore;
+
+use super::library::{Accepted, Credential, KerberosError, Library, SecurityContext, Usage};
+use super::{NO_SECURITY_LAYER, check_security_layers};
+
+const RULES: &str = "sasl.kerberos.principal.to.local.rules";
+/// Bounds the threads that unauthenticated clients can occupy.
+const THREADS_MAX: usize = 4;
+
+#[derive(Debug)]
+pub(crate) struct KerberosServer {
+    library: &'static Library,
+    /// `None` accepts tickets for every principal in the keytab.
+    principal: Option<String>,
+    keytab: String,
+    rules: KerberosRules,
+    default_realm: String,
+    host: Host,
+    threads: Arc<Semaphore>,
+}
+
+/// What the server has learned from one client so far.
+#[derive(Debug, Default)]
+pub(crate) struct ServerExchange(Option<Verified>);
+
+#[derive(Debug)]
+struct Verified {
+    context: SecurityContext,
+    user: String,
+    has_offered_layers: bool,
+}
+
+impl KerberosServer {
+    pub(crate) fn new(
+        module: Option<&LoginModule>,
+        rules: &[String],
+        host: &Host,
+    ) -> Result<Self, KerberosError> {
+        let option = |name: &str| module?.options.get(name).filter(|value| !value.is_empty());
+        let (Some(principal), Some(keytab)) = (option("principal"), option("keyTab")) else {
+            return Err(KerberosError::new(
+                "Krb5LoginModule needs keyTab=\"FILE\" and principal=\"kafka/HOST@REALM\"",
+            ));
+        };
+        let rules = KerberosRules::parse(rules)
+            .map_err(|error| KerberosError::new(format!("{RULES}: {error}")))?;
+        let library = Library::load()?;
+        let own_realm = || Some(principal.split_once('@')?.1.to_owned());
+        let server = Self {
+            library,
+            principal: (principal != "*").then(|| principal.clone()),
+            keytab: keytab.strip_prefix("file:").unwrap_or(keytab).to_owned(),
+            rules,
+            default_realm: library.default_realm().or_else(own_realm).unwrap_or_default(),
+            host: host.clone(),
+            threads: Arc::new(Semaphore::new(THREADS_MAX)),
+        };
+        server.credential()?;
+        Ok(server)
+    }
+
+    fn credential(&self) -> Result<Credential, KerberosError> {
+        let Self { library, principal, keytab, .. } = self;
+        let credential =
+            library.credential(Usage::Accept, principal.as_deref(), &[(c"keytab", keytab)]);
+        credential
+            .map_err(|error| KerberosError::new(format!("cannot use the keytab {keytab}: {error}")))
+    }
+
+    /// Processes the client's next message.
+    pub(crate) async fn step(
+        self: &Arc<Self>,
+        exchange: &mut ServerExchange,
+        message: &[u8],
+    ) -> Result<Step, KerberosError> {
+        let (mut client, mut reply) = match exchange.0.take() {
+            Some(client) => (client, Vec::new()),
+            None => self.verify(message).await?,
+        };
+        if client.has_offered_layers {
+            check_security_layers(&client.context.unwrap_message(message)?)?;
+            // As in Kafka, a session may outlast its ticket.
+            return Ok(Step::Done(Vec::new(), Identity::without_expiry(client.user)));
+        }
+        // With mutual authentication, the offer follows the client's empty response to the reply.
+        if reply.is_empty() {
+            reply = client.context.wrap_message(&NO_SECURITY_LAYER)?;
+            client.has_offered_layers = true;
+        }
+        exchange.0 = Some(client);
+        Ok(Step::Continue(reply))
+    }
+
+    async fn verify(self: &Arc<Self>, token: &[u8]) -> Result<(Verified, Vec<u8>), KerberosError> {
+        let permit = Arc::clone(&self.threads).acquire_owned().await;
+        let (server, token) = (Arc::clone(self), token.to_vec());
+        let accepting = self.host.run_blocking(move || {
+            let _permit = permit;
+            SecurityContext::accept(&server.credential()?, &token)
+        });
+        let Accepted { context, principal, reply } = accepting.await??;
+        let user = self.rules.apply(&principal, &self.default_realm).map_err(|error| {
+            KerberosError::new(format!("{RULES} gives no user for {principal:?}: {error}"))
+        })?;
+        Ok((Verified { context, user, has_offered_layers: false }, reply))
+    }
+}
