@@ -16,8 +16,9 @@
 
 // SAFETY of the module: `BufMut` is an unsafe trait. Its two contracts (`chunk_mut` returns writable memory,
 // `advance_mut` counts initialized bytes) are delegated unchanged to a `BytesMut`, which upholds them.
-#![allow(unsafe_code, reason = "BufMut is an unsafe trait; both methods delegate to BytesMut")]
+#![allow(unsafe_code, reason = "implements BufMut, and calls the system allocator")]
 
+use std::alloc::{GlobalAlloc as _, Layout, System, handle_alloc_error};
 use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::OnceLock;
@@ -37,6 +38,19 @@ const ZERO_COPY_BYTES_MIN: usize = 1_024;
 /// space but no memory. A constant would put all the zeros into the binary.
 static PLACEHOLDERS: OnceLock<Bytes> = OnceLock::new();
 const PLACEHOLDERS_LEN: usize = 64 << 20;
+
+/// Bypasses the global allocator, which may reuse memory, and would then write all the zeros.
+fn untouched_zeros() -> Bytes {
+    let layout = Layout::new::<[u8; PLACEHOLDERS_LEN]>();
+    // SAFETY: the size is not zero. The memory is initialized, and is never written or freed.
+    unsafe {
+        let zeros = System.alloc_zeroed(layout);
+        if zeros.is_null() {
+            handle_alloc_error(layout);
+        }
+        Bytes::from_static(std::slice::from_raw_parts(zeros, PLACEHOLDERS_LEN))
+    }
+}
 
 /// One part of an encoded response.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -132,7 +146,7 @@ impl<F> Rope<F> {
         // The registration index gives each placeholder a unique start address.
         let start = self.registered.len();
         let placeholder = if start.saturating_add(len) <= PLACEHOLDERS_LEN {
-            let zeros = PLACEHOLDERS.get_or_init(|| Bytes::from(vec![0; PLACEHOLDERS_LEN]));
+            let zeros = PLACEHOLDERS.get_or_init(untouched_zeros);
             zeros.slice(start..start + len)
         } else {
             // Larger than any realistic fetch. These pages are never touched either.
