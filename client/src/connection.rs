@@ -125,6 +125,11 @@ impl Connection {
         self.is_broken || self.replace_at.is_some_and(is_due)
     }
 
+    /// Stops using a working connection whose session expires soon. Returns true if it did.
+    pub(crate) fn close_if_expiring(&mut self) -> bool {
+        self.is_broken() && !std::mem::replace(&mut self.is_broken, true)
+    }
+
     /// The broker's ApiVersions response.
     pub fn api_versions(&self) -> &ApiVersionsResponse {
         &self.api_versions

@@ -68,7 +68,7 @@ use std::time::Duration;
 use kafka_protocol::messages::{FindCoordinatorRequest, MetadataRequest};
 use kafka_protocol::protocol::StrBytes;
 use ottla_protocol::error_code::ErrorCode;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 
 use backoff::Deadline;
@@ -325,7 +325,7 @@ impl Client {
                 let timeout = deadline.remaining().min(self.options.request_timeout);
                 let result = tokio::select! {
                     biased;
-                    result = call(&shared, &build, timeout) => result,
+                    result = async { call(Arc::clone(&shared).lock_owned().await, &build, timeout).await } => result,
                     lost = quorum::wait_for_majority_loss(self) => Err(lost),
                 };
                 if result.as_ref().is_err_and(ClientError::is_connection_error) {
@@ -368,8 +368,8 @@ impl Client {
         build: impl Fn(i16) -> R,
         timeout: Duration,
     ) -> Result<R::Response, ClientError> {
-        let shared = self.connection(kind, id).await?;
-        let result = call(&shared, &build, timeout).await;
+        let connection = self.connection(kind, id).await?;
+        let result = call(connection, &build, timeout).await;
         if let Err(ClientError::TimedOut { .. }) = &result
             && let Some(address) = self.directory.address(id)
         {
@@ -383,23 +383,33 @@ impl Client {
         &self,
         kind: ConnectionKind,
         id: i32,
-    ) -> Result<SharedConnection, ClientError> {
+    ) -> Result<OwnedMutexGuard<Connection>, ClientError> {
         let address = self.address(id)?;
+        let open = || {
+            Box::pin(async {
+                self.open_or_probe(&address).await.map_err(|error| error.at_broker(id))
+            })
+        };
         let known = self.pool.lock().await.get(&(kind, id)).cloned();
         if let Some(shared) = known {
+            // The caller keeps the lock, because a session can expire while it waits for it again.
+            let mut connection = shared.lock_owned().await;
             // A broker may have come back at another address.
-            let is_usable = {
-                let connection = shared.lock().await;
-                !connection.is_broken() && connection.address() == address
-            };
-            if is_usable {
-                return Ok(shared);
+            if connection.address() == address {
+                if connection.close_if_expiring() {
+                    // Those who wait share this login. If it fails, each tries for itself.
+                    *connection = open().await?;
+                    return Ok(connection);
+                }
+                if !connection.is_broken() {
+                    return Ok(connection);
+                }
             }
         }
-        let opened = Box::pin(self.open_or_probe(&address)).await;
-        let shared = Arc::new(Mutex::new(opened.map_err(|error| error.at_broker(id))?));
-        self.pool.lock().await.insert((kind, id), Arc::clone(&shared));
-        Ok(shared)
+        let shared = Arc::new(Mutex::new(open().await?));
+        let connection = Arc::clone(&shared).lock_owned().await;
+        self.pool.lock().await.insert((kind, id), shared);
+        Ok(connection)
     }
 
     /// Opens a connection, without waiting out a second timeout for a frozen broker.
@@ -529,11 +539,10 @@ pub async fn find_coordinator<T: Transport>(
 }
 
 async fn call<R: Throttled>(
-    shared: &Mutex<Connection>,
+    mut connection: OwnedMutexGuard<Connection>,
     build: &impl Fn(i16) -> R,
     timeout: Duration,
 ) -> Result<R::Response, ClientError> {
-    let mut connection = shared.lock().await;
     let version = connection.version_of::<R>()?;
     connection.call(version, &build(version), timeout).await
 }

@@ -15,7 +15,7 @@ from source import Kafka, OldKafka
 
 def migration(run: Run) -> None:
     """From three brokers over TLS with a read-only account: one topic is promoted, and one fails over after Kafka is killed."""
-    kafka = Kafka(run.stack, run.folder / "kafka", 3, {"connections.max.reauth.ms": 0})
+    kafka = Kafka(run.stack, run.folder / "kafka", 3)
     ottla, group = run.ottla(), run.name("app")
     topics = moved, _ = [kafka.create(run.name(name), 3) for name in ("moved", "standby")]
     for topic in topics:

@@ -263,8 +263,7 @@ impl Sender {
     ) -> Result<Vec<BatchResponse>, ClientError> {
         let timeout = self.client.options().request_timeout;
         let request = self.build_request(batches, timeout);
-        let shared = self.client.connection(ConnectionKind::Requests, leader).await?;
-        let mut connection = shared.lock().await;
+        let mut connection = self.client.connection(ConnectionKind::Requests, leader).await?;
         let mut version = connection.version_of::<ProduceRequest>()?;
         if let Some(params) = &self.transaction {
             version = version.min(params.max_version);
@@ -415,7 +414,13 @@ pub(super) async fn init_producer_id(
             return Ok(Some(ProducerIdentity { id: ProducerId(response.producer_id.0), epoch }));
         }
         if !code.retriable() || !deadline.pause().await {
-            return Err(ClientError::rejected("a producer id", code));
+            // The response has no field for the cause.
+            let message = (code == ErrorCode::CoordinatorLoadInProgress).then(|| {
+                "the broker has no controller, or its memory for producer state is full: see \
+                 `ottla cluster health`"
+                    .to_owned()
+            });
+            return Err(ClientError::Rejected { what: "a producer id".to_owned(), code, message });
         }
     }
 }
