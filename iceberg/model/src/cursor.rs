@@ -49,6 +49,8 @@ pub struct Cursor {
     pub position: Position,
     /// The last stable offset when the round began.
     pub end: i64,
+    /// The source had deleted the offsets below this one before a mirror began.
+    pub mirrored_start: i64,
     /// A mirror copied the offsets below this one, with the gaps of its source.
     pub mirrored_end: i64,
     /// Where the log continued after a restore. It is 0 for a restored compacted partition.
@@ -72,8 +74,7 @@ impl Cursor {
 
     /// Passes the offsets below the log start offset.
     pub fn skip_deleted(&mut self, log_start: i64) {
-        // A new mirror begins at its source's log start offset.
-        let from = if self.position.epochs.is_empty() { self.mirrored_end } else { 0 };
+        let from = if self.position.epochs.is_empty() { self.mirrored_start } else { 0 };
         self.skip(GapCause::Deleted, from, log_start);
     }
 

@@ -57,6 +57,10 @@ impl Source {
             partition: index,
             position: position.unwrap_or_else(first),
             end: marks.last_stable.0,
+            // A skip moves the start, and those records are missing from the table too.
+            mirrored_start: mirrored
+                .filter(|copy| copy.skipped.is_none())
+                .map_or(0, |copy| copy.start.0),
             mirrored_end: mirrored.map_or(0, |copy| copy.cutover.map_or(i64::MAX, Offset::get)),
             restored_end: parts
                 .metadata

@@ -14,6 +14,7 @@ fn cursor(end: i64) -> Cursor {
         partition: 0,
         position: Position::default(),
         end,
+        mirrored_start: 0,
         mirrored_end: 0,
         restored_end: None,
         now: Timestamp(0),
@@ -96,6 +97,9 @@ fn gaps_have_their_cause() {
         [(Restore, 48), (Removed, 2)]
     );
     assert_eq!(read(Cursor { restored_end: Some(51), ..cursor(51) }), [(Restore, 50)]);
+    let mut mirrored = Cursor { mirrored_start: 20, mirrored_end: i64::MAX, ..cursor(51) };
+    mirrored.skip_deleted(50);
+    assert_eq!(read(mirrored), [(Deleted, 30)]);
     let mut late = cursor(51);
     late.position.initial_end = 45;
     late.skip_deleted(10);
