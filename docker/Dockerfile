@@ -8,6 +8,9 @@ COPY . .
 RUN cargo build --release --locked --package ottla
 
 FROM debian:bookworm-slim
+RUN apt-get update && apt-get install -y --no-install-recommends libgssapi-krb5-2 && rm -rf /var/lib/apt/lists/*
+# Kerberos writes a replay cache, and the root file system may be read-only.
+ENV KRB5RCACHEDIR=/dev/shm
 # Debian's image has no CA certificates, which object stores and OAuth providers need.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 COPY docker/image/ /

@@ -11,6 +11,12 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent
 # The linker for all targets (PyPI).
 LINKER = ["cargo-zigbuild==0.24.1", "ziglang==0.17.1"]
+# The oldest glibc that a dynamically linked binary runs on: that of Debian 11 and Ubuntu 20.04.
+GLIBC = "2.31"
+
+
+def with_glibc(target: str) -> str:
+    return target.replace("-musl", "-gnu")
 
 
 def run(command: list[object], environment: dict[str, str] | None = None) -> None:
@@ -47,7 +53,8 @@ def is_library_built(target: str) -> bool:
 def build(target: str) -> Path:
     """Builds the program, and says where it is."""
     environment = {**os.environ, "PATH": f"{linker()}:{os.environ['PATH']}"}
-    command: list[object] = ["cargo", "zigbuild", "--profile", "dist", "--locked", "--package", "ottla", "--target", target]
+    versioned = f"{target}.{GLIBC}" if target.endswith("-gnu") else target
+    command: list[object] = ["cargo", "zigbuild", "--profile", "dist", "--locked", "--package", "ottla", "--target", versioned]
     flags = [f"-Clink-arg=-F{HERE / 'macos'}"] if "apple" in target else []
     if is_library_built(target):
         environment["RUSTC_BOOTSTRAP"] = "1"

@@ -6,6 +6,8 @@ import json, re, shlex, shutil, subprocess
 from pathlib import Path
 
 REPOSITORY = Path(__file__).resolve().parents[2]
+# The one form of RUN that needs a network. Its packages are copied with the base instead.
+APT_INSTALL = re.compile(r"apt-get update && apt-get install -y --no-install-recommends ([^&]+) && rm -rf /var/lib/apt/lists/\*")
 
 
 def run(*command, **options):
@@ -13,7 +15,7 @@ def run(*command, **options):
 
 
 def required_packages():
-    """Names of the packages that every Debian has, with all that they depend on."""
+    """Names of the packages that every Debian has or the Dockerfile installs, with all that they depend on."""
     fields = "${Package}\t${Essential}\t${Priority}\t${Provides}\t${Pre-Depends},${Depends}\n"
     depends, provided, wanted = {}, {}, []
     for line in run("dpkg-query", "-W", "-f", fields, capture_output=True).stdout.splitlines():
@@ -22,6 +24,7 @@ def required_packages():
         provided.update({one.strip().split(" ")[0]: name for one in provides.split(",") if one.strip()})
         if essential == "yes" or priority == "required":
             wanted.append(name)
+    wanted += " ".join(APT_INSTALL.findall((REPOSITORY / "docker/Dockerfile").read_text())).split()
     found = set()
     while wanted:
         name = wanted.pop()
@@ -89,7 +92,8 @@ class Image:
             run("cp", "-rT", "--no-preserve=ownership", REPOSITORY / source, target)
 
     def do_run(self, text, _):
-        run("chroot", self.root, "/bin/sh", "-c", text, env=self.environment)
+        if not APT_INSTALL.fullmatch(text):
+            run("chroot", self.root, "/bin/sh", "-c", text, env=self.environment)
 
     def do_workdir(self, text, _):
         self.folder = text
