@@ -1,8 +1,8 @@
 //! The offline history checker: decides whether a correct log could have produced a history.
 //!
 //! It checks logs and reads (C1-C4, C13, C14, C17, C22), groups (C9-C12), transactions (C5, C6, C11), share
-//! groups (C18-C21), tiered storage (C23, C24), payloads (C25), restores (C26-C29) and availability (C30,
-//! C31).
+//! groups (C18-C21, C32), tiered storage (C23, C24), payloads (C25), restores (C26-C29) and availability
+//! (C30, C31).
 //!
 //! It runs no brokers and does not depend on the history's source. Each check is linear or n log n per
 //! partition.
@@ -30,7 +30,7 @@ pub(crate) type Tp = (String, i32);
 /// A failed check.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Violation {
-    /// `C1` to `C31`, or the name of a check that a scenario makes itself.
+    /// `C1` to `C32`, or the name of a check that a scenario makes itself.
     pub check: &'static str,
     pub message: String,
 }

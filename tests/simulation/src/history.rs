@@ -194,12 +194,17 @@ pub enum Op {
         partition: i32,
         offset: i64,
     },
+    /// A broker's wall clock jumps.
+    ClockJump,
     /// A share group's lock duration and delivery limit for a topic.
     #[serde(rename = "queue")]
     ShareConfig {
         topic: String,
         lock_millis: u64,
         deliveries_max: i16,
+        /// The least wait after a release.
+        #[serde(default)]
+        backoff_millis: u64,
     },
     /// A share fetch: `invoke` is the request, and `ok` has the acquired records.
     #[serde(rename = "take")]

@@ -194,6 +194,7 @@ fn plant_bug(name: &str) -> bool {
     let share_bug = match name {
         "lock-twice" => Some(PlantedShareBug::LockTwice),
         "forget-accepted" => Some(PlantedShareBug::ForgetAccepted),
+        "forget-backoff" => Some(PlantedShareBug::ForgetBackoff),
         "no-letter" => Some(PlantedShareBug::NoDeadLetter),
         _ => None,
     };

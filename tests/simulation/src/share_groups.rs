@@ -69,17 +69,25 @@ pub struct ShareGroupConfig {
     pub deliveries_max: i16,
     /// Dead letters include a copy of the record.
     pub copies_records: bool,
+    pub backoff_millis: u64,
+    pub delay_millis: u64,
 }
 
 impl ShareGroupConfig {
     #[must_use]
     pub fn random(random: &mut Random) -> Self {
         let deliveries_max = i16::try_from(random.between(2..7)).unwrap_or(2);
-        Self { deliveries_max, copies_records: random.one_in(2) }
+        let choices = random.below(12);
+        let backoff_millis = if choices % 4 < 2 { 0 } else { 600 };
+        let delay_millis = if choices.is_multiple_of(3) { 250 } else { 0 };
+        Self { deliveries_max, copies_records: choices.is_multiple_of(2), backoff_millis, delay_millis }
     }
 
-    fn settings(self) -> [(&'static str, String); 4] {
+    fn settings(self) -> [(&'static str, String); 7] {
         [
+("ottla.share.retry.backoff.ms", self.backoff_millis.to_string()),
+("ottla.share.retry.backoff.max.ms", "900".to_owned()),
+("ottla.share.delivery.delay.ms", self.delay_millis.to_string()),
             ("share.auto.offset.reset", "earliest".to_owned()),
             ("share.delivery.count.limit", self.deliveries_max.to_string()),
             ("errors.deadletterqueue.topic.name", DEAD_LETTER_TOPIC.to_owned()),

@@ -409,6 +409,16 @@ fn a_missing_dead_letter_is_found() {
 }
 
 #[test]
+fn a_forgotten_backoff_is_found() {
+    assert_found_by("queue", "forget-backoff", &["  C32"]);
+}
+
+#[test]
+fn a_wal_checkpoint_that_syncs_no_segment_is_found() {
+    assert_found("single", "wal-skips-segment-sync");
+}
+
+#[test]
 fn local_deletion_before_the_upload_is_found() {
     assert_found("tiers", "early-eviction");
 }

@@ -1,7 +1,7 @@
-//! Checks C18 to C21, for share groups.
+//! Checks C18 to C21 and C32, for share groups.
 //!
 //! A finished record is not redelivered, no record is skipped or lost, at most one member holds a record's
-//! lock, and no record is dead-lettered too early. The topic's contents are not checked here.
+//! lock, and no record is redelivered or dead-lettered too early. The topic's contents are not checked here.
 //!
 //! Only the leader knows the locks, and a new leader redelivers locked records. So acquisitions are compared
 //! only within one leadership: the same node, process and epoch, as the member observed before and after.
@@ -38,6 +38,8 @@ struct Record {
     accepted: bool,
     rejected: bool,
     dead_lettered: bool,
+    /// The index of the event that confirmed the last release, and when that was sent.
+    released: Option<(usize, u64)>,
     acquisitions: Vec<Acquisition>,
 }
 
@@ -60,6 +62,7 @@ struct Checker<'a> {
     records: BTreeMap<Tp, BTreeMap<i64, Record>>,
     members: BTreeMap<&'a str, Member>,
     starts: BTreeMap<i32, u32>,
+    backoffs: BTreeMap<&'a str, u64>,
 }
 
 fn offsets(ranges: &[(i64, i64)]) -> impl Iterator<Item = i64> + '_ {
@@ -70,7 +73,8 @@ pub(super) fn check(events: &[Event], findings: &mut Findings, counts: &mut Coun
     let mut checker = Checker::default();
     for (number, event) in events.iter().enumerate() {
         match (&event.op, event.kind) {
-            (Op::ShareConfig { topic, lock_millis, deliveries_max }, _) => {
+            (Op::ShareConfig { topic, lock_millis, deliveries_max, backoff_millis }, _) => {
+checker.backoffs.insert(topic, backoff_millis * NANOS_PER_MILLI);
                 checker.rules.insert(topic, (lock_millis * NANOS_PER_MILLI, *deliveries_max));
             }
             (Op::ShareFetch(_), Kind::Invoke) => {
@@ -84,6 +88,8 @@ pub(super) fn check(events: &[Event], findings: &mut Findings, counts: &mut Coun
             (Op::LeaderEpoch { node, epoch, .. }, _) => {
                 checker.on_leader(&event.proc, (*node, *epoch), findings)
             }
+            // A stored due time is only as good as the clock that reads it.
+            (Op::ClockJump, _) => checker.backoffs.clear(),
             (Op::ShareClose, _) => checker.on_leave(&event.proc, number),
             (Op::Started { node, .. }, _) => *checker.starts.entry(*node).or_default() += 1,
             (Op::DeadLetter { topic, partition, offset, deliveries }, _) => {
@@ -128,6 +134,11 @@ impl<'a> Checker<'a> {
                 if record.done.is_some_and(|done_at| done_at < member.last_fetch.0) {
                     findings.add("C18", message("which was already accepted or rejected"));
                 }
+                if let Some(((confirmed, sent_at), backoff)) = record.released.zip(self.backoffs.get(&*acquired.topic))
+                    && confirmed < member.last_fetch.0 && event.t < sent_at + backoff
+                {
+                    findings.add("C32", message("before its backoff has ended"));
+                }
                 if *deliveries > limit {
                     findings
                         .add("C21", message(&format!("in delivery {deliveries}, limit {limit}")));
@@ -168,6 +179,7 @@ impl<'a> Checker<'a> {
             match (event.kind, ack.ack_type) {
                 (Kind::Invoke, AckType::Accept) => record.accepted = true,
                 (Kind::Invoke, AckType::Reject) => record.rejected = true,
+(Kind::Ok, AckType::Release) => record.released = Some((number, member.last_ack_at)),
                 (Kind::Ok, AckType::Accept | AckType::Reject) => {
                     record.done.get_or_insert(number);
                 }

@@ -44,6 +44,7 @@ pub(super) enum Action {
     Throttle,
     StopIfAllowed,
     Compact,
+    SwitchWal,
     FinalizeUpgrade,
     /// Only runs with tables draw these two.
     SwitchTable,
@@ -55,7 +56,7 @@ pub(super) enum Action {
 
 impl Action {
     /// Each action with its relative frequency.
-    pub(super) const ALL: [(Self, u64); 22] = [
+    pub(super) const ALL: [(Self, u64); 23] = [
         (Self::Move, 2),
         (Self::Redirect, 1),
         (Self::Cancel, 2),
@@ -76,7 +77,8 @@ impl Action {
         (Self::Unpin, 1),
         (Self::Throttle, 1),
         (Self::StopIfAllowed, 1),
-        (Self::Compact, 2),
+        (Self::Compact, 1),
+(Self::SwitchWal, 1),
         (Self::FinalizeUpgrade, 1),
     ];
 }
@@ -135,6 +137,7 @@ async fn try_run(world: &Rc<World>, action: Action) -> io::Result<()> {
                 .await?;
         }
         Action::Compact => maintenance::compact(world).await?,
+        Action::SwitchWal => maintenance::switch_wal(world).await?,
         Action::FinalizeUpgrade => maintenance::finalize_upgrade(world).await?,
         Action::ChangeDefaults => maintenance::change_defaults(world, &partition().await?).await?,
         Action::ElectStale => stale_election::run(world).await?,

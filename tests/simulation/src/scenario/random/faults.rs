@@ -282,6 +282,7 @@ pub(super) async fn inject(world: &World, kind: FaultKind) {
         FaultKind::ClockJump => {
             let hours = world.pick(&[-2, -1, 1, 2, 24]).unwrap_or(0);
             world.machine(node).skew.jump(hours * 3_600_000 + 17);
+            world.history.record("run", crate::history::Kind::Info, crate::history::Op::ClockJump);
             world.note(format!("fault: the clock of n{node} jumps by {hours} h"));
         }
         FaultKind::VanishedObject => {

@@ -53,3 +53,13 @@ pub(super) async fn finalize_upgrade(world: &World) -> io::Result<()> {
     }
     Ok(())
 }
+
+/// Turns the write-ahead logs off, which syncs their segments and removes them, and mostly on again.
+pub(super) async fn switch_wal(world: &World) -> io::Result<()> {
+    admin::set_configs(world, None, &[("ottla.wal.enable", "false")]).await?;
+    if world.one_in(3) {
+        return Ok(());
+    }
+    super::world::sleep(world.below(2_000)).await;
+    admin::set_configs(world, None, &[("ottla.wal.enable", "true")]).await
+}
