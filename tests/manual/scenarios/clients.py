@@ -131,6 +131,28 @@ def share_group(page: Page) -> None:
     f.expect_config(node, "group others", "share.auto.offset.reset", "earliest")
 
 
+@scenario("work-queues")
+def backoff_and_delay(page: Page) -> None:
+    node = f.single(page)
+    consume = page.block("Work queues").take("share-consumer")
+    page.paste("Retry backoff")
+    f.expect_config(node, "group workers", "ottla.share.retry.backoff.ms", 1000)
+    node.run("ottla config set --group reminders share.auto.offset.reset=earliest; ottla topic set jobs retention.ms=500000 --yes")
+    worker = node.spawn(consume.replace("workers", "reminders"))
+    worker.runs_until(lambda: any(one["next_due"] for group in node.items("group describe reminders") for one in group.get("work", [])))
+    assert not worker.stdout.strip()
+    assert "may be deleted while they wait" in node.run("ottla group describe reminders 2>&1")
+
+
+@scenario("topics")
+def policies(page: Page) -> None:
+    node = f.single(page)
+    f.create_orders(node)
+    assert "'orders' violates the policy rule 'names'" in page.paste("Topic policies")
+    assert "partitions is 49, but the maximum is 48" in node.run("ottla topic create prod.a:49 2>&1", 1)
+    node.run("ottla topic create dev.a")
+
+
 @scenario("command-line")
 def equivalents(page: Page) -> None:
     node = page.node

@@ -2,12 +2,13 @@
 import base64
 import json
 import re
+import runpy
 import time
 from pathlib import Path
 
 import fixtures as f
 from machines import Machine, add_host, eventually
-from pages import settings
+from pages import ROOT, settings
 from scenario import Page, scenario
 from syntax import is_complete
 
@@ -145,7 +146,8 @@ def identity_provider(page: Page) -> str:
     key = {"kty": "RSA", "use": "sig", "alg": "RS256", "kid": "1", "n": base64url(modulus), "e": "AQAB"}
     (provider.home / "realm/jwks.json").write_text(json.dumps({"keys": [key]}))
     provider.spawn("openssl s_server -WWW -accept 443 -cert certs/broker.pem").runs_until(lambda: ":443" in provider.run("ss -Hltn"))
-    claims = {"sub": "ann", "aud": "kafka", "iss": "https://login.example/realm", "iat": int(time.time()), "exp": int(time.time()) + 3600}
+    claims = {"sub": "ann", "groups": ["payments", "contractors"],
+              "aud": "kafka", "iss": "https://login.example/realm", "iat": int(time.time()), "exp": int(time.time()) + 3600}
     signed = ".".join(base64url(json.dumps(part).encode()) for part in ({"alg": "RS256", "kid": "1"}, claims))
     provider.run(f"printf %s {signed} | openssl dgst -sha256 -sign key.pem -out signature")
     return f"{signed}.{base64url((provider.home / 'signature').read_bytes())}"
@@ -163,6 +165,35 @@ def other_logins(page: Page) -> None:
     node.env["TOKEN"] = identity_provider(page)
     node.restart(page.properties("OAuth"))
     page.inline("doctor", "OAuth")
+
+
+@scenario("authentication")
+def kerberos(page: Page) -> None:
+    node = sasl_broker(page)
+    realm = runpy.run_path(str(ROOT / "tests/compat/kdc.py"))["Realm"](node.home)
+    realm.add("kafka/localhost")
+    realm.add("ann")
+    node.env |= realm.environment
+    node.spawn("/usr/sbin/krb5kdc -n").runs_until(lambda: f":{realm.port}" in node.run("ss -Hltn"))
+    node.restart(page.properties("Kerberos"))
+    node.configure(page.properties("Kerberos", 1), file="kerberos.properties")
+    assert "kinit" in node.run("ottla topic list --command-config kerberos.properties 2>&1", *REFUSED)
+    assert "GSSAPI" in page.paste("Kerberos")
+
+
+@scenario("authorization")
+def groups_of_users(page: Page) -> None:
+    node = sasl_broker(page, page.properties(ACLS))
+    f.create_orders(node)
+    for command in ("acl grant Group:others read orders", "doctor"):
+        assert "ottla.oauth.groups.claim" in node.run(f"ottla {command} 2>&1")
+    produce = f"echo 150 | ottla produce orders -X sasl.mechanism=OAUTHBEARER -X sasl.password={identity_provider(page)}"
+    node.restart(page.properties("authentication#OAuth"), page.properties("ACLs for groups"))
+    block = page.block("ACLs for groups")
+    block.through("Group:payments")
+    node.run(produce)
+    assert "allow Group:payments" in block.through("acl check")
+    node.run(produce, *REFUSED)
 
 
 @scenario("security")
