@@ -2,7 +2,7 @@
 
 Owns where the kit is, how both brokers are started for it, and their end. Never touches a process it did not start.
 """
-import json, os, re, select, shutil, signal, socket, subprocess, sys
+import json, os, re, select, shutil, signal, socket, subprocess, sys, tempfile
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
@@ -21,11 +21,18 @@ def free_port():
         return s.getsockname()[1]
 
 
-def machine() -> dict[str, object]:
+def filesystem(folder) -> str:
+    """The type of a folder's file system, and whether it has a journal, which makes a sync cost more."""
+    kind, device = subprocess.check_output(["findmnt", "-fno", "FSTYPE,SOURCE", "-T", folder], text=True).split()
+    has_journal = kind == "xfs" or any(Path("/proc/fs/jbd2").glob(f"{Path(device).resolve().name}-*"))
+    return f"{'XFS' if kind == 'xfs' else kind} {'with' if has_journal else 'without'} a journal"
+
+
+def machine(folder=None) -> dict[str, object]:
     """What the figures were measured on."""
     cpu = next((line.split(":", 1)[1].strip() for line in open("/proc/cpuinfo") if line.startswith("model name")), "?")
     memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 2**30
-    return {"cpu": cpu, "cores": os.cpu_count(), "memory_gib": round(memory, 1)}
+    return {"cpu": cpu, "cores": os.cpu_count(), "memory_gib": round(memory, 1), "filesystem": filesystem(folder or tempfile.gettempdir())}
 
 
 def cpu_seconds(*pids):

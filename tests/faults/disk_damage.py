@@ -8,6 +8,7 @@ WHEN is `stopped` (after a clean stop), `running` (after one full read) or `kill
 In `*-crcs` the consumer checks CRCs, and retries after an error.
 `all.*` damages a different batch on each replica, so every record still has two intact copies.
 In `all.last-copy-crcs` both followers have the same damage, which leaves one. `two.*` spares broker 3.
+In `wal.*` the segment of `plain` loses its newest records too, as in a power loss.
 `upload.*` tiers the topic after the damage, to a directory store. `rebuild*` then replaces the disk of broker 3.
 
     right     clients got the acknowledged data, at most after errors, and all replicas are whole again;
@@ -392,6 +393,21 @@ def zero(content):
     return bytes(content[at - 64 : at + 4096]) if at else None
 
 
+def zero_page_of(text):
+    def damage(content):
+        at = content.index(text) // 4096 * 4096
+        content[at : at + 4096] = bytes(4096)
+
+    return damage
+
+
+def cut_at(text):
+    def damage(content):
+        del content[content.index(text) :]
+
+    return damage
+
+
 def zero_tail(content):
     content[-4096:] = bytes(len(content[-4096:]))
 
@@ -481,6 +497,8 @@ def all_cases():
     add("groups", segment(OFFSETS, -1), "value length cut", "stopped", value=in_batch(-16, 1, is_commit, 0.8), length=in_batch(9, 0x10, is_commit))
     add("txn-state", segment(TXN_STATE, -1), "value", "stopped")
     add("journal", file("replica-journal"), "flip truncate zerotail delete", "stopped", zerotail=zero_tail)
+    add("wal", file("ottla-wal"), "none header value frame cut delete", "killed", none=lambda _: None, header=flip(9),
+        value=flip_after(b"logged-5-"), frame=zero_page_of(b"logged-5-"), cut=cut_at(b"logged-5-"))
     add("recovery-point", file("recovery-point-offset-checkpoint"), "flip delete", "killed", flip=flip_after(b"plain 0 ", 2))
     add("log-start", file("log-start-offset-checkpoint"), "flip delete", "stopped", flip=flip_after(b"plain 0 ", 4))
     add("watermark", file("replication-offset-checkpoint"), "zero", "stopped")
@@ -527,6 +545,20 @@ def upload(cluster, path, wait):
     retry(2 * wait, gone)
 
 
+def write_through_wal(cluster, acked):
+    """Adds records that broker 1 has synced only in its write-ahead log. Returns their segment, and its length before."""
+    retry(30, (cluster.data(1) / "ottla-wal").stat)
+    producer, sent = Producer(cluster.client), []
+    for n in range(10):
+        producer.produce("plain", f"logged-{n}-x", "key", 0, on_delivery=lambda error, one: error or sent.append(one))
+        producer.flush(60)
+        if n == 2:
+            path = cluster.segments(1, "plain")[-1]
+            length = path.stat().st_size
+    acked["plain"].update({one.offset(): (one.key(), one.value(), one.timestamp()[1]) for one in sent})
+    return path, length
+
+
 def judge(cluster, pristine, acked, name, wait):
     when, damages, config = all_cases()[name]
     failure = "SETUP"
@@ -536,7 +568,10 @@ def judge(cluster, pristine, acked, name, wait):
             retry(60, cluster.settled)
             check_clients(cluster, acked, 60)
         if when == "killed":
+            unsynced = name.startswith("wal.") and write_through_wal(cluster, acked)
             cluster.stop(1, how=signal.SIGKILL)
+            if unsynced:
+                os.truncate(*unsynced)
         paths = [where(cluster, node) for node, where, _ in damages]
         bad_batches = [batch for path, (_, _, damage) in zip(paths, damages, strict=False) if (batch := apply(path, damage))]
         if when != "running":

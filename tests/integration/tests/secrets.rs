@@ -69,7 +69,7 @@ fn log_in(
         secret: password.to_owned(),
         is_delegated: false,
     };
-    let handshake = ClientSecurity { tls: None, login: Some(login) };
+    let handshake = ClientSecurity { tls: None, login: Some(login.into()) };
     let connected = broker.block_on(async {
         let socket = TcpStream::connect(broker.address("SECURE")).await?;
         handshake.handshake("localhost", Stream::Tcp(socket)).await

@@ -67,7 +67,7 @@ pub(crate) fn check(root: &Path) -> Result<Vec<String>> {
 }
 
 fn draw_chart(results: &mut Results<'_>) -> Result<String> {
-    let parts = compare::WARM_PARTS.into_iter().chain(["start"]);
+    let parts = ["fleet"].into_iter().chain(compare::WARM_PARTS).chain(["start"]);
     chart::render(&measured_parts(results, parts)?)
 }
 
@@ -109,7 +109,7 @@ fn table(results: &mut Results<'_>, name: &str) -> Result<String> {
         "engines" => engines::render(results),
         "suites" => suites::render(results),
         "suites-on-three" => suites::three_broker_summary(results),
-        _ if name == "start" || compare::WARM_PARTS.contains(&name) => {
+        _ if matches!(name, "fleet" | "start") || compare::WARM_PARTS.contains(&name) => {
             part_table(results, name, compare::table)
         }
         "floor" => part_table(results, name, compare::baseline),

@@ -63,7 +63,7 @@ async fn a_commit_notification_waits_briefly_for_the_next_entries() {
     assert_eq!(acked().await, 2);
     assert_eq!(*followers[0].appended.lock(), [1, 2, 0]);
     let waited = began.elapsed();
-    assert!((100..150).contains(&waited.as_millis()), "{waited:?}");
+    assert!((500..550).contains(&waited.as_millis()), "{waited:?}");
 }
 
 #[tokio::test(start_paused = true)]

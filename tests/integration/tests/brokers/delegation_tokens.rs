@@ -44,7 +44,7 @@ fn with_users() -> Builder {
 
 async fn connect(address: &str, login: Login) -> std::io::Result<Stream> {
     let socket = TcpStream::connect(address).await?;
-    let handshake = ClientSecurity { tls: None, login: Some(login) };
+    let handshake = ClientSecurity { tls: None, login: Some(login.into()) };
     handshake.handshake("localhost", Stream::Tcp(socket)).await
 }
 

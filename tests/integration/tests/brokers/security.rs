@@ -69,7 +69,7 @@ pub(crate) fn as_user(mechanism: Mechanism, user: &str, password: &str) -> Clien
     let (user, secret) = (user.to_owned(), password.to_owned());
     ClientSecurity {
         tls: None,
-        login: Some(Login { mechanism, user, secret, is_delegated: false }),
+        login: Some(Login { mechanism, user, secret, is_delegated: false }.into()),
     }
 }
 

@@ -60,7 +60,7 @@ impl SecureLogin {
         let (user, secret) = ("ann".to_owned(), "geheim".to_owned());
         let login = Login { mechanism, user, secret, is_delegated: false };
         let tls = TlsClient::new(&config, HostCheck::Strict).unwrap();
-        Self(ClientSecurity { tls: Some(tls), login: Some(login) })
+        Self(ClientSecurity { tls: Some(tls), login: Some(login.into()) })
     }
 }
 

@@ -62,6 +62,8 @@ pub(super) const NPM: Tool = debian!("npm", "nodejs npm");
 pub(super) const JDK: Tool = debian!("javac", "default-jdk-headless");
 pub(super) const MAVEN: Tool = debian!("mvn", "maven");
 pub(super) const KCAT: Tool = debian!("kcat", "kcat");
+pub(super) const KERBEROS: Tool =
+    debian!("kinit", "krb5-kdc krb5-admin-server krb5-user libsasl2-modules-gssapi-mit");
 pub(super) const CURL: Tool = debian!("curl", "curl");
 pub(super) const OPENSSL: Tool = debian!("openssl", "openssl");
 pub(super) const CXX: Tool = debian!("g++", "g++ make");

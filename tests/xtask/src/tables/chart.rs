@@ -27,6 +27,14 @@ text{font:13px sans-serif;fill:#1f2328}.title{font-weight:bold}.page{fill:#fff}
 /// A column's title, and the metrics that belong in it.
 type Column = (&'static str, &'static [&'static str]);
 
+const FLEET_SECTIONS: [[Column; 2]; 2] = [
+    SECTIONS[1],
+    [
+        ("CPU time (less is better)", &["broker_cores"]),
+        ("disk writes (Kafka does not fsync)", &["disk_writes_s"]),
+    ],
+];
+
 const SECTIONS: [[Column; 2]; 3] = [
     [
         ("throughput (more is better)", &["records_per_s", "transactions_per_s"]),
@@ -70,11 +78,7 @@ impl Canvas {
         self.text(x + length.max(UNIT) + 10, "value", &format!("{}×", ratio_text(ratio)));
     }
 
-    /// Draws the rows whose first metric belongs in one of `columns`.
-    fn section(&mut self, parts: &[Value], columns: &[Column; 2]) -> Result<()> {
-        let belongs = |key: &str| columns.iter().any(|(_, keys)| keys.contains(&key));
-        let rows: Vec<Row<'_>> =
-            rows(parts).filter(|row| row.metrics().next().is_some_and(belongs)).collect();
+    fn section(&mut self, rows: Vec<Row<'_>>, columns: &[Column; 2]) -> Result<()> {
         if rows.is_empty() {
             return Ok(());
         }
@@ -99,8 +103,16 @@ pub(super) fn render(parts: &[Value]) -> Result<String> {
     let (commit, kafka) = (distinct(parts, "commit"), distinct(parts, "kafka"));
     let title = format!("Ottla {commit} relative to Apache Kafka {kafka} (the vertical line)");
     canvas.new_line("title", if parts.is_empty() { NOT_MEASURED } else { &title });
+    for columns in &FLEET_SECTIONS {
+        canvas.section(rows(parts).filter(Row::is_fleet).collect(), columns)?;
+    }
     for columns in &SECTIONS {
-        canvas.section(parts, columns)?;
+        let belongs = |key: &str| columns.iter().any(|(_, keys)| keys.contains(&key));
+        let others = rows(parts).filter(|row| !row.is_fleet());
+        canvas.section(
+            others.filter(|row| row.metrics().next().is_some_and(belongs)).collect(),
+            columns,
+        )?;
     }
     if rows(parts).any(|row| row.is_still_warming()) {
         canvas.y += LINE_HEIGHT / 2;

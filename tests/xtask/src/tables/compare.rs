@@ -27,6 +27,9 @@ fn metric_label(key: &str) -> Result<&'static str> {
         "cpu_s_per_gb" => "CPU-s per GB",
         "transactions_per_s" => "transactions/s",
         "cpu_us_per_transaction" => "CPU-µs per transaction",
+        "broker_cores" => "cores, all brokers",
+        "disk_writes_s" => "disk writes/s per broker",
+        "disk_mb_s" => "disk MB/s per broker",
         "p50_ms" => "p50, ms",
         "p99_ms" => "p99, ms",
         "stable_s" => "s until stable",
@@ -57,9 +60,19 @@ impl Row<'_> {
         items(&self.0["metrics"]).filter_map(Value::as_str)
     }
 
+    /// Whether the row is from `tests/kit/fleet`.
+    pub(super) fn is_fleet(&self) -> bool {
+        self.metrics().any(|key| key == "disk_writes_s")
+    }
+
+    fn is_warmed_up(&self) -> bool {
+        self.is_fleet() || self.0["kafka_speedup"].is_number()
+    }
+
     pub(super) fn is_still_warming(&self) -> bool {
         let speedup = self.0["kafka_speedup"].as_f64();
-        speedup.is_some_and(|speedup| speedup > SPEEDUP_MAX || self.jit_share() > JIT_SHARE_MAX)
+        speedup.is_some_and(|speedup| speedup > SPEEDUP_MAX)
+            || (self.is_warmed_up() && self.jit_share() > JIT_SHARE_MAX)
     }
 
     /// The median of `broker` divided by Kafka's.

@@ -61,13 +61,18 @@ pub(super) fn conditions(data: &Value) -> Result<String> {
         other => other.to_string(),
     };
     let machine = data.get("machine").context("a perf file without a machine")?;
+    let filesystem =
+        machine["filesystem"].as_str().map(|name| format!(", {name}")).unwrap_or_default();
+    let rounds = match text(&data["rounds"]).as_str() {
+        "1" => "one run".to_owned(),
+        count => format!("medians of {count} interleaved rounds (min..max)"),
+    };
     Ok(format!(
-        "Commit {} on {} ({} cores, {} GiB), medians of {} interleaved rounds (min..max).",
+        "Commit {} on {} ({} cores, {} GiB{filesystem}), {rounds}.",
         commit(data),
         text(&machine["cpu"]),
         text(&machine["cores"]),
         text(&machine["memory_gib"]),
-        text(&data["rounds"]),
     ))
 }
 

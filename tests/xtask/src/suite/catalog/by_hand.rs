@@ -9,7 +9,8 @@ use anyhow::Result;
 use super::{Action, Step};
 use crate::steps::{self, cargo};
 use crate::suite::tools::{
-    CARGO_DENY, IP, JDK, KCAT, MAVEN, MICROMAMBA, MKFS, NPM, OPENSSL, PYTHON, ROOT, VALGRIND,
+    CARGO_DENY, IP, JDK, KCAT, KERBEROS, MAVEN, MICROMAMBA, MKFS, NPM, OPENSSL, PYTHON, ROOT,
+    VALGRIND,
 };
 
 pub(super) const STEPS: &[Step] = &[
@@ -112,6 +113,18 @@ pub(super) const STEPS: &[Step] = &[
         about: "the packages, installed and used outside the checkout",
         tools: &[PYTHON, JDK, MAVEN, NPM, KCAT, IP, ROOT],
         action: Action::Script("tests/packages/run {release}"),
+    },
+    Step {
+        name: "adoption",
+        about: "all cases of short-adoption's features; takes case names",
+        tools: &[PYTHON, JDK, MAVEN, KCAT, OPENSSL, KERBEROS],
+        action: Action::Script("tests/compat/adoption {release}"),
+    },
+    Step {
+        name: "power-loss",
+        about: "recovery from a copy of a running broker's XFS or ext4 device; needs root",
+        tools: &[PYTHON, KCAT],
+        action: Action::Script("tests/faults/power-loss {release}"),
     },
     Step {
         name: "disk-damage",

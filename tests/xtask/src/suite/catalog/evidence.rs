@@ -113,6 +113,12 @@ pub(super) const STEPS: &[Step] = &[
         ]),
     },
     Step {
+        name: "bench-fleet",
+        about: "many producers on many partitions beside Kafka, on slow disks; needs root",
+        tools: &[PYTHON, JDK, MAVEN],
+        action: Action::Script("tests/kit/fleet ottla kafka --slow --publish --binary {release}"),
+    },
+    Step {
         name: "bench-scale",
         about: "up to 50,000 partitions, and a restart with 10 GB; needs 33 GB of disk",
         tools: &[PYTHON],

@@ -4,7 +4,7 @@ use super::{Action, Step};
 use crate::readme;
 use crate::suite::builds;
 use crate::suite::tools::{
-    CHROMIUM, CLIPPY, CURL, CXX, IP, JDK, KCAT, MAVEN, NFT, NPM, OPENSSL, PYTHON, ROOT,
+    CHROMIUM, CLIPPY, CURL, CXX, IP, JDK, KCAT, KERBEROS, MAVEN, NFT, NPM, OPENSSL, PYTHON, ROOT,
 };
 
 pub(super) const STEPS: &[Step] = &[
@@ -103,6 +103,12 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/compat/logins {debug}"),
     },
     Step {
+        name: "short-adoption",
+        about: "Kerberos, group ACLs, topic policies and retry backoff, with real clients",
+        tools: &[PYTHON, JDK, MAVEN, KCAT, OPENSSL, KERBEROS],
+        action: Action::Script("tests/compat/adoption {debug} --quick"),
+    },
+    Step {
         name: "secured",
         about: "clients over TLS, with every mechanism and key store",
         tools: &[PYTHON, JDK, MAVEN, NPM, KCAT, OPENSSL],
@@ -135,7 +141,7 @@ pub(super) const STEPS: &[Step] = &[
     Step {
         name: "manual",
         about: "the manual's sh blocks, files and inline commands; takes page names",
-        tools: &[PYTHON, JDK, MAVEN, IP, CURL, OPENSSL, ROOT],
+        tools: &[KERBEROS, PYTHON, JDK, MAVEN, IP, CURL, OPENSSL, ROOT],
         action: Action::Script("tests/manual/run {debug}"),
     },
     Step {
