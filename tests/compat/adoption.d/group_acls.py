@@ -38,7 +38,7 @@ def start(run):
     return run.cluster(LISTENER | AUTHORIZER | {
         "sasl.enabled.mechanisms": "OAUTHBEARER", "sasl.oauthbearer.jwks.endpoint.url": f"file://{keys}", "ottla.oauth.groups.claim": "/groups",
         "super.users": "Group:admins", "ottla.cluster.secret.file": secret, "delegation.token.secret.key": "key",
-        "ottla.audit.log": "stderr", "ottla.iceberg.store": f"file://{run.folder}/tables",
+        "ottla.audit.log": "stderr", "ottla.console": "on", "ottla.iceberg.store": f"file://{run.folder}/tables",
         **{f"ottla.{port}.listener": "127.0.0.1:0" for port in ("http", "schema.registry", "iceberg.catalog")}})
 
 
@@ -66,7 +66,7 @@ def browser():
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPCookieProcessor())
 
     def request(url, body=None, token=None):
-        headers = {"Content-Type": "application/json"} | ({"Authorization": f"Bearer {token}"} if token else {})
+        headers = {"Content-Type": "application/json"} | ({"Authorization": f"Bearer {token}"} if token else {"Origin": url.partition("/console")[0]})
         try:
             with opener.open(urllib.request.Request(url, None if body is None else json.dumps(body).encode(), headers), timeout=TIMEOUT) as response:
                 return response.status, response.read().decode()

@@ -52,7 +52,7 @@ def mirrors_and_restores_are_exempt(run):
     assert "'orders' violates the policy rule 'names'" in run.cli("mirror", "check", "old", fails=None)
     run.cli("mirror", "create", "old")
     run.cli("topic", "describe", "orders")
-    run.cli("cluster", "backup", "--now")
+    run.cli("cluster", "backup")
     lost.__exit__()
     run.single(settings, "restored")
     run.cli("cluster", "restore", "--yes")
