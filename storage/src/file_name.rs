@@ -76,6 +76,8 @@ pub const PARTITION_METADATA: &str = "partition.metadata";
 pub const META_PROPERTIES_FILE: &str = "meta.properties";
 /// The write-ahead log of a log directory.
 pub const WAL_FILE: &str = "ottla-wal";
+/// Says whether the segments depend on that log.
+pub const WAL_MARKER_FILE: &str = "ottla-wal-marker";
 /// An Ottla-specific file with the index checksums of sealed segments. Kafka ignores it.
 pub const SEGMENT_SEALS: &str = "segment-seals";
 /// The offsets next to the gaps in a mirror's last segment. Kafka ignores this file.

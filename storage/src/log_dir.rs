@@ -29,7 +29,7 @@ use crate::checkpoint::{
     self, CLEAN_SHUTDOWN_FILE, CheckpointError, CheckpointKind, DEFAULTS_VERSION,
     META_PROPERTIES_FILE, MetaProperties, PartitionOffsets,
 };
-use crate::file_name::WAL_FILE;
+use crate::file_name::{WAL_FILE, WAL_MARKER_FILE};
 use crate::fs::{DiskSpace, EntryKind, FileSystem, LockGuard};
 
 pub use boot_id::{BOOT_ID_FILE, is_same_boot};
@@ -451,6 +451,7 @@ pub fn is_directory_file(name: &str) -> bool {
         || name == LOCK_FILE
         || name == SCRUB_FILE
         || name == WAL_FILE
+        || name == WAL_MARKER_FILE
         || name == CLEAN_SHUTDOWN_FILE
         || name == boot_id::BOOT_ID_FILE
         || name == space::RESERVE_FILE

@@ -13,6 +13,7 @@
 
 mod file_system;
 mod format;
+mod marker;
 mod replay;
 mod segment_file;
 #[cfg(test)]
@@ -30,6 +31,7 @@ use ottla_protocol::model::MonoTime;
 use parking_lot::{Mutex, MutexGuard};
 
 pub use self::file_system::WalFileSystem;
+use self::marker::Marker;
 pub use self::replay::{ReplayError, pending_segments, replay};
 pub(crate) use self::segment_file::SegmentFile;
 use self::writer::Writer;
@@ -192,7 +194,7 @@ impl Wal {
         active.writer.suspend();
         self.checkpoint(&checkpointed, &mut slot)?;
         *slot = None;
-        // It has no live entries, so it does no harm if a crash brings it back.
+        Marker::Closed.write(&*self.fs, &self.dir)?;
         self.fs.remove_file(&self.dir.join(WAL_FILE))
     }
 

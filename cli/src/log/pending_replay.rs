@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ottla_storage::file_name::WAL_FILE;
+use ottla_storage::file_name::{WAL_FILE, WAL_MARKER_FILE};
 use ottla_storage::fs::OsFileSystem;
 use ottla_storage::wal::pending_segments;
 
@@ -12,7 +12,9 @@ use crate::units;
 /// The failure to report beside whatever is read from a segment, partition or log directory.
 pub(super) fn check(path: &Path) -> Option<Failure> {
     let real = path.canonicalize().ok()?;
-    let dir = real.ancestors().take(3).find(|dir| dir.join(WAL_FILE).exists())?;
+    let has_wal =
+        |dir: &&Path| [WAL_FILE, WAL_MARKER_FILE].iter().any(|name| dir.join(name).exists());
+    let dir = real.ancestors().take(3).find(has_wal)?;
     let message = match pending_segments(&OsFileSystem::new(), dir) {
         Ok(pending) => match pending.iter().filter(|segment| segment.starts_with(&real)).count() {
             0 => return None,

@@ -34,7 +34,11 @@ pub(super) fn run(args: &PathArgs) -> Result<Report, Failure> {
                 .map_err(|error| read_failure(&error))
         });
         match verified {
-            Ok(report) => {
+            Ok(mut report) => {
+                if pending.is_some() {
+                    // What the replay will restore looks like damage.
+                    report.findings.clear();
+                }
                 let found = findings(&report);
                 notes.push(match pending {
                     Some(_) => format!("{}: not checked before the replay", path.display()),

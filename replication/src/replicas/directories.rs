@@ -424,13 +424,23 @@ impl Flushers {
     }
 }
 
+fn replay_wal(dir: &LogDir, fs: &dyn FileSystem) -> Result<(), wal::ReplayError> {
+    match wal::replay(fs, dir.path()) {
+        Err(wal::ReplayError::DiskFull) => {
+            dir.health().space().release_reserve()?;
+            wal::replay(fs, dir.path())
+        }
+        replayed => replayed,
+    }
+}
+
 fn load_directory(
     dir: LogDir,
     fs: &Arc<dyn FileSystem>,
     flushers: &mut Flushers,
     failure_signal: &Arc<Notify>,
 ) -> Result<Directory, OpenError> {
-    wal::replay(&**fs, dir.path()).map_err(|error| LogDirError::Offline {
+    replay_wal(&dir, &**fs).map_err(|error| LogDirError::Offline {
         path: dir.path().to_path_buf(),
         reason: error.to_string(),
     })?;

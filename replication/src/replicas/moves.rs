@@ -247,7 +247,8 @@ impl Replicas {
         }
         let deleted = PartitionDirName { stage: DirStage::Deleting, ..dir_name.clone() };
         let to = root.join(deleted.text());
-        match self.fs.rename(&from, &to) {
+        // A restart would resume the move if a power loss undid the rename.
+        match self.fs.rename(&from, &to).and_then(|()| self.fs.sync_dir(root)) {
             Ok(()) => directory.schedule_removal(Removal::immediate(to)),
             Err(error) => {
                 tracing::warn!(path = %from.display(), %error, "cannot remove the partial copy of a replica");

@@ -10,6 +10,7 @@ use rustix::io::Errno;
 use super::{File, FileSystem, OpenMode};
 use crate::file_name::{
     FileStage, LEADER_EPOCH_CHECKPOINT, META_PROPERTIES_FILE, SegmentFileName, WAL_FILE,
+    WAL_MARKER_FILE,
 };
 
 /// The unit in which reads fail.
@@ -25,6 +26,7 @@ pub fn is_repairable(path: &Path) -> bool {
     path.file_name().and_then(|name| name.to_str()).is_some_and(|name| {
         name == LEADER_EPOCH_CHECKPOINT
             || name == WAL_FILE
+            || name == WAL_MARKER_FILE
             || SegmentFileName::parse(name).is_some_and(|name| name.stage == FileStage::Live)
     })
 }

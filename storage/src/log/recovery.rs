@@ -670,6 +670,9 @@ impl PartitionLog {
             let (mut state, at, usable) = self.load_snapshot(self.log_end, expiry)?;
             report.snapshot = usable;
             self.drop_unusable_snapshots(usable)?;
+            if ctx.shutdown == Shutdown::Unclean {
+                self.drop_torn_snapshots(at, expiry)?;
+            }
             let mut lost = Lost::No;
             let mut index = self.segment_index(at);
             while index < self.segments.len() && lost == Lost::No {
@@ -709,6 +712,19 @@ impl PartitionLog {
             let path = self.dir.path(SegmentFileName::live(at, FileKind::ProducerSnapshot));
             self.dir.remove(&path).map_err(LogError::io("remove", &path))?;
             self.snapshots.remove(&at);
+        }
+        Ok(())
+    }
+
+    /// Snapshots within a segment are not synced, so a power loss can tear one and keep a later one.
+    fn drop_torn_snapshots(&mut self, below: Offset, expiry: Expiry) -> Result<(), LogError> {
+        self.retain_extra_snapshots();
+        for at in Vec::from_iter(self.extra_snapshots.range(..below).copied()) {
+            if let Ok(None) = self.read_snapshot(at, expiry) {
+                let path = self.dir.path(SegmentFileName::live(at, FileKind::ProducerSnapshot));
+                self.dir.remove(&path).map_err(LogError::io("remove", &path))?;
+                self.snapshots.remove(&at);
+            }
         }
         Ok(())
     }

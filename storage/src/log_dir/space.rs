@@ -199,6 +199,14 @@ impl SpaceGuard {
         self.resize_reserve(|len| len + trial).is_ok() && release(trial)
     }
 
+    /// Releases the whole reserve, for a step of unknown size that the broker cannot start without.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub fn release_reserve(&self) -> io::Result<()> {
+        self.resize_reserve(|_| 0)
+    }
+
     fn resize_reserve(&self, to: impl FnOnce(u64) -> u64) -> io::Result<()> {
         let Some((fs, dir)) = &self.disk else { return Ok(()) };
         let _one_writer = self.reserve.lock();

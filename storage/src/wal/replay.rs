@@ -12,7 +12,8 @@ use bytes::Bytes;
 
 use super::Appended;
 use super::format::{self, CHUNK_BYTES, Frame, HEADER_POSITIONS, Header, PAGE_BYTES};
-use crate::file_name::WAL_FILE;
+use super::marker::Marker;
+use crate::file_name::{WAL_FILE, WAL_MARKER_FILE};
 use crate::fs::{File, FileSystem, OpenMode, bad_blocks};
 use crate::parallel;
 
@@ -22,13 +23,24 @@ const SYNC_THREADS: usize = 16;
 #[derive(Debug, thiserror::Error)]
 pub enum ReplayError {
     #[error("cannot replay {WAL_FILE}: {0}")]
-    Io(#[from] io::Error),
+    Io(#[source] io::Error),
     #[error(
-        "{WAL_FILE} is damaged, so any partition here may lack its newest records. If other brokers \
-         have these partitions, move this log directory's contents away. Otherwise delete the file: \
-         that loses nothing unless the machine or its disk has failed too"
+        "the disk is too full to replay {WAL_FILE}. Free as much space as that file takes, but do not \
+         delete it: it may have the only copy of acknowledged records"
+    )]
+    DiskFull,
+    #[error(
+        "{WAL_FILE} is damaged or missing, so any partition here may lack its newest records. If other \
+         brokers have these partitions, move this log directory's contents away. Otherwise delete it \
+         and {WAL_MARKER_FILE}: that loses nothing unless the machine or its disk has failed too"
     )]
     Damaged,
+}
+
+impl From<io::Error> for ReplayError {
+    fn from(error: io::Error) -> Self {
+        if error.kind() == io::ErrorKind::StorageFull { Self::DiskFull } else { Self::Io(error) }
+    }
 }
 
 /// The live frames of a file.
@@ -43,7 +55,22 @@ struct Reader {
 }
 
 impl Reader {
+    /// `None` if the segments depend on no WAL.
     fn open(fs: &dyn FileSystem, dir: &Path) -> Result<Option<Self>, ReplayError> {
+        match Marker::read(fs, dir)? {
+            Some(Marker::Closed) => Ok(None),
+            Some(Marker::Open { salt }) => {
+                let found = Self::read(fs, dir)?.filter(|reader| reader.header.salt == salt);
+                found.map(Some).ok_or(ReplayError::Damaged)
+            }
+            None => Self::read(fs, dir),
+        }
+    }
+
+    fn read(fs: &dyn FileSystem, dir: &Path) -> Result<Option<Self>, ReplayError> {
+        if !fs.exists(&dir.join(WAL_FILE))? {
+            return Ok(None);
+        }
         let file = fs.open(&dir.join(WAL_FILE), OpenMode::Read)?;
         // The cache may hold pages that an earlier process failed to write.
         file.drop_page_cache(0)?;
@@ -157,9 +184,6 @@ impl Segments<'_> {
 /// The WAL is damaged, or the disk fails or is full. No log of the directory may be opened then.
 pub fn replay(fs: &dyn FileSystem, dir: &Path) -> Result<(), ReplayError> {
     let path = dir.join(WAL_FILE);
-    if !fs.exists(&path)? {
-        return Ok(());
-    }
     if let Some(mut reader) = Reader::open(fs, dir)? {
         let mut segments = Segments { fs, dir, mode: OpenMode::ReadWrite, files: BTreeMap::new() };
         reader.for_each(|name, range, bytes| match segments.get(name)? {
@@ -174,6 +198,10 @@ pub fn replay(fs: &dyn FileSystem, dir: &Path) -> Result<(), ReplayError> {
             .collect::<io::Result<()>>()?;
         tracing::info!(path = %path.display(), segments = files.len(), "replayed the write-ahead log");
     }
+    if !fs.exists(&path)? {
+        return Ok(());
+    }
+    Marker::Closed.write(fs, dir)?;
     fs.remove_file(&path)?;
     // The segments change from now on, so a crash must not bring the file back.
     Ok(fs.sync_dir(dir)?)
@@ -212,9 +240,7 @@ fn restore(file: &dyn File, name: &str, range: Appended, bytes: Option<&[u8]>) -
 /// The WAL is damaged, or a file cannot be read.
 pub fn pending_segments(fs: &dyn FileSystem, dir: &Path) -> Result<BTreeSet<PathBuf>, ReplayError> {
     let mut pending = BTreeSet::new();
-    if fs.exists(&dir.join(WAL_FILE))?
-        && let Some(mut reader) = Reader::open(fs, dir)?
-    {
+    if let Some(mut reader) = Reader::open(fs, dir)? {
         let mut segments = Segments { fs, dir, mode: OpenMode::Read, files: BTreeMap::new() };
         reader.for_each(|name, range, _| {
             if let Some(file) = segments.get(name)?

@@ -274,7 +274,8 @@ fn damage_within_a_page_is_harmless_or_shows_in_the_segment() {
 
 #[test]
 fn damage_that_hides_entries_stops_the_replay() {
-    let damages: [fn(&mut Vec<u8>); 3] = [
+    let damages: [fn(&mut Vec<u8>); 4] = [
+        Vec::clear,
         |bytes| bytes[..2 * PAGE_BYTES].fill(0),
         |bytes| bytes[2 * PAGE_BYTES..4 * PAGE_BYTES].fill(0),
         |bytes| bytes.truncate(5 * PAGE_BYTES),
@@ -285,6 +286,29 @@ fn damage_that_hides_entries_stops_the_replay() {
         assert!(matches!(replay(&disk, Path::new(DIR)), Err(ReplayError::Damaged)));
         assert!(disk.exists(&wal_path()).unwrap());
     }
+}
+
+#[test]
+fn a_missing_wal_stops_the_replay_until_its_marker_is_deleted() {
+    let Fixture { disk, .. } = crashed();
+    disk.remove_file(&wal_path()).unwrap();
+    assert!(matches!(replay(&disk, Path::new(DIR)), Err(ReplayError::Damaged)));
+    assert!(matches!(pending_segments(&disk, Path::new(DIR)), Err(ReplayError::Damaged)));
+    disk.remove_file(&Path::new(DIR).join(crate::file_name::WAL_MARKER_FILE)).unwrap();
+    replay(&disk, Path::new(DIR)).unwrap();
+}
+
+#[test]
+fn a_wal_from_an_earlier_copy_of_the_directory_is_not_replayed() {
+    let mut fixture = Fixture::started(u64::MAX);
+    fixture.append(0..SEGMENTS, 1000).unwrap();
+    let open = |disk: &SimFileSystem| disk.open(&wal_path(), OpenMode::Create).unwrap();
+    let earlier = open(&fixture.disk).read_bytes_at(0, usize::MAX).unwrap();
+    fixture.change(1, 4).unwrap();
+    fixture.append(0..SEGMENTS, 10).unwrap();
+    fixture.wal.close().unwrap();
+    open(&fixture.disk).write_all_at(&[IoSlice::new(&earlier)], 0).unwrap();
+    fixture.recover(&fixture.disk, "an earlier copy");
 }
 
 #[test]

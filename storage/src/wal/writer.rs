@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use super::Appended;
 use super::format::{self, CHUNK_BYTES, Frame, HEADER_POSITIONS, Header, PAGE_BYTES};
+use super::marker::Marker;
 use crate::file_name::WAL_FILE;
 use crate::fs::{File, FileSystem, OpenMode};
 
@@ -46,6 +47,8 @@ impl Writer {
         first: u64,
         bytes_max: u64,
     ) -> io::Result<Self> {
+        // An earlier attempt may have left it open.
+        Marker::Closed.write(fs, dir)?;
         let file = fs.open(&dir.join(WAL_FILE), OpenMode::Create)?;
         let header = Header { salt, live_from: first, durable_below: first };
         let mut writer = Self {
@@ -65,7 +68,8 @@ impl Writer {
         };
         writer.file.set_len(0)?;
         writer.sync_header(header)?;
-        fs.sync_dir(dir).map(|()| writer)
+        fs.sync_dir(dir)?;
+        Marker::Open { salt }.write(fs, dir).map(|()| writer)
     }
 
     pub(super) const fn next_sequence(&self) -> u64 {

@@ -269,6 +269,26 @@ fn a_snapshot_whose_sync_failed_is_rewritten() {
     }
 }
 
+#[test]
+fn a_torn_snapshot_before_an_intact_one_is_removed() {
+    let fixture = Fixture::new(1, SimOptions::default(), LogSettings::default());
+    let mut log = fixture.create();
+    let mut snapshots = Vec::new();
+    for round in 1..3 {
+        append(&fixture, &mut log, round);
+        log.take_producer_snapshot().expect("snapshot");
+        snapshots.push(log.dir().join(format!("{:020}.snapshot", log.log_end().0)));
+    }
+    log.flush_now().expect("flush");
+    drop(log);
+    fixture.sim.crash();
+    fixture.sim.damage(&snapshots[0], Vec::clear).expect("damage");
+    fixture.open(Shutdown::Unclean).expect("open");
+    let exist =
+        Vec::from_iter(snapshots.iter().map(|path| fixture.sim.exists(path).expect("stat")));
+    assert_eq!(exist, [false, true]);
+}
+
 /// The next record overwrites the invalid one, which would make the stale records after it valid again.
 #[test]
 fn seals_after_an_invalid_one_stay_invalid() {

@@ -497,6 +497,20 @@ fn a_queued_move_survives_a_power_loss() {
 }
 
 #[test]
+fn a_cancelled_move_stays_cancelled_after_a_power_loss() {
+    let sim =
+        SimFileSystem::new(1, SimOptions { keep_name_per_million: 0, ..SimOptions::default() });
+    let (replicas, from) = queued_move(&sim);
+    replicas.alter_directory(&name(), &from, MOVE).unwrap();
+    drop(replicas);
+    sim.crash();
+    let replicas = open(&sim);
+    replicas.open_partition(new_partition(1, History::Existing), now(0)).unwrap();
+    replicas.resume_moves();
+    assert_eq!(replicas.next_move(), None);
+}
+
+#[test]
 fn a_failed_move_is_reported_until_it_is_cancelled() {
     let sim = SimFileSystem::new(1, SimOptions::default());
     let (replicas, from) = queued_move(&sim);
