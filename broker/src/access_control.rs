@@ -20,7 +20,7 @@ use ottla_config::security::AuthorizerConfig;
 use ottla_coordinator::metadata::StoredFormat;
 use ottla_protocol::model::NodeId;
 use ottla_security::Principal;
-use ottla_security::acl::{AclSet, Authorizer, unmatched_groups_warning};
+use ottla_security::acl::{AclSet, Authorizer, misspelled_group_warning, unmatched_groups_warning};
 use ottla_security::sasl::TokenCredential;
 use ottla_security::sasl::scram::{ScramCredential, ScramHash};
 use parking_lot::Mutex;
@@ -199,6 +199,10 @@ impl AccessControl {
 
     /// Logs a warning if ACLs with these principals name groups, and no client has any.
     pub(crate) fn warn_of_group_acls<'a>(&self, principals: impl Iterator<Item = &'a str>) {
+        let principals = Vec::from_iter(principals);
+        if let Some(note) = misspelled_group_warning(principals.iter().copied()) {
+            tracing::warn!("{note}");
+        }
         if self.authorizer.is_some()
             && !self.has_group_principals()
             && let Some(note) = unmatched_groups_warning(principals)

@@ -13,7 +13,7 @@ use ottla_protocol::messages::AuthorizerSettings;
 use ottla_security::Principal;
 use ottla_security::acl::{
     AccessDecision, AccessRequest, Acl, AclSet, Authorizer, CLUSTER_NAME, Operation, PatternKind,
-    Permission, ResourceKind, Rule, WILDCARD, unmatched_groups_warning,
+    Permission, ResourceKind, Rule, WILDCARD, misspelled_group_warning, unmatched_groups_warning,
 };
 use serde_json::{Value, json};
 
@@ -298,7 +298,9 @@ async fn grant(context: &Context, args: &RuleArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
     let results = acls::create(&client, &acls).await?;
     require_authorizer(results.iter().map(|result| result.code))?;
-    if let Some(warning) = unmatched_groups_warning([args.user.as_str()])
+    if let Some(warning) = misspelled_group_warning([args.user.as_str()]) {
+        warn(&warning);
+    } else if let Some(warning) = unmatched_groups_warning([args.user.as_str()])
         && let Ok((_, Some(AuthorizerSettings { has_groups: false, .. }))) =
             describe_acls(&client).await
     {

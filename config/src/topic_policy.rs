@@ -195,6 +195,9 @@ impl Rule {
             [("partitions", &mut self.partitions), ("replicas", &mut self.replicas)]
         {
             limit.iter_mut().try_for_each(|limit| {
+                if limit.max.as_ref().and_then(Number::as_f64).is_some_and(|max| max < 1.0) {
+                    return Err(format!("the max of {name} is below 1; leave it out for no limit"));
+                }
                 limit.validate(&crate::key::topic(name, Kind::Int).at_least(1))
             })?;
         }

@@ -160,6 +160,18 @@ pub fn unmatched_groups_warning<'a>(
     ))
 }
 
+/// A warning if one of these principals is meant as a group, but can match none.
+pub fn misspelled_group_warning<'a>(
+    principals: impl IntoIterator<Item = &'a str>,
+) -> Option<String> {
+    let is_misspelled = |principal: &&str| {
+        principal.split_once(':').is_some_and(|(kind, _)| kind.trim().eq_ignore_ascii_case("group"))
+            && group_name(principal).is_none_or(str::is_empty)
+    };
+    let example = principals.into_iter().find(is_misspelled)?;
+    Some(format!("ACLs for {example:?} neither allow nor deny anything: write Group:NAME"))
+}
+
 fn group_name(principal: &str) -> Option<&str> {
     principal.strip_prefix(crate::principal::GROUP)?.strip_prefix(':')
 }
@@ -228,6 +240,13 @@ impl AclFilter {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_group_that_cannot_match_is_reported() {
+        let principals = ["group:a", "Group:", "Group :a", "Group:a", "User:group"];
+        let reported = principals.map(|one| misspelled_group_warning([one]).is_some());
+        assert_eq!(reported, [true, true, true, false, false]);
+    }
 
     fn acl(name: &str, pattern: PatternKind) -> Acl {
         Acl {

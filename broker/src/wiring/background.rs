@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_authentication::Authenticator;
 use ottla_replication::movable::movable;
 use tokio::sync::watch;
 
@@ -46,6 +47,9 @@ pub(super) fn spawn_all(
     }
     tasks.spawn(Task::SigningKeys, |failures| {
         movable(poll(Arc::clone(services), failed_signing_keys, failures))
+    });
+    tasks.spawn(Task::SaslSettings, |failures| {
+        movable(poll(Arc::clone(services), failed_sasl_settings, failures))
     });
     tasks.spawn(Task::Memory, |failures| watch_memory(Arc::clone(services), failures));
     maintenance::spawn(tasks, layers.maintenance(services.tables.clone()));
@@ -109,10 +113,21 @@ fn failed_loads(services: &Services) -> RoundFailures {
 }
 
 fn failed_signing_keys(services: &Services) -> RoundFailures {
+    failed_listeners(services, Authenticator::signing_key_error)
+}
+
+fn failed_sasl_settings(services: &Services) -> RoundFailures {
+    failed_listeners(services, Authenticator::sasl_error)
+}
+
+fn failed_listeners(
+    services: &Services,
+    error: fn(&Authenticator) -> Option<String>,
+) -> RoundFailures {
     let mut failed = Vec::new();
     for (name, authenticator) in services.access.authenticators() {
         let subject = || Subject::Other(format!("listener {name}"));
-        failed.extend(authenticator.signing_key_error().map(|cause| (subject(), cause)));
+        failed.extend(error(&authenticator).map(|cause| (subject(), cause)));
     }
     failed
 }

@@ -2,7 +2,7 @@
 
 use ottla_client::configs::ConfigEntry;
 use ottla_client::{Client, acls};
-use ottla_security::acl::unmatched_groups_warning;
+use ottla_security::acl::{misspelled_group_warning, unmatched_groups_warning};
 
 use super::{Outcome, Step, StepTimer};
 
@@ -12,11 +12,13 @@ pub(super) async fn check(client: &Client, broker: &[ConfigEntry]) -> Option<Ste
     authorizer.value.as_ref().filter(|class| !class.is_empty())?;
     let timer = StepTimer::start("settings", "ACLs");
     match acls::describe(client, &acls::ALL).await {
-        Ok((_, Some(settings))) if settings.has_groups => None,
-        Ok((all, _)) => Some(timer.finish(
-            Outcome::Warning,
-            unmatched_groups_warning(all.iter().map(|acl| &*acl.principal))?,
-        )),
+        Ok((all, settings)) => {
+            let principals = || all.iter().map(|acl| &*acl.principal);
+            let has_groups = settings.is_some_and(|settings| settings.has_groups);
+            let unmatched = unmatched_groups_warning(principals()).filter(|_| !has_groups);
+            let warning = unmatched.or_else(|| misspelled_group_warning(principals()))?;
+            Some(timer.finish(Outcome::Warning, warning))
+        }
         Err(error) => Some(timer.not_checked(error)),
     }
 }

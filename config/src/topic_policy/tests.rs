@@ -10,6 +10,7 @@ fn a_rule_that_would_restrict_nothing_is_refused() {
         (r#""partitions": {"maximum": 1}"#, "unknown field `maximum`"),
         (r#""partitions": {}"#, "needs min, max or in"),
         (r#""replicas": {"min": 3, "max": 2}"#, "above its max"),
+        (r#""partitions": {"max": -1}"#, "below 1"),
         (r#""require": "(""#, "the pattern `(` is invalid"),
         (r#""topics": "", "require": "a""#, "matches no topic"),
         (r#""configs": {"retention.m": {"max": 1}}"#, "did you mean retention.ms?"),

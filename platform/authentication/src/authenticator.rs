@@ -97,6 +97,8 @@ pub struct Authenticator {
     listener: String,
     tls: Option<TlsServer>,
     sasl: Mutex<Option<(SaslConfig, Arc<SaslServer>)>>,
+    /// Why the current SASL settings do not all apply.
+    sasl_error: Mutex<Option<String>>,
     credentials: Arc<dyn Credentials>,
     host_env: HostEnv,
     anonymous: Arc<AuthSession>,
@@ -131,9 +133,18 @@ impl Authenticator {
         let sasl: Result<_, SaslSetupError> = sasl.transpose();
         let sasl = sasl.map_err(|error| AuthSetupError::Sasl { listener: name(), error })?;
         let anonymous = Arc::new(AuthSession::anonymous());
-        let sasl = Mutex::new(sasl);
+        let (sasl, sasl_error) = (Mutex::new(sasl), Mutex::default());
         let failures = AtomicU64::new(0);
-        Ok(Self { listener: name(), tls, sasl, credentials, host_env, anonymous, failures })
+        Ok(Self {
+            listener: name(),
+            tls,
+            sasl,
+            sasl_error,
+            credentials,
+            host_env,
+            anonymous,
+            failures,
+        })
     }
 
     /// The listener's name.
@@ -165,6 +176,12 @@ impl Authenticator {
     #[must_use]
     pub fn signing_key_error(&self) -> Option<String> {
         self.sasl.try_lock()?.as_ref()?.1.signing_key_error()
+    }
+
+    /// Why a mechanism keeps its previous settings, if one does.
+    #[must_use]
+    pub fn sasl_error(&self) -> Option<String> {
+        self.sasl_error.lock().clone()
     }
 
     /// How many logins and TLS handshakes were rejected.
@@ -265,20 +282,29 @@ impl Authenticator {
         }
     }
 
-    /// The SASL setup for `config`. If `config` is invalid, returns the previous setup, if any.
+    /// The SASL setup for `config`. Mechanisms with invalid settings keep their previous ones, if any.
     fn rules(&self, config: &SaslConfig) -> Option<Arc<SaslServer>> {
         let mut cached = self.sasl.lock();
         if cached.as_ref().is_none_or(|(applied, _)| applied != config) {
-            let credentials = Arc::clone(&self.credentials);
-            match SaslServer::new(&self.listener, config, credentials, &self.host_env) {
-                Ok(new) => *cached = Some((config.clone(), Arc::new(new))),
-                Err(error) => {
-                    tracing::error!(listener = self.listener, %error, "invalid SASL settings; keeping the previous ones");
-                    if let Some((applied, _)) = cached.as_mut() {
-                        *applied = config.clone();
-                    }
+            let (listener, credentials) = (&self.listener, Arc::clone(&self.credentials));
+            let (server, errors) = match cached.as_ref() {
+                Some((_, previous)) => previous.updated(listener, config, &self.host_env),
+                None => {
+                    let new = SaslServer::new(listener, config, credentials, &self.host_env);
+                    (
+                        new.inspect_err(
+                            |error| tracing::error!(listener, %error, "invalid SASL settings"),
+                        )
+                        .ok()?,
+                        Vec::new(),
+                    )
                 }
+            };
+            for error in &errors {
+                tracing::error!(listener, %error, "invalid SASL settings; keeping the previous ones");
             }
+            *self.sasl_error.lock() = errors.first().map(ToString::to_string);
+            *cached = Some((config.clone(), Arc::new(server)));
         }
         cached.as_ref().map(|(_, rules)| Arc::clone(rules))
     }

@@ -63,9 +63,9 @@ pub enum SaslSetupError {
 
 /// The mechanisms, accounts and limits with which a listener authenticates clients.
 pub struct SaslServer {
-    mechanisms: Vec<EnabledMechanism>,
+    mechanisms: Vec<Arc<EnabledMechanism>>,
     pub(crate) message_bytes_max: usize,
-    tokens: JwksSource,
+    tokens: Arc<JwksSource>,
     kerberos: Option<Arc<KerberosServer>>,
     credentials: Arc<dyn Credentials>,
     secret: [u8; 32],
@@ -98,38 +98,82 @@ impl SaslServer {
         credentials: Arc<dyn Credentials>,
         host_env: &HostEnv,
     ) -> Result<Self, SaslSetupError> {
-        let (mut mechanisms, mut tokens) = (Vec::new(), JwksSource::Unconfigured);
-        let mut kerberos = None;
+        let mut server = Self::without_mechanisms(config, credentials, random_bytes()?);
         for entry in &config.mechanisms {
-            let Some(mechanism) = Mechanism::from_name(&entry.name) else { continue };
-            let key = jaas_key(listener, mechanism);
-            let module = parse_login_module(entry, &key)?;
-            check_module(mechanism, module.as_ref(), &key)?;
-            if mechanism == Mechanism::OAuthBearer {
-                tokens = JwksSource::new(&config.tokens, module.as_ref(), host_env)?;
-            }
-            if mechanism == Mechanism::Gssapi {
-                let server =
-                    KerberosServer::new(module.as_ref(), &config.kerberos_rules, &host_env.host)?;
-                kerberos = Some(Arc::new(server));
-            }
-            let users = JaasUsers::from_module(mechanism, module.as_ref(), &key)?;
-            let password_digests = users.password_digests(module.as_ref());
-            mechanisms.push(EnabledMechanism {
-                mechanism,
-                session_max: entry.session_max,
-                users,
-                password_digests,
-            });
+            server.enable(listener, config, entry, host_env)?;
         }
-        Ok(Self {
-            mechanisms,
+        Ok(server)
+    }
+
+    /// The setup for changed settings. A mechanism whose settings are invalid keeps its previous ones, so that
+    /// it does not prevent the removal of another mechanism's user.
+    pub(crate) fn updated(
+        &self,
+        listener: &str,
+        config: &SaslConfig,
+        host_env: &HostEnv,
+    ) -> (Self, Vec<SaslSetupError>) {
+        let mut server =
+            Self::without_mechanisms(config, Arc::clone(&self.credentials), self.secret);
+        let mut errors = Vec::new();
+        for entry in &config.mechanisms {
+            let Err(error) = server.enable(listener, config, entry, host_env) else { continue };
+            errors.push(error);
+            let previous = self.mechanisms.iter().find(|one| one.mechanism.name() == entry.name);
+            match previous.map(|previous| previous.mechanism) {
+                Some(Mechanism::OAuthBearer) => server.tokens = Arc::clone(&self.tokens),
+                Some(Mechanism::Gssapi) => server.kerberos.clone_from(&self.kerberos),
+                Some(Mechanism::Plain | Mechanism::Scram(_)) | None => {}
+            }
+            server.mechanisms.extend(previous.cloned());
+        }
+        (server, errors)
+    }
+
+    fn without_mechanisms(
+        config: &SaslConfig,
+        credentials: Arc<dyn Credentials>,
+        secret: [u8; 32],
+    ) -> Self {
+        Self {
+            mechanisms: Vec::new(),
             message_bytes_max: config.message_bytes_max as usize,
-            tokens,
-            kerberos,
+            tokens: Arc::new(JwksSource::Unconfigured),
+            kerberos: None,
             credentials,
-            secret: random_bytes()?,
-        })
+            secret,
+        }
+    }
+
+    fn enable(
+        &mut self,
+        listener: &str,
+        config: &SaslConfig,
+        entry: &MechanismConfig,
+        host_env: &HostEnv,
+    ) -> Result<(), SaslSetupError> {
+        let Some(mechanism) = Mechanism::from_name(&entry.name) else { return Ok(()) };
+        let key = jaas_key(listener, mechanism);
+        let module = parse_login_module(entry, &key)?;
+        check_module(mechanism, module.as_ref(), &key)?;
+        let users = JaasUsers::from_module(mechanism, module.as_ref(), &key)?;
+        if mechanism == Mechanism::OAuthBearer {
+            self.tokens = Arc::new(JwksSource::new(&config.tokens, module.as_ref(), host_env)?);
+        }
+        if mechanism == Mechanism::Gssapi {
+            let server =
+                KerberosServer::new(module.as_ref(), &config.kerberos_rules, &host_env.host)?;
+            self.kerberos = Some(Arc::new(server));
+        }
+        let (password_digests, session_max) =
+            (users.password_digests(module.as_ref()), entry.session_max);
+        self.mechanisms.push(Arc::new(EnabledMechanism {
+            mechanism,
+            session_max,
+            users,
+            password_digests,
+        }));
+        Ok(())
     }
 
     /// The names of the enabled mechanisms.
@@ -158,11 +202,11 @@ impl SaslServer {
     }
 
     fn find_by_name(&self, name: &str) -> Option<&EnabledMechanism> {
-        self.mechanisms.iter().find(|entry| entry.mechanism.name() == name)
+        self.mechanisms.iter().find(|entry| entry.mechanism.name() == name).map(Arc::as_ref)
     }
 
     fn find(&self, mechanism: Mechanism) -> Option<&EnabledMechanism> {
-        self.mechanisms.iter().find(|entry| entry.mechanism == mechanism)
+        self.mechanisms.iter().find(|entry| entry.mechanism == mechanism).map(Arc::as_ref)
     }
 }
 

@@ -117,6 +117,8 @@ tasks! {
     AuditLog = "audit_log", Warning, 30, "write the audit log", SEE_LOG;
     SigningKeys = "signing_keys", Warning, 30, "update the keys that sign OAuth tokens",
         "check sasl.oauthbearer.jwks.endpoint.url; the broker keeps its previous keys";
+    SaslSettings = "sasl_settings", Warning, 0, "apply changed SASL settings",
+        "set valid ones before the broker restarts; until then the mechanism keeps its previous settings";
     TokenExpiry = "token_expiry", Warning, 30, "remove expired delegation tokens", SEE_LOG;
     DirectoryAssignment = "directory_assignment", Warning, 30,
         "report its replicas' log directories", SEE_LOG;

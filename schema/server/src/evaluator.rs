@@ -65,6 +65,7 @@ impl Evaluator {
 
 fn evaluate(parts: &RegistryParts, state: &State, caller: &Caller, request: &Request) -> Outcome {
     let (image, host) = (parts.metadata.image(), caller.address.to_canonical().to_string());
+    let deciding_group = std::cell::Cell::new(None);
     let authorizer = |permission: Permission<'_>| {
         let Some(authorizer) = &parts.authorizer else { return true };
         let operation = match permission.operation {
@@ -79,7 +80,9 @@ fn evaluate(parts: &RegistryParts, state: &State, caller: &Caller, request: &Req
         };
         let query =
             AccessRequest { principal: &caller.principal, host: &host, operation, resource, name };
-        authorizer.authorize(image.security().acls(), query).allowed
+        let decision = authorizer.authorize(image.security().acls(), query);
+        deciding_group.set(decision.rule.group().map(str::to_owned));
+        decision.allowed
     };
     // Without a topic there is no limit yet; the leader evaluates the request again.
     let topic = parts.topics.by_name(TOPIC);
@@ -96,5 +99,9 @@ fn evaluate(parts: &RegistryParts, state: &State, caller: &Caller, request: &Req
         edition_refusal: edition_refusal.as_deref(),
         authorizer: &authorizer,
     };
-    ottla_registry::handle(state, request, &environment)
+    let mut outcome = ottla_registry::handle(state, request, &environment);
+    if let Some((event, group)) = outcome.audit.as_mut().zip(deciding_group.take()) {
+        event.detail = format!("{} (as Group:{group})", event.detail).trim_start().to_owned();
+    }
+    outcome
 }

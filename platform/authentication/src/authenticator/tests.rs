@@ -407,3 +407,24 @@ async fn only_the_logged_reason_describes_the_account() {
         assert!(logged.contains(expected) && !sent.contains(expected), "{logged}\n{sent}");
     }
 }
+
+#[test]
+fn a_user_is_removed_although_another_mechanism_has_invalid_settings() {
+    let (security, clock) = (security(None), Arc::new(ManualClock::default()));
+    let host_env = HostEnv { clock, host: Host::System };
+    let authenticator =
+        Authenticator::new("OUT", &security, Arc::new(NoCredentials), host_env).unwrap();
+    let mut sasl = security.sasl.unwrap();
+    sasl.mechanisms[0].jaas = Some(Secret::new("x.PlainLoginModule required user_ann=\"geheim\";"));
+    sasl.mechanisms[1].jaas = Some(Secret::new("x.OtherModule required;"));
+    let rules = authenticator.rules(&sasl).unwrap();
+    assert_eq!(
+        ["ann", "bob"].map(|user| rules.credential_fingerprint(user).is_some()),
+        [true, false]
+    );
+    assert_eq!(rules.mechanism_names().len(), 2);
+    assert!(authenticator.sasl_error().unwrap().contains("OtherModule"));
+    sasl.mechanisms[1].jaas = None;
+    authenticator.rules(&sasl).unwrap();
+    assert_eq!(authenticator.sasl_error(), None);
+}
