@@ -17,6 +17,7 @@ mod remote;
 pub mod sessions;
 mod wait_queue;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,14 +28,16 @@ use ottla_coordinator::metadata::{ConfigResource, ResourceType};
 use ottla_platform::clock::Clock;
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::log_limiter::LogLimiter;
-use ottla_platform::memory::Pool;
+use ottla_platform::memory::{Pool, Reservation};
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::messages::{ShareDeliveryStats, ShareWait};
 use ottla_protocol::model::{MonoTime, TopicName};
 use ottla_replication::lock::Mutex;
 use ottla_replication::partition::Partition;
-use ottla_share::partition::{Departure, Limits, RecordCounts, SharePartition, wall_time};
+use ottla_share::partition::{
+    Arrivals, Departure, Limits, RecordCounts, SharePartition, wall_time,
+};
 use ottla_share::state::SharePartitionKey;
 use tokio::sync::Notify;
 
@@ -62,6 +65,8 @@ pub struct SharePartitionManager {
     clock: Clock,
     remote: Arc<dyn RemoteRecords>,
     cache: SharePartitionCache,
+    /// Of the evicted share partitions whose groups have a delay.
+    arrivals: Mutex<BTreeMap<SharePartitionKey, (Arrivals, Reservation)>>,
     memory: Pool,
     /// The time of the next check for expired locks.
     next_expiry: Mutex<Option<MonoTime>>,
@@ -115,6 +120,7 @@ impl SharePartitionManager {
             config: Arc::clone(config),
             remote,
             cache: SharePartitionCache::default(),
+            arrivals: Mutex::default(),
             memory: memory.clone(),
             next_expiry: Mutex::default(),
             earlier: Notify::new(),
@@ -202,6 +208,9 @@ impl SharePartitionManager {
         let is_new = start < 0;
         let start = if is_new { self.initial_offset(&partition, &config).await? } else { start };
         let mut records = SharePartition::restore(start, &batches, self.clock.now());
+        if let Some((arrivals, _)) = self.arrivals.lock().remove(&key) {
+            records.set_arrivals(arrivals);
+        }
         if let Some(warning) = self.retention_warning(&partition.name().topic, &config.limits) {
             tracing::warn!(group = %key.group, "{warning}");
         }
@@ -342,7 +351,14 @@ impl SharePartitionManager {
         if self.sessions.has_group(group) {
             return;
         }
-        self.cache.evict_if(|handle| *handle.key().group == *group && handle.close_if_idle());
+        self.cache.evict_if(|handle| {
+            let is_closed = *handle.key().group == *group && handle.close_if_idle();
+            if is_closed && let Some(arrivals) = handle.arrivals() {
+                let memory = self.memory.charge(Arrivals::BYTES_MAX);
+                self.arrivals.lock().insert(handle.key().clone(), (arrivals, memory));
+            }
+            is_closed
+        });
     }
 
     /// Evicts share partitions whose leader has changed or whose topic was deleted.
@@ -353,6 +369,10 @@ impl SharePartitionManager {
         let mut stale = self.cache.all();
         stale.retain(|handle| !is_led(handle));
         self.cache.evict(&stale);
+        self.arrivals.lock().retain(|key, _| {
+            self.partition(key).is_ok()
+                && !self.group_config(&key.group).limits.waits.delay.is_zero()
+        });
     }
 
     /// Statistics of all loaded share partitions.

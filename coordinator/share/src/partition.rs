@@ -27,7 +27,7 @@ use ottla_protocol::model::MonoTime;
 
 pub use acknowledge::{AcknowledgeError, AcknowledgeType, AcknowledgementBatch};
 pub use update::Update;
-pub use waits::{DelayCutoff, Waits, wall_time};
+pub use waits::{Arrivals, DelayCutoff, Waits, wall_time};
 
 use crate::planted_bugs::PlantedShareBug;
 use crate::{RangeMap, StateBatch, delivery};
@@ -431,8 +431,9 @@ impl SharePartition {
         if first > last {
             return 0;
         }
-        let available =
-            self.ranges(first, last, |state| matches!(state, RecordState::Available { .. }));
+        let available = self.ranges(first, last, |state| {
+            matches!(state, RecordState::Available { .. } | RecordState::Backoff { .. })
+        });
         for (first, last) in &available {
             self.set_state(*first, *last, RecordState::Done(SKIPPED));
         }

@@ -16,7 +16,7 @@ use ottla_replication::lock::{Mutex, MutexGuard};
 use ottla_replication::partition::{Partition, PartitionError, PartitionRead, ReadPlan};
 use ottla_replication::wait::Watch;
 use ottla_share::partition::{
-    AcknowledgeError, AcknowledgementBatch, AcquireOptions, Acquired, Departure, Limits,
+    AcknowledgeError, AcknowledgementBatch, AcquireOptions, Acquired, Arrivals, Departure, Limits,
     RecordCounts, SharePartition, Update,
 };
 use ottla_share::state::SharePartitionKey;
@@ -411,6 +411,10 @@ impl ShareHandle {
     #[must_use]
     pub fn counts(&self) -> RecordCounts {
         self.state.lock().records.counts()
+    }
+
+    pub(super) fn arrivals(&self) -> Option<Arrivals> {
+        self.state.lock().records.arrivals()
     }
 
     /// Closes the share partition if no record is locked or archiving and all state is persisted. The next

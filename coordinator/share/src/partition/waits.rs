@@ -78,6 +78,15 @@ pub(super) struct DelayState {
     marks: VecDeque<(i64, MonoTime)>,
 }
 
+/// When a leader saw its records. Timestamps in the future would hold them forever, if each short-lived
+/// consumer began without this.
+#[derive(Clone, Debug)]
+pub struct Arrivals(VecDeque<(i64, MonoTime)>);
+
+impl Arrivals {
+    pub const BYTES_MAX: usize = 2 * MARKS_PER_DELAY as usize * size_of::<(i64, MonoTime)>();
+}
+
 impl DelayState {
     pub(super) const fn is_blocked(&self) -> bool {
         self.blocked.is_some()
@@ -121,6 +130,16 @@ impl SharePartition {
             }
         }
         partition
+    }
+
+    /// `None` if the group has no delay.
+    #[must_use]
+    pub fn arrivals(&self) -> Option<Arrivals> {
+        (!self.delayed.marks.is_empty()).then(|| Arrivals(self.delayed.marks.clone()))
+    }
+
+    pub fn set_arrivals(&mut self, arrivals: Arrivals) {
+        self.delayed.marks = arrivals.0;
     }
 
     /// Ends the waits that are over, and shortens those beyond the maximum: the settings may have changed, or

@@ -149,3 +149,23 @@ fn a_changed_delay_applies_to_the_records_that_wait() {
     queue.limits.waits.delay = Duration::ZERO;
     assert_eq!(queue.fetch(1), [0]);
 }
+
+#[test]
+fn deleted_records_in_backoff_do_not_hold_back_new_ones() {
+    let mut queue = Queue::new(5_000, 0, &[0; 5]);
+    assert_eq!(queue.fetch(0), [0, 1, 2, 3]);
+    queue.acknowledge(0, (0, 3), AcknowledgeType::Release);
+    assert!(queue.fetch(1).is_empty());
+    queue.records.advance_log_start(4);
+    assert_eq!(queue.fetch(2), [4]);
+}
+
+#[test]
+fn a_record_from_the_future_is_due_after_a_reload() {
+    let mut queue = Queue::new(0, 1_000, &[900_000]);
+    assert!(queue.fetch(0).is_empty());
+    let arrivals = queue.records.arrivals().unwrap();
+    queue.records = SharePartition::restore(0, &[], at(1_100));
+    queue.records.set_arrivals(arrivals);
+    assert_eq!(queue.fetch(1_100), [0]);
+}
