@@ -72,7 +72,10 @@ pub(crate) async fn run(
     let interval = topic.config.lag / 2;
     loop {
         let began = parts.clock.mono();
-        coordinator.published.lock().begin_round(began);
+        if coordinator.published.lock().begin_round(began) {
+            // No later round would notice that another engine has rolled the table back.
+            table = None;
+        }
         let step = Box::pin(coordinator.step(&mut table)).await;
         let step =
             step.unwrap_or_else(|problem| Step { problems: vec![problem], ..Step::default() });

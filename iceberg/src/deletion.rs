@@ -71,19 +71,20 @@ pub(crate) async fn flush(
     };
     let mut waiting = tables.to_vec();
     while !waiting.is_empty() && parts.clock.mono().since(began) < timeout {
-        parts.sleep(POLL).await;
         waiting.retain(|table| !is_done(table));
+        parts.sleep(POLL).await;
     }
     survey.refresh(context).await;
-    tables.iter().map(|table| survey.status(table)?.lag_records).collect()
+    let missing = |table| {
+        let lag = survey.status(table)?.lag_records?;
+        Some(survey.published(table).map_or(lag, |one| one.lock().missing_offsets().max(lag)))
+    };
+    tables.iter().map(missing).collect()
 }
 
 /// Records the offsets that a deleted topic's table never got, in the log and as gaps.
 pub(crate) async fn close(context: Arc<Context>, id: TableId, last: Published) {
-    let lags = last.logs.iter().map(|(partition, log)| {
-        (log.end - last.offsets.get(partition).unwrap_or(&log.start)).max(0)
-    });
-    let offsets_max @ 1.. = lags.sum::<i64>() else { return };
+    let offsets_max @ 1.. = last.missing_offsets() else { return };
     tracing::warn!(
         topic = id.topic,
         offsets_max,

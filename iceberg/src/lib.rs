@@ -105,6 +105,15 @@ impl Iceberg {
                         table.id,
                         last,
                     ))));
+                } else if !context.tables().iter().any(|written| written.id == table.id)
+                    && let offsets @ 1.. = published.lock().missing_offsets()
+                {
+                    let topic = table.id.topic;
+                    tracing::warn!(
+                        topic,
+                        offsets,
+                        "an Iceberg table was switched off before it had all records"
+                    );
                 }
             }
             while closing.try_join_next().is_some() {}

@@ -49,10 +49,19 @@ pub(crate) struct Published {
 }
 
 impl Published {
-    pub(crate) fn begin_round(&mut self, now: MonoTime) {
+    /// The offsets that are no rows yet, including those behind an open transaction.
+    pub(crate) fn missing_offsets(&self) -> u64 {
+        let missing = self.logs.iter().map(|(partition, log)| {
+            (log.end - self.offsets.get(partition).unwrap_or(&log.start)).max(0).unsigned_abs()
+        });
+        missing.sum()
+    }
+
+    /// Returns whether a deletion has requested the round.
+    pub(crate) fn begin_round(&mut self, now: MonoTime) -> bool {
         self.first_round_began.get_or_insert(now);
         self.round_began = Some(now);
-        self.is_round_requested = false;
+        std::mem::take(&mut self.is_round_requested)
     }
 
     /// A table that has never caught up is unknown at first, and then at least as late as it has tried.
@@ -87,6 +96,17 @@ pub(crate) struct Report {
     lag: Option<Duration>,
     /// From log start to last stable offset, for the partitions that it leads.
     readable: BTreeMap<i32, Range<i64>>,
+    /// The high watermarks of those with an open transaction.
+    #[serde(default)]
+    unstable_ends: BTreeMap<i32, i64>,
+}
+
+impl Report {
+    fn logs(&self) -> impl Iterator<Item = (i32, Range<i64>)> {
+        self.readable.iter().map(|(index, range)| {
+            (*index, range.start..*self.unstable_ends.get(index).unwrap_or(&range.end))
+        })
+    }
 }
 
 /// By the table's directory.
@@ -130,11 +150,16 @@ impl Survey {
             let coordinated =
                 published.map(|published| published.lock().clone().at(parts.clock.mono()));
             let lag = coordinated.as_ref().and_then(|one| one.lag(parts.clock.mono()));
-            let readable = entry.partitions().filter_map(|(index, _)| {
-                let marks = entry.leader_partition(index).ok()?.watermarks();
-                Some((index, marks.log_start.0..marks.last_stable.0))
-            });
-            Some((key, Report { node: parts.me.0, coordinated, lag, readable: readable.collect() }))
+            let (mut readable, mut unstable_ends) = (BTreeMap::new(), BTreeMap::new());
+            for (index, _) in entry.partitions() {
+                let Ok(leader) = entry.leader_partition(index) else { continue };
+                let marks = leader.watermarks();
+                readable.insert(index, marks.log_start.0..marks.last_stable.0);
+                if marks.last_stable < marks.high_watermark {
+                    unstable_ends.insert(index, marks.high_watermark.0);
+                }
+            }
+            Some((key, Report { node: parts.me.0, coordinated, lag, readable, unstable_ends }))
         };
         context.tables().iter().filter_map(report).collect()
     }
@@ -154,10 +179,10 @@ impl Survey {
             let key = table.id.directory();
             let reports: Vec<Report> =
                 responses.iter_mut().filter_map(|response| response.remove(&key)).collect();
-            let logs = || reports.iter().flat_map(|report| report.readable.clone());
-            context.baselines.record(&table.id, logs());
+            let readable = reports.iter().flat_map(|report| report.readable.clone());
+            context.baselines.record(&table.id, readable);
             if let Some(published) = self.published(&table.id) {
-                published.lock().logs.extend(logs());
+                published.lock().logs.extend(reports.iter().flat_map(Report::logs));
             }
             let (status, offsets) = combine(context, table, &reports);
             let (old_offsets, old_time) =
@@ -240,6 +265,8 @@ fn combine(
         Some(readable.end.abs_diff(next.clamp(readable.start.min(readable.end), readable.end)))
     };
     let lag_records: Option<u64> = (0..).take(context.leaders(table).len()).map(lag).sum();
+    let rest_rows = published.contents.as_ref().map(|one| one.rest_rows).filter(|rows| *rows > 0);
+    let rest = rest_rows.map(|rows| format!("rows with values in _kafka_rest: {rows}"));
     let status = TableStatus {
         coordinator: Some(report.node),
         contents: published.contents,
@@ -251,7 +278,7 @@ fn combine(
             .take(PROBLEMS_MAX)
             .chain(published.maintenance_problems)
             .collect(),
-        notes: published.notes,
+        notes: published.notes.into_iter().chain(rest).collect(),
         ..unknown
     };
     (status, offsets)

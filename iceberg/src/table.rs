@@ -156,6 +156,7 @@ impl<'a> Table<'a> {
             snapshots: metadata.snapshots.len(),
             committed_at_ms: metadata.last_updated_ms,
             error_rows: progress.error_rows,
+            rest_rows: progress.rest_rows,
             missed_offsets: progress.missed_offsets,
             gaps: progress.gaps,
         }

@@ -182,6 +182,7 @@ impl Job<'_> {
         let Assignment { target, columns, spec, .. } = self.assignment;
         let output = self.worker.thread.run(move || Ok(converter.finish()?)).await?;
         converted.error_rows += output.error_rows;
+        converted.rest_rows += output.rest_rows;
         converted.columns = output.columns;
         let uploads = output
             .files

@@ -44,6 +44,20 @@ def deletion(run: Run) -> None:
     assert "deleted before its Iceberg table" in cluster.nodes[0].log.read_text()
 
 
+def deletion_in_transaction(run: Run) -> None:
+    """Records behind an open transaction cannot become rows, so a deletion reports them."""
+    cluster = Cluster(run)
+    cluster.send(cluster.create_table("orders"), [b"first"])
+    cluster.wait_for_rows("orders", 1)
+    producer = cluster.transactional("open")
+    producer.begin_transaction()
+    producer.send("orders", [b"open"])
+    cluster.send("orders", numbered("last", 100))
+    done = cluster.cli.attempt("topic", "delete", "orders", "--yes", output="table")
+    assert "last 101 offsets" in done.stderr, done
+    becomes(lambda: gaps(json.loads(cluster.load("orders").properties["ottla.progress"])), [("deleted", 1, 102)], "the gaps")
+
+
 def early_loss(run: Run) -> None:
     """Records that are deleted after the mode was set, but before the first commit, are a gap, also after a restart."""
     cluster = Cluster(run)

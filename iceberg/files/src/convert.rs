@@ -68,6 +68,7 @@ pub enum Push {
 pub struct Output {
     pub files: Vec<NewFile>,
     pub error_rows: u64,
+    pub rest_rows: u64,
     /// With these columns, the first proposed row is taken.
     pub columns: Option<Columns>,
 }
@@ -80,6 +81,7 @@ pub struct Converter {
     partitions: Partitions,
     proposal: Option<Proposal>,
     error_rows: u64,
+    rest_rows: u64,
 }
 
 impl fmt::Debug for Converter {
@@ -106,6 +108,7 @@ impl Converter {
             )?,
             proposal: None,
             error_rows: 0,
+            rest_rows: 0,
             settings,
         })
     }
@@ -141,11 +144,13 @@ impl Converter {
             }
         };
         let keeps_value = error.is_some() || self.settings.mode == Mode::Raw;
+        let has_rest = self.rows.has_rest();
         self.rows.end(row, keeps_value, error.as_deref());
         if !self.partitions.assign_last_row(&self.rows.batch, self.rows.cost()) {
             self.rows.roll_back();
             return Ok(Push::Full);
         }
+        self.rest_rows += u64::from(has_rest);
         self.error_rows += u64::from(error.is_some());
         if self.rows.batch.cost >= self.partitions.batch_bytes {
             self.partitions.add(self.rows.batch.take())?;
@@ -176,6 +181,7 @@ impl Converter {
         Ok(Output {
             files: self.partitions.finish()?,
             error_rows: self.error_rows,
+            rest_rows: self.rest_rows,
             columns: columns.filter(|columns| *columns != self.settings.columns),
         })
     }

@@ -38,7 +38,7 @@ pub const KAFKA_COLUMNS: [&str; 9] = [
 /// JSON without a schema adds top-level columns up to this number.
 pub const JSON_COLUMNS_MAX: usize = 200;
 /// A double holds every integer up to this one.
-const EXACT_INTEGER_MAX: u64 = 1 << f64::MANTISSA_DIGITS;
+pub const EXACT_INTEGER_MAX: u64 = 1 << f64::MANTISSA_DIGITS;
 const NOTES_MAX: usize = 50;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

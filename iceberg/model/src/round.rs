@@ -24,6 +24,9 @@ pub struct Progress {
     pub initial_partitions: i32,
     pub positions: BTreeMap<i32, Position>,
     pub error_rows: u64,
+    /// Rows with values in `_kafka_rest`. 0.2.0 does not count them.
+    #[serde(default)]
+    pub rest_rows: u64,
     pub missed_offsets: u64,
     pub gaps: Vec<Gap>,
 }
@@ -88,6 +91,9 @@ pub struct Converted {
     pub bytes: i64,
     pub positions: BTreeMap<i32, Position>,
     pub error_rows: u64,
+    /// Rows with values in `_kafka_rest`. 0.2.0 does not count them.
+    #[serde(default)]
+    pub rest_rows: u64,
     pub gaps: Vec<Gap>,
     /// The columns that the next records need.
     pub columns: Option<Columns>,
@@ -135,6 +141,7 @@ impl Outcome {
         let progress = &mut self.progress;
         progress.positions.extend(converted.positions);
         progress.error_rows += converted.error_rows;
+        progress.rest_rows += converted.rest_rows;
         progress.add_gaps(&converted.gaps);
         self.new_gaps.extend(converted.gaps);
         self.edit.added.extend(converted.manifests);

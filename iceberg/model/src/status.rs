@@ -69,6 +69,9 @@ pub struct Contents {
     pub committed_at_ms: i64,
     /// The rows that were ever written with `_kafka_error`.
     pub error_rows: u64,
+    /// Rows with values in `_kafka_rest`. 0.2.0 does not count them.
+    #[serde(default)]
+    pub rest_rows: u64,
     /// The offsets that ever left the topic before the table had them.
     pub missed_offsets: u64,
     /// The latest ones, oldest first.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_iceberg_model::columns::{Cast, Columns, JsonKind, NAME_BYTES_MAX};
+use ottla_iceberg_model::columns::{Cast, Columns, EXACT_INTEGER_MAX, JsonKind, NAME_BYTES_MAX};
 use ottla_schema::Primitive;
 
 use super::json_scanner::{self, Property, Token};
@@ -59,7 +59,9 @@ impl<'a> Typed<'a> {
         match (self.value, column) {
             (_, ColumnType::Declared) => Some(self.value),
             (Primitive::Long(integer), ColumnType::Inferred(JsonKind::Double)) => {
-                scalar::is_exact_double(integer).then_some(Primitive::Double(integer as f64))
+                // Some larger integers fit too, but a query of their long column would miss those.
+                (integer.unsigned_abs() <= EXACT_INTEGER_MAX)
+                    .then_some(Primitive::Double(integer as f64))
             }
             (_, ColumnType::Inferred(kind)) => {
                 (kind == self.kind && !self.is_huge()).then_some(self.value)

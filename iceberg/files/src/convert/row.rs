@@ -93,6 +93,10 @@ impl RowWriter {
         &mut self.rest
     }
 
+    pub(super) fn has_rest(&self) -> bool {
+        self.rest.is_open()
+    }
+
     pub(super) fn cost(&self) -> usize {
         self.batch.cost - self.cost_before
     }

@@ -85,10 +85,6 @@ fn store_text(batch: &mut Batch, slot: Slot, value: Primitive<'_>) -> Option<()>
     Some(())
 }
 
-pub(super) fn is_exact_double(integer: i64) -> bool {
-    integer as f64 as i128 == i128::from(integer)
-}
-
 /// Whether printing `value` with as many digits as the JSON number `text` has gives that number again.
 fn has_all_digits(text: &str, value: f64) -> bool {
     if text.len() <= f64::DIGITS as usize && value.is_normal() {

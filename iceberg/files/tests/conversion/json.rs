@@ -22,6 +22,8 @@ fn the_first_value_decides_a_column() {
         .convert(&[r#"{"n":0.5,"price":"free","s":[]}"#, r#"{"n":8,"price":9007199254740993}"#]);
     let first = json!({"n": 0.5, "price_string": "free", "s_json": "[]"});
     assert_eq!(rows, json!([first, {"n": 8.0, "price_long": 9_007_199_254_740_993_i64}]));
+    let rows = table.convert(&[r#"{"price":1152921504606846976}"#]);
+    assert_eq!(rows, json!([{"price_long": 1_i64 << 60}]));
 }
 
 #[test]
