@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use ottla_client::Client;
-use ottla_client::groups::{self, ListedGroup, PendingOffsets};
+use ottla_client::groups::{ListedGroup, PendingOffsets};
 use ottla_client::leaders::Responses;
 use ottla_coordinator::metadata::MirroredEntry;
 use ottla_mirroring_model::admin::{Findings, Phase, Problem};
@@ -55,20 +55,16 @@ pub(crate) struct Copied {
 impl Copied {
     /// Why the topic's cutover would lose offsets.
     pub(crate) fn obstacle(&self, topic: &str) -> Option<Problem> {
-        let groups = name_some(self.refused.get(topic)?);
-        Some(Problem::new(
-            format!(
-                "groups cannot get their offsets in {topic} while they have members in the receiving cluster: {groups}"
-            ),
-            "stop those members until the command has finished, or run `ottla mirror create` with --exclude-groups",
-        ))
+        Some(access::members_problem(topic, &name_some(self.refused.get(topic)?)))
     }
 
     pub(crate) fn missing_offsets(&self, mirror: &str) -> Option<Problem> {
-        (!self.missing.is_empty()).then(|| Problem::new(
-format!("groups have offsets in promoted topics only on the source: {}", name_some(&self.missing)),
-format!("set them with `ottla group seek`, or run `ottla mirror create {mirror}` with --exclude-groups"),
-))
+        let groups = name_some(&self.missing);
+        let cause = format!("groups have offsets in promoted topics only on the source: {groups}");
+        let fix = format!(
+            "set them with `ottla group seek`, or run `ottla mirror create {mirror}` with --exclude-groups"
+        );
+        (!self.missing.is_empty()).then(|| Problem::new(cause, fix))
     }
 }
 
@@ -255,14 +251,7 @@ impl Transfer<'_> {
                 )
             });
             let Some(listed) = self.on_source.get(id).filter(|_| is_moving) else { continue };
-            let has_members = match listed.state.as_str() {
-                // Kafka lists states since 2.6.
-                "" => groups::describe_at(&self.from, id, "classic", listed.coordinator)
-                    .await
-                    .is_ok_and(|view| view.is_some_and(|view| !view.members.is_empty())),
-                state => !["empty", "dead"].contains(&&*state.to_lowercase()),
-            };
-            if has_members {
+            if access::is_active(self.from, listed).await {
                 self.report.note(id, "groups that still have members on the source");
             }
         }

@@ -16,6 +16,7 @@ use crate::calls::{self, Call, Intent};
 use crate::context::{Context, TopicScope};
 use crate::controller::Controller;
 use crate::groups::access;
+use crate::groups::side::local_leaders;
 use crate::parts::MirroringParts;
 use crate::topic_sync::TopicSync;
 use crate::{topics, write_limits};
@@ -94,7 +95,7 @@ async fn reversal(
     let names = BTreeSet::from_iter(found.iter().map(|topic| &*topic.name));
     let commits = parts
         .clock
-        .timeout(TIMEOUT, access::check_commits(parts, &view.client, definition, &names));
+        .timeout(TIMEOUT, access::check_commits(parts, &view.client, definition, &names, finish));
     let (records, commits) = futures_util::join!(ask_leaders(parts, selected, intents), commits);
     findings.extend(records);
     findings.extend(commits.transpose()?.unwrap_or_else(|| {
@@ -124,11 +125,15 @@ async fn ask_leaders(
     }
     let (mut problems, mut notes, mut not_checked) = Default::default();
     for (topic, state) in topics {
-        for index in (0..).take(topic.partitions.len()) {
+        for (index, leader) in (0..).zip(local_leaders(parts, &topic.name)) {
             let name = format!("{}-{index}", topic.name);
-            let found = results
-                .remove(&(topic.id.as_u128(), index))
-                .unwrap_or_else(|| Findings::not_checked("the records", &cause));
+            let found =
+                results.remove(&(topic.id.as_u128(), index)).unwrap_or_else(|| match leader < 0 {
+                    true => {
+                        Problem::new("it has no leader here", "see `ottla cluster health`").into()
+                    }
+                    false => Findings::not_checked("the records", &cause),
+                });
             add(
                 &mut problems,
                 found.problems.into_iter().map(|one| with_names(one, &state.mirror, &topic.name)),

@@ -38,12 +38,7 @@ pub(crate) async fn execute(
                 status(context, controllers, mirror, is_fresh, None).await
             }
             Request::Verify { mirror, topics, id } => {
-                let image = context.parts.metadata.image();
-                let ids = operations::select(&image, &mirror, &topics)?
-                    .iter()
-                    .map(|(topic, _)| topic.id.as_u128())
-                    .collect();
-                status(context, controllers, Some(mirror), true, Some((id, ids))).await
+                verify(context, controllers, &mirror, &topics, id).await
             }
             Request::Preview { mirror, topics, operation } => {
                 operations::definition(&context.parts.metadata.image(), &mirror)?;
@@ -93,6 +88,33 @@ async fn status(
     Ok(Response::Status(
         all.iter().filter_map(|one| one.latest()).map(Arc::unwrap_or_clone).collect(),
     ))
+}
+
+async fn verify(
+    context: &Arc<Context>,
+    controllers: &Controllers,
+    mirror: &str,
+    topics: &[String],
+    id: u64,
+) -> Result<Response, Refusal> {
+    let (parts, image) = (&context.parts, context.parts.metadata.image());
+    let selected = operations::select(&image, mirror, topics)?;
+    let verify = Some((id, selected.iter().map(|(topic, _)| topic.id.as_u128()).collect()));
+    let status = status(context, controllers, Some(mirror.to_owned()), true, verify);
+    let (response, view) =
+        futures_util::join!(status, Box::pin(context.view(mirror, TopicScope::All)));
+    let (mut response, definition) = (response?, operations::definition(&image, mirror)?);
+    if let Response::Status(all) = &mut response
+        && let Some(status) = all.first_mut()
+        && let Err(problem) = view.and_then(|view| {
+            TopicSync { parts, view: &view, mirror, definition, adopt: false, is_preview: true }
+                .add_uncopied(status)
+        })
+        && !status.findings.problems.contains(&problem)
+    {
+        status.findings.problems.push(problem);
+    }
+    Ok(response)
 }
 
 async fn define(

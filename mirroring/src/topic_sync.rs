@@ -9,10 +9,10 @@ use ottla_client::configs::Resource;
 use ottla_client::metadata::TopicView;
 use ottla_client::offsets::{self, Isolation};
 use ottla_coordinator::metadata::{MetadataImage, SourceTopic, SyncMirrorTopics, topic_name};
-use ottla_mirroring_model::admin::{Findings, Mirror, MirrorState, Problem};
+use ottla_mirroring_model::admin::{Findings, Mirror, MirrorState, MirrorStatus, Problem, Verdict};
 use ottla_mirroring_model::cursor::source_error;
 use ottla_mirroring_model::entries::name_some;
-use ottla_mirroring_model::patterns::NameFilter;
+use ottla_mirroring_model::patterns::{self, NameFilter};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::extensions::BALANCER_QUERY;
 use ottla_protocol::model::{LeaderEpoch, Offset};
@@ -96,6 +96,41 @@ impl<'a> TopicSync<'a> {
         }))
     }
 
+    /// Topics that the mirror names, and that the source does not list.
+    fn unlisted(&self) -> Result<Option<String>, Problem> {
+        let own = self.own_topics(&self.parts.metadata.image());
+        let listed = self.view.cluster.topics.iter().map(|topic| &topic.name);
+        let known = listed.chain(own.keys()).map(String::as_str).collect();
+        let filter = NameFilter::topics(self.definition)?;
+        let names = name_some(patterns::absent(&self.definition.topics, &filter, &known));
+        let cause = "the source has no such topic, or the mirror's principal may not describe it";
+        Ok((!names.is_empty()).then(|| format!("{names}: {cause}")))
+    }
+
+    /// Adds to a verification what no leader here knows: the source's topics and partitions without a copy.
+    pub(crate) fn add_uncopied(&self, status: &mut MirrorStatus) -> Result<(), Problem> {
+        let mut theirs = BTreeMap::from_iter(
+            self.selected()?.into_iter().map(|topic| (&*topic.name, topic.partitions.len())),
+        );
+        for topic in &mut status.topics {
+            let own = topic.partitions.len();
+            if let Some(count) = theirs.remove(&*topic.name).filter(|count| *count > own)
+                && let Some(last) =
+                    topic.partitions.last_mut().and_then(|one| one.verification.as_mut())
+                && last.result == Some(Verdict::Same)
+            {
+                let cause = format!("the source has {count} partitions, and the copy {own}");
+                (last.result, last.not_compared) = (Some(Verdict::Unknown(cause)), None);
+            }
+        }
+        let uncopied = (!theirs.is_empty())
+            .then(|| format!("there is no copy of {}", name_some(theirs.keys())));
+        let fix = "see `ottla mirror status`, or name the topics to verify";
+        let causes = uncopied.into_iter().chain(self.unlisted()?);
+        status.findings.problems.extend(causes.map(|cause| Problem::new(cause, fix)));
+        Ok(())
+    }
+
     /// What a failback leaves behind.
     pub(crate) fn not_written_back(&self) -> Vec<String> {
         let image = self.parts.metadata.image();
@@ -126,6 +161,9 @@ impl<'a> TopicSync<'a> {
             findings.notes.push("no topic of the source matches the mirror's patterns".to_owned());
         }
         findings.notes.extend(self.outdated_note(&own));
+        let unlisted =
+            if self.is_preview { &mut findings.not_checked } else { &mut findings.notes };
+        unlisted.extend(self.unlisted()?);
         let adds = self.definition.state == MirrorState::Active;
         let filter = NameFilter::topics(self.definition)?;
         selected.retain(|topic| {

@@ -6,6 +6,7 @@ import signal
 
 from checks import TIMEOUT, contains, same, until
 from cluster_client import numbered, result
+from confluent_kafka.admin import NewPartitions
 from destination import CONDITION_NOT_MET, caught_up
 from fixture import Run
 from metadata_cases import mirror_user
@@ -45,6 +46,36 @@ def shorter_copy(run: Run, kafka: Kafka) -> None:
     ottla.mirror("promote")
     ottla.trim(topic, 4)
     contains(ottla.notes("verify", codes=FAILS), "only the source has offsets 0 to 3")
+
+
+def uncopied(run: Run, kafka: Kafka) -> None:
+    """`verify` reports the source's topics, partitions and records that came after the cutover."""
+    late, grown = kafka.create(run.name("late")), kafka.create(run.name("grown"))
+    ottla = run.mirror(kafka)
+    ottla.mirror("promote")
+    ottla.mirror("verify")
+    new = kafka.create(run.name("new"))
+    contains(ottla.notes("verify", codes=FAILS), f"there is no copy of {new}")
+    kafka.send(late, numbered("late", 7))
+    contains(ottla.notes("verify", late, codes=FAILS), "offsets 0 to 6 after the cutover")
+    result(kafka.admin.create_partitions([NewPartitions(grown, 2)]))
+    until("the new partition", lambda: contains(ottla.notes("verify", grown, codes=FAILS), "has 2 partitions"))
+    contains(ottla.notes("check", "--topics", f"{late}|absent"), "absent: the source has no such topic")
+
+
+def reverse_obstacles(run: Run, kafka: Kafka) -> None:
+    """The dry run finds records without a key for a compacted topic, and a group with members on the source."""
+    topic, group = kafka.create(run.name("orders")), run.name("app")
+    kafka.commit(group, topic, 0)
+    ottla = run.mirror(kafka)
+    ottla.mirror("promote")
+    ottla.send(topic, [b"keyless"], key=None)
+    ottla.commit(group, topic, 1)
+    kafka.configure(topic, {"cleanup.policy": "compact"})
+    with contextlib.ExitStack() as stack:
+        kafka.join(stack, group, topic)
+        notes = ottla.notes("reverse", "--finish", "--dry-run", codes=FAILS)
+    assert "records have no key" in notes and "while they have members" in notes, notes
 
 
 def promote_preview(run: Run, kafka: Kafka) -> None:

@@ -64,6 +64,8 @@ CASES = [
     Case(offset_cases.hidden_groups, replicas=(1,)),
     Case(check_cases.open_transaction),
     Case(check_cases.reverse_preview),
+    Case(check_cases.reverse_obstacles, replicas=(1,)),
+    Case(check_cases.uncopied, replicas=(1,)),
     Case(check_cases.shorter_copy, replicas=(1,)),
     Case(check_cases.promote_preview, replicas=(1,)),
     Case(check_cases.client_files, replicas=(3,)),

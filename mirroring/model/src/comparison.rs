@@ -191,12 +191,14 @@ pub struct Omitted {
     pub missing: Range<Offset>,
     /// Copied, but after the start of an open transaction.
     pub unstable: Range<Offset>,
+    /// After the cutover.
+    pub late: Range<Offset>,
 }
 
 impl Omitted {
     #[must_use]
     pub fn count(&self) -> i64 {
-        [&self.missing, &self.unstable]
+        [&self.missing, &self.unstable, &self.late]
             .iter()
             .map(|range| range.end.since(range.start).max(0))
             .sum()
@@ -214,6 +216,10 @@ impl Omitted {
             Verdict::Same if !self.unstable.is_empty() => Verdict::Unknown(format!(
                 "{} were not compared, because a transaction is open there",
                 text(&self.unstable)
+            )),
+            Verdict::Same if !self.late.is_empty() => Verdict::Unknown(format!(
+                "the source has {} after the cutover, which were not copied",
+                text(&self.late)
             )),
             verdict => verdict,
         }

@@ -1,5 +1,7 @@
 //! Selects a mirror's topics and groups by name.
 
+use std::collections::BTreeSet;
+
 use ottla_regex::{Charset, Regex, Syntax};
 
 use crate::admin::{Mirror, Problem};
@@ -36,6 +38,32 @@ fn compile(patterns: &[String]) -> Result<Vec<Regex>, Problem> {
         })
     };
     patterns.iter().map(compile).collect()
+}
+
+/// The names that patterns such as `orders` or `a|b` spell out. Each is a pattern too.
+fn named(patterns: &[String]) -> impl Iterator<Item = &str> {
+    let is_plain = |pattern: &&String| {
+        pattern.replace(r"\.", ".").chars().all(|c| c.is_alphanumeric() || "._-|".contains(c))
+    };
+    patterns
+        .iter()
+        .filter(is_plain)
+        .flat_map(|pattern| pattern.split('|'))
+        .filter(|name| !name.is_empty())
+}
+
+/// The names in the patterns that the filter selects, and that match nothing in `existing`.
+#[must_use]
+pub fn absent(patterns: &[String], filter: &NameFilter, existing: &BTreeSet<&str>) -> Vec<String> {
+    let absent = named(patterns).filter_map(|pattern| {
+        let name = pattern.replace(r"\.", ".");
+        if existing.contains(&*name) || !filter.matches(&name) {
+            return None;
+        }
+        let regex = compile(&[pattern.to_owned()]).ok()?.pop()?;
+        (!existing.iter().any(|other| regex.is_match(other))).then_some(name)
+    });
+    absent.collect()
 }
 
 /// The pattern that matches only this topic.

@@ -19,6 +19,7 @@ pub struct WriteLimits {
     pub markers: Option<Problem>,
     pub age_max_ms: Option<i64>,
     pub bytes_max: Option<usize>,
+    pub needs_keys: bool,
 }
 
 /// The fix is the one that the reversal would report.
@@ -42,6 +43,7 @@ impl WriteLimits {
                 .ok()
                 .filter(|limit| *limit < i64::MAX && !has_own_times),
             bytes_max: get("max.message.bytes").parse().ok(),
+            needs_keys: get("cleanup.policy").contains("compact"),
         }
     }
 
@@ -56,17 +58,19 @@ impl WriteLimits {
                 ErrorCode::MessageTooLarge,
             ));
         }
-        let Some(limit) = self.age_max_ms else { return Ok(()) };
+        if self.age_max_ms.is_none() && !self.needs_keys {
+            return Ok(());
+        }
         let unreadable = |cause| Problem::new(cause, "check the partition with `ottla log verify`");
         let batch = RawBatch::parse(bytes).map_err(unreadable)?;
+        let records = batch.records().map_err(unreadable)?;
+        if self.needs_keys && records.iter().flatten().any(|record| record.key.is_none()) {
+            let cause = "records have no key, and the source's topic is compacted";
+            return Err(Problem::new(cause, "set cleanup.policy=delete on the source's topic"));
+        }
+        let Some(limit) = self.age_max_ms else { return Ok(()) };
         let is_old = |at: Timestamp| at != Timestamp::NONE && now.0.saturating_sub(at.0) > limit;
-        if batch
-            .records()
-            .map_err(unreadable)?
-            .iter()
-            .flatten()
-            .any(|record| is_old(record.timestamp))
-        {
+        if records.iter().flatten().any(|record| is_old(record.timestamp)) {
             return Err(refusal(
                 format!("records are older than the {limit} ms that the source accepts"),
                 ErrorCode::InvalidTimestamp,

@@ -5,13 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::messages::{DescribeGroupsRequest, GroupId};
-use ottla_client::groups::{ListedGroup, PendingOffsets};
+use ottla_client::groups::{ListedGroup, PendingOffsets, describe_at};
 use ottla_client::leaders::Responses;
 use ottla_client::offsets::Partition;
 use ottla_client::{Client, text};
 use ottla_mirroring_model::admin::{Findings, Mirror, Problem};
 use ottla_mirroring_model::entries::name_some;
-use ottla_mirroring_model::patterns::NameFilter;
+use ottla_mirroring_model::patterns::{self, NameFilter};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_security::acl::Operation;
 
@@ -41,7 +41,9 @@ pub(crate) async fn check_visible(
             !filter.matches(UNKNOWN_GROUP) && listed.keys().any(|id| filter.matches(id))
         })
     };
-    if definition.groups.iter().all(finds_groups) {
+    let names = listed.keys().map(String::as_str).collect();
+    let absent = patterns::absent(&definition.groups, &NameFilter::groups(definition)?, &names);
+    if absent.is_empty() && definition.groups.iter().all(finds_groups) {
         return Ok(());
     }
     // Every broker authorizes the request before it looks for the coordinator.
@@ -68,6 +70,7 @@ pub(crate) async fn check_commits(
     source: &Client,
     definition: &Mirror,
     topics: &BTreeSet<&str>,
+    finish: bool,
 ) -> Result<Findings, Problem> {
     const WHAT: &str = "the permission to commit offsets on the source";
     let (here, there, filter) =
@@ -82,6 +85,7 @@ pub(crate) async fn check_commits(
         (there.list().await.0, Report::default(), Vec::new());
     let known =
         Vec::from_iter(groups.iter().filter_map(|group| on_source.get(&group.id)).map(Group::from));
+    let mut active = Vec::new();
     let mut theirs = there.fetch(&known, PendingOffsets::Ignore).await;
     for (id, own) in here.fetch(&groups, PendingOffsets::Ignore).await {
         let theirs = theirs.remove(&id).and_then(Result::ok).unwrap_or_default();
@@ -90,6 +94,12 @@ pub(crate) async fn check_commits(
         };
         if own.is_ok_and(|own| !own.keys().any(|key| is_ahead(&own, key))) {
             continue;
+        }
+        if finish
+            && let Some(listed) = on_source.get(&id)
+            && is_active(there, listed).await
+        {
+            active.push(id.clone());
         }
         match may_read(source, on_source.get(&id)).await {
             Some(true) => {}
@@ -100,6 +110,9 @@ pub(crate) async fn check_commits(
         }
     }
     let mut findings = Findings::from(report);
+    findings
+        .problems
+        .extend((!active.is_empty()).then(|| members_problem("these topics", &name_some(active))));
     if !unknown.is_empty() {
         findings.extend(Findings::not_checked(
             WHAT,
@@ -107,6 +120,27 @@ pub(crate) async fn check_commits(
         ));
     }
     Ok(findings)
+}
+
+pub(super) async fn is_active(side: Side<'_>, group: &ListedGroup) -> bool {
+    match group.state.as_str() {
+        // Kafka lists states since 2.6.
+        "" => describe_at(&side, &group.id, "classic", group.coordinator)
+            .await
+            .is_ok_and(|view| view.is_some_and(|view| !view.members.is_empty())),
+        state => !["empty", "dead"].contains(&&*state.to_lowercase()),
+    }
+}
+
+pub(super) fn members_problem(topics: &str, groups: &str) -> Problem {
+    Problem::new(
+        format!(
+            "groups cannot get their offsets in {topics} while they have members in the receiving \
+             cluster: {groups}"
+        ),
+        "stop those members until the command has finished, or run `ottla mirror create` with \
+         --exclude-groups",
+    )
 }
 
 fn offset(all: &Responses<Position>, partition: &Partition) -> Option<i64> {

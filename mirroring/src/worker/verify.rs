@@ -102,7 +102,8 @@ impl Worker {
     ) -> Result<(Verdict, Omitted), Stop> {
         let (source, clock) = (self.locate().await?, &self.parts().clock);
         let copied = end.min(self.partition.high_watermark());
-        let copied = copied.min(source.offset(LATEST, Isolation::ReadUncommitted).await?);
+        let source_end = source.offset(LATEST, Isolation::ReadUncommitted).await?;
+        let copied = copied.min(source_end);
         let deadline = clock.mono().plus(TRANSACTION_WAIT);
         let stable = loop {
             let theirs = source.offset(LATEST, Isolation::ReadCommitted).await?;
@@ -121,6 +122,7 @@ impl Worker {
             Omitted {
                 missing: source_start..start,
                 unstable: stable.max(start).max(source_start)..copied,
+                late: end.min(source_end)..source_end,
             },
         ))
     }
