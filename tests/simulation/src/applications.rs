@@ -243,7 +243,12 @@ impl Applications {
 fn share_consumers(workload: &Workload, random: &mut Random) -> [Client; 3] {
     let config = ShareGroupConfig::random(random);
     let (topic, deliveries_max) = (workload.topic.to_string(), config.deliveries_max);
-    let op = Op::ShareConfig { topic, lock_millis: LOCK_MILLIS, deliveries_max, backoff_millis: config.backoff_millis };
+    let op = Op::ShareConfig {
+        topic,
+        lock_millis: LOCK_MILLIS,
+        deliveries_max,
+        backoff_millis: config.backoff_millis,
+    };
     workload.history.record("run", Kind::Info, op);
     [0, 1, 2].map(|number| -> Client {
         let name = format!("q{number}");

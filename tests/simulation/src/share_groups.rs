@@ -80,14 +80,19 @@ impl ShareGroupConfig {
         let choices = random.below(12);
         let backoff_millis = if choices % 4 < 2 { 0 } else { 600 };
         let delay_millis = if choices.is_multiple_of(3) { 250 } else { 0 };
-        Self { deliveries_max, copies_records: choices.is_multiple_of(2), backoff_millis, delay_millis }
+        Self {
+            deliveries_max,
+            copies_records: choices.is_multiple_of(2),
+            backoff_millis,
+            delay_millis,
+        }
     }
 
     fn settings(self) -> [(&'static str, String); 7] {
         [
-("ottla.share.retry.backoff.ms", self.backoff_millis.to_string()),
-("ottla.share.retry.backoff.max.ms", "900".to_owned()),
-("ottla.share.delivery.delay.ms", self.delay_millis.to_string()),
+            ("ottla.share.retry.backoff.ms", self.backoff_millis.to_string()),
+            ("ottla.share.retry.backoff.max.ms", "900".to_owned()),
+            ("ottla.share.delivery.delay.ms", self.delay_millis.to_string()),
             ("share.auto.offset.reset", "earliest".to_owned()),
             ("share.delivery.count.limit", self.deliveries_max.to_string()),
             ("errors.deadletterqueue.topic.name", DEAD_LETTER_TOPIC.to_owned()),

@@ -79,7 +79,7 @@ fn uploaded_records_are_restored_after_random_faults() {
 
 #[test]
 fn bit_rot_is_repaired_while_disks_are_lost() {
-    assert_seed_shows("56", &["is damaged: ", "fault: ReplaceDisks"]);
+    assert_seed_shows("120", &["is damaged: ", "fault: ReplaceDisks"]);
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn records_and_producers_expire() {
 /// Few random runs damage a compacted topic, so these seeds were chosen for it.
 #[test]
 fn combined_damage_loses_nothing_that_the_backup_has() {
-    let timelines = ["82886", "90270", "119262"].map(|seed| {
+    let timelines = ["56", "90270", "119262"].map(|seed| {
         let output = simulation(&["run", "random", seed, "--details"]);
         assert!(output.status.success(), "{}", text(&output));
         text(&output)
@@ -105,16 +105,16 @@ fn commit_case(case: u64) -> String {
     text(&output)
 }
 
-/// `soak commits 0 541` interrupts every step.
+/// `soak commits 0 741` interrupts every step.
 #[test]
 fn a_table_survives_a_pause_before_a_commit_and_a_kill_after_it() {
-    let uninterrupted = commit_case(249);
+    let uninterrupted = commit_case(349);
     for operation in ["Append", "Replace"] {
         let note = format!("{operation} is current after step ");
         let step =
             uninterrupted.lines().find_map(|line| line.split_once(&note)?.1.parse::<u64>().ok());
         let step = step.unwrap_or_else(|| panic!("no {operation} in {uninterrupted}"));
-        let (killed, paused) = (commit_case(step), commit_case(250 + step - 1));
+        let (killed, paused) = (commit_case(step), commit_case(350 + step - 1));
         assert!(killed.contains(&note) && killed.contains("fault: Kill"), "{killed}");
         assert!(!paused.contains(&note) && paused.contains("fault: Pause"), "{paused}");
     }
@@ -122,12 +122,12 @@ fn a_table_survives_a_pause_before_a_commit_and_a_kill_after_it() {
 
 #[test]
 fn a_killed_table_writer_leaves_no_orphan() {
-    assert!(commit_case(505).contains("fault: Kill"));
+    assert!(commit_case(705).contains("fault: Kill"));
 }
 
 #[test]
 fn a_day_without_the_store_delays_only_the_table() {
-    commit_case(540);
+    commit_case(740);
 }
 
 #[test]

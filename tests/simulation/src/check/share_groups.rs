@@ -74,7 +74,7 @@ pub(super) fn check(events: &[Event], findings: &mut Findings, counts: &mut Coun
     for (number, event) in events.iter().enumerate() {
         match (&event.op, event.kind) {
             (Op::ShareConfig { topic, lock_millis, deliveries_max, backoff_millis }, _) => {
-checker.backoffs.insert(topic, backoff_millis * NANOS_PER_MILLI);
+                checker.backoffs.insert(topic, backoff_millis * NANOS_PER_MILLI);
                 checker.rules.insert(topic, (lock_millis * NANOS_PER_MILLI, *deliveries_max));
             }
             (Op::ShareFetch(_), Kind::Invoke) => {
@@ -134,8 +134,10 @@ impl<'a> Checker<'a> {
                 if record.done.is_some_and(|done_at| done_at < member.last_fetch.0) {
                     findings.add("C18", message("which was already accepted or rejected"));
                 }
-                if let Some(((confirmed, sent_at), backoff)) = record.released.zip(self.backoffs.get(&*acquired.topic))
-                    && confirmed < member.last_fetch.0 && event.t < sent_at + backoff
+                if let Some(((confirmed, sent_at), backoff)) =
+                    record.released.zip(self.backoffs.get(&*acquired.topic))
+                    && confirmed < member.last_fetch.0
+                    && event.t < sent_at + backoff
                 {
                     findings.add("C32", message("before its backoff has ended"));
                 }
@@ -179,7 +181,9 @@ impl<'a> Checker<'a> {
             match (event.kind, ack.ack_type) {
                 (Kind::Invoke, AckType::Accept) => record.accepted = true,
                 (Kind::Invoke, AckType::Reject) => record.rejected = true,
-(Kind::Ok, AckType::Release) => record.released = Some((number, member.last_ack_at)),
+                (Kind::Ok, AckType::Release) => {
+                    record.released = Some((number, member.last_ack_at))
+                }
                 (Kind::Ok, AckType::Accept | AckType::Reject) => {
                     record.done.get_or_insert(number);
                 }

@@ -12,7 +12,12 @@ struct HistoryBuilder(Vec<Event>);
 
 impl HistoryBuilder {
     fn new() -> Self {
-        let op = Op::ShareConfig { topic: "log".to_owned(), lock_millis: 1_000, deliveries_max: 3, backoff_millis: 0 };
+        let op = Op::ShareConfig {
+            topic: "log".to_owned(),
+            lock_millis: 1_000,
+            deliveries_max: 3,
+            backoff_millis: 0,
+        };
         Self::default().event("run", Kind::Info, op)
     }
 

@@ -78,7 +78,7 @@ impl Action {
         (Self::Throttle, 1),
         (Self::StopIfAllowed, 1),
         (Self::Compact, 1),
-(Self::SwitchWal, 1),
+        (Self::SwitchWal, 1),
         (Self::FinalizeUpgrade, 1),
     ];
 }

@@ -283,7 +283,8 @@ pub(super) fn damage_directory_file(world: &World, node: i32, is_fatal: bool) ->
         files = vec![picked];
     }
     for (path, bytes) in files {
-        let (mut kind, mut bytes) = (world.pick(&[Kind::Flip, Kind::Zeros, Kind::Shortened])?, bytes);
+        let (mut kind, mut bytes) =
+            (world.pick(&[Kind::Flip, Kind::Zeros, Kind::Shortened])?, bytes);
         if path.ends_with(ottla_storage::file_name::WAL_FILE) {
             // Its end is unused, and the loss of several pages stops the log directory.
             bytes.truncate(bytes.iter().rposition(|byte| *byte != 0)? + 1);

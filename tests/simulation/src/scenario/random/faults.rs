@@ -261,6 +261,8 @@ pub(super) async fn inject(world: &World, kind: FaultKind) {
         FaultKind::ReplaceDisks => {
             destroy(world, kind, node, millis).await;
         }
+        // Dedicated controllers alone could not answer the operator.
+        FaultKind::LoseBroker if world.members() == [node] => {}
         FaultKind::LoseBroker => {
             destroy(world, kind, node, FOREVER).await;
         }

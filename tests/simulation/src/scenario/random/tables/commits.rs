@@ -9,7 +9,7 @@ use crate::scenario::random::faults::{self, FOREVER, FaultKind};
 use crate::scenario::random::world::{World, now, sleep};
 use crate::scenario::random::{TICK, admin, clients};
 
-const COORDINATOR_STEPS_MAX: u64 = 250;
+const COORDINATOR_STEPS_MAX: u64 = 350;
 const WRITER_STEPS_MAX: u64 = 20;
 /// From the write until the files that the compaction replaced are deleted.
 const CYCLE_MILLIS: u64 = SNAPSHOT_RETENTION + 4_000;
@@ -33,13 +33,13 @@ async fn try_run(world: &World, case: u64) -> Option<()> {
     let table = all(world).pop()?;
     checks::reach(world, &table, Goal::Clean).await?;
     match case {
-        0..250 => interrupt(world, &table, Role::Coordinator, FaultKind::Kill, case).await?,
-        250..500 => {
-            interrupt(world, &table, Role::Coordinator, FaultKind::Pause, case - 250).await?
+        0..350 => interrupt(world, &table, Role::Coordinator, FaultKind::Kill, case).await?,
+        350..700 => {
+            interrupt(world, &table, Role::Coordinator, FaultKind::Pause, case - 350).await?
         }
-        500..520 => interrupt(world, &table, Role::Writer, FaultKind::Kill, case - 500).await?,
-        520..540 => interrupt(world, &table, Role::Writer, FaultKind::Pause, case - 520).await?,
-        540 => lose_store_for_a_day(world).await?,
+        700..720 => interrupt(world, &table, Role::Writer, FaultKind::Kill, case - 700).await?,
+        720..740 => interrupt(world, &table, Role::Writer, FaultKind::Pause, case - 720).await?,
+        740 => lose_store_for_a_day(world).await?,
         _ => return None,
     }
     checks::check_final_state(world).await
