@@ -323,9 +323,11 @@ impl Client {
             let attempt = async {
                 let (address, shared) = self.any_connection().await?;
                 let timeout = deadline.remaining().min(self.options.request_timeout);
+                let response =
+                    async { call(Arc::clone(&shared).lock_owned().await, &build, timeout).await };
                 let result = tokio::select! {
                     biased;
-                    result = async { call(Arc::clone(&shared).lock_owned().await, &build, timeout).await } => result,
+                    result = response => result,
                     lost = quorum::wait_for_majority_loss(self) => Err(lost),
                 };
                 if result.as_ref().is_err_and(ClientError::is_connection_error) {

@@ -8,12 +8,12 @@
 //!
 //! ```text
 //!   append ─ request(log) ──┐                              ┌─ write-ahead log (small appends) ─┐
-//!   append ─ request(log) ──┼─> queue ──> batch ─ begin() ─┼─ fdatasync each (few files) ──────┼─> complete()
-//!   append ─ request(log) ──┘                              └─ one syncfs (many files) ─────────┘
+//!   append ─ request(log) ──┼─> queue ──> batch ─ begin() ─┼─ fdatasync each (few files) ──────┼─>
+//!   complete() append ─ request(log) ──┘                              └─ one syncfs (many files) ─────────┘
 //! ```
 //!
-//! The queue fills while the previous batch is synced, so a busier disk gets larger batches. `begin` is called
-//! as late as possible, so the job covers all appends up to that moment.
+//! The queue fills while the previous batch is synced, so a busier disk gets larger batches. `begin` is
+//! called as late as possible, so the job covers all appends up to that moment.
 //!
 //! A second thread syncs the logs with large appends, so that small ones do not wait for them.
 //!

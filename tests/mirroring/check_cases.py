@@ -69,7 +69,9 @@ def reverse_obstacles(run: Run, kafka: Kafka) -> None:
     kafka.commit(group, topic, 0)
     ottla = run.mirror(kafka)
     ottla.mirror("promote")
-    ottla.send(topic, [b"keyless"], key=None)
+    producer = ottla.producer()
+    producer.produce(topic, b"keyless")
+    producer.finish()
     ottla.commit(group, topic, 1)
     kafka.configure(topic, {"cleanup.policy": "compact"})
     with contextlib.ExitStack() as stack:

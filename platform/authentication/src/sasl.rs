@@ -105,8 +105,8 @@ impl SaslServer {
         Ok(server)
     }
 
-    /// The setup for changed settings. A mechanism whose settings are invalid keeps its previous ones, so that
-    /// it does not prevent the removal of another mechanism's user.
+    /// The setup for changed settings. A mechanism whose settings are invalid keeps its previous ones, so
+    /// that it does not prevent the removal of another mechanism's user.
     pub(crate) fn updated(
         &self,
         listener: &str,

@@ -222,7 +222,8 @@ impl Shared {
         true
     }
 
-    /// Runs a main batch, then wakes the threads that wait for its end. Returns the pause before the next one.
+    /// Runs a main batch, then wakes the threads that wait for its end. Returns the pause before the next
+    /// one.
     fn run(&self, targets: Vec<Arc<dyn FlushTarget>>) -> Duration {
         self.waiting.store(0, Ordering::Release);
         let (report, last) = self.run_measured(targets);

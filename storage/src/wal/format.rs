@@ -8,9 +8,9 @@
 //!   entry:  position u64 | length u32 | crc32c u32 | name length u16 | name
 //! ```
 //!
-//! Numbers are big-endian. A frame starts on a page, so a torn write harms no earlier one, and lies within one
-//! chunk. It repeats the table of the frame before it, so that a lost page does not hide which segments it
-//! concerned. An entry of length 0 revokes the earlier entries with its name.
+//! Numbers are big-endian. A frame starts on a page, so a torn write harms no earlier one, and lies within
+//! one chunk. It repeats the table of the frame before it, so that a lost page does not hide which segments
+//! it concerned. An entry of length 0 revokes the earlier entries with its name.
 
 use bytes::{Buf as _, BufMut as _};
 

@@ -96,7 +96,8 @@ impl Writer {
         self.is_suspended || live > self.chunks_max / 2
     }
 
-    /// Copies a range of `segment`, and returns its frame's number. `None` if the file no longer has those bytes.
+    /// Copies a range of `segment`, and returns its frame's number. `None` if the file no longer has those
+    /// bytes.
     pub(super) fn add(
         &mut self,
         name: &str,

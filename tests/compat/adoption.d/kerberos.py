@@ -7,9 +7,10 @@ import time
 from struct import pack
 from unittest import mock
 
-from broker import Kafka, free_port
 from kdc import ENCRYPTION_TYPES, Realm
 from support import AUTHORIZER, CACHE, TIMEOUT, case, command, go_client, java_client, options, until
+
+from broker import Kafka, free_port
 
 SERVICE = "kafka/localhost"
 CLIENT = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "GSSAPI", "sasl.kerberos.service.name": "kafka"}

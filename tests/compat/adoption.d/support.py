@@ -7,6 +7,7 @@ import time
 from pathlib import Path
 
 import kit
+
 from broker import HERE, SHORT_LIVED, go, jars
 
 CACHE = HERE.parents[1] / "target/compat"

@@ -114,6 +114,7 @@ fn the_formats_of_a_finalized_release_need_no_second_finalizing() {
     cluster.restart().unwrap();
     assert_eq!(rollback_release(&cluster).as_deref(), Some("0.2.0"));
     assert!(has_record_version(&data, 5) && !has_record_version(&data, 6));
+    assert!(!data.join("ottla-wal-marker").exists(), "0.2.0 would not replay a write-ahead log");
 
     let finalized = await_success(&cluster, "cluster finalize-upgrade --yes --format tsv");
     assert_eq!(finalized.out, "0.2.0\t0.3.0\n");
@@ -145,6 +146,14 @@ fn the_data_of_each_release_opens_whole() {
         }
         assert_eq!(rollback_release(&cluster).as_deref(), rollback, "{format}");
     }
+}
+
+#[test]
+fn a_write_ahead_log_of_format_6_is_replayed() {
+    let dir = tempfile::tempdir().unwrap();
+    copy_sample("format-6-power-loss", dir.path());
+    let cluster = TestCluster::builder().data_dir(dir.path()).start_blocking().unwrap();
+    assert_eq!(await_success(&cluster, "consume orders -e").out, "a\nb\nc\n");
 }
 
 #[test]

@@ -189,7 +189,8 @@ impl SharePartition {
         self.backoffs().map(|(.., due)| due).chain(self.delayed.blocked.map(|(due, _)| due)).min()
     }
 
-    /// Notes that the records below `end` exist, and returns where a scan has to stop. `None` without a delay.
+    /// Notes that the records below `end` exist, and returns where a scan has to stop. `None` without a
+    /// delay.
     pub fn delay_cutoff(&mut self, now: Now, end: i64, limits: &Limits) -> Option<DelayCutoff> {
         let delay = Some(limits.waits.delay).filter(|delay| !delay.is_zero())?;
         let marks = &mut self.delayed.marks;

@@ -28,7 +28,7 @@ fn write(leader_epoch: i32, start: i64, batches: &[(i64, i64, i8, i16)]) -> Inpu
         last: *last,
         state: *state,
         deliveries: *deliveries,
-        due: (*state == crate::delivery::AVAILABLE).then_some(Timestamp(77)),
+        due: (*state == crate::delivery::AVAILABLE && *deliveries > 1).then_some(Timestamp(77)),
     });
     let write =
         StateWrite { state_epoch: 2, leader_epoch, start, done: 7, batches: batches.collect() };

@@ -4,6 +4,7 @@ use ottla_config::topic::Durability;
 use ottla_protocol::model::{LeaderEpoch, Offset};
 
 use super::cluster::{Cluster, replica, simulate};
+use crate::partition::group::GroupLogEvents as _;
 
 async fn fill(cluster: &Cluster, batches: usize, bytes: usize) {
     let leader = cluster.leader().await;
@@ -15,10 +16,11 @@ async fn fill(cluster: &Cluster, batches: usize, bytes: usize) {
 
 /// Bytes that three replicas read from their start until all have the next record.
 async fn read_by_restart(cluster: &mut Cluster) -> u64 {
-    // Advance simulated time, so that the next flush records the recovery point again.
+    // Advance simulated time, so that the tick records the recovery point again.
     tokio::time::sleep(std::time::Duration::from_secs(2)).await;
     fill(cluster, 1, 1).await;
     for node in 0..3 {
+        cluster.group(node).log.on_tick();
         cluster.stop(node).await;
     }
     let read =
