@@ -57,7 +57,7 @@ class Worker:
         def up():
             if self.process.poll() is not None:
                 raise RuntimeError(f"the worker ended with {self.process.returncode}")
-            http("GET", f"{self.url}/connectors")
+            http("GET", f"{self.url}/health")
 
         until(60, up)
 

@@ -137,7 +137,7 @@ def backoff_and_delay(page: Page) -> None:
     consume = page.block("Work queues").take("share-consumer")
     page.paste("Retry backoff")
     f.expect_config(node, "group workers", "ottla.share.retry.backoff.ms", 1000)
-    node.run("ottla config set --group reminders share.auto.offset.reset=earliest; ottla topic set jobs retention.ms=500000 --yes")
+    node.run("ottla config set --group reminders share.auto.offset.reset=earliest; ottla topic set jobs retention.ms=500000")
     worker = node.spawn(consume.replace("workers", "reminders"))
     worker.runs_until(lambda: any(one["next_due"] for group in node.items("group describe reminders") for one in group.get("work", [])))
     assert not worker.stdout.strip()
