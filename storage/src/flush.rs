@@ -7,9 +7,9 @@
 //! # Flow
 //!
 //! ```text
-//!   append ─ request(log) ──┐                              ┌─ write-ahead log (small appends) ─┐
-//!   append ─ request(log) ──┼─> queue ──> batch ─ begin() ─┼─ fdatasync each (few files) ──────┼─>
-//!   complete() append ─ request(log) ──┘                              └─ one syncfs (many files) ─────────┘
+//!   append ─ request(log) ─┐                             ┌─ write-ahead log (small appends) ─┐
+//!   append ─ request(log) ─┼─> queue ─> batch ─ begin() ─┼─ fdatasync each (few files) ──────┼─> complete()
+//!   append ─ request(log) ─┘                             └─ one syncfs (many files) ─────────┘
 //! ```
 //!
 //! The queue fills while the previous batch is synced, so a busier disk gets larger batches. `begin` is
