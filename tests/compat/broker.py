@@ -9,11 +9,23 @@ HERE = Path(__file__).resolve().parent
 KAFKA_VERSION = "4.4.0"
 CONFLUENT_VERSION = "2.16.1"
 GO_VERSION = "1.26.4"
+RESERVATIONS: list[socket.socket] = []
 
 
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as s:
-        return s.getsockname()[1]
+def free_port() -> int:
+    """A port that the kernel assigns to no other socket while this process lives.
+
+    It stays bound without listening, so a server that sets SO_REUSEADDR can listen on it. Only Linux allows that.
+    """
+    reservation = socket.socket()
+    reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reservation.bind(("127.0.0.1", 0))
+    port: int = reservation.getsockname()[1]
+    if sys.platform == "linux":
+        RESERVATIONS.append(reservation)
+    else:
+        reservation.close()
+    return port
 
 
 def answers(port):

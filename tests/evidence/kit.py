@@ -2,23 +2,19 @@
 
 Owns where the kit is, how both brokers are started for it, and their end. Never touches a process it did not start.
 """
-import json, os, re, select, shutil, signal, socket, subprocess, sys, tempfile
+import json, os, re, runpy, select, shutil, signal, subprocess, sys, tempfile
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
 RESULTS = HERE / "results"
+free_port = runpy.run_path(str(ROOT / "tests/compat/broker.py"))["free_port"]
 
 
 def find():
     """The kit's folder. Its Kafka is the release of the suites' baselines, unless KAFKA_VERSION is set."""
     os.environ.setdefault("KAFKA_VERSION", "4.3.1")
     return ROOT / "tests" / "kit"
-
-
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as s:
-        return s.getsockname()[1]
 
 
 def filesystem(folder) -> str:
@@ -134,8 +130,13 @@ class Three:
     def __enter__(self):
         for node in self.nodes.values():
             node.spawn()
-        for node in self.nodes.values():
-            node.ready()
+        try:
+            # The first node waits for the others, so it would wait forever for one that has exited.
+            for node in self.nodes.values():
+                node.ready(300)
+        except BaseException:
+            self.__exit__()
+            raise
         return self
 
     def pids(self):

@@ -22,6 +22,8 @@ use crate::steps::{self, BackgroundCommand, Priority, Steps, cargo, print_line};
 pub(crate) const STATIC_CHECKS: [&str; 8] =
     ["format", "tidy", "layering", "licences", "generated", "lint", "clippy", "rustdoc"];
 
+const CI_SCRIPT_TIMEOUT: &str = "25m";
+
 /// Runs the steps that `words` select; `extra` is passed on to their programs.
 pub(crate) fn run(root: &Path, words: &[&str], extra: &[String]) -> Result<()> {
     if words == ["--list"] || words == ["--help"] {
@@ -136,6 +138,11 @@ fn command(builds: &Builds<'_>, action: &Action, extra: &[String]) -> Result<Com
         Action::Simulation(part) => cargo(root, &[catalog::SIMULATION_TESTS, part].concat()),
         Action::Script(line) => {
             let mut command = Command::new("python3");
+            if std::env::var_os("CI").is_some() {
+                // A script that hangs fails with its stack, and leaves time for the other steps.
+                command = Command::new("timeout");
+                command.args(["--signal=ABRT", CI_SCRIPT_TIMEOUT, "python3", "-Xfaulthandler"]);
+            }
             // Unbuffered, because its output goes to a file.
             command.arg("-u").args(builds.arguments(line, extra)?).current_dir(root);
             command
