@@ -3,6 +3,7 @@
 #
 # tests/image runs the second stage without a container engine, and supports only the syntax used here.
 FROM rust:1.95-slim-bookworm AS build
+RUN apt-get update && apt-get install -y --no-install-recommends make && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
 RUN cargo build --release --locked --package ottla

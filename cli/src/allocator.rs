@@ -1,16 +1,13 @@
-//! The binary's allocator, which returns freed memory to the system. The libraries set none.
-
-use std::time::Duration;
+//! The binary's allocator on Linux, which returns freed memory to the system. The libraries set none.
+//!
+//! `docs/memory.md` has the measurements behind this choice.
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-const PURGE_INTERVAL: Duration = Duration::from_secs(2);
-
-/// mimalloc returns pages only during later allocations, and a broker may make few after a burst.
-pub(crate) async fn purge_periodically() {
-    loop {
-        tokio::time::sleep(PURGE_INTERVAL).await;
-        mimalloc::collect(true);
-    }
-}
+/// A background thread returns pages even if the broker allocates nothing after a burst. Huge pages, and the
+/// default of four arenas per core of the host, would inflate a broker in a small container.
+#[allow(unsafe_code, reason = "jemalloc reads its options from this C string")]
+#[unsafe(export_name = "_rjem_malloc_conf")]
+static OPTIONS: &[u8; 68] =
+    b"background_thread:true,max_background_threads:1,narenas:8,thp:never\0";

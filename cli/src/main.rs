@@ -5,6 +5,7 @@
 //! `--watch`) carry one document per line.
 
 mod acl;
+#[cfg(target_os = "linux")]
 mod allocator;
 mod args;
 mod balancer;

@@ -182,7 +182,6 @@ fn serve_until_stopped(
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let runtime = ottla_broker::runtime(cores)
         .map_err(|error| vec![Failure::new("RUNTIME", error.to_string(), Exit::ItemFailed)])?;
-    runtime.spawn(crate::allocator::purge_periodically());
     runtime.block_on(async {
         let parent = common.exit_with_parent.then(shutdown::Parent::current);
         let mut shutdown = shutdown::ShutdownListener::listen(parent)
