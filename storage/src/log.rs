@@ -60,6 +60,7 @@ mod repair;
 mod retention;
 mod seal_file;
 mod sealed_segments;
+mod segment_list;
 mod set_aside;
 pub mod snapshot_transfer;
 mod tail_cache;
@@ -249,8 +250,7 @@ pub struct PartitionLog {
     dir: PartitionDir,
     settings: LogSettings,
     topic_id: Uuid,
-    /// Ascending, never empty; the last one is active.
-    segments: Vec<Segment>,
+    segments: segment_list::SegmentList,
     /// Segments after a damaged position. They stay on disk but are not part of the log.
     detached: Vec<Segment>,
     log_start: Offset,
@@ -485,8 +485,7 @@ impl PartitionLog {
     }
 
     fn active_mut(&mut self) -> &mut Segment {
-        let last = self.segments.len() - 1;
-        &mut self.segments[last]
+        self.segments.active_mut()
     }
 
     /// Fails unless the log is healthy.

@@ -143,8 +143,14 @@ impl PartitionLog {
         from: Offset,
         upto: Offset,
     ) -> Result<Vec<AbortedTxn>, LogError> {
-        let mut found = Vec::new();
-        for index in self.segment_index(from)..self.segments.len() {
+        let has_aborts = |index: usize| {
+            let verified = self.ensure_txn_index(index);
+            verified.map(|()| self.segments[index].indexes().transactions.len() > 0)
+        };
+        let (mut found, mut next) = (Vec::new(), self.segment_index(from));
+        while next < self.segments.len() {
+            let index = self.segments.next_with_aborts(next, has_aborts)?;
+            next = index + 1;
             for txn in self.aborted_entries(index, from)? {
                 if txn.first_offset < upto {
                     found.push(txn);

@@ -106,7 +106,7 @@ impl PartitionLog {
         let mut log = Self {
             settings,
             topic_id: Uuid::nil(),
-            segments,
+            segments: super::segment_list::SegmentList::new(segments),
             detached: Vec::new(),
             log_start: Offset::ZERO,
             log_end: Offset::ZERO,

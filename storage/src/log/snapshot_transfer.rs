@@ -388,7 +388,7 @@ impl PartitionLog {
             Self::open(Arc::clone(&fs), live.clone(), self.settings.clone(), &context)
         });
         let (new_log, _) = reopened.map_err(|error| interrupted(self, error))?;
-        for segment in &mut self.segments {
+        for segment in self.segments.iter_mut() {
             segment.close_handles(&self.dir);
         }
         let truncations = self.truncations;

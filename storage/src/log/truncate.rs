@@ -195,7 +195,7 @@ impl PartitionLog {
             Err(error) => {
                 // The log is unusable without its segments.
                 obsolete.sort_by_key(Segment::base);
-                self.segments = obsolete;
+                *self.segments = obsolete;
                 self.abort_change(
                     error.is_out_of_descriptors(),
                     format!("cannot replace the log's segments: {error}"),
