@@ -161,9 +161,10 @@ pub trait FileSystem: Any + Send + Sync + fmt::Debug {
     fn boot_id(&self) -> Option<String> {
         None
     }
-    /// An id that a file keeps when it is renamed and that a copy lacks, or `None` if unavailable.
+    /// An id that a file keeps when it is renamed, and loses in a copy or a restored volume snapshot. A reboot
+    /// may change it too. `None` if a restore cannot be detected. The default suits files in memory.
     fn file_id(&self, _path: &Path) -> io::Result<Option<String>> {
-        Ok(None)
+        Ok(Some(String::new()))
     }
     /// Whether appended bytes that a crash lost read as zeros in `dir`, and never as the disk's old contents.
     fn zeroes_lost_writes(&self, _dir: &Path) -> bool {

@@ -1,7 +1,7 @@
 //! The file in a log directory that tells an ordinary restart from a possible restore.
 //!
-//! It matters only while the object store cannot be read. A copy of the files has another file id, and a
-//! volume snapshot is old. A snapshot that is started within [`RESTART_MAX`] passes for a restart.
+//! It matters only while the object store cannot be read. A copy of the files or a volume snapshot has
+//! another file id. A snapshot of a whole running machine shows only by its age.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -24,11 +24,9 @@ pub(crate) struct LastUse {
 }
 
 impl LastUse {
-    /// The last use of a directory that may have been restored. `None` after an ordinary restart, and if
-    /// the directory is new or comes from a release without the file.
+    /// The last use of a directory that may have been restored. `None` after an ordinary restart.
     pub(crate) fn if_restored(fs: &dyn FileSystem, dir: &Path, now: Timestamp) -> Option<Self> {
         match Self::read(fs, &dir.join(FILE)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(_) => Some(Self::default()),
             Ok((last, is_copy)) => {
                 let age = Duration::from_millis(now.0.abs_diff(last.at_ms));
@@ -37,11 +35,11 @@ impl LastUse {
         }
     }
 
-    /// Also returns whether the file is a copy.
+    /// Also returns whether the file may be a copy.
     fn read(fs: &dyn FileSystem, path: &Path) -> io::Result<(Self, bool)> {
         let bytes = fs.open(path, OpenMode::Read)?.read_bytes_at(0, BYTES_MAX)?;
         let (id, last) = Self::parse(&bytes).ok_or(io::ErrorKind::InvalidData)?;
-        Ok((last, id != fs.file_id(path)?.unwrap_or_default()))
+        Ok((last, Some(id) != fs.file_id(path)?.as_deref()))
     }
 
     fn parse(bytes: &[u8]) -> Option<(&str, Self)> {
@@ -75,11 +73,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_may_be_restored_if_its_file_is_old_copied_or_damaged() {
+    fn a_directory_may_be_restored_if_its_file_is_missing_old_copied_or_damaged() {
         let (fs, dir) = (OsFileSystem::default(), tempfile::tempdir().unwrap());
         let (path, now) = (dir.path().join(FILE), Timestamp(1_700_000_000_000));
         let found = |after| LastUse::if_restored(&fs, dir.path(), now.plus(after));
-        assert_eq!(found(Duration::ZERO), None);
+        assert_eq!(found(Duration::ZERO), Some(LastUse::default()));
         let last = LastUse { at_ms: now.0, peers: vec![(NodeId(2), 7)] };
         last.write(&fs, dir.path()).unwrap();
         assert_eq!((found(RESTART_MAX), found(RESTART_MAX * 2)), (None, Some(last.clone())));

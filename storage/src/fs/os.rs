@@ -10,6 +10,8 @@ mod budget;
 mod descriptors;
 mod disk;
 #[cfg(target_os = "linux")]
+mod mount;
+#[cfg(target_os = "linux")]
 mod syncfs_support;
 
 use std::collections::BTreeMap;
@@ -77,10 +79,15 @@ impl OsFileSystem {
 impl FileSystem for OsFileSystem {
     fn file_id(&self, path: &Path) -> io::Result<Option<String>> {
         let metadata = fs::metadata(path)?;
-        // A copy may get the inode of the deleted original. The device's number can change at a reboot.
+        // A copy may get the inode of the deleted original.
         let created =
             metadata.created().ok().and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok());
-        Ok(Some(format!("{}-{}", metadata.ino(), created.unwrap_or_default().as_nanos())))
+        let id = Some(format!("{}-{}", metadata.ino(), created.unwrap_or_default().as_nanos()));
+        #[cfg(target_os = "linux")]
+        let id = id.and_then(|file| {
+            Some(format!("{file}-{}-{}", self.boot_id()?, mount::id(path, metadata.dev())?))
+        });
+        Ok(id)
     }
 
     fn boot_id(&self) -> Option<String> {

@@ -35,6 +35,8 @@ pub(super) enum Reason {
 /// Also ext2 and ext3.
 pub(super) const EXT4: u32 = 0xef53;
 pub(super) const XFS: u32 = 0x5846_5342;
+pub(super) const TMPFS: u32 = 0x0102_1994;
+pub(super) const OVERLAYFS: u32 = 0x794c_7630;
 
 /// Local and in-memory file systems whose `syncfs` writes everything.
 const RELIABLE_FILE_SYSTEMS: [u32; 6] = [
@@ -42,14 +44,14 @@ const RELIABLE_FILE_SYSTEMS: [u32; 6] = [
     XFS,
     0x9123_683e, // Btrfs
     0xf2f5_2010, // F2FS
-    0x0102_1994, // tmpfs
+    TMPFS,
     0x8584_58f6, // ramfs
 ];
 
 /// The names of other common file systems, for log messages.
 const FILE_SYSTEM_NAMES: [(u32, &str); 11] = [
     (0x6573_5546, "FUSE"),
-    (0x794c_7630, "overlayfs"),
+    (OVERLAYFS, "overlayfs"),
     (0x6969, "NFS"),
     (0xff53_4d42, "CIFS"),
     (0xfe53_4d42, "SMB"),
