@@ -30,11 +30,7 @@ pub(crate) struct Baselines(watch::Sender<BTreeMap<String, Baseline>>);
 
 impl Baselines {
     pub(crate) fn load(replicas: &Replicas) -> Self {
-        let copies = replicas.read_state_file(FILE);
-        let all = copies
-            .iter()
-            .filter_map(|text| serde_json::from_str::<BTreeMap<String, Baseline>>(text).ok());
-        Self(watch::Sender::new(all.flatten().collect()))
+        Self(watch::Sender::new(state_file::load_map(replicas, FILE)))
     }
 
     pub(crate) fn get(&self, table: &TableId, partition: i32) -> Option<Range<i64>> {

@@ -23,6 +23,7 @@ use crate::maintenance::{Maintenance, period};
 use crate::survey::{Published, Survey};
 use crate::sweep::Sweeper;
 use crate::table::Table;
+use crate::writer::Schemas;
 
 /// The shortest pause, unless there is a backlog.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
@@ -139,6 +140,9 @@ impl<'a> Coordinator<'a> {
         let mut columns = table.columns(&self.topic.config)?.with_kafka_columns();
         if self.topic.config.mode == Mode::Json {
             columns.add_declared_columns();
+        } else if self.topic.config.mode == Mode::Schema {
+            let schemas = Schemas::new(&self.context.parts.registry, self.topic);
+            columns = schemas.follow_deletions(columns).await;
         }
         let column_notes = columns.notes();
         table.commit_columns(columns).await?;

@@ -1,15 +1,13 @@
-//! The end of a table: its last round before a topic's deletion, the gaps after it, and dropping its name.
+//! The end of a table: its last round before a topic's deletion, and dropping its name.
 //!
 //! Invariant: a table delays its topic's deletion for a limited time, and never prevents it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use ottla_iceberg_model::admin::DropRequest;
 use ottla_iceberg_model::names::TableId;
-use ottla_iceberg_model::snapshot::Edit;
 use ottla_iceberg_model::status::Problem;
 use ottla_protocol::model::Uuid;
 
@@ -17,12 +15,8 @@ use crate::calls::{self, Call};
 use crate::catalog::builtin;
 use crate::context::{Context, TopicTable};
 use crate::survey::{Published, Survey};
-use crate::table::Table;
 
 const POLL: Duration = Duration::from_millis(50);
-const RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// How long the gaps of a deleted topic wait for the store or the catalog.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 
 /// Has the coordinators flush the topics' tables. Returns a warning for each that may still lack records.
 pub(crate) async fn prepare(
@@ -75,6 +69,11 @@ pub(crate) async fn flush(
         parts.sleep(POLL).await;
     }
     survey.refresh(context).await;
+    for table in tables {
+        if let Some(published) = survey.published(table) {
+            context.last_gaps.record(context, table, &published.lock());
+        }
+    }
     let missing = |table| {
         let lag = survey.status(table)?.lag_records?;
         Some(survey.published(table).map_or(lag, |one| one.lock().missing_offsets().max(lag)))
@@ -83,37 +82,14 @@ pub(crate) async fn flush(
 }
 
 /// Records the offsets that a deleted topic's table never got, in the log and as gaps.
-pub(crate) async fn close(context: Arc<Context>, id: TableId, last: Published) {
+pub(crate) fn close(context: &Context, id: &TableId, last: &Published) {
     let offsets_max @ 1.. = last.missing_offsets() else { return };
     tracing::warn!(
         topic = id.topic,
         offsets_max,
         "a topic was deleted before its Iceberg table had all records"
     );
-    let (parts, began) = (&context.parts, context.parts.clock.mono());
-    while let Err(problem) = commit_gaps(&context, &id, &last).await {
-        if parts.clock.mono().since(began) > CLOSE_TIMEOUT {
-            tracing::warn!(topic = id.topic, %problem, "cannot record an Iceberg table's last gaps");
-            return;
-        }
-        parts.sleep(RETRY_INTERVAL).await;
-    }
-}
-
-async fn commit_gaps(context: &Context, id: &TableId, last: &Published) -> Result<(), Problem> {
-    let Some(mut table) = Table::find(context, id).await? else {
-        // An unmounted disk looks empty.
-        return last
-            .contents
-            .as_ref()
-            .map_or(Ok(()), |_| Err(Problem::unusable_table("the table has vanished")));
-    };
-    let mut progress = table.progress()?;
-    progress.close(&last.logs, context.parts.clock.now().wall);
-    if progress != table.progress()? {
-        table.commit_snapshot(&table.target(), &Edit::default(), Some(&progress)).await?;
-    }
-    Ok(())
+    context.last_gaps.record(context, id, last);
 }
 
 /// Removes a table from the built-in catalog, and returns the location of its files.

@@ -17,6 +17,7 @@ mod context;
 mod coordinator;
 mod deletion;
 mod known_tables;
+mod last_gaps;
 mod maintenance;
 mod objects;
 mod parts;
@@ -80,6 +81,8 @@ impl Iceberg {
                 () = stopping.stopped() => {}
                 () = self.context.known_tables.keep_saved(&self.context.parts) => {}
                 () = self.context.baselines.keep_saved(&self.context.parts) => {}
+                () = self.context.last_gaps.keep_saved(&self.context.parts) => {}
+                () = self.context.last_gaps.keep_committing(&self.context, &self.survey) => {}
                 _ = join3(self.take_baselines(), self.coordinate(), self.observe()) => {}
             }
         })
@@ -88,7 +91,7 @@ impl Iceberg {
     /// Runs a coordinator for each table that is this broker's, and restarts it when its config changes.
     async fn coordinate(&self) {
         let context = &self.context;
-        let (mut running, mut closing) = (BTreeMap::<Uuid, Running>::new(), JoinSet::new());
+        let mut running = BTreeMap::<Uuid, Running>::new();
         loop {
             let (mut before, me) = (std::mem::take(&mut running), Some(context.parts.me));
             for table in context.tables().iter().filter(|table| context.coordinator(table) == me) {
@@ -99,12 +102,7 @@ impl Iceberg {
             }
             for (topic, Running { table, published, .. }) in before {
                 if context.parts.metadata.image().topic_by_id(topic).is_none() {
-                    let last = published.lock().clone();
-                    closing.spawn(movable(Box::pin(deletion::close(
-                        Arc::clone(context),
-                        table.id,
-                        last,
-                    ))));
+                    deletion::close(context, &table.id, &published.lock());
                 } else if !context.tables().iter().any(|written| written.id == table.id)
                     && let offsets @ 1.. = published.lock().missing_offsets()
                 {
@@ -116,7 +114,6 @@ impl Iceberg {
                     );
                 }
             }
-            while closing.try_join_next().is_some() {}
             self.pause(TICK, running.is_empty()).await;
         }
     }

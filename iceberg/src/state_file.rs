@@ -1,14 +1,27 @@
 //! Saves a value in the log directories, apart from the tables' work, which must not wait for a log disk.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_replication::replicas::Replicas;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use crate::parts::IcebergParts;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Merges the readable copies of all log directories.
+pub(crate) fn load_map<T: DeserializeOwned>(
+    replicas: &Replicas,
+    file: &'static str,
+) -> BTreeMap<String, T> {
+    let copies = replicas.read_state_file(file);
+    let maps = copies.iter().filter_map(|text| serde_json::from_str::<BTreeMap<_, _>>(text).ok());
+    maps.flatten().collect()
+}
 
 /// Writes each change as JSON. A value that was always empty gets no file.
 pub(crate) async fn keep_saved<T: Serialize + Default + PartialEq + Send + Sync>(

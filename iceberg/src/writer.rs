@@ -20,7 +20,7 @@ use ottla_iceberg_model::schema::Schema;
 use ottla_iceberg_model::status::Problem;
 use ottla_protocol::model::MonoTime;
 
-use self::schemas::Schemas;
+pub(crate) use self::schemas::Schemas;
 use self::source::Source;
 use crate::context::{Context, TopicTable};
 use crate::objects::CONCURRENCY;

@@ -9,6 +9,7 @@ from decimal import Decimal
 from typing import Any
 
 import pyarrow.parquet
+import requests
 import samples
 from checks import becomes, same
 from comparisons import wait_until_tidy
@@ -258,3 +259,23 @@ def debezium(run: Run) -> None:
     cluster.wait_for_rows("changes", 1)
     (row,) = PyIceberg(cluster).scan("changes")
     same((*row["after"].values(), row["op"], row["_kafka_rest"]), (*expected, "c", None), "the row")
+
+
+def deleted_version(run: Run) -> None:
+    """Deleting the version that renamed a column restores the name, and registering it again repeats the rename."""
+    cluster = Cluster(run)
+    topic = cluster.create_table("people", "schema")
+
+    def register(name: str) -> bytes:
+        return cluster.register("people-value", "PROTOBUF", f'syntax = "proto3"; message M {{ string {name} = 1; }}')
+
+    def expect(name: str) -> None:
+        becomes(lambda: [row.get(name) for row in PyIceberg(cluster).scan(topic)], ["a", "b"], f"the column {name}")
+
+    cluster.send(topic, [register("name") + b"\n\1a", register("wrong") + b"\n\1b"])
+    cluster.wait_for_rows(topic, 2)
+    expect("wrong")
+    requests.delete(f"{cluster.ready_line()['schema_registry']}/subjects/people-value/versions/2", timeout=60).raise_for_status()
+    expect("name")
+    register("wrong")
+    expect("wrong")

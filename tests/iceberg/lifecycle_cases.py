@@ -26,7 +26,7 @@ def wait_for_problem(cluster: Cluster, topic: str, words: str) -> None:
 
 
 def deletion(run: Run) -> None:
-    """A Kafka client's deletion waits for the table's last rows. Without the store, the loss is stated and becomes a gap."""
+    """A Kafka client's deletion waits for the table's last rows. Without the store, the loss is stated and becomes a gap after a restart."""
     cluster = Cluster(run)
     for topic in ("orders", "stuck"):
         cluster.send(cluster.create(topic), [b"first"])
@@ -39,9 +39,11 @@ def deletion(run: Run) -> None:
     away = cluster.store.root.rename(run.folder / "away")
     done = cluster.cli.attempt("topic", "delete", "stuck", "--yes", output="table")
     assert done.returncode == 0 and "last 100 offsets" in done.stderr, done
+    until("the warning", lambda: "deleted before its Iceberg table" in cluster.nodes[0].log.read_text())
+    cluster.kill(0)
     away.rename(cluster.store.root)
+    cluster.revive(0)
     becomes(lambda: gaps(json.loads(cluster.load("stuck").properties["ottla.progress"])), [("deleted", 1, 101)], "the gaps")
-    assert "deleted before its Iceberg table" in cluster.nodes[0].log.read_text()
 
 
 def deletion_in_transaction(run: Run) -> None:

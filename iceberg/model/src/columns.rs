@@ -1,8 +1,9 @@
 //! A table's columns: Kafka's own, and those that the records' fields add.
 //!
-//! Invariant: columns are only added, widened or renamed by a newer schema. So any mix of old and new
+//! Invariant: a record adds, widens or renames columns only for a newer schema. So any mix of old and new
 //! records stops changing the schema.
 
+mod deleted_versions;
 mod evolution;
 mod matching;
 mod naming;
@@ -13,6 +14,7 @@ mod splits;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::deleted_versions::LiveVersions;
 use self::evolution::Evolution;
 pub use self::evolution::{Binding, BoundMember};
 pub use self::origin::{Encoding, Origin, Origins, Revision};
@@ -111,6 +113,13 @@ impl Columns {
                 return members;
             }
         }
+    }
+
+    /// Undoes the renames of deleted schema versions, and repeats those of versions that have returned.
+    #[must_use]
+    pub fn with_versions(mut self, live: LiveVersions<'_>) -> Self {
+        deleted_versions::follow(&mut self.schema.fields, &mut self.origins, live);
+        self
     }
 
     /// Whether JSON without a schema may add a column.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_iceberg_files::convert::Resolved;
-use ottla_iceberg_model::columns::Revision;
+use ottla_iceberg_model::columns::{Columns, Revision};
 use ottla_iceberg_model::status::Problem;
 use ottla_protocol::model::Uuid;
 use ottla_registry::{DEFAULT_CONTEXT, SchemaRef, State, TOPIC};
@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// A mirror may copy a record before its schema.
 const MIRROR_WAIT: Duration = Duration::from_secs(60);
 
-pub(super) struct Schemas {
+pub(crate) struct Schemas {
     registry: Arc<Registry>,
     topic_id: Uuid,
     subject: String,
@@ -33,7 +33,7 @@ pub(super) struct Schemas {
 }
 
 impl Schemas {
-    pub(super) fn new(registry: &Arc<Registry>, table: &TopicTable) -> Self {
+    pub(crate) fn new(registry: &Arc<Registry>, table: &TopicTable) -> Self {
         Self {
             registry: Arc::clone(registry),
             topic_id: table.topic_id,
@@ -68,6 +68,28 @@ impl Schemas {
             self.revisions.insert(id, revision);
         }
         self.revisions.get(&id).copied()
+    }
+
+    /// Gives columns the names of the versions that are not deleted.
+    pub(crate) async fn follow_deletions(mut self, columns: Columns) -> Columns {
+        if columns.clone().with_versions(&|id| self.live_versions(id)) == columns {
+            return columns;
+        }
+        // A state that is behind lacks the newest versions too. Without a current one, the next round retries.
+        let Ok(state) = self.registry.current_state_within(TIMEOUT).await else { return columns };
+        self.state = state;
+        columns.with_versions(&|id| self.live_versions(id))
+    }
+
+    fn live_versions(&self, id: i32) -> Vec<Revision> {
+        let id = SchemaId::Number(id);
+        let mut subjects: Vec<_> = self.find(id).iter().flat_map(SchemaRef::subjects).collect();
+        // A permanently deleted version has no subject any more.
+        if subjects.is_empty() || subjects.contains(&self.subject.as_str()) {
+            subjects = vec![&self.subject];
+        }
+        let schemas = subjects.into_iter().flat_map(|subject| self.state.live_schemas(subject));
+        schemas.map(|schema| Revision::new(schema.earlier_ids(), schema.id())).collect()
     }
 
     fn parsed(&mut self, id: SchemaId) -> Option<Parsed> {

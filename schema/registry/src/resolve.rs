@@ -31,6 +31,12 @@ impl State {
         self.search_path(&subject).find_map(|subject| self.schema_in_exact_subject(&subject, id))
     }
 
+    /// The versions of a qualified subject that are not deleted.
+    pub fn live_schemas(&self, subject: &str) -> Vec<SchemaRef<'_>> {
+        let live = self.versions(subject).filter(|version| !version.deleted);
+        live.map(|version| SchemaRef { state: self, version }).collect()
+    }
+
     fn schema_in_exact_subject(&self, subject: &str, id: SchemaId) -> Option<SchemaRef<'_>> {
         let version = match id {
             SchemaId::Number(id) => self.version_with_id(subject, id),

@@ -180,3 +180,42 @@ fn an_upgrade_notes_an_undone_rename_and_keeps_the_column() {
     assert_eq!(table.convert(&values[2..]), json!([{"b": 1}]));
     assert_eq!(table.settings.columns.notes(), ["the field a is in the column b"]);
 }
+
+fn keep_versions(table: &mut Table, values: &[&Vec<u8>]) {
+    let id = |value: &[u8]| i32::from_be_bytes(value[1..5].try_into().unwrap());
+    let live = |_| values.iter().map(|value| Revision::new([], id(value))).collect();
+    table.settings.columns = table.settings.columns.clone().with_versions(&live);
+}
+
+#[test]
+fn only_deleting_the_newest_version_undoes_its_renames() {
+    let mut table = Table::new(Mode::Schema);
+    let [first, swapped, unused] = [("a", "b"), ("b", "a"), ("c", "d")].map(|(one, two)| {
+        let schema = format!("message M {{ int32 {one} = 1; int32 {two} = 2; }}");
+        table.protobuf(&schema, json!({one: 1, two: 2}))
+    });
+    table.convert(&[&first, &swapped]);
+    let steps: [(&[_], _); 5] = [
+        (&[], "b"),
+        (&[&first, &unused], "b"),
+        (&[&first], "a"),
+        (&[&first, &unused], "a"),
+        (&[&first, &swapped], "b"),
+    ];
+    for (step, (live, name)) in steps.into_iter().enumerate() {
+        keep_versions(&mut table, live);
+        let rows = table.convert(&[&first, &swapped]);
+        assert_eq!([&rows[0][name], &rows[1][name]], [1, 1], "step {step}");
+        assert_eq!(table.settings.columns.notes(), [""; 0]);
+    }
+}
+
+#[test]
+fn a_rename_that_cannot_be_undone_has_a_note() {
+    let mut table = Table::new(Mode::Schema);
+    let first = table.protobuf("message M { int32 a = 1; }", json!({"a": 1}));
+    let second = table.protobuf("message M { int32 b = 1; int32 a = 2; }", json!({"a": 2}));
+    table.convert(&[&first, &second]);
+    keep_versions(&mut table, &[&first]);
+    assert_eq!(table.settings.columns.notes(), ["the field a is in the column b"]);
+}

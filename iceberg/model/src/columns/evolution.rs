@@ -59,26 +59,16 @@ impl Evolution<'_> {
         bound
     }
 
-    /// Frees all old names first, because fields can swap theirs.
     fn rename(&mut self, fields: &mut [Field], members: &[Member], assigned: &[Option<Choice>]) {
-        let mut renamed = Vec::new();
+        let mut renames = Vec::new();
         for (Member { field, .. }, choice) in members.iter().zip(assigned) {
             let Some(Choice { index, renames: true }) = *choice else { continue };
-            let mut origin = self.origins[&fields[index].id].clone();
-            renamed.push((index, origin.name.clone()));
-            naming::clear(&mut fields[index], &origin);
-            origin.aliases.retain(|alias| *alias != field.name);
-            origin.aliases.push(std::mem::replace(&mut origin.name, field.name.clone()));
-            origin.schema_id = self.schema_id(field);
-            self.origins.insert(fields[index].id, origin);
+            let schema_id = self.schema_id(field);
+            self.origins.entry(fields[index].id).and_modify(|one| one.schema_id = schema_id);
+            renames.push((index, field.name.clone()));
         }
-        for (index, _) in &renamed {
-            naming::assign(fields, *index, self.origins);
-        }
-        for (_, former) in &renamed {
-            naming::pass_on(fields, former, self.origins);
-        }
-        self.has_changed |= !renamed.is_empty();
+        self.has_changed |= !renames.is_empty();
+        naming::rename(fields, self.origins, renames);
     }
 
     fn schema_id(&self, field: &Declaration) -> Option<i32> {
@@ -112,9 +102,12 @@ impl Evolution<'_> {
                 Some(usage) => {
                     (usage.first, usage.last) = (usage.first.min(at), usage.last.max(at))
                 }
-                None if has_space => {
-                    origin.history.push(Usage { field: field.clone(), first: at, last: at })
-                }
+                None if has_space => origin.history.push(Usage {
+                    field: field.clone(),
+                    first: at,
+                    last: at,
+                    is_deleted: false,
+                }),
                 None => {}
             }
         }

@@ -35,8 +35,26 @@ pub(super) fn sort_by_claim<T>(fields: &mut [T], name: impl Fn(&T) -> &str) {
     });
 }
 
+/// Gives the columns at these indexes new field names. Frees all old names first, because fields can swap.
+pub(super) fn rename(fields: &mut [Field], origins: &mut Origins, renames: Vec<(usize, String)>) {
+    let mut renamed = Vec::new();
+    for (index, name) in renames {
+        let Some(origin) = origins.get_mut(&fields[index].id) else { continue };
+        renamed.push((index, origin.name.clone()));
+        clear(&mut fields[index], origin);
+        origin.aliases.retain(|alias| *alias != name);
+        origin.aliases.push(std::mem::replace(&mut origin.name, name));
+    }
+    for (index, _) in &renamed {
+        assign(fields, *index, origins);
+    }
+    for (_, former) in &renamed {
+        pass_on(fields, former, origins);
+    }
+}
+
 /// Undoes [`assign`]. Another engine's comment stays.
-pub(super) fn clear(field: &mut Field, origin: &Origin) {
+fn clear(field: &mut Field, origin: &Origin) {
     field.name.clear();
     field.doc.take_if(|doc| *doc == origin.name);
 }
@@ -65,7 +83,7 @@ pub(super) fn assign(fields: &mut [Field], index: usize, origins: &Origins) {
 }
 
 /// After a rename, another column of a field with the former name no longer needs its suffix.
-pub(super) fn pass_on(fields: &mut [Field], former: &str, origins: &Origins) {
+fn pass_on(fields: &mut [Field], former: &str, origins: &Origins) {
     let plain = sanitize(former);
     let is_second =
         |field: &&mut Field| origins.get(&field.id).is_some_and(|one| one.name == former);

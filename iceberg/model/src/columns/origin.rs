@@ -36,6 +36,12 @@ impl Origin {
         self.has_name(name) && self.history.iter().all(|usage| usage.field.name != self.name)
     }
 
+    /// As the newest version declares it that has filled the column and is not deleted.
+    pub(super) fn newest_field(&self) -> Option<&Declaration> {
+        let live = self.history.iter().filter(|usage| !usage.is_deleted);
+        live.max_by_key(|usage| usage.last).map(|usage| &usage.field)
+    }
+
     pub(super) fn has_name(&self, name: &str) -> bool {
         self.name == name || self.aliases.iter().any(|alias| alias == name)
     }
@@ -86,6 +92,9 @@ pub(super) struct Usage {
     pub(super) first: Revision,
     #[serde(rename = "l")]
     pub(super) last: Revision,
+    /// These were the subject's newest versions, and were deleted.
+    #[serde(rename = "x", default, skip_serializing_if = "is_default")]
+    pub(super) is_deleted: bool,
 }
 
 impl Usage {

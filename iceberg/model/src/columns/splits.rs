@@ -23,8 +23,7 @@ pub(super) fn find(fields: &[Field], origins: &Origins, path: &str, notes: &mut 
                 "the field {field} is in the column {path}{name}; {path}{plain} has {other}"
             ));
         }
-        let newest =
-            origin.history.iter().max_by_key(|usage| usage.last).map(|usage| &usage.field.name);
+        let newest = origin.newest_field().map(|field| &field.name);
         if let Some(former) = newest.filter(|newest| *newest != field) {
             notes.push(format!("the field {former} is in the column {path}{name}"));
         }
