@@ -17,7 +17,6 @@ use crate::catalog::Catalog;
 use crate::catalog::builtin::BuiltinCatalog;
 use crate::catalog::rest::RestCatalog;
 use crate::known_tables::KnownTables;
-use crate::last_gaps::LastGaps;
 use crate::objects::Objects;
 use crate::parts::IcebergParts;
 use crate::workers::Workers;
@@ -43,7 +42,6 @@ pub(crate) struct Context {
     pub(crate) workers: Workers,
     pub(crate) known_tables: KnownTables,
     pub(crate) baselines: Baselines,
-    pub(crate) last_gaps: LastGaps,
     /// Since when each topic has waited for a mirror to copy a schema.
     pub(crate) schema_waits: Mutex<BTreeMap<Uuid, MonoTime>>,
     warehouse: Option<Warehouse>,
@@ -70,7 +68,6 @@ impl Context {
             workers: Workers::new(parts.replicas.memory().pool(Purpose::Tables), &parts.host),
             known_tables: KnownTables::load(&parts.replicas),
             baselines: Baselines::load(&parts.replicas),
-            last_gaps: LastGaps::load(&parts.replicas),
             schema_waits: Mutex::default(),
             warehouse,
             tables: Mutex::new((Offset::NONE, Arc::default())),

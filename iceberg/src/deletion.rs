@@ -14,6 +14,7 @@ use ottla_protocol::model::Uuid;
 use crate::calls::{self, Call};
 use crate::catalog::builtin;
 use crate::context::{Context, TopicTable};
+use crate::last_gaps::LastGaps;
 use crate::survey::{Published, Survey};
 
 const POLL: Duration = Duration::from_millis(50);
@@ -51,6 +52,7 @@ pub(crate) async fn prepare(
 pub(crate) async fn flush(
     context: &Context,
     survey: &Survey,
+    last_gaps: &LastGaps,
     tables: &[TableId],
     timeout: Duration,
 ) -> Vec<Option<u64>> {
@@ -71,7 +73,7 @@ pub(crate) async fn flush(
     survey.refresh(context).await;
     for table in tables {
         if let Some(published) = survey.published(table) {
-            context.last_gaps.record(context, table, &published.lock());
+            last_gaps.record(context, table, &published.lock());
         }
     }
     let missing = |table| {
@@ -82,14 +84,14 @@ pub(crate) async fn flush(
 }
 
 /// Records the offsets that a deleted topic's table never got, in the log and as gaps.
-pub(crate) fn close(context: &Context, id: &TableId, last: &Published) {
+pub(crate) fn close(context: &Context, last_gaps: &LastGaps, id: &TableId, last: &Published) {
     let offsets_max @ 1.. = last.missing_offsets() else { return };
     tracing::warn!(
         topic = id.topic,
         offsets_max,
         "a topic was deleted before its Iceberg table had all records"
     );
-    context.last_gaps.record(context, id, last);
+    last_gaps.record(context, id, last);
 }
 
 /// Removes a table from the built-in catalog, and returns the location of its files.

@@ -45,6 +45,7 @@ use tokio::task::JoinSet;
 
 use self::calls::Call;
 use self::context::{Context, TopicTable};
+use self::last_gaps::LastGaps;
 pub use self::parts::{IcebergParts, TableStore};
 use self::survey::{Published, Survey};
 
@@ -66,12 +67,17 @@ struct Running {
 pub struct Iceberg {
     context: Arc<Context>,
     survey: Arc<Survey>,
+    last_gaps: LastGaps,
 }
 
 impl Iceberg {
     #[must_use]
     pub fn new(parts: IcebergParts) -> Arc<Self> {
-        Arc::new(Self { context: Arc::new(Context::new(parts)), survey: Arc::default() })
+        Arc::new(Self {
+            last_gaps: LastGaps::load(&parts.replicas),
+            context: Arc::new(Context::new(parts)),
+            survey: Arc::default(),
+        })
     }
 
     pub fn run(self: Arc<Self>, mut stopping: StopSignal) -> BoxFuture<'static, ()> {
@@ -81,8 +87,8 @@ impl Iceberg {
                 () = stopping.stopped() => {}
                 () = self.context.known_tables.keep_saved(&self.context.parts) => {}
                 () = self.context.baselines.keep_saved(&self.context.parts) => {}
-                () = self.context.last_gaps.keep_saved(&self.context.parts) => {}
-                () = self.context.last_gaps.keep_committing(&self.context, &self.survey) => {}
+                () = self.last_gaps.keep_saved(&self.context.parts) => {}
+                () = self.last_gaps.keep_committing(&self.context, &self.survey) => {}
                 _ = join3(self.take_baselines(), self.coordinate(), self.observe()) => {}
             }
         })
@@ -102,7 +108,7 @@ impl Iceberg {
             }
             for (topic, Running { table, published, .. }) in before {
                 if context.parts.metadata.image().topic_by_id(topic).is_none() {
-                    deletion::close(context, &table.id, &published.lock());
+                    deletion::close(context, &self.last_gaps, &table.id, &published.lock());
                 } else if !context.tables().iter().any(|written| written.id == table.id)
                     && let offsets @ 1.. = published.lock().missing_offsets()
                 {
@@ -237,7 +243,14 @@ impl Iceberg {
                     }
                 }
                 Ok(Call::Flush(tables, timeout)) => calls::encode(
-                    &deletion::flush(&self.context, &self.survey, &tables, timeout).await,
+                    &deletion::flush(
+                        &self.context,
+                        &self.survey,
+                        &self.last_gaps,
+                        &tables,
+                        timeout,
+                    )
+                    .await,
                 ),
                 Err(_) => Bytes::new(),
             }

@@ -161,7 +161,7 @@ pub trait FileSystem: Any + Send + Sync + fmt::Debug {
     fn boot_id(&self) -> Option<String> {
         None
     }
-    /// An id that a file keeps when it is renamed, and loses in a copy or a restored volume snapshot. A reboot
+    /// An id that a file keeps when it is renamed, and loses in a copy or a volume snapshot. A reboot
     /// may change it too. `None` if a restore cannot be detected. The default suits files in memory.
     fn file_id(&self, _path: &Path) -> io::Result<Option<String>> {
         Ok(Some(String::new()))

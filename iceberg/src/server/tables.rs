@@ -41,7 +41,7 @@ pub(super) struct Tables {
 
 impl Tables {
     pub(super) fn new(
-        Iceberg { context, survey }: &Iceberg,
+        Iceberg { context, survey, .. }: &Iceberg,
         authorizer: Option<Arc<Authorizer>>,
         audit: Arc<dyn AuditSink>,
     ) -> Self {

@@ -75,7 +75,7 @@ impl Schemas {
         if columns.clone().with_versions(&|id| self.live_versions(id)) == columns {
             return columns;
         }
-        // A state that is behind lacks the newest versions too. Without a current one, the next round retries.
+        // A state that is behind lacks the newest versions too. The next round tries again.
         let Ok(state) = self.registry.current_state_within(TIMEOUT).await else { return columns };
         self.state = state;
         columns.with_versions(&|id| self.live_versions(id))
