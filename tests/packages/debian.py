@@ -4,7 +4,7 @@
 
 The copy is an overlay that ends with the namespaces in which this runs, as does the network, which has nothing but its loopback.
 """
-import os, shutil, socket, subprocess, sys
+import os, runpy, shutil, socket, subprocess, sys
 from pathlib import Path
 
 package, folder = sys.argv[1], Path(sys.argv[2])
@@ -66,8 +66,29 @@ assert inside("bash", "-c", complete).strip() == "orders"
 server.terminate()
 assert server.wait(60) == 0
 
+assert "libgssapi-krb5-2" in inside("dpkg-query", "--show", "--showformat=${Depends}", "ottla")
+with runpy.run_path(str(Path(__file__).parents[1] / "compat/kdc.py"))["Realm"](folder) as realm:
+    for principal in ("kafka/localhost", "ann"):
+        realm.add(principal)
+        shutil.copyfile(realm.keytab(principal), root / "etc" / realm.keytab(principal).name)
+    shutil.copyfile(realm.config, root / "etc/krb5.conf")
+    (root / "etc/ottla/server.properties").write_text(f"""log.dirs=/var/lib/ottla
+listeners=SASL_PLAINTEXT://localhost:9092
+inter.broker.listener.name=SASL_PLAINTEXT
+sasl.enabled.mechanisms=GSSAPI
+listener.name.sasl_plaintext.gssapi.sasl.jaas.config={realm.jaas("kafka/localhost").replace(str(folder), "/etc")}
+""")
+    server = subprocess.Popen(server.args, env=environment)
+    while manager.recv(100) != b"READY=1":
+        pass
+    inside("kinit", "-kt", "/etc/ann.keytab", "ann")
+    assert "orders" in inside("ottla", "topic", "list", "-b", "localhost:9092", "-X", "security.protocol=SASL_PLAINTEXT",
+                              "-X", "sasl.mechanism=GSSAPI", "-X", "sasl.kerberos.service.name=kafka")
+    server.terminate()
+    assert server.wait(60) == 0
+
 inside("dpkg", "--purge", "ottla")
 left = {str(path) for path in [root / "usr/bin/ottla", root / "etc/ottla", root / unit[1:]] if path.exists()}
 assert not left, left
 assert (root / "var/lib/ottla/orders-0").is_dir(), "records stay"
-print("installed, served as its unit says, completes names, removed; the records stay")
+print("installed, served as its unit says, completes names, takes a Kerberos login, removed; the records stay")

@@ -111,7 +111,7 @@ pub(super) const STEPS: &[Step] = &[
     Step {
         name: "packages",
         about: "the packages, installed and used outside the checkout",
-        tools: &[PYTHON, JDK, MAVEN, NPM, KCAT, IP, ROOT],
+        tools: &[PYTHON, JDK, MAVEN, NPM, KCAT, IP, KERBEROS, ROOT],
         action: Action::Script("tests/packages/run {release}"),
     },
     Step {
