@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use ottla_iceberg_model::admin::DropRequest;
 use ottla_iceberg_model::names::TableId;
 use ottla_iceberg_model::status::Problem;
@@ -22,6 +22,8 @@ const POLL: Duration = Duration::from_millis(50);
 /// Has the coordinators flush the topics' tables. Returns a warning for each that may still lack records.
 pub(crate) async fn prepare(
     context: &Context,
+    survey: &Survey,
+    last_gaps: &LastGaps,
     topics: &[Uuid],
     timeout: Duration,
 ) -> BTreeMap<Uuid, String> {
@@ -29,12 +31,16 @@ pub(crate) async fn prepare(
     for table in context.tables().iter().filter(|table| topics.contains(&table.topic_id)) {
         by_node.entry(context.coordinator(table)).or_default().push(table.clone());
     }
+    if by_node.is_empty() {
+        return BTreeMap::new();
+    }
     let calls = by_node.iter().map(|(node, tables)| async move {
         let call =
             Call::Flush(tables.iter().map(|table| table.id.clone()).collect(), timeout * 2 / 3);
         calls::send::<Vec<Option<u64>>>(&context.parts, (*node)?, &call, timeout).await.ok()
     });
-    let (responses, mut warnings) = (join_all(calls).await, BTreeMap::new());
+    let refresh = context.parts.clock.timeout(timeout, survey.refresh(context));
+    let ((responses, _), mut warnings) = (join(join_all(calls), refresh).await, BTreeMap::new());
     for (tables, lags) in by_node.values().zip(responses) {
         for (at, table) in tables.iter().enumerate() {
             let state = match lags.as_ref().and_then(|lags| *lags.get(at)?) {
@@ -42,6 +48,10 @@ pub(crate) async fn prepare(
                 Some(lag) => format!("lacks the topic's last {lag} offsets"),
                 None => "may lack records: its lag was unknown".to_owned(),
             };
+            // The coordinator may have failed, or may never return.
+            if let Some(seen) = survey.last_seen(&table.id) {
+                last_gaps.record(context, &table.id, &seen);
+            }
             warnings.insert(table.topic_id, format!("the Iceberg table {} {state}", table.id.name));
         }
     }

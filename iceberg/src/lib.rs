@@ -213,7 +213,9 @@ impl Iceberg {
         topics: Vec<Uuid>,
         timeout: Duration,
     ) -> BoxFuture<'static, BTreeMap<Uuid, String>> {
-        Box::pin(async move { deletion::prepare(&self.context, &topics, timeout).await })
+        Box::pin(async move {
+            deletion::prepare(&self.context, &self.survey, &self.last_gaps, &topics, timeout).await
+        })
     }
 
     pub fn drop_table(self: Arc<Self>, request: DropRequest) -> BoxFuture<'static, DropResponse> {

@@ -118,6 +118,8 @@ struct Observed {
     asked_at: MonoTime,
     /// `None` until some coordinator has loaded the table.
     offsets: Option<BTreeMap<i32, i64>>,
+    /// The offsets that each partition was last seen to have.
+    logs: BTreeMap<i32, Range<i64>>,
     /// When the table was last known to be complete, or first seen.
     complete_at: MonoTime,
 }
@@ -181,8 +183,11 @@ impl Survey {
                 responses.iter_mut().filter_map(|response| response.remove(&key)).collect();
             let readable = reports.iter().flat_map(|report| report.readable.clone());
             context.baselines.record(&table.id, readable);
+            let old_logs = before.get_mut(&key).map(|old| std::mem::take(&mut old.logs));
+            let mut logs = old_logs.unwrap_or_default();
+            logs.extend(reports.iter().flat_map(Report::logs));
             if let Some(published) = self.published(&table.id) {
-                published.lock().logs.extend(reports.iter().flat_map(Report::logs));
+                published.lock().logs.clone_from(&logs);
             }
             let (status, offsets) = combine(context, table, &reports);
             let (old_offsets, old_time) =
@@ -190,7 +195,7 @@ impl Survey {
             let is_on_time = status.lag_ms.is_some_and(|lag| lag <= status.lag_target_ms);
             let complete_at = old_time.filter(|_| !is_on_time).unwrap_or(asked_at);
             let offsets = offsets.or_else(|| old_offsets.flatten());
-            observed.insert(key, Observed { status, asked_at, offsets, complete_at });
+            observed.insert(key, Observed { status, asked_at, offsets, logs, complete_at });
         }
         if let Ok(Warehouse { objects, .. }) = context.warehouse() {
             for (directory, _) in observed.iter().filter(|(_, one)| one.offsets.is_some()) {
@@ -211,6 +216,15 @@ impl Survey {
 
     pub(crate) fn status(&self, table: &TableId) -> Option<TableStatus> {
         self.observed.lock().get(&table.directory()).map(|one| one.status.clone())
+    }
+
+    /// The offsets of a table and its topic, for when its coordinator does not respond.
+    pub(crate) fn last_seen(&self, table: &TableId) -> Option<Published> {
+        self.observed.lock().get(&table.directory()).map(|one| Published {
+            offsets: one.offsets.clone().unwrap_or_default(),
+            logs: one.logs.clone(),
+            ..Published::default()
+        })
     }
 
     pub(crate) fn has_seen_lag(&self, table: &TopicTable, since: MonoTime) -> bool {

@@ -33,6 +33,7 @@ STANDARD = [
     table_cases.smallest_budget,
     catalog_cases.tokens, column_cases.json_numbers, column_cases.unicode_names, column_cases.long_partition, column_cases.swapped_names,
     lifecycle_cases.early_loss, lifecycle_cases.table_names, lifecycle_cases.rollback, lifecycle_cases.foreign_files,
+    lifecycle_cases.deletion_without_coordinator,
 ]
 ENGINES = [engine_cases.polars, engine_cases.clickhouse, engine_cases.spark, engine_cases.trino]
 CASES = {case.__name__.replace("_", "-"): case for case in STANDARD + ENGINES}

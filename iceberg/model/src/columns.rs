@@ -12,9 +12,10 @@ mod rules;
 mod shape;
 mod splits;
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
-pub use self::deleted_versions::LiveVersions;
 use self::evolution::Evolution;
 pub use self::evolution::{Binding, BoundMember};
 pub use self::origin::{Encoding, Origin, Origins, Revision};
@@ -116,9 +117,13 @@ impl Columns {
     }
 
     /// Undoes the renames of deleted schema versions, and repeats those of versions that have returned.
+    /// `live` lists the versions that are not deleted in the subjects of a schema id.
     #[must_use]
-    pub fn with_versions(mut self, live: LiveVersions<'_>) -> Self {
-        deleted_versions::follow(&mut self.schema.fields, &mut self.origins, live);
+    pub fn with_versions(mut self, live: impl Fn(i32) -> Vec<Revision>) -> Self {
+        let usages = self.origins.values().flat_map(|origin| &origin.history);
+        let ids: BTreeSet<i32> = usages.map(|usage| usage.last.0).collect();
+        let live = ids.into_iter().map(|id| (id, live(id))).collect();
+        deleted_versions::follow(&mut self.schema.fields, &mut self.origins, &live);
         self
     }
 

@@ -29,6 +29,9 @@ pub struct Progress {
     pub rest_rows: u64,
     pub missed_offsets: u64,
     pub gaps: Vec<Gap>,
+    /// Up to where a deleted topic's offsets are gaps already. Several brokers may report them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub closed_at: BTreeMap<i32, i64>,
 }
 
 impl Progress {
@@ -53,14 +56,13 @@ impl Progress {
     pub fn close(&mut self, logs: &BTreeMap<i32, Range<i64>>, Timestamp(found_at_ms): Timestamp) {
         let gaps = logs.iter().filter_map(|(&partition, log)| {
             let (from, to) = (self.position(partition).map_or(log.start, |at| at.next), log.end);
+            let from = self.closed_at.get(&partition).map_or(from, |closed| from.max(*closed));
             let (cause, offsets) = (GapCause::Deleted, to.abs_diff(from));
             (from < to).then_some(Gap { partition, cause, from, to, offsets, found_at_ms })
         });
         let gaps: Vec<_> = gaps.collect();
-        let range = |gap: &Gap| (gap.partition, gap.from, gap.to);
-        if gaps.last().map(range) != self.gaps.last().map(range) {
-            self.add_gaps(&gaps);
-        }
+        self.closed_at.extend(gaps.iter().map(|gap| (gap.partition, gap.to)));
+        self.add_gaps(&gaps);
     }
 }
 

@@ -72,13 +72,13 @@ impl Schemas {
 
     /// Gives columns the names of the versions that are not deleted.
     pub(crate) async fn follow_deletions(mut self, columns: Columns) -> Columns {
-        if columns.clone().with_versions(&|id| self.live_versions(id)) == columns {
+        if columns.clone().with_versions(|id| self.live_versions(id)) == columns {
             return columns;
         }
         // A state that is behind lacks the newest versions too. The next round tries again.
         let Ok(state) = self.registry.current_state_within(TIMEOUT).await else { return columns };
         self.state = state;
-        columns.with_versions(&|id| self.live_versions(id))
+        columns.with_versions(|id| self.live_versions(id))
     }
 
     fn live_versions(&self, id: i32) -> Vec<Revision> {

@@ -184,11 +184,11 @@ fn an_upgrade_notes_an_undone_rename_and_keeps_the_column() {
 fn keep_versions(table: &mut Table, values: &[&Vec<u8>]) {
     let id = |value: &[u8]| i32::from_be_bytes(value[1..5].try_into().unwrap());
     let live = |_| values.iter().map(|value| Revision::new([], id(value))).collect();
-    table.settings.columns = table.settings.columns.clone().with_versions(&live);
+    table.settings.columns = table.settings.columns.clone().with_versions(live);
 }
 
 #[test]
-fn only_deleting_the_newest_version_undoes_its_renames() {
+fn deleting_a_version_undoes_its_renames_if_an_older_one_remains() {
     let mut table = Table::new(Mode::Schema);
     let [first, swapped, unused] = [("a", "b"), ("b", "a"), ("c", "d")].map(|(one, two)| {
         let schema = format!("message M {{ int32 {one} = 1; int32 {two} = 2; }}");
@@ -197,9 +197,9 @@ fn only_deleting_the_newest_version_undoes_its_renames() {
     table.convert(&[&first, &swapped]);
     let steps: [(&[_], _); 5] = [
         (&[], "b"),
-        (&[&first, &unused], "b"),
-        (&[&first], "a"),
+        (&[&unused], "b"),
         (&[&first, &unused], "a"),
+        (&[], "a"),
         (&[&first, &swapped], "b"),
     ];
     for (step, (live, name)) in steps.into_iter().enumerate() {
@@ -218,4 +218,15 @@ fn a_rename_that_cannot_be_undone_has_a_note() {
     table.convert(&[&first, &second]);
     keep_versions(&mut table, &[&first]);
     assert_eq!(table.settings.columns.notes(), ["the field a is in the column b"]);
+}
+
+#[test]
+fn a_deleted_field_keeps_its_column_when_its_number_is_used_again() {
+    let mut table = Table::new(Mode::Schema);
+    let [first, deleted, next] = [("a", 1), ("b", 2), ("c", 2)].map(|(name, number)| {
+        table.protobuf(&format!("message M {{ int32 {name} = {number}; }}"), json!({name: 1}))
+    });
+    table.convert(&[&deleted]);
+    keep_versions(&mut table, &[&first, &next]);
+    assert_eq!(table.convert(&[&next, &deleted]), json!([{"c": 1}, {"b": 1}]));
 }

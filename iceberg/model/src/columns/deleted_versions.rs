@@ -1,13 +1,15 @@
 //! Undoes the renames of schema versions that were deleted from the registry, as after a wrong release.
 
+use std::collections::BTreeMap;
+
 use super::naming;
 use super::origin::{Origin, Origins, Revision};
 use crate::schema::{Field, Nested, Type};
 
-/// Returns the versions that are not deleted, of the subjects that a schema id may belong to.
-pub type LiveVersions<'a> = &'a dyn Fn(i32) -> Vec<Revision>;
+/// For the last schema id of every usage, the versions of its subjects that are not deleted.
+type LiveVersions = BTreeMap<i32, Vec<Revision>>;
 
-pub(super) fn follow(fields: &mut [Field], origins: &mut Origins, live: LiveVersions<'_>) {
+pub(super) fn follow(fields: &mut [Field], origins: &mut Origins, live: &LiveVersions) {
     let mut renames = Vec::new();
     for (index, field) in fields.iter_mut().enumerate() {
         let name = origins.get_mut(&field.id).and_then(|origin| update_history(origin, live));
@@ -29,18 +31,15 @@ pub(super) fn follow(fields: &mut [Field], origins: &mut Origins, live: LiveVers
 }
 
 /// Marks the usages of deleted versions, and returns the column's new name if it needs one.
-fn update_history(origin: &mut Origin, live: LiveVersions<'_>) -> Option<String> {
-    if origin.history.iter().all(|usage| usage.field.name == origin.name) {
-        return None;
-    }
+fn update_history(origin: &mut Origin, live: &LiveVersions) -> Option<String> {
     let mut is_affected = false;
     for usage in &mut origin.history {
-        let versions = live(usage.last.0);
+        let versions = &live[&usage.last.0];
         is_affected |= usage.is_deleted;
         if versions.iter().any(|version| (usage.first..=usage.last).contains(version)) {
             usage.is_deleted = false;
-        } else if versions.iter().max().is_some_and(|newest| *newest < usage.first) {
-            // Deleting an old version or a whole subject is no rollback.
+        } else if versions.iter().any(|version| *version < usage.first) {
+            // Deleting the oldest versions or a whole subject is no rollback.
             (usage.is_deleted, is_affected) = (true, true);
         }
     }

@@ -100,6 +100,7 @@ impl Evolution<'_> {
             let has_space = origin.history.len() < HISTORY_MAX;
             match origin.history.iter_mut().find(|usage| usage.field == *field && is_free(usage)) {
                 Some(usage) => {
+                    usage.is_deleted = false;
                     (usage.first, usage.last) = (usage.first.min(at), usage.last.max(at))
                 }
                 None if has_space => origin.history.push(Usage {

@@ -187,7 +187,9 @@ fn match_number(origin: &Origin, field: &Declaration, revision: Revision) -> Opt
 
 /// A rename also applies to the old rows, so they must all be from older versions of this field.
 fn may_rename(origin: &Origin, field: &Declaration, revision: Revision) -> bool {
-    origin.history.len() < HISTORY_MAX
+    // The number of a field that only deleted versions had is free for another field.
+    (origin.history.is_empty() || origin.newest_field().is_some())
+        && origin.history.len() < HISTORY_MAX
         && origin.numbers.iter().all(|number| Some(*number) == field.field_number())
         && origin
             .history

@@ -92,7 +92,7 @@ pub(super) struct Usage {
     pub(super) first: Revision,
     #[serde(rename = "l")]
     pub(super) last: Revision,
-    /// These were the subject's newest versions, and were deleted.
+    /// These versions were deleted while an older one remained.
     #[serde(rename = "x", default, skip_serializing_if = "is_default")]
     pub(super) is_deleted: bool,
 }

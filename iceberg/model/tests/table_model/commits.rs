@@ -141,4 +141,6 @@ fn a_deleted_topics_last_offsets_are_counted_once() {
         progress.close(&[(0, 0..10), (1, 5..7), (2, 3..3)].into(), Timestamp(now));
         assert_eq!((progress.missed_offsets, progress.gaps.len()), (8, 2));
     }
+    progress.close(&[(0, 0..9), (1, 5..8)].into(), Timestamp(3));
+    assert_eq!(progress.missed_offsets, 9, "another broker saw other ends");
 }
