@@ -1,12 +1,10 @@
 """Cases about a table's first and last records, its name, and what other engines do to it."""
 
 import json
-import re
 import shutil
 from typing import Any
 
 import pyarrow.parquet
-import requests
 from catalog_cases import start_external
 from checks import becomes, same, until
 from cluster_client import numbered
@@ -64,14 +62,14 @@ def deletion_in_transaction(run: Run) -> None:
 
 def deletion_without_coordinator(run: Run) -> None:
     """The broker that takes a deletion records the gaps, if the table's coordinator is dead."""
-    cluster = Cluster(run, settings={"default.replication.factor": 1, "ottla.http.listener": "127.0.0.1:0"}, brokers=3)
+    cluster = Cluster(run, settings={"default.replication.factor": 1}, brokers=3)
     cluster.send(cluster.create("orders"), [b"first"])
     cluster.configure("orders", table_config() | {"ottla.iceberg.lag.ms": DAY_MS})
     cluster.wait_for_rows("orders", 1)
     cluster.send("orders", numbered("last", 100))
     for node in cluster.nodes.values():
-        metrics = f"{node.said['http']}/metrics"
-        until("every broker to see the lag", lambda url=metrics: re.search(r"iceberg_lag_records\S* 100", requests.get(url, timeout=60).text))
+        (item,) = type(cluster.cli)(run.binary, node.bootstrap, cluster.cli.log)("topic", "describe", "orders")["items"]
+        same(item["iceberg"]["lag_records"], 100, "the lag that each broker sees")
     cluster.kill(cluster.describe("orders")["coordinator"])
     until("the deletion", lambda: cluster.cli.attempt("topic", "delete", "orders", "--yes").returncode == 0)
     becomes(lambda: gaps(json.loads(cluster.load("orders").properties["ottla.progress"])), [("deleted", 1, 101)], "the gaps")
