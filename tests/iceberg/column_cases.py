@@ -279,3 +279,6 @@ def deleted_version(run: Run) -> None:
     expect("name")
     register("wrong")
     expect("wrong")
+    requests.delete(f"{cluster.ready_line()['schema_registry']}/subjects/people-value", timeout=60).raise_for_status()
+    register("name")
+    expect("name")

@@ -89,7 +89,12 @@ impl Schemas {
             subjects = vec![&self.subject];
         }
         let schemas = subjects.into_iter().flat_map(|subject| self.state.live_schemas(subject));
-        schemas.map(|schema| Revision::new(schema.earlier_ids(), schema.id())).collect()
+        // A schema that was deleted and registered again has a new revision, and its rows have the old one.
+        schemas
+            .flat_map(|one| {
+                [Revision::new(one.earlier_ids(), one.id()), Revision::new([], one.id())]
+            })
+            .collect()
     }
 
     fn parsed(&mut self, id: SchemaId) -> Option<Parsed> {
