@@ -29,7 +29,7 @@ pub struct Progress {
     pub rest_rows: u64,
     pub missed_offsets: u64,
     pub gaps: Vec<Gap>,
-    /// Up to where a deleted topic's offsets are gaps already. Several brokers may report them.
+    /// The end of each partition's gap after the topic's deletion, so that no offset is counted twice.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub closed_at: BTreeMap<i32, i64>,
 }

@@ -36,7 +36,7 @@ impl Origin {
         self.has_name(name) && self.history.iter().all(|usage| usage.field.name != self.name)
     }
 
-    /// As the newest version declares it that has filled the column and is not deleted.
+    /// The field in the newest version that has written to the column and is not deleted.
     pub(super) fn newest_field(&self) -> Option<&Declaration> {
         let live = self.history.iter().filter(|usage| !usage.is_deleted);
         live.max_by_key(|usage| usage.last).map(|usage| &usage.field)

@@ -1,6 +1,6 @@
-//! Identifies one mounting of a file system on Linux.
+//! Identifies a mount of a file system on Linux.
 //!
-//! A restored volume snapshot has the same inodes as its original, but it must be mounted anew. A container's
+//! A restored volume snapshot has the same inodes as its original, but it needs a new mount. A container's
 //! restart only repeats a bind mount, which keeps the id.
 
 use std::fs;
@@ -16,7 +16,7 @@ pub(super) fn id(path: &Path, device: u64) -> Option<u64> {
     let driver = match statfs(path).ok()?.f_type as u32 {
         EXT4 => "/sys/fs/ext4",
         XFS => "/sys/fs/xfs",
-        // These are no volumes.
+        // These have no volume snapshots.
         TMPFS | OVERLAYFS => return Some(0),
         _ => return None,
     };
