@@ -16,9 +16,8 @@
 
 // SAFETY of the module: `BufMut` is an unsafe trait. Its two contracts (`chunk_mut` returns writable memory,
 // `advance_mut` counts initialized bytes) are delegated unchanged to a `BytesMut`, which upholds them.
-#![allow(unsafe_code, reason = "implements BufMut, and calls the system allocator")]
+#![allow(unsafe_code, reason = "implements BufMut")]
 
-use std::alloc::{GlobalAlloc as _, Layout, System, handle_alloc_error};
 use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::OnceLock;
@@ -27,6 +26,7 @@ use bytes::buf::UninitSlice;
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::Encodable;
 use kafka_protocol::protocol::buf::ByteBufMut;
+use memmap2::MmapMut;
 
 pub use crate::frame::EncodeError;
 use crate::frame::{ResponseHead, SIZE_PREFIX};
@@ -39,17 +39,9 @@ const ZERO_COPY_BYTES_MIN: usize = 1_024;
 static PLACEHOLDERS: OnceLock<Bytes> = OnceLock::new();
 const PLACEHOLDERS_LEN: usize = 64 << 20;
 
-/// Bypasses the global allocator, which may reuse memory, and would then write all the zeros.
-fn untouched_zeros() -> Bytes {
-    let layout = Layout::new::<[u8; PLACEHOLDERS_LEN]>();
-    // SAFETY: the size is not zero. The memory is initialized, and is never written or freed.
-    unsafe {
-        let zeros = System.alloc_zeroed(layout);
-        if zeros.is_null() {
-            handle_alloc_error(layout);
-        }
-        Bytes::from_static(std::slice::from_raw_parts(zeros, PLACEHOLDERS_LEN))
-    }
+/// Maps the pages, because an allocator may write all the zeros.
+fn untouched_zeros(len: usize) -> Bytes {
+    MmapMut::map_anon(len).map_or_else(|_| vec![0; len].into(), Bytes::from_owner)
 }
 
 /// One part of an encoded response.
@@ -146,11 +138,11 @@ impl<F> Rope<F> {
         // The registration index gives each placeholder a unique start address.
         let start = self.registered.len();
         let placeholder = if start.saturating_add(len) <= PLACEHOLDERS_LEN {
-            let zeros = PLACEHOLDERS.get_or_init(untouched_zeros);
-            zeros.slice(start..start + len)
+            let zeros = PLACEHOLDERS.get_or_init(|| untouched_zeros(PLACEHOLDERS_LEN));
+            Bytes::from_static(&zeros[start..start + len])
         } else {
             // Larger than any realistic fetch. These pages are never touched either.
-            let zeros = Bytes::from(vec![0; len]);
+            let zeros = untouched_zeros(len);
             self.oversized.push(zeros.clone());
             zeros
         };
