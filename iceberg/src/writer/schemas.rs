@@ -88,13 +88,7 @@ impl Schemas {
         if subjects.is_empty() || subjects.contains(&self.subject.as_str()) {
             subjects = vec![&self.subject];
         }
-        let schemas = subjects.into_iter().flat_map(|subject| self.state.live_schemas(subject));
-        // A schema that was deleted and registered again has a new revision, and its rows have the old one.
-        schemas
-            .flat_map(|one| {
-                [Revision::new(one.earlier_ids(), one.id()), Revision::new([], one.id())]
-            })
-            .collect()
+        subjects.into_iter().flat_map(|one| Revision::live(&self.state.version_ids(one))).collect()
     }
 
     fn parsed(&mut self, id: SchemaId) -> Option<Parsed> {

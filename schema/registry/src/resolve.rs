@@ -31,10 +31,9 @@ impl State {
         self.search_path(&subject).find_map(|subject| self.schema_in_exact_subject(&subject, id))
     }
 
-    /// The versions of a qualified subject that are not deleted.
-    pub fn live_schemas(&self, subject: &str) -> Vec<SchemaRef<'_>> {
-        let live = self.versions(subject).filter(|version| !version.deleted);
-        live.map(|version| SchemaRef { state: self, version }).collect()
+    /// The schema id of each version of a qualified subject, in order, and whether the version is deleted.
+    pub fn version_ids(&self, subject: &str) -> Vec<(i32, bool)> {
+        self.versions(subject).map(|version| (version.id, version.deleted)).collect()
     }
 
     fn schema_in_exact_subject(&self, subject: &str, id: SchemaId) -> Option<SchemaRef<'_>> {

@@ -54,11 +54,30 @@ impl Origin {
 pub struct Revision(pub(super) i32, u32);
 
 impl Revision {
+    const BEFORE_ALL: Self = Self(i32::MIN, 0);
+
     #[must_use]
     pub fn new(earlier_ids: impl IntoIterator<Item = i32>, id: i32) -> Self {
-        earlier_ids.into_iter().chain([id]).fold(Self(i32::MIN, 0), |last, id| {
-            if id > last.0 { Self(id, 0) } else { Self(last.0, last.1 + 1) }
-        })
+        earlier_ids.into_iter().chain([id]).fold(Self::BEFORE_ALL, Self::next)
+    }
+
+    /// The revisions of a subject's live versions. Each of `versions` is an id, and whether it is deleted.
+    #[must_use]
+    pub fn live(versions: &[(i32, bool)]) -> Vec<Self> {
+        let (mut last, mut firsts, mut live) = (Self::BEFORE_ALL, BTreeMap::new(), Vec::new());
+        for &(id, is_deleted) in versions {
+            last = last.next(id);
+            let first = *firsts.entry(id).or_insert(last);
+            if !is_deleted {
+                // A schema that was deleted and registered again has rows with its old revision.
+                live.extend([first, Self::new([], id)]);
+            }
+        }
+        live
+    }
+
+    const fn next(self, id: i32) -> Self {
+        if id > self.0 { Self(id, 0) } else { Self(self.0, self.1 + 1) }
     }
 }
 
@@ -123,4 +142,16 @@ pub enum Encoding {
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn live_revisions_count_deleted_versions_and_the_first_use_of_an_id() {
+        let live = Revision::live(&[(5, true), (3, true), (4, false), (3, false)]);
+        let expected = [(&[5, 3][..], 4), (&[], 4), (&[5], 3), (&[], 3)];
+        assert_eq!(live, expected.map(|(earlier, id)| Revision::new(earlier.iter().copied(), id)));
+    }
 }
