@@ -18,6 +18,7 @@ use crate::api::handler::{Outcome, RequestContext};
 use crate::client_session::{ClientSession, ConnectionInfo};
 use crate::cluster::request_handler::{RequestHandler, ResponseFuture, control_error};
 use crate::connections::listener;
+use crate::platform::failures::{Subject, Task};
 use crate::platform::sockets::{BoundListener, Incoming};
 use crate::platform::stop::StopSignal;
 use crate::services::Services;
@@ -67,6 +68,11 @@ impl RequestHandler for Services {
 
     fn count_refused_connection(&self) {
         self.metrics.rejected_connections.inc();
+    }
+
+    fn record_accept(&self, listener: &str, accepted: &std::io::Result<Incoming>) {
+        let subject = Subject::Other(format!("listener {listener}"));
+        self.task_failures.of(Task::Accept).record(&subject, accepted);
     }
 
     fn serve_client(

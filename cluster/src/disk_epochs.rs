@@ -16,6 +16,7 @@ use std::time::Duration;
 use ottla_broker_metadata::service::MetadataService;
 use ottla_coordinator::metadata::{MetadataImage, PartitionImage};
 use ottla_platform::clock::Clock;
+use ottla_platform::failures::{Subject, TaskReporter};
 use ottla_platform::host::Host;
 use ottla_protocol::model::{MonoTime, NodeId, TopicPartition, Uuid};
 use ottla_replication::raft::GroupId;
@@ -70,6 +71,7 @@ pub(crate) struct DiskEpochs {
     metadata: Arc<MetadataService>,
     host: Host,
     clock: Clock,
+    failures: TaskReporter,
     state: Mutex<State>,
     /// Held during a write, which may outlast its timeout. Nothing waits for it.
     writing: Mutex<()>,
@@ -81,9 +83,10 @@ impl DiskEpochs {
         metadata: Arc<MetadataService>,
         host: Host,
         clock: Clock,
+        failures: TaskReporter,
     ) -> Arc<Self> {
         let (state, writing) = (Mutex::default(), Mutex::default());
-        Arc::new(Self { cluster, metadata, host, clock, state, writing })
+        Arc::new(Self { cluster, metadata, host, clock, failures, state, writing })
     }
 
     /// The epochs for a heartbeat.
@@ -220,7 +223,7 @@ impl DiskEpochs {
     /// An idle broker, or one without sole replicas, writes neither to its disks nor to the metadata.
     async fn raise_if_grown(self: &Arc<Self>) {
         let log_ends = self.log_ends();
-        if self.state.lock().log_ends != log_ends {
+        if self.state.lock().log_ends != log_ends || self.failures.has_failures() {
             self.raise().await;
         }
     }
@@ -241,15 +244,18 @@ impl DiskEpochs {
         let (offset, log_ends) =
             (self.metadata.image().end().get().unsigned_abs(), self.log_ends());
         let current = self.state.lock().current.clone();
+        let mut failed = Vec::new();
         for (id, Current { highest, has_consent, .. }) in current {
             let Some(dir) = replicas.responsive_log_dir(id) else { continue };
             let epoch = offset.max(highest.saturating_add(1));
             if let Err(error) = write(dir, epoch, has_consent) {
                 tracing::warn!(path = %dir.path().display(), %error, "cannot write {FILE}");
+                failed.push((Subject::Other(dir.path().display().to_string()), error.to_string()));
             } else if let Some(one) = self.state.lock().current.get_mut(&id) {
                 *one = Current { highest: epoch, stored: Some(epoch), has_consent: false };
             }
         }
+        self.failures.record_round(failed);
         self.state.lock().log_ends = log_ends;
     }
 }

@@ -75,6 +75,7 @@ pub struct LifecycleParts {
     pub config: Arc<LiveConfig>,
     pub host: Host,
     pub clock: Clock,
+    pub disk_failures: TaskReporter,
     pub stopping: StopSignal,
 }
 
@@ -99,8 +100,13 @@ impl BrokerLifecycle {
         voter: bool,
     ) -> Arc<Self> {
         let (cluster, metadata) = (Arc::clone(&parts.cluster), Arc::clone(&parts.metadata));
-        let disk_epochs =
-            DiskEpochs::new(cluster, metadata, parts.host.clone(), Arc::clone(&parts.clock));
+        let disk_epochs = DiskEpochs::new(
+            cluster,
+            metadata,
+            parts.host.clone(),
+            Arc::clone(&parts.clock),
+            parts.disk_failures.clone(),
+        );
         Arc::new(Self { parts, record, follower, voter, epoch: AtomicI64::new(-1), disk_epochs })
     }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use ottla_iceberg_model::names::TableId;
 use ottla_iceberg_model::snapshot::Edit;
 use ottla_iceberg_model::status::Problem;
+use ottla_platform::failures::{Subject, Task};
 use ottla_protocol::model::{Timestamp, Uuid};
 use ottla_replication::replicas::Replicas;
 use serde::{Deserialize, Serialize};
@@ -75,13 +76,21 @@ impl LastGaps {
         let (mut changes, started) = (self.0.subscribe(), context.parts.clock.now().wall);
         while changes.wait_for(|all| !all.is_empty()).await.is_ok() {
             let pending = changes.borrow().clone();
+            let mut failed = Vec::new();
             for (directory, end) in pending {
-                if Box::pin(end.finish(context, survey, started)).await {
-                    self.0.send_if_modified(|all| {
-                        all.get(&directory) == Some(&end) && all.remove(&directory).is_some()
-                    });
+                match Box::pin(end.finish(context, survey, started)).await {
+                    Ok(true) => {
+                        self.0.send_if_modified(|all| {
+                            all.get(&directory) == Some(&end) && all.remove(&directory).is_some()
+                        });
+                    }
+                    Ok(false) => {}
+                    Err(problem) => {
+                        failed.push((Subject::Topic(end.table.topic.into()), problem.to_string()));
+                    }
                 }
             }
+            context.parts.failures.of(Task::TableGaps).record_round(failed);
             context.parts.sleep(RETRY_INTERVAL).await;
         }
     }
@@ -89,24 +98,30 @@ impl LastGaps {
 
 impl TopicEnd {
     /// Returns whether nothing remains to be done.
-    async fn finish(&self, context: &Context, survey: &Survey, started: Timestamp) -> bool {
+    async fn finish(
+        &self,
+        context: &Context,
+        survey: &Survey,
+        started: Timestamp,
+    ) -> Result<bool, Problem> {
         let image = context.parts.metadata.image();
         let since = started.max(Timestamp(self.at_ms));
         let has_waited = |span| context.parts.clock.now().wall > since.plus(span);
         if Uuid::parse_str(&self.table.topic_id).is_ok_and(|id| image.topic_by_id(id).is_some()) {
-            return has_waited(DELETION_TIMEOUT);
+            return Ok(has_waited(DELETION_TIMEOUT));
         }
         // A coordinator that still runs will record newer offsets.
         if image.end().0 < self.seen_at || survey.published(&self.table).is_some() {
-            return false;
+            return Ok(false);
         }
-        let Err(problem) = self.commit(context).await else { return true };
-        let is_expired = has_waited(COMMIT_TIMEOUT);
-        if is_expired {
-            let topic = &self.table.topic;
-            tracing::warn!(topic, %problem, "cannot record an Iceberg table's last gaps");
+        match self.commit(context).await {
+            Err(problem) if has_waited(COMMIT_TIMEOUT) => {
+                let topic = &self.table.topic;
+                tracing::warn!(topic, %problem, "cannot record an Iceberg table's last gaps");
+            }
+            result => result?,
         }
-        is_expired
+        Ok(true)
     }
 
     async fn commit(&self, context: &Context) -> Result<(), Problem> {

@@ -9,6 +9,7 @@ use ottla_broker_metadata::service::MetadataService;
 use ottla_broker_metadata::topics::Topics;
 use ottla_object_store::ObjectStore;
 use ottla_platform::clock::Clock;
+use ottla_platform::failures::TaskFailures;
 use ottla_platform::host::Host;
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::random::RandomSource;
@@ -43,6 +44,7 @@ pub struct IcebergParts {
     pub clock: Clock,
     pub host: Host,
     pub random: Arc<RandomSource>,
+    pub failures: TaskFailures,
     pub stopping: StopSignal,
 }
 

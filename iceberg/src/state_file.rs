@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_platform::failures::{Subject, Task};
 use ottla_replication::replicas::Replicas;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -11,7 +12,7 @@ use tokio::sync::watch;
 
 use crate::parts::IcebergParts;
 
-const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Merges the readable copies of all log directories.
 pub(crate) fn load_map<T: DeserializeOwned>(
@@ -36,8 +37,9 @@ pub(crate) async fn keep_saved<T: Serialize + Default + PartialEq + Send + Sync>
         let text = serde_json::json!(*changes.borrow_and_update()).to_string();
         let replicas = Arc::clone(&parts.replicas);
         let write = move || replicas.write_state_file(file, Some(&text));
-        if let Ok(Err(error)) = parts.host.run_blocking(write).await {
-            tracing::debug!(file, %error, "cannot save the state of Iceberg tables");
+        let Ok(written) = parts.host.run_blocking(write).await else { continue };
+        parts.failures.of(Task::TableState).record(&Subject::Other(file.to_owned()), &written);
+        if written.is_err() {
             parts.sleep(RETRY_INTERVAL).await;
             changes.mark_changed();
         }

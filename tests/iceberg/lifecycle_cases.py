@@ -46,6 +46,28 @@ def deletion(run: Run) -> None:
     becomes(lambda: gaps(json.loads(cluster.load("stuck").properties["ottla.progress"])), [("deleted", 1, 101)], "the gaps")
 
 
+def failing_tasks(run: Run) -> None:
+    """Health shows a deleted topic's gaps that can be neither saved nor committed, until both succeed."""
+    cluster = Cluster(run)
+
+    def reported() -> list[str]:
+        health = cluster.cli.attempt("cluster", "health").stdout
+        return [words for words in ("state of Iceberg tables", "deleted topic's gaps") if words in health]
+
+    cluster.send(cluster.create_table("orders"), [b"first"])
+    cluster.wait_for_rows("orders", 1)
+    obstacle = next(cluster.data.rglob("meta.properties")).with_name("ottla-table-ends.tmp")
+    obstacle.mkdir()
+    away = cluster.store.root.rename(run.folder / "away")
+    cluster.send("orders", [b"last"])
+    cluster.delete("orders")
+    becomes(reported, ["state of Iceberg tables", "deleted topic's gaps"], "the failing tasks")
+    obstacle.rmdir()
+    becomes(reported, ["deleted topic's gaps"], "the failing tasks")
+    away.rename(cluster.store.root)
+    becomes(reported, [], "the failing tasks")
+
+
 def deletion_in_transaction(run: Run) -> None:
     """Records behind an open transaction cannot become rows, so a deletion reports them."""
     cluster = Cluster(run)

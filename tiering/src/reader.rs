@@ -125,6 +125,12 @@ impl RemoteReader {
         })))
     }
 
+    /// Why a block could not be cached, if that has happened since the last call.
+    #[must_use]
+    pub fn take_cache_error(&self) -> Option<String> {
+        self.0.cache.write_error.lock().take()
+    }
+
     /// Reads batches starting with the one that contains `plan.from`, as [`Partition::read`] does for local
     /// records.
     ///

@@ -9,11 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use futures_util::FutureExt as _;
 use tokio::task::JoinSet;
 
 use super::authentication;
 use super::connection::{CloseReason, Connection};
 use crate::client_session::{ClientSession, ConnectionInfo};
+use crate::cluster::request_handler::RequestHandler as _;
 use crate::net::limits::{ConnectionLimits, ConnectionPermit, LimitExceeded};
 use crate::platform::live_config::Configuration;
 use crate::platform::sockets::{BoundListener, Incoming};
@@ -33,12 +35,13 @@ pub(crate) async fn serve(listener: BoundListener, services: Arc<Services>, mut 
     let stopping = stop.clone();
     let mut tasks = JoinSet::new();
     let mut limits = CurrentLimits::of(&services);
+    let record = |accepted: &_| services.record_accept(&listener.name, accepted);
     loop {
         tokio::select! {
             biased;
             () = stop.stopped() => break,
             Some(_) = tasks.join_next(), if !tasks.is_empty() => {}
-            accepted = listener.socket.accept() => match accepted {
+            accepted = listener.socket.accept().inspect(record) => match accepted {
                 Ok(incoming) => {
                     let peer = incoming.peer.ip();
                     let admitted = tokio::select! {

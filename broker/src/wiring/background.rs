@@ -18,6 +18,22 @@ use crate::services::Services;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
+type ReadFailures = fn(&Services) -> RoundFailures;
+
+/// The tasks whose components keep their last errors themselves.
+const POLLED: [(Task, ReadFailures); 6] = [
+    (Task::CoordinatorLoad, failed_loads),
+    (Task::SigningKeys, |services| failed_listeners(services, Authenticator::signing_key_error)),
+    (Task::SaslSettings, |services| failed_listeners(services, Authenticator::sasl_error)),
+    (Task::ShareState, |services| {
+        services.share_partitions.failed_writes(|errors| errors.state.map(|code| code.to_string()))
+    }),
+    (Task::DeadLetters, |services| {
+        services.share_partitions.failed_writes(|errors| errors.dead_letters)
+    }),
+    (Task::RemoteCache, failed_cache_writes),
+];
+
 /// Returns the channel that tells why the broker has halted.
 pub(super) fn spawn_all(
     tasks: &mut Supervisor<'_>,
@@ -45,12 +61,9 @@ pub(super) fn spawn_all(
             writer.run(layers.audit_parts(&services.connections, failures), stopping())
         });
     }
-    tasks.spawn(Task::SigningKeys, |failures| {
-        movable(poll(Arc::clone(services), failed_signing_keys, failures))
-    });
-    tasks.spawn(Task::SaslSettings, |failures| {
-        movable(poll(Arc::clone(services), failed_sasl_settings, failures))
-    });
+    for (task, read) in POLLED {
+        tasks.spawn(task, |failures| movable(poll(Arc::clone(services), read, failures)));
+    }
     tasks.spawn(Task::Memory, |failures| watch_memory(Arc::clone(services), failures));
     maintenance::spawn(tasks, layers.maintenance(services.tables.clone()));
     let (halt, halted) = watch::channel(None);
@@ -77,16 +90,9 @@ fn spawn_coordinators(tasks: &mut Supervisor<'_>, layers: &Layers, services: &Ar
     tasks.spawn(Task::TransactionMarkers, |failures| {
         movable(layers.markers().run(failures, stopping()))
     });
-    let services = Arc::clone(services);
-    tasks.spawn(Task::CoordinatorLoad, |failures| movable(poll(services, failed_loads, failures)));
 }
 
-/// Reports for a component that keeps its last errors itself.
-async fn poll(
-    services: Arc<Services>,
-    read: fn(&Services) -> RoundFailures,
-    failures: TaskReporter,
-) {
+async fn poll(services: Arc<Services>, read: ReadFailures, failures: TaskReporter) {
     let mut stopping = services.stopping.clone();
     loop {
         failures.record_round(read(&services));
@@ -112,12 +118,9 @@ fn failed_loads(services: &Services) -> RoundFailures {
     failed
 }
 
-fn failed_signing_keys(services: &Services) -> RoundFailures {
-    failed_listeners(services, Authenticator::signing_key_error)
-}
-
-fn failed_sasl_settings(services: &Services) -> RoundFailures {
-    failed_listeners(services, Authenticator::sasl_error)
+fn failed_cache_writes(services: &Services) -> RoundFailures {
+    let tiered = services.tiered_storage.handles.iter();
+    tiered.filter_map(|one| Some((Subject::Broker, one.reader.take_cache_error()?))).collect()
 }
 
 fn failed_listeners(

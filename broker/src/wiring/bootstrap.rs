@@ -308,6 +308,7 @@ async fn join_cluster(
             config: Arc::clone(&layers.base.config),
             host: layers.base.host.clone(),
             clock: Arc::clone(&layers.base.clock),
+            disk_failures: layers.base.failures.of(Task::DiskEpoch).clone(),
             stopping: layers.base.stopping.clone(),
         },
         broker_record(registration),

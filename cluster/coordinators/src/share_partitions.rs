@@ -26,6 +26,7 @@ use ottla_broker_cluster::leaders::Leaders;
 use ottla_broker_metadata::topics::Topics;
 use ottla_coordinator::metadata::{ConfigResource, ResourceType};
 use ottla_platform::clock::Clock;
+use ottla_platform::failures::{RoundFailures, Subject};
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::log_limiter::LogLimiter;
 use ottla_platform::memory::{Pool, Reservation};
@@ -46,7 +47,9 @@ pub use cache::{LoadFuture, LoadResult};
 pub use delivery::{ConfirmedDelivery, Delivery, Records};
 use group_config::{ShareGroupConfig, StartPosition};
 use handle::WRITE_OVERDUE;
-pub use handle::{AcquireRequest, AcquireResult, ShareHandle, WaitGuard, to_fetch_error};
+pub use handle::{
+    AcquireRequest, AcquireResult, ShareHandle, WaitGuard, WriteErrors, to_fetch_error,
+};
 use persister::{LoadedState, StatePersister};
 pub use remote::{RemoteDeadlines, RemoteRecords};
 use sessions::ShareSessions;
@@ -390,6 +393,17 @@ impl SharePartitionManager {
             }),
         });
         named.collect()
+    }
+
+    /// The partitions for which `cause` finds an error. Groups are not named, since a client that may see
+    /// the cluster's health need not be allowed to describe them.
+    #[must_use]
+    pub fn failed_writes(&self, cause: fn(WriteErrors) -> Option<String>) -> RoundFailures {
+        let failed = self.cache.all().into_iter().filter_map(|handle| {
+            let cause = cause(handle.write_errors())?;
+            Some((Subject::partition(handle.partition().name()), cause))
+        });
+        failed.collect()
     }
 
     /// Looks up a partition that this broker leads.

@@ -86,6 +86,8 @@ tasks! {
         "fix the object store; or, if the broker's disks were not restored from a copy, run \
          `ottla config set --broker default ottla.remote.restore.check=false`";
     LastUse = "last_use", Warning, 30, "record that its disks are in use", CHECK_DISK;
+    DiskEpoch = "disk_epoch", Warning, 30, "save a disk's epoch", CHECK_DISK;
+    RemoteCache = "remote_cache", Warning, 10, "cache reads from tiered storage", CHECK_DISK;
     RemoteRead = "remote_read", Error, 0, "read from tiered storage",
         "fix the object store and put missing or damaged objects back, or give up those records \
          with `ottla topic trim`";
@@ -113,12 +115,21 @@ tasks! {
     TransactionCheck = "transaction_check", Warning, 30, "look for late transactions", SEE_LOG;
     TransactionMarkers = "transaction_markers", Warning, 30, "send transaction markers", SEE_LOG;
     ShareStatePruning = "share_state_pruning", Warning, 30, "prune the state of share groups", SEE_LOG;
+    ShareState = "share_state", Warning, 30, "store a share group's acknowledgements",
+        "check the partitions of __share_group_state; the broker retries";
+    DeadLetters = "dead_letters", Warning, 30, "write dead letters",
+        "check the group's dead letter topic; the broker retries";
+    TableState = "table_state", Warning, 10, "save the state of Iceberg tables", CHECK_DISK;
+    TableGaps = "table_gaps", Warning, 10, "record a deleted topic's gaps in its Iceberg table",
+        "fix the object store, or the table's files in it; the broker retries for a week";
     SchemaLoad = "schema_load", Warning, 30, "read the schemas", SEE_LOG;
     AuditLog = "audit_log", Warning, 30, "write the audit log", SEE_LOG;
     SigningKeys = "signing_keys", Warning, 30, "update the keys that sign OAuth tokens",
         "check sasl.oauthbearer.jwks.endpoint.url; the broker keeps its previous keys";
     SaslSettings = "sasl_settings", Warning, 0, "apply changed SASL settings",
         "set valid ones before the broker restarts; until then the mechanism keeps its previous settings";
+    Accept = "accept", Warning, 10, "accept connections",
+        "raise the broker's limit of open files, or lower max.connections";
     TokenExpiry = "token_expiry", Warning, 30, "remove expired delegation tokens", SEE_LOG;
     DirectoryAssignment = "directory_assignment", Warning, 30,
         "report its replicas' log directories", SEE_LOG;

@@ -41,6 +41,8 @@ pub(super) struct BlockCache {
     dir: PathBuf,
     bytes_max: u64,
     state: Mutex<State>,
+    /// The last failure to write a block that has not been reported.
+    pub(super) write_error: Mutex<Option<String>>,
 }
 
 #[derive(Debug, Default)]
@@ -83,7 +85,7 @@ impl BlockCache {
             files.remove_dir_all(&dir)?;
         }
         files.create_dir_all(&dir)?;
-        Ok(Self { files, dir, bytes_max, state: Mutex::default() })
+        Ok(Self { files, dir, bytes_max, state: Mutex::default(), write_error: Mutex::default() })
     }
 
     pub(super) const fn bytes_max(&self) -> u64 {

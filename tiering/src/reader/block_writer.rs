@@ -80,13 +80,15 @@ impl BlockWriter {
         validated.map_err(|error| BlockError::Corrupt(error.to_string()))?;
         let mut written = self.write(part);
         if let Err(error) = &written
-            && self.written == 0
             && self.is_cached
         {
             tracing::warn!(%error, "cannot cache a block from tiered storage on disk");
-            self.abort();
-            self.is_cached = false;
-            written = self.write(part);
+            *self.cache.write_error.lock() = Some(error.to_string());
+            if self.written == 0 {
+                self.abort();
+                self.is_cached = false;
+                written = self.write(part);
+            }
         }
         written.map_err(BlockError::Disk)?;
         part.iter().for_each(|buffer| self.pages.append(buffer));

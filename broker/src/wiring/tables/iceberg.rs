@@ -35,6 +35,7 @@ pub(in crate::wiring) fn create(layers: &Layers, store: Option<StoreWithUri>) ->
         clock: Arc::clone(&base.clock),
         host: base.host.clone(),
         random: Arc::clone(&base.random),
+        failures: base.failures.clone(),
         stopping: base.stopping.clone(),
     });
     Tables::new(Some(Arc::new(IcebergService(iceberg))))

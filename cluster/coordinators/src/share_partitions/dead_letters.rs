@@ -70,6 +70,7 @@ impl SharePartitionManager {
                 Err(WriteError::Rejected(_, reason)) => (1, Some(reason)),
                 Err(WriteError::Retriable(reason)) => {
                     tracing::warn!(%group, %partition, %reason, "cannot write dead letters; retrying");
+                    handle.fail_dead_letters(reason);
                     self.clock.sleep_until(self.clock.now().mono.plus(backoff.advance())).await;
                     continue;
                 }

@@ -56,6 +56,7 @@ struct State {
     /// When the first write since the last successful one began.
     unwritten_since: Option<MonoTime>,
     is_dead_lettering: bool,
+    errors: WriteErrors,
     /// The number of dead letters written.
     dead_letters: i64,
     /// The error for all further requests, once the share partition is closed.
@@ -63,6 +64,13 @@ struct State {
     /// Members that wait until an update is written.
     write_waiters: Vec<(u64, oneshot::Sender<Result<(), ErrorCode>>)>,
     waiters: WaitQueue,
+}
+
+/// Why the last attempts of the writes that are being retried have failed.
+#[derive(Clone, Debug, Default)]
+pub struct WriteErrors {
+    pub state: Option<ErrorCode>,
+    pub dead_letters: Option<String>,
 }
 
 impl State {
@@ -153,6 +161,7 @@ impl ShareHandle {
             is_writing: false,
             unwritten_since: None,
             is_dead_lettering: false,
+            errors: WriteErrors::default(),
             dead_letters: 0,
             closed: None,
             write_waiters: Vec::new(),
@@ -467,9 +476,22 @@ impl ShareHandle {
     /// Archives records whose dead letters were written or dropped.
     pub(super) fn complete_dead_letters(&self, letters: &[PendingDeadLetter], with_letters: bool) {
         let mut state = self.state.lock();
+        state.errors.dead_letters = None;
         for letter in letters {
             state.records.finish_archiving(letter.offset, letter.offset);
             state.dead_letters += i64::from(with_letters);
+        }
+    }
+
+    pub(super) fn fail_dead_letters(&self, reason: String) {
+        self.state.lock().errors.dead_letters = Some(reason);
+    }
+
+    pub(super) fn write_errors(&self) -> WriteErrors {
+        let state = self.state.lock();
+        WriteErrors {
+            state: state.errors.state.filter(|_| state.is_writing),
+            dead_letters: state.errors.dead_letters.clone().filter(|_| state.is_dead_lettering),
         }
     }
 
@@ -503,6 +525,7 @@ impl ShareHandle {
     pub(super) fn complete_write(&self, update: &Update, written: Result<(), ErrorCode>) {
         let mut state = self.state.lock();
         state.records.complete_write(written.is_ok());
+        state.errors.state = written.err();
         if written.is_ok() {
             state.unwritten_since = None;
         }

@@ -273,7 +273,9 @@ async fn nothing_is_delivered_while_a_state_write_is_overdue() {
     let retry = fixture.handle.next_update(Now { mono: later, ..now() }).unwrap();
     let waiting = fetch();
     assert!(waiting.acquired.is_empty() && !watch.has_fired());
+    assert_eq!(fixture.handle.write_errors().state, Some(ErrorCode::CoordinatorNotAvailable));
     fixture.handle.complete_write(&retry, Ok(()));
+    assert_eq!(fixture.handle.write_errors().state, None);
     assert!(watch.has_fired());
     assert_eq!(fetch().acquired, [Acquired { first: 0, last: 0, deliveries: 1 }]);
 }

@@ -77,3 +77,16 @@ async fn verified_batches_are_not_kept_in_memory() {
     assert!(!read.is_empty() && fixture.log.starts_with(&read.to_bytes().unwrap()));
     assert!(read.slices.iter().all(|slice| matches!(slice, LogSlice::File { .. })));
 }
+
+#[tokio::test]
+async fn a_cache_that_cannot_be_written_is_bypassed_and_reported() {
+    let mut fixture = Fixture::new(&[]);
+    fixture.fill(1, 100, 400).await;
+    let (remote, reader) = (fixture.remote_log().await, RemoteReader(Arc::clone(&fixture.inner)));
+    fixture.files.remove_dir_all("/cache".as_ref()).unwrap();
+    assert!(fixture.read_all(&remote, 1 << 20).await.0 == fixture.log);
+    assert!(reader.take_cache_error().is_some());
+    fixture.files.create_dir_all("/cache".as_ref()).unwrap();
+    fixture.read_all(&remote, 1 << 20).await;
+    assert_eq!(reader.take_cache_error(), None);
+}
