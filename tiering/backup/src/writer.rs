@@ -95,6 +95,8 @@ pub struct BackupWriter {
 /// This broker's backup and lease state, shared with other tasks.
 #[derive(Debug, Default)]
 pub struct BackupState {
+    /// Held from reading the node backup to replacing it, which a shutdown does beside the periodic task.
+    node_writes: tokio::sync::Mutex<()>,
     state: Mutex<State>,
     is_renewer: AtomicBool,
     requests: on_demand::Requests,
@@ -342,16 +344,24 @@ impl BackupWriter {
         self.save_schemas_at_shutdown().await;
         let (image, now, mut progress) =
             (self.metadata.image(), self.clock.now(), WriterProgress::default());
-        let may_write = self.store.lease().is_ok() && !self.is_failing();
-        if may_write && has_topics(&image, &progress) {
-            let writing = async {
-                let before = self.read_node_backup(&paths::backup_name(&image)).await?;
-                self.write_node_backup(&image, now, &mut progress, before).await
-            };
-            if let Ok(Err(error)) = timeout(SHUTDOWN_TIMEOUT, writing).await {
-                tracing::debug!(%error, "cannot back up group offsets at shutdown");
-            }
+        if !has_topics(&image, &progress) {
+            return;
         }
+        let writing = async {
+            self.store.lease()?;
+            let _writing = self.backup_state.node_writes.lock().await;
+            let before = self.read_node_backup(&paths::backup_name(&image)).await?;
+            self.write_node_backup(&image, now, &mut progress, before).await
+        };
+        let error = match self.is_failing() {
+            true => "the last backup has failed".to_owned(),
+            false => match timeout(SHUTDOWN_TIMEOUT, writing).await {
+                Ok(Ok(())) => return,
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => format!("the object store took over {SHUTDOWN_TIMEOUT:?}"),
+            },
+        };
+        tracing::warn!(error, "cannot back up group offsets at shutdown");
     }
 
     /// Writes the last backup at shutdown, so that a restore of a stopped cluster is complete and need not
@@ -431,6 +441,7 @@ impl BackupWriter {
             progress.node.hash = 0;
         }
         if progress.request.is_some() || now.mono >= progress.node_due {
+            let _writing = self.backup_state.node_writes.lock().await;
             let before = Box::pin(self.node_backup_to_keep(&cluster, progress)).await?;
             self.write_node_backup(&image, now, progress, before).await?;
         }
