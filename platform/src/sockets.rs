@@ -1,12 +1,15 @@
 //! Binds listening sockets and accepts connections.
 //!
-//! It does not read from connections or limit their number.
+//! It does not read from connections or apply the configured limits on their number.
 
 use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::sync::Arc;
 
+use rustix::io::Errno;
+use rustix::process::{Resource, getrlimit};
 use tokio::net::TcpListener;
 
 use crate::host::{Accepted, Host, SimulatedListener};
@@ -14,6 +17,9 @@ use crate::stream::Stream;
 
 /// The listen backlog if none is configured.
 const DEFAULT_BACKLOG: u32 = 1024;
+
+/// Connections leave this many descriptors to files. A broker halts if it cannot open its metadata log.
+const RESERVED_DESCRIPTORS: u64 = 12;
 
 /// A bound socket with the name of its listener.
 #[derive(Debug)]
@@ -53,6 +59,7 @@ impl ListenSocket {
     pub async fn accept(&self) -> io::Result<Incoming> {
         match self {
             Self::Tcp(socket, ipv6) => {
+                check_reserve(socket)?;
                 let (stream, peer) = match ipv6 {
                     None => socket.accept().await?,
                     Some(ipv6) => tokio::select! {
@@ -72,6 +79,16 @@ impl ListenSocket {
                 Ok(Incoming { stream: Stream::Custom(stream), local: Some(local), peer })
             }
         }
+    }
+}
+
+/// Fails as `accept` would if the reserved descriptors did not exist, so connections stay in the backlog.
+fn check_reserve(socket: &TcpListener) -> io::Result<()> {
+    // A new descriptor gets the lowest free number.
+    let next = u64::from(socket.as_fd().try_clone_to_owned()?.as_raw_fd().unsigned_abs());
+    match getrlimit(Resource::Nofile).current {
+        Some(limit) if next + RESERVED_DESCRIPTORS >= limit => Err(Errno::MFILE.into()),
+        _ => Ok(()),
     }
 }
 
