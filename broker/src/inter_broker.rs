@@ -70,9 +70,9 @@ impl RequestHandler for Services {
         self.metrics.rejected_connections.inc();
     }
 
-    fn record_accept(&self, listener: &str, accepted: &std::io::Result<Incoming>) {
+    fn report_accept_failure(&self, listener: &str, cause: &dyn std::fmt::Display) {
         let subject = Subject::Other(format!("listener {listener}"));
-        self.task_failures.of(Task::Accept).record(&subject, accepted);
+        self.task_failures.of(Task::Accept).fail(&subject, cause);
     }
 
     fn serve_client(

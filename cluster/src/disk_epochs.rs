@@ -250,7 +250,8 @@ impl DiskEpochs {
             let epoch = offset.max(highest.saturating_add(1));
             if let Err(error) = write(dir, epoch, has_consent) {
                 tracing::warn!(path = %dir.path().display(), %error, "cannot write {FILE}");
-                failed.push((Subject::Other(dir.path().display().to_string()), error.to_string()));
+                let cause = format!("{FILE} or {FILE}.tmp: {error}");
+                failed.push((Subject::Other(dir.path().display().to_string()), cause));
             } else if let Some(one) = self.state.lock().current.get_mut(&id) {
                 *one = Current { highest: epoch, stored: Some(epoch), has_consent: false };
             }

@@ -10,7 +10,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use ottla_platform::sockets::{BoundListener, Incoming};
 use ottla_platform::stop::StopSignal;
@@ -76,16 +75,11 @@ pub(crate) async fn serve(
     let pending = Arc::new(PendingConnections::default());
     let clients = Arc::new(Mutex::new(JoinSet::new()));
     loop {
-        let accept = bound.socket.accept().inspect(|accepted| {
-            if let Some(handler) = targets.handler.get() {
-                handler.record_accept(&bound.name, accepted);
-            }
-        });
         tokio::select! {
             biased;
             () = stop.stopped() => break,
             Some(_) = tasks.join_next(), if !tasks.is_empty() => {}
-            accepted = accept, if tasks.len() < CONNECTIONS_MAX => match accepted {
+            accepted = bound.socket.accept(), if tasks.len() < CONNECTIONS_MAX => match accepted {
                 Ok(incoming) => {
                     let number = pending.insert(incoming.peer.ip().to_canonical());
                     let first = NewConnection {
@@ -100,6 +94,9 @@ pub(crate) async fn serve(
                 }
                 Err(error) => {
                     tracing::warn!(listener = %bound.name, %error, "accept failed");
+                    if let Some(handler) = targets.handler.get() {
+                        handler.report_accept_failure(&bound.name, &error);
+                    }
                     tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }
             },

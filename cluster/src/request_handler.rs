@@ -33,8 +33,8 @@ pub trait RequestHandler: Send + Sync + fmt::Debug {
     fn handle_registry_call(self: Arc<Self>, encoded: Bytes) -> ResponseFuture;
     /// Counts a connection that an inter-broker listener refused.
     fn count_refused_connection(&self);
-    /// Records the outcome of a listener's `accept`, for health.
-    fn record_accept(&self, listener: &str, accepted: &std::io::Result<Incoming>);
+    /// Tells health that a listener leaves connections waiting.
+    fn report_accept_failure(&self, listener: &str, cause: &dyn std::fmt::Display);
     /// Serves a client that connected to an inter-broker listener, starting with the bytes already read.
     fn serve_client(
         self: Arc<Self>,

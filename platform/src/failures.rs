@@ -149,7 +149,10 @@ impl TaskReporter {
         cause.truncate(end.unwrap_or(0));
         let advice = advice.map(str::to_owned);
         self.change(|all| {
-            let first = all.get(subject).map_or(now, |before| before.first);
+            let first = all
+                .get(subject)
+                .filter(|before| !self.has_expired(before))
+                .map_or(now, |before| before.first);
             all.insert(subject.clone(), Failure { cause, advice, first, last: now });
         });
     }
@@ -168,10 +171,15 @@ impl TaskReporter {
         }
     }
 
-    /// Records a round over all subjects: those that it does not name have succeeded or are gone.
+    /// Records a round over all subjects: those that it does not name have succeeded or are gone. Failures
+    /// that expire stay until then.
     pub fn record_round(&self, failed: RoundFailures) {
         let failed = BTreeMap::from_iter(failed);
-        self.retain(|subject| failed.contains_key(subject));
+        if self.task.expiry().is_some() {
+            self.change(|all| all.retain(|_, failure| !self.has_expired(failure)));
+        } else {
+            self.retain(|subject| failed.contains_key(subject));
+        }
         for (subject, cause) in &failed {
             self.fail(subject, cause);
         }
@@ -187,15 +195,23 @@ impl TaskReporter {
     #[must_use]
     pub fn failure(&self, subject: &Subject) -> Option<Failure> {
         let all = self.entries.by_subject.lock();
-        all.get(subject).filter(|failure| failure.keeps_failing(self.task)).cloned()
+        all.get(subject).filter(|failure| self.is_reported(failure)).cloned()
     }
 
     /// The subjects that keep failing, in order.
     #[must_use]
     pub fn failing(&self) -> Vec<(Subject, Failure)> {
         let all = self.entries.by_subject.lock();
-        let failing = all.iter().filter(|(_, failure)| failure.keeps_failing(self.task));
+        let failing = all.iter().filter(|(_, failure)| self.is_reported(failure));
         failing.map(|(subject, failure)| (subject.clone(), failure.clone())).collect()
+    }
+
+    fn is_reported(&self, failure: &Failure) -> bool {
+        failure.keeps_failing(self.task) && !self.has_expired(failure)
+    }
+
+    fn has_expired(&self, failure: &Failure) -> bool {
+        self.task.expiry().is_some_and(|span| self.clock.now().mono.since(failure.last) >= span)
     }
 
     fn change(&self, change: impl FnOnce(&mut BTreeMap<Subject, Failure>)) {
@@ -248,6 +264,22 @@ mod tests {
         assert_eq!(causes(&failures), ["b"]);
         failures.of(Task::Retention).record_round(Vec::new());
         assert!(causes(&failures).is_empty());
+    }
+
+    #[test]
+    fn an_occasional_failure_is_reported_until_it_expires() {
+        let (clock, failures) = failures();
+        let cache = failures.of(Task::RemoteCache);
+        for _ in 0..2 {
+            cache.fail(&Subject::Broker, &"full");
+            clock.advance(Task::RemoteCache.grace());
+            cache.record_round(Vec::new());
+        }
+        assert_eq!(causes(&failures), ["full"]);
+        clock.advance(Task::RemoteCache.expiry().unwrap());
+        assert!(causes(&failures).is_empty());
+        cache.fail(&Subject::Broker, &"again");
+        assert!(causes(&failures).is_empty(), "the grace period begins again");
     }
 
     #[test]

@@ -128,7 +128,7 @@ impl RemoteReader {
     /// Why a block could not be cached, if that has happened since the last call.
     #[must_use]
     pub fn take_cache_error(&self) -> Option<String> {
-        self.0.cache.write_error.lock().take()
+        self.0.cache.take_write_error()
     }
 
     /// Reads batches starting with the one that contains `plan.from`, as [`Partition::read`] does for local

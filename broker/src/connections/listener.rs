@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use futures_util::FutureExt as _;
 use tokio::task::JoinSet;
 
 use super::authentication;
@@ -25,6 +24,9 @@ use crate::services::Services;
 /// The delay after `accept` fails for lack of descriptors or memory, so that the loop does not spin.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
+/// How often a connection that waits for a limit is reported to health.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+
 /// How long an isolated broker lets a new connection wait. A client that connects to several brokers then
 /// gets the majority's metadata before it has requests in flight here.
 const ISOLATED_DELAY: Duration = Duration::from_millis(300);
@@ -35,13 +37,12 @@ pub(crate) async fn serve(listener: BoundListener, services: Arc<Services>, mut 
     let stopping = stop.clone();
     let mut tasks = JoinSet::new();
     let mut limits = CurrentLimits::of(&services);
-    let record = |accepted: &_| services.record_accept(&listener.name, accepted);
     loop {
         tokio::select! {
             biased;
             () = stop.stopped() => break,
             Some(_) = tasks.join_next(), if !tasks.is_empty() => {}
-            accepted = listener.socket.accept().inspect(record) => match accepted {
+            accepted = listener.socket.accept() => match accepted {
                 Ok(incoming) => {
                     let peer = incoming.peer.ip();
                     let admitted = tokio::select! {
@@ -69,6 +70,7 @@ pub(crate) async fn serve(listener: BoundListener, services: Arc<Services>, mut 
                 },
                 Err(error) => {
                     tracing::warn!(listener = %listener.name, %error, "accept failed");
+                    services.report_accept_failure(&listener.name, &error);
                     let resume = services.clock.now().mono.plus(ACCEPT_BACKOFF);
                     services.clock.sleep_until(resume).await;
                 }
@@ -126,6 +128,7 @@ async fn admit(
                     biased;
                     () = freed => {}
                     Ok(()) = changes.changed() => {}
+                    () = report_waiting(services, listener, full) => {}
                 }
             }
             admitted => {
@@ -162,6 +165,13 @@ async fn reject(
         biased;
         () = stop.stopped() => {}
         () = services.clock.sleep_until(services.clock.now().mono.plus(wait)) => {}
+    }
+}
+
+async fn report_waiting(services: &Services, listener: &str, limit: LimitExceeded) {
+    loop {
+        services.report_accept_failure(listener, &limit);
+        services.clock.sleep_until(services.clock.now().mono.plus(REPORT_INTERVAL)).await;
     }
 }
 

@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 type ReadFailures = fn(&Services) -> RoundFailures;
 
 /// The tasks whose components keep their last errors themselves.
-const POLLED: [(Task, ReadFailures); 6] = [
+const POLLED: [(Task, ReadFailures); 7] = [
     (Task::CoordinatorLoad, failed_loads),
     (Task::SigningKeys, |services| failed_listeners(services, Authenticator::signing_key_error)),
     (Task::SaslSettings, |services| failed_listeners(services, Authenticator::sasl_error)),
@@ -31,6 +31,7 @@ const POLLED: [(Task, ReadFailures); 6] = [
     (Task::DeadLetters, |services| {
         services.share_partitions.failed_writes(|errors| errors.dead_letters)
     }),
+    (Task::DroppedDeadLetters, |services| services.share_partitions.take_dropped_dead_letters()),
     (Task::RemoteCache, failed_cache_writes),
 ];
 

@@ -75,6 +75,8 @@ pub struct SharePartitionManager {
     next_expiry: Mutex<Option<MonoTime>>,
     earlier: Notify,
     fetch_errors: LogLimiter<ErrorCode>,
+    /// Why dead letters were dropped, until that is reported.
+    dropped: Mutex<BTreeMap<Subject, String>>,
 }
 
 /// Statistics of one share partition, for operators.
@@ -128,6 +130,7 @@ impl SharePartitionManager {
             next_expiry: Mutex::default(),
             earlier: Notify::new(),
             fetch_errors: LogLimiter::default(),
+            dropped: Mutex::default(),
         }
     }
 
@@ -404,6 +407,12 @@ impl SharePartitionManager {
             Some((Subject::partition(handle.partition().name()), cause))
         });
         failed.collect()
+    }
+
+    /// The partitions that have dropped dead letters since the last call.
+    #[must_use]
+    pub fn take_dropped_dead_letters(&self) -> RoundFailures {
+        std::mem::take(&mut *self.dropped.lock()).into_iter().collect()
     }
 
     /// Looks up a partition that this broker leads.

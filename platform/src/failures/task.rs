@@ -63,6 +63,19 @@ macro_rules! tasks {
     };
 }
 
+impl Task {
+    /// For work that clients cause, a success does not show that the failures are over, and there may be no
+    /// further attempt. Its failure ends when it has not recurred for this long.
+    pub(super) const fn expiry(self) -> Option<Duration> {
+        match self {
+            Self::Accept => Some(Duration::from_secs(10)),
+            Self::RemoteCache => Some(Duration::from_secs(120)),
+            Self::DroppedDeadLetters => Some(Duration::from_secs(600)),
+            _ => None,
+        }
+    }
+}
+
 tasks! {
     Background = "background", Error, 0, "run a background task",
         "restart the broker, and report its log as a bug";
@@ -119,6 +132,8 @@ tasks! {
         "check the partitions of __share_group_state; the broker retries";
     DeadLetters = "dead_letters", Warning, 30, "write dead letters",
         "check the group's dead letter topic; the broker retries";
+    DroppedDeadLetters = "dropped_dead_letters", Warning, 0, "keep rejected records as dead letters",
+        "create and enable the group's dead letter topic; the broker's log has the offsets";
     TableState = "table_state", Warning, 10, "save the state of Iceberg tables", CHECK_DISK;
     TableGaps = "table_gaps", Warning, 10, "record a deleted topic's gaps in its Iceberg table",
         "fix the object store, or the table's files in it; the broker retries for a week";
@@ -129,7 +144,7 @@ tasks! {
     SaslSettings = "sasl_settings", Warning, 0, "apply changed SASL settings",
         "set valid ones before the broker restarts; until then the mechanism keeps its previous settings";
     Accept = "accept", Warning, 10, "accept connections",
-        "raise the broker's limit of open files, or lower max.connections";
+        "close unused clients, or raise the limit; `ulimit -n` also limits max.connections";
     TokenExpiry = "token_expiry", Warning, 30, "remove expired delegation tokens", SEE_LOG;
     DirectoryAssignment = "directory_assignment", Warning, 30,
         "report its replicas' log directories", SEE_LOG;

@@ -42,7 +42,7 @@ pub(super) struct BlockCache {
     bytes_max: u64,
     state: Mutex<State>,
     /// The last failure to write a block that has not been reported.
-    pub(super) write_error: Mutex<Option<String>>,
+    write_error: Mutex<Option<String>>,
 }
 
 #[derive(Debug, Default)]
@@ -90,6 +90,14 @@ impl BlockCache {
 
     pub(super) const fn bytes_max(&self) -> u64 {
         self.bytes_max
+    }
+
+    pub(super) fn record_write_error(&self, error: &io::Error) {
+        *self.write_error.lock() = Some(format!("{}: {error}", self.dir.display()));
+    }
+
+    pub(super) fn take_write_error(&self) -> Option<String> {
+        self.write_error.lock().take()
     }
 
     /// The range of the cached block that contains this byte of a segment.

@@ -83,7 +83,7 @@ impl BlockWriter {
             && self.is_cached
         {
             tracing::warn!(%error, "cannot cache a block from tiered storage on disk");
-            *self.cache.write_error.lock() = Some(error.to_string());
+            self.cache.record_write_error(error);
             if self.written == 0 {
                 self.abort();
                 self.is_cached = false;

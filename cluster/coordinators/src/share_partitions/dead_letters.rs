@@ -18,6 +18,7 @@ use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use kafka_protocol::messages::{ProduceRequest, TopicName as WireName};
 use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::metadata::{ConfigResource, TopicImage};
+use ottla_platform::failures::Subject;
 use ottla_protocol::backoff::Backoff;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::{NodeId, PartitionId, Timestamp};
@@ -79,6 +80,7 @@ impl SharePartitionManager {
             if let (Some(reason), Some(first), Some(last)) = (&failure, done.first(), done.last()) {
                 tracing::error!(%group, %partition, first = first.offset, last = last.offset,
                     count, %reason, "records are dropped without a dead letter");
+                self.dropped.lock().insert(Subject::partition(partition), reason.clone());
             }
             backoff = BACKOFF;
             handle.complete_dead_letters(done, failure.is_none());

@@ -489,6 +489,9 @@ impl ShareHandle {
 
     pub(super) fn write_errors(&self) -> WriteErrors {
         let state = self.state.lock();
+        if self.check_usable(&state).is_err() {
+            return WriteErrors::default();
+        }
         WriteErrors {
             state: state.errors.state.filter(|_| state.is_writing),
             dead_letters: state.errors.dead_letters.clone().filter(|_| state.is_dead_lettering),

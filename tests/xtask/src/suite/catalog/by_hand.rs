@@ -121,6 +121,12 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/compat/adoption {release}"),
     },
     Step {
+        name: "failing-tasks",
+        about: "health reports a task that keeps failing, until it works again; needs Linux",
+        tools: &[PYTHON],
+        action: Action::Script("tests/faults/failing-tasks {debug}"),
+    },
+    Step {
         name: "power-loss",
         about: "recovery from a copy of a running broker's XFS or ext4 device; needs root",
         tools: &[PYTHON, KCAT],
