@@ -6,6 +6,9 @@ use std::sync::Arc;
 
 use ottla_platform::memory::{Pool, Reservation};
 
+/// More unsent batches would not make a connection faster, however large the budget is.
+const UNSENT_BYTES_MAX: usize = 32 << 20;
+
 /// A pool that connections divide equally.
 #[derive(Debug)]
 pub(crate) struct DividedPool(Arc<Pool>);
@@ -49,15 +52,31 @@ pub(crate) type SendReservation = [Reservation; 2];
 
 impl SendMemory {
     pub(crate) fn new(part: PoolPart) -> Self {
-        Self { own: Pool::new(part.bytes()), part }
+        Self { own: Pool::new(part.bytes().min(UNSENT_BYTES_MAX)), part }
     }
 
     /// Follows the number of open connections.
     pub(crate) fn resize(&self) {
-        self.own.set_capacity(self.part.bytes());
+        self.own.set_capacity(self.part.bytes().min(UNSENT_BYTES_MAX));
     }
 
     pub(crate) async fn reserve(&self, bytes: usize) -> SendReservation {
         [self.own.reserve(bytes).await, self.part.0.charge(bytes)]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn a_large_budget_does_not_lengthen_the_queue_of_a_connection() {
+        let pool = DividedPool::new(&Pool::new(1 << 30));
+        let memory = SendMemory::new(pool.join());
+        memory.resize();
+        let _unsent = memory.reserve(UNSENT_BYTES_MAX).now_or_never().unwrap();
+        assert!(memory.reserve(1 << 20).now_or_never().is_none());
     }
 }
