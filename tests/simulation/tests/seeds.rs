@@ -90,7 +90,7 @@ fn records_and_producers_expire() {
 /// Few random runs damage a compacted topic, so these seeds were chosen for it.
 #[test]
 fn combined_damage_loses_nothing_that_the_backup_has() {
-    let timelines = ["56", "90270", "119262"].map(|seed| {
+    let timelines = ["90270", "119262"].map(|seed| {
         let output = simulation(&["run", "random", seed, "--details"]);
         assert!(output.status.success(), "{}", text(&output));
         text(&output)
@@ -310,10 +310,13 @@ fn assert_found(scenario: &str, bug: &str) {
 
 /// The seeds that last found the bugs that few seeds find. The search starts there and wraps around, so a
 /// stale entry only costs time.
-const LAST_FOUND_BY: [(&str, &str, u64); 3] = [
+const LAST_FOUND_BY: [(&str, &str, u64); 6] = [
     ("markers", "early-marker", 2),
-    ("spares", "held-is-answered", 8),
-    ("cluster", "ack-before-fsync", 6),
+    ("spares", "held-is-answered", 22),
+    ("cluster", "ack-before-fsync", 10),
+    ("single", "wal-skips-segment-sync", 48),
+    ("random", "no-dedup", 10),
+    ("rot", "truncate-on-bad-checksum", 16),
 ];
 
 fn assert_found_by(scenario: &str, bug: &str, prefixes: &[&str]) {

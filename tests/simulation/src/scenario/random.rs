@@ -237,7 +237,8 @@ async fn run_rounds(world: &Rc<World>) {
         corruption::check_repaired(world).await;
         expiry::check(world).await;
         let has_corruption = world.setup.has_fault(|kind| kind == faults::FaultKind::BitRot);
-        if has_corruption && last_copy::run(world).await.is_some() && recover(world).await {
+        let is_wanted = has_corruption || world.setup.needs_backup;
+        if is_wanted && last_copy::run(world).await.is_some() && recover(world).await {
             clients::check_final_state(world).await;
         }
         if has_corruption && accepted_loss::run(world).await.is_some() && recover(world).await {

@@ -351,7 +351,8 @@ impl Setup {
         has(TopicKind::Tiered)
             || self.successors > 0
             || self.applications.is_some_and(|applications| applications.tiered_storage)
-            || has(TopicKind::Compacted) && self.has_fault(|kind| kind == FaultKind::BitRot)
+            || has(TopicKind::Compacted)
+                && (self.needs_backup || self.has_fault(|kind| kind == FaultKind::BitRot))
     }
 }
 
