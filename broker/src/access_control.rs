@@ -13,7 +13,7 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use ottla_authentication::{AuthSetupError, Authenticator, Credentials, HostEnv};
+use ottla_authentication::{AuthSetupError, Authenticator, Credentials, HostEnv, PeerSecurity};
 use ottla_authorization::{Audit, Permissions};
 use ottla_config::BrokerConfig;
 use ottla_config::security::AuthorizerConfig;
@@ -29,6 +29,7 @@ use self::delegation_tokens::TokenCredentials;
 use crate::audit::{AuditError, AuditLog, AuditWriter, DecisionLogger};
 use crate::client_session::ClientSession;
 use crate::metadata::service::MetadataService;
+use crate::platform::failures::{RoundFailures, Subject};
 
 /// From this version of a node's defaults on, an OAuth token with an audience is rejected if no audience is
 /// expected.
@@ -52,6 +53,8 @@ pub enum AccessError {
 #[derive(Debug)]
 pub(crate) struct AccessControl {
     authenticators: BTreeMap<String, Arc<Authenticator>>,
+    /// The client side of the connections to other brokers.
+    peer_client: OnceLock<Arc<PeerSecurity>>,
     authorizer: Option<Arc<Authorizer>>,
     /// Allows everything. Used when no authorizer is configured, so that the audit log still records each
     /// access.
@@ -134,6 +137,7 @@ impl AccessControl {
         let everything = || Authorizer { allow_without_acl: true, ..Authorizer::default() };
         Ok(Self {
             authenticators,
+            peer_client: OnceLock::new(),
             authorizer,
             allow_all: is_audit_only.then(|| (Arc::new(everything()), Arc::default())),
             decision_log: Arc::new(DecisionLogger(audit_log.clone())),
@@ -225,20 +229,34 @@ impl AccessControl {
         self.authorizer.as_ref()
     }
 
+    /// Includes the client's files in [`Self::refresh_certificates`]. Only the first call has an effect.
+    pub(crate) fn set_peer_client(&self, client: &Arc<PeerSecurity>) {
+        self.peer_client.get_or_init(|| Arc::clone(client));
+    }
+
     /// The listeners that cannot reload their certificates.
     pub(crate) fn failed_tls_reloads(&self) -> Vec<String> {
         let failed = self.authenticators.iter().filter(|(_, one)| one.has_failed_tls_reload());
         failed.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Loads the certificates that each listener's next connection would get. It may wait for a disk.
-    pub(crate) fn refresh_certificates(&self, config: &BrokerConfig) {
+    /// Loads the certificates that each listener's next connection would get, and returns what failed. It may
+    /// wait for a disk.
+    pub(crate) fn refresh_certificates(&self, config: &BrokerConfig) -> RoundFailures {
+        let mut failed = Vec::new();
         for (name, authenticator) in &self.authenticators {
             // The controller and HTTP listeners keep the settings that they started with.
             let is_dynamic = config.listeners.broker_listeners().any(|one| one.name == *name);
             authenticator
                 .refresh_certificates(config.security.listener(name).filter(|_| is_dynamic));
+            failed.extend(
+                authenticator.tls_reload_error().map(|cause| (Subject::listener(name), cause)),
+            );
         }
+        if let Some(cause) = self.peer_client.get().and_then(|client| client.refresh()) {
+            failed.push((Subject::Other("outgoing inter-broker connections".to_owned()), cause));
+        }
+        failed
     }
 
     /// When each listener's certificate expires, in seconds since 1970.

@@ -30,7 +30,9 @@ use tokio::task::JoinSet;
 use crate::access_control::AccessControl;
 use crate::metrics::{FallibleBody, Format, Scraper, quality};
 use crate::platform::clock::Clock;
+use crate::platform::failures::{Subject, Task};
 use crate::platform::http_server::{self, HeadLimits};
+use crate::platform::log_limiter::LogLimiter;
 use crate::platform::sockets::{self, ListenSocket};
 use crate::platform::stop::StopSignal;
 use crate::services::Services;
@@ -88,7 +90,7 @@ pub(crate) async fn serve(
     let (active, idle) = Default::default();
     let server = Arc::new(HttpServer { startup, scraper, tls, active, idle });
     let (mut tasks, mut id) = (JoinSet::new(), 0);
-    let mut paused = stop.clone();
+    let (mut paused, log_limiter) = (stop.clone(), LogLimiter::default());
     loop {
         tokio::select! {
             biased;
@@ -112,7 +114,13 @@ pub(crate) async fn serve(
                     });
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "accept failed on the HTTP port");
+                    if let Some(suppressed) = log_limiter.record((), clock.now().mono) {
+                        tracing::warn!(%error, suppressed, "accept failed on the HTTP port");
+                    }
+                    if let Ok(services) = server.startup.services() {
+                        let failures = services.task_failures.of(Task::Accept);
+                        failures.fail(&Subject::listener(HTTP), &error);
+                    }
                     if paused.pause(&clock, ACCEPT_BACKOFF).await.is_break() {
                         break;
                     }

@@ -71,8 +71,7 @@ impl RequestHandler for Services {
     }
 
     fn report_accept_failure(&self, listener: &str, cause: &dyn std::fmt::Display) {
-        let subject = Subject::Other(format!("listener {listener}"));
-        self.task_failures.of(Task::Accept).fail(&subject, cause);
+        self.task_failures.of(Task::Accept).fail(&Subject::listener(listener), cause);
     }
 
     fn serve_client(

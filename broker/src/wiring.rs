@@ -372,6 +372,7 @@ impl Broker {
                 listener,
                 registry,
                 authenticators,
+                self.services.task_failures.clone(),
             )));
         }
         self

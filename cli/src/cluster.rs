@@ -239,7 +239,8 @@ async fn health(context: &Context, args: HealthArgs) -> Result<Report, Failure> 
         Err(error) => found.push(controller_finding(&error)),
     }
     found.extend(duplicate_address_findings(&view));
-    found.extend(Box::pin(broker_checks::findings(&client, &view)).await);
+    let risks = cluster.as_ref().map_or(&[][..], |cluster| &cluster.risks);
+    found.extend(Box::pin(broker_checks::findings(&client, &view, risks)).await);
     // With balancing on, moves are routine. Listing them needs a controller, which a failed cluster may lack.
     let is_balancing = cluster.as_ref().is_some_and(|cluster| cluster.mode != Mode::Off);
     // The checks above wait for a broker that is restarting. The first metadata may predate that restart,

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_broker_metadata::service::{MetadataService, RETRY_BACKOFF};
 use ottla_platform::clock::Clock;
+use ottla_platform::failures::{Subject, Task, TaskFailures, TaskReporter};
 use ottla_platform::log_limiter::LogLimiter;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
@@ -34,6 +35,7 @@ pub struct ControllerClient {
     clock: Clock,
     stopping: StopSignal,
     failures: LogLimiter<&'static str>,
+    topic_failures: TaskReporter,
 }
 
 impl ControllerClient {
@@ -44,6 +46,7 @@ impl ControllerClient {
         cluster: Option<&Arc<Cluster>>,
         clock: &Clock,
         stopping: &StopSignal,
+        tasks: &TaskFailures,
     ) -> Self {
         Self {
             controller: Arc::clone(controller),
@@ -52,6 +55,7 @@ impl ControllerClient {
             clock: Arc::clone(clock),
             stopping: stopping.clone(),
             failures: LogLimiter::default(),
+            topic_failures: tasks.of(Task::CoordinatorTopic).clone(),
         }
     }
 
@@ -210,6 +214,20 @@ impl ControllerClient {
         self.submit(&ControllerCommand::SetStoreMarker { marker, replaces }, timeout)
             .await
             .map(drop)
+    }
+
+    /// Creates a coordinator's topic, and returns whether it exists. Clients get no cause, so health shows it.
+    pub async fn create_coordinator_topic(&self, topic: &'static str) -> bool {
+        let subject = Subject::Other(topic.to_owned());
+        let Some((_, code)) = self.create_missing(vec![topic.to_owned()]).await.pop() else {
+            self.topic_failures.clear(&subject);
+            return true;
+        };
+        if let Some(suppressed) = self.failures.record(topic, self.clock.now().mono) {
+            tracing::error!(%code, topic, suppressed, "a coordinator's topic cannot be created");
+        }
+        self.topic_failures.fail(&subject, &code);
+        false
     }
 
     /// Auto-creates missing topics that a client named. Returns those that failed.

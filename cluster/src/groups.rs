@@ -35,6 +35,7 @@ pub use transfers::{
 pub(crate) use transfers::{serve_transfer, transfer_leadership};
 
 use ottla_platform::clock::Clock;
+use ottla_platform::failures::{RoundFailures, Subject};
 
 /// The metadata log's group.
 pub const METADATA_GROUP: GroupId = GroupId { topic: METADATA_TOPIC_ID, partition: PartitionId(0) };
@@ -189,6 +190,20 @@ impl LocalGroups {
         let mut stopped = self.registry.all_stopped();
         stopped.retain(|id| self.get(id).is_none());
         stopped
+    }
+
+    /// Why groups failed to start. Those that wait for a repair or for the backup are reported by these tasks.
+    pub fn start_failures(&self) -> RoundFailures {
+        let failure = |id: GroupId| {
+            let slot = self.slots.lock().get(&id).cloned()?;
+            let cause = match slot.start_error.lock().as_deref()? {
+                GroupError::AwaitsBackup(_) => return None,
+                error if error.is_damaged_log() => return None,
+                error => error.to_string(),
+            };
+            Some((Subject::partition(slot.spec.lock().partition.name()), cause))
+        };
+        self.registry.all_stopped().into_iter().filter_map(failure).collect()
     }
 
     /// Groups that cannot start before their logs are repaired.
@@ -518,8 +533,8 @@ pub(super) mod tests {
     use ottla_storage::flush::FlushOptions;
     use ottla_storage::fs::MemoryFileSystem;
 
-    #[tokio::test]
-    async fn a_replica_in_a_failed_directory_is_not_restarted() {
+    /// The groups are not connected to the replicas, so none can start.
+    fn unstarted_group() -> (Arc<LocalGroups>, GroupSpec, Replicas) {
         let clock: Clock = Arc::new(ManualClock::default());
         let identity =
             NodeIdentity { node: NodeId(0), cluster_id: None, new_cluster_id: Uuid::from_u128(1) };
@@ -539,9 +554,25 @@ pub(super) mod tests {
             history: History::New,
         };
         let partition = replicas.open_partition(new, clock.now()).unwrap();
-        let local = (replica(0), Arc::clone(&partition));
+        let local = (replica(0), partition);
         let group = spec(id, &image(&[0, 1, 2], &[], 0), local, true, Uuid::nil()).unwrap();
-        let groups = LocalGroups::new(Arc::default(), clock, &BrokerConfig::default());
+        (LocalGroups::new(Arc::default(), clock, &BrokerConfig::default()), group, replicas)
+    }
+
+    #[tokio::test]
+    async fn a_failed_start_is_reported_with_its_cause_while_the_group_exists() {
+        let (groups, group, _replicas) = unstarted_group();
+        groups.ensure(group.clone()).await;
+        let cause = format!("group {}: the broker is still starting", group.id);
+        assert_eq!(groups.start_failures(), [(Subject::partition(group.partition.name()), cause)]);
+        groups.registry.remove(&group.id);
+        assert_eq!(groups.start_failures(), []);
+    }
+
+    #[tokio::test]
+    async fn a_replica_in_a_failed_directory_is_not_restarted() {
+        let (groups, group, _replicas) = unstarted_group();
+        let (id, partition) = (group.id, Arc::clone(&group.partition));
         groups.slots.lock().insert(id, Slot::new(group));
         assert!(groups.should_restart(&id));
         partition.take_offline();

@@ -74,6 +74,7 @@ pub(crate) async fn serve(
     let mut tasks = JoinSet::new();
     let pending = Arc::new(PendingConnections::default());
     let clients = Arc::new(Mutex::new(JoinSet::new()));
+    let mut is_failing = false;
     loop {
         tokio::select! {
             biased;
@@ -81,6 +82,7 @@ pub(crate) async fn serve(
             Some(_) = tasks.join_next(), if !tasks.is_empty() => {}
             accepted = bound.socket.accept(), if tasks.len() < CONNECTIONS_MAX => match accepted {
                 Ok(incoming) => {
+                    is_failing = false;
                     let number = pending.insert(incoming.peer.ip().to_canonical());
                     let first = NewConnection {
                         bound: Arc::clone(&bound),
@@ -93,7 +95,9 @@ pub(crate) async fn serve(
                     pending.set_abort_handle(number, tasks.spawn(first.serve(incoming)));
                 }
                 Err(error) => {
-                    tracing::warn!(listener = %bound.name, %error, "accept failed");
+                    if !std::mem::replace(&mut is_failing, true) {
+                        tracing::warn!(listener = %bound.name, %error, "accept failed");
+                    }
                     if let Some(handler) = targets.handler.get() {
                         handler.report_accept_failure(&bound.name, &error);
                     }

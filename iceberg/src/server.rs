@@ -66,6 +66,7 @@ pub fn serve(
             config: Arc::clone(&parts.config),
             metadata: Arc::clone(&parts.metadata),
             clock: Arc::clone(&parts.clock),
+            failures: parts.failures.clone(),
             stopping: parts.stopping.clone(),
         };
         listen(listener, parts, Arc::new(service)).await;

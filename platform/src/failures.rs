@@ -42,6 +42,11 @@ impl Subject {
     }
 
     #[must_use]
+    pub fn listener(name: &str) -> Self {
+        Self::Other(format!("listener {name}"))
+    }
+
+    #[must_use]
     pub const fn topic(&self) -> Option<&TopicName> {
         match self {
             Self::Topic(topic) | Self::Partition(TopicPartition { topic, .. }) => Some(topic),
@@ -175,9 +180,7 @@ impl TaskReporter {
     /// that expire stay until then.
     pub fn record_round(&self, failed: RoundFailures) {
         let failed = BTreeMap::from_iter(failed);
-        if self.task.expiry().is_some() {
-            self.change(|all| all.retain(|_, failure| !self.has_expired(failure)));
-        } else {
+        if self.task.expiry().is_none() {
             self.retain(|subject| failed.contains_key(subject));
         }
         for (subject, cause) in &failed {
@@ -198,9 +201,10 @@ impl TaskReporter {
         all.get(subject).filter(|failure| self.is_reported(failure)).cloned()
     }
 
-    /// The subjects that keep failing, in order.
+    /// The subjects that keep failing, in order. It forgets the failures that have expired.
     #[must_use]
     pub fn failing(&self) -> Vec<(Subject, Failure)> {
+        self.change(|all| all.retain(|_, failure| !self.has_expired(failure)));
         let all = self.entries.by_subject.lock();
         let failing = all.iter().filter(|(_, failure)| self.is_reported(failure));
         failing.map(|(subject, failure)| (subject.clone(), failure.clone())).collect()
@@ -278,6 +282,7 @@ mod tests {
         assert_eq!(causes(&failures), ["full"]);
         clock.advance(Task::RemoteCache.expiry().unwrap());
         assert!(causes(&failures).is_empty());
+        assert!(!cache.has_failures(), "the entry is freed");
         cache.fail(&Subject::Broker, &"again");
         assert!(causes(&failures).is_empty(), "the grace period begins again");
     }

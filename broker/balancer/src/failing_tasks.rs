@@ -10,6 +10,8 @@ use crate::millis;
 
 /// The most topics that one task names. One more entry sums up the others.
 const TOPICS_MAX: usize = 100;
+/// Beyond this length, a cause names no further listeners or directories.
+const CAUSE_BYTES_MAX: usize = 1_000;
 
 pub(crate) fn summarize(failures: &TaskFailures, now: MonoTime) -> Vec<FailingTask> {
     let mut by_task = BTreeMap::<_, BTreeMap<Option<String>, FailingTask>>::new();
@@ -35,7 +37,13 @@ pub(crate) fn summarize(failures: &TaskFailures, now: MonoTime) -> Vec<FailingTa
             }),
             failing_ms: millis(failure.duration(now)),
         };
-        let entry = topics.entry(topic.clone()).or_insert_with(first);
+        let add_subject = |entry: &mut FailingTask| match &subject {
+            Subject::Other(name) if entry.cause.len() < CAUSE_BYTES_MAX => {
+                entry.cause += &format!("; also {name}");
+            }
+            _ => {}
+        };
+        let entry = topics.entry(topic.clone()).and_modify(add_subject).or_insert_with(first);
         entry.partitions += u64::from(matches!(subject, Subject::Partition(_)));
     }
     by_task.into_values().flat_map(BTreeMap::into_values).collect()
@@ -47,6 +55,16 @@ mod tests {
     use ottla_protocol::model::TopicPartition;
 
     use super::*;
+
+    #[test]
+    fn every_failing_listener_is_named() {
+        let failures = TaskFailures::new(&SystemClock::shared());
+        for name in ["A", "B"] {
+            failures.of(Task::TlsReload).fail(&Subject::listener(name), &"no key");
+        }
+        let all = summarize(&failures, MonoTime::default());
+        assert_eq!(all[0].cause, "listener A: no key; also listener B");
+    }
 
     #[test]
     fn a_status_is_bounded_and_counts_every_partition() {

@@ -126,15 +126,8 @@ async fn create_topic_and_respond(
     kind: CoordinatorType,
 ) -> FindCoordinatorResponse {
     let services = Arc::clone(&ctx.services);
-    let topic = kind.topic();
-    let failed = services.commands.create_missing(vec![topic.to_owned()]).await;
-    let found = match failed.first() {
-        None => Ok(kind),
-        Some((_, code)) => {
-            tracing::error!(%code, topic, "a coordinator's topic cannot be created");
-            Err(ErrorCode::CoordinatorNotAvailable)
-        }
-    };
+    let exists = services.commands.create_coordinator_topic(kind.topic()).await;
+    let found = exists.then_some(kind).ok_or(ErrorCode::CoordinatorNotAvailable);
     respond(&ctx, keys, found)
 }
 

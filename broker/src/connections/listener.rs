@@ -69,7 +69,9 @@ pub(crate) async fn serve(listener: BoundListener, services: Arc<Services>, mut 
                     }
                 },
                 Err(error) => {
-                    tracing::warn!(listener = %listener.name, %error, "accept failed");
+                    if let Some(suppressed) = services.failures.record("accept", services.clock.now().mono) {
+                        tracing::warn!(listener = %listener.name, %error, suppressed, "accept failed");
+                    }
                     services.report_accept_failure(&listener.name, &error);
                     let resume = services.clock.now().mono.plus(ACCEPT_BACKOFF);
                     services.clock.sleep_until(resume).await;

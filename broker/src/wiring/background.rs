@@ -21,7 +21,13 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 type ReadFailures = fn(&Services) -> RoundFailures;
 
 /// The tasks whose components keep their last errors themselves.
-const POLLED: [(Task, ReadFailures); 7] = [
+const POLLED: [(Task, ReadFailures); 9] = [
+    (Task::ReplicaStart, |services| {
+        services.cluster.iter().flat_map(|cluster| cluster.groups.start_failures()).collect()
+    }),
+    (Task::MetadataSnapshot, |services| {
+        Vec::from_iter(services.metadata.snapshot_error().map(|cause| (Subject::Broker, cause)))
+    }),
     (Task::CoordinatorLoad, failed_loads),
     (Task::SigningKeys, |services| failed_listeners(services, Authenticator::signing_key_error)),
     (Task::SaslSettings, |services| failed_listeners(services, Authenticator::sasl_error)),
@@ -66,6 +72,10 @@ pub(super) fn spawn_all(
         tasks.spawn(task, |failures| movable(poll(Arc::clone(services), read, failures)));
     }
     tasks.spawn(Task::Memory, |failures| watch_memory(Arc::clone(services), failures));
+    if services.access.certificate_expiries().next().is_some() {
+        tasks
+            .spawn(Task::TlsReload, |failures| reload_certificates(Arc::clone(services), failures));
+    }
     maintenance::spawn(tasks, layers.maintenance(services.tables.clone()));
     let (halt, halted) = watch::channel(None);
     let directories = Arc::new(layers.replica_directories());
@@ -112,6 +122,23 @@ async fn watch_memory(services: Arc<Services>, failures: TaskReporter) {
     }
 }
 
+/// A listener without new connections would not notice a changed file.
+async fn reload_certificates(services: Arc<Services>, failures: TaskReporter) {
+    let mut stopping = services.stopping.clone();
+    while stopping.pause(&services.clock, POLL_INTERVAL).await.is_continue() {
+        let own = Arc::clone(&services);
+        let reload = move || own.access.refresh_certificates(&own.config.get().broker);
+        let panicked = |_| vec![(Subject::Broker, "the reload has panicked".to_owned())];
+        tokio::select! {
+            biased;
+            () = stopping.stopped() => return,
+            failed = services.host.run_blocking(reload) => {
+                failures.record_round(failed.unwrap_or_else(panicked));
+            }
+        }
+    }
+}
+
 fn failed_loads(services: &Services) -> RoundFailures {
     let mut failed = services.groups.runtime().retry_failed_loads();
     failed.extend(services.transactions.runtime().retry_failed_loads());
@@ -130,8 +157,7 @@ fn failed_listeners(
 ) -> RoundFailures {
     let mut failed = Vec::new();
     for (name, authenticator) in services.access.authenticators() {
-        let subject = || Subject::Other(format!("listener {name}"));
-        failed.extend(error(&authenticator).map(|cause| (subject(), cause)));
+        failed.extend(error(&authenticator).map(|cause| (Subject::listener(&name), cause)));
     }
     failed
 }

@@ -157,7 +157,7 @@ impl Layers {
         tier: Option<remote_store::OpenedStore>,
         access: &AccessControl,
     ) -> Self {
-        let BaseLayer { node_id, config, host, clock, stopping, .. } = &base;
+        let BaseLayer { node_id, config, host, clock, stopping, failures, .. } = &base;
         let (topics, others) = (Arc::new(Topics::default()), cluster.as_ref());
         let (broker, id) = (&config.get().broker, replicas.cluster_id());
         let pool = replicas.memory().pool(Purpose::Coordinators);
@@ -167,10 +167,12 @@ impl Layers {
         let controller = ControllerService::new(*node_id, id, &metadata, others, config, clock);
         let controller = Arc::new(controller);
         let commands =
-            Arc::new(ControllerClient::new(&controller, &metadata, others, clock, stopping));
+            ControllerClient::new(&controller, &metadata, others, clock, stopping, failures);
+        let commands = Arc::new(commands);
         let leaders = Arc::new(Leaders::new(&metadata, others));
         let requests = Arc::new(BrokerClient::new(*node_id, others, clock));
         let persister = StatePersister {
+            failures: failures.clone(),
             leaders: Arc::clone(&leaders),
             requests: Arc::clone(&requests),
             controller: Arc::clone(&commands),

@@ -39,7 +39,7 @@ pub(super) struct PeerAuthSetup {
 struct AuthScheme {
     configured: ListenerSecurity,
     /// One per account with which this broker can authenticate to a peer.
-    connectors: Vec<PeerSecurity>,
+    connectors: Vec<Arc<PeerSecurity>>,
     policy: AuthPolicy,
     is_implicit: bool,
 }
@@ -85,6 +85,10 @@ impl PeerAuthSetup {
             }
         };
         let AuthScheme { configured: security, connectors, policy, is_implicit } = scheme;
+        // The others have the same files, or none.
+        if let Some(first) = connectors.first() {
+            access.set_peer_client(first);
+        }
         let is_optional = matches!(policy, AuthPolicy::Configured { is_required: false });
         if is_optional && !is_implicit {
             tracing::warn!(%address, "{}", optional_auth_warning(&name));
@@ -215,10 +219,10 @@ fn build_connector(
     config: &BrokerConfig,
     name: &str,
     security: &ListenerSecurity,
-) -> Result<PeerSecurity, StartError> {
+) -> Result<Arc<PeerSecurity>, StartError> {
     let connector =
         PeerSecurity::new(name.to_owned(), security.clone(), config.security.peers.clone());
-    Ok(connector.map_err(AccessError::from)?)
+    Ok(Arc::new(connector.map_err(AccessError::from)?))
 }
 
 const FORMATION_ERROR: &str = "refusing to form a new cluster whose ACLs anyone could bypass";
@@ -275,7 +279,7 @@ fn handshake_hint(error: &io::Error) -> &'static str {
 
 struct AuthenticatingDial {
     host: Host,
-    connectors: Vec<PeerSecurity>,
+    connectors: Vec<Arc<PeerSecurity>>,
     policy: Arc<AuthPolicy>,
     clock: Clock,
     log_limiter: LogLimiter,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use kafka_protocol::messages::DescribeLogDirsRequest;
-use ottla_balancer::Liveness;
+use ottla_balancer::{Liveness, Risk};
 use ottla_broker::backup_status::RecordsStatus;
 use ottla_client::Client;
 use ottla_client::metadata::{BrokerView, ClusterView};
@@ -23,12 +23,12 @@ const BACKUP: &str = "backup";
 /// How long a broker may take before the cluster is asked about it.
 const LIVENESS_INTERVAL: Duration = Duration::from_secs(2);
 
-pub(super) async fn findings(client: &Client, view: &ClusterView) -> Vec<Finding> {
+pub(super) async fn findings(client: &Client, view: &ClusterView, risks: &[Risk]) -> Vec<Finding> {
     let mut pending = BTreeSet::new();
     let mut checks = FuturesUnordered::new();
     for broker in &view.brokers {
         pending.insert(broker.id);
-        checks.push(check(client, broker));
+        checks.push(check(client, broker, risks));
     }
     let mut found = BTreeMap::new();
     loop {
@@ -89,7 +89,7 @@ fn unreachable(id: i32, cause: &str) -> Finding {
     Finding::error(format!("broker {id}"), format!("cannot be reached: {cause}"))
 }
 
-async fn check(client: &Client, broker: &BrokerView) -> (i32, Vec<Finding>) {
+async fn check(client: &Client, broker: &BrokerView, risks: &[Risk]) -> (i32, Vec<Finding>) {
     let id = broker.id;
     if let Err(error) = client.open_broker(broker).await {
         let cause = match &error {
@@ -102,7 +102,7 @@ async fn check(client: &Client, broker: &BrokerView) -> (i32, Vec<Finding>) {
         };
         return (id, vec![unreachable(id, &cause)]);
     }
-    let mut found = log_dir_findings(client, id).await;
+    let mut found = log_dir_findings(client, id, risks).await;
     let alone = ClusterView { brokers: vec![broker.clone()], ..ClusterView::default() };
     for (_, status) in store_status::fetch_all(client, &alone).await {
         found.extend(backup_findings(id, &status.records));
@@ -118,7 +118,7 @@ async fn check(client: &Client, broker: &BrokerView) -> (i32, Vec<Finding>) {
 }
 
 /// The findings in a broker's DescribeLogDirs response and its tagged fields.
-async fn log_dir_findings(client: &Client, id: i32) -> Vec<Finding> {
+async fn log_dir_findings(client: &Client, id: i32, risks: &[Risk]) -> Vec<Finding> {
     let request = |_| {
         DescribeLogDirsRequest::default()
             .with_topics(Some(Vec::new()))
@@ -129,7 +129,7 @@ async fn log_dir_findings(client: &Client, id: i32) -> Vec<Finding> {
     let Ok(response) = client.send_to(id, request).await else { return Vec::new() };
     let mut found = resilience::check_free_space(&response, id);
     found.extend(stalled_disks::findings(&response, id));
-    found.extend(tls_reloads::findings(&response, id));
+    found.extend(tls_reloads::findings(&response, id, risks));
     for log in DamagedLog::read_all(&response.unknown_tagged_fields) {
         found.push(Finding::error(format!("topic {}", log.topic), damage::describe(&log, id)));
     }

@@ -9,6 +9,9 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use ottla_harness::blocking::TestCluster;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
 
+use crate::restore::wait_until;
+use crate::table_status::wait_for;
+
 const DAY: Duration = Duration::from_secs(86_400);
 
 fn pem(label: &str, der: &[u8]) -> String {
@@ -143,14 +146,16 @@ fn a_failed_certificate_reload_is_a_health_risk_until_one_succeeds() {
     let cluster = start(dir.path());
     // No client connects to the listener whose file changes.
     let address = cluster.listener_of(1, "PLAINTEXT").unwrap();
-    for (file, expected) in [("ca.pem", true), ("other.pem", false)] {
-        std::fs::copy(dir.path().join(file), dir.path().join("good.pem")).unwrap();
-        for _ in 0..2 {
-            let (exit, printed) = run(address, "cluster health", &[]);
-            let is_reported = printed.contains("listener GOOD cannot reload");
-            assert_eq!((exit, is_reported), (Some(0), expected), "{file}: {printed}");
-        }
+    let install = |file| std::fs::copy(dir.path().join(file), dir.path().join("good.pem")).unwrap();
+    let health = || run(address, "cluster health", &[]).1;
+    install("ca.pem");
+    assert!(health().contains("listener GOOD"), "it is reported before the broker's next check");
+    for command in ["cluster health", "doctor"] {
+        let printed = wait_for(address, command, 0, "has no key with a certificate");
+        assert_eq!(printed.matches("cannot reload").count(), 1, "{printed}");
     }
+    install("other.pem");
+    wait_until("the end of the risk", || !health().contains("cannot reload"));
 }
 
 #[test]

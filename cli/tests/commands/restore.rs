@@ -121,7 +121,7 @@ fn values(cluster: &TestCluster) -> Vec<String> {
     records.into_iter().map(|record| String::from_utf8(record.value.unwrap()).unwrap()).collect()
 }
 
-fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
+pub(crate) fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(60);
     while !is_done() {
         assert!(Instant::now() < deadline, "timed out waiting for {what}");

@@ -146,6 +146,8 @@ pub struct MetadataService {
     before_restart: Mutex<Option<Arc<MetadataImage>>>,
     /// The number and total duration of this node's commits.
     commits: Mutex<(u64, Duration)>,
+    /// Why the last attempt to replace old records by a snapshot failed, if it did.
+    snapshot_error: Mutex<Option<String>>,
     /// The Raft group that replicates the log; empty on a standalone node.
     group: OnceLock<Arc<Group>>,
 }
@@ -197,6 +199,7 @@ impl MetadataService {
             first_image: watch::channel(Some(Offset::ZERO)).0,
             before_restart: Mutex::default(),
             commits: Mutex::default(),
+            snapshot_error: Mutex::default(),
             group: OnceLock::new(),
             image: RwLock::new(Arc::new(image)),
             parts,
@@ -487,13 +490,22 @@ impl MetadataService {
         let length = image.end().since(self.log.start_offset());
         let threshold = image.snapshot_len().saturating_mul(SNAPSHOT_RATIO) + SNAPSHOT_SLACK;
         if usize::try_from(length).unwrap_or(0) < threshold {
+            *self.snapshot_error.lock() = None;
             return Ok(());
         }
         // A failure leaves the log unchanged: long, but correct.
         if let Err(error) = self.log.append(&image.snapshot(), now).await {
             tracing::warn!(%error, "cannot write a snapshot to the metadata log");
+            *self.snapshot_error.lock() = Some(error.to_string());
         }
         self.catch_up().await
+    }
+
+    /// Why this node, as the active controller, could not shorten the log the last time.
+    #[must_use]
+    pub fn snapshot_error(&self) -> Option<String> {
+        let error = self.snapshot_error.lock().clone();
+        error.filter(|_| self.partition().is_leader())
     }
 
     /// Applies the committed records, lets the listener prepare, and publishes the image.
@@ -536,7 +548,8 @@ impl MetadataService {
             listener.published(change);
         }
         if let Some(snapshot) = applied.snapshot_at {
-            self.log.truncate_before(snapshot).await;
+            let truncated = self.log.truncate_before(snapshot).await;
+            *self.snapshot_error.lock() = truncated.err();
         }
         Ok(())
     }

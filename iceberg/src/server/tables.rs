@@ -9,6 +9,7 @@ use futures_util::future::try_join_all;
 use ottla_iceberg_model::metadata::TableMetadata;
 use ottla_iceberg_model::names::TableId;
 use ottla_iceberg_model::status::{Problem, TableStatus};
+use ottla_platform::failures::{Subject, Task};
 use ottla_platform::log_limiter::LogLimiter;
 use ottla_registry_server::{AuditSink, Caller};
 use ottla_replication::workers::computing;
@@ -164,11 +165,16 @@ impl Tables {
         result.unwrap_or_else(timed_out).map_err(|problem| self.unavailable(&problem))
     }
 
-    /// The cause is only logged: it may name the store's account, or a hidden table.
+    /// The caller does not get the cause: it may name the store's account, or a hidden table.
     fn unavailable(&self, problem: &Problem) -> CatalogError {
         if let Some(suppressed) = self.failures.record((), self.context.parts.clock.mono()) {
             tracing::warn!(%problem, suppressed, "the Iceberg catalog cannot read the store");
         }
+        // Whoever may see the cluster's health need not be allowed to know a table either.
+        let words =
+            problem.cause.split(' ').map(|word| if word.contains('/') { "…" } else { word });
+        let cause = Vec::from_iter(words).join(" ");
+        self.context.parts.failures.of(Task::CatalogRead).fail(&Subject::Broker, &cause);
         CatalogError::Unavailable("the broker cannot read the store for tables")
     }
 }

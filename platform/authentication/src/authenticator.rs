@@ -172,6 +172,12 @@ impl Authenticator {
         self.tls.as_ref().is_some_and(TlsServer::has_failed_reload)
     }
 
+    /// Why the latest reload of the certificates failed, if it did. It may wait for a disk.
+    #[must_use]
+    pub fn tls_reload_error(&self) -> Option<String> {
+        self.tls.as_ref()?.reload_error()
+    }
+
     /// Why the keys that sign OAuth tokens could not be updated the last time, if so.
     #[must_use]
     pub fn signing_key_error(&self) -> Option<String> {

@@ -15,7 +15,7 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::{frame, guard};
 use ottla_security::sasl::Mechanism;
 use ottla_security::sasl::client::{ClientError, Login, LoginExchange};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::authenticator::AuthSetupError;
@@ -24,7 +24,7 @@ use crate::file_stamps::FileStamps;
 use crate::kerberos::{ClientExchange, KerberosClient};
 use crate::sasl::negotiation::nonce;
 use crate::sasl::{SaslSetupError, jaas_key, parse_login_module};
-use crate::tls::{HostCheck, TlsClient, stamps};
+use crate::tls::{HostCheck, TlsClient, TlsError, stamps};
 
 /// The size limit of a SASL response.
 const RESPONSE_BYTES_MAX: u32 = 1 << 20;
@@ -120,7 +120,15 @@ pub struct PeerSecurity {
     security: ListenerSecurity,
     peers: PeerConfig,
     /// Key stores are slow to decrypt, so they are reloaded only when a file has changed.
-    cached: Mutex<(FileStamps, ClientSecurity)>,
+    cached: Mutex<CachedSecurity>,
+}
+
+#[derive(Debug)]
+struct CachedSecurity {
+    stamps: FileStamps,
+    client: ClientSecurity,
+    /// Why the latest reload failed, if it did.
+    error: Option<AuthSetupError>,
 }
 
 impl PeerSecurity {
@@ -132,24 +140,41 @@ impl PeerSecurity {
         peers: PeerConfig,
     ) -> Result<Self, AuthSetupError> {
         let stamps = security.tls.as_ref().map(stamps).unwrap_or_default();
-        let cached = Mutex::new((stamps, ClientSecurity::for_peer(&listener, &security, &peers)?));
+        let client = ClientSecurity::for_peer(&listener, &security, &peers)?;
+        let cached = Mutex::new(CachedSecurity { stamps, client, error: None });
         Ok(Self { listener, security, peers, cached })
     }
 
     /// Returns the client settings, reloading changed files. Keeps the previous settings if reloading fails.
     #[must_use]
     pub fn current(&self) -> ClientSecurity {
+        self.reload().client.clone()
+    }
+
+    /// Reloads changed files, and returns why that fails, if it does. It may wait for a disk.
+    #[must_use]
+    pub fn refresh(&self) -> Option<String> {
+        Some(match self.reload().error.as_ref()? {
+            AuthSetupError::Tls { error, .. } => error.to_string(),
+            other => other.to_string(),
+        })
+    }
+
+    fn reload(&self) -> MutexGuard<'_, CachedSecurity> {
         let mut cached = self.cached.lock();
-        if cached.0.have_changed() {
-            cached.0 = self.security.tls.as_ref().map(stamps).unwrap_or_default();
-            match ClientSecurity::for_peer(&self.listener, &self.security, &self.peers) {
-                Ok(client) => cached.1 = client,
-                Err(error) => {
-                    tracing::error!(%error, "cannot reload the inter-broker certificates; keeping the previous ones")
-                }
+        let has_changed = cached.stamps.have_changed();
+        // Correcting a file's owner or mode does not change its stamp.
+        let was_unreadable =
+            matches!(cached.error, Some(AuthSetupError::Tls { error: TlsError::File { .. }, .. }));
+        if has_changed || was_unreadable {
+            cached.stamps = self.security.tls.as_ref().map(stamps).unwrap_or_default();
+            let loaded = ClientSecurity::for_peer(&self.listener, &self.security, &self.peers);
+            cached.error = loaded.map(|client| cached.client = client).err();
+            if has_changed && let Some(error) = &cached.error {
+                tracing::error!(%error, "cannot reload the inter-broker certificates; keeping the previous ones");
             }
         }
-        cached.1.clone()
+        cached
     }
 }
 

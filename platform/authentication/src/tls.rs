@@ -166,11 +166,17 @@ impl TlsServer {
         self.reload_if_changed(&mut state, &config);
     }
 
+    /// Why the latest reload failed, if it did. Waits for a reload in progress.
+    #[must_use]
+    pub fn reload_error(&self) -> Option<String> {
+        self.state.lock().reload_error.as_ref().map(ToString::to_string)
+    }
+
     /// Whether the latest reload failed. Checks the files first, because an idle listener does not.
     #[must_use]
     pub fn has_failed_reload(&self) -> bool {
         self.refresh(None);
-        self.state.lock().reload_error.is_some()
+        self.reload_error().is_some()
     }
 
     fn reload_if_changed(&self, state: &mut ServerState, config: &TlsConfig) {

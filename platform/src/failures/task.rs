@@ -69,6 +69,8 @@ impl Task {
     pub(super) const fn expiry(self) -> Option<Duration> {
         match self {
             Self::Accept => Some(Duration::from_secs(10)),
+            Self::LogRead | Self::CoordinatorTopic => Some(Duration::from_secs(30)),
+            Self::ShareStateLoad | Self::CatalogRead => Some(Duration::from_secs(60)),
             Self::RemoteCache => Some(Duration::from_secs(120)),
             Self::DroppedDeadLetters => Some(Duration::from_secs(600)),
             _ => None,
@@ -80,12 +82,20 @@ tasks! {
     Background = "background", Error, 0, "run a background task",
         "restart the broker, and report its log as a bug";
     MetadataLog = "metadata_log", Error, 30, "apply the metadata log", CHECK_DISK;
+    MetadataSnapshot = "metadata_snapshot", Warning, 30, "shorten the metadata log",
+        "fix the cause; the controller retries at the next change of the metadata";
     BrokerConfig = "broker_config", Warning, 0, "apply its dynamic settings",
         "correct them with `ottla config set`";
     TopicConfig = "topic_config", Warning, 0, "apply a topic's configs as they are set",
         "change the topic's config with `ottla topic set`, or the broker's default that it conflicts with";
     TopicLoad = "topic_load", Error, 0, "load a topic",
         "fix the cause, and restart the broker if this remains";
+    // Health reports a partition without a leader as an error.
+    ReplicaStart = "replica_start", Warning, 30, "start a replica", SEE_LOG;
+    LogRead = "log_read", Error, 10, "read a log for its consumers",
+        "fix the cause, such as the limit of open files; the consumers retry";
+    CoordinatorTopic = "coordinator_topic", Error, 10, "create a coordinator's topic",
+        "check the controller, the limits on partitions, and the broker's settings for this topic";
     CoordinatorLoad = "coordinator_load", Error, 0, "load a coordinator",
         "repair the partition, or move its leadership to another replica";
     StateMemory = "state_memory", Error, 30, "accept new producers or groups",
@@ -110,6 +120,9 @@ tasks! {
     MetadataBackup = "metadata_backup", Warning, 0, "write the metadata backup", CHECK_STORE;
     // A change of leader can fail an attempt or two.
     CompactedBackup = "compacted_backup", Warning, 2, "access the backup of records", CHECK_STORE;
+    // A broker recognizes a write-once bucket after two heartbeats.
+    BackupPruning = "backup_pruning", Warning, 100, "delete old versions of the backup",
+        "let the broker list and delete objects in the store; it retries each minute";
     Retention = "retention", Warning, 30, "apply retention", CHECK_DISK;
     // The cleaner retries after a minute.
     Compaction = "compaction", Warning, 120, "compact a log",
@@ -130,6 +143,8 @@ tasks! {
     ShareStatePruning = "share_state_pruning", Warning, 30, "prune the state of share groups", SEE_LOG;
     ShareState = "share_state", Warning, 30, "store a share group's acknowledgements",
         "check the partitions of __share_group_state; the broker retries";
+    ShareStateLoad = "share_state_load", Warning, 0, "load the state of a share group",
+        "check the partitions of __share_group_state; the consumers retry";
     DeadLetters = "dead_letters", Warning, 30, "write dead letters",
         "check the group's dead letter topic; the broker retries";
     DroppedDeadLetters = "dropped_dead_letters", Warning, 0, "keep rejected records as dead letters",
@@ -137,10 +152,14 @@ tasks! {
     TableState = "table_state", Warning, 10, "save the state of Iceberg tables", CHECK_DISK;
     TableGaps = "table_gaps", Warning, 10, "record a deleted topic's gaps in its Iceberg table",
         "fix the object store, or the table's files in it; the broker retries for a week";
+    CatalogRead = "catalog_read", Warning, 10, "read the store for the Iceberg catalog",
+        "fix the store for tables, or the broker's access to it";
     SchemaLoad = "schema_load", Warning, 30, "read the schemas", SEE_LOG;
     AuditLog = "audit_log", Warning, 30, "write the audit log", SEE_LOG;
     SigningKeys = "signing_keys", Warning, 30, "update the keys that sign OAuth tokens",
         "check sasl.oauthbearer.jwks.endpoint.url; the broker keeps its previous keys";
+    TlsReload = "tls_reload", Warning, 0, "reload its certificates",
+        "correct the files before the broker restarts; until then it keeps the previous certificates";
     SaslSettings = "sasl_settings", Warning, 0, "apply changed SASL settings",
         "set valid ones before the broker restarts; until then the mechanism keeps its previous settings";
     Accept = "accept", Warning, 10, "accept connections",

@@ -199,6 +199,8 @@ pub struct Group {
     pub(super) log: Arc<GroupLog>,
     pub(super) preference: Mutex<Vec<NodeId>>,
     pub(super) lag_max: Duration,
+    /// Why a purge failed, until that is reported.
+    purge_error: Mutex<Option<io::Error>>,
     pub(super) proposer: Arc<Proposer>,
     pub(super) disk: Arc<DiskActivity>,
     pub(super) progress: Mutex<Progress>,
@@ -269,6 +271,7 @@ impl Group {
             log,
             preference: Mutex::default(),
             lag_max: settings.lag_max,
+            purge_error: Mutex::default(),
             proposer,
             disk,
             progress: Mutex::default(),
@@ -617,6 +620,7 @@ impl Group {
         self.runtime.spawn(async move {
             let point = group.log.find_last_entry_below(offset).await.unwrap_or_else(|error| {
                 tracing::warn!(group = %group.id(), %offset, %error, "cannot purge entries");
+                *group.purge_error.lock() = Some(error);
                 None
             });
             let applied = group.log.applied.lock().last;
@@ -628,6 +632,11 @@ impl Group {
                 tracing::debug!(group = %group.id(), %error, "no snapshot");
             }
         });
+    }
+
+    /// Why a purge has failed since the last call, if one has.
+    pub(crate) fn take_purge_error(&self) -> Option<io::Error> {
+        self.purge_error.lock().take()
     }
 
     /// Purges for compaction, unless that would force a snapshot on a follower that keeps up.

@@ -112,6 +112,10 @@ impl Replicas {
     pub fn apply_retention(&self, now: Now) -> RoundFailures {
         let mut failed = Vec::new();
         for partition in self.responsive_partitions() {
+            // A group purges in the background, and its segments stay until it has.
+            if let Some(error) = partition.group().and_then(|group| group.take_purge_error()) {
+                failed.push((Subject::partition(partition.name()), error.to_string()));
+            }
             match partition.apply_retention(now) {
                 Ok(deleted) if !deleted.is_empty() => {
                     tracing::info!(partition = %partition.name(), segments = deleted.len(),

@@ -16,6 +16,8 @@ use std::time::Duration;
 
 use ottla_authentication::Authenticator;
 use ottla_config::http_service::HttpService;
+use ottla_platform::failures::{Subject, Task, TaskFailures};
+use ottla_platform::log_limiter::LogLimiter;
 use ottla_platform::memory::Purpose;
 use ottla_platform::sockets::BoundListener;
 use ottla_storage::fs::os::DescriptorBudget;
@@ -39,12 +41,14 @@ pub async fn serve(
     listener: BoundListener,
     registry: Arc<Registry>,
     authenticators: BTreeMap<String, Arc<Authenticator>>,
+    failures: TaskFailures,
 ) {
     let parts = &registry.parts;
     let Some(config) = parts.config.get().broker.schema_registry.clone() else { return };
     let parts = ListenerParts {
         settings: config.http,
         authenticators,
+        failures,
         audit: Arc::clone(&parts.audit),
         config: Arc::clone(&parts.config),
         metadata: Arc::clone(&parts.metadata),
@@ -71,6 +75,7 @@ pub async fn listen(listener: BoundListener, parts: ListenerParts, service: Arc<
         config.connections_max.min(DescriptorBudget::for_process().connections / 2);
     let (mut tasks, mut stopping) = (JoinSet::new(), parts.stopping.clone());
     let mut open: HashMap<Id, (Arc<Connection>, AbortHandle)> = HashMap::new();
+    let log_limiter = LogLimiter::default();
     loop {
         server.service.record_connections(open.len());
         let accepted = tokio::select! {
@@ -92,7 +97,10 @@ pub async fn listen(listener: BoundListener, parts: ListenerParts, service: Arc<
                 open.insert(task.id(), (connection, task));
             }
             Err(error) => {
-                tracing::warn!(%error, "accept failed on the {}'s port", config.service.name);
+                if let Some(suppressed) = log_limiter.record((), parts.clock.now().mono) {
+                    tracing::warn!(%error, suppressed, "accept failed on the {}'s port", config.service.name);
+                }
+                parts.failures.of(Task::Accept).fail(&Subject::listener(&listener.name), &error);
                 let _stopped = stopping.pause(&parts.clock, ACCEPT_BACKOFF).await;
             }
         }

@@ -1,4 +1,4 @@
-//! The schema registry's backup objects: their format, order and pruning.
+//! The schema registry's backup objects: their format and order.
 //!
 //! An object is a header line, then the key and value of one `_schemas` record per line.
 //! Invariant: no object is overwritten, and a later one sorts last even if the brokers' clocks differ.
@@ -11,13 +11,12 @@ use ottla_protocol::model::Timestamp;
 use ottla_registry::{Record, State};
 use serde::{Deserialize, Serialize};
 
+use crate::compression;
 use crate::listing::list_all;
 use crate::paths::{self, BackupObject};
-use crate::{compression, versions};
 
 const VERSION: u32 = 1;
 const FORMAT: &str = "ottla-schema-backup";
-const BACKUPS_KEPT: usize = 24;
 
 #[derive(Serialize, Deserialize)]
 struct Header {
@@ -87,9 +86,7 @@ pub(crate) async fn write(
 ) -> Result<(), StoreError> {
     let newest = list(store, cluster).await?.pop().map_or(0, |(taken, _)| taken.0);
     let kind = BackupObject::Schemas(now.max(Timestamp(newest.saturating_add(1))));
-    store.put_small(&paths::name(cluster, kind), object).await?;
-    versions::prune(store, cluster, kind, BACKUPS_KEPT).await;
-    Ok(())
+    store.put_small(&paths::name(cluster, kind), object).await
 }
 
 #[cfg(test)]
@@ -100,15 +97,17 @@ mod tests {
     use ottla_platform::clock::ManualClock;
 
     use super::*;
+    use crate::versions::Series;
 
     #[tokio::test]
     async fn the_last_write_is_the_newest_although_the_clock_goes_back() {
-        for (write_once, kept) in [(false, BACKUPS_KEPT), (true, 30)] {
+        for (write_once, kept) in [(false, 24), (true, 30)] {
             let store = MemoryStore::new(Arc::new(ManualClock::default()), 1);
             store.set_faults(Faults { write_once, ..Faults::default() });
             for time in (1..=30).rev() {
                 write(&store, "c", format!("{time}").into(), Timestamp(time)).await.unwrap();
             }
+            assert_eq!(Series::Schemas.prune(&store, "c").await.is_err(), write_once);
             let found = list(&store, "c").await.unwrap();
             assert_eq!(found.len(), kept);
             assert_eq!(store.peek(&found[kept - 1].1).unwrap(), "1");

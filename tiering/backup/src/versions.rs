@@ -1,7 +1,6 @@
 //! Prunes old versions of backup objects, and writes and finds a broker's `node-` object.
 //!
 //! That object gets numbered versions in a write-once bucket. This module does not interpret the contents.
-//! Invariant: backups continue if the store rejects deletes.
 
 use bytes::Bytes;
 use ottla_object_store::{ObjectStore, StoreError};
@@ -11,38 +10,63 @@ use crate::discovery::ClusterObjects;
 use crate::listing::list_all;
 use crate::paths::{self, BackupObject};
 
+/// The number of metadata and schema backups kept: an operator notices a mistake within a few changes.
+const BACKUPS_KEPT: usize = 24;
 /// Another broker, or a restore, may be reading the version before the newest.
-pub(crate) const SPARE_VERSIONS: usize = 3;
+const SPARE_VERSIONS: usize = 3;
 
-/// Deletes the oldest objects of the series that `kind` belongs to, and keeps at least `keep`.
-pub(crate) async fn prune(store: &dyn ObjectStore, cluster: &str, kind: BackupObject, keep: usize) {
-    let prefix = paths::series_prefix(cluster, kind);
-    let pruned = async {
-        let found = store.list(&prefix, None).await?;
+/// The backup objects of which each version has a new name.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Series {
+    Metadata,
+    Schemas,
+    Heartbeats,
+    Offsets(NodeId),
+}
+
+impl Series {
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Metadata => "metadata",
+            Self::Schemas => "schemas",
+            Self::Heartbeats => "heartbeats",
+            Self::Offsets(_) => "offsets",
+        }
+    }
+
+    /// Deletes the oldest objects.
+    pub(crate) async fn prune(
+        self,
+        store: &dyn ObjectStore,
+        cluster: &str,
+    ) -> Result<(), StoreError> {
+        let (kind, keep) = match self {
+            Self::Metadata => (BackupObject::Backup(Timestamp(0)), BACKUPS_KEPT),
+            Self::Schemas => (BackupObject::Schemas(Timestamp(0)), BACKUPS_KEPT),
+            Self::Heartbeats => (BackupObject::NumberedHeartbeat(0), SPARE_VERSIONS),
+            Self::Offsets(node) => (BackupObject::NumberedNode(node, Timestamp(0)), SPARE_VERSIONS),
+        };
+        let found = store.list(&paths::series_prefix(cluster, kind), None).await?;
         for old in &found[..found.len().saturating_sub(keep)] {
             store.delete(&old.name).await?;
         }
-        Ok::<(), StoreError>(())
-    };
-    if let Err(error) = pruned.await {
-        tracing::debug!(prefix, %error, "cannot delete old backup versions from the object store");
+        Ok(())
     }
 }
 
+/// Returns the series that has grown, if the object could not be replaced.
 pub(crate) async fn write_node(
     store: &dyn ObjectStore,
     (cluster, node): (&str, NodeId),
     bytes: Bytes,
     now: Timestamp,
-) -> Result<(), StoreError> {
+) -> Result<Option<Series>, StoreError> {
     match store.put_small(&paths::name(cluster, BackupObject::Node(node)), bytes.clone()).await {
         Err(error) if error.is_rejected() => {}
-        done => return done,
+        done => return done.map(|()| None),
     }
-    let kind = BackupObject::NumberedNode(node, now);
-    store.put_small(&paths::name(cluster, kind), bytes).await?;
-    prune(store, cluster, kind, SPARE_VERSIONS).await;
-    Ok(())
+    store.put_small(&paths::name(cluster, BackupObject::NumberedNode(node, now)), bytes).await?;
+    Ok(Some(Series::Offsets(node)))
 }
 
 /// The name of the newest version of a broker's object.

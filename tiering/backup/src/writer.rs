@@ -7,6 +7,7 @@
 mod compacted;
 mod node;
 mod on_demand;
+mod pruning;
 mod schemas;
 mod standalone_election;
 
@@ -50,7 +51,7 @@ use crate::renewer_election::{self, HEARTBEAT_INTERVAL, RenewerElection};
 use crate::stale_file;
 use crate::status::{BackupResult, BackupStatus};
 use crate::store_marker::{self, StoreMarker};
-use crate::versions::{self, SPARE_VERSIONS};
+use crate::versions::Series;
 
 /// How often the task checks whether a write is due.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -62,8 +63,6 @@ const DEBOUNCE: Duration = Duration::from_secs(10);
 const OFFSETS_INTERVAL: Duration = Duration::from_secs(300);
 /// An unchanged backup is rewritten this often, so that the object's age shows how current it is.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3_600);
-/// The number of metadata backups kept: an operator notices a mistake within a few changes.
-const BACKUPS_KEPT: usize = 24;
 /// How long broker shutdown waits for the store.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a hanging disk may delay the renewal of the lease.
@@ -121,6 +120,10 @@ struct State {
     /// Whether the [`stale_file`] exists.
     has_stale_file: bool,
     schemas: schemas::SchemaProgress,
+    /// Whether the store has refused to replace the heartbeat.
+    is_write_once: bool,
+    /// When each series that could not be pruned is tried again.
+    pruning_retries: BTreeMap<Series, MonoTime>,
 }
 
 impl State {
@@ -264,12 +267,15 @@ impl BackupWriter {
             }
         }
         self.save_schemas_at_shutdown().await;
-        if !self.is_failing()
-            && let Ok(Err(error)) =
-                timeout(SHUTDOWN_TIMEOUT, self.write_final_backup(&mut progress)).await
-        {
-            tracing::debug!(%error, "cannot update the backup at shutdown");
+        if self.is_failing() {
+            return;
         }
+        let error = match timeout(SHUTDOWN_TIMEOUT, self.write_final_backup(&mut progress)).await {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("the object store took over {SHUTDOWN_TIMEOUT:?}"),
+        };
+        tracing::warn!(error, "cannot update the backup at shutdown");
     }
 
     fn metadata_failures(&self) -> &TaskReporter {
@@ -449,6 +455,7 @@ impl BackupWriter {
             self.check_schemas_exist(&cluster).await?;
         }
         Box::pin(self.save_schemas()).await?;
+        self.retry_pruning(progress.request.is_some()).await;
         Ok(if self.backup_state.is_renewer() {
             BackupResult::Metadata
         } else {
@@ -483,6 +490,7 @@ impl BackupWriter {
         )
         .await?;
         (progress.renewed_at, progress.marker_id) = (Some(now.mono), marker_id);
+        self.backup_state.state.lock().is_write_once = progress.election.heartbeat.is_numbered();
         let (is_renewer, by) = match renewal {
             Renewal::Granted { is_renewer } => (is_renewer, None),
             Renewal::Replaced { by } => (false, Some(by)),
@@ -528,15 +536,9 @@ impl BackupWriter {
             self.store.put_small(&name, compressed).await?;
             (progress.backup, progress.backup_name) = (written, Some(name.clone()));
             tracing::debug!(name, "wrote the metadata backup to the object store");
-            versions::prune(&*self.store, &cluster, kind, BACKUPS_KEPT).await;
+            self.prune(Series::Metadata).await;
             if progress.election.heartbeat.is_numbered() {
-                versions::prune(
-                    &*self.store,
-                    &cluster,
-                    BackupObject::NumberedHeartbeat(0),
-                    SPARE_VERSIONS,
-                )
-                .await;
+                self.prune(Series::Heartbeats).await;
             }
         }
         progress.image_end = image.end();

@@ -48,6 +48,8 @@ pub struct Faults {
     pub full: bool,
     /// No object is replaced or deleted.
     pub write_once: bool,
+    /// The credentials lack the permission to delete.
+    pub denies_deletes: bool,
 }
 
 /// The request counters of one client.
@@ -216,6 +218,14 @@ impl MemoryStore {
             self.clock.sleep_until(self.clock.now().mono.plus(latency)).await;
         }
         error.map_or(Ok(()), Err)
+    }
+
+    fn check_deletable(&self, name: &str) -> Result<(), StoreError> {
+        if self.client.lock().faults.denies_deletes {
+            let cause = format!("deleting {name} is denied");
+            return Err(StoreError::new(StoreErrorKind::AccessDenied, cause, "allow it"));
+        }
+        self.check_mutable(name)
     }
 
     fn check_mutable(&self, name: &str) -> Result<(), StoreError> {
@@ -474,7 +484,7 @@ impl ObjectStore for MemoryStore {
 
     async fn delete(&self, name: &str) -> Result<(), StoreError> {
         self.begin_request(|client| client.request_counts.deletes += 1).await?;
-        self.check_mutable(name)?;
+        self.check_deletable(name)?;
         self.change(name, None);
         self.finish_request().await
     }
@@ -482,7 +492,7 @@ impl ObjectStore for MemoryStore {
     async fn abort_and_delete(&self, name: &str) -> Result<(), StoreError> {
         self.begin_request(|client| client.request_counts.deletes += 1).await?;
         self.bucket().uploads.retain(|_, key| key != name);
-        self.check_mutable(name)?;
+        self.check_deletable(name)?;
         self.change(name, None);
         self.finish_request().await
     }

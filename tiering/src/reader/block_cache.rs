@@ -149,6 +149,17 @@ impl BlockCache {
                 let removed = self.files.remove_file(&path);
                 removed.and_then(|()| self.files.open(&path, OpenMode::CreateNew))
             }
+            // An operator has deleted the cache. A missing parent may be an unmounted disk.
+            Err(error)
+                if error.kind() == io::ErrorKind::NotFound
+                    && self
+                        .dir
+                        .parent()
+                        .is_some_and(|dir| matches!(self.files.exists(dir), Ok(true))) =>
+            {
+                let created = self.files.create_dir_all(&self.dir);
+                created.and_then(|()| self.files.open(&path, OpenMode::CreateNew))
+            }
             created => created,
         };
         created.inspect_err(|_| self.state.lock().bytes -= bytes)
@@ -283,6 +294,16 @@ mod tests {
         let mut checksums = PageChecksums::default();
         checksums.append(b"batches");
         cache.commit(&id, file, checksums)
+    }
+
+    #[test]
+    fn a_deleted_cache_directory_is_created_again_but_not_its_parent() {
+        let files = Arc::new(MemoryFileSystem::new());
+        let cache = BlockCache::new(files.clone(), "/data/cache".into(), 30).unwrap();
+        files.remove_dir_all("/data/cache".as_ref()).unwrap();
+        put(&cache, A, 0..7);
+        files.remove_dir_all("/data".as_ref()).unwrap();
+        assert!(cache.create(&BlockId { segment: B, range: 0..7 }).is_err());
     }
 
     #[test]

@@ -29,6 +29,7 @@ fn faults(random: &RandomSource) -> Faults {
         unavailable: random.next_u32().is_multiple_of(8),
         full: random.next_u32().is_multiple_of(8),
         write_once: false,
+        denies_deletes: false,
     }
 }
 

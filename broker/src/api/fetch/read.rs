@@ -22,6 +22,7 @@ use super::replica_selector::RackSelector;
 use crate::metadata::topics::TopicEntry;
 use crate::net::client_state::fetch_sessions::{PartitionKey, PartitionUpdate, RequestedPartition};
 use crate::net::response::StoredRecords;
+use crate::platform::failures::{Subject, Task};
 use crate::services::Services;
 use crate::tiered_storage::TieredStorage;
 
@@ -204,6 +205,7 @@ fn error_code(services: &Services, error: &PartitionError, partition: &Partition
     // An error that is no disk fault, such as a lack of file descriptors, is logged nowhere else.
     if let PartitionError::Read(ReadError::Log(cause @ LogError::Io { .. })) = error {
         services.log_failure(cause, error.code(), "a fetch cannot read the log");
+        services.task_failures.of(Task::LogRead).fail(&Subject::partition(partition.name()), cause);
     }
     match error {
         PartitionError::Read(ReadError::OutOfRange { offset, end, .. })

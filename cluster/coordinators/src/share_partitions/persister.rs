@@ -31,13 +31,14 @@ use ottla_broker_cluster::leaders::Leaders;
 use ottla_coordinator::metadata::topic_name::SHARE_GROUP_STATE;
 use ottla_coordinator::shard::partition_for;
 use ottla_platform::clock::Clock;
+use ottla_platform::failures::{Subject, Task, TaskFailures};
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::backoff::Backoff;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::messages::{
     ReadShareGroupStateSummaryRequest, ShareStateWrite, StateSummary, WriteShareGroupStateRequest,
 };
-use ottla_protocol::model::{LeaderEpoch, NodeId};
+use ottla_protocol::model::{LeaderEpoch, NodeId, PartitionId, TopicPartition};
 use ottla_share::StateBatch;
 use ottla_share::partition::Update;
 use ottla_share::state::SharePartitionKey;
@@ -55,6 +56,7 @@ pub struct StatePersister {
     pub requests: Arc<BrokerClient>,
     pub controller: Arc<ControllerClient>,
     pub clock: Clock,
+    pub failures: TaskFailures,
     /// Retries end when the broker stops, so that members still get the outcome of their acknowledgements.
     pub stopping: StopSignal,
 }
@@ -96,7 +98,7 @@ impl StatePersister {
         let request = ReadShareGroupStateRequest::default()
             .with_group_id(group_id(key))
             .with_topics(vec![topic]);
-        self.send_with_retries(key, 0, &request, |response| {
+        self.send_for_load(key, &request, |response| {
             let mut partitions = response.results.into_iter().flat_map(|topic| topic.partitions);
             let entry = partitions.next().ok_or(INVALID_RESPONSE)?;
             check_code(entry.error_code)?;
@@ -173,7 +175,7 @@ impl StatePersister {
         let request = InitializeShareGroupStateRequest::default()
             .with_group_id(group_id(key))
             .with_topics(vec![topic]);
-        self.send_with_retries(key, 0, &request, |response| {
+        self.send_for_load(key, &request, |response| {
             let mut partitions = response.results.into_iter().flat_map(|topic| topic.partitions);
             check_code(partitions.next().ok_or(INVALID_RESPONSE)?.error_code)
         })
@@ -217,6 +219,33 @@ impl StatePersister {
             Ok(summary)
         })
         .await
+    }
+
+    /// Sends a request that a group's consumers wait for, and reports whether its coordinator works.
+    async fn send_for_load<Q, T>(
+        &self,
+        key: &SharePartitionKey,
+        request: &Q,
+        read: impl Fn(Q::Response) -> Result<T, ErrorCode>,
+    ) -> Result<T, ErrorCode>
+    where
+        Q: Request,
+        Q::Response: Decodable + HeaderVersion,
+    {
+        let result = self.send_with_retries(key, 0, request, read).await;
+        if let Some((partition, _)) = self.state_partition(key) {
+            let name = TopicPartition { topic: SHARE_GROUP_STATE.into(), partition };
+            let (failures, subject) =
+                (self.failures.of(Task::ShareStateLoad), Subject::Partition(name));
+            match &result {
+                Err(code) if is_retriable(*code) || *code == INVALID_RESPONSE => {
+                    failures.fail(&subject, code)
+                }
+                // Any other error is a working coordinator's answer, such as to a fenced leader.
+                _ => failures.clear(&subject),
+            }
+        }
+        result
     }
 
     async fn send_with_retries<Q, T>(
@@ -273,17 +302,18 @@ impl StatePersister {
     /// The leader of the state topic partition for this key. Creates the topic if it is missing.
     async fn coordinator(&self, key: &SharePartitionKey) -> Option<NodeId> {
         if self.leaders.image().topic(SHARE_GROUP_STATE).is_none() {
-            for (topic, code) in
-                self.controller.create_missing(vec![SHARE_GROUP_STATE.to_owned()]).await
-            {
-                tracing::error!(%code, topic, "a coordinator's topic cannot be created");
-            }
+            self.controller.create_coordinator_topic(SHARE_GROUP_STATE).await;
         }
+        self.state_partition(key)?.1
+    }
+
+    /// The state topic partition for this key, and its leader.
+    fn state_partition(&self, key: &SharePartitionKey) -> Option<(PartitionId, Option<NodeId>)> {
         let image = self.leaders.image();
         let topic = image.topic(SHARE_GROUP_STATE)?;
         let partitions = u32::try_from(topic.partitions.len()).ok()?.try_into().ok()?;
         let index = partition_for(&key.coordinator_key(), partitions);
-        self.leaders.view(topic.id, index, topic.partition(index)?).leader
+        Some((index, self.leaders.view(topic.id, index, topic.partition(index)?).leader))
     }
 }
 

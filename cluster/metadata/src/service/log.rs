@@ -169,9 +169,9 @@ impl MetadataLog {
     }
 
     /// Deletes the records before a snapshot in the log, on every replica.
-    pub(super) async fn truncate_before(&self, snapshot: Offset) {
+    pub(super) async fn truncate_before(&self, snapshot: Offset) -> Result<(), String> {
         if snapshot <= self.start_offset() {
-            return;
+            return Ok(());
         }
         let result = match self.partition.group() {
             None => self.partition.delete_records(snapshot).map(|_| ()).map_err(|e| e.to_string()),
@@ -181,9 +181,9 @@ impl MetadataLog {
             // A follower gets the new start offset through the Raft log.
             Some(_) => Ok(()),
         };
-        if let Err(error) = result {
+        result.inspect_err(|error| {
             tracing::warn!(%error, "cannot delete the metadata records before the snapshot");
-        }
+        })
     }
 
     /// Completes when something beyond `seen` is committed, or the leadership changes.

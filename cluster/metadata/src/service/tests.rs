@@ -1,15 +1,18 @@
-//! Tests of command timeouts and of the order in which an image is published.
+//! Tests of command timeouts, of failed snapshots and of the order in which an image is published.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_config::layers::Values;
-use ottla_coordinator::metadata::{CreateTopics, NewTopic, Validation};
+use ottla_coordinator::metadata::{
+    CreateTopics, DeleteTopics, NewTopic, TopicToDelete, Validation,
+};
 use ottla_platform::clock::{ManualClock, TimeSource};
 use ottla_platform::stop::StopTrigger;
 use ottla_protocol::model::{NodeId, Uuid};
 use ottla_replication::replicas::NodeIdentity;
+use ottla_storage::LogSettings;
 use ottla_storage::flush::FlushOptions;
 use ottla_storage::fs::memory::MemoryFileSystem;
 use parking_lot::Mutex;
@@ -122,4 +125,31 @@ async fn a_topic_is_prepared_before_it_is_published() {
     metadata.submit(creation("t")).await.unwrap();
     let expected = [("prepare", 0, 0), ("published", 0, 0), ("prepare", 1, 0), ("published", 1, 1)];
     assert_eq!(*listener.seen.lock(), expected);
+}
+
+#[tokio::test]
+async fn a_snapshot_that_cannot_be_written_is_reported_until_one_is() {
+    let node = standalone();
+    let metadata = &node.metadata;
+    metadata.start_standalone("c", registration()).await.unwrap();
+    let limit_batches = |max_message_bytes| {
+        let changed = metadata.partition().maintain(|log, _| {
+            log.update_settings(LogSettings { max_message_bytes, ..log.settings().clone() });
+        });
+        changed.unwrap();
+    };
+    limit_batches(1_000);
+    for index in 0..20 {
+        metadata.submit(creation(&format!("kept-{index}"))).await.unwrap();
+    }
+    while metadata.snapshot_error().is_none() {
+        assert!(metadata.image().end() < Offset(5_000), "no failure is reported");
+        metadata.submit(creation("t")).await.unwrap();
+        let topics = vec![TopicToDelete { name: Some("t".into()), id: Uuid::nil() }];
+        metadata.submit(DeleteTopics { topics }).await.unwrap();
+    }
+    limit_batches(1 << 20);
+    metadata.submit(creation("last")).await.unwrap();
+    assert_eq!(metadata.snapshot_error(), None);
+    assert!(metadata.log.start_offset() > Offset::ZERO);
 }

@@ -94,7 +94,9 @@ impl JwksSource {
         let mut cached = cached.lock();
         if now.since(cached.checked_at) >= RELOAD_CHECK_INTERVAL {
             cached.checked_at = now;
-            if cached.stamps.have_changed() {
+            let has_changed = cached.stamps.have_changed();
+            // Correcting a file's owner or mode does not change its stamp.
+            if has_changed || cached.error.is_some() {
                 cached.stamps = FileStamps::new([path.clone()]);
                 let keys = read_keys(path);
                 cached.error = keys.as_ref().err().cloned();
@@ -102,6 +104,7 @@ impl JwksSource {
                     Ok(keys) => {
                         cached.rules = Arc::new(TokenRules { keys, ..(*cached.rules).clone() })
                     }
+                    Err(_) if !has_changed => {}
                     Err(error) => {
                         tracing::error!(
                             error,

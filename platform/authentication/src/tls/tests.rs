@@ -3,9 +3,11 @@
 use std::io::ErrorKind;
 
 use ottla_config::Secret;
+use ottla_config::security::ListenerSecurity;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::*;
+use crate::PeerSecurity;
 
 fn file(name: &str) -> PathBuf {
     let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/../../security/src/stores/files");
@@ -251,4 +253,26 @@ fn setup_errors_name_the_missing_setting_or_file() {
     );
     let Err(TlsError::File { error, .. }) = not_found else { panic!("expected a file error") };
     assert_eq!(error.kind(), ErrorKind::NotFound);
+}
+
+#[test]
+fn a_peer_client_retries_an_unreadable_file_whose_stamp_stays_the_same() {
+    let dir = tempfile::tempdir().unwrap();
+    let (path, mut pem) = (dir.path().join("key.pem"), std::fs::read(file("plain.pem")).unwrap());
+    std::fs::write(&path, &pem).unwrap();
+    let tls = Some(TlsConfig { key_store: store(path.clone(), None), ..config() });
+    let peers = ottla_config::BrokerConfig::default().security.peers;
+    let client = PeerSecurity::new("PEERS".to_owned(), ListenerSecurity { tls, sasl: None }, peers);
+    let client = client.unwrap();
+    assert_eq!(client.refresh(), None);
+    // No mode stops root, so a directory stands in for the file. It grows to the size of that file.
+    std::fs::remove_file(&path).unwrap();
+    (0..200).for_each(|name| std::fs::create_dir_all(path.join(format!("{name:040}"))).unwrap());
+    let stat = path.metadata().unwrap();
+    assert!(client.refresh().unwrap().contains("cannot be read"));
+    std::fs::remove_dir_all(&path).unwrap();
+    pem.resize(pem.len().max(stat.len().try_into().unwrap()), b'\n');
+    std::fs::write(&path, pem).unwrap();
+    std::fs::File::open(&path).unwrap().set_modified(stat.modified().unwrap()).unwrap();
+    assert_eq!(client.refresh(), None);
 }

@@ -2,6 +2,7 @@
 
 use ottla_config::topic::Durability;
 use ottla_protocol::model::{LeaderEpoch, Offset};
+use ottla_storage::fs::sim::{DiskError, Op, OpMatcher};
 
 use super::cluster::{Cluster, replica, simulate};
 use crate::partition::group::GroupLogEvents as _;
@@ -142,5 +143,25 @@ fn peers_are_told_of_a_restarted_replica_but_not_of_a_new_one() {
         old.stop(0).await;
         old.start(0).await.unwrap();
         assert_eq!(resumed(&old), 1);
+    });
+}
+
+#[test]
+fn a_purge_that_cannot_read_its_entries_is_reported() {
+    simulate(async {
+        let mut cluster = Cluster::new(1, 3);
+        cluster.settings.segment_bytes = 128 << 10;
+        cluster.form().await;
+        fill(&cluster, 300, 3_000).await;
+        read_by_restart(&mut cluster).await;
+        let (group, fs) = (cluster.group(0), &cluster.nodes[0].fs);
+        fs.fail_always(OpMatcher::op(Op::Read).on(".log"), DiskError::TooManyFiles);
+        for is_failing in [true, false] {
+            group.purge_below(Offset(50));
+            // Advance simulated time, so that the purge runs.
+            tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+            assert_eq!(group.take_purge_error().is_some(), is_failing);
+            fs.clear_faults();
+        }
     });
 }

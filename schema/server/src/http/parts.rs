@@ -7,6 +7,7 @@ use ottla_authentication::Authenticator;
 use ottla_broker_metadata::service::MetadataService;
 use ottla_config::service_listener::ServiceListener;
 use ottla_platform::clock::Clock;
+use ottla_platform::failures::TaskFailures;
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::memory::MemoryBudget;
 use ottla_platform::stop::StopSignal;
@@ -23,5 +24,6 @@ pub struct ListenerParts {
     pub metadata: Arc<MetadataService>,
     pub clock: Clock,
     pub memory: MemoryBudget,
+    pub failures: TaskFailures,
     pub stopping: StopSignal,
 }

@@ -173,6 +173,20 @@ async fn a_record_stays_deleted_if_its_tombstone_was_never_uploaded() {
 }
 
 #[tokio::test]
+async fn old_versions_are_deleted_once_the_store_allows_it() {
+    let fixture = Fixture::new();
+    fixture.store.set_faults(Faults { denies_deletes: true, ..Faults::default() });
+    fixture.backup().prune().await.unwrap();
+    fixture.upload(1, &batches(0..10, 10)).await;
+    fixture.upload(1, &batches(7..10, 10)).await;
+    assert!(fixture.backup().prune().await.unwrap_err().is_rejected());
+    assert_eq!(fixture.parts().len(), 2);
+    fixture.store.set_faults(Faults::default());
+    fixture.backup().prune().await.unwrap();
+    assert_eq!((fixture.restore(100).await.0, fixture.parts().len()), (vec![7, 8, 9], 1));
+}
+
+#[tokio::test]
 async fn the_backup_shrinks_with_the_log() {
     let fixture = Fixture::new();
     fixture.upload(1, &batches(0..10, 10)).await;

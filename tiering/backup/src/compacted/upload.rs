@@ -82,9 +82,17 @@ impl Index {
     }
 }
 
+/// The outcome of [`Uploader::update`].
+pub(crate) struct Uploaded {
+    /// The state of the log that the backup now has.
+    pub log: LogState,
+    /// The outcome of deleting the older versions, if a new one was written.
+    pub pruning: Option<Result<(), StoreError>>,
+}
+
 impl Uploader<'_> {
-    /// Returns the state of the log that the backup now has. `known` is the last result, if it is trusted.
-    pub(crate) async fn update(&self, known: Option<LogState>) -> Result<LogState, StoreError> {
+    /// `known` is the last [`Uploaded::log`], if it is trusted.
+    pub(crate) async fn update(&self, known: Option<LogState>) -> Result<Uploaded, StoreError> {
         // The backup may have the last copy of the records that this log lacks.
         if let Some(damage) = self
             .partition
@@ -105,7 +113,7 @@ impl Uploader<'_> {
             })
             .await?;
         if known == Some(log) {
-            return Ok(log);
+            return Ok(Uploaded { log, pruning: None });
         }
         let version = self.backup.newest_version().await?;
         let before = self.backup.read_index(version).await?;
@@ -128,10 +136,11 @@ impl Uploader<'_> {
             }
             return Err(error);
         }
-        if before.as_ref() != Some(&draft.index) {
-            self.commit(draft, log.epoch).await?;
+        if before.as_ref() == Some(&draft.index) {
+            return Ok(Uploaded { log, pruning: None });
         }
-        Ok(log)
+        let (version, index) = (draft.version, self.commit(draft, log.epoch).await?);
+        Ok(Uploaded { log, pruning: Some(self.backup.delete_unused(version, &index).await) })
     }
 
     async fn on_log<T: Send + 'static, E: std::fmt::Display + Send + 'static>(
@@ -293,7 +302,7 @@ impl Uploader<'_> {
         Ok(())
     }
 
-    async fn commit(&self, draft: Draft, epoch: LeaderEpoch) -> Result<(), StoreError> {
+    async fn commit(&self, draft: Draft, epoch: LeaderEpoch) -> Result<Index, StoreError> {
         let (backup, version) = (&self.backup, draft.version);
         let index = Index { v: FORMAT, leader_epoch: epoch.0, written: self.now.0, ..draft.index };
         let (copy, path) = (index.clone(), backup.path(&index_name(version)));
@@ -312,14 +321,22 @@ impl Uploader<'_> {
         {
             return Err(local_error("another broker has written the backup meanwhile"));
         }
-        if let Err(error) = backup.delete_unused(version, &index).await {
-            tracing::debug!(%error, "cannot delete an old version of a compacted partition's backup");
-        }
-        Ok(())
+        Ok(index)
     }
 }
 
 impl PartitionBackup<'_> {
+    /// Deletes what the newest version does not use, unless its index is damaged.
+    pub(crate) async fn prune(&self) -> Result<(), StoreError> {
+        let version = self.newest_version().await?;
+        if version == 0 {
+            return Ok(());
+        }
+        let index = self.read_index(version).await??;
+        self.store.verify().await?;
+        self.delete_unused(version, &index).await
+    }
+
     /// Deletes the objects up to this version that it does not use. Later ones build on it or on nothing.
     async fn delete_unused(&self, version: u64, index: &Index) -> Result<(), StoreError> {
         let own = index_name(version);

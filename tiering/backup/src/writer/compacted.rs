@@ -28,7 +28,7 @@ use tokio::sync::Notify;
 use super::{BackupWriter, REFRESH_INTERVAL, record};
 use crate::compacted::PartitionBackup;
 use crate::compacted::reader::compacted_backup_end;
-use crate::compacted::upload::{LogState, Uploader};
+use crate::compacted::upload::{LogState, Uploaded, Uploader};
 use crate::status::{CompactedLag, RecordsStatus, TopicNames};
 use crate::tiered_refill;
 
@@ -86,6 +86,8 @@ struct Job {
     answered: u64,
     failures: u32,
     retry_at: MonoTime,
+    /// When to retry, if old versions could not be deleted.
+    prune_at: Option<MonoTime>,
 }
 
 impl Job {
@@ -99,6 +101,7 @@ impl Job {
             answered: 0,
             failures: 0,
             retry_at: now,
+            prune_at: None,
         }
     }
 
@@ -111,6 +114,10 @@ impl Job {
             _ => Duration::ZERO,
         };
         now >= self.retry_at && now.since(self.current_at) >= interval
+    }
+
+    fn is_pruning_due(&self, now: MonoTime) -> bool {
+        matches!(self.work, Work::Upload(_)) && self.prune_at.is_some_and(|at| now >= at)
     }
 
     fn subject(&self) -> Subject {
@@ -261,14 +268,17 @@ impl BackupWriter {
                 .into_iter()
                 .map(|(key, job)| (key, Job { work: Work::Delete, stored: None, ..job })),
         );
-        if self.compacted_failures().has_failures() {
-            let subjects: BTreeSet<_> = jobs.values().map(Job::subject).collect();
-            self.compacted_failures().retain(|subject| subjects.contains(subject));
+        for failures in [self.compacted_failures(), self.failures.of(Task::BackupPruning)] {
+            if failures.has_failures() {
+                let subjects: BTreeSet<_> = jobs.values().map(Job::subject).collect();
+                failures.retain(|subject| subject.topic().is_none() || subjects.contains(subject));
+            }
         }
         let has_lease = self.store.lease().is_ok();
         let mut due: Vec<_> = jobs
             .iter()
-            .filter(|(_, job)| job.is_due(now) && (has_lease || job.work.only_reads()))
+            .filter(|(_, job)| job.is_due(now) || job.is_pruning_due(now))
+            .filter(|(_, job)| has_lease || job.work.only_reads())
             .collect();
         due.sort_by_key(|(_, job)| job.current_at.max(job.retry_at));
         due.into_iter().rev().map(|(key, _)| *key).collect()
@@ -277,6 +287,10 @@ impl BackupWriter {
     async fn run_job(&self, key: Key) {
         let (jobs, started) = (&self.backup_state.compacted.jobs, self.clock.now().mono);
         let Some(begun) = jobs.lock().get(&key).cloned() else { return };
+        if begun.is_pruning_due(started) && !begun.is_due(started) {
+            let backup = PartitionBackup::new(&*self.store, &self.host, key.0, key.1);
+            return self.on_pruned(key, &begun, Box::pin(backup.prune()).await);
+        }
         let result = Box::pin(self.attempt(key, &begun)).await;
         let mut jobs = jobs.lock();
         let Some(job) = jobs.get_mut(&key) else { return };
@@ -299,6 +313,13 @@ impl BackupWriter {
                 job.failures = job.failures.saturating_add(1);
                 job.stored = None;
             }
+        }
+    }
+
+    fn on_pruned(&self, key: Key, begun: &Job, result: Result<(), StoreError>) {
+        let retry_at = self.record_pruning(&begun.subject(), result);
+        if let Some(job) = self.backup_state.compacted.jobs.lock().get_mut(&key) {
+            job.prune_at = retry_at;
         }
     }
 
@@ -331,7 +352,10 @@ impl BackupWriter {
                 });
                 let (random, tiering) = (&*self.random, Some(&*self.tiering));
                 let uploader = Uploader { backup, partition, random, tiering, now: now.wall };
-                let log = uploader.update(known.map(|(log, _)| log)).await?;
+                let Uploaded { log, pruning } = uploader.update(known.map(|(log, _)| log)).await?;
+                if let Some(result) = pruning {
+                    self.on_pruned(key, job, result);
+                }
                 Ok(Some(known.filter(|(known, _)| *known == log).unwrap_or((log, now.mono))))
             }
         }
@@ -343,6 +367,7 @@ impl BackupWriter {
         self.scan_compacted(now);
         for job in self.backup_state.compacted.jobs.lock().values_mut() {
             job.requested += 1;
+            job.prune_at = job.prune_at.and(Some(now));
             (job.failures, job.retry_at) = (0, now);
             // The request fails only if its own attempts do.
             self.compacted_failures().clear(&job.subject());

@@ -93,7 +93,11 @@ impl BackupWriter {
         let (covered, changed) = result.await?;
         if let Some((written, compressed)) = changed {
             let cluster = paths::backup_name(image);
-            versions::write_node(&*self.store, (&cluster, self.me), compressed, now.wall).await?;
+            let write =
+                versions::write_node(&*self.store, (&cluster, self.me), compressed, now.wall);
+            if let Some(series) = write.await? {
+                self.prune(series).await;
+            }
             progress.node = written;
         }
         // A request does not postpone the write that follows a change of coordinators.

@@ -10,6 +10,7 @@ use ottla_registry::State;
 use tokio::time::timeout;
 
 use super::{BackupWriter, REFRESH_INTERVAL, SHUTDOWN_TIMEOUT};
+use crate::versions::Series;
 use crate::{paths, schema_backup};
 
 /// Short, because the same task renews the lease, and shutdown waits for it.
@@ -104,6 +105,7 @@ impl BackupWriter {
             let cluster = paths::backup_name(&self.metadata.image());
             schema_backup::write(&*self.store, &cluster, object, now.wall).await?;
             self.backup_state.state.lock().schemas.taken = Some(now.wall);
+            self.prune(Series::Schemas).await;
         }
         self.backup_state.state.lock().schemas.written = Some((written, now.mono));
         Ok(())
