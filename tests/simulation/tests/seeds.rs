@@ -68,6 +68,11 @@ fn a_clone_is_rejected_and_reported() {
 }
 
 #[test]
+fn undeletable_backups_are_reported_until_they_are_deleted() {
+    assert_seed_shows("22", &["reports the denied deletes", "reports no failing task"]);
+}
+
+#[test]
 fn an_unmounted_store_loses_nothing() {
     assert_seed_shows("46", &["fault: UnmountStore"]);
 }

@@ -17,6 +17,7 @@ mod combined_damage;
 mod copies;
 mod corruption;
 mod expiry;
+mod failing_tasks;
 mod faults;
 mod hosts;
 mod last_copy;
@@ -97,6 +98,7 @@ pub fn run(plan: &RunOptions) -> (Outcome, String) {
     }
     // These take seeds that have no addition above.
     match plan.seed % 64 {
+        22 => setup.add_denied_deletes(),
         30 => setup.needs_backup = true,
         40 => setup.add_clone(),
         46 => setup.add_unmounted_store(),
@@ -258,6 +260,8 @@ async fn run_rounds(world: &Rc<World>) {
         }
         mirroring::final_state::check(world).await;
         tables::checks::check_final_state(world).await;
+        failing_tasks::deny_deletes(world).await;
+        failing_tasks::check_cleared(world).await;
         restore::run(world).await;
     }
     admin::report(world).await;

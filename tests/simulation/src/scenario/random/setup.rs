@@ -89,6 +89,8 @@ pub(super) struct Setup {
     pub successors: i32,
     /// Damage to a compacted topic leaves its newest records only in the backup.
     pub needs_backup: bool,
+    /// At the end, the store denies deletes for a while.
+    pub denies_deletes: bool,
     pub has_clone: bool,
     /// Records and producers expire within the run.
     pub has_expiry: bool,
@@ -138,6 +140,7 @@ impl Setup {
             loses_majority: false,
             successors: 0,
             needs_backup: false,
+            denies_deletes: false,
             has_clone: false,
             has_expiry: false,
             has_secret: false,
@@ -257,6 +260,11 @@ impl Setup {
         self.has_clone = true;
     }
 
+    pub(super) fn add_denied_deletes(&mut self) {
+        (self.topics[0].kind, self.denies_deletes) = (TopicKind::Compacted, true);
+        self.remove_events(&[Action::DeleteTopic], &[]);
+    }
+
     pub(super) fn add_unmounted_store(&mut self) {
         self.add_busy_tiered_topic();
         // Without a tiered topic, a broker that starts takes an empty store for a new one.
@@ -350,6 +358,7 @@ impl Setup {
         // A repair may need the backup.
         has(TopicKind::Tiered)
             || self.successors > 0
+            || self.denies_deletes
             || self.applications.is_some_and(|applications| applications.tiered_storage)
             || has(TopicKind::Compacted)
                 && (self.needs_backup || self.has_fault(|kind| kind == FaultKind::BitRot))
