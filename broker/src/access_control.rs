@@ -229,9 +229,11 @@ impl AccessControl {
         self.authorizer.as_ref()
     }
 
-    /// Includes the client's files in [`Self::refresh_certificates`]. Only the first call has an effect.
-    pub(crate) fn set_peer_client(&self, client: &Arc<PeerSecurity>) {
-        self.peer_client.get_or_init(|| Arc::clone(client));
+    /// Includes the first client's files in [`Self::refresh_certificates`]. The others have the same or none.
+    pub(crate) fn set_peer_clients(&self, clients: &[Arc<PeerSecurity>]) {
+        if let Some(first) = clients.first() {
+            self.peer_client.get_or_init(|| Arc::clone(first));
+        }
     }
 
     /// The listeners that cannot reload their certificates.

@@ -216,7 +216,7 @@ impl ControllerClient {
             .map(drop)
     }
 
-    /// Creates a coordinator's topic, and returns whether it exists. Clients get no cause, so health shows it.
+    /// Creates a coordinator's topic, and returns whether it exists. Health shows the cause of a failure.
     pub async fn create_coordinator_topic(&self, topic: &'static str) -> bool {
         let subject = Subject::Other(topic.to_owned());
         let Some((_, code)) = self.create_missing(vec![topic.to_owned()]).await.pop() else {

@@ -192,7 +192,7 @@ impl LocalGroups {
         stopped
     }
 
-    /// Why groups failed to start. Those that wait for a repair or for the backup are reported by these tasks.
+    /// Why groups failed to start, except those that wait for a repair or the backup, which have tasks.
     pub fn start_failures(&self) -> RoundFailures {
         let failure = |id: GroupId| {
             let slot = self.slots.lock().get(&id).cloned()?;

@@ -90,6 +90,22 @@ pub(super) struct Layers {
 }
 
 impl BaseLayer {
+    fn share_persister(
+        &self,
+        leaders: &Arc<Leaders>,
+        requests: &Arc<BrokerClient>,
+        commands: &Arc<ControllerClient>,
+    ) -> StatePersister {
+        StatePersister {
+            leaders: Arc::clone(leaders),
+            requests: Arc::clone(requests),
+            controller: Arc::clone(commands),
+            clock: Arc::clone(&self.clock),
+            failures: self.failures.clone(),
+            stopping: self.stopping.clone(),
+        }
+    }
+
     fn registry(
         &self,
         (metadata, topics, replicas): (&Arc<MetadataService>, &Arc<Topics>, &Replicas),
@@ -171,14 +187,7 @@ impl Layers {
         let commands = Arc::new(commands);
         let leaders = Arc::new(Leaders::new(&metadata, others));
         let requests = Arc::new(BrokerClient::new(*node_id, others, clock));
-        let persister = StatePersister {
-            failures: failures.clone(),
-            leaders: Arc::clone(&leaders),
-            requests: Arc::clone(&requests),
-            controller: Arc::clone(&commands),
-            clock: Arc::clone(clock),
-            stopping: stopping.clone(),
-        };
+        let persister = base.share_persister(&leaders, &requests, &commands);
         let bucket = tier.as_ref().map(|tier| tier.bucket.clone());
         let tiered_storage = Arc::new(base.tiered_storage(&topics, tier, &replicas));
         let remote: Arc<dyn RemoteRecords> = Arc::<TieredStorage>::clone(&tiered_storage);

@@ -85,10 +85,7 @@ impl PeerAuthSetup {
             }
         };
         let AuthScheme { configured: security, connectors, policy, is_implicit } = scheme;
-        // The others have the same files, or none.
-        if let Some(first) = connectors.first() {
-            access.set_peer_client(first);
-        }
+        access.set_peer_clients(&connectors);
         let is_optional = matches!(policy, AuthPolicy::Configured { is_required: false });
         if is_optional && !is_implicit {
             tracing::warn!(%address, "{}", optional_auth_warning(&name));
@@ -108,13 +105,12 @@ impl PeerAuthSetup {
             clock: Arc::clone(clock),
             log_limiter: LogLimiter::default(),
         };
-        let log_limiter = LogLimiter::default();
         let dial = Arc::new(AuthenticatingDial {
             host: host.clone(),
             connectors,
             policy,
             clock: Arc::clone(clock),
-            log_limiter,
+            log_limiter: LogLimiter::default(),
         });
         Ok(Self { dial, acceptor: Some(Arc::new(guard)), formation_error })
     }

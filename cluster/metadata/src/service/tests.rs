@@ -30,6 +30,10 @@ fn creation(name: &str) -> CreateTopics {
     CreateTopics { topics: vec![topic], validation: Validation::from_validate_only(false) }
 }
 
+fn deletion(name: &str) -> DeleteTopics {
+    DeleteTopics { topics: vec![TopicToDelete { name: Some(name.into()), id: Uuid::nil() }] }
+}
+
 fn registration() -> RegisterBroker {
     RegisterBroker {
         id: NodeId(1),
@@ -145,11 +149,10 @@ async fn a_snapshot_that_cannot_be_written_is_reported_until_one_is() {
     while metadata.snapshot_error().is_none() {
         assert!(metadata.image().end() < Offset(5_000), "no failure is reported");
         metadata.submit(creation("t")).await.unwrap();
-        let topics = vec![TopicToDelete { name: Some("t".into()), id: Uuid::nil() }];
-        metadata.submit(DeleteTopics { topics }).await.unwrap();
+        metadata.submit(deletion("t")).await.unwrap();
     }
     limit_batches(1 << 20);
-    metadata.submit(creation("last")).await.unwrap();
+    metadata.submit(deletion("kept-0")).await.unwrap();
     assert_eq!(metadata.snapshot_error(), None);
     assert!(metadata.log.start_offset() > Offset::ZERO);
 }

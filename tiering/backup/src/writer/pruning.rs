@@ -33,7 +33,7 @@ impl BackupWriter {
         }
     }
 
-    /// Returns when to retry. A write-once bucket is meant to keep old versions, so its refusal is no failure.
+    /// Returns when to retry. A write-once bucket is meant to keep old versions, so it may refuse.
     pub(super) fn record_pruning(
         &self,
         subject: &Subject,

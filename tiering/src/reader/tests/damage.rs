@@ -84,9 +84,11 @@ async fn a_cache_that_cannot_be_written_is_bypassed_and_reported() {
     fixture.fill(1, 100, 400).await;
     let (remote, reader) = (fixture.remote_log().await, RemoteReader(Arc::clone(&fixture.inner)));
     fixture.files.remove_dir_all("/cache".as_ref()).unwrap();
+    // Otherwise the directory would be created again.
+    fixture.files.open("/cache".as_ref(), OpenMode::CreateNew).unwrap();
     assert!(fixture.read_all(&remote, 1 << 20).await.0 == fixture.log);
     assert!(reader.take_cache_error().is_some());
-    fixture.files.create_dir_all("/cache".as_ref()).unwrap();
+    fixture.files.remove_file("/cache".as_ref()).unwrap();
     fixture.read_all(&remote, 1 << 20).await;
     assert_eq!(reader.take_cache_error(), None);
 }
