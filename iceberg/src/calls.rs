@@ -22,6 +22,8 @@ pub(crate) enum Call {
     Report,
     /// Asks a coordinator to bring its tables up to date within this time. The response has their lags.
     Flush(Vec<TableId>, Duration),
+    /// Tells a node that a table was dropped. Earlier releases ignore it.
+    Dropped(TableId),
 }
 
 pub(crate) async fn send<T: DeserializeOwned>(

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a table delays its topic's deletion for a limited time, and never prevents it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
@@ -18,6 +18,7 @@ use crate::last_gaps::LastGaps;
 use crate::survey::{Published, Survey};
 
 const POLL: Duration = Duration::from_millis(50);
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Has the coordinators flush the topics' tables. Returns a warning for each that may still lack records.
 pub(crate) async fn prepare(
@@ -48,8 +49,11 @@ pub(crate) async fn prepare(
                 Some(lag) => format!("lacks the topic's last {lag} offsets"),
                 None => "may lack records: its lag was unknown".to_owned(),
             };
-            // The coordinator may have failed, or may never return.
-            if let Some(seen) = survey.last_seen(&table.id) {
+            // The coordinator may have failed, or may never return. A dedicated controller without the store
+            // leaves the gaps to one that has responded.
+            if (lags.is_none() || context.warehouse().is_ok())
+                && let Some(seen) = survey.last_seen(&table.id)
+            {
                 last_gaps.record(context, &table.id, &seen);
             }
             warnings.insert(table.topic_id, format!("the Iceberg table {} {state}", table.id.name));
@@ -128,6 +132,20 @@ pub(crate) async fn drop_table(
     if !request.is_dry_run {
         builtin::remove(&warehouse.objects, name).await?;
         tracing::info!(name, topic = table.topic, "dropped an Iceberg table");
+        announce_drop(context, &table).await;
     }
     Ok(warehouse.objects.uri(&table.directory()))
+}
+
+/// Any node may still have gaps for the table. One that misses this call gives them up after its timeout.
+async fn announce_drop(context: &Context, table: &TableId) {
+    let (parts, call) = (&context.parts, Call::Dropped(table.clone()));
+    let mut nodes: BTreeSet<_> =
+        parts.metadata.image().brokers().map(|one| one.registration.id).collect();
+    // Dedicated controllers do not register.
+    if let Some(group) = parts.metadata.partition().group() {
+        nodes.extend(group.membership().voter_ids().map(|voter| voter.node));
+    }
+    let send = |node| calls::send::<()>(parts, node, &call, ANNOUNCE_TIMEOUT);
+    join_all(nodes.into_iter().map(send)).await;
 }

@@ -68,6 +68,13 @@ impl LastGaps {
         });
     }
 
+    /// The files of a dropped table may be deleted, so their absence is no failure any more.
+    pub(crate) fn on_dropped(&self, table: &TableId) {
+        self.0.send_if_modified(|all| {
+            all.get_mut(&table.directory()).is_some_and(|end| std::mem::take(&mut end.has_table))
+        });
+    }
+
     pub(crate) async fn keep_saved(&self, parts: &IcebergParts) {
         state_file::keep_saved(parts, FILE, self.0.subscribe()).await;
     }
@@ -128,7 +135,10 @@ impl TopicEnd {
         let mut table = match Table::find(context, &self.table).await? {
             Some(table) => table,
             None if self.has_table => {
-                return Err(Problem::unusable_table("the table has vanished"));
+                return Err(Problem::new(
+                    "the table has vanished",
+                    "check that the store is mounted",
+                ));
             }
             None => return Ok(()),
         };

@@ -254,6 +254,10 @@ impl Iceberg {
                     )
                     .await,
                 ),
+                Ok(Call::Dropped(table)) => {
+                    self.last_gaps.on_dropped(&table);
+                    calls::encode(&())
+                }
                 Err(_) => Bytes::new(),
             }
         })

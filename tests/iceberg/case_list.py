@@ -24,7 +24,7 @@ from fixture import Run
 Case = Callable[[Run], None]
 QUICK = [table_cases.dev, table_cases.records, column_cases.avro_types, column_cases.evolution, column_cases.bad_json, catalog_cases.secured,
          column_cases.debezium, column_cases.deleted_version, lifecycle_cases.deletion, lifecycle_cases.deletion_in_transaction,
-         lifecycle_cases.failing_tasks]
+         lifecycle_cases.failing_tasks, lifecycle_cases.damaged_table_of_deleted_topic]
 STANDARD = [
     *QUICK, table_cases.records_s3, column_cases.protobuf_types, column_cases.json_schema_types, column_cases.json_types, column_cases.row_groups,
     table_cases.wrong_settings, table_cases.mirrored, table_cases.compacted, table_cases.partitioning, table_cases.retention, table_cases.topic_changes,

@@ -1,5 +1,6 @@
 """Cases about a table's first and last records, its name, and what other engines do to it."""
 
+import contextlib
 import json
 import shutil
 from typing import Any
@@ -11,6 +12,7 @@ from cluster_client import numbered
 from comparisons import gaps
 from deployment import DAY_MS, Cluster, table_config
 from fixture import Run
+from pyiceberg.exceptions import ServerError
 from readers import PyIceberg
 from samples import encode_json
 
@@ -66,6 +68,31 @@ def failing_tasks(run: Run) -> None:
     becomes(reported, ["deleted topic's gaps"], "the failing tasks")
     away.rename(cluster.store.root)
     becomes(reported, [], "the failing tasks")
+
+
+def damaged_table_of_deleted_topic(run: Run) -> None:
+    """Health shows that the catalog cannot read it, and gives up its gaps once it is dropped and deleted."""
+    cluster = Cluster(run)
+
+    def reported(words: str) -> bool:
+        return words in cluster.cli.attempt("cluster", "health").stdout
+
+    def reported_after_load() -> bool:
+        with contextlib.suppress(ServerError):
+            cluster.load("orders")
+        return reported("[path] is damaged")
+
+    cluster.send(cluster.create_table("orders"), [b"first"])
+    cluster.wait_for_rows("orders", 1)
+    metadata = next(cluster.store.root.rglob("version-hint.text")).parent
+    (metadata / "v999.metadata.json").write_text("damaged")
+    cluster.send("orders", [b"last"])
+    cluster.delete("orders")
+    becomes(reported_after_load, True, "the report of the catalog")
+    becomes(lambda: reported("deleted topic's gaps"), True, "the report of the gaps")
+    cluster.cli("topic", "drop-table", "orders", "--yes")
+    shutil.rmtree(metadata.parent)
+    becomes(lambda: reported("deleted topic's gaps"), False, "the report of the gaps")
 
 
 def deletion_in_transaction(run: Run) -> None:

@@ -100,6 +100,10 @@ impl Tables {
         let verify = || TableMetadata::decode(&json).map(drop);
         let verified = if json.len() > INLINE_BYTES_MAX { computing(verify) } else { verify() };
         verified.map_err(|cause| {
+            self.report(&Problem::new(
+                format!("{uri} is damaged: {cause}"),
+                "restore or delete it",
+            ));
             CatalogError::Damaged(format!(
                 "{uri} is damaged: {cause}; restore or delete that object"
             ))
@@ -167,14 +171,19 @@ impl Tables {
 
     /// The caller does not get the cause: it may name the store's account, or a hidden table.
     fn unavailable(&self, problem: &Problem) -> CatalogError {
+        self.report(problem);
+        CatalogError::Unavailable("the broker cannot read the store for tables")
+    }
+
+    fn report(&self, problem: &Problem) {
         if let Some(suppressed) = self.failures.record((), self.context.parts.clock.mono()) {
             tracing::warn!(%problem, suppressed, "the Iceberg catalog cannot read the store");
         }
         // Whoever may see the cluster's health need not be allowed to know a table either.
+        let is_path = |word: &str| word.contains('/') && word != "I/O";
         let words =
-            problem.cause.split(' ').map(|word| if word.contains('/') { "…" } else { word });
+            problem.cause.split(' ').map(|word| if is_path(word) { "[path]" } else { word });
         let cause = Vec::from_iter(words).join(" ");
         self.context.parts.failures.of(Task::CatalogRead).fail(&Subject::Broker, &cause);
-        CatalogError::Unavailable("the broker cannot read the store for tables")
     }
 }
