@@ -16,7 +16,8 @@ use std::sync::{Arc, OnceLock};
 use ottla_authentication::{AuthSetupError, Authenticator, Credentials, HostEnv, PeerSecurity};
 use ottla_authorization::{Audit, Permissions};
 use ottla_config::BrokerConfig;
-use ottla_config::security::AuthorizerConfig;
+use ottla_config::listener::ListenerRole;
+use ottla_config::security::{AuthorizerConfig, HTTP};
 use ottla_coordinator::metadata::StoredFormat;
 use ottla_protocol::model::NodeId;
 use ottla_security::Principal;
@@ -248,7 +249,9 @@ impl AccessControl {
         let mut failed = Vec::new();
         for (name, authenticator) in &self.authenticators {
             // The controller and HTTP listeners keep the settings that they started with.
-            let is_dynamic = config.listeners.broker_listeners().any(|one| one.name == *name);
+            let listener = config.listeners.listeners.iter().find(|one| one.name == *name);
+            let is_dynamic =
+                listener.map_or(name != HTTP, |one| one.role != ListenerRole::Controller);
             authenticator
                 .refresh_certificates(config.security.listener(name).filter(|_| is_dynamic));
             failed.extend(

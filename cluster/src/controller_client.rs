@@ -226,7 +226,8 @@ impl ControllerClient {
         if let Some(suppressed) = self.failures.record(topic, self.clock.now().mono) {
             tracing::error!(%code, topic, suppressed, "a coordinator's topic cannot be created");
         }
-        self.topic_failures.fail(&subject, &code);
+        self.topic_failures
+            .fail(&subject, &format_args!("{code}: {}", code.message().trim_end_matches('.')));
         false
     }
 

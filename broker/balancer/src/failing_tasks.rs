@@ -39,7 +39,10 @@ pub(crate) fn summarize(failures: &TaskFailures, now: MonoTime) -> Vec<FailingTa
         };
         let add_subject = |entry: &mut FailingTask| match &subject {
             Subject::Other(name) if entry.cause.len() < CAUSE_BYTES_MAX => {
-                entry.cause += &format!("; also {name}");
+                entry.cause += &match entry.cause.ends_with(&failure.cause) {
+                    true => format!("; also {name}"),
+                    false => format!("; {name}: {}", failure.cause),
+                };
             }
             _ => {}
         };
@@ -59,11 +62,11 @@ mod tests {
     #[test]
     fn every_failing_listener_is_named() {
         let failures = TaskFailures::new(&SystemClock::shared());
-        for name in ["A", "B"] {
-            failures.of(Task::TlsReload).fail(&Subject::listener(name), &"no key");
+        for (name, cause) in [("A", "no key"), ("B", "no key"), ("C", "no file")] {
+            failures.of(Task::TlsReload).fail(&Subject::listener(name), &cause);
         }
         let all = summarize(&failures, MonoTime::default());
-        assert_eq!(all[0].cause, "listener A: no key; also listener B");
+        assert_eq!(all[0].cause, "listener A: no key; also listener B; listener C: no file");
     }
 
     #[test]

@@ -21,7 +21,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 type ReadFailures = fn(&Services) -> RoundFailures;
 
 /// The tasks whose components keep their last errors themselves.
-const POLLED: [(Task, ReadFailures); 9] = [
+const POLLED: [(Task, ReadFailures); 10] = [
+    (Task::Certificate, expired_certificates),
     (Task::ReplicaStart, |services| {
         services.cluster.iter().flat_map(|cluster| cluster.groups.start_failures()).collect()
     }),
@@ -137,6 +138,13 @@ async fn reload_certificates(services: Arc<Services>, failures: TaskReporter) {
             }
         }
     }
+}
+
+fn expired_certificates(services: &Services) -> RoundFailures {
+    // An unknown expiry is 0.
+    let past = 1..services.clock.now().wall.0 / 1_000;
+    let expired = services.access.certificate_expiries().filter(|(_, end)| past.contains(end));
+    expired.map(|(name, _)| (Subject::listener(name), "it has expired".to_owned())).collect()
 }
 
 fn failed_loads(services: &Services) -> RoundFailures {

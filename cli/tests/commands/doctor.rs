@@ -154,8 +154,10 @@ fn a_failed_certificate_reload_is_a_health_risk_until_one_succeeds() {
         let printed = wait_for(address, command, 0, "has no key with a certificate");
         assert_eq!(printed.matches("cannot reload").count(), 1, "{printed}");
     }
+    install("ended.pem");
+    wait_for(address, "cluster health", 0, "listener ENDED: it has expired; also listener GOOD");
     install("other.pem");
-    wait_until("the end of the risk", || !health().contains("cannot reload"));
+    wait_until("the end of the risk", || !health().contains("listener GOOD"));
 }
 
 #[test]

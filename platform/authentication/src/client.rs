@@ -163,7 +163,7 @@ impl PeerSecurity {
     fn reload(&self) -> MutexGuard<'_, CachedSecurity> {
         let mut cached = self.cached.lock();
         let has_changed = cached.stamps.have_changed();
-        // Correcting a file's owner or mode does not change its stamp.
+        // A read can fail for a reason that no stamp shows, such as a lack of file descriptors.
         let was_unreadable =
             matches!(cached.error, Some(AuthSetupError::Tls { error: TlsError::File { .. }, .. }));
         if has_changed || was_unreadable {

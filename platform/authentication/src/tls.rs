@@ -92,7 +92,7 @@ struct ServerState {
 impl ServerState {
     fn reload_if_changed(&mut self, config: &TlsConfig) {
         let has_changed = self.config != *config || self.stamps.have_changed();
-        // Correcting a file's owner or mode does not change its stamp.
+        // A read can fail for a reason that no stamp shows, such as a lack of file descriptors.
         let was_unreadable = matches!(self.reload_error, Some(TlsError::File { .. }));
         if !has_changed && !was_unreadable {
             return;

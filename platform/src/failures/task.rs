@@ -153,13 +153,15 @@ tasks! {
     TableGaps = "table_gaps", Warning, 10, "record a deleted topic's gaps in its Iceberg table",
         "fix the object store, or the table's files in it; the broker retries for a week";
     CatalogRead = "catalog_read", Warning, 10, "read the store for the Iceberg catalog",
-        "fix the store for tables, or the broker's access to it";
+        "fix the store for tables, or the broker's access to it; the broker's log has the paths";
     SchemaLoad = "schema_load", Warning, 30, "read the schemas", SEE_LOG;
     AuditLog = "audit_log", Warning, 30, "write the audit log", SEE_LOG;
     SigningKeys = "signing_keys", Warning, 30, "update the keys that sign OAuth tokens",
         "check sasl.oauthbearer.jwks.endpoint.url; the broker keeps its previous keys";
     TlsReload = "tls_reload", Warning, 0, "reload its certificates",
         "correct the files before the broker restarts; until then it keeps the previous certificates";
+    Certificate = "certificate", Warning, 0, "present a valid certificate",
+        "replace the listener's key store; new connections fail until then";
     SaslSettings = "sasl_settings", Warning, 0, "apply changed SASL settings",
         "set valid ones before the broker restarts; until then the mechanism keeps its previous settings";
     Accept = "accept", Warning, 10, "accept connections",

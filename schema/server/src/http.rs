@@ -100,7 +100,10 @@ pub async fn listen(listener: BoundListener, parts: ListenerParts, service: Arc<
                 if let Some(suppressed) = log_limiter.record((), parts.clock.now().mono) {
                     tracing::warn!(%error, suppressed, "accept failed on the {}'s port", config.service.name);
                 }
-                parts.failures.of(Task::Accept).fail(&Subject::listener(&listener.name), &error);
+                parts
+                    .failures
+                    .of(Task::Accept)
+                    .fail(&Subject::listener(config.service.listener_name), &error);
                 let _stopped = stopping.pause(&parts.clock, ACCEPT_BACKOFF).await;
             }
         }

@@ -95,7 +95,7 @@ impl JwksSource {
         if now.since(cached.checked_at) >= RELOAD_CHECK_INTERVAL {
             cached.checked_at = now;
             let has_changed = cached.stamps.have_changed();
-            // Correcting a file's owner or mode does not change its stamp.
+            // A read can fail for a reason that no stamp shows, such as a lack of file descriptors.
             if has_changed || cached.error.is_some() {
                 cached.stamps = FileStamps::new([path.clone()]);
                 let keys = read_keys(path);

@@ -273,6 +273,7 @@ fn a_peer_client_retries_an_unreadable_file_whose_stamp_stays_the_same() {
     std::fs::remove_dir_all(&path).unwrap();
     pem.resize(pem.len().max(stat.len().try_into().unwrap()), b'\n');
     std::fs::write(&path, pem).unwrap();
+    std::fs::set_permissions(&path, stat.permissions()).unwrap();
     std::fs::File::open(&path).unwrap().set_modified(stat.modified().unwrap()).unwrap();
     assert_eq!(client.refresh(), None);
 }
