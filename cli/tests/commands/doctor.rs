@@ -161,6 +161,33 @@ fn a_failed_certificate_reload_is_a_health_risk_until_one_succeeds() {
 }
 
 #[test]
+fn an_idle_registry_reports_an_unusable_dynamic_key_store() {
+    let dir = tempfile::tempdir().unwrap();
+    make_certificates(dir.path());
+    let cluster = TestCluster::builder()
+        .config("ottla.schema.registry.listener", "https://127.0.0.1:0")
+        .config("ssl.keystore.type", "PEM")
+        .config("ssl.keystore.location", dir.path().join("good.pem").to_str().unwrap())
+        .start_blocking()
+        .unwrap();
+    let address = cluster.listener_of(1, "PLAINTEXT").unwrap();
+    let configure = |file| {
+        let key = "listener.name.registry.ssl.keystore.location";
+        let command = format!("config set --broker 1 {key}={}", dir.path().join(file).display());
+        let (exit, printed) = run(address, &command, &[]);
+        assert_eq!(exit, Some(0), "{printed}");
+    };
+    configure("other.pem");
+    std::fs::remove_file(dir.path().join("other.pem")).unwrap();
+    wait_for(address, "cluster health", 0, "other.pem cannot be read");
+    configure("good.pem");
+    wait_until("the end of the risk", || {
+        let (exit, printed) = run(address, "cluster health", &[]);
+        exit == Some(0) && !printed.contains("listener REGISTRY")
+    });
+}
+
+#[test]
 fn an_open_controller_listener_in_a_secured_cluster_is_a_warning() {
     let cluster = TestCluster::builder()
         .brokers(2)

@@ -77,7 +77,7 @@ impl MockProvider {
         }
     }
 
-    fn jwks_response(&self) -> String {
+    pub(crate) fn jwks_response(&self) -> String {
         self.requests.fetch_add(1, Ordering::Relaxed);
         let keys = self.keys.lock();
         if keys.is_empty() {

@@ -173,3 +173,33 @@ fn read_keys(path: &PathBuf) -> Result<Keys, String> {
     let keys = text.map_err(|error| error.to_string()).and_then(|text| Keys::parse(&text));
     keys.map_err(|error| format!("{}: {error}", path.display()))
 }
+
+#[cfg(test)]
+mod tests {
+    use ottla_platform::clock::ManualClock;
+    use ottla_platform::host::Host;
+
+    use super::*;
+    use crate::testing::MockProvider;
+
+    #[tokio::test]
+    async fn a_failed_reload_is_retried_although_the_stamp_stays_the_same() {
+        let provider = MockProvider::start(&["key"]).await;
+        let response = provider.jwks_response();
+        let (_, keys) = response.split_once("\r\n\r\n").unwrap();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, keys).unwrap();
+        let jwks_url = Some(file.path().display().to_string());
+        let config = OAuthBearerConfig { jwks_url, ..provider.config() };
+        let host_env = HostEnv { clock: Arc::new(ManualClock::default()), host: Host::System };
+        let source = JwksSource::new(&config, None, &host_env).unwrap();
+        let mut now = MonoTime::default();
+        for (text, is_failing) in [(" ".repeat(keys.len()), true), (keys.to_owned(), false)] {
+            std::fs::write(&file, text).unwrap();
+            file.as_file().set_modified(std::time::UNIX_EPOCH).unwrap();
+            now = now.plus(RELOAD_CHECK_INTERVAL);
+            assert!(source.current(now).is_some());
+            assert_eq!(source.error().is_some(), is_failing);
+        }
+    }
+}
