@@ -71,7 +71,7 @@ pub enum KeyFormat {
 /// Why a store cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    #[error("the password is wrong")]
+    #[error("the password is wrong, or the contents are corrupt")]
     WrongPassword,
     #[error("it is encrypted, and no password is set for it")]
     NoPassword,

@@ -19,15 +19,9 @@ const TRUNCATED: StoreError = StoreError::Corrupt("a JKS entry is truncated");
 pub(super) fn read(bytes: &[u8], passwords: Passwords<'_>) -> Result<KeyStore, StoreError> {
     let body = bytes.len().checked_sub(SHA1_LEN).ok_or(TRUNCATED)?;
     let (body, checksum) = bytes.split_at(body);
-    if let Some(password) = passwords.store {
-        let computed = sha1(&[&utf16_bytes(password), CHECKSUM_SALT, body]);
-        if !constant_time_eq(&computed, checksum) {
-            return Err(StoreError::WrongPassword);
-        }
-    }
     let mut reader = JksReader(body);
     let (_magic, version, count) = (reader.read_u32()?, reader.read_u32()?, reader.read_u32()?);
-    let mut store = KeyStore::default();
+    let (mut store, mut first_key) = (KeyStore::default(), None);
     for _ in 0..count {
         let kind = reader.read_u32()?;
         let alias_len = reader.read_short_len()?;
@@ -42,11 +36,19 @@ pub(super) fn read(bytes: &[u8], passwords: Passwords<'_>) -> Result<KeyStore, S
         let chain_len = reader.read_u32()?;
         let chain =
             (0..chain_len).map(|_| reader.certificate(version)).collect::<Result<_, _>>()?;
-        if store.identity.is_none() {
-            let der = decrypt_key(protected, passwords.key_password()?)?;
-            let key = PrivateKey { format: KeyFormat::Pkcs8, der };
-            store.identity = Some(KeyEntry { key, chain });
+        first_key.get_or_insert((protected, chain));
+    }
+    // The checksum cannot tell a truncated file from a wrong password, so the entries are parsed first.
+    if let Some(password) = passwords.store {
+        let computed = sha1(&[&utf16_bytes(password), CHECKSUM_SALT, body]);
+        if !constant_time_eq(&computed, checksum) {
+            return Err(StoreError::WrongPassword);
         }
+    }
+    if let Some((protected, chain)) = first_key {
+        let der = decrypt_key(protected, passwords.key_password()?)?;
+        let key = PrivateKey { format: KeyFormat::Pkcs8, der };
+        store.identity = Some(KeyEntry { key, chain });
     }
     Ok(store)
 }

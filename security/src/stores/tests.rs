@@ -92,6 +92,14 @@ fn wrong_password_missing_password_and_corruption_are_distinguished() {
 }
 
 #[test]
+fn a_truncated_jks_file_is_reported_as_corrupt() {
+    for len in 4..JKS.len() {
+        let result = KeyStore::read(&JKS[..len], ENCRYPTED);
+        assert!(matches!(result, Err(StoreError::Corrupt(_))), "{len} bytes: {result:?}");
+    }
+}
+
+#[test]
 fn debug_output_hides_keys_and_passwords() {
     let text = format!("{:?}{:?}", plain().identity.unwrap().key, ENCRYPTED);
     assert_eq!(text, "PrivateKey([hidden])Passwords([hidden])");
