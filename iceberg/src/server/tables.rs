@@ -179,7 +179,7 @@ impl Tables {
         if let Some(suppressed) = self.failures.record((), self.context.parts.clock.mono()) {
             tracing::warn!(%problem, suppressed, "the Iceberg catalog cannot read the store");
         }
-        // Whoever may see the cluster's health need not be allowed to know a table either.
+        // Paths contain table names, which a principal that reads health may not be authorized to see.
         let is_path = |word: &str| word.contains('/') && word != "I/O";
         let words =
             problem.cause.split(' ').map(|word| if is_path(word) { "[path]" } else { word });
