@@ -1,6 +1,6 @@
 //! What all of a node's mirroring tasks share, and how they are started.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use ottla_client::Client;
 use ottla_client::metadata::ClusterView;
@@ -8,6 +8,7 @@ use ottla_mirroring_model::admin::Problem;
 use ottla_mirroring_model::operations;
 use ottla_platform::clock::Clock;
 use ottla_replication::movable::movable;
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use crate::parts::MirroringParts;
@@ -17,6 +18,25 @@ use crate::source::{self, Sources};
 pub(crate) struct Context {
     pub(crate) parts: MirroringParts,
     pub(crate) sources: Sources,
+    pub(crate) adoptions: Adoptions,
+}
+
+/// The mirrors for which a request is adopting this cluster's topics.
+#[derive(Debug, Default)]
+pub(crate) struct Adoptions(Mutex<Vec<Weak<str>>>);
+
+impl Adoptions {
+    #[must_use = "the adoption ends when this is dropped"]
+    pub(crate) fn begin(&self, mirror: &str) -> Arc<str> {
+        let (guard, mut all) = (Arc::from(mirror), self.0.lock());
+        all.retain(|one| one.strong_count() > 0);
+        all.push(Arc::downgrade(&guard));
+        guard
+    }
+
+    pub(crate) fn contains(&self, mirror: &str) -> bool {
+        self.0.lock().iter().filter_map(Weak::upgrade).any(|name| *name == *mirror)
+    }
 }
 
 /// A client of a mirror's source, with metadata that has the mirror's cluster id.

@@ -93,8 +93,8 @@ struct State {
     share: Option<f64>,
     /// When reversals' progress is next stored.
     written_back_due: MonoTime,
-    /// A dry run waits for a copy of the metadata.
-    is_sync_wanted: bool,
+    /// A request waits for a copy of the metadata that begins at this time or later.
+    sync_wanted_since: Option<MonoTime>,
 }
 
 impl State {
@@ -285,10 +285,39 @@ impl Controller {
         }
     }
 
+    /// As [`Self::latest`], after a new round, and without problems that were corrected before this call.
+    pub(crate) async fn fresh_status(
+        &self,
+        verify: Option<(u64, Vec<u128>)>,
+    ) -> Option<MirrorStatus> {
+        let parts = &self.context.parts;
+        let asked = parts.clock.mono();
+        self.current_or_request_sync(asked);
+        self.refresh(verify).await;
+        loop {
+            if let Some(synced) = self.current_or_request_sync(asked) {
+                return self.status(&synced);
+            }
+            // A slow source delays the status no longer than one that does not respond.
+            if parts.clock.mono().since(asked) >= SOURCE_TIMEOUT {
+                let mut status = self.latest()?;
+                let what =
+                    "recent changes to topics, groups and ACLs, which were still being copied";
+                status.findings.not_checked.push(what.to_owned());
+                return Some(status);
+            }
+            parts.sleep(SHORT_INTERVAL).await;
+        }
+    }
+
     /// The current metadata with the last round's observations; `None` if the mirror is deleted.
-    pub(crate) fn latest(&self) -> Option<Arc<MirrorStatus>> {
-        let (image, now) = (self.context.parts.metadata.image(), self.context.parts.clock.now());
+    pub(crate) fn latest(&self) -> Option<MirrorStatus> {
         let synced = Arc::clone(&self.synced.lock());
+        self.status(&synced)
+    }
+
+    fn status(&self, synced: &Synced) -> Option<MirrorStatus> {
+        let (image, now) = (self.context.parts.metadata.image(), self.context.parts.clock.now());
         let mut findings = synced.findings.clone();
         let (state, unknown) = (self.state.lock(), Observed::default());
         let status = |(topic, own): (&TopicImage, &Arc<MirrorTopic>)| {
@@ -339,7 +368,7 @@ impl Controller {
         findings.problems.extend(synced.missing_offsets.clone());
         let (groups, skips_deleted) = (synced.groups, image.mirrors().skips_deleted(&self.name));
         let (name, source_bootstrap) = (self.name.clone(), state.source_bootstrap.clone());
-        Some(Arc::new(MirrorStatus {
+        Some(MirrorStatus {
             name,
             definition,
             source_bootstrap,
@@ -347,7 +376,7 @@ impl Controller {
             skips_deleted,
             topics,
             findings,
-        }))
+        })
     }
 }
 

@@ -37,7 +37,7 @@ use ottla_mirroring_model::admin::{MirrorStatus, Request, Response};
 use ottla_platform::stop::StopSignal;
 
 use self::calls::Call;
-use self::context::{Context, TopicScope};
+use self::context::{Adoptions, Context, TopicScope};
 use self::controller::Controllers;
 use self::leader::Workers;
 pub use self::parts::MirroringParts;
@@ -60,7 +60,8 @@ pub struct Mirroring {
 impl Mirroring {
     #[must_use]
     pub fn new(parts: MirroringParts) -> Arc<Self> {
-        let context = Arc::new(Context { sources: Sources::new(&parts), parts });
+        let (sources, adoptions) = (Sources::new(&parts), Adoptions::default());
+        let context = Arc::new(Context { parts, sources, adoptions });
         Arc::new(Self { context, workers: Workers::default(), controllers: Controllers::default() })
     }
 
@@ -77,7 +78,7 @@ impl Mirroring {
     }
 
     async fn follow_metadata(&self) {
-        let Context { parts, sources } = &*self.context;
+        let Context { parts, sources, .. } = &*self.context;
         loop {
             let image = parts.metadata.image();
             let (seen, is_idle) = (image.end(), image.mirrors().definitions().is_empty());
@@ -96,7 +97,11 @@ impl Mirroring {
     /// The last known status of every mirror, on the active controller.
     #[must_use]
     pub fn latest(&self) -> Vec<Arc<MirrorStatus>> {
-        self.controllers.reconcile(&self.context).iter().filter_map(|one| one.latest()).collect()
+        self.controllers
+            .reconcile(&self.context)
+            .iter()
+            .filter_map(|one| one.latest().map(Arc::new))
+            .collect()
     }
 
     /// Answers a request that the caller is authorized to make.

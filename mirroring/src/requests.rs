@@ -79,15 +79,17 @@ async fn status(
         operations::definition(&context.parts.metadata.image(), name)?;
         all.retain(|one| one.name == *name);
     }
-    if is_fresh {
-        join_all(Vec::from_iter(all.iter().map(|one| one.refresh(verify.clone())))).await;
-    }
-    if !context.parts.is_controller() || mirror.is_some() && all.is_empty() {
+    let statuses = if is_fresh {
+        join_all(Vec::from_iter(all.iter().map(|one| one.fresh_status(verify.clone())))).await
+    } else {
+        all.iter().map(|one| one.latest()).collect()
+    };
+    let statuses = Vec::from_iter(statuses.into_iter().flatten());
+    // If the mirror was deleted meanwhile, the client's retry is told so.
+    if !context.parts.is_controller() || mirror.is_some() && statuses.is_empty() {
         return Err(ErrorCode::NotController.into());
     }
-    Ok(Response::Status(
-        all.iter().filter_map(|one| one.latest()).map(Arc::unwrap_or_clone).collect(),
-    ))
+    Ok(Response::Status(statuses))
 }
 
 async fn verify(
@@ -132,6 +134,7 @@ async fn define(
         let theirs = mirrors_of_source(view).await;
         operations::check_not_circular(definition, parts.metadata.image().cluster_id(), &theirs)?;
     }
+    let adoption = (adopt && !is_preview).then(|| context.adoptions.begin(mirror));
     if !is_preview {
         parts.metadata.submit(command).await??;
     }
@@ -144,6 +147,7 @@ async fn define(
     if adopt {
         findings.notes.extend(Box::pin(adopt_entries(&sync)).await?);
     }
+    drop(adoption);
     let selected = sync.selected()?;
     let bounds = topics::bounds(view, &selected).await;
     let image = parts.metadata.image();

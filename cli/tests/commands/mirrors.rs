@@ -161,6 +161,31 @@ fn a_primary_and_its_standby_swap_roles_twice() {
 }
 
 #[test]
+fn the_status_follows_each_fix_of_a_conflict_at_once() {
+    let (source, dir) = (source(), tempfile::tempdir().unwrap());
+    for fix in [
+        "topic delete orders --yes",
+        "mirror create old --exclude-topics orders",
+        "mirror create old --adopt --yes",
+    ] {
+        let target = target(&source, dir.path());
+        let new = target.bootstrap();
+        expect(new, "config set --broker default ottla.mirror.sync.interval.ms=3600000", 0, "");
+        expect(new, "topic create orders", 0, "");
+        expect(new, "mirror create old --topics other", 0, "");
+        expect(new, "mirror status", 0, "");
+        expect(new, "mirror create old --topics orders", 3, "exists in this cluster");
+        expect(new, "mirror status", 3, "exists in this cluster");
+        expect(new, "mirror pause old", 0, "");
+        expect(new, "mirror status", 0, "paused");
+        expect(new, "mirror resume old", 0, "");
+        expect(new, "mirror status", 3, "exists in this cluster");
+        expect(new, fix, 0, "");
+        expect(new, "mirror status --wait", 0, "active");
+    }
+}
+
+#[test]
 fn records_are_given_up_only_with_consent() {
     let (source, dir) = (source(), tempfile::tempdir().unwrap());
     let target = target(&source, dir.path());

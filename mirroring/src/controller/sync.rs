@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_coordinator::metadata::{MetadataImage, MirrorTopic, TopicImage};
-use ottla_mirroring_model::admin::{Findings, MirrorState, Phase, Problem};
+use ottla_mirroring_model::admin::{Findings, Mirror, MirrorState, Phase, Problem};
 use ottla_mirroring_model::operations::{self, UpdateTopics};
 use ottla_protocol::model::{MonoTime, Uuid};
 
@@ -27,6 +27,7 @@ pub(super) struct Synced {
     /// Concerns promoted topics, so it keeps no other topic from its cutover.
     pub(super) missing_offsets: Option<Problem>,
     began: Option<MonoTime>,
+    definition: Option<Mirror>,
     /// What keeps every topic from its cutover.
     obstacles: Vec<Problem>,
     topics: BTreeMap<Uuid, SyncedTopic>,
@@ -41,6 +42,18 @@ struct SyncedTopic {
 }
 
 impl Synced {
+    /// Whether a status that was asked for at this time can use this copy. An earlier copy will do if it had
+    /// the same settings and no problem, so that polls of a healthy mirror cause no further copies.
+    fn is_current(&self, definition: &Mirror, asked: MonoTime) -> bool {
+        let mut settings = self.definition.clone();
+        // The other states copy less, and the polls of a cutover must not be delayed.
+        if let Some(own) = settings.as_mut().filter(|_| definition.state != MirrorState::Active) {
+            own.state = definition.state;
+        }
+        let is_healthy = self.findings.problems.is_empty() && self.missing_offsets.is_none();
+        self.began >= Some(asked) || is_healthy && settings.as_ref() == Some(definition)
+    }
+
     /// `None` unless the topic was copied in this generation, and without an obstacle.
     pub(super) fn limits(&self, topic: Uuid, generation: u64) -> Option<&[Option<i64>]> {
         let own = self.topics.get(&topic).filter(|own| own.generation == generation)?;
@@ -53,11 +66,31 @@ impl Synced {
 }
 
 impl Controller {
+    /// The last copy, if a status that was asked for at this time can use it. Otherwise requests a new one.
+    pub(super) fn current_or_request_sync(&self, asked: MonoTime) -> Option<Arc<Synced>> {
+        let (image, synced) =
+            (self.context.parts.metadata.image(), Arc::clone(&self.synced.lock()));
+        let definition = image.mirrors().definitions().get(&self.name);
+        // In a status, the source's problem replaces those of the copy.
+        if definition.is_none_or(|definition| synced.is_current(definition, asked))
+            || self.state.lock().source_problem.is_some()
+        {
+            return Some(synced);
+        }
+        self.request_sync(asked);
+        None
+    }
+
+    fn request_sync(&self, asked: MonoTime) {
+        let wanted = &mut self.state.lock().sync_wanted_since;
+        *wanted = Some(asked).max(*wanted);
+    }
+
     /// Copies the metadata now, and returns what would keep these topics from their cutover.
     pub(crate) async fn sync_obstacles(&self, topics: &[Uuid]) -> BTreeSet<Problem> {
         let parts = &self.context.parts;
         let asked = parts.clock.mono();
-        self.state.lock().is_sync_wanted = true;
+        self.request_sync(asked);
         loop {
             let synced = Arc::clone(&self.synced.lock());
             if synced.began >= Some(asked) {
@@ -76,8 +109,12 @@ impl Controller {
         };
         let mut recommit_at = parts.clock.now().mono;
         loop {
-            self.state.lock().is_sync_wanted = false;
-            let (image, began) = (parts.metadata.image(), parts.clock.now().mono);
+            let (began, image) = (parts.clock.now().mono, parts.metadata.image());
+            // The topics that are being adopted would be reported as conflicts.
+            if self.context.adoptions.contains(&self.name) {
+                parts.sleep(SHORT_INTERVAL).await;
+                continue;
+            }
             let is_cutover =
                 self.has_phase(|phase| matches!(phase, Phase::Stopping | Phase::FailingBack));
             if is_cutover {
@@ -90,19 +127,8 @@ impl Controller {
                 obstacles: vec![problem],
                 ..Synced::default()
             });
-            let synced = Synced { began: Some(began), ..synced };
-            let before = std::mem::replace(&mut *self.synced.lock(), Arc::new(synced));
-            let problems = self.synced.lock().findings.problems.clone();
-            for Problem { cause, fix, .. } in
-                problems.iter().filter(|one| !before.findings.problems.contains(one))
-            {
-                tracing::warn!(
-                    mirror = self.name,
-                    cause,
-                    fix,
-                    "the mirror cannot copy all metadata"
-                );
-            }
+            let definition = image.mirrors().definitions().get(&self.name).cloned();
+            self.publish(Synced { began: Some(began), definition, ..synced });
             if recommits {
                 recommit_at = began.plus(RECOMMIT_INTERVAL);
             }
@@ -119,11 +145,21 @@ impl Controller {
                 parts.sleep(SHORT_INTERVAL).await;
                 if parts.clock.now().mono.since(ended) >= interval()
                     || version(&parts.metadata.image()) != seen
-                    || self.state.lock().is_sync_wanted
+                    || self.state.lock().sync_wanted_since > Some(began)
                 {
                     break;
                 }
             }
+        }
+    }
+
+    fn publish(&self, synced: Synced) {
+        let problems = synced.findings.problems.clone();
+        let before = std::mem::replace(&mut *self.synced.lock(), Arc::new(synced));
+        for Problem { cause, fix, .. } in
+            problems.iter().filter(|one| !before.findings.problems.contains(one))
+        {
+            tracing::warn!(mirror = self.name, cause, fix, "the mirror cannot copy all metadata");
         }
     }
 
@@ -182,7 +218,14 @@ impl Controller {
         shared.extend(copied.findings);
         let obstacles = shared.problems.clone();
         findings.extend(shared);
-        Ok(Synced { findings, groups, missing_offsets, began: None, obstacles, topics: synced })
+        Ok(Synced {
+            findings,
+            groups,
+            missing_offsets,
+            obstacles,
+            topics: synced,
+            ..Synced::default()
+        })
     }
 
     async fn sync_fence(
