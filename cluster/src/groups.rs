@@ -420,14 +420,18 @@ impl LocalGroups {
 }
 
 /// Starts a group's instance in its own task, so that cancelling the caller does not interrupt it.
-pub(crate) async fn start_group(
+///
+/// As an `async fn`, it would make every crate that awaits it compile its own copy of openraft's core.
+pub(crate) fn start_group(
     parts: GroupParts,
     peers: &Peers,
     network: GroupNetwork<SnapshotContent>,
-) -> Result<Arc<Group>, GroupError> {
-    let id = parts.id;
-    let started = peers.runtime().spawn(Box::pin(Group::start(parts, network))).await;
-    started.unwrap_or_else(|error| Err(GroupError::Stopped(id, error.to_string())))
+) -> BoxFuture<'_, Result<Arc<Group>, GroupError>> {
+    Box::pin(async move {
+        let id = parts.id;
+        let started = peers.runtime().spawn(Box::pin(Group::start(parts, network))).await;
+        started.unwrap_or_else(|error| Err(GroupError::Stopped(id, error.to_string())))
+    })
 }
 
 /// Restarts a group that stopped by itself, for example on a full disk.

@@ -232,9 +232,8 @@ impl Group {
         Self::start_with_network(parts, network).await
     }
 
-    /// [`Self::start`] with a network other than the peer links. openraft's core is generic over the network,
-    /// so each calling crate compiles its own copy (0.9 MB in a release build). That is why the broker calls
-    /// the non-generic function.
+    /// [`Self::start`] with a network other than the peer links. Each crate that awaits either function may
+    /// compile its own copy of openraft's core (0.9 MB in a release build).
     ///
     /// # Errors
     /// As [`Self::start`].
