@@ -609,7 +609,7 @@ impl File for SimFile {
 
     fn write_all_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<()> {
         self.check_writable()?;
-        let bytes: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
+        let bytes = Vec::from_iter(parts.iter().map(|part| &**part)).concat();
         let position = usize::try_from(position).map_err(|_| io::ErrorKind::FileTooLarge)?;
         self.call(Op::Write, |state, fault| {
             let block = state.disk.block_bytes();

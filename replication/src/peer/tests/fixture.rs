@@ -513,7 +513,9 @@ pub(super) struct FakeSource {
 }
 
 pub(super) fn snapshot_bytes(from: u64, upto: u64) -> Bytes {
-    (from..upto).map(|at| (at % 251) as u8).collect()
+    let period = Vec::from_iter((from..from + 251).map(|at| (at % 251) as u8));
+    let len = upto.saturating_sub(from) as usize;
+    Bytes::from(period.repeat(len.div_ceil(period.len()))).slice(..len)
 }
 
 impl SnapshotSource for FakeSource {

@@ -70,6 +70,12 @@ pub(super) struct Disk {
     block_bytes: usize,
 }
 
+/// As `Vec::resize` with zeros, which writes one byte at a time in the unoptimised build that tests use.
+fn resize(bytes: &mut Vec<u8>, len: usize) {
+    bytes.truncate(len);
+    bytes.append(&mut vec![0; len - bytes.len()]);
+}
+
 impl FileData {
     pub(super) fn check_readable(&self, range: Range<usize>) -> io::Result<()> {
         let overlaps = |at: &usize| range.start.max(*at) < range.end.min(at + BLOCK_BYTES as usize);
@@ -112,13 +118,13 @@ impl FileData {
 
     fn extend(&mut self, len: usize, block_bytes: usize) {
         let from = self.cached.len();
-        self.cached.resize(len, 0);
+        resize(&mut self.cached, len);
         self.dirty.extend(from / block_bytes..=(len - 1) / block_bytes);
         self.len_dirty = true;
     }
 
     pub(super) fn sync(&mut self, block_bytes: usize) {
-        self.durable.resize(self.cached.len(), 0);
+        resize(&mut self.durable, self.cached.len());
         for block in std::mem::take(&mut self.dirty) {
             let from = block * block_bytes;
             let to = (from + block_bytes).min(self.cached.len());
@@ -162,11 +168,7 @@ impl FileData {
         self.len_dirty = false;
         if options.failed_sync_reads == super::FailedSyncReads::AsOnDisk {
             for block in lost {
-                let from = block * options.block_bytes;
-                let to = (from + options.block_bytes).min(self.cached.len());
-                for at in from..to {
-                    self.cached[at] = self.durable.get(at).copied().unwrap_or(0);
-                }
+                self.evict(block, options.block_bytes);
             }
         }
     }
@@ -175,15 +177,18 @@ impl FileData {
     pub(super) fn evict_clean(&mut self, position: u64, block_bytes: usize) {
         let first = usize::try_from(position).unwrap_or(usize::MAX) / block_bytes;
         for block in first..self.cached.len().div_ceil(block_bytes) {
-            if self.dirty.contains(&block) {
-                continue;
-            }
-            let from = block * block_bytes;
-            let to = (from + block_bytes).min(self.cached.len());
-            for at in from..to {
-                self.cached[at] = self.durable.get(at).copied().unwrap_or(0);
+            if !self.dirty.contains(&block) {
+                self.evict(block, block_bytes);
             }
         }
+    }
+
+    fn evict(&mut self, block: usize, block_bytes: usize) {
+        let Some(cached) = self.cached.chunks_mut(block_bytes).nth(block) else { return };
+        let durable = self.durable.chunks(block_bytes).nth(block).unwrap_or_default();
+        let len = cached.len().min(durable.len());
+        cached[..len].copy_from_slice(&durable[..len]);
+        cached[len..].fill(0);
     }
 
     pub(super) fn misdirect(&mut self, position: usize, random: &mut SimRandom, block: usize) {
@@ -204,7 +209,7 @@ impl FileData {
             _ => old.min(new) + random.below((old.max(new) - old.min(new) + 1) as u64) as usize,
         };
         let mut kept = self.durable.clone();
-        kept.resize(len, 0);
+        resize(&mut kept, len);
         if len > old && options.lost_blocks == super::LostBlocks::Garbage {
             for byte in &mut kept[old..] {
                 *byte = random.next() as u8;

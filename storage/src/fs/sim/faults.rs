@@ -210,8 +210,9 @@ impl Trace {
 
     /// Adds `parts` to the hash. Calls `line` for the readable text only if lines are kept.
     pub(super) fn push(&mut self, parts: &[&[u8]], line: impl FnOnce() -> String) {
-        for byte in parts.iter().copied().flatten() {
-            self.hash = (self.hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+        for part in parts {
+            self.hash =
+                (self.hash ^ u64::from(crc32c::crc32c(part))).wrapping_mul(0x0100_0000_01b3);
         }
         if self.keep == 0 {
             return;
