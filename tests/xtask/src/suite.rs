@@ -50,14 +50,12 @@ pub(crate) fn run(root: &Path, words: &[&str], extra: &[String]) -> Result<()> {
         let is_in_ci = matches!(suite[0].0, Suite::Quick | Suite::Slow);
         let builds = if is_in_ci { &Builds::of_tree(root) } else { &given };
         let mut running = BTreeMap::new();
-        for (_, step) in suite.iter().filter(|_| suite.len() > 1) {
-            if let Some((_, priority)) = BACKGROUND.iter().find(|(name, _)| *name == step.name) {
-                let start =
-                    |command| BackgroundCommand::start(&command, *priority, logs.join(step.name));
-                running.insert(step.name, command(builds, &step.action, extra).and_then(start));
-            }
-        }
         for (_, step) in suite {
+            for (later, priority) in starting_with(step.name, suite) {
+                let start =
+                    |command| BackgroundCommand::start(&command, priority, logs.join(later.name));
+                running.insert(later.name, command(builds, &later.action, extra).and_then(start));
+            }
             if let Some(build) = release.take_if(|_| step.needs_release()) {
                 outcome.run("release build", || build.join());
             }
@@ -80,6 +78,16 @@ pub(crate) fn run(root: &Path, words: &[&str], extra: &[String]) -> Result<()> {
     }
     print_line(&format!("--- {}", outcome.summary()));
     outcome.finish()
+}
+
+/// The selected steps that start in the background when the step `first` does.
+fn starting_with(
+    first: &str,
+    selected: &[(Suite, &'static Step)],
+) -> Vec<(&'static Step, Priority)> {
+    let find = |name| selected.iter().map(|(_, step)| *step).find(|step| step.name == name);
+    let entries = BACKGROUND.iter().filter(|(_, with, _)| *with == first);
+    entries.filter_map(|(name, _, priority)| Some((find(*name)?, *priority))).collect()
 }
 
 /// The selected steps, in the catalog's order.
@@ -170,13 +178,20 @@ mod tests {
             names(&["--all"]).len() + names(&["--evidence"]).len(),
             catalog::steps().count()
         );
-        for (name, _) in BACKGROUND {
-            assert_eq!(names(&[name]), [*name]);
-        }
         for (_, step) in catalog::steps() {
             assert_eq!(names(&[step.name]), [step.name]);
         }
         assert_eq!(names(&STATIC_CHECKS), STATIC_CHECKS);
+    }
+
+    #[test]
+    fn a_background_step_starts_with_an_earlier_step_and_only_if_it_is_selected() {
+        for (name, with, _) in BACKGROUND {
+            // Otherwise nothing would wait for its result.
+            assert_eq!(names(&[name, with]), [*with, *name]);
+            let started = starting_with(with, &select(&[name, with]).unwrap());
+            assert_eq!(Vec::from_iter(started.iter().map(|(step, _)| step.name)), [*name]);
+        }
     }
 
     #[test]

@@ -77,16 +77,19 @@ fn script_paths() -> Vec<&'static str> {
     lines.filter_map(|line| line.split(' ').next()).collect()
 }
 
-/// The steps that start with the first step of their suite. A run waits for each at its place in that suite.
-pub(super) const BACKGROUND: &[(&str, Priority)] = &[
+/// The steps that run in the background, each with the earlier step that it starts with. A run waits for each
+/// at its own place in the suite.
+pub(super) const BACKGROUND: &[(&str, &str, Priority)] = &[
     // These mostly wait, and have their own networks. Only linters run beside them.
-    ("availability", Priority::Normal),
-    ("balancing", Priority::Normal),
+    ("availability", "lint-go-java", Priority::Normal),
+    ("balancing", "lint-go-java", Priority::Normal),
+    // It needs about one core, and so does each step beside it.
+    ("console", "racks", Priority::Normal),
     // These have no deadlines, so they take the CPU time that the others leave.
-    ("client-builds", Priority::Low),
-    ("short-simulation", Priority::Lowest),
-    ("simulation-clippy", Priority::Lowest),
-    ("simulation", Priority::Lowest),
+    ("client-builds", "lint-go-java", Priority::Low),
+    ("short-simulation", "lint-go-java", Priority::Lowest),
+    ("simulation-clippy", "lint-go-java", Priority::Lowest),
+    ("simulation", "lint-go-java", Priority::Lowest),
 ];
 
 /// Parts of the names of the Rust tests that take most of the time.
