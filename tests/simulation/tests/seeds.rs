@@ -315,9 +315,10 @@ fn assert_found(scenario: &str, bug: &str) {
 
 /// The seeds that last found the bugs that few seeds find. The search starts there and wraps around, so a
 /// stale entry only costs time.
-const LAST_FOUND_BY: [(&str, &str, u64); 6] = [
+const LAST_FOUND_BY: [(&str, &str, u64); 7] = [
     ("markers", "early-marker", 2),
-    ("spares", "held-is-answered", 22),
+    ("spares", "held-is-answered", 26),
+    ("elections", "vote-not-synced", 14),
     ("cluster", "ack-before-fsync", 10),
     ("single", "wal-skips-segment-sync", 48),
     ("random", "no-dedup", 10),
