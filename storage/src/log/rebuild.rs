@@ -168,6 +168,12 @@ impl PartitionLog {
             reads: vec![None; options.sources],
             tail_position: 0,
         };
+        if self.tiered_range.is_some()
+            && self.snapshots.contains(&first)
+            && let Some(at_start) = self.read_snapshot(first, Expiry::Never)?
+        {
+            rebuild.incoming.continue_open_transactions(at_start)?;
+        }
         rebuild.begin_tail_if_merged(now)?;
         Ok(rebuild)
     }

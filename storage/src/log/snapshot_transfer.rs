@@ -217,7 +217,12 @@ impl PartitionLog {
                 bytes,
             });
         }
-        let producers = snapshot::encode(&self.producers_below(next)?);
+        // Only with tiered storage can consumers read the records before `first`.
+        let at_start = match self.tiered_range.is_some() && first < next {
+            true => self.producers_below(first)?,
+            false => ProducerState::starting_at(first),
+        };
+        let producers = snapshot::encode_for_transfer(&self.producers_below(next)?, &at_start);
         let mut epochs = self.epochs.clone();
         epochs.truncate_from_end(next);
         let epochs = epochs.to_text().into_bytes();
@@ -493,6 +498,14 @@ impl IncomingLog {
         let state_len = producer_bytes as usize + epoch_bytes as usize;
         let missing = state_len.saturating_sub(self.state.len()).min(bytes.len());
         self.state.extend_from_slice(&bytes.split_to(missing));
+        // `apply_state` reports an invalid state.
+        if missing > 0
+            && self.state.len() == state_len
+            && let Ok(at_start) =
+                snapshot::decode_start(&self.state[..producer_bytes as usize], self.manifest.first)
+        {
+            self.continue_open_transactions(at_start)?;
+        }
         if bytes.is_empty() {
             return Ok(());
         }
@@ -500,6 +513,21 @@ impl IncomingLog {
         let end = complete_batches_len(&whole, self.manifest.log_bytes - self.received_bytes)?;
         self.partial_batch = BytesMut::from(&whole[end..]);
         self.append(whole.slice(..end), now)
+    }
+
+    /// Before the first batch. Otherwise the index would lack the part of an aborted transaction that is only
+    /// in tiered storage, and `read_committed` would return those records.
+    pub(super) fn continue_open_transactions(
+        &mut self,
+        at_start: ProducerState,
+    ) -> Result<(), IncomingLogError> {
+        if let Some(log) = self.log.as_mut().filter(|_| !at_start.is_empty()) {
+            log.producers = at_start;
+            // A rebuild of the index begins with this snapshot.
+            log.snapshots.remove(&self.manifest.first);
+            log.take_producer_snapshot()?;
+        }
+        Ok(())
     }
 
     fn join_partial(&mut self, bytes: &Bytes) -> Bytes {

@@ -18,6 +18,9 @@ const CRC_AT: usize = 2;
 const ENTRIES_AT: usize = 6;
 const ENTRY_BYTES: usize = 46;
 const EXTENSION_MAGIC: [u8; 4] = *b"OTL1";
+/// No producer has this id. In the extension it marks a transaction that is open where a sent log starts.
+/// That entry has the size of one with a single batch, so 0.3.0 skips it like that of an expired producer.
+const OPEN_AT_START: ProducerId = ProducerId(i64::MIN);
 
 /// Why a snapshot is not used. The state is rebuilt from an older one or the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
@@ -35,6 +38,11 @@ pub enum SnapshotError {
 /// The file's bytes for `state`.
 #[must_use]
 pub fn encode(state: &ProducerState) -> Vec<u8> {
+    encode_for_transfer(state, &ProducerState::starting_at(Offset::ZERO))
+}
+
+/// As [`encode`], with the open transactions of the state `at_start` of a transferred log.
+pub(crate) fn encode_for_transfer(state: &ProducerState, at_start: &ProducerState) -> Vec<u8> {
     let mut out = Vec::with_capacity(ENTRIES_AT + 4 + state.len() * ENTRY_BYTES);
     out.extend_from_slice(&VERSION.to_be_bytes());
     out.extend_from_slice(&[0; 4]);
@@ -51,7 +59,13 @@ pub fn encode(state: &ProducerState) -> Vec<u8> {
         out.extend_from_slice(&entry.coordinator_epoch.to_be_bytes());
         out.extend_from_slice(&entry.txn_first.unwrap_or(Offset::NONE).get().to_be_bytes());
     }
+    let entries_end = out.len();
+    out.extend_from_slice(&EXTENSION_MAGIC);
     encode_extension(state, &mut out);
+    encode_open_transactions(at_start, &mut out);
+    if out.len() == entries_end + EXTENSION_MAGIC.len() {
+        out.truncate(entries_end);
+    }
     let crc = crc32c::crc32c(&out[ENTRIES_AT..]);
     out[CRC_AT..ENTRIES_AT].copy_from_slice(&crc.to_be_bytes());
     out
@@ -59,16 +73,12 @@ pub fn encode(state: &ProducerState) -> Vec<u8> {
 
 /// Encodes the batches of each producer that Kafka's entry does not fully describe.
 fn encode_extension(state: &ProducerState, out: &mut Vec<u8>) {
-    let start = out.len();
     for (id, entry) in state.iter() {
         let count = entry.batches().count();
         let same_timestamp =
             entry.last_batch().is_none_or(|last| last.timestamp == entry.last_timestamp);
         if count <= 1 && same_timestamp {
             continue;
-        }
-        if out.len() == start {
-            out.extend_from_slice(&EXTENSION_MAGIC);
         }
         out.extend_from_slice(&id.get().to_be_bytes());
         out.push(count as u8);
@@ -78,6 +88,18 @@ fn encode_extension(state: &ProducerState, out: &mut Vec<u8>) {
             out.extend_from_slice(&batch.offset_delta.to_be_bytes());
             out.extend_from_slice(&batch.timestamp.get().to_be_bytes());
         }
+    }
+}
+
+fn encode_open_transactions(at_start: &ProducerState, out: &mut Vec<u8>) {
+    for (id, entry) in at_start.iter() {
+        let Some(first) = entry.txn_first else { continue };
+        out.extend_from_slice(&OPEN_AT_START.get().to_be_bytes());
+        out.push(1);
+        out.extend_from_slice(&id.get().to_be_bytes());
+        out.extend_from_slice(&entry.epoch.get().to_be_bytes());
+        out.extend_from_slice(&first.get().to_be_bytes());
+        out.extend_from_slice(&[0; 6]);
     }
 }
 
@@ -95,6 +117,22 @@ pub enum Expiry {
 ///
 /// The bytes are damaged in any way.
 pub fn decode(bytes: &[u8], end: Offset, expiry: Expiry) -> Result<ProducerState, SnapshotError> {
+    decode_with(bytes, end, expiry, &mut ProducerState::starting_at(Offset::ZERO))
+}
+
+/// The open transactions that [`encode_for_transfer`] has added, as the state at `start`.
+pub(crate) fn decode_start(bytes: &[u8], start: Offset) -> Result<ProducerState, SnapshotError> {
+    let mut at_start = ProducerState::starting_at(start);
+    decode_with(bytes, start, Expiry::Never, &mut at_start)?;
+    Ok(at_start)
+}
+
+fn decode_with(
+    bytes: &[u8],
+    end: Offset,
+    expiry: Expiry,
+    at_start: &mut ProducerState,
+) -> Result<ProducerState, SnapshotError> {
     let mut input = Input(bytes);
     let version = i16::from_be_bytes(input.take()?);
     if version != VERSION {
@@ -118,7 +156,7 @@ pub fn decode(bytes: &[u8], end: Offset, expiry: Expiry) -> Result<ProducerState
     }
     if input.0.starts_with(&EXTENSION_MAGIC) {
         input.0 = &input.0[EXTENSION_MAGIC.len()..];
-        decode_extension(&mut input, &mut state)?;
+        decode_extension(&mut input, &mut state, at_start)?;
     }
     Ok(state)
 }
@@ -148,10 +186,22 @@ fn decode_entry(input: &mut Input<'_>) -> Result<(ProducerId, ProducerEntry), Sn
     Ok((id, entry))
 }
 
-fn decode_extension(input: &mut Input<'_>, state: &mut ProducerState) -> Result<(), SnapshotError> {
+fn decode_extension(
+    input: &mut Input<'_>,
+    state: &mut ProducerState,
+    at_start: &mut ProducerState,
+) -> Result<(), SnapshotError> {
     while !input.0.is_empty() {
         let id = ProducerId(i64::from_be_bytes(input.take()?));
         let [count] = input.take()?;
+        if id == OPEN_AT_START {
+            let id = ProducerId(i64::from_be_bytes(input.take()?));
+            let epoch = ProducerEpoch(i16::from_be_bytes(input.take()?));
+            let txn_first = Some(Offset(i64::from_be_bytes(input.take()?)));
+            let _padding: [u8; 6] = input.take()?;
+            at_start.load(id, ProducerEntry { epoch, txn_first, ..ProducerEntry::UNKNOWN });
+            continue;
+        }
         if usize::from(count) > RECENT_BATCHES {
             return Err(SnapshotError::Values);
         }

@@ -13,7 +13,7 @@ use ottla_storage::fs::sim::{SimOptions, SimRandom};
 use ottla_storage::fs::{FileSystem as _, OpenMode};
 use ottla_storage::{
     CleanupPolicy, LogResources, LogSettings, MergeError, MinOneBatch, OpenContext, PartitionLog,
-    RebuildError, RebuildOptions, Shutdown,
+    RebuildError, RebuildOptions, Shutdown, TieredRange,
 };
 
 use super::fixture::{Fixture, build, plain};
@@ -196,12 +196,20 @@ impl View {
 /// Rebuilds the first replica. `responds` runs before each read of another.
 fn rebuild(
     replicas: &mut [Replica],
+    responds: impl FnMut(&mut Replica) -> bool,
+) -> Result<(), RebuildError> {
+    rebuild_after_purge(replicas, Offset::ZERO, responds)
+}
+
+fn rebuild_after_purge(
+    replicas: &mut [Replica],
+    purged: Offset,
     mut responds: impl FnMut(&mut Replica) -> bool,
 ) -> Result<(), RebuildError> {
     let (now, zero) = (replicas[0].fixture.now(), Offset::ZERO);
     let mut options = RebuildOptions {
         sources: replicas.len(),
-        purged: Some(zero),
+        purged: Some(purged),
         deleted_below: zero,
         backup: None,
     };
@@ -342,4 +350,35 @@ fn power_loss_at_any_call_of_a_rebuild_leaves_the_old_log_or_the_new_one() {
         }
     }
     assert!(old > 30 && new > 1, "{old} {new}");
+}
+
+#[test]
+fn a_rebuilt_log_knows_where_a_transaction_began_in_tiered_storage() {
+    let (id, epoch, first) = (ProducerId(1), ProducerEpoch(0), Offset(1));
+    let record = Record { timestamp: 1_000_000, key: vec![0], value: Some(vec![0]) };
+    let begin = build(plain().with_producer(id, epoch, 0).with_transactional(), &[record]);
+    let abort = EndTxnMarker { kind: ControlType::Abort, coordinator_epoch: 0 };
+    let abort = abort.batch(id, epoch, Timestamp(1_000_000)).expect("a marker");
+    let mut replicas = [0; 2].map(|_| Replica::new(0, 1_000));
+    for Replica { fixture, log } in &mut replicas {
+        for batch in [&begin, &abort] {
+            let head = BatchHeader::parse(batch)
+                .expect("a header")
+                .encode_at(log.log_end(), LeaderEpoch(0));
+            log.append_as_follower(&[&head[..], &batch[HEADER..]].concat().into(), fixture.now())
+                .expect("append");
+            log.roll(fixture.now()).expect("roll");
+        }
+        log.advance_log_start(first).expect("trim");
+        log.set_tiered_range(Some(TieredRange { start: Offset::ZERO, uploaded: first }));
+        log.flush_now().expect("flush");
+        log.delete_old_segments(fixture.now(), log.log_end()).expect("delete");
+    }
+    let Replica { fixture, log } = &mut replicas[0];
+    assert_eq!(log.segment_count(), 2);
+    fixture.sim.damage(&segment(first), |bytes| bytes[HEADER] ^= 0x40).expect("damage");
+    let _recorded = log.first_damage(first);
+    rebuild_after_purge(&mut replicas, first, |_| true).expect("rebuild");
+    let aborted = replicas[0].log.aborted_transactions(first, first).expect("the index");
+    assert_eq!(Vec::from_iter(aborted.iter().map(|txn| txn.first_offset)), [Offset::ZERO]);
 }

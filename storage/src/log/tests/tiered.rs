@@ -1,6 +1,6 @@
 //! Tests a log whose older records are in tiered storage.
 
-use super::producers::{abort_one, from_producer};
+use super::producers::{abort_one, end, from_producer};
 use super::*;
 use crate::producer_state::snapshot::{self, Expiry};
 use crate::settings::Retention;
@@ -204,6 +204,36 @@ fn a_snapshot_skips_uploaded_records_only_if_configured() {
     assert_eq!(first(&log, 20), (20, 20), "all below is there");
     log.set_tiered_range(None);
     assert_eq!(first(&log, 60), (0, 0));
+}
+
+#[test]
+fn a_new_replica_knows_where_a_transaction_began_in_tiered_storage() {
+    let (_, mut log) = tiered();
+    (1..=3).for_each(|id| _ = append(&mut log, from_producer(id, 0, 0, true)));
+    let first = log.log_end();
+    log.roll(now(600)).unwrap();
+    append(&mut log, from_producer(1, 0, 2, true));
+    for (id, kind) in [(1, ControlType::Abort), (2, ControlType::Abort), (3, ControlType::Commit)] {
+        end(&mut log, id, kind);
+    }
+    log.set_tiered_range(tier(0, first.get()));
+    log.delete_old_segments(now(600), log.log_end()).unwrap();
+    let outgoing = log.outgoing(log.log_end()).unwrap();
+    assert_eq!(outgoing.manifest().first, first);
+
+    let mut incoming = log.incoming("/new".into(), outgoing.manifest(), now(600)).unwrap();
+    let mut at = 0;
+    while at < outgoing.bytes() {
+        let bytes = outgoing.read(at, 50).unwrap();
+        at += bytes.len() as u64;
+        incoming.write(bytes, now(600)).unwrap();
+    }
+    let (replica, expected) =
+        (incoming.log.as_ref().unwrap(), log.aborted_transactions(first, first).unwrap());
+    assert_eq!(Vec::from_iter(expected.iter().map(|txn| txn.first_offset)), [END, END.plus(2)]);
+    assert_eq!(replica.aborted_transactions(first, first).unwrap(), expected);
+    assert_eq!(replica.producers_below(first).unwrap().open_transactions().len(), 3);
+    incoming.finish(b"mark", now(600)).unwrap();
 }
 
 #[test]
