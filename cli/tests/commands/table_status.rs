@@ -116,3 +116,27 @@ fn the_status_needs_describe_on_the_cluster_and_on_the_topic() {
     assert_eq!([None, Some("orders")].map(is_listed), [false, false]);
     assert!(!run(at, "cluster health").1.contains("orders"));
 }
+
+#[test]
+fn records_that_reuse_offsets_after_a_restore_of_the_disks_reach_the_table() {
+    let (disks, store) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let [data, backup] = ["data", "backup"].map(|name| disks.path().join(name));
+    // The table is off during the writes, so it does not see the restored log while that is shorter.
+    let write = |builder: Builder, value: &[u8], records: usize, rows: usize| {
+        let address = format!("file://{}", store.path().display());
+        let cluster = builder.config("ottla.iceberg.store", &address).start_blocking().unwrap();
+        cluster.produce("orders", 0, &vec![(&b"k"[..], value); records]).unwrap();
+        let at = cluster.bootstrap();
+        wait_for(at, "topic set orders ottla.iceberg.mode=raw ottla.iceberg.lag.ms=500", 0, "");
+        wait_for(at, "topic describe orders --format json", 0, &format!("\"rows\": {rows},"));
+        let contents = table(at, "orders")["contents"].take();
+        wait_for(at, "topic set orders ottla.iceberg.mode=off", 0, "");
+        contents
+    };
+    write(TestCluster::builder().data_dir(&data).topic("orders", 1), b"kept", 2, 2);
+    assert!(Command::new("cp").arg("-a").args([&data, &backup]).status().unwrap().success());
+    write(TestCluster::builder().data_dir(&data), b"lost", 3, 5);
+    let contents = write(TestCluster::builder().data_dir(&backup), b"new", 5, 10);
+    let gap = &contents["gaps"][0];
+    assert!(gap["cause"] == "truncated" && gap["from"] == 2 && gap["to"] == 5, "{contents}");
+}

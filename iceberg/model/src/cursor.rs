@@ -149,9 +149,11 @@ impl Cursor {
             }
             self.skip_removed(base);
             if visibility == Visibility::Visible && self.read_batch(&batch, sink).is_break() {
+                self.position.remember(header);
                 return Ok(Break(()));
             }
             self.position.advance(header.leader_epoch.0, next);
+            self.position.remember(header);
         }
         self.skip_removed(chunk.next.min(self.end));
         Ok(Continue(()))

@@ -1,5 +1,6 @@
 //! How far a table has read one partition, and whether the log still has what it read.
 
+use ottla_protocol::records::BatchHeader;
 use serde::{Deserialize, Serialize};
 
 /// An unclean election that goes back over more epochs is placed by the log's epochs alone.
@@ -15,9 +16,73 @@ pub struct Position {
     pub epochs_start: i64,
     /// The partition's end when the table began. Earlier offsets may have been compacted already.
     pub initial_end: i64,
+    /// The first batch that was read in each of the latest epochs. 0.3.0 drops this field and the next.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub first_batches: Vec<Fingerprint>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_batch: Option<Fingerprint>,
+}
+
+/// Identifies a batch that was read. A cluster whose disks were all restored uses leader epochs again,
+/// and only the contents then show that the log has other records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fingerprint {
+    epoch: i32,
+    offset: i64,
+    last_offset: i64,
+    crc: u32,
+}
+
+impl Fingerprint {
+    /// `None` if compaction has rewritten the batch, which each replica does at its own time.
+    fn of(header: &BatchHeader) -> Option<Self> {
+        let is_whole = header.records_count - 1 == header.last_offset_delta;
+        (is_whole && !header.attributes.has_delete_horizon()).then_some(Self {
+            epoch: header.leader_epoch.0,
+            offset: header.base_offset.0,
+            last_offset: header.last_offset().0,
+            crc: header.crc,
+        })
+    }
+
+    /// Whether `found` is another batch with some of the same offsets. `None` if compaction hides that.
+    fn is_replaced_by(&self, found: &BatchHeader) -> Option<bool> {
+        let found = Self::of(found).filter(|found| found.offset <= self.last_offset)?;
+        Some((found.offset, found.crc) != (self.offset, self.crc))
+    }
 }
 
 impl Position {
+    /// Takes each batch that the position has passed, in whole or in part.
+    pub(crate) fn remember(&mut self, header: &BatchHeader) {
+        let Some(batch) = Fingerprint::of(header).filter(|batch| batch.offset < self.next) else {
+            return;
+        };
+        self.last_batch = Some(batch);
+        if self.first_batches.last().is_none_or(|first| first.epoch != batch.epoch) {
+            self.first_batches.push(batch);
+            self.first_batches.drain(..self.first_batches.len().saturating_sub(EPOCHS_MAX));
+        }
+    }
+
+    /// The offset from which the log has other batches than the table read, if it does. `read` returns the
+    /// log's first batch from an offset on, and is usually called twice.
+    pub fn replaced_from(&self, read: impl Fn(i64) -> Option<BatchHeader>) -> Option<i64> {
+        // The log may start or end within a batch that it has lost.
+        let read = |batch: &Fingerprint| read(batch.offset).or_else(|| read(batch.last_offset));
+        // A leader writes an offset only once, so another batch in the same epoch shows a reused epoch.
+        let reused = self.last_batch.filter(|last| {
+            let found = read(last).filter(|found| found.leader_epoch.0 == last.epoch);
+            found.is_some_and(|found| last.is_replaced_by(&found) == Some(true))
+        });
+        let compare = |first: &Fingerprint| match reused {
+            Some(last) if last.epoch == first.epoch => Some((first.offset, true)),
+            _ => Some((first.offset, first.is_replaced_by(&read(first)?)?)),
+        };
+        let compared = self.first_batches.iter().rev().filter_map(compare);
+        compared.map_while(|(offset, is_replaced)| is_replaced.then_some(offset)).min()
+    }
+
     pub(crate) fn advance(&mut self, epoch: i32, next: i64) {
         if self.epochs.is_empty() {
             self.epochs_start = self.next;
@@ -60,7 +125,10 @@ impl Position {
         (common < self.next).then_some(common)
     }
 
-    pub(crate) fn rewind(&mut self, to: i64) {
+    /// Forgets what was read from this offset on.
+    pub fn rewind(&mut self, to: i64) {
+        self.first_batches.retain(|batch| batch.offset < to);
+        self.last_batch = None;
         self.next = to;
         self.initial_end = self.initial_end.min(to);
         if to <= self.epochs_start {

@@ -113,7 +113,7 @@ impl fmt::Display for Gap {
             GapCause::Removed => write!(f, "{count} were compacted or lost before the table had them"),
             GapCause::Restore => f.write_str("a restore skipped them; the table lacks any that the lost cluster used"),
             GapCause::Truncated => f.write_str(
-                "the topic lost them and the table keeps them; _kafka_epoch tells them from new records with these offsets",
+                "the topic lost them and the table keeps them; _kafka_epoch or _kafka_timestamp tells them from new records with these offsets",
             ),
         }
     }

@@ -8,6 +8,7 @@ use ottla_iceberg_model::cursor::{Chunk, Cursor};
 use ottla_iceberg_model::position::Position;
 use ottla_iceberg_model::status::Problem;
 use ottla_protocol::model::{LeaderEpoch, Offset, PartitionId};
+use ottla_protocol::records::BatchHeader;
 use ottla_replication::partition::{Isolation, Partition, PartitionError, ReadPlan};
 use ottla_storage::{AbortedTxn, LogRead, LogSlice, MinOneBatch, ReadError};
 
@@ -46,9 +47,9 @@ impl Source {
             let next = then.start.min(now.start);
             Position {
                 next,
-                epochs: Vec::new(),
                 epochs_start: next,
                 initial_end: then.end.min(now.end),
+                ..Position::default()
             }
         };
         let mirrored =
@@ -72,8 +73,11 @@ impl Source {
         };
         let needs_flush = entry.config.durability == Durability::PageCache;
         let mut source = Self { cursor, partition, epoch, needs_flush };
-        let compared =
-            parts.clock.timeout(TIMEOUT, source.rewind_if_diverged()).await.ok_or_else(failed)?;
+        let compared = parts
+            .clock
+            .timeout(TIMEOUT, source.rewind_if_diverged(parts))
+            .await
+            .ok_or_else(failed)?;
         compared.map_err(|cause| Problem::in_partition(index, cause))?;
         source.cursor.skip_deleted(marks.log_start.0);
         if needs_flush && !source.cursor.is_done() {
@@ -82,7 +86,17 @@ impl Source {
         Ok(source)
     }
 
-    async fn rewind_if_diverged(&mut self) -> Result<(), String> {
+    async fn rewind_if_diverged(&mut self, parts: &IcebergParts) -> Result<(), String> {
+        let behind_store = self.partition.admit_produce(0).err().filter(|refusal| {
+            matches!(refusal, PartitionError::BehindStore(_) | PartitionError::AwaitsStore(_))
+        });
+        let (mut kept, partition) = (self.cursor.position.clone(), Arc::clone(&self.partition));
+        let position = kept.clone();
+        let compare = move || position.replaced_from(|offset| read_header(&partition, offset));
+        let replaced = parts.host.run_blocking(compare).await.map_err(text)?;
+        if let Some(offset) = replaced {
+            kept.rewind(offset);
+        }
         let found = self.partition.inspect(|log, marks| {
             let epoch_end = |epoch| {
                 let (found, end) = log.epoch_end_offset(LeaderEpoch(epoch));
@@ -91,13 +105,16 @@ impl Source {
             match log.health() {
                 // The log only seems to end at the damage.
                 ottla_storage::LogHealth::Damaged(damage) => Err(damage.to_string()),
-                _ => Ok(self
-                    .cursor
-                    .position
-                    .divergence(marks.local_start.0..marks.log_end.0, epoch_end)),
+                _ => Ok(kept
+                    .divergence(marks.local_start.0..marks.log_end.0, epoch_end)
+                    .or(replaced)),
             }
         });
         let Some(offset) = found.map_err(|error| error.to_string())?? else { return Ok(()) };
+        // The missing records may return from tiered storage, and the table would then get them twice.
+        if let Some(refusal) = behind_store {
+            return Err(text(refusal));
+        }
         // A deposed leader lacks committed records too, and to follow it would duplicate them.
         if self.partition.is_replicated() {
             self.partition
@@ -159,6 +176,17 @@ impl Source {
             .map_err(text)?
             .map_err(text)
     }
+}
+
+/// `None` for a batch that has left the disk or is damaged. The table has passed it, and must not wait.
+fn read_header(partition: &Partition, offset: i64) -> Option<BatchHeader> {
+    let plan = ReadPlan {
+        from: Offset(offset),
+        bytes_max: 1,
+        isolation: Isolation::ReadUncommitted,
+        min_one: MinOneBatch::Yes,
+    };
+    BatchHeader::parse(&partition.read(plan).ok()?.read.slices.first()?.to_bytes().ok()?).ok()
 }
 
 fn load(read: &LogRead, aborted: &[AbortedTxn]) -> std::io::Result<Chunk> {

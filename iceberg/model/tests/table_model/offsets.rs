@@ -7,7 +7,7 @@ use ottla_iceberg_model::cursor::{Chunk, Cursor};
 use ottla_iceberg_model::position::Position;
 use ottla_iceberg_model::status::GapCause::{self, Deleted, Removed, Restore, Truncated};
 use ottla_protocol::model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
-use ottla_protocol::records::{BatchBuilder, Compression, HEADER, NewRecord};
+use ottla_protocol::records::{BatchBuilder, BatchHeader, Compression, HEADER, NewRecord};
 
 fn cursor(end: i64) -> Cursor {
     Cursor {
@@ -149,4 +149,36 @@ fn epochs_that_left_the_disk_are_no_divergence() {
     let mut cursor = cursor(0);
     follow(&mut cursor, &[1, 2]);
     assert_eq!(cursor.position.divergence(5..9, |_| None), None);
+}
+
+#[test]
+fn other_records_in_the_same_epoch_are_noticed_and_compaction_is_not() {
+    let of = |epoch, offsets: &[i32]| batch(in_epoch(epoch), offsets);
+    let (mut cursor, read) = (cursor(9), [of(0, &[0, 1]), of(1, &[2, 3, 4]), of(1, &[5])]);
+    take(&mut cursor, &chunk(&read), 99);
+    let replaced = |cursor: &Cursor, log: &[Bytes]| {
+        let headers = || log.iter().map(|batch| BatchHeader::parse(batch).unwrap());
+        cursor.position.replaced_from(|offset| headers().find(|one| one.last_offset().0 >= offset))
+    };
+    let with_horizon = batch(in_epoch(1).with_delete_horizon(Timestamp(9)), &[2, 3, 4]);
+    for (case, log, expected) in [
+        ("unchanged", read.to_vec(), None),
+        ("compacted", vec![of(1, &[2, 4]), of(1, &[6])], None),
+        ("with a tombstone", vec![with_horizon], None),
+        ("an election, which epochs show", vec![of(1, &[2, 3, 4]), of(2, &[5, 6])], None),
+        ("new and shorter", vec![of(0, &[0, 1]), of(1, &[2, 3])], Some(2)),
+        ("new and trimmed", vec![of(1, &[4, 5, 6])], Some(2)),
+        ("new after an equal batch", vec![of(1, &[2, 3, 4]), of(1, &[5, 6])], Some(2)),
+        ("new and compacted", vec![of(1, &[3, 4])], Some(2)),
+        ("two new epochs", vec![of(0, &[0]), of(1, &[1, 2])], Some(0)),
+    ] {
+        assert_eq!(replaced(&cursor, &log), expected, "{case}");
+    }
+    let after_trim = BatchHeader::parse(&of(1, &[3, 4])).ok();
+    assert_eq!(
+        cursor.position.replaced_from(|at| after_trim.filter(|_| (3..5).contains(&at))),
+        Some(2)
+    );
+    cursor.rewind(2);
+    assert_eq!(replaced(&cursor, &[of(0, &[0, 1]), of(1, &[2, 3, 4, 5])]), None);
 }
