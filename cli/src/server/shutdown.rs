@@ -137,17 +137,37 @@ fn watch_stdin() -> Option<oneshot::Receiver<()>> {
 /// Raises the soft limit of open files to the hard one: logs and connections need many.
 pub(super) fn raise_file_limit() {
     let limit = getrlimit(Resource::Nofile);
-    if limit.current < limit.maximum {
-        let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
-        if let Err(error) = setrlimit(Resource::Nofile, raised) {
-            tracing::debug!(%error, "cannot raise the open file limit");
+    for wanted in higher_file_limits(&limit) {
+        match setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), ..limit }) {
+            Ok(()) => return,
+            Err(error) => tracing::debug!(%error, wanted, "cannot raise the open file limit"),
         }
     }
+}
+
+/// The soft limits to try, highest first. `None` in `limit` means unlimited.
+///
+/// macOS reports an unlimited hard limit, but may refuse a soft one above `kern.maxfilesperproc`.
+fn higher_file_limits(limit: &Rlimit) -> impl Iterator<Item = u64> {
+    const IF_UNLIMITED: u64 = 1 << 20;
+    std::iter::successors(limit.maximum.or(Some(IF_UNLIMITED)), |refused| Some(refused / 2))
+        .take_while(|wanted| limit.current.is_some_and(|current| current < *wanted))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_file_limit_is_raised_to_a_finite_number_and_never_lowered() {
+        let tried =
+            |current, maximum| Vec::from_iter(higher_file_limits(&Rlimit { current, maximum }));
+        assert_eq!(tried(Some(1_024), Some(4_096)), [4_096, 2_048]);
+        assert_eq!(tried(Some(256), None)[..2], [1 << 20, 1 << 19]);
+        for (current, maximum) in [(Some(64), Some(64)), (Some(1 << 21), None), (None, None)] {
+            assert!(tried(current, maximum).is_empty(), "{current:?} of {maximum:?}");
+        }
+    }
 
     #[test]
     fn the_parent_of_the_test_is_alive() {
