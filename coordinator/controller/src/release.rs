@@ -13,11 +13,12 @@ pub enum Release {
     V0_1,
     V0_2,
     V0_3,
+    V0_4,
 }
 
 impl Release {
     /// This program's release.
-    pub const CURRENT: Self = Self::V0_3;
+    pub const CURRENT: Self = Self::V0_4;
 
     /// Its number in the metadata and between nodes. 0.1.0 has none, which reads as 0.
     #[must_use]
@@ -31,7 +32,8 @@ impl Release {
         match level {
             ..=0 => Self::V0_1,
             1 => Self::V0_2,
-            _ => Self::V0_3,
+            2 => Self::V0_3,
+            _ => Self::V0_4,
         }
     }
 
@@ -42,6 +44,7 @@ impl Release {
             Self::V0_1 => 4,
             Self::V0_2 => 5,
             Self::V0_3 => 6,
+            Self::V0_4 => 7,
         }
     }
 }
@@ -52,6 +55,7 @@ impl fmt::Display for Release {
             Self::V0_1 => "0.1.0",
             Self::V0_2 => "0.2.0",
             Self::V0_3 => "0.3.0",
+            Self::V0_4 => "0.4.0",
         })
     }
 }
@@ -120,12 +124,21 @@ mod tests {
 
     #[test]
     fn levels_and_record_versions_never_change() {
-        for (release, level, version) in
-            [(Release::V0_1, 0, 4), (Release::V0_2, 1, 5), (Release::V0_3, 2, 6)]
-        {
+        for (release, level, version) in [
+            (Release::V0_1, 0, 4),
+            (Release::V0_2, 1, 5),
+            (Release::V0_3, 2, 6),
+            (Release::V0_4, 3, 7),
+        ] {
             assert_eq!((release.level(), release.record_version()), (level, version));
             assert_eq!(Release::from_level(level), release);
         }
+    }
+
+    #[test]
+    fn the_current_release_has_the_minor_version_of_the_program() {
+        let (major, minor) = (env!("CARGO_PKG_VERSION_MAJOR"), env!("CARGO_PKG_VERSION_MINOR"));
+        assert_eq!(Release::CURRENT.to_string(), format!("{major}.{minor}.0"));
     }
 
     #[test]

@@ -74,13 +74,13 @@ fn an_upgraded_cluster_holds_back_new_formats_until_it_is_finalized() {
 
     assert_eq!(
         await_success(&cluster, "cluster finalize-upgrade --dry-run --format tsv").out,
-        "0.1.0\t0.3.0\n"
+        "0.1.0\t0.4.0\n"
     );
     assert_eq!(ottla(&cluster, "cluster finalize-upgrade").code, 2, "it needs consent");
     assert_eq!(rollback_release(&cluster).as_deref(), Some("0.1.0"));
     let refused = ottla(&cluster, &register).err;
     assert!(refused.contains("would prevent a rollback to 0.1.0"), "{refused}");
-    assert!(!has_record_version(&data, 5) && !has_record_version(&data, 6));
+    assert!(!(5..=RECORD_VERSION).any(|version| has_record_version(&data, version)));
 
     await_success(&cluster, "cluster finalize-upgrade --yes");
     cluster.restart().unwrap();
@@ -113,20 +113,24 @@ fn the_formats_of_a_finalized_release_need_no_second_finalizing() {
     run_until(&cluster, "consume events -e", |output| output.out == "copied\n");
     cluster.restart().unwrap();
     assert_eq!(rollback_release(&cluster).as_deref(), Some("0.2.0"));
-    assert!(has_record_version(&data, 5) && !has_record_version(&data, 6));
+    assert!(has_record_version(&data, 5));
+    assert!(!(6..=RECORD_VERSION).any(|version| has_record_version(&data, version)));
     assert!(!data.join("ottla-wal-marker").exists(), "0.2.0 would not replay a write-ahead log");
 
     let finalized = await_success(&cluster, "cluster finalize-upgrade --yes --format tsv");
-    assert_eq!(finalized.out, "0.2.0\t0.3.0\n");
+    assert_eq!(finalized.out, "0.2.0\t0.4.0\n");
     assert_eq!(rollback_release(&cluster), None);
-    assert!(has_record_version(&data, 6));
+    assert!(has_record_version(&data, 7));
 }
 
 #[test]
 fn the_data_of_each_release_opens_whole() {
-    for (format, rollback) in
-        [("format-4", Some("0.1.0")), ("format-5", Some("0.2.0")), ("format-6", None)]
-    {
+    for (format, rollback) in [
+        ("format-4", Some("0.1.0")),
+        ("format-5", Some("0.2.0")),
+        ("format-6", Some("0.3.0")),
+        ("format-7", None),
+    ] {
         let dir = tempfile::tempdir().unwrap();
         copy_sample(format, dir.path());
         let builder = TestCluster::builder()
@@ -145,6 +149,7 @@ fn the_data_of_each_release_opens_whole() {
             assert!(printed.contains(wanted), "{format}: {command}: {printed}");
         }
         assert_eq!(rollback_release(&cluster).as_deref(), rollback, "{format}");
+        assert_eq!(has_record_version(dir.path(), RECORD_VERSION), rollback.is_none(), "{format}");
     }
 }
 
