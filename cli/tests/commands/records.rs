@@ -1,6 +1,5 @@
 //! Tests of `ottla produce` and `ottla consume`, including rejected records and signals.
 
-use std::fs::OpenOptions;
 use std::io::{Read, Write};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -218,12 +217,13 @@ fn last_skips_markers_and_aborted_or_filtered_records() {
     assert_eq!(run_text(&cluster, "consume u --last 3", "").1, "", "an empty topic ends, too");
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 fn a_full_disk_on_stdout_is_reported() {
     let cluster = TestCluster::builder().topic("t", 1).start_blocking().unwrap();
     assert_eq!(run_text(&cluster, "produce t", "a\n").0, 0);
     for args in ["consume t --last 1", "consume t -e", "topic list"] {
-        let full = OpenOptions::new().write(true).open("/dev/full").unwrap();
+        let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
         let child = command(&cluster, args).stdout(full).spawn().unwrap();
         let Output { status, stderr, .. } = child.wait_with_output().unwrap();
         assert_eq!(status.code(), Some(1), "{args}");

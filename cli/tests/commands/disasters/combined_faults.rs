@@ -45,12 +45,14 @@ impl Cluster {
     }
 
     /// The first segment of `t-0`.
+    #[cfg(target_os = "linux")]
     fn first_segment(&self, id: usize) -> PathBuf {
         let paths = ["a", "b"].map(|dir| self.path(format!("{id}/{dir}/t-0/{:020}.log", 0)));
         paths.into_iter().find(|path| path.exists()).unwrap()
     }
 
     /// Kills a node as a power loss would, which leaves `bytes` of `t-0`.
+    #[cfg(target_os = "linux")]
     fn cut_power(&mut self, id: usize, bytes: u64) {
         self.kill(&[id]);
         File::options().write(true).open(self.first_segment(id)).unwrap().set_len(bytes).unwrap();

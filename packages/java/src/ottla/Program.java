@@ -19,7 +19,11 @@ final class Program {
   }
 
   private static Path unpacked() {
-    var mac = System.getProperty("os.name").startsWith("Mac");
+    var system = System.getProperty("os.name");
+    var mac = system.startsWith("Mac");
+    if (!mac && !system.equals("Linux")) {
+      throw new IllegalStateException("ottla has no program for " + system + ": use its Docker image, or WSL on Windows");
+    }
     var arm = System.getProperty("os.arch").equals("aarch64");
     var machine = (mac ? "macos-" : "linux-") + (arm ? mac ? "arm64" : "aarch64" : "x86_64");
     var folder = "/ottla/program/" + machine;

@@ -11,10 +11,12 @@ use ottla_differential::connection::frame;
 use ottla_differential::schema::Schemas;
 use ottla_harness::blocking::TestCluster;
 use ottla_integration::Client;
+#[cfg(target_os = "linux")]
 use ottla_integration::http::{get, metric_value};
 use serde_json::{Value, json};
 
 const CREATE_ACLS: i16 = 30;
+#[cfg(target_os = "linux")]
 const INCREMENTAL_ALTER_CONFIGS: i16 = 44;
 const DESCRIBE_TOPIC_PARTITIONS: i16 = 75;
 
@@ -50,6 +52,7 @@ fn try_connect(source: Ipv4Addr, target: SocketAddr) -> Option<TcpStream> {
 
 /// Retries until the broker accepts. A connection that its client closed counts towards the limit until the
 /// broker notices.
+#[cfg(target_os = "linux")]
 fn connect_with_retries(source: Ipv4Addr, target: SocketAddr) -> TcpStream {
     loop {
         if let Some(stream) = try_connect(source, target) {
@@ -59,7 +62,10 @@ fn connect_with_retries(source: Ipv4Addr, target: SocketAddr) -> TcpStream {
 }
 
 const IP_1: Ipv4Addr = Ipv4Addr::LOCALHOST;
+/// Other systems have only one loopback address.
+#[cfg(target_os = "linux")]
 const IP_2: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
+#[cfg(target_os = "linux")]
 const IP_3: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 3);
 
 #[test]
@@ -82,8 +88,8 @@ fn connections_beyond_the_limit_wait_until_another_one_ends() {
     let cluster = TestCluster::builder().config("max.connections", "2").start_blocking().unwrap();
     let target = cluster.bootstrap().parse().unwrap();
     let first = try_connect(IP_1, target).unwrap();
-    let _second = try_connect(IP_2, target).unwrap();
-    let mut third = connect_and_send(IP_3, target);
+    let _second = try_connect(IP_1, target).unwrap();
+    let mut third = connect_and_send(IP_1, target);
     third.set_read_timeout(Some(SHORT_WAIT)).unwrap();
     let early = third.peek(&mut [0]).unwrap_err();
     assert!(matches!(early.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut), "{early}");
@@ -92,6 +98,7 @@ fn connections_beyond_the_limit_wait_until_another_one_ends() {
     assert!(gets_response(&mut third), "the waiting connection gets the freed slot");
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 fn limits_change_while_the_broker_runs() {
     let cluster = TestCluster::builder().config("node.id", "0").start_blocking().unwrap();
@@ -117,6 +124,7 @@ fn limits_change_while_the_broker_runs() {
     assert!(gets_response(&mut waiting));
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 fn connections_are_limited_per_ip() {
     let cluster = TestCluster::builder()

@@ -1,7 +1,7 @@
 //! Integration tests with complete in-process brokers, one module per subject.
 //!
 //! They share one test binary, because each binary has to link a broker and leaves cores idle during its last
-//! test. Only tests that count all allocations or capture all logs of their process have separate binaries.
+//! test. Tests that count all allocations or capture all logs of their process are in `isolated`.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic on an unexpected error")]
 

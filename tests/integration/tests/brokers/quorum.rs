@@ -408,6 +408,7 @@ async fn auto_created_topics_get_the_settings_of_the_broker_that_was_asked() {
     }
 }
 
+#[cfg(target_os = "linux")]
 #[tokio::test]
 async fn a_broker_announces_the_host_name_of_its_inter_broker_listener() {
     let controller = free_address();

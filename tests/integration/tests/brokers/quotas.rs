@@ -4,7 +4,7 @@
 //! is tested in `ottla_security::quota`, and quota entities in `tests/differential`.
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -394,8 +394,8 @@ fn an_ip_over_its_connection_rate_is_closed_after_a_delay() {
     }
     assert!(beyond.iter_mut().all(|stream| try_read(stream).is_none()));
     // Throttled connections that wait to be closed do not count towards `max.connections`.
-    let other = read_from_ip([127, 0, 0, 2], cluster.bootstrap());
-    assert_eq!(other, 1);
+    #[cfg(target_os = "linux")]
+    assert_eq!(read_from_ip([127, 0, 0, 2], cluster.bootstrap()), 1);
     for mut stream in beyond {
         while try_read(&mut stream).is_none_or(|bytes| bytes > 0) {
             clock.advance(Duration::from_millis(100));
@@ -404,7 +404,10 @@ fn an_ip_over_its_connection_rate_is_closed_after_a_delay() {
 }
 
 /// Sends a request from another local IP, and returns the size of a one-byte read of the response.
+#[cfg(target_os = "linux")]
 fn read_from_ip(source: [u8; 4], address: &str) -> usize {
+    use std::net::SocketAddr;
+
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
     socket.bind(&SocketAddr::from((source, 0)).into()).unwrap();
     let target: SocketAddr = address.parse().unwrap();
