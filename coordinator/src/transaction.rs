@@ -24,7 +24,6 @@ mod deferred;
 mod end;
 mod init;
 mod markers;
-mod planted_bugs;
 mod queries;
 mod record;
 mod reply;
@@ -37,7 +36,6 @@ pub use markers::{
     MarkerBatch, MarkerBatchId, MarkerDestination, MarkerOutcome, MarkerTracker, MetadataSync,
     ShardEpoch,
 };
-pub use planted_bugs::PlantedTransactionBug;
 pub use queries::unknown_states;
 pub use reply::{
     DescribedTransaction, ListedTransaction, Reply, TransactionDetails, TransactionError,

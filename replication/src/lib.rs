@@ -19,7 +19,6 @@ pub mod executor;
 mod model;
 pub mod partition;
 pub mod peer;
-pub mod planted_bugs;
 pub mod raft;
 pub mod repair;
 pub mod replicas;

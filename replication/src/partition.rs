@@ -40,9 +40,9 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 use crate::executor::lock::Mutex;
 use ottla_config::topic::Durability;
 use ottla_leaders::health::{HealthEvent, LogStatus};
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::{LeaderEpoch, MonoTime, NodeId, Now, Offset, TopicPartition, Uuid};
 use ottla_storage::flush::FlushTarget;
-use ottla_storage::planted_bugs::PlantedStorageBug;
 use ottla_storage::{
     AbortedTxn, AppendError, AppendOrigin, CloseStep, Damage, LeaderBatch, LogError, LogRead,
     LogSettings, MinOneBatch, PartitionLog, ReadError,
@@ -271,7 +271,7 @@ impl Partition {
             leader: Mutex::new(leader),
             stall: stall::Stall::default(),
             saved_remote_state: Mutex::default(),
-            flush_is_free: parts.flush_is_free || PlantedStorageBug::AckBeforeFsync.is_active(),
+            flush_is_free: parts.flush_is_free || PlantedBug::AckBeforeFsync.is_active(),
             health: health::SharedHealth::default(),
             log_replaced: AtomicBool::new(false),
             incoming_count: AtomicU64::new(0),

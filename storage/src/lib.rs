@@ -18,7 +18,6 @@ pub mod log;
 pub mod log_dir;
 pub mod parallel;
 pub mod partition_metadata;
-pub mod planted_bugs;
 pub mod producer_state;
 mod remote_state_file;
 pub mod seal;

@@ -10,11 +10,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use ottla_protocol::records::{BatchHeader, NO_SEQUENCE, OpenTransaction, decrement_sequence};
 use thiserror::Error;
-
-use crate::planted_bugs::PlantedStorageBug;
 
 pub mod snapshot;
 mod stage;
@@ -294,7 +293,7 @@ impl ProducerState {
             return Ok(Verdict::Append);
         }
         let known = self.get(header.producer_id);
-        if PlantedStorageBug::NoDedup.is_active() {
+        if PlantedBug::NoDedup.is_active() {
             let known = known.unwrap_or(&ProducerEntry::UNKNOWN);
             staged.append(known, batch, AppendOrigin::Replication)?;
             return Ok(Verdict::Append);

@@ -27,6 +27,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::MonoTime;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -38,7 +39,6 @@ use self::writer::Writer;
 use crate::file_name::WAL_FILE;
 use crate::fs::FileSystem;
 use crate::log_dir::{DirHealth, SpaceLevel, is_disk_fault};
-use crate::planted_bugs::PlantedStorageBug;
 
 /// A larger flush syncs its segment, which costs less than writing the bytes twice.
 pub const APPEND_BYTES_MAX: u64 = 32 << 10;
@@ -242,7 +242,7 @@ impl Wal {
     fn revoke(&self, id: u64, name: &str) -> io::Result<()> {
         let mut slot = self.lock(&self.active);
         let Some(active) = &mut *slot else { return Ok(()) };
-        if PlantedStorageBug::WalKeepsStaleEntries.is_active()
+        if PlantedBug::WalKeepsStaleEntries.is_active()
             || self.write(active, |writer| writer.revoke(name)).is_ok()
         {
             active.segments.remove(&id);
@@ -263,7 +263,7 @@ impl Wal {
         let Some(active) = &mut **slot else { return Ok(()) };
         let end = self.write(active, |writer| Ok(writer.next_sequence()))?;
         let segments = Vec::from_iter(active.segments.values().cloned());
-        if !PlantedStorageBug::WalSkipsSegmentSync.is_active() {
+        if !PlantedBug::WalSkipsSegmentSync.is_active() {
             MutexGuard::unlocked(slot, || segments.iter().try_for_each(|one| one.sync_for_wal()))?;
         }
         let Some(active) = &mut **slot else { return Ok(()) };

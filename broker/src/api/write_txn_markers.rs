@@ -17,6 +17,7 @@ use kafka_protocol::messages::{
     ProducerId as WireProducerId, TopicName, WriteTxnMarkersResponse as Fields,
 };
 use ottla_coordinator::shard::{CoordinatorError, Producer, TransactionMarker, TransactionResult};
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::error_code::{ErrorCode, KafkaError};
 use ottla_protocol::messages::{
     WritableTxnMarker, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
@@ -25,7 +26,6 @@ use ottla_protocol::model::{ProducerEpoch, ProducerId};
 use ottla_protocol::records::{BatchHeader, ControlType, EndTxnMarker, HEADER};
 use ottla_replication::partition::{AckLevel, Outcome, Partition, Submission, SubmittedBatch};
 use ottla_replication::wait::{Countdown, Waiting};
-use ottla_storage::planted_bugs::PlantedStorageBug;
 use ottla_storage::{AppendOrigin, LeaderBatch};
 
 use super::handler::{ApiHandler, Reply, RequestContext};
@@ -139,7 +139,7 @@ fn write(
     let origin =
         if bumps_epoch { AppendOrigin::BumpedEpochMarker } else { AppendOrigin::Coordinator };
     let batch = SubmittedBatch { batch, origin, frame_bytes };
-    let early = PlantedStorageBug::EarlyMarker.is_active();
+    let early = PlantedBug::EarlyMarker.is_active();
     let until = if early { AckLevel::Appended } else { AckLevel::Committed };
     Ok(MarkerWrite::Log(partition.submit(batch, ctx.now, until, Some(wait))))
 }

@@ -16,11 +16,9 @@ use ottla_protocol::extensions::SHARE_DUE_TIME;
 use ottla_protocol::model::Timestamp;
 
 pub mod partition;
-mod planted_bugs;
 mod range_map;
 pub mod state;
 
-pub use planted_bugs::PlantedShareBug;
 pub use range_map::RangeMap;
 
 /// The persisted state of a range of records, with Kafka's state codes.

@@ -23,13 +23,13 @@ use std::borrow::Borrow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::MonoTime;
 
 pub use acknowledge::{AcknowledgeError, AcknowledgeType, AcknowledgementBatch};
 pub use update::Update;
 pub use waits::{Arrivals, DelayCutoff, Waits, wall_time};
 
-use crate::planted_bugs::PlantedShareBug;
 use crate::{RangeMap, StateBatch, delivery};
 
 /// The limit of tracked ranges per lock: twice the number needed when every other record is locked.
@@ -154,7 +154,7 @@ impl From<NextState> for RecordState {
         match next {
             NextState::Available { deliveries } => Self::Available { deliveries },
             NextState::Backoff { deliveries, due } => Self::Backoff { deliveries, due },
-            NextState::Archiving { deliveries } if PlantedShareBug::NoDeadLetter.is_active() => {
+            NextState::Archiving { deliveries } if PlantedBug::NoDeadLetter.is_active() => {
                 Self::Done(Done { accepted: false, deliveries })
             }
             NextState::Archiving { deliveries } => Self::Archiving { deliveries },
@@ -246,7 +246,7 @@ impl SharePartition {
         states.set(start, end - 1, RecordState::Available { deliveries: 0 });
         for batch in stored.iter().filter(|batch| batch.last >= start) {
             let state = match batch.state {
-                delivery::ACKNOWLEDGED if !PlantedShareBug::ForgetAccepted.is_active() => {
+                delivery::ACKNOWLEDGED if !PlantedBug::ForgetAccepted.is_active() => {
                     RecordState::Done(Done { accepted: true, deliveries: batch.deliveries })
                 }
                 delivery::ARCHIVED => {
@@ -409,7 +409,7 @@ impl SharePartition {
         let states = self.states.within(batch.first, batch.last);
         let available = states.filter_map(|(first, last, state)| match state {
             RecordState::Available { deliveries } => Some((first, last, *deliveries)),
-            RecordState::Locked(lock) if PlantedShareBug::LockTwice.is_active() => {
+            RecordState::Locked(lock) if PlantedBug::LockTwice.is_active() => {
                 Some((first, last, lock.deliveries))
             }
             _ => None,

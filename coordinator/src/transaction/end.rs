@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::{Now, ProducerEpoch, ProducerId};
 
-use super::planted_bugs::PlantedTransactionBug;
 use super::reply::TransactionError;
 use super::request::{Action, EndRequest, MarkersAction};
 use super::shard::{TransactionEffects, TransactionShard};
@@ -106,7 +106,7 @@ impl TransactionShard {
 
     /// After a load, resends the markers of prepared transactions, since some may not have been written.
     pub(super) fn resume(&mut self, now: Now, effects: &mut TransactionEffects) {
-        if PlantedTransactionBug::ForgetPrepared.is_active() {
+        if PlantedBug::ForgetPrepared.is_active() {
             return;
         }
         let ending = self.transactions.iter().filter(|(_, t)| t.state.is_prepared());

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::{Now, ProducerEpoch, ProducerId, Timestamp};
 
-use super::planted_bugs::PlantedTransactionBug;
 use crate::shard::{Producer, TransactionResult};
 
 /// Partitions by topic.
@@ -164,7 +164,7 @@ impl Transaction {
         self.updated = now.wall;
         self.version = version;
         self.lossy_elections = 0;
-        if version == EndVersion::NewEpoch && !PlantedTransactionBug::NoNewEpoch.is_active() {
+        if version == EndVersion::NewEpoch && !PlantedBug::NoNewEpoch.is_active() {
             self.last_epoch = self.producer.epoch;
             self.producer.epoch = ProducerEpoch(self.producer.epoch.get().saturating_add(1));
             self.next_id = next_id;

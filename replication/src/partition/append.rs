@@ -9,6 +9,7 @@ use std::ops::DerefMut;
 use std::sync::Arc;
 
 use ottla_config::topic::Durability;
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::{LeaderEpoch, Now};
 use ottla_protocol::records::HEADER;
 use ottla_storage::{AppendError, AppendInfo, AppendOrigin, LeaderAppend};
@@ -20,7 +21,6 @@ use super::{
 };
 use crate::executor::inline_flush;
 use crate::executor::wait::Countdown;
-use crate::planted_bugs::PlantedReplicationBug;
 
 impl Partition {
     /// Submits a validated batch, with any number of replicas. The returned submission holds the outcome.
@@ -151,7 +151,7 @@ impl Partition {
         self.check_writable(&state)?;
         let append = LeaderAppend {
             batches: std::slice::from_ref(&proposal.batch),
-            origin: match PlantedReplicationBug::NoDedup.is_active() {
+            origin: match PlantedBug::NoDedup.is_active() {
                 true => AppendOrigin::Replication,
                 false => proposal.origin,
             },

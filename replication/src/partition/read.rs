@@ -1,7 +1,7 @@
 //! Reads a partition: locates the batches under its lock, and verifies them after releasing it.
 
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::Offset;
-use ottla_storage::planted_bugs::PlantedStorageBug;
 use ottla_storage::{LogHealth, LogRead, LogSlice, MinOneBatch, ReadError, Verification};
 
 use super::{Isolation, Partition, PartitionError, PartitionRead, ReadPlan};
@@ -76,7 +76,7 @@ impl Partition {
             Ok(found) => found,
             Err(error) => return Err(self.handle_error(state, error.into())),
         };
-        if PlantedStorageBug::ShortAbortedList.is_active() {
+        if PlantedBug::ShortAbortedList.is_active() {
             aborted.as_mut().map(Vec::pop);
         }
         // A volatile file system is memory, like the tail cache.

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use crate::wire::error::LinkError;
 use crate::wire::handshake::{Hello, PeerChannel};
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::backoff::Backoff;
 use ottla_protocol::model::NodeId;
 
@@ -18,7 +19,6 @@ use super::connect::{Connected, connect, connect_via};
 use super::dial::PeerStream;
 use super::shared::{PeerContact, Shared};
 use crate::liveness::Liveness;
-use crate::planted_bugs::PlantedReplicationBug;
 
 /// The maximum interval between attempts to find a relay, and the interval between checks of the direct
 /// route.
@@ -40,7 +40,7 @@ pub(super) async fn find(
         let backoff =
             Backoff::new(interval * 2, RETRY_MAX).delay_after((failures / 4).min(4) as u32);
         tokio::time::sleep_until(shared.next_tick(backoff)).await;
-        if !is_cut() || PlantedReplicationBug::NoRelay.is_active() {
+        if !is_cut() || PlantedBug::NoRelay.is_active() {
             failures = 0;
             continue;
         }

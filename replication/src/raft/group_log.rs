@@ -25,6 +25,7 @@ use std::time::Duration;
 use crate::executor::lock::Mutex;
 use openraft::storage::IOFlushed;
 use openraft::type_config::TypeConfigExt;
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::{MonoTime, Now, Offset};
 
 pub use damage::OnDamage;
@@ -42,7 +43,6 @@ use super::{
 };
 use crate::partition::group::GroupLogEvents;
 use crate::partition::{Partition, PartitionError};
-use crate::planted_bugs::PlantedReplicationBug;
 use recovery::LogRecovery;
 
 /// Called on every leadership change, on the thread that made the change. It must not block.
@@ -231,9 +231,9 @@ impl GroupLog {
         self.transition(RoleEvent::Voted(*vote));
         self.check_not_failed()?;
         let position = self.journal.write(&[Record::Vote(self.id, *vote)])?;
-        if PlantedReplicationBug::VoteOvertakes.is_active() {
+        if PlantedBug::VoteOvertakes.is_active() {
             self.journal.wait_durable(position).await?;
-        } else if !PlantedReplicationBug::VoteNotSynced.is_active() {
+        } else if !PlantedBug::VoteNotSynced.is_active() {
             // openraft tracks a single flush position, ordered by vote first. Once this vote is saved, it
             // acknowledges every earlier entry.
             let (sender, saved) = TypeConfig::oneshot();
@@ -290,7 +290,7 @@ impl GroupLog {
             }
         }
         let free = self.partition.is_durable_on_append(must_sync);
-        let relaxed = free || PlantedReplicationBug::AckBeforeFsync.is_active();
+        let relaxed = free || PlantedBug::AckBeforeFsync.is_active();
         let offset = if relaxed { Offset::ZERO } else { self.map.lock().end() };
         self.complete_when_durable(position, offset, callback);
         if relaxed {
@@ -301,7 +301,7 @@ impl GroupLog {
 
     /// Waits until the journal entries that precede the next batch are durable.
     async fn durable_before_batch(&self) -> io::Result<()> {
-        if PlantedReplicationBug::RecordlessNotSynced.is_active() {
+        if PlantedBug::RecordlessNotSynced.is_active() {
             return Ok(());
         }
         let position = self.flushes.lock().last_recordless;

@@ -21,6 +21,7 @@ use std::ops::{ControlFlow, Range};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::{LeaderEpoch, Offset};
 use ottla_protocol::records::HEADER;
 
@@ -30,7 +31,6 @@ use crate::error::{Damage, DamageFault, LogError};
 use crate::file_name::{FileKind, SegmentFileName, aside_file_name};
 use crate::fs::OpenMode;
 use crate::leader_epoch::LeaderEpochCache;
-use crate::planted_bugs::PlantedStorageBug;
 use crate::producer_state::ProducerState;
 use crate::producer_state::snapshot::{self, Expiry};
 use crate::seal::{Seal, Seals};
@@ -452,7 +452,7 @@ impl PartitionLog {
         if let Some(magic) = old {
             fault = DamageFault::OldFormat(magic);
         }
-        let always_truncate = PlantedStorageBug::TruncateOnBadChecksum.is_active();
+        let always_truncate = PlantedBug::TruncateOnBadChecksum.is_active();
         let was_synced = ctx.shutdown == Shutdown::Clean || expected < ctx.recovery_point;
         let whole = self.is_valid_batch_at(index, position, file_len)?;
         let ambiguous = next_valid.is_some() || whole;

@@ -16,12 +16,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::{Now, Offset, Timestamp};
 
 use super::{LocatedRead, MinOneBatch, PartitionLog};
 use crate::error::LogError;
 use crate::index::AbortedTxn;
-use crate::planted_bugs::PlantedStorageBug;
 use crate::producer_state::snapshot;
 use crate::remote_state_file::RemoteStateFile;
 use crate::segment::Segment;
@@ -97,7 +97,7 @@ impl PartitionLog {
 
     /// The offset up to which `local.retention.*` may delete, at most `bound`.
     pub(super) fn local_delete_bound(&self, bound: Offset) -> Offset {
-        if self.settings.local_retention.is_none() || PlantedStorageBug::EarlyEviction.is_active() {
+        if self.settings.local_retention.is_none() || PlantedBug::EarlyEviction.is_active() {
             return bound;
         }
         let uploaded = self.tiered_range.map_or(Offset::ZERO, |range| range.uploaded);

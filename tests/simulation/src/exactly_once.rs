@@ -244,7 +244,7 @@ impl CopierTask {
     }
 
     async fn open(&self, node: Option<i32>) -> Result<Connection, RequestError> {
-        let node = node.ok_or(io::Error::from(ErrorKind::HostUnreachable))?;
+        let node = node.ok_or_else(|| io::Error::from(ErrorKind::HostUnreachable))?;
         Ok(Connection::open(&Workload::host(node), TIMEOUT).await?)
     }
 
@@ -273,7 +273,7 @@ impl CopierTask {
             .with_topics(Some(vec![requested]));
         let response = connection.call(7, &request, TIMEOUT).await?;
         let found = response.topics.iter().flat_map(|topic| &topic.partitions).next();
-        let found = found.ok_or(io::Error::from(ErrorKind::UnexpectedEof))?;
+        let found = found.ok_or_else(|| io::Error::from(ErrorKind::UnexpectedEof))?;
         let code = if response.error_code == 0 { found.error_code } else { response.error_code };
         match ErrorCode::from_code(code) {
             ErrorCode::None => Ok(found.committed_offset),

@@ -15,16 +15,14 @@ use std::path::Path;
 use std::process::{Command, ExitCode, Output, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use ottla_coordinator::transaction::PlantedTransactionBug;
-use ottla_replication::planted_bugs::PlantedReplicationBug;
-use ottla_share::PlantedShareBug;
+use ottla_planted_bugs::{Activation, PlantedBug};
 use ottla_simulation::check;
 use ottla_simulation::clock;
 use ottla_simulation::history::{self, History};
-use ottla_simulation::scenario::{RunOptions, random};
-use ottla_storage::planted_bugs::PlantedStorageBug;
+use ottla_simulation::scenario::RunOptions;
+use ottla_simulation::scenario::random::{self, Features};
 use rand::SeedableRng as _;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::Writer;
@@ -43,12 +41,13 @@ scenarios: random, which draws everything from the seed and ignores --millis;
            one-way, no-outbound, blocked-port, hanging-syncs, paused, returning,
            replaced-disks, full-disk, out-of-files;
            commits, whose seeds 0 to 740 each interrupt an Iceberg table at another step
-options: --millis N    how long faults go on, in simulated milliseconds
-         --bug NAME    enables a planted bug
-         --history F   writes the history as JSON lines
-         --details     prints the setup, timeline and last state of a run that passes, too
-         --brief       prints them for no run
-         --tell        prints events as they happen
+options: --millis N      how long faults go on, in simulated milliseconds
+         --bug NAME      enables a planted bug
+         --features A,B  gives random these features, or none, in place of the seed's
+         --history F     writes the history as JSON lines
+         --details       prints the setup, timeline and last state of a run that passes, too
+         --brief         prints them for no run
+         --tell          prints events as they happen
 OTTLA_SIM_LOG=info,openraft=warn prints the brokers' logs, with the simulated time and the host";
 
 /// The CPU time limit for a seed, which needs a few seconds. Its wall time may be much longer, because CI
@@ -56,6 +55,7 @@ OTTLA_SIM_LOG=info,openraft=warn prints the brokers' logs, with the simulated ti
 const CPU_LIMIT: Duration = Duration::from_secs(120);
 /// The wall time limit, for a seed that deadlocks and uses no CPU time.
 const HANG_LIMIT: Duration = Duration::from_secs(1_800);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The scenario that has no fixed configuration.
 const RANDOM: &str = "random";
@@ -68,6 +68,7 @@ struct Options {
     positional: Vec<String>,
     millis: Option<u64>,
     bug: Option<String>,
+    features: Option<Features>,
     history: Option<String>,
     jobs: usize,
     print_events: bool,
@@ -75,28 +76,36 @@ struct Options {
     print_details: Option<bool>,
 }
 
-fn parse_options() -> Option<Options> {
+fn parse_options() -> Result<Options, String> {
     let mut options = Options { jobs: 2, ..Options::default() };
     let mut args = std::env::args().skip(1);
     while let Some(arg) = args.next() {
+        let mut value = || args.next().ok_or(USAGE);
         match arg.as_str() {
-            "--millis" => options.millis = Some(args.next()?.parse().ok()?),
-            "--bug" => options.bug = Some(args.next()?),
-            "--history" => options.history = Some(args.next()?),
-            "--jobs" => options.jobs = args.next()?.parse().ok()?,
+            "--millis" => options.millis = Some(value()?.parse().map_err(|_| USAGE)?),
+            "--bug" => options.bug = Some(value()?),
+            "--features" => options.features = Some(value()?.parse()?),
+            "--history" => options.history = Some(value()?),
+            "--jobs" => options.jobs = value()?.parse().map_err(|_| USAGE)?,
             "--details" => options.print_details = Some(true),
             "--brief" => options.print_details = Some(false),
             "--tell" => options.print_events = true,
             _ => options.positional.push(arg),
         }
     }
-    Some(options)
+    Ok(options)
 }
 
 fn main() -> ExitCode {
-    let Some(options) = parse_options() else { return usage() };
+    let options = match parse_options() {
+        Ok(options) => options,
+        Err(message) => return refuse(&message),
+    };
     let args: Vec<&str> = options.positional.iter().map(String::as_str).collect();
     match args.as_slice() {
+        [_, scenario, ..] if options.features.is_some() && *scenario != RANDOM => {
+            refuse("only the scenario random takes --features")
+        }
         ["run", scenario, seed] => match seed.parse() {
             Ok(seed) => run(scenario, seed, &options),
             Err(_) => usage(),
@@ -111,7 +120,11 @@ fn main() -> ExitCode {
 }
 
 fn usage() -> ExitCode {
-    eprintln!("{USAGE}");
+    refuse(USAGE)
+}
+
+fn refuse(message: &str) -> ExitCode {
+    eprintln!("{message}");
     ExitCode::from(2)
 }
 
@@ -128,12 +141,10 @@ fn run(scenario: &str, seed: u64, options: &Options) -> ExitCode {
         let log = tracing_subscriber::fmt::layer().with_writer(io::stderr).with_ansi(ansi);
         tracing_subscriber::registry().with(log.with_timer(SimulatedTimer)).with(filter).init();
     }
-    if let Some(bug) = &options.bug
-        && !plant_bug(bug)
-    {
-        eprintln!("no such bug: {bug}");
-        return ExitCode::from(2);
-    }
+    let _bug = match options.bug.as_deref().map(plant_bug).transpose() {
+        Ok(activation) => activation,
+        Err(message) => return refuse(&message),
+    };
     clock::capture_panics();
     let (case, seed) = (seed, if scenario == COMMITS { 1 } else { seed });
     mad_turmoil::rand::set_rng(rand::rngs::StdRng::seed_from_u64(seed));
@@ -143,7 +154,9 @@ fn run(scenario: &str, seed: u64, options: &Options) -> ExitCode {
     let (outcome, details) = match preset {
         Some(preset) => random::run_preset(&plan, preset),
         None if scenario == COMMITS => random::run_commits(&plan, case),
-        None => random::run(&plan),
+        None => {
+            random::run(&plan, options.features.clone().unwrap_or_else(|| Features::draw(seed)))
+        }
     };
     drop(clocks);
     if let Some(path) = &options.history
@@ -170,39 +183,17 @@ impl FormatTime for SimulatedTimer {
     }
 }
 
-/// Activates the planted bug with this name in every component that has it. Returns false for an unknown
-/// name.
-fn plant_bug(name: &str) -> bool {
-    let raft_bug = match name {
-        "ack-before-fsync" => Some(PlantedReplicationBug::AckBeforeFsync),
-        "vote-not-synced" => Some(PlantedReplicationBug::VoteNotSynced),
-        "vote-overtakes" => Some(PlantedReplicationBug::VoteOvertakes),
-        "recordless-not-synced" => Some(PlantedReplicationBug::RecordlessNotSynced),
-        "held-is-answered" => Some(PlantedReplicationBug::AckDeferredEntries),
-        "no-relay" => Some(PlantedReplicationBug::NoRelay),
-        "no-dedup" => Some(PlantedReplicationBug::NoDedup),
-        "truncate-on-bad-checksum" => Some(PlantedReplicationBug::TruncateOnBadChecksum),
-        _ => None,
+/// Activates the planted bug with this name.
+fn plant_bug(name: &str) -> Result<Activation, String> {
+    let Some(bug) = PlantedBug::ALL.iter().find(|bug| bug.name() == name) else {
+        let all = Vec::from_iter(PlantedBug::ALL.iter().map(|bug| bug.name())).join(", ");
+        return Err(format!("there is no bug {name}; there are {all}"));
     };
-    PlantedReplicationBug::activate(raft_bug);
-    let transaction_bug = match name {
-        "no-new-epoch" => Some(PlantedTransactionBug::NoNewEpoch),
-        "forget-prepared" => Some(PlantedTransactionBug::ForgetPrepared),
-        _ => None,
-    };
-    PlantedTransactionBug::activate(transaction_bug);
-    let share_bug = match name {
-        "lock-twice" => Some(PlantedShareBug::LockTwice),
-        "forget-accepted" => Some(PlantedShareBug::ForgetAccepted),
-        "forget-backoff" => Some(PlantedShareBug::ForgetBackoff),
-        "no-letter" => Some(PlantedShareBug::NoDeadLetter),
-        _ => None,
-    };
-    PlantedShareBug::activate(share_bug);
-    let storage_bug = PlantedStorageBug::by_name(name);
-    storage_bug.into_iter().for_each(PlantedStorageBug::activate);
-    let is_known = raft_bug.is_some() || transaction_bug.is_some() || share_bug.is_some();
-    is_known || storage_bug.is_some()
+    let activation = bug.activate();
+    match bug.is_active() {
+        true => Ok(activation),
+        false => Err("a build without debug assertions has no planted bugs".to_owned()),
+    }
 }
 
 /// The counters that are summed over all seeds.
@@ -236,19 +227,9 @@ fn soak(scenario: &str, (first, seeds): (u64, u64), options: &Options) -> ExitCo
                     if seed >= first + seeds {
                         return;
                     }
+                    let args = run_arguments(scenario, seed, options);
                     let mut command = with_cpu_limit(&program);
-                    command
-                        .args(["run", scenario, &seed.to_string(), "--brief"])
-                        .stderr(Stdio::null());
-                    let mut args = format!("run {scenario} {seed}");
-                    if let Some(millis) = options.millis {
-                        command.args(["--millis", &millis.to_string()]);
-                        args.push_str(&format!(" --millis {millis}"));
-                    }
-                    if let Some(bug) = &options.bug {
-                        command.args(["--bug", bug]);
-                        args.push_str(&format!(" --bug {bug}"));
-                    }
+                    command.args(args.split(' ')).arg("--brief").stderr(Stdio::null());
                     let Ok(output) = run_with_timeout(&mut command) else { return };
                     let text = String::from_utf8_lossy(&output.stdout);
                     let Ok(mut sums) = sums.lock() else { return };
@@ -292,6 +273,15 @@ fn soak(scenario: &str, (first, seeds): (u64, u64), options: &Options) -> ExitCo
     if failed == 0 && runs == seeds { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
+/// The arguments that run one seed of a soak.
+fn run_arguments(scenario: &str, seed: u64, options: &Options) -> String {
+    let mut args = format!("run {scenario} {seed}");
+    args.extend(options.millis.map(|millis| format!(" --millis {millis}")));
+    args.extend(options.bug.as_ref().map(|bug| format!(" --bug {bug}")));
+    args.extend(options.features.as_ref().map(|features| format!(" --features {features}")));
+    args
+}
+
 /// One line, with the violated checks and the first violation.
 fn describe_failure(seed: u64, output: &Output) -> String {
     let text = String::from_utf8_lossy(&output.stdout);
@@ -315,13 +305,15 @@ fn with_cpu_limit(program: &Path) -> Command {
 /// Runs a seed. If it hangs, it is killed and fails.
 fn run_with_timeout(command: &mut Command) -> io::Result<Output> {
     let mut child = command.stdout(Stdio::piped()).spawn()?;
-    let began = Instant::now();
+    // The process's clock stands still outside a simulation, so the pauses are counted instead.
+    let mut waited = Duration::ZERO;
     while child.try_wait()?.is_none() {
-        if began.elapsed() > HANG_LIMIT {
+        if waited > HANG_LIMIT {
             child.kill()?;
             break;
         }
-        std::thread::sleep(Duration::from_millis(5));
+        std::thread::sleep(POLL_INTERVAL);
+        waited += POLL_INTERVAL;
     }
     child.wait_with_output()
 }

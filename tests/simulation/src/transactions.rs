@@ -189,7 +189,9 @@ impl Connection {
         let response = self.call(3, &request, TIMEOUT).await?;
         let topics = response.results_by_topic_v3_and_below.iter();
         let result = topics.flat_map(|topic| &topic.results_by_partition).next();
-        check_code(result.ok_or(io::Error::from(ErrorKind::UnexpectedEof))?.partition_error_code)
+        check_code(
+            result.ok_or_else(|| io::Error::from(ErrorKind::UnexpectedEof))?.partition_error_code,
+        )
     }
 
     /// Adds a group's offsets to the transaction.
@@ -231,7 +233,7 @@ impl Connection {
             .with_topic_data(vec![topic]);
         let response = self.call(identity.protocol.produce_version(), &request, TIMEOUT).await?;
         let mut results = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-        let result = results.next().ok_or(io::Error::from(ErrorKind::UnexpectedEof))?;
+        let result = results.next().ok_or_else(|| io::Error::from(ErrorKind::UnexpectedEof))?;
         check_code(result.error_code).map(|()| result.base_offset)
     }
 
@@ -262,7 +264,9 @@ impl Connection {
         let response =
             self.call(identity.protocol.offset_commit_version(), &request, TIMEOUT).await?;
         let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
-        check_code(results.next().ok_or(io::Error::from(ErrorKind::UnexpectedEof))?.error_code)
+        check_code(
+            results.next().ok_or_else(|| io::Error::from(ErrorKind::UnexpectedEof))?.error_code,
+        )
     }
 
     /// Ends the transaction, and returns the producer id and epoch for the next one.

@@ -20,6 +20,9 @@ use crate::random::Random;
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum number of in-flight batches per producer, as in Kafka.
 const IN_FLIGHT_MAX: usize = 5;
+/// A real producer reads responses during its pauses, so it sends no batch long after an earlier one was refused.
+/// Like Kafka, a broker would take that for a new producer's first batch.
+const UNREAD_RESPONSE_AGE_MAX: Duration = Duration::from_secs(2);
 /// The maximum size of a fetch, which keeps responses small.
 const FETCH_BYTES: i32 = 64 << 10;
 
@@ -219,15 +222,19 @@ impl ProducerTask {
             Some(identity) => identity,
             None => *producer.insert(connection.init_producer().await?),
         };
-        let mut sent = 0;
+        let (mut sent, mut in_flight_since) = (0, tokio::time::Instant::now());
         loop {
-            while let Some(batch) = unacked.get(sent) {
+            if sent == 0 {
+                in_flight_since = tokio::time::Instant::now();
+            }
+            let may_send = in_flight_since.elapsed() < UNREAD_RESPONSE_AGE_MAX;
+            while may_send && let Some(batch) = unacked.get(sent) {
                 self.send(&mut connection, identity, batch).await?;
                 sent += 1;
             }
             let finishing = self.workload.is_finishing();
             let window = 1 + usize::try_from(self.random.below(IN_FLIGHT_MAX as u64)).unwrap_or(0);
-            if unacked.len() < window && !*last_sent {
+            if may_send && unacked.len() < window && !*last_sent {
                 *last_sent = finishing;
                 let batch = self.next_batch(sequence);
                 unacked.push_back(batch);

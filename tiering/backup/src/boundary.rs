@@ -15,12 +15,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use ottla_coordinator::metadata::RestoredEpoch;
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::{
     LeaderEpoch, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp, Uuid,
 };
 use ottla_protocol::records::{OpenTransaction, end_transactions};
 use ottla_storage::leader_epoch::LeaderEpochCache;
-use ottla_storage::planted_bugs::PlantedStorageBug;
 use ottla_storage::producer_state::{ProducerState, snapshot};
 use ottla_tiering_model::indexes::{AbortedEntry, Indexer, concat_indexes};
 use ottla_tiering_model::manifest::{IndexSpans, RemoteSegmentMetadata};
@@ -111,7 +111,7 @@ type Markers = (Offset, Vec<u8>, Vec<AbortedEntry>);
 impl Boundary {
     /// `known` is the partition's position as the lost cluster last recorded it.
     pub(crate) fn decide(mut tail: RemoteTail, known: PartitionPosition, gap: OffsetGap) -> Self {
-        if PlantedStorageBug::RestoreLeavesOpen.is_active() {
+        if PlantedBug::RestoreLeavesOpen.is_active() {
             tail.open.clear();
         }
         // Deleted records stay deleted.
@@ -122,7 +122,7 @@ impl Boundary {
             OffsetGap::OnlyIfRecordsLost if known.high_watermark <= end => 0,
             OffsetGap::OnlyIfRecordsLost => OFFSET_GAP,
         };
-        let unused = match PlantedStorageBug::RestoreReusesOffsets.is_active() {
+        let unused = match PlantedBug::RestoreReusesOffsets.is_active() {
             true => end,
             false => end.max(known.high_watermark).plus(gap),
         };

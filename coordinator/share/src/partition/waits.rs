@@ -7,10 +7,10 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::{MonoTime, Now, Timestamp};
 
 use super::{Limits, RecordState, SharePartition};
-use crate::planted_bugs::PlantedShareBug;
 use crate::{StateBatch, delivery};
 
 /// Due times are multiples of this, so that neighbouring ranges merge and timers coincide.
@@ -122,7 +122,7 @@ impl SharePartition {
         for batch in stored.iter().filter(|batch| batch.state == delivery::AVAILABLE) {
             let first = batch.first.max(partition.start);
             if let Some(due) = batch.due.filter(|due| *due > now.wall && first <= batch.last)
-                && !PlantedShareBug::ForgetBackoff.is_active()
+                && !PlantedBug::ForgetBackoff.is_active()
             {
                 let (deliveries, due) = (batch.deliveries, round_up(mono_time(due, now)));
                 partition.states.set(first, batch.last, RecordState::Backoff { deliveries, due });

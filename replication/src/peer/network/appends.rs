@@ -31,6 +31,7 @@ use crate::wire::primitives::WireReader;
 use futures_util::{Stream, StreamExt};
 use openraft::raft::AppendEntriesRequest;
 use ottla_leaders::spare::{LeaderProgress, SpareFollower};
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::MonoTime;
 use tokio::time::Sleep;
 
@@ -40,7 +41,6 @@ use crate::peer::calls::{CallResult, ResponseReceiver};
 use crate::peer::groups::SnapshotSource;
 use crate::peer::link::Connection;
 use crate::peer::raft_codec::{self as codec, APPEND_ENTRIES_MAX, AppendPart};
-use crate::planted_bugs::PlantedReplicationBug;
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
@@ -208,7 +208,7 @@ where
                             Box::pin(self.send(request, has_waited)).await;
                         }
                     }
-                    if PlantedReplicationBug::AckDeferredEntries.is_active()
+                    if PlantedBug::AckDeferredEntries.is_active()
                         && self.sent.is_empty()
                         && let Some(last) =
                             self.held.as_ref().and_then(|held| held.request.entries.last())

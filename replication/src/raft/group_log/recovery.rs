@@ -10,6 +10,7 @@ mod findings;
 
 use std::io;
 
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::Offset;
 use ottla_storage::PartitionLog;
 use ottla_storage::log::TruncatedReplica;
@@ -17,7 +18,6 @@ use ottla_storage::log::TruncatedReplica;
 use self::findings::{Rebuilt, Scan};
 use super::damage::Finding;
 use super::{GroupLogParts, RecoverError};
-use crate::planted_bugs::PlantedReplicationBug;
 use crate::raft::entry_map::EntryMap;
 use crate::raft::journal::{EntryPosition, GroupRecords, Record};
 use crate::raft::role::epoch_of;
@@ -175,7 +175,7 @@ impl LogRecovery<'_> {
         let GroupLogParts { id, journal, .. } = self.parts;
         tracing::error!(group = %id, why,
             "truncating a damaged log; the lost records must be recovered from other replicas");
-        if PlantedReplicationBug::TruncateOnBadChecksum.is_active() {
+        if PlantedBug::TruncateOnBadChecksum.is_active() {
             return Ok(());
         }
         let term = self.voted_term();

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use openraft::storage::IOFlushed;
 use openraft::type_config::TypeConfigExt;
 use ottla_config::topic::Durability;
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::{
     LeaderEpoch, MonoTime, NodeId, Now, Offset, PartitionId, Timestamp, TopicPartition,
 };
@@ -17,7 +18,6 @@ use ottla_storage::{LogResources, LogSettings, OpenContext, PartitionLog, Unsync
 
 use super::cluster::{GROUP, batch, dir_handle, replica, simulate};
 use crate::partition::{Partition, PartitionParts, ReplicationMode};
-use crate::planted_bugs::PlantedReplicationBug;
 use crate::raft::group_log::{GroupLog, GroupLogParts};
 use crate::raft::journal::{EntryPosition, Journal, Record};
 use crate::raft::{Batch, CommittedLeaderId, Entry, GroupId, OnDamage, Payload, TypeConfig, Vote};
@@ -249,25 +249,22 @@ fn every_entry_is_at_its_index_after_a_crash_at_every_call() {
 
 #[test]
 fn a_recordless_entry_that_is_not_waited_for_is_found() {
-    PlantedReplicationBug::activate(Some(PlantedReplicationBug::RecordlessNotSynced));
+    let _bug = PlantedBug::RecordlessNotSynced.activate();
     let found = crash_everywhere();
-    PlantedReplicationBug::activate(None);
     assert!(found.is_err(), "the crash tests miss the planted bug");
 }
 
 #[test]
 fn a_vote_that_overtakes_entries_is_found() {
-    PlantedReplicationBug::activate(Some(PlantedReplicationBug::VoteOvertakes));
+    let _bug = PlantedBug::VoteOvertakes.activate();
     let found = crash_everywhere();
-    PlantedReplicationBug::activate(None);
     assert!(found.is_err(), "the crash tests miss the planted bug");
 }
 
 #[test]
 fn an_acknowledgement_before_the_sync_is_found() {
-    PlantedReplicationBug::activate(Some(PlantedReplicationBug::AckBeforeFsync));
+    let _bug = PlantedBug::AckBeforeFsync.activate();
     let found = crash_everywhere();
-    PlantedReplicationBug::activate(None);
     assert!(found.is_err(), "the crash tests miss the planted bug");
 }
 

@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::Offset;
 
 use super::cluster::{Cluster, batch, simulate, submit};
 use super::network::SeededRng;
 use crate::partition::{AckLevel, Outcome};
-use crate::planted_bugs::PlantedReplicationBug;
 
 /// The requests and acknowledgements of all producers.
 #[derive(Default)]
@@ -297,12 +297,11 @@ fn nothing_acknowledged_is_lost() {
 }
 
 /// Runs seeds with a planted bug until one detects it.
-fn assert_bug_is_found(bug: PlantedReplicationBug, seeds: u64) {
+fn assert_bug_is_found(bug: PlantedBug, seeds: u64) {
     let mut found = BTreeSet::new();
     for seed in 0..seeds {
-        PlantedReplicationBug::activate(Some(bug));
+        let _bug = bug.activate();
         let result = std::panic::catch_unwind(|| run_seed(seed));
-        PlantedReplicationBug::activate(None);
         match result {
             Ok(Ok(_)) => {}
             Ok(Err(error)) => {
@@ -320,5 +319,5 @@ fn assert_bug_is_found(bug: PlantedReplicationBug, seeds: u64) {
 
 #[test]
 fn a_missing_dedup_is_found() {
-    assert_bug_is_found(PlantedReplicationBug::NoDedup, 200);
+    assert_bug_is_found(PlantedBug::NoDedup, 200);
 }

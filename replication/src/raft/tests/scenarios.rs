@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::VoteRequest;
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::Offset;
 use ottla_storage::LogSettings;
 
 use super::cluster::{Cluster, batch, replica, simulate, submit};
 use crate::partition::{AckLevel, Outcome};
 use crate::peer::GroupRpc;
-use crate::planted_bugs::PlantedReplicationBug;
 use crate::raft::Vote;
 
 #[test]
@@ -210,10 +210,8 @@ fn a_vote_survives_a_crash() {
         assert!(!simulate(votes_twice(seed)), "seed {seed}");
     }
     let found = (0..8).any(|seed| {
-        PlantedReplicationBug::activate(Some(PlantedReplicationBug::VoteNotSynced));
-        let twice = simulate(votes_twice(seed));
-        PlantedReplicationBug::activate(None);
-        twice
+        let _bug = PlantedBug::VoteNotSynced.activate();
+        simulate(votes_twice(seed))
     });
     assert!(found, "the test misses an unsynced vote");
 }
@@ -292,9 +290,8 @@ async fn corrupt_replica_with_a_stale_majority() -> (bool, usize) {
 #[test]
 fn a_replica_that_lost_acked_entries_votes_only_after_recovering_them() {
     assert_eq!(simulate(corrupt_replica_with_a_stale_majority()), (false, 62));
-    PlantedReplicationBug::activate(Some(PlantedReplicationBug::TruncateOnBadChecksum));
+    let _bug = PlantedBug::TruncateOnBadChecksum.activate();
     let (led, values) = simulate(corrupt_replica_with_a_stale_majority());
-    PlantedReplicationBug::activate(None);
     assert!(led && values < 62, "with the planted bug, {values} of 62 are left");
 }
 

@@ -19,6 +19,7 @@ mod corruption;
 mod expiry;
 mod failing_tasks;
 mod faults;
+mod features;
 mod hosts;
 mod last_copy;
 mod ledger;
@@ -47,6 +48,7 @@ use std::time::Duration;
 use tokio::task::spawn_local;
 use turmoil::{Builder, Sim};
 
+pub use self::features::{Feature, Features};
 use self::mirroring::source;
 pub use self::presets::Preset;
 use self::setup::{Event, Setup};
@@ -74,40 +76,9 @@ enum Course {
 
 /// Runs one seed. The text has the setup, the timeline and the cluster's last known state.
 #[must_use]
-pub fn run(plan: &RunOptions) -> (Outcome, String) {
+pub fn run(plan: &RunOptions, features: Features) -> (Outcome, String) {
     let mut random = Random::new(plan.seed);
-    let mut setup = Setup::draw(&mut random);
-    // Each class of seeds adds something, so that a new class changes no other seed's run.
-    match plan.seed % 16 {
-        0 => setup.add_controllers(&mut random),
-        1 => setup.add_applications(&mut random),
-        9 => {
-            setup.add_controllers(&mut random);
-            setup.add_applications(&mut random);
-        }
-        2 | 10 => setup.add_defaults_and_old_copy(),
-        // A run with a mirror takes twice as long.
-        3 | 11 => setup.add_mirror(&mut random),
-        4 => setup.add_restore_of_all_disks(),
-        5 => setup.add_stale_elections(&mut random),
-        7 => setup.add_tables(&mut random),
-        12 => setup.add_vanished_objects(),
-        13 => setup.add_lost_majority(),
-        15 => setup.add_events(&[Event::Fault(faults::FaultKind::Freeze)]),
-        _ => {}
-    }
-    // These take seeds that have no addition above.
-    match plan.seed % 64 {
-        22 => setup.add_denied_deletes(),
-        30 => setup.needs_backup = true,
-        40 => setup.add_clone(),
-        46 => setup.add_unmounted_store(),
-        54 => setup.add_restore_from_store(&mut random),
-        56 => setup.add_bit_rot_and_lost_disks(),
-        62 => setup.add_expiry(),
-        _ => {}
-    }
-    setup.has_secret = plan.seed % 11 == 1;
+    let setup = Setup::draw(&mut random).with(features, &mut random);
     simulate(plan, setup, random, Course::Rounds)
 }
 
@@ -115,7 +86,8 @@ pub fn run(plan: &RunOptions) -> (Outcome, String) {
 #[must_use]
 pub fn run_preset(plan: &RunOptions, preset: Preset) -> (Outcome, String) {
     let mut random = Random::new(plan.seed);
-    simulate(plan, preset.setup(&mut random), random, Course::Preset(preset))
+    let setup = preset.setup(&mut random).with(Features::draw_for_preset(plan.seed), &mut random);
+    simulate(plan, setup, random, Course::Preset(preset))
 }
 
 /// Runs one case of the scenario `commits`, which has this scenario's hosts, clients and checks.
@@ -141,7 +113,6 @@ fn build_sim<'a>(seed: u64) -> Sim<'a> {
 }
 
 fn simulate(plan: &RunOptions, setup: Setup, random: Random, course: Course) -> (Outcome, String) {
-    let setup = Setup { budget: memory::Budget::for_seed(plan.seed), ..setup };
     let world = Rc::new(World::new(setup, plan.history.clone(), random));
     let mut sim = build_sim(plan.seed);
     for machine in &world.machines {
@@ -173,7 +144,7 @@ fn simulate(plan: &RunOptions, setup: Setup, random: Random, course: Course) -> 
         }
     }
     world.note("the run ends");
-    if (world.mirror.is_some() || world.setup.has_secret)
+    if (world.mirror.is_some() || world.setup.has(Feature::Secret))
         && let Err(error) = std::fs::remove_dir_all(machine::config_dir())
     {
         world.fail("run", format!("removing the brokers' config files failed: {error}"));
@@ -238,26 +209,8 @@ async fn run_rounds(world: &Rc<World>) {
         applications::record_replicas(world).await;
         corruption::check_repaired(world).await;
         expiry::check(world).await;
-        let has_corruption = world.setup.has_fault(|kind| kind == faults::FaultKind::BitRot);
-        let is_wanted = has_corruption || world.setup.needs_backup;
-        if is_wanted && last_copy::run(world).await.is_some() && recover(world).await {
-            clients::check_final_state(world).await;
-        }
-        if has_corruption && accepted_loss::run(world).await.is_some() && recover(world).await {
-            clients::check_final_state(world).await;
-        }
-        if clones::run(world).await.is_some() && recover(world).await {
-            clients::check_final_state(world).await;
-        }
-        if old_copies::run(world).await.is_some() && recover(world).await {
-            clients::check_final_state(world).await;
-        }
-        if metadata_loss::lose_majority(world).await.is_some() && recover(world).await {
-            clients::check_final_state(world).await;
-        }
-        if world.one_in(3) && metadata_loss::run(world).await.is_some() && recover(world).await {
-            clients::check_final_state(world).await;
-        }
+        run_disasters(world).await;
+        maintenance::reset_defaults(world).await;
         mirroring::final_state::check(world).await;
         tables::checks::check_final_state(world).await;
         failing_tasks::deny_deletes(world).await;
@@ -266,6 +219,29 @@ async fn run_rounds(world: &Rc<World>) {
     }
     admin::report(world).await;
     admin::refresh_view(world).await;
+}
+
+/// Each of these needs a healthy cluster, so they come one after another.
+async fn run_disasters(world: &Rc<World>) {
+    let recover_from = async |disaster: Option<()>| {
+        if disaster.is_some() && recover(world).await {
+            clients::check_final_state(world).await;
+        }
+    };
+    let has_corruption = world.setup.has_fault(|kind| kind == faults::FaultKind::BitRot);
+    if has_corruption || world.setup.has(Feature::RepairFromBackup) {
+        recover_from(last_copy::run(world).await).await;
+    }
+    if has_corruption {
+        recover_from(accepted_loss::run(world).await).await;
+    }
+    recover_from(clones::run(world).await).await;
+    recover_from(old_copies::restore_one_broker(world).await).await;
+    recover_from(old_copies::restore_all_nodes(world).await).await;
+    recover_from(metadata_loss::lose_majority(world).await).await;
+    if world.one_in(3) {
+        recover_from(metadata_loss::run(world).await).await;
+    }
 }
 
 /// Health may show an outage only after the detection time, so the operator gets a second attempt.

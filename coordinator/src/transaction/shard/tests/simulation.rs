@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::{MonoTime, Now, ProducerId, Timestamp};
 
 use self::client::Client;
@@ -25,9 +26,8 @@ use super::fixture::{check_replay, replayed};
 use crate::shard::TransactionResult::{Abort, Commit};
 use crate::shard::{Effects, Producer, ReplyToken, Shard, ShardRecord, TransactionResult};
 use crate::transaction::{
-    Action, AddPartitionsRequest, EndRequest, InitRequest, Input, MarkersAction,
-    PlantedTransactionBug, Reply, TransactionError, TransactionSettings, TransactionShard,
-    TransactionState,
+    Action, AddPartitionsRequest, EndRequest, InitRequest, Input, MarkersAction, Reply,
+    TransactionError, TransactionSettings, TransactionShard, TransactionState,
 };
 
 const PARTITIONS: usize = 3;
@@ -52,10 +52,9 @@ fn random_lives_of_transactions() {
 
 #[test]
 fn planted_bugs_are_found() {
-    for bug in [PlantedTransactionBug::NoNewEpoch, PlantedTransactionBug::ForgetPrepared] {
-        PlantedTransactionBug::activate(Some(bug));
+    for bug in [PlantedBug::NoNewEpoch, PlantedBug::ForgetPrepared] {
+        let _bug = bug.activate();
         let found = (0..200).find(|seed| World::new(*seed).run(1_000).is_err());
-        PlantedTransactionBug::activate(None);
         assert!(found.is_some(), "{bug:?} was not found");
     }
 }

@@ -49,7 +49,7 @@ pub(super) enum Action {
     /// Only runs with tables draw these two.
     SwitchTable,
     RepartitionTable,
-    /// These two have their own classes of seeds.
+    /// Only the features for them draw these two.
     ChangeDefaults,
     ElectStale,
 }
@@ -89,6 +89,7 @@ pub(super) async fn run(world: &Rc<World>, action: Action) {
     }
 }
 
+#[allow(clippy::cognitive_complexity, reason = "one flat match, in which each await counts")]
 async fn try_run(world: &Rc<World>, action: Action) -> io::Result<()> {
     let partition = async || {
         let mut all =
@@ -96,7 +97,7 @@ async fn try_run(world: &Rc<World>, action: Action) -> io::Result<()> {
         if action == Action::ElectUnclean && all.iter().any(|one| one.leader < 0) {
             all.retain(|one| one.leader < 0);
         }
-        world.pick_partition(&all).ok_or(io::Error::from(ErrorKind::NotFound))
+        world.pick_partition(&all).ok_or_else(|| io::Error::from(ErrorKind::NotFound))
     };
     match action {
         Action::Move | Action::Redirect | Action::Cancel | Action::ChangeFactor => {

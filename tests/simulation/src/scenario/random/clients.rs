@@ -13,6 +13,7 @@ use ottla_protocol::model::{ProducerEpoch, ProducerId};
 
 use super::admin::{self, View, check_code};
 use super::faults::{self, FaultKind};
+use super::features::Feature;
 use super::ledger::Transaction;
 use super::setup::TopicKind;
 use super::topics::Partition;
@@ -141,8 +142,8 @@ impl Client {
         if partition.is_deleted.get() {
             return Err(ErrorKind::NotFound.into());
         }
-        let is_overdue =
-            world.setup.has_expiry && now() > self.pending_since + expiry::DELIVERY_TIMEOUT;
+        let is_overdue = world.setup.has(Feature::Expiry)
+            && now() > self.pending_since + expiry::DELIVERY_TIMEOUT;
         if is_overdue && !self.pending.is_empty() {
             (self.producer, self.sequence) = (new_producer(world), 0);
             self.pending.clear();
@@ -274,7 +275,8 @@ pub(super) async fn check_final_state(world: &World) {
                 return world.fail("progress-reads", format!("{}: {error}", partition.name));
             }
             // A transaction that began before a clock went back times out only when the clock is there again.
-            if partition.spec.kind == TopicKind::Transactional && !world.setup.has_expiry {
+            if partition.spec.kind == TopicKind::Transactional && !world.setup.has(Feature::Expiry)
+            {
                 world.machines.iter().for_each(|machine| machine.skew.jump(6 * 3_600_000));
             }
             sleep(1_000).await;

@@ -11,6 +11,7 @@ use super::admin::{self, Election, PartitionView};
 use super::copies;
 use super::corruption::is_log;
 use super::faults::{self, FaultKind};
+use super::features::Feature;
 use super::world::{World, now, sleep};
 
 const TIMEOUT: u64 = 120_000;
@@ -28,7 +29,7 @@ enum Damage {
 /// Returns once the partition has a leader again.
 pub(super) async fn run(world: &World, view: &PartitionView, has_backup: bool) {
     use Damage::{BitFlipped, Removed, SealsRemoved, Shortened, TailRemoved};
-    let needs_backup = has_backup && world.setup.needs_backup;
+    let needs_backup = has_backup && world.setup.has(Feature::RepairFromBackup);
     let intact =
         world.pick(&view.replicas).filter(|_| !has_backup || (!needs_backup && world.one_in(4)));
     let victims: Vec<_> =

@@ -8,9 +8,12 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use ottla_storage::fs::{FileSystem as _, OpenMode, SimFileSystem};
+use ottla_storage::wal;
 
 use super::admin::PartitionView;
-use super::machine::Machine;
+use super::faults::FaultKind;
+use super::features::Feature;
+use super::machine::{Machine, Process};
 use super::mirroring;
 use super::setup::TopicKind;
 use super::topics::Partition;
@@ -123,6 +126,24 @@ fn track_mirror(world: &World, destroy: impl FnOnce()) {
         if !held.is_subset(&stored(topic)) {
             world.note(format!("records of {} have no copy left", topic.name));
             topic.accept_loss(true);
+        }
+    }
+}
+
+/// Each live entry of a running broker's write-ahead log must equal its segment, or a replay would damage that. The
+/// other replicas would repair the damage, and so hide it from the ledger.
+pub(super) fn check_wal(world: &World, machine: &Machine) {
+    let may_be_damaged = machine.had_disk_fault.get()
+        || world.setup.has_fault(|kind| kind == FaultKind::BitRot)
+        || world.setup.has(Feature::RepairFromBackup);
+    if may_be_damaged || machine.process.get() != Process::Serving {
+        return;
+    }
+    let disk = fork(machine);
+    for dir in world.setup.log_dirs {
+        let stale = wal::pending_segments(&disk, Path::new(dir));
+        if !stale.as_ref().is_ok_and(BTreeSet::is_empty) {
+            world.fail("safety-wal", format!("a replay on n{} would change {stale:?}", machine.id));
         }
     }
 }

@@ -8,6 +8,7 @@ use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::{DescribeProducersRequest, TopicName};
 use ottla_protocol::ErrorCode;
 
+use super::features::Feature;
 use super::topics::Partition;
 use super::world::{World, now, sleep};
 use super::{admin, clients};
@@ -34,14 +35,14 @@ pub(super) fn settings(seed: u64) -> [String; 6] {
 
 /// Tells the ledger which records are old enough for retention.
 pub(super) fn update_ledger(world: &World, partition: &Partition) {
-    if world.setup.has_expiry && partition.spec.has_retention() {
+    if world.setup.has(Feature::Expiry) && partition.spec.has_retention() {
         partition.ledger.borrow_mut().expire(world.last_value_at(now().saturating_sub(RETENTION)));
     }
 }
 
 /// While no client writes, all records and producers must expire. The producers then continue.
 pub(super) async fn check(world: &World) {
-    if !world.setup.has_expiry {
+    if !world.setup.has(Feature::Expiry) {
         return;
     }
     let deadline = now() + TIMEOUT;

@@ -3,6 +3,8 @@
 use ottla_balancer::Risk;
 use ottla_object_store::memory::Faults;
 
+use super::features::Feature;
+use super::setup::TopicKind;
 use super::world::{World, now, sleep};
 use super::{admin, clients};
 
@@ -11,13 +13,12 @@ const TIMEOUT: u64 = 180_000;
 /// These describe what the operator asked for, and end only when that changes.
 const LASTING: [&str; 2] = ["failed_move", "topic_config"];
 
-/// The store denies deletes while the first topic, which is compacted, gets new versions of its backup.
-pub(super) async fn deny_deletes(world: &World) {
+/// The store denies deletes while a compacted topic gets new versions of its backup.
+pub(super) async fn deny_deletes(world: &World) -> Option<()> {
+    world.setup.has(Feature::DeniedDeletes).then_some(())?;
+    let topic = world.setup.topics.iter().find(|topic| topic.kind == TopicKind::Compacted)?;
     let config = [("ottla.remote.copy.max.lag.ms", "10000")];
-    if !world.setup.denies_deletes || admin::set_configs(world, Some("t0"), &config).await.is_err()
-    {
-        return;
-    }
+    admin::set_configs(world, Some(&topic.name), &config).await.ok()?;
     world.note("fault: the store denies deletes");
     world.bucket.set_faults(Faults { denies_deletes: true, ..Faults::default() });
     let is_expected = |risk: &Risk| {
@@ -30,6 +31,7 @@ pub(super) async fn deny_deletes(world: &World) {
     }
     expect(world, "the denied deletes", |risks| risks.iter().any(is_expected)).await;
     world.bucket.heal();
+    Some(())
 }
 
 /// For a healthy cluster, in which no task has a reason to fail.

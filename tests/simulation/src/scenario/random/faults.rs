@@ -71,7 +71,8 @@ pub(super) enum FaultKind {
     NoSpace,
     /// It ends before the victim is suspected.
     ShortPowerLoss,
-    /// `timed_faults` describes these three.
+    /// `timed_faults` describes these four.
+    PowerLossAfterCompaction,
     PowerLossAfterWrite,
     PowerLossAfterVote,
     NoOutboundBeforeMarker,
@@ -261,14 +262,15 @@ pub(super) async fn inject(world: &World, kind: FaultKind) {
         FaultKind::ReplaceDisks => {
             destroy(world, kind, node, millis).await;
         }
-        // Dedicated controllers alone could not answer the operator.
-        FaultKind::LoseBroker if world.members() == [node] => {}
         FaultKind::LoseBroker => {
             destroy(world, kind, node, FOREVER).await;
         }
         FaultKind::ShortPowerLoss => start(world, FaultKind::PowerLoss, node, 10 + world.below(60)),
         FaultKind::PowerLossAfterWrite => {
             timed_faults::cut_power_after_write(world, node, millis).await;
+        }
+        FaultKind::PowerLossAfterCompaction => {
+            timed_faults::cut_power_after_compaction(world).await;
         }
         FaultKind::PowerLossAfterVote => {
             timed_faults::cut_power_after_vote(world, node).await;
@@ -315,8 +317,9 @@ async fn destroy(world: &World, kind: FaultKind, node: i32, millis: u64) -> Opti
         // The reservation was for the old disk, and the new one may vote by now.
         (world.machine(node).replacements.get() == replacements).then_some(())?;
     }
-    start(world, kind, node, millis);
-    Some(())
+    // Dedicated controllers alone could not answer the operator.
+    let has_other_broker = world.members().iter().any(|id| *id != node && !world.is_lost(*id));
+    (has_other_broker || kind != FaultKind::LoseBroker).then(|| start(world, kind, node, millis))
 }
 
 /// Records the node's metadata replica as destroyed, unless its disks are needed.

@@ -153,6 +153,7 @@ fn kill(world: &World, sim: &mut Sim<'_>, machine: &Machine) {
 }
 
 fn cut_power(world: &World, sim: &mut Sim<'_>, machine: &Machine) {
+    copies::check_wal(world, machine);
     copies::track(world, machine, Loss::Unsynced, || machine.disk.sim().crash());
     machine.had_failed_sync.set(false);
     drop_tasks(world, sim, machine);

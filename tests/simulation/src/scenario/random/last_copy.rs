@@ -12,6 +12,7 @@ use ottla_storage::fs::FileSystem as _;
 use super::admin::PartitionView;
 use super::corruption::{DURABLE_AFTER, batch_ranges, is_log};
 use super::faults::{self, FaultKind};
+use super::features::Feature;
 use super::setup::TopicKind;
 use super::world::{World, now, sleep};
 use super::{actions, admin, combined_damage, copies};
@@ -43,7 +44,7 @@ pub(super) async fn run(world: &World) -> Option<()> {
     }
     let current = admin::refresh_view(world).await?;
     current.find(view.target()).filter(|current| current.replicas == view.replicas)?;
-    if view.replicas.len() > 1 && (world.setup.needs_backup || !world.one_in(3)) {
+    if view.replicas.len() > 1 && (world.setup.has(Feature::RepairFromBackup) || !world.one_in(3)) {
         combined_damage::run(world, &view, is_compacted(&view)).await;
         await_repair(world, &view.replicas).await;
         return Some(());

@@ -97,6 +97,10 @@ impl Ledger {
         value <= self.last_expired
     }
 
+    pub(super) const fn has_expired_records(&self) -> bool {
+        self.last_expired > 0
+    }
+
     pub(super) fn values(&self) -> BTreeSet<u64> {
         self.records.keys().copied().collect()
     }

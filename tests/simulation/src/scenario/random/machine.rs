@@ -15,6 +15,7 @@ use ottla_broker::{Broker, BrokerOptions, Storage};
 use ottla_config::loader::{self, Sources};
 
 use super::faults::{self, FaultKind};
+use super::features::Feature;
 use super::memory::Pools;
 use super::restore::UPLOAD_BOUND_MILLIS;
 use super::setup::Setup;
@@ -156,7 +157,11 @@ async fn run_broker(world: &World, machine: &Machine, options: BrokerOptions) {
         Ok(broker) => broker,
         Err(error) => return world.note(format!("n{id} does not start: {error}")),
     };
-    machine.pools.on_start(broker.memory(), world.setup.budget, Random::new(machine.seed ^ now()));
+    machine.pools.on_start(
+        broker.memory(),
+        world.setup.budget(),
+        Random::new(machine.seed ^ now()),
+    );
     machine.process.set(Process::Serving);
     let stop_requested = async {
         while machine.process.get() == Process::Serving {
@@ -170,6 +175,9 @@ async fn run_broker(world: &World, machine: &Machine, options: BrokerOptions) {
     };
     match halted {
         Some(text) if machine.had_disk_fault.get() => world.note(text),
+        Some(text) if world.was_recovered.get() && text.contains("was recovered from another") => {
+            world.note(text)
+        }
         Some(text) => world.fail("progress-halt", format!("without a disk fault, {text}")),
         None => broker.shutdown().await,
     }
@@ -221,7 +229,9 @@ fn role_settings(world: &World, machine: &Machine) -> Vec<String> {
         true => format!("PLAINTEXT://{host}:9092,CONTROLLER://{host}:9093"),
         false => format!("CONTROLLER://{host}:9093"),
     };
-    let roles = match (is_broker, setup.has_dedicated_controllers) {
+    // The cluster that restores this one has combined nodes.
+    let has_dedicated = setup.has_dedicated_controllers && machine.role != Role::Successor;
+    let roles = match (is_broker, has_dedicated) {
         (true, false) => "broker,controller",
         (true, true) => "broker",
         (false, _) => "controller",
@@ -251,7 +261,7 @@ fn settings(world: &World, machine: &Machine) -> io::Result<Vec<String>> {
             [0, 1_000, 4_000, 4_000, 262_144][(machine.seed % 5) as usize]
         ),
         format!("num.replica.fetchers={}", 1 + machine.seed % 2),
-        setup.budget.setting(),
+        setup.budget().setting(),
     ];
     settings.extend(role_settings(world, machine));
     settings.extend(SETTINGS.split_whitespace().map(str::to_owned));
@@ -277,10 +287,10 @@ fn settings(world: &World, machine: &Machine) -> io::Result<Vec<String>> {
     if setup.successors > 0 {
         settings.push(format!("ottla.remote.copy.max.lag.ms={UPLOAD_BOUND_MILLIS}"));
     }
-    if setup.has_expiry {
+    if setup.has(Feature::Expiry) {
         settings.extend(expiry::settings(machine.seed));
     }
-    if setup.has_secret {
+    if setup.has(Feature::Secret) {
         settings.push(format!("ottla.cluster.secret.file={}", write_secret(machine)?.display()));
     }
     settings.extend(setup.settings.split_whitespace().map(str::to_owned));

@@ -7,8 +7,9 @@ use std::io::{self, ErrorKind};
 use ottla_balancer::admin::{Compaction, Request, Response};
 
 use super::admin::PartitionView;
+use super::features::Feature;
 use super::setup::TopicKind;
-use super::world::World;
+use super::world::{World, retry};
 use super::{actions, admin};
 
 /// Does not wait, so that later faults meet the running compactions.
@@ -41,6 +42,17 @@ pub(super) async fn change_defaults(world: &World, view: &PartitionView) -> io::
     let is_refused = admin::set_configs(world, Some(&view.topic), &[of_topic]).await.is_err();
     let value = if is_refused && world.one_in(3) { harmless } else { conflicting };
     admin::set_configs(world, None, &[(key, value)]).await
+}
+
+/// Ends the conflicts of [`change_defaults`], during which every change of those topics' configs is refused.
+pub(super) async fn reset_defaults(world: &World) {
+    if world.setup.has(Feature::ConflictingDefaults) {
+        let defaults = [("log.retention.ms", "-1"), ("log.cleaner.min.compaction.lag.ms", "0")];
+        let reset = retry(20_000, async || admin::set_configs(world, None, &defaults).await);
+        if let Err(error) = reset.await {
+            world.fail("progress-configs", format!("the defaults cannot be reset: {error}"));
+        }
+    }
 }
 
 /// A simulated cluster starts finalized, and no fault may undo that.

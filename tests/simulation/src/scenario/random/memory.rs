@@ -30,11 +30,6 @@ pub(super) enum Budget {
 }
 
 impl Budget {
-    /// The divisor shares no factor with the number of seed classes, or with the three roles in a lasting fault.
-    pub(super) const fn for_seed(seed: u64) -> Self {
-        if seed % 5 == 2 { Self::Small } else { Self::Ample }
-    }
-
     pub(super) fn setting(self) -> String {
         format!("ottla.memory.bytes={}", if self == Self::Small { 32 << 20 } else { 1 << 30 })
     }

@@ -13,6 +13,8 @@ use ottla_storage::fs::SimFileSystem;
 
 use super::corruption::{DURABLE_AFTER, METADATA, batch_ranges, is_log};
 use super::faults::{self, FOREVER, FaultKind};
+use super::features::Feature;
+use super::machine::Role;
 use super::world::{World, sleep};
 use super::{actions, admin, copies};
 
@@ -24,9 +26,17 @@ const NOW: Now = Now { mono: MonoTime::from_start(Duration::ZERO), wall: Timesta
 pub(super) async fn run(world: &World) -> Option<()> {
     actions::throttle(world, RATE).await.ok()?;
     sleep(DURABLE_AFTER).await;
-    let (nodes, report) = (world.reachable(), admin::report(world).await?);
+    // The manual stops all nodes. A dedicated controller that ran on would keep its own quorum.
+    let nodes = [world.reachable(), world.hosts_of(Role::Controller)].concat();
+    let report = admin::report(world).await?;
     let voters = report.brokers.iter().filter(|one| one.voter).map(|one| one.id);
-    let survivor = world.pick(&voters.collect::<Vec<_>>()).filter(|id| nodes.contains(id))?;
+    // The others find the survivor through `controller.quorum.bootstrap.servers`.
+    let is_listed = |id: &i32| {
+        !world.setup.has_dedicated_controllers || world.machine(*id).role == Role::Controller
+    };
+    let survivor = world
+        .pick(&voters.filter(is_listed).collect::<Vec<_>>())
+        .filter(|id| nodes.contains(id))?;
     nodes.iter().for_each(|node| faults::start(world, FaultKind::Kill, *node, FOREVER));
     sleep(20).await;
     let found: Option<Vec<_>> = nodes.iter().map(|node| find_change(world, *node)).collect();
@@ -45,7 +55,7 @@ pub(super) async fn run(world: &World) -> Option<()> {
 
 /// Returns `None` if no broker was stopped.
 pub(super) async fn lose_majority(world: &World) -> Option<()> {
-    world.setup.loses_majority.then_some(())?;
+    world.setup.has(Feature::LostMajority).then_some(())?;
     let (nodes, report) = (world.reachable(), admin::report(world).await?);
     let mut lost: Vec<_> =
         report.brokers.iter().filter(|one| one.voter).map(|one| one.id).collect();
@@ -91,6 +101,7 @@ fn lose(
 fn recover(world: &World, survivor: i32, lost: &[i32]) -> Result<(), RecoveryError> {
     let node = SurvivingNode::open(disk(world, survivor), log_dirs(world), NodeId(survivor), NOW)?;
     let lost = node.lost(lost)?;
+    world.was_recovered.set(true);
     node.recover(&lost)
 }
 

@@ -9,22 +9,17 @@ use std::io::{self, ErrorKind, IoSlice};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use ottla_balancer::BrokerState;
 use ottla_storage::fs::{EntryKind, FileSystem as _, OpenMode, SimFileSystem};
 
 use super::faults::{self, FOREVER, FaultKind};
+use super::features::Feature;
 use super::hosts::SHUTDOWN_TIMEOUT;
 use super::machine::Process;
 use super::setup::TopicKind;
 use super::truth::{DETECTION_MILLIS, is_healthy};
 use super::world::{World, now, sleep, wait_until};
 use super::{admin, clients, copies};
-
-/// Whose disks go back.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum OldCopies {
-    AllNodes,
-    OneBroker,
-}
 
 /// Every folder and file of a node's log directories, parents first. A folder has no bytes.
 type DiskCopy = Vec<(PathBuf, Option<Bytes>)>;
@@ -39,12 +34,18 @@ pub(super) struct OldDisk {
 }
 
 /// Returns `None` if no node was stopped.
-pub(super) async fn run(world: &World) -> Option<()> {
-    let result = match world.setup.old_copies? {
-        OldCopies::AllNodes => restore_all(world).await,
-        OldCopies::OneBroker => restore_one(world, pick_broker(world).await?).await,
-    };
-    if let Err(error) = result {
+pub(super) async fn restore_one_broker(world: &World) -> Option<()> {
+    world.setup.has(Feature::OldCopyOfOne).then_some(())?;
+    if let Err(error) = restore_one(world, pick_broker(world).await?).await {
+        world.fail("progress-old-copy", error.to_string());
+    }
+    Some(())
+}
+
+/// Returns `None` if no node was stopped.
+pub(super) async fn restore_all_nodes(world: &World) -> Option<()> {
+    world.setup.has(Feature::OldCopiesOfAll).then_some(())?;
+    if let Err(error) = restore_all(world).await {
         world.fail("progress-old-copy", error.to_string());
     }
     Some(())
@@ -56,6 +57,10 @@ pub(super) async fn pick_broker(world: &World) -> Option<i32> {
     let voters: Vec<_> = report.brokers.iter().filter(|one| one.voter).map(|one| one.id).collect();
     let mut brokers = view.unfenced.clone();
     brokers.retain(|id| voters.len() >= 3 || !voters.contains(id));
+    // Health ignores a broker that has been removed.
+    let is_removed =
+        |id| report.brokers.iter().any(|one| one.id == id && one.state == BrokerState::Leaving);
+    brokers.retain(|id| !is_removed(*id));
     let mut with_sole = brokers.clone();
     with_sole.retain(|id| view.partitions.iter().any(|one| one.replicas == [*id]));
     world.pick(&with_sole).or_else(|| world.pick(&brokers))
@@ -73,6 +78,7 @@ async fn restore_all(world: &World) -> io::Result<()> {
     world.note(format!("fault: all nodes go back to their copies, and must keep {ends:?}"));
     nodes.iter().zip(&old).try_for_each(|(node, copy)| write_disk(world, *node, copy))?;
     accept_loss(world, &ends);
+    world.mirror_topics().iter().for_each(|topic| topic.accept_loss(true));
     start(world, &nodes).await;
     Ok(())
 }
@@ -155,6 +161,9 @@ pub(super) async fn follow_advice(world: &World, node: i32, advice: &str) -> io:
         world.note(format!("create {file} on n{node}"));
         world.machine(node).disk.sim().open(Path::new(file), OpenMode::Create)?;
         accept_loss(world, &ends);
+        let view = world.view.borrow();
+        let sole = view.partitions.iter().filter(|one| one.replicas == [node]);
+        sole.filter_map(|one| world.mirror_topic(&one.topic)).for_each(|one| one.accept_loss(true));
         // Health names one log directory at a time.
         world.old_disk.replace(Some(OldDisk { current, ends }));
     }

@@ -8,7 +8,7 @@ mod lasting_faults;
 
 use std::rc::Rc;
 
-use ottla_replication::planted_bugs::PlantedReplicationBug;
+use ottla_planted_bugs::PlantedBug;
 
 use super::actions::Action;
 use super::faults::{self, FOREVER, FaultKind};
@@ -274,10 +274,9 @@ impl Preset {
             Course::Rot => return rot(world, millis).await,
             _ => {}
         }
-        if self.faults.contains(&FaultKind::PowerLossAfterVote) {
-            // The two candidates must not learn of each other.
-            PlantedReplicationBug::NoRelay.activate_too();
-        }
+        // The two candidates must not learn of each other.
+        let has_two_candidates = self.faults.contains(&FaultKind::PowerLossAfterVote);
+        let _no_relay = has_two_candidates.then(|| PlantedBug::NoRelay.activate());
         if world.setup.has_tiered_storage() {
             faults::start(world, FaultKind::ObjectStore, 1, millis);
         }

@@ -3,17 +3,18 @@
 //! Each seed enables only some kinds of events (swarm testing): a rare combination is then frequent in a few
 //! seeds, and events that would hide its effect are absent.
 
+mod additions;
+
 use std::collections::BTreeMap;
 use std::fmt;
 
 use super::actions::Action;
 use super::faults::FaultKind;
+use super::features::{Feature, Features};
 use super::memory::Budget;
 use super::mirroring::actions::MirrorAction;
-use super::old_copies::OldCopies;
 use crate::applications::Applications;
 use crate::random::Random;
-use crate::workload::Replays;
 
 /// With an internal topic, may-stop can still name every topic.
 const TOPICS: usize = 4;
@@ -47,6 +48,7 @@ pub(super) struct TopicSpec {
 
 #[derive(Debug)]
 pub(super) struct Setup {
+    pub features: Features,
     pub brokers: i32,
     pub voters: i32,
     /// The voters are nodes of their own, whose ids follow those of all possible brokers.
@@ -65,6 +67,8 @@ pub(super) struct Setup {
     pub topics: Vec<TopicSpec>,
     /// Actions create the other topics.
     pub initial_topics: usize,
+    /// How many of the first topics have a kind that a feature needs.
+    pub reserved_topics: usize,
     pub rounds: u64,
     pub burst_events_max: u64,
     pub gap_max: u64,
@@ -82,22 +86,10 @@ pub(super) struct Setup {
     pub applications: Option<Applications>,
     /// The longest time for which a transaction stays open.
     pub transaction_millis: u64,
-    pub old_copies: Option<OldCopies>,
-    /// At the end, most voters lose their disks.
-    pub loses_majority: bool,
     /// The brokers of a second cluster, which restores this one from the store.
     pub successors: i32,
-    /// Damage to a compacted topic leaves its newest records only in the backup.
-    pub needs_backup: bool,
-    /// At the end, the store denies deletes for a while.
-    pub denies_deletes: bool,
-    pub has_clone: bool,
-    /// Records and producers expire within the run.
-    pub has_expiry: bool,
-    pub has_secret: bool,
     /// `controller.quorum.voters` lists the voters.
     pub has_static_quorum: bool,
-    pub budget: Budget,
     /// These override all other broker settings.
     pub settings: &'static str,
 }
@@ -115,6 +107,8 @@ impl Setup {
             .map(|index| TopicSpec::draw(random, index, brokers, page_cache_percent, idle_percent))
             .collect();
         Self {
+            features: Features::default(),
+            reserved_topics: 0,
             brokers,
             voters: one_of(random, &[1, 3, 3, 3, 3, 5, 5]).min(brokers),
             racks: one_of(random, &[0, 0, 2, 3, brokers]),
@@ -136,186 +130,13 @@ impl Setup {
             applications: None,
             has_dedicated_controllers: false,
             transaction_millis: 300,
-            old_copies: None,
-            loses_majority: false,
             successors: 0,
-            needs_backup: false,
-            denies_deletes: false,
-            has_clone: false,
-            has_expiry: false,
-            has_secret: false,
             has_static_quorum: false,
-            budget: Budget::Ample,
             settings: "",
             is_standalone: false,
             gather_millis: &[20, 200, 500],
             fault_millis_max: 30_000,
         }
-    }
-
-    /// The mirror's topics take the place of all initial ones but the first.
-    pub(super) fn add_mirror(&mut self, random: &mut Random) {
-        self.initial_topics = 1;
-        // These make replicas recover, truncate and copy their logs.
-        let faults = [FaultKind::PowerLoss, FaultKind::Isolate].map(Event::Fault);
-        let events = faults.into_iter().chain([Event::Action(Action::Move)]);
-        self.events.extend(events.cycle().take(3 + self.events.len() / 4));
-        while self.mirror_actions.is_empty() {
-            for (action, frequency) in MirrorAction::ALL {
-                let weight = frequency * one_of(random, &[0, 1, 2]);
-                self.mirror_actions.extend((0..weight).map(|_| action));
-            }
-        }
-    }
-
-    pub(super) fn add_tables(&mut self, random: &mut Random) {
-        self.table_lag = Some(one_of(random, &[2_000, 4_000]));
-        // That fault tears objects, and a commit relies on an atomic write.
-        self.remove_events(&[], &[FaultKind::ObjectStore]);
-        let actions = [Action::SwitchTable, Action::RepartitionTable, Action::Move, Action::Trim];
-        let faults = FaultKind::OF_STORE.into_iter().chain([FaultKind::Kill, FaultKind::PowerLoss]);
-        let scale = 1 + self.events.len() / 20;
-        for event in actions.into_iter().map(Event::Action).chain(faults.map(Event::Fault)) {
-            let weight = scale * one_of(random, &[0_usize, 1, 1, 2]);
-            self.events.extend((0..weight).map(|_| event));
-        }
-    }
-
-    /// Their topics take the place of all initial ones but the first.
-    pub(super) fn add_applications(&mut self, random: &mut Random) {
-        let kinds = random.between(1..8);
-        self.applications = Some(Applications {
-            groups: kinds & 1 != 0,
-            transactions: kinds & 2 != 0,
-            share_group: kinds & 4 != 0,
-            replays: if self.replays { Replays::Sometimes } else { Replays::Never },
-            pause_millis: (1_000, 3_000),
-            ..Applications::new(self.brokers.min(3))
-        });
-        self.initial_topics = 1;
-        // Only an unclean election may lose their records, so no disk with a sole replica is destroyed.
-        if self.brokers < 3 {
-            self.events.retain(|event| !matches!(event, Event::Fault(kind) if kind.destroys()));
-        } else if self.has_fault(FaultKind::destroys) {
-            self.remove_events(&[Action::ChangeFactor], &[]);
-        }
-    }
-
-    pub(super) fn add_controllers(&mut self, random: &mut Random) {
-        self.has_dedicated_controllers = true;
-        self.voters = one_of(random, &[1, 3, 3]);
-    }
-
-    /// Adds events that together make up about a quarter of all.
-    pub(super) fn add_events(&mut self, events: &[Event]) {
-        let count = events.len() + self.events.len() / 3;
-        self.events.extend(events.iter().cycle().take(count));
-    }
-
-    /// A conflict with a default shows only when a broker opens the topic again.
-    pub(super) fn add_defaults_and_old_copy(&mut self) {
-        let change = Event::Action(Action::ChangeDefaults);
-        self.add_events(&[change, Event::Fault(FaultKind::Kill), change]);
-        self.old_copies = Some(OldCopies::OneBroker);
-    }
-
-    fn add_busy_tiered_topic(&mut self) {
-        let topic = &mut self.topics[0];
-        (topic.kind, topic.segment_bytes) = (TopicKind::Tiered, 3_000);
-        (topic.partitions, topic.pause_max) = (topic.partitions.min(2), Some(150));
-        self.initial_topics = self.initial_topics.min(2);
-    }
-
-    pub(super) fn add_vanished_objects(&mut self) {
-        self.add_busy_tiered_topic();
-        self.add_events(&[Event::Fault(FaultKind::VanishedObject)]);
-    }
-
-    /// The store does not go back with the disks.
-    pub(super) fn add_restore_of_all_disks(&mut self) {
-        self.add_busy_tiered_topic();
-        self.old_copies = Some(OldCopies::AllNodes);
-    }
-
-    /// For a class with few seeds: these events make up most of several long bursts.
-    fn add_main_events(&mut self, events: &[Event]) {
-        let count = events.len() + 2 * self.events.len();
-        self.events.extend(events.iter().cycle().take(count));
-        (self.rounds, self.burst_events_max, self.gap_max) = (3, 16, self.gap_max.max(800));
-    }
-
-    fn remove_events(&mut self, actions: &[Action], faults: &[FaultKind]) {
-        self.events.retain(|event| match event {
-            Event::Action(action) => !actions.contains(action),
-            Event::Fault(kind) => !faults.contains(kind),
-        });
-    }
-
-    fn require_three_voters(&mut self) {
-        (self.brokers, self.voters) = (self.brokers.max(3), self.voters.max(3));
-    }
-
-    pub(super) fn add_clone(&mut self) {
-        self.require_three_voters();
-        self.has_clone = true;
-    }
-
-    pub(super) fn add_denied_deletes(&mut self) {
-        (self.topics[0].kind, self.denies_deletes) = (TopicKind::Compacted, true);
-        self.remove_events(&[Action::DeleteTopic], &[]);
-    }
-
-    pub(super) fn add_unmounted_store(&mut self) {
-        self.add_busy_tiered_topic();
-        // Without a tiered topic, a broker that starts takes an empty store for a new one.
-        self.remove_events(&[Action::DeleteTopic], &[]);
-        let unmount = Event::Fault(FaultKind::UnmountStore);
-        self.add_main_events(&[unmount, Event::Fault(FaultKind::Kill), unmount]);
-    }
-
-    pub(super) fn add_restore_from_store(&mut self, random: &mut Random) {
-        self.add_busy_tiered_topic();
-        self.successors = one_of(random, &[1, 3]);
-        // After a broker's loss, the backup may lack new partitions for two minutes.
-        self.remove_events(&[Action::CreateTopic, Action::GrowTopic, Action::DeleteTopic], &[]);
-    }
-
-    /// Only these two faults spare the last intact copy of a damaged batch.
-    pub(super) fn add_bit_rot_and_lost_disks(&mut self) {
-        use FaultKind::{BitRot, LoseBroker, ReplaceDisks};
-        self.require_three_voters();
-        let topic = &mut self.topics[0];
-        (topic.replicas, topic.page_cache) = (topic.replicas.max(3), false);
-        (topic.segment_bytes, topic.pause_max) = (3_000, Some(500));
-        self.events.retain(|event| !reduces_copies(event));
-        let faults = [BitRot; 9].into_iter().chain([ReplaceDisks, ReplaceDisks, LoseBroker]);
-        self.add_main_events(&faults.map(Event::Fault).collect::<Vec<_>>());
-    }
-
-    pub(super) fn add_expiry(&mut self) {
-        (self.has_expiry, self.replays) = (true, false);
-        (self.topics[0].segment_bytes, self.topics[0].pause_max) = (3_000, Some(150));
-        // Retention could delete the copy that a repair needs.
-        self.remove_events(&[], &[FaultKind::ClockJump, FaultKind::BitRot]);
-        self.add_events(&[Event::Fault(FaultKind::PowerLoss), Event::Action(Action::Move)]);
-    }
-
-    pub(super) fn add_lost_majority(&mut self) {
-        self.require_three_voters();
-        self.loses_majority = true;
-    }
-
-    /// Long transactions, and controllers that keep their majority while most brokers are down.
-    pub(super) fn add_stale_elections(&mut self, random: &mut Random) {
-        self.add_controllers(random);
-        self.brokers = self.brokers.clamp(3, 5);
-        let topic = &mut self.topics[0];
-        (topic.kind, topic.page_cache, topic.replicas) = (TopicKind::Transactional, false, 3);
-        self.initial_topics = self.initial_topics.min(2);
-        // The longest exceed the transaction timeout.
-        self.transaction_millis = one_of(random, &[300, 1_500, 5_000]);
-        self.remove_events(&[], &[FaultKind::BitRot]);
-        self.add_events(&[Event::Action(Action::ElectStale)]);
     }
 
     /// Three brokers, no events, and one table whose topic is written only by probes.
@@ -345,6 +166,14 @@ impl Setup {
         }
     }
 
+    pub(super) fn has(&self, feature: Feature) -> bool {
+        self.features.has(feature)
+    }
+
+    pub(super) fn budget(&self) -> Budget {
+        if self.has(Feature::SmallMemory) { Budget::Small } else { Budget::Ample }
+    }
+
     pub(super) const fn has_tables(&self) -> bool {
         self.table_lag.is_some()
     }
@@ -358,10 +187,10 @@ impl Setup {
         // A repair may need the backup.
         has(TopicKind::Tiered)
             || self.successors > 0
-            || self.denies_deletes
+            || self.has(Feature::DeniedDeletes)
+            || self.has(Feature::RepairFromBackup)
             || self.applications.is_some_and(|applications| applications.tiered_storage)
-            || has(TopicKind::Compacted)
-                && (self.needs_backup || self.has_fault(|kind| kind == FaultKind::BitRot))
+            || has(TopicKind::Compacted) && self.has_fault(|kind| kind == FaultKind::BitRot)
     }
 }
 
@@ -451,12 +280,12 @@ impl TopicSpec {
 impl fmt::Display for Setup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { brokers, voters, racks, log_dirs, balance, absent_millis, .. } = self;
-        let Self { lag_millis, replays, gap_max, focus_percent, has_secret, budget, .. } = self;
+        let Self { lag_millis, replays, gap_max, focus_percent, features, .. } = self;
         writeln!(
             f,
             "setup: brokers={brokers} voters={voters} racks={racks} log.dirs={log_dirs:?} \
              balance={balance} absent.ms={absent_millis} lag.ms={lag_millis} replays={replays} \
-             gap.ms={gap_max} focus={focus_percent}% secret={has_secret} memory={budget:?}"
+             gap.ms={gap_max} focus={focus_percent}% features={features}"
         )?;
         self.topics.iter().try_for_each(|topic| writeln!(f, "    {topic:?}"))?;
         if self.has_dedicated_controllers {

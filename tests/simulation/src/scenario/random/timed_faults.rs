@@ -4,6 +4,7 @@
 
 use super::admin;
 use super::faults::{self, ALWAYS_SLOW, FaultKind};
+use super::setup::TopicKind;
 use super::world::{World, now, sleep};
 use crate::applications::OUTPUT_TOPIC;
 
@@ -25,6 +26,20 @@ pub(super) async fn cut_power_after_write(world: &World, node: i32, millis: u64)
     await_write(world, node, OUTPUT_TOPIC).await?;
     faults::start(world, FaultKind::CutLink, node, 0);
     faults::start(world, FaultKind::PowerLoss, node, millis);
+    Some(())
+}
+
+/// A replica loses power just after a compaction has replaced segments that the write-ahead log had entries of.
+pub(super) async fn cut_power_after_compaction(world: &World) -> Option<()> {
+    let mut all = admin::refresh_view(world).await?.partitions;
+    all.retain(|view| {
+        world.partition(view).is_some_and(|one| one.spec.kind == TopicKind::Compacted)
+    });
+    let node = world.pick(&world.pick(&all)?.replicas)?;
+    await_write(world, node, ".cleaned").await?;
+    sleep(world.below(40)).await;
+    world.note(format!("n{node} has compacted a segment"));
+    faults::start(world, FaultKind::PowerLoss, node, world.below(300));
     Some(())
 }
 

@@ -14,6 +14,7 @@ use super::admin::{PartitionView, View};
 use super::applications::Running;
 use super::corruption::Corruption;
 use super::faults::{ActiveFault, FaultKind};
+use super::features::Feature;
 use super::machine::{Machine, Process, Role};
 use super::mirroring::{self, Mirror};
 use super::old_copies::OldDisk;
@@ -53,6 +54,8 @@ pub(super) struct World {
     pub transactions_damaged: Cell<bool>,
     /// Whether the balancer has ever been allowed to move replicas.
     pub balancer_may_move: Cell<bool>,
+    /// After `cluster recover`, a node that started before the survivor exits once.
+    pub was_recovered: Cell<bool>,
     pub formed: Cell<bool>,
     /// While this is set, faults do not expire.
     pub quiet: Cell<bool>,
@@ -114,7 +117,7 @@ impl World {
         let counts = [
             (Role::Broker, setup.brokers + 2 * ADDED_BROKERS_MAX),
             (Role::Controller, controllers),
-            (Role::Clone, i32::from(setup.has_clone)),
+            (Role::Clone, i32::from(setup.has(Feature::Clone))),
             (Role::Successor, setup.successors),
         ];
         let roles = counts.into_iter().flat_map(|(role, count)| repeat_n(role, count as usize));
@@ -137,6 +140,7 @@ impl World {
             old_disk: RefCell::default(),
             corruptions: RefCell::default(),
             transactions_damaged: Cell::default(),
+            was_recovered: Cell::default(),
             formed: Cell::default(),
             quiet: Cell::default(),
             finishing: Cell::default(),

@@ -103,7 +103,7 @@ async fn resume(world: &World, topics: &[Topic]) -> io::Result<()> {
 /// The source's producers stop only after the request.
 async fn cut_over(world: &World, topics: &[Topic], operation: Operation) -> io::Result<()> {
     for topic in topics {
-        topic.producer_stops_at.update(|at| at.or(Some(now() + world.below(3_000))));
+        topic.producer_stops_at.update(|at| at.or_else(|| Some(now() + world.below(3_000))));
     }
     admin::change(world, topics, operation).await
 }

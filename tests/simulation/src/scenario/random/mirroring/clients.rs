@@ -41,7 +41,8 @@ impl SourceProducer {
         topic: &Topic,
         via: &mut Connection,
     ) -> Result<(), RequestError> {
-        let source = &world.mirror.as_ref().ok_or(io::Error::from(ErrorKind::NotFound))?.source;
+        let source =
+            &world.mirror.as_ref().ok_or_else(|| io::Error::from(ErrorKind::NotFound))?.source;
         let (to, sent_at) = (topic.pick_target(world), now());
         let index = to.partition.unsigned_abs() as usize;
         let gap = world.pick(&[0, 0, 1, 1, 2, 5]).filter(|_| !topic.is_compacted).unwrap_or(0);

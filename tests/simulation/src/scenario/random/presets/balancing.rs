@@ -36,8 +36,9 @@ pub(super) async fn run(world: &Rc<World>, plan: &RunOptions) -> io::Result<()> 
     // Gives the moves something to copy.
     sleep(1_000).await;
     (0..=plan.seed % 2).for_each(|_| actions::add_broker(world, i32::MAX));
-    let is_moving =
-        |now: &Placement| (now.reassignments > 0).then_some(()).ok_or("nothing moves".into());
+    let is_moving = |now: &Placement| {
+        (now.reassignments > 0).then_some(()).ok_or_else(|| "nothing moves".into())
+    };
     let controller = await_placement(world, is_moving).await?.controller;
     if controller > 0 {
         faults::start(world, FaultKind::PowerLoss, controller, faults::draw_duration(world));

@@ -16,7 +16,7 @@ use crate::clock::HostClock;
 use crate::scenario::random::setup::TopicKind;
 use crate::scenario::random::topics::Partition;
 use crate::scenario::random::world::{World, now, sleep};
-use crate::scenario::random::{admin, clients, truth};
+use crate::scenario::random::{Feature, admin, clients, expiry, truth};
 
 /// A request to a hanging store fails after 20 s.
 const DETECTION_MILLIS: u64 = 45_000;
@@ -158,12 +158,14 @@ async fn compare(
     if position.next != end {
         return Err(behind(format!("partition {index} is at offset {} of {end}", position.next)));
     }
+    expiry::update_ledger(world, partition);
     let ledger = partition.ledger.borrow();
     let comparison = Comparison {
         rows: contents.rows.iter().filter(|row| row.partition == index).copied().collect(),
         gaps: contents.gaps.iter().filter(|gap| gap.partition == index).cloned().collect(),
         initial_end: position.initial_end,
         log,
+        reuses_epochs: world.setup.has(Feature::OldCopiesOfAll),
         ledger: &ledger,
     };
     comparison.check()

@@ -16,13 +16,16 @@ pub(super) struct Comparison<'a> {
     pub initial_end: i64,
     /// What `read_committed` returns.
     pub log: BTreeSet<Row>,
+    /// All nodes went back to old copies of their disks.
+    pub reuses_epochs: bool,
     pub ledger: &'a Ledger,
 }
 
 impl Comparison<'_> {
     pub(super) fn check(&self) -> Result<(), Violation> {
         let (ledger, mut keys) = (self.ledger, BTreeSet::new());
-        let twice = self.rows.iter().find(|row| !keys.insert((row.offset, row.epoch)));
+        let key = |row: &Row| (row.offset, row.epoch, self.reuses_epochs.then_some(row.value));
+        let twice = self.rows.iter().find(|row| !keys.insert(key(row)));
         forbid("table-duplicate", "a second row", twice)?;
         let rows: BTreeSet<Row> = self.rows.iter().copied().collect();
         forbid("table-payload", "never sent here", rows.iter().find(|row| row.value == FOREIGN))?;
@@ -49,9 +52,17 @@ impl Comparison<'_> {
         match gap.cause {
             GapCause::Restore => false,
             GapCause::Deleted if self.ledger.is_trimmed(gap.to - 1) => true,
+            GapCause::Deleted if self.has_expired(gap) => true,
             GapCause::Removed if self.ledger.is_compacted() => true,
             _ => self.ledger.has_loss(),
         }
+    }
+
+    fn has_expired(&self, gap: &Gap) -> bool {
+        let mut records = self.ledger.committed();
+        records.retain(|(offset, _)| *offset < gap.to);
+        self.ledger.has_expired_records()
+            && records.iter().all(|(_, value)| self.ledger.is_expired(*value))
     }
 
     fn is_in_gap(&self, cause: GapCause, offset: i64) -> bool {
@@ -59,7 +70,9 @@ impl Comparison<'_> {
     }
 
     fn is_cleaned(&self, value: u64, offset: i64) -> bool {
-        self.ledger.is_trimmed(offset) || self.ledger.is_superseded(value, offset)
+        self.ledger.is_trimmed(offset)
+            || self.ledger.is_expired(value)
+            || self.ledger.is_superseded(value, offset)
     }
 
     /// The final log may have such a record, because each replica trims and compacts by itself.
@@ -111,7 +124,14 @@ mod tests {
             found_at_ms: 0,
         });
         let (gaps, log) = (gap.into_iter().collect(), log.iter().copied().collect());
-        let comparison = Comparison { rows: rows.to_vec(), gaps, initial_end: 0, log, ledger };
+        let comparison = Comparison {
+            rows: rows.to_vec(),
+            gaps,
+            initial_end: 0,
+            log,
+            reuses_epochs: false,
+            ledger,
+        };
         comparison.check().err().map(|violation| violation.check)
     }
 
@@ -137,6 +157,16 @@ mod tests {
         ledger.trim(1);
         assert_eq!(failed(&ledger, &[SECOND], &[SECOND], None), Some("table-lost"));
         assert_eq!(failed(&ledger, &[SECOND], &[SECOND], gap), None);
+    }
+
+    #[test]
+    fn an_expired_record_stays_in_the_table_or_leaves_a_gap() {
+        let mut ledger = ledger();
+        ledger.expire(FIRST.value);
+        assert_eq!(failed(&ledger, &[SECOND], &[FIRST, SECOND], None), None);
+        assert_eq!(failed(&ledger, &[SECOND], &[SECOND], None), Some("table-lost"));
+        assert_eq!(failed(&ledger, &[SECOND], &[SECOND], Some((GapCause::Deleted, 0))), None);
+        assert_eq!(failed(&ledger, &[], &[FIRST], Some((GapCause::Deleted, 1))), Some("table-gap"));
     }
 
     #[test]

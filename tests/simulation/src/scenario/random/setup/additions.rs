@@ -1,0 +1,214 @@
+//! Changes a drawn setup for each of the run's features.
+//!
+//! Features must combine, so each gets its own topic where the kinds differ. Events are removed only after all
+//! were added, so that no feature brings back what another one cannot have.
+
+use super::{Event, Setup, TopicKind, TopicSpec, one_of, reduces_copies};
+use crate::applications::Applications;
+use crate::random::Random;
+use crate::scenario::random::actions::Action;
+use crate::scenario::random::faults::FaultKind;
+use crate::scenario::random::features::{Feature, Features};
+use crate::scenario::random::mirroring::actions::MirrorAction;
+use crate::workload::Replays;
+
+impl Setup {
+    pub(in crate::scenario::random) fn with(
+        mut self,
+        features: Features,
+        random: &mut Random,
+    ) -> Self {
+        features.iter().for_each(|feature| self.add(feature, random));
+        features.iter().for_each(|feature| self.remove_events_for(feature));
+        self.initial_topics = self.initial_topics.max(self.reserved_topics);
+        Self { features, ..self }
+    }
+
+    fn add(&mut self, feature: Feature, random: &mut Random) {
+        match feature {
+            Feature::DedicatedControllers => self.add_controllers(random),
+            Feature::StaleElections => self.add_stale_elections(random),
+            Feature::Clone | Feature::LostMajority => self.require_three_voters(),
+            Feature::BitRotAndLostDisks => self.add_bit_rot_and_lost_disks(),
+            Feature::RepairFromBackup => {
+                self.brokers = self.brokers.max(2);
+                let topic = self.reserve_busy_topic(TopicKind::Compacted);
+                (topic.replicas, topic.page_cache) = (topic.replicas.max(2), false);
+            }
+            Feature::DeniedDeletes => {
+                self.reserve_topic(TopicKind::Compacted);
+            }
+            Feature::InterruptedCompactions => {
+                self.reserve_busy_topic(TopicKind::Compacted).page_cache = false;
+                let power_loss = Event::Fault(FaultKind::PowerLossAfterCompaction);
+                self.add_main_events(&[power_loss, Event::Action(Action::Compact)]);
+            }
+            Feature::VanishedObjects => {
+                self.reserve_busy_topic(TopicKind::Tiered);
+                self.add_events(&[Event::Fault(FaultKind::VanishedObject)]);
+            }
+            Feature::UnmountedStore => {
+                self.reserve_busy_topic(TopicKind::Tiered);
+                let unmount = Event::Fault(FaultKind::UnmountStore);
+                self.add_main_events(&[unmount, Event::Fault(FaultKind::Kill), unmount]);
+            }
+            Feature::Restore => {
+                self.reserve_busy_topic(TopicKind::Tiered);
+                self.successors = one_of(random, &[1, 3]);
+            }
+            Feature::OldCopiesOfAll => {
+                self.reserve_busy_topic(TopicKind::Tiered);
+            }
+            Feature::Expiry => {
+                self.replays = false;
+                (self.topics[0].segment_bytes, self.topics[0].pause_max) = (3_000, Some(150));
+                self.add_events(&[Event::Fault(FaultKind::PowerLoss), Event::Action(Action::Move)]);
+            }
+            // A conflict with a default shows only when a broker opens the topic again.
+            Feature::ConflictingDefaults => {
+                let change = Event::Action(Action::ChangeDefaults);
+                self.add_events(&[change, Event::Fault(FaultKind::Kill), change]);
+            }
+            Feature::Freezes => self.add_events(&[Event::Fault(FaultKind::Freeze)]),
+            Feature::Mirror => self.add_mirror(random),
+            Feature::Tables => self.add_tables(random),
+            Feature::Applications => self.add_applications(random),
+            Feature::OldCopyOfOne | Feature::Secret | Feature::SmallMemory => {}
+        }
+    }
+
+    fn remove_events_for(&mut self, feature: Feature) {
+        use Action::{ChangeFactor, CreateTopic, DeleteTopic, GrowTopic};
+        match feature {
+            Feature::StaleElections => self.remove_events(&[], &[FaultKind::BitRot]),
+            // They need their topic. Without a tiered one, a broker takes an empty store for a new one.
+            Feature::RepairFromBackup | Feature::DeniedDeletes | Feature::UnmountedStore => {
+                self.remove_events(&[DeleteTopic], &[]);
+            }
+            // After a broker's loss, the backup may lack new partitions for two minutes.
+            Feature::Restore => self.remove_events(&[CreateTopic, GrowTopic, DeleteTopic], &[]),
+            // Retention could delete the copy that a repair needs.
+            Feature::Expiry => self.remove_events(&[], &[FaultKind::ClockJump, FaultKind::BitRot]),
+            // That fault tears objects, and a commit relies on an atomic write.
+            Feature::Tables => self.remove_events(&[], &[FaultKind::ObjectStore]),
+            // Only an unclean election may lose their records, so no disk with a sole replica is destroyed.
+            Feature::Applications if self.brokers < 3 => {
+                self.events.retain(|event| !matches!(event, Event::Fault(kind) if kind.destroys()));
+            }
+            Feature::Applications if self.has_fault(FaultKind::destroys) => {
+                self.remove_events(&[ChangeFactor], &[]);
+            }
+            _ => {}
+        }
+    }
+
+    fn add_controllers(&mut self, random: &mut Random) {
+        self.has_dedicated_controllers = true;
+        self.voters = one_of(random, &[1, 3, 3]);
+    }
+
+    /// The controllers keep their majority while most brokers are down.
+    fn add_stale_elections(&mut self, random: &mut Random) {
+        self.add_controllers(random);
+        self.brokers = self.brokers.clamp(3, 5);
+        let topic = self.reserve_topic(TopicKind::Transactional);
+        (topic.page_cache, topic.replicas, topic.min_isr) = (false, 3, topic.min_isr.min(3));
+        self.initial_topics = self.initial_topics.min(2);
+        // The longest exceed the transaction timeout.
+        self.transaction_millis = one_of(random, &[300, 1_500, 5_000]);
+        self.add_events(&[Event::Action(Action::ElectStale)]);
+    }
+
+    /// Only these two faults spare the last intact copy of a damaged batch.
+    fn add_bit_rot_and_lost_disks(&mut self) {
+        use FaultKind::{BitRot, LoseBroker, ReplaceDisks};
+        self.require_three_voters();
+        let topic = &mut self.topics[0];
+        (topic.replicas, topic.page_cache) = (topic.replicas.max(3), false);
+        (topic.segment_bytes, topic.pause_max) = (3_000, Some(500));
+        self.events.retain(|event| !reduces_copies(event));
+        let faults = [BitRot; 9].into_iter().chain([ReplaceDisks, ReplaceDisks, LoseBroker]);
+        self.add_main_events(&faults.map(Event::Fault).collect::<Vec<_>>());
+    }
+
+    /// The mirror's topics take the place of the initial ones but the first.
+    fn add_mirror(&mut self, random: &mut Random) {
+        self.initial_topics = 1;
+        // These make replicas recover, truncate and copy their logs.
+        let faults = [FaultKind::PowerLoss, FaultKind::Isolate].map(Event::Fault);
+        let events = faults.into_iter().chain([Event::Action(Action::Move)]);
+        self.events.extend(events.cycle().take(3 + self.events.len() / 4));
+        while self.mirror_actions.is_empty() {
+            for (action, frequency) in MirrorAction::ALL {
+                let weight = frequency * one_of(random, &[0, 1, 2]);
+                self.mirror_actions.extend((0..weight).map(|_| action));
+            }
+        }
+    }
+
+    fn add_tables(&mut self, random: &mut Random) {
+        self.table_lag = Some(one_of(random, &[2_000, 4_000]));
+        let actions = [Action::SwitchTable, Action::RepartitionTable, Action::Move, Action::Trim];
+        let faults = FaultKind::OF_STORE.into_iter().chain([FaultKind::Kill, FaultKind::PowerLoss]);
+        let scale = 1 + self.events.len() / 20;
+        for event in actions.into_iter().map(Event::Action).chain(faults.map(Event::Fault)) {
+            let weight = scale * one_of(random, &[0_usize, 1, 1, 2]);
+            self.events.extend((0..weight).map(|_| event));
+        }
+    }
+
+    /// Their topics take the place of the initial ones but the first.
+    fn add_applications(&mut self, random: &mut Random) {
+        let kinds = random.between(1..8);
+        self.applications = Some(Applications {
+            groups: kinds & 1 != 0,
+            transactions: kinds & 2 != 0,
+            share_group: kinds & 4 != 0,
+            replays: if self.replays { Replays::Sometimes } else { Replays::Never },
+            pause_millis: (1_000, 3_000),
+            ..Applications::new(self.brokers.min(3))
+        });
+        self.initial_topics = 1;
+    }
+
+    /// The first topic of this kind, which exists from the start and whose kind no other feature changes.
+    fn reserve_topic(&mut self, kind: TopicKind) -> &mut TopicSpec {
+        let reserved = &self.topics[..self.reserved_topics];
+        let index = reserved.iter().position(|topic| topic.kind == kind).unwrap_or(reserved.len());
+        self.reserved_topics = self.reserved_topics.max(index + 1);
+        self.topics[index].kind = kind;
+        &mut self.topics[index]
+    }
+
+    fn reserve_busy_topic(&mut self, kind: TopicKind) -> &mut TopicSpec {
+        self.initial_topics = self.initial_topics.min(2);
+        let topic = self.reserve_topic(kind);
+        (topic.partitions, topic.segment_bytes) = (topic.partitions.min(2), 3_000);
+        topic.pause_max = Some(150);
+        topic
+    }
+
+    fn require_three_voters(&mut self) {
+        (self.brokers, self.voters) = (self.brokers.max(3), self.voters.max(3));
+    }
+
+    /// Adds events that together make up about a quarter of all.
+    fn add_events(&mut self, events: &[Event]) {
+        let count = events.len() + self.events.len() / 3;
+        self.events.extend(events.iter().cycle().take(count));
+    }
+
+    /// For a rare feature: these events make up most of several long bursts.
+    fn add_main_events(&mut self, events: &[Event]) {
+        let count = events.len() + 2 * self.events.len();
+        self.events.extend(events.iter().cycle().take(count));
+        (self.rounds, self.burst_events_max, self.gap_max) = (3, 16, self.gap_max.max(800));
+    }
+
+    fn remove_events(&mut self, actions: &[Action], faults: &[FaultKind]) {
+        self.events.retain(|event| match event {
+            Event::Action(action) => !actions.contains(action),
+            Event::Fault(kind) => !faults.contains(kind),
+        });
+    }
+}

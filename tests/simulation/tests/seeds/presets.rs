@@ -1,0 +1,157 @@
+//! The first seeds of each preset.
+
+use crate::{assert_seeds_pass, counter, search, simulation, text};
+
+/// About half of these disks keep any subset of their unsynced blocks.
+#[test]
+fn one_broker_passes_all_checks() {
+    assert_seeds_pass("single", 5, 14);
+}
+
+#[test]
+fn three_brokers_lose_nothing_over_quick_restarts() {
+    assert_seeds_pass("restarts", 1, 6);
+}
+
+#[test]
+fn three_brokers_lose_nothing() {
+    assert_seeds_pass("cluster", 4, 5);
+}
+
+#[test]
+fn three_brokers_lose_nothing_with_a_spare_follower() {
+    assert_seeds_pass("spares", 1, 5);
+}
+
+/// With seed 1 the cluster grows to five brokers. With seed 2 it grows to four and loses one.
+#[test]
+fn the_balancer_converges_after_faults_and_then_moves_nothing() {
+    assert_seeds_pass("balancing", 1, 1);
+    let [first, second] = [0, 1].map(|_| simulation(&["run", "balancing", "2"]));
+    assert!(first.status.success(), "{}", text(&first));
+    assert_eq!(text(&first), text(&second), "balancing 2 is not deterministic");
+}
+
+#[test]
+fn a_share_group_delivers_each_record_until_it_is_finished() {
+    assert_seeds_pass("queue", 1, 6);
+    assert_seeds_pass("queues", 1, 6);
+}
+
+/// Includes every kind of object store fault.
+#[test]
+fn tiered_storage_loses_nothing() {
+    let summary = ["tier", "tiers", "archives"].map(|scenario| assert_seeds_pass(scenario, 1, 4));
+    for summary in &summary[..2] {
+        assert!(!summary.contains(" 0 evictions"), "no local segment was evicted: {summary}");
+    }
+}
+
+/// Fetch and ShareFetch, from the disk and from the object store.
+#[test]
+fn topics_that_are_read_at_once_are_not_mixed_up() {
+    let summary = assert_seeds_pass("topics", 1, 3);
+    assert!(!summary.contains(" 0 given to workers"), "no share consumer got a record: {summary}");
+}
+
+/// With transactions running at the loss, and with the old cluster coming back.
+#[test]
+fn a_restore_yields_a_prefix_of_what_was_committed() {
+    assert_seeds_pass("restore", 1, 2);
+    assert_seeds_pass("restores", 1, 1);
+    assert_seeds_pass("cut-off", 1, 1);
+}
+
+/// A change of replicas or voters that depends on the lost node would cause a permanent outage.
+#[test]
+fn three_brokers_continue_after_the_fourth_is_lost() {
+    assert_seeds_pass("gone", 1, 4);
+}
+
+#[test]
+fn a_corrupt_replica_is_repaired_from_the_others() {
+    assert_seeds_pass("decay", 1, 6);
+}
+
+#[test]
+fn no_offset_is_reused_after_corruption() {
+    assert_seeds_pass("rot", 1, 6);
+}
+
+#[test]
+fn replayed_requests_take_effect_once() {
+    assert_seeds_pass("repeats", 1, 6);
+}
+
+/// Transactions copy each record exactly once and commit its offset, despite crashes.
+#[test]
+fn transactions_are_atomic_on_one_broker() {
+    assert_seeds_pass("copies", 1, 6);
+}
+
+/// Coordinators and leaders move, and requests are replayed during the next transaction.
+#[test]
+fn transactions_are_atomic_on_three_brokers() {
+    assert_seeds_pass("handovers", 1, 4);
+}
+
+/// A broker loses power right after it writes to the output topic.
+#[test]
+fn transactions_are_atomic_with_faults_at_their_markers() {
+    assert_seeds_pass("ends", 1, 4);
+    assert_seeds_pass("markers", 1, 3);
+}
+
+#[test]
+fn votes_survive_power_cuts() {
+    assert_seeds_pass("elections", 1, 6);
+}
+
+#[test]
+fn replicas_catch_up_by_snapshot_after_long_outages() {
+    let mut snapshots = 0;
+    search(&["absences"], "five snapshots", |run| {
+        snapshots += counter(run, "shipped=");
+        snapshots >= 5
+    });
+}
+
+/// Three seeds of a lasting fault give the controller each role in it.
+#[test]
+fn partitions_are_served_during_any_cut_among_brokers() {
+    assert_seeds_pass("isolated", 1, 3);
+    assert_seeds_pass("link", 1, 3);
+    assert_seeds_pass("one-way", 1, 3);
+    assert_seeds_pass("no-outbound", 1, 3);
+    assert_seeds_pass("blocked-port", 1, 3);
+}
+
+#[test]
+fn partitions_are_served_while_a_disk_hangs() {
+    assert_seeds_pass("hanging-syncs", 1, 3);
+}
+
+#[test]
+fn partitions_are_served_while_a_broker_is_paused() {
+    assert_seeds_pass("paused", 1, 3);
+}
+
+#[test]
+fn a_returning_replica_enters_the_isr_only_with_what_was_committed() {
+    assert_seeds_pass("returning", 1, 3);
+}
+
+#[test]
+fn replaced_disks_get_their_replicas_and_votes_back() {
+    assert_seeds_pass("replaced-disks", 1, 3);
+}
+
+#[test]
+fn a_broker_with_a_full_disk_stays_up_and_restarts() {
+    assert_seeds_pass("full-disk", 1, 3);
+}
+
+#[test]
+fn a_broker_outlasts_a_shortage_of_file_descriptors() {
+    assert_seeds_pass("out-of-files", 1, 3);
+}
