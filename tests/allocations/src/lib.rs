@@ -1,6 +1,6 @@
 //! A counting global allocator, for tests and benchmarks that check memory use.
 //!
-//! ```ignore
+//! ```text
 //! #[global_allocator]
 //! static ALLOCATOR: CountingAllocator = CountingAllocator;
 //! ```

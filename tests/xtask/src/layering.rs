@@ -15,6 +15,8 @@ use anyhow::Result;
 use crate::metadata::{Metadata, Package};
 use crate::{imports, tidy};
 
+const SIMULATION: &str = "ottla-simulation";
+const PLANTED_BUGS: &str = "ottla-planted-bugs";
 const PROTOCOL: &str = "ottla-protocol";
 const DIAL: &str = "ottla-dial";
 const MEMORY: &str = "ottla-memory";
@@ -59,21 +61,22 @@ const REGISTRY_SERVER: &str = "ottla-registry-server";
 
 /// The allowed dependencies of each shipped crate. Crates under `tests/` may use any.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
+    (PLANTED_BUGS, &[]),
     (PROTOCOL, &[]),
     (DIAL, &[]),
     (MEMORY, &[]),
     (CONFIG, &[REGEX]),
-    (STORAGE, &[PROTOCOL, MEMORY, CONFIG]),
+    (STORAGE, &[PLANTED_BUGS, PROTOCOL, MEMORY, CONFIG]),
     (TIERING_MODEL, &[PROTOCOL]),
     (REGEX, &[]),
     (BALANCER, &[PROTOCOL]),
     (SECURITY, &[REGEX]),
     (CONTROLLER, &[PROTOCOL, CONFIG, SECURITY]),
-    (COORDINATOR, &[PROTOCOL, CONTROLLER, REGEX]),
-    (SHARE, &[PROTOCOL, COORDINATOR]),
+    (COORDINATOR, &[PLANTED_BUGS, PROTOCOL, CONTROLLER, REGEX]),
+    (SHARE, &[PLANTED_BUGS, PROTOCOL, COORDINATOR]),
     (LEADERS, &[PROTOCOL]),
     (PLATFORM, &[PROTOCOL, DIAL, MEMORY, CONFIG, STORAGE]),
-    (REPLICATION, &[PROTOCOL, CONFIG, STORAGE, PLATFORM, LEADERS]),
+    (REPLICATION, &[PLANTED_BUGS, PROTOCOL, CONFIG, STORAGE, PLATFORM, LEADERS]),
     (NET, &[PROTOCOL, CONFIG, SECURITY, STORAGE, REPLICATION, PLATFORM]),
     (OBJECT_STORE, &[PROTOCOL, CONFIG, AUTHENTICATION, PLATFORM]),
     (
@@ -83,6 +86,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         BACKUP,
         &[
+            PLANTED_BUGS,
             PROTOCOL,
             CONFIG,
             STORAGE,
@@ -126,6 +130,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         BROKER,
         &[
+            PLANTED_BUGS,
             PROTOCOL,
             CONFIG,
             STORAGE,
@@ -275,6 +280,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
 
 /// Crates that must not use a runtime, sockets, a clock or randomness.
 const PURE: &[&str] = &[
+    PLANTED_BUGS,
     PROTOCOL,
     MEMORY,
     CONFIG,
@@ -344,6 +350,8 @@ fn check_crates(metadata: &Metadata) -> Vec<String> {
     for member in metadata.members().filter(|member| !is_for_tests(member)) {
         problems.extend(check_dependencies(metadata, member));
     }
+    problems
+        .extend(metadata.members().filter(|m| m.name != SIMULATION).filter_map(check_planted_bugs));
     for name in PURE {
         let Some(package) = metadata.package(name) else {
             problems.push(format!("{name} is not in the workspace: its layer is unchecked"));
@@ -374,6 +382,14 @@ fn check_dependencies(metadata: &Metadata, member: &Package) -> Vec<String> {
             )
         })
         .collect()
+}
+
+/// Otherwise the debug builds of projects that embed a broker would contain the planted bugs.
+fn check_planted_bugs(member: &Package) -> Option<String> {
+    let mut shipped = member.dependencies.iter().filter(|d| d.kind.as_deref() != Some("dev"));
+    shipped.any(|d| d.name == PLANTED_BUGS && !d.features.is_empty()).then(|| {
+        format!("{} enables a feature of {PLANTED_BUGS}: only tests may do that", member.name)
+    })
 }
 
 fn check_purity(metadata: &Metadata, package: &Package) -> Vec<String> {
@@ -459,6 +475,19 @@ mod tests {
             (0, 0)
         );
         assert_eq!((found("tiering", "broker/metadata"), found("new", "cluster")), (1, 1));
+    }
+
+    #[test]
+    fn only_a_dev_dependency_may_enable_planted_bugs() {
+        let problems = |kind: Option<&str>| {
+            let mut metadata = metadata(&[("harness", &[PLANTED_BUGS])]);
+            for dependency in metadata.packages.iter_mut().flat_map(|one| &mut one.dependencies) {
+                dependency.kind = kind.map(str::to_owned);
+                dependency.features.push("switch".to_owned());
+            }
+            check_crates(&metadata).len()
+        };
+        assert_eq!((problems(None), problems(Some("dev"))), (1, 0));
     }
 
     #[test]

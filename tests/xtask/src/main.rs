@@ -12,20 +12,30 @@ mod imports;
 mod layering;
 mod licences;
 mod metadata;
+mod old_figures;
 mod pages;
 mod previous_release;
 mod readme;
+mod release;
+mod rust_tests;
 mod shapes;
 mod source;
 mod steps;
 mod suite;
 mod tables;
+mod test_build;
 mod tidy;
 mod workspace;
 
 const USAGE: &str = "cargo xtask TASK, where TASK is one of
   test              the tests to run before a commit; --list names all steps and suites
   verify            only the steps that run no test: format, lints, generated files
+  release [STEP…]   install from a fresh clone, run the by-hand steps, and list old figures
+  old-figures       the published figures that are older than the previous release
+  previous-release  build the previous release into your cache, unless it is there
+  rust-tests [ARGS] all Rust test programs but the simulation's, with these arguments
+  seed-tests [ARGS] the simulation's test program
+  simulation ARGS   run or soak seeds; without arguments, it lists the scenarios
   tidy              sizes, headers, names, banned calls, the API table, scripts without a step
   layering          which crate may use which, and which file within a crate
   licences          licences, versions and origins of dependencies (deny.toml)
@@ -60,6 +70,17 @@ fn run(args: &[String]) -> Result<()> {
             return suite::run(&root, &words, parts.next().unwrap_or_default());
         }
         "verify" => return suite::run(&root, &suite::STATIC_CHECKS, &[]),
+        "release" => return release::run(&root, &Vec::from_iter(args.iter().map(String::as_str))),
+        "old-figures" => steps::print_line(&old_figures::report(&root)?),
+        "previous-release" => {
+            steps::print_line(&previous_release::binary(&root)?.to_string_lossy());
+        }
+        "rust-tests" => return rust_tests::run(&root, args),
+        "seed-tests" => return rust_tests::run_simulation(&root, args),
+        "simulation" => {
+            let program = test_build::binary(&root, "ottla-simulation")?;
+            return steps::run(Command::new(program).args(args));
+        }
         "compat" if args.is_empty() => return suite::run(&root, &["clients", "cli-on-kafka"], &[]),
         "compat" => return suite::run(&root, &["clients"], args),
         "differential" | "readme" | "tidy" | "layering" | "licences" => {

@@ -7,10 +7,12 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::steps::{self, cargo};
+use crate::steps::{self, cargo, git};
 
-/// Release 0.2.0. Upgrade tests start from it, and published measurements must not be older.
-pub(crate) const COMMIT: &str = "1e9e0f44";
+/// Release 0.3.0. Upgrade tests start from it, and a release lists the published figures that are older.
+pub(crate) const COMMIT: &str = "32ae525b";
+/// The length of git's shortest default abbreviation.
+pub(crate) const HASH_LEN_MIN: usize = 7;
 
 /// The full hashes of the commits that lead to `HEAD`.
 pub(crate) struct History {
@@ -31,13 +33,45 @@ impl History {
         since_release.push(release);
         Ok(Some(Self { since_release, all: list(&["rev-list", "HEAD"])? }))
     }
+
+    pub(crate) fn contains(&self, hash: &str) -> bool {
+        self.all.iter().any(|full| full.starts_with(hash))
+    }
+
+    pub(crate) fn precedes_release(&self, hash: &str) -> bool {
+        self.contains(hash) && !self.since_release.iter().any(|full| full.starts_with(hash))
+    }
 }
 
-/// Returns the broker of `commit`. The first call builds it below `target`, unoptimised, and keeps only the
+/// The binary that the user has named in place of a build.
+pub(crate) fn given() -> Result<Option<PathBuf>> {
+    crate::workspace::given_binary("OTTLA_PREVIOUS")
+}
+
+/// The previous release's broker. It never changes, so all checkouts share one in the user's cache.
+pub(crate) fn binary(root: &Path) -> Result<PathBuf> {
+    if let Some(binary) = given()? {
+        return Ok(binary);
+    }
+    let cache =
+        std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|dir| dir.is_absolute());
+    let cache = cache.or_else(|| Some(std::env::home_dir()?.join(".cache")));
+    build(
+        root,
+        COMMIT,
+        &cache.context("there is no home directory: set XDG_CACHE_HOME")?.join("ottla-tests"),
+    )
+}
+
+/// Returns the broker of `commit`. The first call builds it below `cache`, unoptimised, and keeps only the
 /// binary.
-pub(crate) fn build(root: &Path, commit: &str, target: &Path) -> Result<PathBuf> {
-    let home = target.join(format!("release-{commit}"));
+fn build(root: &Path, commit: &str, cache: &Path) -> Result<PathBuf> {
+    let home = cache.join(format!("release-{commit}"));
     let (binary, source) = (home.join("ottla"), home.join("source"));
+    std::fs::create_dir_all(&home)?;
+    // Another step or checkout may be building it.
+    let lock = std::fs::File::create(home.join("lock"))?;
+    lock.lock()?;
     if binary.exists() {
         return Ok(binary);
     }
@@ -64,31 +98,20 @@ fn full_hash(root: &Path, commit: &str) -> Option<String> {
     git(root, &["rev-parse", "--verify", &format!("{commit}^{{commit}}")]).ok()
 }
 
-fn git(root: &Path, arguments: &[&str]) -> Result<String> {
-    let mut command = Command::new("git");
-    // In a git hook, these would select the hook's repository whatever `root` is.
-    command.env_remove("GIT_DIR").env_remove("GIT_INDEX_FILE").env_remove("GIT_WORK_TREE");
-    let output = command.args(arguments).current_dir(root).output().context("cannot start git")?;
-    ensure!(
-        output.status.success(),
-        "git {arguments:?}: {}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    Ok(String::from_utf8(output.stdout)?.trim_end().to_owned())
-}
-
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
     /// A repository with three versions of a program that prints its version, and their commits.
-    fn repository(name: &str) -> (PathBuf, [String; 3]) {
+    pub(crate) fn repository(name: &str) -> (PathBuf, [String; 3]) {
         let root = std::env::temp_dir().join(format!("xtask-{name}-{}", std::process::id()));
-        std::fs::create_dir_all(root.join("src")).unwrap();
+        std::fs::create_dir_all(root.join("cli/src")).unwrap();
         let package = "name = \"ottla\"\nversion = \"0.0.0\"\n";
+        std::fs::write(root.join("Cargo.toml"), "[workspace]\nresolver = '3'\nmembers = ['cli']")
+            .unwrap();
         std::fs::write(
-            root.join("Cargo.toml"),
-            format!("[workspace]\n[package]\n{package}edition = \"2024\"\n"),
+            root.join("cli/Cargo.toml"),
+            format!("[package]\n{package}edition = \"2024\"\n"),
         )
         .unwrap();
         std::fs::write(root.join("Cargo.lock"), format!("version = 4\n[[package]]\n{package}"))
@@ -101,7 +124,7 @@ mod tests {
         }
         let commits = [1, 2, 3].map(|version| {
             std::fs::write(
-                root.join("src/main.rs"),
+                root.join("cli/src/main.rs"),
                 format!("fn main() {{ print!(\"{version}\") }}"),
             )
             .unwrap();

@@ -18,6 +18,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::pages::pages;
 use crate::steps::print_line;
+use crate::workspace::remove_build_variables;
 
 /// How long a server may take to print the documented output, and to stop.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -220,6 +221,7 @@ impl Run {
         let mut shell = Command::new("bash");
         shell.args(["-euo", "pipefail", "-c", command]).current_dir(&self.dir);
         shell.env("PATH", std::env::join_paths(dirs)?);
+        remove_build_variables(&mut shell);
         Ok(shell)
     }
 

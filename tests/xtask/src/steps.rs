@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 
 /// How much of the end of a step's error is repeated after the last step.
 const REASON_CHARS: usize = 2_000;
@@ -18,16 +18,18 @@ const REASON_CHARS: usize = 2_000;
 pub(crate) struct Steps {
     /// The name and error of each failed step.
     failed: Vec<(String, String)>,
-    /// The name and seconds of each step, in order of completion.
-    durations: Vec<(String, f64)>,
+    /// The name and times of each step, in order of completion.
+    times: Vec<String>,
+    total: Duration,
 }
 
 impl Steps {
     /// Runs a check that returns a list of problems.
     pub(crate) fn check(&mut self, name: &str, check: impl FnOnce() -> Result<Vec<String>>) {
-        let start = Instant::now();
+        let (start, cpu_before) = (Instant::now(), cpu_seconds());
         let problems = check().unwrap_or_else(|error| vec![format!("{error:#}")]);
-        self.report(name, start, &problems);
+        let cpu = cpu_seconds().zip(cpu_before).map(|(after, before)| after - before);
+        self.report(name, start.elapsed(), cpu, &problems);
     }
 
     /// Runs a step that succeeds or fails as a whole.
@@ -35,16 +37,17 @@ impl Steps {
         self.check(name, || step().map(|()| Vec::new()));
     }
 
-    fn report(&mut self, name: &str, start: Instant, problems: &[String]) {
+    fn report(&mut self, name: &str, elapsed: Duration, cpu: Option<u64>, problems: &[String]) {
         for problem in problems {
             print_line(&format!("  {problem}"));
         }
         let verdict = if problems.is_empty() { "ok" } else { "FAILED" };
-        let seconds = start.elapsed().as_secs_f64();
-        self.durations.push((name.to_owned(), seconds));
+        let cpu = cpu.map(|seconds| format!(" ({seconds} s of CPU)")).unwrap_or_default();
+        let times = format!("{} s{cpu}", elapsed.as_secs());
+        self.times.push(format!("{name} {times}"));
+        self.total += elapsed;
         // Prints a running total, because a run that is killed by a timeout has no summary.
-        let so_far: f64 = self.durations.iter().map(|(_, seconds)| seconds).sum();
-        print_line(&format!("--- {name}: {verdict} ({seconds:.1} s; {so_far:.0} s so far)"));
+        print_line(&format!("--- {name}: {verdict} in {times}; {} s so far", self.total.as_secs()));
         if !problems.is_empty() {
             self.failed.push((name.to_owned(), problems.join("; ")));
         }
@@ -52,8 +55,7 @@ impl Steps {
 
     /// The duration of each step. It is printed last, because CI keeps only the end of a log.
     pub(crate) fn summary(&self) -> String {
-        let each = self.durations.iter().map(|(name, seconds)| format!("{name} {seconds:.0} s"));
-        each.collect::<Vec<_>>().join(", ")
+        self.times.join(", ")
     }
 
     /// # Errors
@@ -69,6 +71,15 @@ impl Steps {
         }
         bail!("failed: {}", names.join(", "))
     }
+}
+
+/// The CPU time of this process and of the commands that it has waited for. Only Linux reports it.
+fn cpu_seconds() -> Option<u64> {
+    const TICKS_PER_SECOND: u64 = 100;
+    let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
+    // utime, stime, cutime and cstime
+    let fields = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(4);
+    Some(fields.map(|ticks| ticks.parse::<u64>().ok()).sum::<Option<u64>>()? / TICKS_PER_SECOND)
 }
 
 /// The scheduling priority of a background command.
@@ -104,6 +115,7 @@ impl BackgroundCommand {
             Priority::Lowest => "-n19",
         };
         low.arg(niceness).arg(command.get_program()).args(command.get_args());
+        low.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
         if let Some(dir) = command.get_current_dir() {
             low.current_dir(dir);
         }
@@ -152,6 +164,20 @@ pub(crate) fn cargo(root: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO"));
     command.args(arguments).current_dir(root);
     command
+}
+
+/// The output of a git command that succeeds.
+pub(crate) fn git(root: &Path, arguments: &[&str]) -> Result<String> {
+    let mut command = Command::new("git");
+    // In a git hook, these would select the hook's repository whatever `root` is.
+    command.env_remove("GIT_DIR").env_remove("GIT_INDEX_FILE").env_remove("GIT_WORK_TREE");
+    let output = command.args(arguments).current_dir(root).output().context("cannot start git")?;
+    ensure!(
+        output.status.success(),
+        "git {arguments:?}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    Ok(String::from_utf8(output.stdout)?.trim_end().to_owned())
 }
 
 /// Runs a command to completion.
@@ -212,7 +238,7 @@ fn failures(output: &str) -> String {
 
 /// Removes the package variables that cargo sets for this task. Otherwise a nested cargo would rebuild the
 /// crates whose build scripts read them (ring), and all their dependents.
-fn remove_package_variables(command: &mut Command) {
+pub(crate) fn remove_package_variables(command: &mut Command) {
     let ours = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
     let names = std::env::vars_os().map(|(name, _)| name);
     for name in names.filter(|name| name.to_str().is_some_and(ours)) {
@@ -244,7 +270,8 @@ mod tests {
             Ok(Vec::new())
         });
         assert!(ran);
-        assert!(steps.summary().starts_with("first 0 s, second "), "{}", steps.summary());
+        let summary = steps.summary();
+        assert!(summary.starts_with("first ") && summary.contains(", second "), "{summary}");
         assert_eq!(steps.finish().unwrap_err().to_string(), "failed: first");
     }
 

@@ -9,14 +9,16 @@ mod catalog;
 mod tools;
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Result, bail};
 
-use self::builds::{Builds, RELEASE_BUILD, target_dir};
+use self::builds::{Builds, RELEASE_BUILD};
 use self::catalog::{Action, BACKGROUND, Step, Suite};
 use crate::steps::{self, BackgroundCommand, Priority, Steps, cargo, print_line};
+use crate::test_build;
+use crate::workspace::target_dir;
 
 /// The steps of `cargo xtask verify`.
 pub(crate) const STATIC_CHECKS: [&str; 8] =
@@ -32,8 +34,52 @@ pub(crate) fn run(root: &Path, words: &[&str], extra: &[String]) -> Result<()> {
     }
     let selected = select(words)?;
     tools::check(selected.iter().flat_map(|(_, step)| step.tools))?;
+    let mut outcome = Steps::default();
+    run_steps(&selected, &Builds::from_environment(root)?, extra, &mut outcome)?;
+    print_line(&format!("--- {}", outcome.summary()));
+    outcome.finish()
+}
+
+/// The by-hand steps that a release runs.
+pub(crate) struct ByHand(Vec<(Suite, &'static Step)>);
+
+impl ByHand {
+    /// The steps with these names, or all.
+    ///
+    /// # Errors
+    /// A name is not that of a by-hand step, or a tool is missing.
+    pub(crate) fn select(names: &[&str]) -> Result<Self> {
+        let all = Self(Vec::new()).left_out();
+        if let Some(name) = names.iter().find(|name| !all.contains(name)) {
+            bail!(
+                "{name} is not a by-hand step. Name none to run all, or some of {}",
+                all.join(", ")
+            );
+        }
+        let selected = select(if names.is_empty() { &all } else { names })?;
+        tools::check(selected.iter().flat_map(|(_, step)| step.tools))?;
+        Ok(Self(selected))
+    }
+
+    pub(crate) fn left_out(&self) -> Vec<&'static str> {
+        let all = catalog::steps().filter(|(suite, _)| *suite == Suite::ByHand);
+        let is_selected = |name: &str| self.0.iter().any(|(_, step)| step.name == name);
+        all.map(|(_, step)| step.name).filter(|name| !is_selected(name)).collect()
+    }
+
+    pub(crate) fn run(&self, root: &Path, binary: PathBuf, outcome: &mut Steps) -> Result<()> {
+        run_steps(&self.0, &Builds::from_environment(root)?.with_release(binary), &[], outcome)
+    }
+}
+
+fn run_steps(
+    selected: &[(Suite, &'static Step)],
+    given: &Builds<'_>,
+    extra: &[String],
+    outcome: &mut Steps,
+) -> Result<()> {
+    let root = given.root;
     let logs = target_dir(root)?.join("steps");
-    let given = Builds::from_environment(root)?;
     let builds_release =
         selected.iter().any(|(_, step)| step.needs_release()) && !given.has_release();
     let mut release = (selected.len() > 1 && builds_release)
@@ -45,10 +91,9 @@ pub(crate) fn run(root: &Path, words: &[&str], extra: &[String]) -> Result<()> {
             )
         })
         .transpose()?;
-    let mut outcome = Steps::default();
     for suite in selected.chunk_by(|a, b| a.0 == b.0) {
         let is_in_ci = matches!(suite[0].0, Suite::Quick | Suite::Slow);
-        let builds = if is_in_ci { &Builds::of_tree(root) } else { &given };
+        let builds = if is_in_ci { &given.without_release() } else { given };
         let mut running = BTreeMap::new();
         for (_, step) in suite {
             for (later, priority) in starting_with(step.name, suite) {
@@ -76,8 +121,7 @@ pub(crate) fn run(root: &Path, words: &[&str], extra: &[String]) -> Result<()> {
             }
         }
     }
-    print_line(&format!("--- {}", outcome.summary()));
-    outcome.finish()
+    Ok(())
 }
 
 /// The selected steps that start in the background when the step `first` does.
@@ -132,18 +176,10 @@ fn command(builds: &Builds<'_>, action: &Action, extra: &[String]) -> Result<Com
     let mut command = match action {
         Action::Check(_) | Action::Scripts(_) => bail!("this step has no single command"),
         Action::Cargo(arguments) => cargo(root, arguments),
-        Action::Rust { long } => {
-            let mut command = cargo(root, &catalog::rust(*long, !extra.is_empty()));
-            // Most integration tests wait for brokers. In CI the long ones run beside other steps.
-            let is_set = |name| std::env::var_os(name).is_some();
-            if !is_set("RUST_TEST_THREADS") {
-                let extra = if *long && is_set("CI") { 1 } else { 3 };
-                let threads = std::thread::available_parallelism()?.get() + extra;
-                command.env("RUST_TEST_THREADS", threads.to_string());
-            }
-            command
-        }
-        Action::Simulation(part) => cargo(root, &[catalog::SIMULATION_TESTS, part].concat()),
+        Action::Task(arguments) => task(arguments)?,
+        Action::Rust { long } => task(&catalog::rust(*long, extra))?,
+        // `--doc` would ignore `doctest = false`. Only the name of a doc test has a file in it.
+        Action::DocTests => test_build::command(root, "test", &["--quiet", "--", ".rs"]),
         Action::Script(line) => {
             let mut command = Command::new("python3");
             if std::env::var_os("CI").is_some() {
@@ -157,6 +193,12 @@ fn command(builds: &Builds<'_>, action: &Action, extra: &[String]) -> Result<Com
         }
     };
     command.args(extra);
+    Ok(command)
+}
+
+fn task(arguments: &[&str]) -> Result<Command> {
+    let mut command = Command::new(std::env::current_exe()?);
+    command.args(arguments);
     Ok(command)
 }
 

@@ -30,7 +30,7 @@ const CHART: &str = "docs/performance.svg";
 /// Rewrites the tables and the chart.
 ///
 /// # Errors
-/// A result is out of date. The tables are written first, so that results can be refreshed one by one.
+/// A result names no commit of this branch. The tables are written first, so that results can be refreshed one by one.
 pub(crate) fn write(root: &Path) -> Result<()> {
     let results = &mut Results::new(root);
     for page in pages(root)? {
@@ -38,16 +38,16 @@ pub(crate) fn write(root: &Path) -> Result<()> {
         std::fs::write(&page.path, text).with_context(|| page.name.clone())?;
     }
     std::fs::write(root.join(CHART), draw_chart(results)?).context(CHART)?;
-    let problems = results.out_of_date()?;
+    let problems = results.unreproducible()?;
     ensure!(
         problems.is_empty(),
-        "tables show results that are out of date:\n{}",
+        "tables show results that cannot be reproduced:\n{}",
         problems.join("\n")
     );
     Ok(())
 }
 
-/// Returns a problem for each page with a stale table, for a stale chart, and for incomplete or old data.
+/// Returns a problem for each page with a stale table, for a stale chart, and for incomplete data.
 pub(crate) fn check(root: &Path) -> Result<Vec<String>> {
     let results = &mut Results::new(root);
     let mut problems = suites::unexplained(results)?;
@@ -62,7 +62,7 @@ pub(crate) fn check(root: &Path) -> Result<Vec<String>> {
     if std::fs::read_to_string(root.join(CHART)).ok() != Some(draw_chart(results)?) {
         problems.push(format!("{CHART}: the chart is stale: `cargo xtask tables` writes it"));
     }
-    problems.extend(results.out_of_date()?);
+    problems.extend(results.unreproducible()?);
     Ok(problems)
 }
 

@@ -14,6 +14,7 @@ use crate::workspace;
 mod api_table;
 mod banned_calls;
 mod config_fields;
+mod disabled_tests;
 mod leftovers;
 mod names;
 mod outside_paths;
@@ -54,6 +55,7 @@ pub(crate) fn check(
     let mut problems = check_sources(&sources);
     problems.extend(references::check_test_filters(&sources, test_filters));
     problems.extend(references::check_log_aliases(root, &sources)?);
+    problems.extend(disabled_tests::check(root, &sources)?);
     problems.extend(outside_paths::check(root)?);
     problems.extend(scripts::check(root, step_scripts)?);
     Ok(problems.iter().map(ToString::to_string).collect())

@@ -6,6 +6,7 @@ use crate::metadata::{Metadata, Package};
 
 /// A folder may use those before it.
 const ORDER: &[&str] = &[
+    "lib",
     "protocol",
     "config",
     "security",

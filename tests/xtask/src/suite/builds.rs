@@ -5,17 +5,13 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::Result;
 
-use crate::previous_release;
 use crate::steps::{self, cargo};
+use crate::workspace::{given_binary, target_dir};
+use crate::{previous_release, test_build};
 
-pub(super) const SIMULATION: &str = "tests/simulation/Cargo.toml";
 pub(super) const RELEASE_BUILD: &[&str] = &["build", "--locked", "--release"];
-/// With the whole workspace and its examples, dependencies get the features that they have in the tests.
-/// Otherwise cargo would build most of them again.
-const DEBUG_BUILD: &[&str] =
-    &["build", "--quiet", "--locked", "--workspace", "--bin", "ottla", "--examples"];
 /// Uses only free ports, to avoid conflicts with other processes.
 const START_ARGS: &str = "dev --data {dir} --port {port} --set ottla.http.listener=127.0.0.1:0";
 /// The script options that select a broker.
@@ -23,7 +19,7 @@ const BROKER_OPTIONS: [&str; 5] = ["--kafka", "--bootstrap", "--start-cmd", "--s
 
 #[derive(Clone, Copy)]
 pub(super) enum Placeholder {
-    /// The build with assertions.
+    /// The test build, which has assertions.
     Debug,
     /// `--start-cmd` for that build, unless the caller selects a broker.
     Start,
@@ -59,22 +55,23 @@ pub(super) struct Builds<'a> {
 }
 
 impl<'a> Builds<'a> {
-    pub(super) const fn of_tree(root: &'a Path) -> Self {
-        Self { root, release: None, previous: None }
-    }
-
     /// # Errors
     /// A variable is set, and names no file.
     pub(super) fn from_environment(root: &'a Path) -> Result<Self> {
-        let binary = |name: &str| {
-            let Some(path) = std::env::var_os(name).filter(|path| !path.is_empty()) else {
-                return Ok(None);
-            };
-            let path = std::path::absolute(path)?;
-            ensure!(path.is_file(), "{name}: {} is not a file", path.display());
-            Ok(Some(path))
-        };
-        Ok(Self { root, release: binary("OTTLA_RELEASE")?, previous: binary("OTTLA_PREVIOUS")? })
+        Ok(Self {
+            root,
+            release: given_binary("OTTLA_RELEASE")?,
+            previous: previous_release::given()?,
+        })
+    }
+
+    pub(super) fn with_release(self, binary: PathBuf) -> Self {
+        Self { release: Some(binary), ..self }
+    }
+
+    /// CI's steps always test the tree.
+    pub(super) fn without_release(&self) -> Self {
+        Self { root: self.root, release: None, previous: self.previous.clone() }
     }
 
     pub(super) const fn has_release(&self) -> bool {
@@ -106,18 +103,11 @@ impl<'a> Builds<'a> {
             Placeholder::Debug | Placeholder::Start => {
                 self.release.clone().map_or_else(|| debug_broker(root), Ok)
             }
-            Placeholder::Release => {
-                self.release.clone().map_or_else(|| build(root, RELEASE_BUILD, "release"), Ok)
-            }
+            Placeholder::Release => self.release.clone().map_or_else(|| release_broker(root), Ok),
             Placeholder::Previous => {
-                let build =
-                    || previous_release::build(root, previous_release::COMMIT, &target_dir(root)?);
-                self.previous.clone().map_or_else(build, Ok)
+                self.previous.clone().map_or_else(|| previous_release::binary(root), Ok)
             }
-            Placeholder::Simulation => {
-                steps::run(cargo(root, RELEASE_BUILD).args(["--manifest-path", SIMULATION]))?;
-                Ok(target_dir(&root.join("tests/simulation"))?.join("release/ottla-simulation"))
-            }
+            Placeholder::Simulation => test_build::binary(root, "ottla-simulation"),
             Placeholder::Out => {
                 let dir = target_dir(root)?.join("evidence");
                 std::fs::create_dir_all(&dir)?;
@@ -128,20 +118,12 @@ impl<'a> Builds<'a> {
 }
 
 pub(super) fn debug_broker(root: &Path) -> Result<PathBuf> {
-    build(root, DEBUG_BUILD, "debug")
+    test_build::binary(root, "ottla")
 }
 
-fn build(root: &Path, arguments: &[&str], profile: &str) -> Result<PathBuf> {
-    steps::run(&mut cargo(root, arguments))?;
-    Ok(target_dir(root)?.join(profile).join("ottla"))
-}
-
-/// Cargo's target directory for the workspace in `root`.
-pub(super) fn target_dir(root: &Path) -> Result<PathBuf> {
-    match std::env::var_os("CARGO_TARGET_DIR") {
-        Some(dir) => std::path::absolute(dir).context("CARGO_TARGET_DIR"),
-        None => Ok(root.join("target")),
-    }
+fn release_broker(root: &Path) -> Result<PathBuf> {
+    steps::run(&mut cargo(root, RELEASE_BUILD))?;
+    Ok(target_dir(root)?.join("release/ottla"))
 }
 
 #[cfg(test)]

@@ -11,7 +11,6 @@ use std::path::Path;
 
 use anyhow::Result;
 
-use super::builds::SIMULATION;
 use super::tools::Tool;
 use crate::steps::Priority;
 
@@ -49,6 +48,9 @@ pub(super) enum Action {
     /// Returns the problems that it finds.
     Check(fn(&Path) -> Result<Vec<String>>),
     Cargo(&'static [&'static str]),
+    /// Another task of this program.
+    Task(&'static [&'static str]),
+    DocTests,
     Rust {
         long: bool,
     },
@@ -56,8 +58,6 @@ pub(super) enum Action {
     Script(&'static str),
     /// Several of those. Each runs even if an earlier one fails.
     Scripts(&'static [&'static str]),
-    /// `cargo test` in the simulation's workspace, with these arguments.
-    Simulation(&'static [&'static str]),
 }
 
 /// Every step with its suite, in execution order.
@@ -85,10 +85,12 @@ pub(super) const BACKGROUND: &[(&str, &str, Priority)] = &[
     ("balancing", "lint-go-java", Priority::Normal),
     // It needs about one core, and so does each step beside it.
     ("console", "racks", Priority::Normal),
+    // It mostly waits, and has its own network.
+    ("short-upgrade", "image", Priority::Normal),
     // These have no deadlines, so they take the CPU time that the others leave.
     ("client-builds", "lint-go-java", Priority::Low),
+    ("previous-release", "lint-go-java", Priority::Low),
     ("short-simulation", "lint-go-java", Priority::Lowest),
-    ("simulation-clippy", "lint-go-java", Priority::Lowest),
     ("simulation", "lint-go-java", Priority::Lowest),
 ];
 
@@ -103,29 +105,13 @@ const LONG_TESTS: &[&str] = &[
     "what_a_killed_kafka_left_opens",
 ];
 
-/// Cargo's arguments for the long Rust tests or for all others; a filter of the caller's selects from both.
-pub(super) fn rust(long: bool, is_filtered: bool) -> Vec<&'static str> {
-    let mut args = vec!["test", "--locked", "--workspace", "--no-fail-fast"];
-    match (is_filtered, long) {
-        (true, _) => args.extend(["--tests", "--"]),
-        (false, true) => args.extend(["--tests", "--"].iter().chain(LONG_TESTS)),
-        (false, false) => {
-            args.push("--");
-            args.extend(LONG_TESTS.iter().flat_map(|name| ["--skip", name]));
-        }
+/// The task for the long Rust tests or for all others; a filter of the caller's selects from both.
+pub(super) fn rust(long: bool, filter: &[String]) -> Vec<&'static str> {
+    let mut args = vec!["rust-tests"];
+    match (filter, long) {
+        ([], true) => args.extend(LONG_TESTS),
+        ([], false) => args.extend(LONG_TESTS.iter().flat_map(|name| ["--skip", name])),
+        _ => {}
     }
     args
 }
-
-/// Cargo's arguments for the simulation's tests. It is a workspace of its own, because the features that plant
-/// bugs must never reach a build of the product.
-pub(super) const SIMULATION_TESTS: &[&str] = &[
-    "test",
-    "--release",
-    "--locked",
-    "--manifest-path",
-    SIMULATION,
-    // Clippy compiles the simulation's own crate. `cargo clippy` would first check the whole broker again.
-    "--config=build.rustc-workspace-wrapper='clippy-driver'",
-    "--config=env.CLIPPY_ARGS='-Dwarnings'",
-];

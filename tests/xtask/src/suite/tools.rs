@@ -70,6 +70,7 @@ pub(super) const CXX: Tool = debian!("g++", "g++ make");
 pub(super) const CHROMIUM: Tool = debian!("chromium", "chromium fonts-dejavu-core");
 pub(super) const IP: Tool = debian!("ip", "iproute2");
 pub(super) const MKFS: Tool = debian!("mkfs.ext4", "e2fsprogs");
+pub(super) const MKFS_XFS: Tool = debian!("mkfs.xfs", "xfsprogs");
 pub(super) const STRACE: Tool = debian!("strace", "strace");
 pub(super) const VALGRIND: Tool = debian!("valgrind", "valgrind");
 

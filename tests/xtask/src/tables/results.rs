@@ -1,4 +1,4 @@
-//! Reads the result files of `tests/evidence` for the tables, and finds the results that are out of date.
+//! Reads the result files of `tests/evidence` for the tables, and finds those that nobody could reproduce.
 //!
 //! Invariant: tables read results only through [`Results`], so the commit of every published one is checked.
 
@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
-use crate::previous_release::{self, History};
+use crate::previous_release::{self, HASH_LEN_MIN, History};
 use crate::steps::print_line;
 
 const RESULTS: &str = "tests/evidence/results";
@@ -17,8 +17,6 @@ pub(super) const REASONS: &str = "tests/evidence/reasons.json";
 pub(super) const NOT_RUN: &str = "not run on this release";
 /// Stands in a table for a missing commit.
 const UNKNOWN: &str = "unknown";
-/// The length of git's shortest default abbreviation.
-const HASH_LEN_MIN: usize = 7;
 
 pub(super) struct Results<'a> {
     root: &'a Path,
@@ -52,13 +50,13 @@ impl<'a> Results<'a> {
         self.json(REASONS)
     }
 
-    /// A problem for each run read so far that did not measure the previous release or a later commit.
-    pub(super) fn out_of_date(&self) -> Result<Vec<String>> {
+    /// A problem for each run read so far that did not measure a commit of this branch.
+    pub(super) fn unreproducible(&self) -> Result<Vec<String>> {
         let release = previous_release::COMMIT;
         let history = History::load(self.root, release)?;
         if history.is_none() {
             print_line(&format!(
-                "  the age of the results was not checked: this checkout has no history back to {release}"
+                "  the results' commits were not checked: this checkout has no history back to {release}"
             ));
         }
         Ok(self.problems(history.as_ref()))
@@ -105,15 +103,7 @@ fn rejection(commit: &str, history: Option<&History>) -> Option<String> {
     if hash.len() < HASH_LEN_MIN || !hash.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Some("names no commit".to_owned());
     }
-    let history = history?;
-    let is_among = |hashes: &[String]| hashes.iter().any(|full| full.starts_with(hash));
-    if is_among(&history.since_release) {
-        None
-    } else if is_among(&history.all) {
-        Some(format!("{hash} precedes the previous release, {}", previous_release::COMMIT))
-    } else {
-        Some(format!("{hash} is not in this branch's history"))
-    }
+    (!history?.contains(hash)).then(|| format!("{hash} is not in this branch's history"))
 }
 
 #[cfg(test)]
@@ -128,12 +118,12 @@ mod tests {
     }
 
     #[test]
-    fn only_clean_commits_since_the_release_are_accepted() {
+    fn clean_commits_of_this_branch_are_accepted_whatever_their_age() {
         let reason = |run: Value| rejection(commit(&run), Some(&history())).unwrap_or_default();
         assert_eq!(reason(json!({"commit": "bbbbbbb"})), "");
         assert_eq!(reason(json!({"ottla": "cccccccc"})), "");
         assert_eq!(reason(json!({"note": "ottla ccccccc, a=b"})), "");
-        assert!(reason(json!({"commit": "aaaaaaa"})).contains("precedes the previous release"));
+        assert_eq!(reason(json!({"commit": "aaaaaaa"})), "");
         assert!(reason(json!({"commit": "ddddddd"})).contains("not in this branch's history"));
         assert!(reason(json!({"note": "ottla ccccccc+changes"})).contains("uncommitted changes"));
         for run in [json!({}), json!({"commit": ""}), json!({"commit": "c"})] {
@@ -142,8 +132,8 @@ mod tests {
     }
 
     #[test]
-    fn without_history_only_the_age_is_not_checked() {
-        assert_eq!(rejection("aaaaaaa", None), None);
+    fn without_history_only_the_branch_is_not_checked() {
+        assert_eq!(rejection("ddddddd", None), None);
         assert!(rejection("ccccccc+changes", None).is_some() && rejection(UNKNOWN, None).is_some());
     }
 
@@ -151,13 +141,15 @@ mod tests {
     fn each_run_that_was_read_is_checked() {
         let root = std::env::temp_dir().join(format!("xtask-results-{}", std::process::id()));
         std::fs::create_dir_all(root.join(RESULTS)).unwrap();
-        let (old, new) = (json!({"commit": "aaaaaaa"}), json!({"commit": "ccccccc"}));
-        let nested = json!({"flink": {"1": new, "3": old}});
-        for (file, data) in [("one.json", &old), ("unused.json", &old), ("nested.json", &nested)] {
+        let (foreign, ours) = (json!({"commit": "ddddddd"}), json!({"commit": "ccccccc"}));
+        let nested = json!({"flink": {"1": ours, "3": foreign}});
+        for (file, data) in
+            [("one.json", &foreign), ("unused.json", &foreign), ("nested.json", &nested)]
+        {
             std::fs::write(root.join(RESULTS).join(file), data.to_string()).unwrap();
         }
         let mut results = Results::new(&root);
-        assert_eq!(results.run_if_present("one.json").unwrap(), Some(old));
+        assert_eq!(results.run_if_present("one.json").unwrap(), Some(foreign));
         assert_eq!(results.runs("nested.json", 2).unwrap(), nested);
         assert_eq!(results.run_if_present("missing.json").unwrap(), None);
         let problems = results.problems(Some(&history()));

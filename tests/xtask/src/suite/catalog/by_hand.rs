@@ -9,8 +9,8 @@ use anyhow::Result;
 use super::{Action, Step};
 use crate::steps::{self, cargo};
 use crate::suite::tools::{
-    CARGO_DENY, IP, JDK, KCAT, KERBEROS, MAVEN, MICROMAMBA, MKFS, NPM, OPENSSL, PYTHON, ROOT,
-    VALGRIND,
+    CARGO_DENY, IP, JDK, KCAT, KERBEROS, MAVEN, MICROMAMBA, MKFS, MKFS_XFS, NPM, OPENSSL, PYTHON,
+    ROOT, VALGRIND,
 };
 
 pub(super) const STEPS: &[Step] = &[
@@ -19,6 +19,12 @@ pub(super) const STEPS: &[Step] = &[
         about: "links in doc comments",
         tools: &[],
         action: Action::Check(rustdoc),
+    },
+    Step {
+        name: "macos",
+        about: "all code compiles without a warning for macOS on ARM, tests too",
+        tools: &[PYTHON, MICROMAMBA],
+        action: Action::Script("tests/lint/macos"),
     },
     Step {
         name: "avro-oracle",
@@ -76,7 +82,7 @@ pub(super) const STEPS: &[Step] = &[
     },
     Step {
         name: "upgrade",
-        about: "upgrade from the previous release, rollback and finalizing, under load",
+        about: "short-upgrade, and availability and balancing during an upgrade",
         tools: &[PYTHON, IP, ROOT],
         action: Action::Scripts(&[
             "tests/faults/rollback --slack 5 --old {previous} {debug}",
@@ -128,8 +134,8 @@ pub(super) const STEPS: &[Step] = &[
     },
     Step {
         name: "power-loss",
-        about: "recovery from a copy of a running broker's XFS or ext4 device; needs root",
-        tools: &[PYTHON, KCAT],
+        about: "recovery from a copy of a running broker's XFS or ext4 device",
+        tools: &[PYTHON, KCAT, MKFS, MKFS_XFS, ROOT],
         action: Action::Script("tests/faults/power-loss {release}"),
     },
     Step {
@@ -152,7 +158,6 @@ pub(super) const STEPS: &[Step] = &[
     },
 ];
 
-/// With the examples, dependencies have the features that they have for clippy, and are not checked again.
 fn rustdoc(root: &Path) -> Result<Vec<String>> {
     let mut command = cargo(root, &["doc", "--locked", "--workspace", "--no-deps", "--quiet"]);
     command

@@ -10,11 +10,11 @@ use anyhow::Result;
 
 use super::{Action, Step};
 use crate::steps;
-use crate::suite::builds::{self, SIMULATION};
 use crate::suite::tools::{
     CARGO_FUZZ, CXX, IP, JDK, KCAT, MAVEN, MICROMAMBA, MKFS, NFT, NPM, OPENSSL, PYTHON, ROOT,
     STRACE,
 };
+use crate::workspace::target_dir;
 
 pub(super) const STEPS: &[Step] = &[
     Step {
@@ -210,18 +210,7 @@ pub(super) const STEPS: &[Step] = &[
         name: "soak-simulation",
         about: "500 more seeds of the random simulation",
         tools: &[],
-        action: Action::Cargo(&[
-            "run",
-            "--release",
-            "--locked",
-            "--manifest-path",
-            SIMULATION,
-            "--",
-            "soak",
-            "random",
-            "1000",
-            "500",
-        ]),
+        action: Action::Task(&["simulation", "soak", "random", "1000", "500"]),
     },
     Step {
         name: "fuzz",
@@ -236,7 +225,7 @@ fn fuzz(root: &Path) -> Result<Vec<String>> {
     let mut problems = Vec::new();
     for corpus in std::fs::read_dir(root.join("tests/fuzz/corpus"))? {
         let corpus = corpus?;
-        let found = builds::target_dir(root)?.join("fuzz").join(corpus.file_name());
+        let found = target_dir(root)?.join("fuzz").join(corpus.file_name());
         std::fs::create_dir_all(&found)?;
         let mut command = Command::new("rustup");
         command.args(["run", "nightly", "cargo", "fuzz", "run", "--fuzz-dir", "tests/fuzz"]);

@@ -9,17 +9,11 @@ use anyhow::Result;
 use super::{Action, LONG_TESTS, Step};
 use crate::metadata::Metadata;
 use crate::steps::{self, cargo};
-use crate::suite::builds::SIMULATION;
 use crate::suite::tools::{CLIPPY, NPM, PYTHON, RUSTFMT};
-use crate::{config_reference, layering, licences, shapes, tables, tidy};
+use crate::{config_reference, layering, licences, shapes, tables, test_build, tidy};
 
 pub(super) const STEPS: &[Step] = &[
-    Step {
-        name: "format",
-        about: "rustfmt, on the simulation too",
-        tools: &[RUSTFMT],
-        action: Action::Check(format),
-    },
+    Step { name: "format", about: "rustfmt", tools: &[RUSTFMT], action: Action::Check(format) },
     Step {
         name: "tidy",
         about: "sizes, headers, names, banned calls, the API table, scripts without a step",
@@ -40,7 +34,7 @@ pub(super) const STEPS: &[Step] = &[
     },
     Step {
         name: "generated",
-        about: "generated files, tables and their measurements are up to date",
+        about: "generated files and tables are up to date",
         tools: &[],
         action: Action::Check(generated),
     },
@@ -52,23 +46,21 @@ pub(super) const STEPS: &[Step] = &[
     },
     Step {
         name: "clippy",
-        about: "clippy, on tests too",
+        about: "builds all code for the other steps, with clippy's lints",
         tools: &[CLIPPY],
-        action: Action::Cargo(&[
-            "clippy",
-            "--locked",
-            "--workspace",
-            "--all-targets",
-            "--quiet",
-            "--",
-            "-Dwarnings",
-        ]),
+        action: Action::Check(test_build::warnings),
     },
     Step {
         name: "rust",
         about: "unit and integration tests; takes a filter",
-        tools: &[],
+        tools: &[CLIPPY],
         action: Action::Rust { long: false },
+    },
+    Step {
+        name: "doc-tests",
+        about: "the examples in doc comments",
+        tools: &[CLIPPY],
+        action: Action::DocTests,
     },
     Step {
         name: "few-clients",
@@ -83,7 +75,6 @@ pub(super) const STEPS: &[Step] = &[
 
 fn format(root: &Path) -> Result<Vec<String>> {
     steps::run(&mut cargo(root, &["fmt", "--all", "--check"]))?;
-    steps::run(&mut cargo(root, &["fmt", "--manifest-path", SIMULATION, "--check"]))?;
     Ok(Vec::new())
 }
 

@@ -1,10 +1,16 @@
 //! The steps that CI runs after the quick ones. They test the build with assertions.
 
+use std::path::Path;
+
+use anyhow::Result;
+
 use super::{Action, Step};
 use crate::readme;
+use crate::steps::git;
 use crate::suite::builds;
 use crate::suite::tools::{
-    CHROMIUM, CLIPPY, CURL, CXX, IP, JDK, KCAT, KERBEROS, MAVEN, NFT, NPM, OPENSSL, PYTHON, ROOT,
+    CHROMIUM, CLIPPY, CURL, CXX, IP, JDK, KCAT, KERBEROS, MAVEN, MKFS_XFS, NFT, NPM, OPENSSL,
+    PYTHON, ROOT,
 };
 
 pub(super) const STEPS: &[Step] = &[
@@ -42,6 +48,12 @@ pub(super) const STEPS: &[Step] = &[
         about: "the commands that the README and the manual show",
         tools: &[CURL, KCAT],
         action: Action::Check(|root| readme::check(root, &builds::debug_broker(root)?)),
+    },
+    Step {
+        name: "line-endings",
+        about: "a clone on Windows gets the bytes that one on Linux gets",
+        tools: &[],
+        action: Action::Check(line_endings),
     },
     Step {
         name: "client-builds",
@@ -133,6 +145,28 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/console/run {debug}"),
     },
     Step {
+        name: "short-power-loss",
+        about: "recovery from a copy of a running broker's XFS device",
+        tools: &[PYTHON, KCAT, MKFS_XFS, ROOT],
+        action: Action::Script("tests/faults/power-loss {debug} xfs"),
+    },
+    Step {
+        name: "short-disk-damage",
+        about: "one damaged file in a cluster of three, for the main kinds of file",
+        tools: &[PYTHON],
+        action: Action::Script(
+            "tests/faults/disk-damage --wait 90 {debug} old.value.running active.truncate.killed \
+             compact.delete.stopped txnindex.flip.stopped journal.flip.stopped wal.value.killed \
+             metadata.value.stopped all.last-copy-crcs.running",
+        ),
+    },
+    Step {
+        name: "previous-release",
+        about: "builds the previous release ahead of `short-upgrade`, once for each machine",
+        tools: &[],
+        action: Action::Task(&["previous-release"]),
+    },
+    Step {
         name: "image",
         about: "the image under test modules, compose files and Kubernetes",
         tools: &[PYTHON, JDK, MAVEN, NPM, IP, CURL, ROOT],
@@ -145,21 +179,33 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/manual/run {debug}"),
     },
     Step {
+        name: "short-upgrade",
+        about: "upgrade from the previous release, rollback and finalizing, under load",
+        tools: &[PYTHON, IP, ROOT],
+        action: Action::Script("tests/faults/rollback --slack 5 --old {previous} {debug}"),
+    },
+    Step {
         name: "short-simulation",
         about: "seeds of one broker and of three, with faults",
         tools: &[CLIPPY],
-        action: Action::Simulation(&["--test", "seeds", "short::"]),
-    },
-    Step {
-        name: "simulation-clippy",
-        about: "builds the simulation with clippy",
-        tools: &[CLIPPY],
-        action: Action::Simulation(&["--no-run", "--quiet"]),
+        action: Action::Task(&["seed-tests", "short::"]),
     },
     Step {
         name: "simulation",
         about: "all other seeds, and planted bugs that must be found; takes a filter",
         tools: &[CLIPPY],
-        action: Action::Simulation(&["--no-fail-fast", "--", "--skip", "short::"]),
+        action: Action::Task(&["seed-tests", "--skip", "short::"]),
     },
 ];
+
+/// Git for Windows adds carriage returns unless an attribute prevents it, and the image's scripts then fail.
+fn line_endings(root: &Path) -> Result<Vec<String>> {
+    let files = git(root, &["ls-files", "--eol"])?;
+    let is_kept =
+        |attributes: &str| attributes.contains("eol=lf") || attributes.contains("attr/-text");
+    let converted = files
+        .lines()
+        .filter_map(|line| line.split_once('\t'))
+        .filter(|(attributes, _)| !is_kept(attributes));
+    Ok(converted.map(|(_, path)| format!("{path}: give it eol=lf in .gitattributes")).collect())
+}

@@ -16,7 +16,7 @@ use tokio::task::{JoinHandle, LocalSet, spawn_local};
 use super::*;
 
 fn cases() -> Vec<Value> {
-    serde_json::from_str(include_str!("../../../packages/project/cases.json")).unwrap()
+    serde_json::from_str(include_str!("../../../../packages/project/cases.json")).unwrap()
 }
 
 fn steps(case: &Value) -> &[Value] {

@@ -3,8 +3,6 @@
 //!
 //! Broker behaviour is tested elsewhere.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic on an unexpected error")]
-
 use std::net::TcpStream;
 
 use ottla_harness::{HarnessError, TestCluster, blocking};

@@ -2,8 +2,6 @@
 //!
 //! The broker has every kind of secret. Whether the secrets work is tested in `security.rs`.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic on an unexpected error")]
-
 use std::num::NonZeroU32;
 
 use ottla_authentication::{ClientSecurity, Stream};
@@ -127,6 +125,7 @@ fn collect_admin_output(broker: &TestBroker, outputs: &mut Vec<String>) {
 
 #[test]
 fn no_secret_is_leaked() {
+    run_in_own_process!();
     log_capture::init(LevelFilter::TRACE);
     let mut outputs = Vec::new();
     // A startup error must give the reason without the secret.

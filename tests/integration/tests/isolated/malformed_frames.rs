@@ -8,12 +8,10 @@
 //! Invariants: no broker task panics, single allocations and total memory stay bounded, and the broker keeps
 //! serving.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic on an unexpected error")]
-
 use std::sync::Mutex;
 use std::time::Duration;
 
-use ottla_allocations::{CountingAllocator, Usage, watch};
+use ottla_allocations::{Usage, watch};
 use ottla_differential::codec;
 use ottla_differential::connection::{Connection, Received, frame};
 use ottla_differential::sample::{Random, sample};
@@ -30,9 +28,6 @@ const LIVE_BYTES_MAX: usize = 512 << 20;
 /// A request may wait as long as its body specifies. Such requests are abandoned after this time.
 const TIMEOUT: Duration = Duration::from_millis(300);
 const MARKER: i32 = 0x5eed;
-
-#[global_allocator]
-static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
@@ -142,6 +137,7 @@ fn send_all(address: &str, thread: usize) -> Outcome {
 
 #[test]
 fn malformed_frames_do_no_harm() {
+    run_in_own_process!();
     std::panic::set_hook(Box::new(|info| PANICS.lock().unwrap().push(info.to_string())));
     let cluster = TestCluster::builder()
         .topic("topic-1", 1)

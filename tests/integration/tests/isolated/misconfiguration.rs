@@ -4,8 +4,6 @@
 //! directory, and the errors of clients that only the log can explain. Messages that are only logged are
 //! read from this process's captured log.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic on an unexpected error")]
-
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
@@ -57,6 +55,7 @@ fn assert_contains_all(text: &str, parts: &[&str]) {
 
 #[tokio::test]
 async fn two_nodes_with_one_id() {
+    run_in_own_process!();
     let cluster = TestCluster::builder().brokers(3).start().await.unwrap();
     let voters = cluster.config_of(1, "controller.quorum.voters").unwrap();
     let data = tempfile::tempdir().unwrap();
@@ -66,6 +65,7 @@ async fn two_nodes_with_one_id() {
 
 #[tokio::test]
 async fn a_node_of_another_cluster() {
+    run_in_own_process!();
     let other = TestCluster::builder().brokers(3).disk().start().await.unwrap();
     let theirs = other.data_dir_of(3);
     let data = tempfile::tempdir().unwrap();
@@ -87,6 +87,7 @@ async fn a_node_of_another_cluster() {
 
 #[tokio::test]
 async fn a_cluster_of_one_that_lists_another_cluster() {
+    run_in_own_process!();
     let (data, local) = (tempfile::tempdir().unwrap(), free_address());
     let first = member(9, &local, &format!("9@{local}"), data.path()).start().await.unwrap();
     let ours = first.cluster_id().to_owned();
@@ -100,6 +101,7 @@ async fn a_cluster_of_one_that_lists_another_cluster() {
 
 #[tokio::test]
 async fn a_wrong_directory_is_rejected_before_any_peer_is_contacted() {
+    run_in_own_process!();
     let (data, local) = (tempfile::tempdir().unwrap(), free_address());
     let first = member(9, &local, &format!("9@{local}"), data.path()).start().await.unwrap();
     let id = first.cluster_id().to_owned();
@@ -125,6 +127,7 @@ async fn a_wrong_directory_is_rejected_before_any_peer_is_contacted() {
 
 #[tokio::test]
 async fn standalone_data_with_a_list_of_other_voters() {
+    run_in_own_process!();
     let data = tempfile::tempdir().unwrap();
     let alone = TestCluster::builder().data_dir(data.path()).start().await.unwrap();
     let id = alone.cluster_id().to_owned();
@@ -139,6 +142,7 @@ async fn standalone_data_with_a_list_of_other_voters() {
 
 #[tokio::test]
 async fn a_directory_with_two_cluster_ids() {
+    run_in_own_process!();
     let data = tempfile::tempdir().unwrap();
     let cluster = TestCluster::builder().data_dir(data.path()).start().await.unwrap();
     let id = cluster.cluster_id().to_owned();
@@ -155,6 +159,7 @@ async fn a_directory_with_two_cluster_ids() {
 
 #[tokio::test]
 async fn two_clusters_on_one_disk() {
+    run_in_own_process!();
     let data = tempfile::tempdir().unwrap();
     let _first = TestCluster::builder().data_dir(data.path()).start().await.unwrap();
     let message = startup_error(TestCluster::builder().data_dir(data.path())).await;
@@ -166,6 +171,7 @@ async fn two_clusters_on_one_disk() {
 
 #[tokio::test]
 async fn a_clock_an_hour_ahead() {
+    run_in_own_process!();
     capture_logs();
     let hour = Duration::from_secs(3_600);
     let _cluster = TestCluster::builder().brokers(3).clock_ahead(2, hour).start().await.unwrap();
@@ -174,6 +180,7 @@ async fn a_clock_an_hour_ahead() {
 
 #[tokio::test]
 async fn a_peer_whose_name_does_not_resolve() {
+    run_in_own_process!();
     let data = tempfile::tempdir().unwrap();
     let local = free_address();
     let voters = format!("7@{local},8@nowhere.invalid:9093");
@@ -187,6 +194,7 @@ async fn a_peer_whose_name_does_not_resolve() {
 /// The broker has to log the reason, because many clients hide the error message.
 #[tokio::test]
 async fn rejected_records_are_logged() {
+    run_in_own_process!();
     capture_logs();
     let builder = TestCluster::builder().topic("refused", 1);
     let cluster = builder.config("ottla.http.listener", "127.0.0.1:0").start().await.unwrap();
@@ -221,6 +229,7 @@ async fn rejected_records_are_logged() {
 
 #[tokio::test]
 async fn two_brokers_with_one_advertised_address() {
+    run_in_own_process!();
     capture_logs();
     let controllers = [free_address(), free_address()];
     let mut builder = TestCluster::builder()
@@ -241,6 +250,7 @@ async fn two_brokers_with_one_advertised_address() {
 
 #[tokio::test]
 async fn an_unknown_server_error_has_its_cause_in_the_log() {
+    run_in_own_process!();
     capture_logs();
     let cluster = TestCluster::builder().topic("unexplained", 1).start().await.unwrap();
     let mut client = Client::open(cluster.bootstrap());
@@ -262,6 +272,7 @@ async fn an_unknown_server_error_has_its_cause_in_the_log() {
 /// The clock stands still, so a request that is delayed gets no response.
 #[test]
 fn outdated_registry_passwords_are_logged_and_delay_no_other_user() {
+    run_in_own_process!();
     capture_logs();
     let clock = Arc::new(ManualClock::default());
     let users = "x.PlainLoginModule required user_ann=\"a\" user_bob=\"b\" user_eve=\"e\";";
@@ -289,6 +300,7 @@ fn outdated_registry_passwords_are_logged_and_delay_no_other_user() {
 
 #[tokio::test]
 async fn a_schema_with_rules_that_validation_skips() {
+    run_in_own_process!();
     capture_logs();
     let builder = TestCluster::builder().config("ottla.schema.registry.listener", "127.0.0.1:0");
     let cluster = builder.start().await.unwrap();
@@ -322,6 +334,7 @@ fn produce_error(address: &str, topic: &str, timeout_ms: i32) -> serde_json::Val
 
 #[tokio::test]
 async fn a_commit_that_times_out_is_logged() {
+    run_in_own_process!();
     capture_logs();
     let builder = TestCluster::builder().config("offsets.commit.timeout.ms", "1");
     let cluster = builder.topic("t", 1).disk().start().await.unwrap();
@@ -335,6 +348,7 @@ async fn a_commit_that_times_out_is_logged() {
 
 #[tokio::test]
 async fn requests_that_fail_for_lack_of_replicas_are_logged() {
+    run_in_own_process!();
     capture_logs();
     let builder = TestCluster::builder()
         .brokers(3)

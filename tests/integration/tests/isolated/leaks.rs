@@ -1,8 +1,4 @@
 //! Checks that many clusters in one process leak no threads or file descriptors.
-//!
-//! The counts are per process, so this binary must contain only this test.
-
-#![allow(clippy::unwrap_used, reason = "a test may panic on an unexpected error")]
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -21,6 +17,7 @@ const CONCURRENCY: usize = 16;
 /// as after the first test, which may have started permanent threads such as a runtime's.
 #[test]
 fn hundreds_of_clusters_leak_no_threads_or_files() {
+    run_in_own_process!();
     let tests = std::env::var("MANY_TESTS").map_or(200, |tests| tests.parse().unwrap());
     one_test();
     let before = (count("task"), count("fd"));

@@ -3,15 +3,13 @@
 //! Many are opened at once, and a regular client must not be affected. The tests use a manual clock and a
 //! counting allocator. The handshake messages are tested in `ottla_authentication`.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic on an unexpected error")]
-
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_allocations::{CountingAllocator, watch};
+use ottla_allocations::watch;
 use ottla_integration::broker::TestBroker;
 use ottla_integration::{Client, http, wait_until};
 use ottla_platform::clock::{ManualClock, TimeSource as _};
@@ -25,9 +23,6 @@ const BYTES_EACH_MAX: usize = 64 << 10;
 const MESSAGE_BYTES_MAX: u32 = 524_288;
 /// How long a client may take to authenticate.
 const AUTH_TIMEOUT: Duration = Duration::from_secs(30);
-
-#[global_allocator]
-static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn start_with_retries(clock: &Arc<ManualClock>) -> TestBroker {
     let store = concat!(env!("CARGO_MANIFEST_DIR"), "/../../security/src/stores/files/java.p12");
@@ -107,6 +102,7 @@ fn advance_until_closed(clock: &ManualClock, streams: Vec<TcpStream>) {
 
 #[test]
 fn unauthenticated_clients_use_bounded_memory_and_block_no_others() {
+    run_in_own_process!();
     let clock = Arc::new(ManualClock::default());
     let broker = start_with_retries(&clock);
     let mut control = Client::open(&broker.address("CONTROL"));
@@ -141,6 +137,7 @@ fn unauthenticated_clients_use_bounded_memory_and_block_no_others() {
 
 #[test]
 fn trickling_bytes_does_not_extend_the_authentication_timeout() {
+    run_in_own_process!();
     let clock = Arc::new(ManualClock::default());
     let broker = start_with_retries(&clock);
     let mut slow = PartialHandshake::SaslRequest.connect(&broker);
@@ -166,6 +163,7 @@ fn trickling_bytes_does_not_extend_the_authentication_timeout() {
 /// The only delay is `connection.failed.authentication.delay.ms`, which hides timing information.
 #[test]
 fn a_message_that_is_too_large_ends_the_connection() {
+    run_in_own_process!();
     let clock = Arc::new(ManualClock::default());
     let broker = start_with_retries(&clock);
     for size in [MESSAGE_BYTES_MAX + 1, i32::MAX as u32, u32::MAX] {

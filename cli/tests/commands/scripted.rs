@@ -2,8 +2,6 @@
 //!
 //! Each test fixes one order of events, and never waits for time to pass.
 
-#![allow(clippy::unwrap_used, reason = "tests panic on unexpected results")]
-
 mod client_settings;
 mod default_handlers;
 mod diagnosis;

@@ -3,13 +3,8 @@
 //! Runs the cases shared by all languages' helpers through the Rust API, and tests the controls for several
 //! brokers. No test sleeps.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic on an unexpected error")]
-
-#[path = "controls/cases.rs"]
 mod cases;
-#[path = "controls/documented.rs"]
 mod documented;
-#[path = "controls/settled.rs"]
 mod settled;
 
 use std::cell::Cell;
@@ -35,7 +30,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 #[test]
 fn the_first_example_of_the_docs_is_the_one_that_runs() {
-    let page = include_str!("../../../docs/testing.md");
+    let page = include_str!("../../../../docs/testing.md");
     let example = page.split("```rust\n").nth(1).and_then(|rest| rest.split("```").next());
     assert!(include_str!("controls/documented.rs").ends_with(example.unwrap()));
 }

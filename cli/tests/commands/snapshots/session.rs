@@ -136,7 +136,7 @@ impl Session {
     /// Compares the transcript with its file, or writes it.
     pub(crate) fn finish(self) {
         let path = PathBuf::from(env!("CARGO_MANIFEST_DIR"))
-            .join(format!("tests/snapshots/{}.txt", self.name));
+            .join(format!("tests/commands/snapshots/{}.txt", self.name));
         if std::env::var_os("OTTLA_UPDATE_SNAPSHOTS").is_some() {
             std::fs::create_dir_all(path.parent().expect("a folder")).expect("written");
             std::fs::write(&path, &self.transcript).expect("written");

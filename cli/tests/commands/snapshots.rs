@@ -1,5 +1,5 @@
-//! Snapshot tests: compare each command's output against an embedded cluster with the files in this
-//! directory.
+//! Snapshot tests: compare each command's output against an embedded cluster with the files in
+//! `snapshots/`.
 //!
 //! `OTTLA_UPDATE_SNAPSHOTS=1` rewrites the files. `OTTLA_TEST_BOOTSTRAP=HOST:PORT` runs the same commands
 //! against another cluster, such as a real Kafka started with the kit's profile; the output must be the same.

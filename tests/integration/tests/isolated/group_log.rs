@@ -1,8 +1,4 @@
 //! Tests that the log reports expired offsets, oversized groups and the member that blocks a rebalance.
-//!
-//! It is a separate executable because it captures the whole process's log at `info`.
-
-#![allow(clippy::unwrap_used, reason = "a test may panic on an unexpected error")]
 
 use ottla_harness::blocking::TestCluster;
 use ottla_integration::group::{JOIN_GROUP, Member, OFFSET_COMMIT, REBALANCE_IN_PROGRESS, join};
@@ -38,6 +34,7 @@ fn assert_logged(joined: &Value, message: &str, reason: &str) {
 
 #[test]
 fn a_member_that_leaves_instead_of_rejoining_is_named() {
+    run_in_own_process!();
     let (_cluster, [mut a, mut b]) = start();
     let alone = a.0.call(JOIN_GROUP, 2, &join(""));
     b.join("");
@@ -48,6 +45,7 @@ fn a_member_that_leaves_instead_of_rejoining_is_named() {
 
 #[test]
 fn a_member_that_misses_the_rebalance_timeout_is_named() {
+    run_in_own_process!();
     let mut dynamic = join("");
     dynamic["RebalanceTimeoutMs"] = json!(50);
     let mut with_instance = dynamic.clone();
@@ -73,6 +71,7 @@ fn a_member_that_misses_the_rebalance_timeout_is_named() {
 
 #[test]
 fn expired_offsets_are_logged_once_per_group_and_not_in_a_replay() {
+    run_in_own_process!();
     log_capture::init(LevelFilter::INFO);
     let builder = TestCluster::builder().config("offsets.retention.check.interval.ms", "50");
     let mut cluster = builder.topic("t", 2).disk().start_blocking().unwrap();
@@ -119,6 +118,7 @@ fn first_heartbeat(member: &mut Member, key: i16, id: &str, topics: &[String]) -
 
 #[test]
 fn an_oversized_group_is_logged_once_and_forms_once_the_limit_is_raised() {
+    run_in_own_process!();
     let (_cluster, [mut member, _]) = start();
     let topics: Vec<String> = (0..100).map(|index| format!("{index:050}")).collect();
     let mut id = String::new();
@@ -142,6 +142,7 @@ fn an_oversized_group_is_logged_once_and_forms_once_the_limit_is_raised() {
 
 #[test]
 fn a_dynamic_assignment_interval_applies_to_a_loaded_group() {
+    run_in_own_process!();
     const KEY: &str = "group.consumer.assignment.interval.ms";
     for broker in ["", "1"] {
         let cluster = TestCluster::builder().config(KEY, "15000").start_blocking().unwrap();

@@ -6,7 +6,7 @@ const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/proto
 const INTRODUCTION: &str = "\
 # Protocol extensions
 
-<!-- Generated from protocol/src/extensions.rs by `OTTLA_UPDATE_SNAPSHOTS=1 cargo test -p ottla --test snapshots extensions`. -->
+<!-- Generated from protocol/src/extensions.rs by `OTTLA_UPDATE_SNAPSHOTS=1 cargo xtask test rust -- snapshots::extensions`. -->
 
 The CLI, the console and the brokers use these extensions of Kafka's protocol. Applications need none of them: Kafka's clients and brokers skip tagged fields that they do not know.
 
