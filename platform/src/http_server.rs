@@ -18,12 +18,18 @@ use crate::clock::Clock;
 use crate::stream::Stream;
 use crate::write_timeout::WriteTimeout;
 
+/// The size limit of a request's head on every HTTP port.
+///
+/// A login accepts 2,048 groups with 64 KiB of names, which take 94 KiB of a Bearer token. The rest is for
+/// the other claims and headers. It is no larger because a client can fill it before it has authenticated.
+pub const HEAD_BYTES_MAX: usize = 128 << 10;
+
 /// The limits for a request's head.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct HeadLimits {
     /// Includes the time for which the connection is idle.
     pub timeout: Option<Duration>,
-    /// Defaults to about 400 KiB.
+    /// Defaults to [`HEAD_BYTES_MAX`].
     pub bytes_max: Option<usize>,
 }
 
@@ -45,9 +51,7 @@ where
     let mut builder = http1::Builder::new();
     // Without `writev`, hyper may copy a response into a buffer of its own, outside any memory budget.
     builder.timer(TokioTimer::new()).header_read_timeout(limits.timeout).writev(true);
-    if let Some(bytes_max) = limits.bytes_max {
-        builder.max_buf_size(bytes_max);
-    }
+    builder.max_buf_size(limits.bytes_max.unwrap_or(HEAD_BYTES_MAX));
     let service = service_fn(move |request| respond(request).map(Ok::<_, Infallible>));
     let stream = TokioIo::new(WriteTimeout::new(stream, clock));
     let mut serving = pin!(builder.serve_connection(stream, service));
@@ -57,4 +61,47 @@ where
         () = drain => serving.as_mut().graceful_shutdown(),
     }
     serving.await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+
+    use super::*;
+    use crate::clock::SystemClock;
+
+    async fn response_to_token(bytes: usize) -> String {
+        let (mut client, server) = duplex(4_096);
+        let (stream, clock) = (Stream::Custom(Box::new(server)), SystemClock::shared());
+        let respond = |_: Request<Incoming>| ready(Response::new(String::new()));
+        let serving = Box::pin(serve(stream, clock, HeadLimits::default(), pending(), respond));
+        let requesting = async {
+            let token = "a".repeat(bytes);
+            let head = "GET / HTTP/1.1\r\nConnection: close\r\nAuthorization: Bearer";
+            let request = format!("{head} {token}\r\n\r\n");
+            // The server does not read all of a head that is too long.
+            let _closed = client.write_all(request.as_bytes()).await;
+            let mut response = String::new();
+            client.read_to_string(&mut response).await.unwrap();
+            response
+        };
+        let (_ended, response) = tokio::join!(serving, requesting);
+        response
+    }
+
+    #[tokio::test]
+    async fn a_token_with_the_most_groups_fits_in_a_head() {
+        // JSON adds two quotes and a comma to each name, and base64 a third to all claims.
+        let (groups, other_claims) = (65_536 + 3 * 2_048, 16_384);
+        let response = response_to_token((groups + other_claims) * 4 / 3).await;
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+    }
+
+    #[tokio::test]
+    async fn a_longer_head_is_refused() {
+        let response = response_to_token(2 * HEAD_BYTES_MAX).await;
+        assert!(response.starts_with("HTTP/1.1 431"), "{response}");
+    }
 }

@@ -25,7 +25,6 @@ use crate::settings::{Settings, security};
 
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
-const CREDENTIAL_BYTES_MAX: usize = 64 << 10;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct HttpClient {
@@ -64,7 +63,7 @@ impl HttpClient {
         let is_port_valid = authority.port_u16().is_some() || authority == authority.host();
         let server = Endpoint::from_uri(&base).filter(|_| is_port_valid).ok_or_else(invalid)?;
         let authorization = match auth {
-            Some(path) => Some(authorization(&file::read_input(path, CREDENTIAL_BYTES_MAX)?)?),
+            Some(path) => Some(authorization(&file::read_input(path, file::SECRET_BYTES_MAX)?)?),
             None if login.is_empty() => None,
             None => Some(authorization(&percent_decode_str(login).decode_utf8_lossy())?),
         };

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 const TAG: i32 = ottla_protocol::extensions::SCHEMA_REGISTRY.tag();
 /// Room for the longest HTTP request head, even if every character is escaped.
-const HEADER_BYTES_MAX: usize = 512 << 10;
+const HEADER_BYTES_MAX: usize = 4 * ottla_platform::http_server::HEAD_BYTES_MAX;
 
 /// The authenticated sender of a request.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -29,7 +29,6 @@ use crate::message::{Caller, Refusal};
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a login, and then a request's body, may take.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-const HEAD_BYTES_MAX: usize = 32 << 10;
 
 pub type Responding<'a> = Pin<Box<dyn Future<Output = Response<Bytes>> + Send + 'a>>;
 
@@ -74,7 +73,7 @@ impl Connection {
         let (parts, peer) = (Arc::clone(&self.server.parts), self.peer);
         let handshake = Box::pin(self.server.logins.handshake(stream, peer.ip())).await;
         let Some((stream, certificate)) = handshake else { return };
-        let limits = HeadLimits { timeout: Some(IDLE_TIMEOUT), bytes_max: Some(HEAD_BYTES_MAX) };
+        let limits = HeadLimits { timeout: Some(IDLE_TIMEOUT), bytes_max: None };
         let respond = |request| Box::pin(self.respond(request, certificate.clone()));
         let (clock, mut stopping) = (Arc::clone(&parts.clock), parts.stopping.clone());
         let result = http_server::serve(stream, clock, limits, stopping.stopped(), respond).await;
