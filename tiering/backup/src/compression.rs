@@ -1,4 +1,4 @@
-//! Compresses backup objects with zstd, so that `zstd -d` can read them.
+//! Compresses backup objects with zstd, so that `zstd -d` can read them, and downloads them.
 //!
 //! Decompression does not trust declared lengths or interpret the text. Invariant: a checksum detects a
 //! corrupt object.
@@ -6,6 +6,9 @@
 use std::io::{self, Read as _, Write as _};
 
 use bytes::Bytes;
+use ottla_object_store::{
+    ObjectStore, PART_BYTES_MAX, SMALL_BYTES_MAX, StoreError, StoreErrorKind,
+};
 
 /// A million partitions with a thousand groups fit.
 pub(crate) const TEXT_BYTES_MAX: u64 = 1 << 30;
@@ -31,9 +34,43 @@ pub(crate) fn decompress(bytes: &[u8]) -> io::Result<Vec<u8>> {
     Ok(text)
 }
 
+/// Reads a backup, in parts if it is too large for one response. If it is overwritten between two parts,
+/// its checksum fails.
+///
+/// # Errors
+/// The store fails, or the object is larger than any backup.
+pub(crate) async fn download(store: &dyn ObjectStore, name: &str) -> Result<Bytes, StoreError> {
+    let error = match store.get_small(name).await {
+        Err(error) if error.kind == StoreErrorKind::Other => error,
+        result => return result,
+    };
+    let is_large = |size: &u64| *size > SMALL_BYTES_MAX && *size <= TEXT_BYTES_MAX;
+    let size = store.size(name).await?.filter(is_large).ok_or(error)?;
+    let mut object = Vec::with_capacity(size as usize);
+    for start in (0..size).step_by(PART_BYTES_MAX as usize) {
+        let part = store.get(name, start..size.min(start + PART_BYTES_MAX)).await?;
+        object.extend_from_slice(&part);
+    }
+    Ok(object.into())
+}
+
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use ottla_object_store::memory::MemoryStore;
+    use ottla_platform::clock::ManualClock;
+
     use super::*;
+
+    #[tokio::test]
+    async fn a_backup_larger_than_one_response_is_read() {
+        let store = MemoryStore::new(Arc::new(ManualClock::default()), 1);
+        let object = Bytes::from(b"abc".repeat(SMALL_BYTES_MAX as usize / 3 + 100));
+        store.put_small("backup", object.clone()).await.unwrap();
+        let is_intact = download(&store, "backup").await.unwrap() == object;
+        assert!(is_intact);
+    }
 
     #[test]
     fn corruption_is_detected() {

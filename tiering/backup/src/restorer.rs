@@ -231,7 +231,7 @@ impl Restorer {
         notes: &mut Vec<String>,
     ) -> Result<Option<Backup>, RestoreError> {
         for (_, name) in objects.backups_until(as_of) {
-            let compressed = self.parts.store.get_small(name).await?;
+            let compressed = compression::download(&*self.parts.store, name).await?;
             let read = self.run_blocking(move || {
                 let text = compression::decompress(&compressed).map_err(|error| error.to_string());
                 text.and_then(|text| Backup::decode(&text).map_err(|error| error.to_string()))
@@ -272,7 +272,8 @@ impl Restorer {
             lost.notes.push(note.to_owned());
         }
         for name in objects.nodes.values().map(|found| &found.name) {
-            let (compressed, mut known) = (store.get_small(name).await?, lost.node_backup);
+            let compressed = compression::download(store, name).await?;
+            let mut known = lost.node_backup;
             let added = self.run_blocking(move || {
                 let text = compression::decompress(&compressed).map_err(|error| error.to_string());
                 let added =

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use ottla_broker_coordinators::groups::{GroupService, OFFSETS_TOPIC};
 use ottla_broker_metadata::topics::Topics;
 use ottla_coordinator::metadata::MetadataImage;
-use ottla_object_store::{ObjectStore as _, StoreError};
+use ottla_object_store::StoreError;
 use ottla_protocol::model::{LeaderEpoch, Now, Offset, PartitionId};
 
 use super::{BackupWriter, OFFSETS_INTERVAL, WriterProgress, compress_if_needed};
@@ -28,7 +28,7 @@ impl BackupWriter {
     }
 
     async fn read_node_object(&self, name: &str) -> Result<NodeBackup, StoreError> {
-        let compressed = self.store.get_small(name).await?;
+        let compressed = compression::download(&*self.store, name).await?;
         let read = self.run_blocking(move || {
             let text = compression::decompress(&compressed)?;
             Ok(NodeBackup::decode(&text).map_err(std::io::Error::other)?.0)
