@@ -108,10 +108,12 @@ fn split(
     wanted.iter().map(result).collect()
 }
 
+/// The client file's `request_timeout` can only extend the wait, which a large batch on a slow link needs.
 pub(crate) async fn from_source(
     connection: &mut Connection,
     wanted: &[(Target, Offset)],
     limits: Limits,
+    request_timeout: Duration,
 ) -> Result<Vec<Option<Fetched>>, Problem> {
     let mut offered = connection.api_versions().api_keys.iter();
     let has_ids = offered
@@ -119,7 +121,8 @@ pub(crate) async fn from_source(
         && wanted.iter().all(|(target, _)| !target.id.is_nil());
     let version = if has_ids { Ok(IDS_FROM) } else { connection.version_of::<FetchRequest>() };
     let version = version.map_err(|error| source::problem(&error))?;
-    let response = connection.call(version, &request(wanted, limits), TIMEOUT).await;
+    let timeout = request_timeout.max(TIMEOUT);
+    let response = connection.call(version, &request(wanted, limits), timeout).await;
     Ok(split(wanted, response.map_err(|error| source::problem(&error))?, version))
 }
 

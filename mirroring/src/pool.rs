@@ -255,7 +255,8 @@ impl Shared {
         let wanted =
             Vec::from_iter(taken.iter().map(|(target, from, _)| (target.clone(), offset(from))));
         budget.limit.lock().charge(prepaid);
-        let results = fetch::from_source(connection, &wanted, limits).await;
+        let timeout = self.client.options().request_timeout;
+        let results = fetch::from_source(connection, &wanted, limits, timeout).await;
         let response_bytes: usize =
             results.iter().flatten().flatten().map(Fetched::complete_bytes).sum();
         budget.limit.lock().charge(response_bytes as f64 - prepaid);

@@ -40,7 +40,9 @@ impl<'a> SourceReader<'a> {
             None => self.source.pool.open().await?,
         };
         let wanted = [(self.source.target.clone(), from)];
-        let mut results = fetch::from_source(self.connection.insert(open), &wanted, limits).await?;
+        let timeout = self.source.pool.client().options().request_timeout;
+        let mut results =
+            fetch::from_source(self.connection.insert(open), &wanted, limits, timeout).await?;
         let fetched = results.pop().flatten().unwrap_or_default();
         match fetched.error {
             ErrorCode::None | ErrorCode::OffsetOutOfRange => Ok(fetched),
