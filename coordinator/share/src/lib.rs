@@ -57,6 +57,10 @@ pub mod delivery {
     pub const ARCHIVING: i8 = 3;
     pub const ARCHIVED: i8 = 4;
 
+    /// The state and delivery count that are stored for every done record, however it ended. Nothing reads
+    /// the difference, and with one form the done records between two unfinished ones are a single range.
+    pub(crate) const DONE: (i8, i16) = (ACKNOWLEDGED, 1);
+
     /// Whether the state is terminal.
     #[must_use]
     pub const fn is_final(state: i8) -> bool {

@@ -5,7 +5,8 @@
 //!
 //! Invariants: at most one member holds a record until its lock expires. An acknowledgement takes effect once
 //! it is persisted. Until then no other member gets the record, and if the write fails the member holds it
-//! again.
+//! again. Done records have no outcome or delivery count, so adjacent ones are one range, and the size of the
+//! state depends only on the unfinished records.
 //!
 //! ```text
 //!   available ── acquire ──> locked ── accept ───────────────────> done
@@ -32,8 +33,9 @@ pub use waits::{Arrivals, DelayCutoff, Waits, wall_time};
 
 use crate::{RangeMap, StateBatch, delivery};
 
-/// The limit of tracked ranges per lock: twice the number needed when every other record is locked.
-const RANGES_PER_LOCK: i64 = 4;
+/// The limit of tracked ranges per lock, so that a snapshot with due times fits into one record at the
+/// highest lock limit.
+const RANGES_PER_LOCK: i64 = 3;
 
 /// Prevents a member from fetching in a busy loop.
 const WAIT_MIN: Duration = Duration::from_millis(1);
@@ -127,7 +129,7 @@ enum RecordState {
     Archiving {
         deliveries: i16,
     },
-    Done(Done),
+    Done,
 }
 
 /// The state of a record after its lock is released.
@@ -136,29 +138,17 @@ enum NextState {
     Available { deliveries: i16 },
     Backoff { deliveries: i16, due: MonoTime },
     Archiving { deliveries: i16 },
-    Done(Done),
+    Done,
 }
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Done {
-    accepted: bool,
-    /// The delivery count, if the offset had a record.
-    deliveries: i16,
-}
-
-/// The state of an offset that is done without a delivery.
-const SKIPPED: Done = Done { accepted: false, deliveries: 0 };
 
 impl From<NextState> for RecordState {
     fn from(next: NextState) -> Self {
         match next {
             NextState::Available { deliveries } => Self::Available { deliveries },
             NextState::Backoff { deliveries, due } => Self::Backoff { deliveries, due },
-            NextState::Archiving { deliveries } if PlantedBug::NoDeadLetter.is_active() => {
-                Self::Done(Done { accepted: false, deliveries })
-            }
+            NextState::Archiving { .. } if PlantedBug::NoDeadLetter.is_active() => Self::Done,
             NextState::Archiving { deliveries } => Self::Archiving { deliveries },
-            NextState::Done(done) => Self::Done(done),
+            NextState::Done => Self::Done,
         }
     }
 }
@@ -195,7 +185,7 @@ impl RecordLock {
         if limits.dead_letters {
             NextState::Archiving { deliveries: self.deliveries }
         } else {
-            NextState::Done(Done { accepted: false, deliveries: self.deliveries })
+            NextState::Done
         }
     }
 }
@@ -247,11 +237,9 @@ impl SharePartition {
         for batch in stored.iter().filter(|batch| batch.last >= start) {
             let state = match batch.state {
                 delivery::ACKNOWLEDGED if !PlantedBug::ForgetAccepted.is_active() => {
-                    RecordState::Done(Done { accepted: true, deliveries: batch.deliveries })
+                    RecordState::Done
                 }
-                delivery::ARCHIVED => {
-                    RecordState::Done(Done { accepted: false, deliveries: batch.deliveries })
-                }
+                delivery::ARCHIVED => RecordState::Done,
                 delivery::ARCHIVING => RecordState::Archiving { deliveries: batch.deliveries },
                 _ => RecordState::Available { deliveries: batch.deliveries },
             };
@@ -318,19 +306,16 @@ impl SharePartition {
     /// The number of records between start and end that are neither done nor in backoff.
     fn in_flight(&self) -> i64 {
         let open = self.states.iter().filter(|(_, _, state)| {
-            !matches!(state, RecordState::Done(_) | RecordState::Backoff { .. })
+            !matches!(state, RecordState::Done | RecordState::Backoff { .. })
         });
         open.map(|(first, last, _)| last - first + 1).sum()
     }
 
-    /// Whether more of the log may be scanned. While an old record stays unfinished, gaps and markers after
-    /// it add ever more ranges. They are limited because operations iterate over all of them and one state
-    /// record stores them.
+    /// Whether more of the log may be scanned. An unfinished record adds at most two ranges, so the limit of
+    /// ranges is reached only while more than half of the locks are in use.
     fn has_capacity(&self, in_flight: i64, limits: &Limits) -> bool {
         let ranges = i64::try_from(self.states.len()).unwrap_or(i64::MAX);
-        // Due times make the stored ranges larger.
-        let per_lock = RANGES_PER_LOCK - i64::from(self.has_waits);
-        in_flight < limits.locks_max && ranges < limits.locks_max.saturating_mul(per_lock)
+        in_flight < limits.locks_max && ranges < limits.locks_max.saturating_mul(RANGES_PER_LOCK)
     }
 
     /// Acquires records for a member from batches that were read starting at `from`. The delivery counts once
@@ -420,7 +405,8 @@ impl SharePartition {
     /// Extends the tracked range to the end of a batch. Offsets in the gap before the batch are skipped.
     fn extend_to(&mut self, batch: &LogBatch) {
         let first = batch.first.max(self.end);
-        self.states.set(self.end, first - 1, RecordState::Done(SKIPPED));
+        // The gap is stored too, or it would separate the done ranges around it at the share coordinator.
+        self.set_state(self.end, first - 1, RecordState::Done);
         self.states.set(first, batch.last, RecordState::Available { deliveries: 0 });
         self.end = batch.last + 1;
         self.advance_start();
@@ -435,7 +421,7 @@ impl SharePartition {
             matches!(state, RecordState::Available { .. } | RecordState::Backoff { .. })
         });
         for (first, last) in &available {
-            self.set_state(*first, *last, RecordState::Done(SKIPPED));
+            self.set_state(*first, *last, RecordState::Done);
         }
         self.advance_start();
         available.iter().map(|(first, last)| last - first + 1).sum()
@@ -448,7 +434,7 @@ impl SharePartition {
             return;
         }
         if offset > self.end {
-            self.states.set(self.end, offset - 1, RecordState::Done(SKIPPED));
+            self.set_state(self.end, offset - 1, RecordState::Done);
             self.end = offset;
             self.start_changed = true;
         }
@@ -525,7 +511,7 @@ impl SharePartition {
     pub fn finish_archiving(&mut self, first: i64, last: i64) {
         let is_archiving = |state: &RecordState| matches!(state, RecordState::Archiving { .. });
         for (first, last) in self.ranges(first, last, is_archiving) {
-            self.set_state(first, last, RecordState::Done(SKIPPED));
+            self.set_state(first, last, RecordState::Done);
         }
         self.advance_start();
     }
@@ -548,7 +534,7 @@ impl SharePartition {
                     counts.archiving += records;
                     *deliveries
                 }
-                RecordState::Done(_) => 0,
+                RecordState::Done => 0,
             };
             counts.deliveries = counts.deliveries.max(deliveries);
         }
@@ -574,7 +560,7 @@ impl SharePartition {
 
     /// Advances the start offset past the records that are done.
     fn advance_start(&mut self) {
-        while let Some((first, last, RecordState::Done(_))) = self.states.first() {
+        while let Some((first, last, RecordState::Done)) = self.states.first() {
             self.states.clear(first, last);
             self.start = last + 1;
             self.start_changed = true;

@@ -73,6 +73,14 @@ impl StoredState {
         batches.collect()
     }
 
+    /// Done records are stored in one form, also if an older leader or snapshot tells them apart.
+    fn insert(&mut self, batch: &StateBatch) {
+        let is_done = delivery::is_final(batch.state);
+        let (state, deliveries) =
+            if is_done { delivery::DONE } else { (batch.state, batch.deliveries) };
+        self.batches.set(batch.first, batch.last, (state, deliveries, batch.due));
+    }
+
     fn merge(&mut self, write: &StateWrite) {
         self.leader_epoch = self.leader_epoch.max(write.leader_epoch);
         if write.start != i64::from(UNKNOWN) {
@@ -80,7 +88,7 @@ impl StoredState {
         }
         self.done = write.done;
         for batch in &write.batches {
-            self.batches.set(batch.first, batch.last, (batch.state, batch.deliveries, batch.due));
+            self.insert(batch);
         }
         if self.start > 0 {
             self.batches.clear(0, self.start - 1);

@@ -5,7 +5,7 @@
 use ottla_protocol::model::MonoTime;
 use thiserror::Error;
 
-use super::{Done, Limits, NextState, RecordState, SKIPPED, SharePartition};
+use super::{Limits, NextState, RecordState, SharePartition};
 
 /// The type of acknowledgement for one record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -146,10 +146,7 @@ impl SharePartition {
                     self.states.set(first, last, RecordState::Locked(lock));
                     continue;
                 }
-                AcknowledgeType::Accept => {
-                    NextState::Done(Done { accepted: true, deliveries: lock.deliveries })
-                }
-                AcknowledgeType::Gap => NextState::Done(SKIPPED),
+                AcknowledgeType::Accept | AcknowledgeType::Gap => NextState::Done,
                 AcknowledgeType::Release => lock.on_failure(now, limits),
                 AcknowledgeType::Reject => lock.on_reject(limits),
             };

@@ -172,6 +172,9 @@ impl Model {
             }
         }
         self.partition.validate().unwrap();
+        let RecordCounts { locked, waiting, archiving, .. } = self.partition.counts();
+        let ranges = i64::try_from(self.partition.states.len()).unwrap();
+        assert!(ranges <= 2 * (locked + waiting + archiving), "done records add ranges");
     }
 
     fn acquire(&mut self, member: usize, records: i64) {
@@ -433,33 +436,64 @@ fn a_last_delivery_includes_no_other_record_of_its_batch() {
     assert_eq!(got, [Acquired { first: 2, last: 2, deliveries: 2 }]);
 }
 
+/// Delivers one record and acknowledges it.
+fn work_on(model: &mut Model, from: i64, offset: i64, kind: AcknowledgeType) {
+    let (now, Model { partition, limits, .. }) = (at(model.now), &mut *model);
+    let got =
+        partition.acquire(now, &member(), options(1), (from, &[batch(offset, offset)]), limits);
+    assert_eq!(got.len(), 1, "{offset} is delivered");
+    assert!(partition.deliver(now, "m", &got, limits));
+    let ack = AcknowledgementBatch { first: offset, last: offset, types: vec![kind] };
+    partition.acknowledge(now, "m", &[ack], limits).unwrap();
+    model.write(true, true);
+    model.write(true, true);
+}
+
 #[test]
-fn state_stays_bounded_behind_an_unacknowledged_record() {
-    let limits = limits(false);
-    let accept = |offset| AcknowledgementBatch {
-        first: offset,
-        last: offset,
-        types: vec![AcknowledgeType::Accept],
-    };
-    let mut partition = SharePartition::without_waits(0, &[]);
-    partition.acquire(at(0), &member(), options(1), (0, &[batch(0, 0)]), &limits);
-    let mut next = 2;
-    while let Some(from) = partition.next_available(&limits) {
-        assert!(next < 1_000, "the in-flight window is unbounded");
-        // Each record follows an undeliverable offset, as with transaction markers.
-        partition.acquire(at(0), &"n".into(), options(1), (from, &[batch(next, next)]), &limits);
-        partition.acknowledge(at(0), "n", &[accept(next)], &limits).unwrap();
-        partition.take_update(wall(0)).unwrap();
-        partition.complete_write(true);
-        next += 2;
+fn done_records_behind_a_failing_one_neither_stop_delivery_nor_grow_the_state() {
+    use AcknowledgeType::{Accept, Reject, Release};
+    let outcomes: [&[AcknowledgeType]; 5] =
+        [&[Accept], &[Reject], &[Release, Accept], &[Release; 3], &[Release, Reject]];
+    for dead_letters in [false, true] {
+        let mut model = Model::new(dead_letters);
+        let day = Duration::from_secs(86_400);
+        model.limits.waits = Waits { backoff: day, backoff_max: day, delay: Duration::ZERO };
+        work_on(&mut model, 0, 0, Release);
+        // Without a tick, record 0 keeps its backoff while the others return at once.
+        model.limits.waits.backoff = Duration::ZERO;
+        for (job, kinds) in (1..2_000).zip(outcomes.iter().cycle()) {
+            // Compaction has removed every third offset.
+            let offset = job + job / 2;
+            for kind in *kinds {
+                let from = model.partition.next_available(&model.limits).unwrap();
+                work_on(&mut model, from, offset, *kind);
+            }
+            model.step(Step::DeadLetter);
+            model.write(true, true);
+            model.write(true, true);
+            assert_eq!((model.partition.states.len(), model.stored.len()), (2, 2), "at {offset}");
+            if job % 500 == 0 {
+                model.fail_over();
+            }
+        }
+        let end = model.partition.end();
+        model.partition.tick(at(0), &model.limits);
+        work_on(&mut model, 0, 0, Accept);
+        assert_eq!((model.stored_start, model.stored.len()), (end, 0));
     }
-    partition.acknowledge(at(0), "m", &[accept(0)], &limits).unwrap();
-    partition.take_update(wall(0)).unwrap();
-    partition.complete_write(true);
-    assert_eq!(
-        (partition.start(), partition.next_available(&limits)),
-        (partition.end(), Some(partition.end()))
-    );
+}
+
+#[test]
+fn stored_outcomes_and_delivery_counts_of_done_records_do_not_stop_delivery() {
+    let stored = (1..=1_000).map(|offset| {
+        let (state, deliveries) =
+            if offset % 2 == 0 { (delivery::ARCHIVED, 3) } else { (delivery::ACKNOWLEDGED, 2) };
+        StateBatch { first: offset, last: offset, state, deliveries, due: None }
+    });
+    let (mut partition, limits) =
+        (SharePartition::restore(0, &Vec::from_iter(stored), wall(0)), limits(false));
+    partition.acquire(at(0), &member(), options(1), (0, &[batch(0, 0)]), &limits);
+    assert_eq!((partition.states.len(), partition.next_available(&limits)), (2, Some(1_001)));
 }
 
 #[test]

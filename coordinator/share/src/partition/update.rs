@@ -4,7 +4,7 @@
 
 use ottla_protocol::model::{MonoTime, Now};
 
-use super::{Done, NextState, RecordState, SharePartition, wall_time};
+use super::{NextState, RecordState, SharePartition, wall_time};
 use crate::{StateBatch, delivery};
 
 /// A state change to persist at the share coordinator.
@@ -36,22 +36,15 @@ impl RecordState {
             }
             Self::Locked(lock) => (delivery::AVAILABLE, lock.deliveries.saturating_sub(1)),
             Self::Archiving { deliveries } => (delivery::ARCHIVING, *deliveries),
-            Self::Done(done) => done.stored(),
+            Self::Done => delivery::DONE,
             Self::Acknowledging { to, .. } => match to {
                 NextState::Available { deliveries } | NextState::Backoff { deliveries, .. } => {
                     (delivery::AVAILABLE, *deliveries)
                 }
                 NextState::Archiving { deliveries } => (delivery::ARCHIVING, *deliveries),
-                NextState::Done(done) => done.stored(),
+                NextState::Done => delivery::DONE,
             },
         }
-    }
-}
-
-impl Done {
-    const fn stored(self) -> (i8, i16) {
-        let state = if self.accepted { delivery::ACKNOWLEDGED } else { delivery::ARCHIVED };
-        (state, self.deliveries)
     }
 }
 

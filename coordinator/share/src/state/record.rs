@@ -195,7 +195,7 @@ impl StateRecord {
             batches: RangeMap::default(),
         };
         for batch in read_batches(&mut input)? {
-            state.batches.set(batch.first, batch.last, (batch.state, batch.deliveries, batch.due));
+            state.insert(&batch);
         }
         state.done = read_done(&mut input)?;
         Ok(Self::Snapshot(partition, Some(state)))

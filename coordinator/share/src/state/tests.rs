@@ -148,3 +148,23 @@ fn the_leader_of_a_deleted_group_cannot_write_to_a_new_group_of_that_name() {
         assert_eq!(after_read.is_ok(), state_epoch == 2);
     }
 }
+
+#[test]
+fn done_records_of_an_older_leader_or_snapshot_become_one_range() {
+    let (mut shard, mut log) = (StateShard::new(3), Vec::new());
+    let init = Input::Initialize { token: ReplyToken(1), key: key(), state_epoch: 2, start: 0 };
+    state_of(step(&mut shard, &mut log, init)).unwrap();
+    state_of(step(&mut shard, &mut log, read(0))).unwrap();
+    let states = [(0, 0, 0, 1), (1, 1, 2, 1), (2, 2, 4, 5), (3, 3, 2, 2), (4, 9, 4, 0)];
+    let merged = state_of(step(&mut shard, &mut log, write(0, 0, &states))).unwrap().unwrap();
+    let ranges = merged.batches().into_iter().map(|batch| (batch.first, batch.last, batch.state));
+    assert_eq!(Vec::from_iter(ranges), [(0, 0, 0), (1, 9, 2)]);
+    assert_eq!(replayed(&log).partitions, shard.partitions);
+
+    let mut old = merged.clone();
+    for (first, last, state, deliveries) in states {
+        old.batches.set(first, last, (state, deliveries, None));
+    }
+    let loaded = replayed(&[StateRecord::snapshot(&key(), &old)]);
+    assert_eq!(loaded.partitions[&key()].state, merged);
+}
