@@ -29,9 +29,11 @@ const NEW_TOPICS_INTERVAL: Duration = Duration::from_secs(1);
 /// `group.consumer.regex.refresh.interval.ms`).
 const FULL_REFRESH_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
-/// The size limit of a compiled expression: about 200 topic names. Matching time grows with the size, and
-/// blocks other groups.
+/// The size limit of a short expression once compiled, which counted repetitions can reach. Matching time
+/// grows with the size, and blocks other groups.
 const REGEX_BYTES_MAX: usize = 256 << 10;
+/// A long expression may be this many times its length, so that a list of topic names always fits.
+const COMPILED_RATIO_MAX: usize = 48;
 
 /// The topics against which an expression was last matched, and when.
 #[derive(Clone, Debug)]
@@ -139,6 +141,20 @@ pub(super) fn compile_regex(regex: &str) -> Result<Regex, String> {
     if regex.len() > NAME_MAX {
         return Err(format!("it is longer than {NAME_MAX} bytes"));
     }
-    ottla_regex::compile(regex, Syntax::Re2, Charset::Ascii, REGEX_BYTES_MAX)
+    let bytes_max = REGEX_BYTES_MAX.max(COMPILED_RATIO_MAX * regex.len());
+    ottla_regex::compile(regex, Syntax::Re2, Charset::Ascii, bytes_max)
         .map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_of_topic_names_may_fill_the_whole_expression() {
+        let names = Vec::from_iter((0..1_500).map(|number| format!("shop.orders-eu_{number:05}")));
+        let regex = compile_regex(&names.join("|")).unwrap();
+        assert!(regex.is_match("shop.orders-eu_01499"));
+        assert!(!regex.is_match("shop.orders-eu_01500"));
+    }
 }
