@@ -23,8 +23,8 @@ const PBKDF2: &str = "1.2.840.113549.1.5.12";
 const PBES2: &str = "1.2.840.113549.1.5.13";
 
 const CORRUPT: StoreError = StoreError::Corrupt("invalid encryption parameters");
-/// Bounds the time for key derivation. A file that specifies more iterations is assumed to be corrupt.
-const ITERATIONS_MAX: u32 = 2_000_000;
+/// Java's limit, which bounds the time for key derivation. A file with more iterations is taken as corrupt.
+const ITERATIONS_MAX: u32 = 5_000_000;
 
 #[derive(BerSequence)]
 pub(super) struct Algorithm<'a> {
