@@ -113,6 +113,12 @@ pub(super) const STEPS: &[Step] = &[
         ]),
     },
     Step {
+        name: "bench-capacity",
+        about: "how much one broker takes, against Apache Kafka with the same memory",
+        tools: &[PYTHON, JDK, MAVEN],
+        action: Action::Script("tests/evidence/capacity --out {out} --binary {release}"),
+    },
+    Step {
         name: "bench-fleet",
         about: "many producers on many partitions beside Kafka, on slow disks; needs root",
         tools: &[PYTHON, JDK, MAVEN],
