@@ -22,8 +22,8 @@ use crate::fs::{FileSystem, OpenMode};
 pub use meta_properties::{DEFAULTS_VERSION, META_PROPERTIES_FILE, MetaProperties};
 pub use second_copy::CopiedFile;
 
-/// The size limit for reading. It allows 100,000 partitions with the longest topic names.
-const FILE_BYTES_MAX: u64 = 32 << 20;
+/// The size limit for reading. It allows 400,000 partitions with the longest topic names.
+const FILE_BYTES_MAX: u64 = 128 << 20;
 
 /// The offset checkpoints of a log directory (Kafka's `OffsetCheckpointFile`).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -93,6 +93,14 @@ pub struct OffsetMapOptions {
     pub seeds: [u64; 2],
 }
 
+impl OffsetMapOptions {
+    /// The memory that the map takes for this plan.
+    #[must_use]
+    pub fn bytes_for(self, plan: &CleanPlan) -> usize {
+        offset_map::slots(self.bytes, plan.dirty_offsets()) * offset_map::SLOT_BYTES
+    }
+}
+
 /// A closed segment to be read.
 #[derive(Clone, Debug)]
 pub struct SourceSegment {
@@ -124,6 +132,12 @@ pub struct CleanPlan {
     pub segment_bytes: u64,
     pub index_bytes_max: u64,
     pub index_interval_bytes: u32,
+}
+
+impl CleanPlan {
+    fn dirty_offsets(&self) -> u64 {
+        self.first_uncleanable.since(self.first_dirty).max(0).unsigned_abs()
+    }
 }
 
 /// A new segment whose files are durable under `.cleaned` names.

@@ -41,6 +41,7 @@ mod close;
 mod compact;
 mod damage;
 mod durability;
+mod idle_producers;
 mod inspection;
 mod intact;
 mod located;
@@ -79,7 +80,7 @@ pub use intact::{IntactRead, IntactRequest, LocatedIntact};
 pub use located::{LocatedRead, Verification};
 pub use lookup::TimestampedOffset;
 pub use loss::AffectedTransaction;
-pub use memory::{LOG_BYTES, StatePools};
+pub use memory::{LOG_BYTES, PRODUCER_BYTES, StatePools};
 pub use open_context::{OpenContext, Shutdown, UnsyncedDamage};
 pub use rebuild::{BackupEnd, Rebuild, RebuildError, RebuildOptions};
 pub use recovery::{RecoveryReport, TornTail};
@@ -258,6 +259,7 @@ pub struct PartitionLog {
     epochs: LeaderEpochCache,
     producers: ProducerState,
     verifications: Verifications,
+    write_times: idle_producers::WriteTimes,
     /// Offsets of the `.snapshot` files.
     snapshots: BTreeSet<Offset>,
     /// Includes every snapshot that is not at a segment's base offset, so that pruning visits no others.

@@ -118,6 +118,11 @@ impl ProducerEntry {
         self.last_batch().map_or(NO_SEQUENCE, |batch| batch.last_sequence)
     }
 
+    /// Whether the producer has a transaction open, or has ended one.
+    pub(crate) const fn is_transactional(&self) -> bool {
+        self.txn_first.is_some() || self.coordinator_epoch >= 0
+    }
+
     fn enter_epoch(&mut self, epoch: ProducerEpoch) {
         if self.epoch != epoch {
             self.epoch = epoch;
@@ -360,9 +365,7 @@ impl ProducerState {
 
     /// Whether any known producer has used a transaction.
     pub(crate) fn has_transactions(&self) -> bool {
-        self.producers
-            .values()
-            .any(|entry| entry.txn_first.is_some() || entry.coordinator_epoch >= 0)
+        self.producers.values().any(|entry| entry.is_transactional())
     }
 
     /// Copies the completed but possibly unreplicated transactions from another state of the same log.
@@ -387,7 +390,12 @@ impl ProducerState {
 
     /// Forgets producers that wrote nothing for `expiration` and have no open transaction.
     pub fn expire(&mut self, now: Timestamp, expiration: Duration) {
-        self.producers.retain(|_, entry| !is_expired(entry, now, expiration));
+        self.remove(|entry| is_expired(entry, now, expiration));
+    }
+
+    /// Forgets the selected producers, unless they have an open transaction.
+    pub(crate) fn remove(&mut self, is_selected: impl Fn(&ProducerEntry) -> bool) {
+        self.producers.retain(|_, entry| entry.txn_first.is_some() || !is_selected(entry));
     }
 
     fn load(&mut self, id: ProducerId, entry: ProducerEntry) {

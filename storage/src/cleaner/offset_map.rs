@@ -35,13 +35,18 @@ pub struct OffsetMap {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MapFull;
 
+/// The size of [`OffsetMap::new`].
+pub(super) fn slots(bytes: usize, records: u64) -> usize {
+    let needed = usize::try_from(records).unwrap_or(usize::MAX).saturating_mul(10) / 9;
+    // At least two slots: one for an entry, and a free one that ends a probe.
+    (bytes / SLOT_BYTES).min(needed.saturating_add(2)).max(2)
+}
+
 impl OffsetMap {
     /// A map of at most `bytes`, and no larger than `records` need.
     #[must_use]
     pub fn new(bytes: usize, records: u64, seeds: [u64; 2]) -> Self {
-        let needed = usize::try_from(records).unwrap_or(usize::MAX).saturating_mul(10) / 9;
-        // At least two slots: one for an entry, and a free one that ends a probe.
-        let slots = (bytes / SLOT_BYTES).min(needed.saturating_add(2)).max(2);
+        let slots = slots(bytes, records);
         let entries_max = (slots / 10 * 9 + slots % 10 * 9 / 10).clamp(1, slots - 1);
         Self { slots: vec![FREE; slots], seeds, entries: 0, entries_max, latest: Offset::NONE }
     }

@@ -51,8 +51,7 @@ impl CleanRun {
         now: Timestamp,
         throttle: &mut dyn CleanThrottle,
     ) -> Result<Self, CleanError> {
-        let records = plan.first_uncleanable.since(plan.first_dirty).max(0) as u64;
-        let mut map = OffsetMap::new(memory.bytes, records, memory.seeds);
+        let mut map = OffsetMap::new(memory.bytes, plan.dirty_offsets(), memory.seeds);
         let mut report = CleanReport::default();
         let dirty_producers = map_keys(&plan, &mut map, &mut report, throttle)?;
         report.keys = map.len() as u64;

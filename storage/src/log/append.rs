@@ -398,6 +398,7 @@ impl PartitionLog {
             }
         }
         let end = headers[headers.len() - 1].next_offset();
+        self.write_times.record(now.mono, self.log_end, end);
         self.log_end = end;
         self.commit_producers(staged, end);
         self.finish_change_from(self.segments.len().saturating_sub(2));

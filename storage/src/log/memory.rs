@@ -1,7 +1,6 @@
 //! Charges a log's segments and producers to the broker's memory pools, and admits new producers.
 //!
-//! Charging never fails, so recovery and replication are never refused. No producer is evicted to make room,
-//! because its next retry would then be appended twice.
+//! Charging never fails, so recovery and replication are never refused. `idle_producers` makes room.
 
 use ottla_memory::{Pool, Reservation};
 use ottla_protocol::model::ProducerId;
@@ -16,7 +15,7 @@ pub const LOG_BYTES: usize = 12 << 10;
 /// A closed segment, with its index checksums and the spare capacity of the segment list.
 const SEGMENT_BYTES: usize = 2 << 10;
 /// One producer's entry in one log, and its slot in a half-full B-tree node.
-const PRODUCER_BYTES: usize = 256;
+pub const PRODUCER_BYTES: usize = 256;
 
 const _: () = assert!(2 * size_of::<Segment>() < SEGMENT_BYTES);
 const _: () = assert!(size_of::<ProducerEntry>() + 48 <= PRODUCER_BYTES);

@@ -10,6 +10,7 @@ use ottla_protocol::model::{Offset, Uuid};
 
 use super::append::is_disk_full;
 use super::durability::Durability;
+use super::idle_producers::WriteTimes;
 use super::open_context::{OpenContext, Shutdown};
 use super::orphans::{self, Listing};
 use super::recovery::{Lost, RecoveryReport};
@@ -113,6 +114,7 @@ impl PartitionLog {
             epochs: LeaderEpochCache::default(),
             producers: ProducerState::default(),
             verifications: Verifications::default(),
+            write_times: WriteTimes::new(ctx.now.mono, Offset::ZERO),
             extra_snapshots: listing.snapshots.clone(),
             snapshots: listing.snapshots,
             memory: super::memory::LogMemory::new(&ctx.resources.state),
@@ -148,6 +150,7 @@ impl PartitionLog {
         // The page cache was trusted only for a fast start. Later reads must not rely on a snapshot whose
         // sync failed.
         log.dir.cache = PageCacheTrust::Untrusted;
+        log.write_times = WriteTimes::new(ctx.now.mono, log.log_end);
         report.segments = log.segments.len();
         log.finish_change();
         Ok((log, report))

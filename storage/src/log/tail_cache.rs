@@ -38,7 +38,7 @@ pub struct TailBudget {
 
 impl TailBudget {
     pub(crate) fn new(pool: Pool) -> Self {
-        let total = pool.capacity() as u64;
+        let total = pool.limits().maximum as u64;
         Self { pool, per_log: (total / 8).max(1 << 20).min(total), holders: Mutex::default() }
     }
 
@@ -53,8 +53,13 @@ impl TailBudget {
         self.pool.usage().used as u64
     }
 
+    /// Gives back the memory that other pools now need.
+    pub fn shrink(&self) {
+        self.evict_others(None);
+    }
+
     /// Clears the caches of other logs until usage is within the budget.
-    fn evict_others(&self, own: &Arc<Mutex<Tail>>) {
+    fn evict_others(&self, own: Option<&Arc<Mutex<Tail>>>) {
         // Locked caches are skipped, so limit the attempts.
         let holders = self.holders.lock().len();
         for _ in 0..holders {
@@ -63,7 +68,7 @@ impl TailBudget {
             }
             let Some(holder) = self.holders.lock().pop_front() else { return };
             let Some(tail) = holder.upgrade() else { continue };
-            if !Arc::ptr_eq(&tail, own)
+            if own.is_none_or(|own| !Arc::ptr_eq(&tail, own))
                 && let Some(mut other) = tail.try_lock()
             {
                 other.clear();
@@ -157,7 +162,7 @@ impl TailCache {
             self.budget.holders.lock().push_back(Arc::downgrade(&self.tail));
         }
         if has_grown && self.budget.is_exceeded() {
-            self.budget.evict_others(&self.tail);
+            self.budget.evict_others(Some(&self.tail));
             // Readers hold the rest of the pool.
             let mut tail = self.tail.lock();
             while !tail.batches.is_empty() && self.budget.is_exceeded() {

@@ -82,3 +82,22 @@ fn a_full_pool_refuses_only_new_producers_and_expiry_makes_room() {
     log.delete_old_segments(now(1 << 40), log.log_end()).unwrap();
     assert_eq!(used(), [12 << 10, 0]);
 }
+
+#[test]
+fn only_producers_that_are_idle_by_the_brokers_clock_expire_early() {
+    let mut log = Fixture::small_segments().create();
+    let opened = now(1_000);
+    let after = |minutes: u64| Now {
+        mono: opened.mono.plus(Duration::from_secs(60 * minutes)),
+        wall: Timestamp(1 << 40),
+    };
+    append(&mut log, first_batch_of(1));
+    append(&mut log, super::producers::from_producer(2, 0, 0, true));
+    append(&mut log, super::producers::from_producer(3, 0, 0, true));
+    super::producers::end(&mut log, 3, ControlType::Commit);
+    assert_eq!(log.expire_idle_producers(after(14), 0), 0, "whatever the timestamps say");
+    assert_eq!(log.idle_producer_ages(after(60)).count(), 1);
+    assert_eq!(log.expire_idle_producers(after(60), i64::MAX), 0);
+    assert_eq!(log.expire_idle_producers(after(60), 0), 1);
+    assert_eq!(Vec::from_iter(log.producers().iter().map(|(id, _)| id.0)), [2, 3]);
+}
