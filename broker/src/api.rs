@@ -78,6 +78,7 @@ mod read_share_group_state;
 mod read_share_group_state_summary;
 mod remove_raft_voter;
 mod renew_delegation_token;
+mod response_size;
 mod routing;
 mod sasl_authenticate;
 mod sasl_handshake;

@@ -147,7 +147,7 @@ async fn connection(stream: Stream, peer: SocketAddr, session: HttpSession, cloc
         }
     };
     let origin = HttpPeer { peer, is_tls: session.server.tls.is_some() };
-    let limits = HeadLimits { timeout: Some(HEAD_TIMEOUT), bytes_max: None };
+    let limits = HeadLimits { timeout: Some(HEAD_TIMEOUT) };
     let respond = |request| session.respond(request, origin);
     if let Err(error) = http_server::serve(stream, clock, limits, pending(), respond).await {
         tracing::debug!(%peer, %error, "HTTP connection ended");

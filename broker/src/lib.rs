@@ -23,6 +23,7 @@ mod console;
 pub mod endpoints;
 mod http;
 mod inter_broker;
+mod limit_usage;
 mod loggers;
 mod metrics;
 mod quotas;

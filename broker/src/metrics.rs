@@ -14,6 +14,7 @@ mod exposition;
 mod iceberg;
 mod integrity;
 mod lag;
+mod limits;
 mod memory;
 mod mirrors;
 mod partitions;
@@ -101,6 +102,7 @@ impl Scraper {
 fn encode_state(out: &mut Exposition, services: &Services) {
     process::encode(out);
     memory::encode(out, services.replicas.memory(), services.host.resident_memory());
+    limits::encode(out, &crate::limit_usage::collect(services));
     encode_broker(out, services);
     requests::encode(out, services);
     partitions::encode(out, services);

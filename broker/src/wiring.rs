@@ -12,6 +12,7 @@ mod bootstrap;
 mod layers;
 mod lazy_store;
 mod listeners;
+mod memory;
 mod offline_backups;
 mod peer_auth;
 mod preflight;

@@ -37,6 +37,11 @@ groups:
         for: 2m
         labels: {severity: page}
         annotations: {summary: "The task {{ $labels.task }} keeps failing on {{ $labels.instance }}: `ottla cluster health` shows the cause"}
+      - alert: OttlaLimitNear
+        expr: ottla_limit_used / ottla_limit_max >= 0.75
+        for: 15m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.instance }} is near its limit {{ $labels.limit }}: `ottla cluster health` shows the fix"}
       - alert: OttlaLogDirectoryFailed
         expr: kafka_log_logmanager_offlinelogdirectorycount > 0
         labels: {severity: page}

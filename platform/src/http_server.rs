@@ -29,8 +29,6 @@ pub const HEAD_BYTES_MAX: usize = 128 << 10;
 pub struct HeadLimits {
     /// Includes the time for which the connection is idle.
     pub timeout: Option<Duration>,
-    /// Defaults to [`HEAD_BYTES_MAX`].
-    pub bytes_max: Option<usize>,
 }
 
 /// Serves until the client disconnects, or until `drain` completes and the current request has its response.
@@ -51,7 +49,7 @@ where
     let mut builder = http1::Builder::new();
     // Without `writev`, hyper may copy a response into a buffer of its own, outside any memory budget.
     builder.timer(TokioTimer::new()).header_read_timeout(limits.timeout).writev(true);
-    builder.max_buf_size(limits.bytes_max.unwrap_or(HEAD_BYTES_MAX));
+    builder.max_buf_size(HEAD_BYTES_MAX);
     let service = service_fn(move |request| respond(request).map(Ok::<_, Infallible>));
     let stream = TokioIo::new(WriteTimeout::new(stream, clock));
     let mut serving = pin!(builder.serve_connection(stream, service));

@@ -10,6 +10,7 @@ pub mod host;
 pub mod http_server;
 pub mod interruptible;
 pub mod keyed_lock;
+pub mod limits;
 pub mod live_config;
 pub mod log_limiter;
 pub mod login_delay;

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 pub use budget::{MemoryBudget, POOLS, PoolSpec, Purpose, Share};
 pub use exhaustion::{ShortageDetector, Shortages};
-pub use ottla_memory::{Pool, PoolUsage, Reservation, Reserve};
+pub use ottla_memory::{BudgetUsage, Lifetime, Pool, PoolUsage, Reservation, Reserve};
 pub use warnings::config_warnings;
 
 /// cgroups v1 represents "unlimited" as a number that no machine reaches.

@@ -74,6 +74,7 @@ pub struct Metrics {
     /// In the same order. They are not in the registry.
     pub request_durations: Vec<LatencyHistogram>,
     pub rejected_connections: Counter,
+    pub producers_expired_early: Counter,
     pub transactions: TransactionMetrics,
     pub tiers: TierMetrics,
     pub console: ConsoleMetrics,
@@ -121,6 +122,12 @@ impl Metrics {
             "Connections closed by a per-IP limit, a failed login or a rejected request",
             rejected_connections.clone(),
         );
+        let producers_expired_early = Counter::default();
+        registry.register(
+            "ottla_producers_expired_early",
+            "Pairs of idle producer and replica that were forgotten to free memory",
+            producers_expired_early.clone(),
+        );
         let transactions = TransactionMetrics::new(&mut registry);
         let tiers = TierMetrics::new(&mut registry);
         let console = ConsoleMetrics::new(&mut registry);
@@ -142,6 +149,7 @@ impl Metrics {
             requests,
             request_durations: apis.iter().map(|_| LatencyHistogram::default()).collect(),
             rejected_connections,
+            producers_expired_early,
             transactions,
             tiers,
             console,

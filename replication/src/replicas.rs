@@ -12,6 +12,7 @@ mod duplicates;
 mod failures;
 mod losses;
 mod maintenance;
+mod memory;
 mod monitored_fs;
 mod move_marker;
 mod moves;

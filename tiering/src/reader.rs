@@ -211,6 +211,13 @@ impl RemoteReader {
         self.0.read(&remote, &ReadPlan { from: start, bytes_max: 1, isolation, min_one }).await
     }
 
+    /// Gives back the memory of the caches that other pools now need.
+    pub fn shrink_caches(&self) {
+        self.0.lists.shrink();
+        self.0.layouts.shrink();
+        self.0.decoded_chunks.shrink();
+    }
+
     pub(crate) fn memory(&self) -> &MemoryBudget {
         &self.0.memory
     }

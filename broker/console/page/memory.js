@@ -7,10 +7,10 @@ import { bytes, number } from './words.js';
 
 /** @param {{name: string, pools: Pool[]}} props */
 function Share({ name, pools }) {
-  const sum = (/** @type {'capacity' | 'used' | 'waiters'} */ key) => pools.reduce((total, pool) => total + pool[key], 0);
-  return html`<div><b>${name}</b> ${bytes(sum('used'))} of ${bytes(sum('capacity'))}
+  const sum = (/** @type {'used' | 'waiters'} */ key) => pools.reduce((total, pool) => total + pool[key], 0);
+  return html`<div><b>${name}</b> ${bytes(sum('used'))}
     ${sum('waiters') > 0 && html` <${State} kind="warn">${number(sum('waiters'))} waiting</${State}>`}
-    ${pools.map(({ pool, used, capacity }) => html`<label key=${pool} title=${`${bytes(used)} of ${bytes(capacity)}`}>
+    ${pools.map(({ pool, used, capacity }) => html`<label key=${pool} title=${`${bytes(used)} of the ${bytes(capacity)} that it may use now`}>
       <meter min="0" max=${capacity} high=${pool.endsWith('_cache') ? capacity : capacity * 0.875} value=${used}></meter> <span class="dim">${pool.replaceAll('_', ' ')}</span></label>`)}</div>`;
 }
 

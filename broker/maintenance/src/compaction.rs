@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use ottla_platform::failures::RoundFailures;
-use ottla_platform::memory::{Pool, Purpose, Reservation};
+use ottla_platform::memory::{Pool, Purpose};
 use ottla_protocol::model::{MonoTime, Now, TopicPartition};
 use ottla_storage::cleaner::range::CompactionSettings;
 use ottla_storage::cleaner::{CleanThrottle, OffsetMapOptions};
@@ -76,16 +76,17 @@ fn clean(context: &Maintenance, step: impl Fn(OffsetMapOptions, &mut dyn CleanTh
             })
         };
         let configured = context.config.get().broker.log.cleaner.dedupe_buffer;
-        let map = reserve_map(pool, configured.map(|size| size.to_usize()), threads(context));
-        if !step(OffsetMapOptions { bytes: map.bytes(), seeds }, &mut budget) {
+        let bytes = map_bytes(pool, configured.map(|size| size.to_usize()), threads(context));
+        if !step(OffsetMapOptions { bytes, seeds }, &mut budget) {
             return;
         }
     }
 }
 
-/// The threads have equal parts of the pool, so none waits. `configured` may have changed since the start.
-fn reserve_map(pool: &Pool, configured: Option<usize>, threads: usize) -> Reservation {
-    pool.charge(MAP_BYTES_MIN.max(configured.unwrap_or_else(|| pool.capacity()) / threads))
+/// The threads have equal parts of what the pool can get now, so none waits. `configured` may have changed
+/// since the start.
+fn map_bytes(pool: &Pool, configured: Option<usize>, threads: usize) -> usize {
+    MAP_BYTES_MIN.max(configured.unwrap_or_else(|| pool.capacity()) / threads)
 }
 
 fn settings_of(context: &Maintenance, name: &TopicPartition) -> Option<CompactionSettings> {
@@ -187,10 +188,8 @@ mod tests {
     #[test]
     fn threads_divide_the_pool_unless_the_size_is_configured() {
         let pool = Pool::new(8 << 20);
-        let maps = [reserve_map(&pool, None, 2), reserve_map(&pool, None, 2)];
-        assert_eq!(pool.usage().used, 8 << 20);
-        drop(maps);
-        assert_eq!(reserve_map(&pool, Some(1 << 30), 2).bytes(), 1 << 29);
-        assert_eq!(reserve_map(&Pool::new(0), None, 2).bytes(), MAP_BYTES_MIN);
+        assert_eq!(map_bytes(&pool, None, 2), 4 << 20);
+        assert_eq!(map_bytes(&pool, Some(1 << 30), 2), 1 << 29);
+        assert_eq!(map_bytes(&Pool::new(0), None, 2), MAP_BYTES_MIN);
     }
 }

@@ -142,7 +142,7 @@ impl Drop for FrameBuffer {
         let Some(pool) = self.pool.as_ref().and_then(Weak::upgrade) else { return };
         let connections = pool.memory.pool(Purpose::Connections);
         let usage = connections.usage();
-        if usage.used + self.capacity() > usage.capacity / 4 {
+        if usage.used + self.capacity() > usage.capacity / 32 {
             return;
         }
         let memory = connections.charge(self.capacity());

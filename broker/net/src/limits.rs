@@ -18,6 +18,7 @@ use std::time::Duration;
 use ottla_config::BrokerConfig;
 use ottla_config::broker::ListenerLimits;
 use ottla_config::listener::ListenerRole;
+use ottla_platform::limits::{Limit, LimitUsage};
 use ottla_platform::memory::{Pool, Reservation};
 use ottla_protocol::model::MonoTime;
 use ottla_security::quota::rate::{SampledRate, Windows};
@@ -83,6 +84,10 @@ impl ConnectionLimits {
         self.listeners.get(name).copied().unwrap_or(self.broker)
     }
 
+    fn for_ip(&self, ip: IpAddr) -> usize {
+        self.per_ip_overrides.get(&ip).copied().unwrap_or(self.per_ip)
+    }
+
     fn protects(&self, listener: &str) -> bool {
         self.protected.as_deref() == Some(listener)
     }
@@ -110,7 +115,7 @@ pub enum LimitExceeded {
     #[error("max.connections={0} is reached; the next connections wait (`ulimit -n` also caps it)")]
     Full(u32),
     #[error(
-        "{0} connections use their whole share of ottla.memory.bytes; the next connections wait"
+        "ottla.memory.bytes has no room for more than {0} connections; the next connections wait"
     )]
     Memory(u64),
     #[error("max.connections.per.ip={allowed} is reached for {ip}")]
@@ -136,6 +141,8 @@ pub struct ConnectionTable {
 struct Counts {
     by_ip: HashMap<IpAddr, usize>,
     by_listener: HashMap<Arc<str>, u32>,
+    /// As a listener has last read them.
+    limits: Option<ConnectionLimits>,
 }
 
 /// The connection creation rates of the broker and each listener.
@@ -187,6 +194,30 @@ impl ConnectionTable {
         self.open.load(Ordering::Relaxed)
     }
 
+    /// Sets the limits that [`Self::usage`] compares with.
+    pub fn set_limits(&self, limits: ConnectionLimits) {
+        self.counts.lock().limits = Some(limits);
+    }
+
+    /// How close the connections are to their limits.
+    #[must_use]
+    pub fn usage(&self) -> Vec<LimitUsage> {
+        let counts = self.counts.lock();
+        let Some(limits) = &counts.limits else { return Vec::new() };
+        let broker_max = limits.broker.connections_max;
+        let listeners = counts.by_listener.iter().filter_map(|(name, count)| {
+            let max = limits.for_listener(name).connections_max;
+            (max < broker_max).then_some((u64::from(*count), u64::from(max)))
+        });
+        let ips = counts.by_ip.iter().map(|(ip, count)| (*count as u64, limits.for_ip(*ip) as u64));
+        let all = [
+            LimitUsage::fullest(Limit::Connections, [(self.open(), broker_max.into())]),
+            LimitUsage::fullest(Limit::ListenerConnections, listeners),
+            LimitUsage::fullest(Limit::IpConnections, ips),
+        ];
+        all.into_iter().flatten().collect()
+    }
+
     /// Allocates a connection id.
     pub fn next_id(&self) -> u64 {
         self.next_id.fetch_add(1, Ordering::Relaxed)
@@ -213,7 +244,7 @@ impl ConnectionTable {
         if !limits.protects(listener) && self.open() >= broker_max.into() {
             return Err(LimitExceeded::Full(broker_max));
         }
-        let allowed = limits.per_ip_overrides.get(&ip).copied().unwrap_or(limits.per_ip);
+        let allowed = limits.for_ip(ip);
         let count = counts.by_ip.get(&ip).copied().unwrap_or_default();
         if count >= allowed {
             return Err(LimitExceeded::PerIp { ip, allowed });

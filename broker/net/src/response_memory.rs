@@ -1,8 +1,9 @@
 //! Accounts for the memory whose lifetime a client decides: unread responses, requests that wait for their
 //! response, and the received part of a stalled frame.
 //!
-//! Nothing waits for this pool, because it would wait for other clients. From half of its capacity on,
-//! connections use less. Beyond its capacity, those that have held the most for the longest are closed.
+//! Nothing waits long for this pool, because it would wait for other clients. From half of its capacity on,
+//! connections use less. While the budget is short, the stalled connections that have held the most for the
+//! longest are closed. Those that make progress are closed only far beyond the capacity.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,6 +19,10 @@ use parking_lot::Mutex;
 pub const UNCOUNTED_MAX: usize = 5 * 1024;
 /// With less, a few usual requests would get each other's connections closed.
 const CAPACITY_MIN: usize = 1 << 20;
+/// A reader at 13 KB/s makes progress in this time.
+pub const STALLED_AFTER: Duration = Duration::from_secs(5);
+/// How long a large response waits for earlier ones to be read.
+const READERS_WAIT: Duration = Duration::from_secs(1);
 /// The precision of a connection's time without progress.
 const AGE_STEP: Duration = Duration::from_millis(100);
 
@@ -62,6 +67,12 @@ impl Progress {
 #[derive(Debug)]
 pub struct ResponseMemory {
     pool: Pool,
+    /// For the decoded form of responses. The broker frees it by itself, so requests can wait for it.
+    building: Pool,
+    /// Held by the large response that is the next to be built.
+    next_large: tokio::sync::Mutex<()>,
+    /// By how much connections that make progress may exceed the capacity.
+    overdraft: usize,
     holders: Mutex<Holders>,
     is_low: AtomicBool,
     cached: AtomicUsize,
@@ -89,9 +100,36 @@ impl ResponseMemory {
     #[must_use]
     pub fn new(memory: &MemoryBudget) -> Arc<Self> {
         let pool = memory.pool(Purpose::Responses).clone();
-        let cached_max = pool.capacity().min(memory.pool(Purpose::TailCache).capacity()) / 4;
-        let (holders, is_low, cached) = Default::default();
-        Arc::new(Self { pool, holders, is_low, cached, cached_max })
+        Arc::new(Self {
+            cached_max: memory.pool(Purpose::TailCache).limits().maximum / 4,
+            pool,
+            building: memory.pool(Purpose::Decompression).clone(),
+            next_large: tokio::sync::Mutex::default(),
+            overdraft: memory.total() / 16,
+            holders: Mutex::default(),
+            is_low: AtomicBool::default(),
+            cached: AtomicUsize::default(),
+        })
+    }
+
+    /// Waits for the memory to build a large response, and first for room to keep it until it is read.
+    pub async fn reserve_to_build(&self, bytes: usize) -> Reservation {
+        let _next = self.next_large.lock().await;
+        drop(tokio::time::timeout(READERS_WAIT, self.pool.reserve(1)).await);
+        self.building.reserve(bytes).await
+    }
+
+    /// While the budget is short, closes stalled connections. One call frees about a quarter of what the pool
+    /// has borrowed.
+    pub fn close_stalled(&self, now: MonoTime) {
+        let (used, capacity) = self.usage();
+        self.is_low.store(used > capacity / 2, Relaxed);
+        let minimum = self.pool.limits().minimum.max(CAPACITY_MIN);
+        if used > minimum && (used > capacity || self.pool.budget().is_short()) {
+            let kept = capacity.min(used - (used - minimum) / 4);
+            let closed = self.holders.lock().evict(used, kept, now, STALLED_AFTER);
+            closed.into_iter().for_each(Waker::wake);
+        }
     }
 
     /// Whether half of the pool was in use when a connection last reported.
@@ -124,7 +162,14 @@ impl Holders {
         used.saturating_sub(self.closing + largest).saturating_sub(capacity)
     }
 
-    fn evict(&mut self, used: usize, capacity: usize, now: MonoTime) -> Vec<Waker> {
+    /// Evicts connections that have stalled for at least `stalled_min`, until the rest fits `capacity`.
+    fn evict(
+        &mut self,
+        used: usize,
+        capacity: usize,
+        now: MonoTime,
+        stalled_min: Duration,
+    ) -> Vec<Waker> {
         if self.excess(used, capacity) > 0 {
             self.largest =
                 self.by_id.iter().max_by_key(|(_, holder)| holder.bytes).map_or(0, |(id, _)| *id);
@@ -136,8 +181,9 @@ impl Holders {
         let cost = |holder: &Holder| {
             (holder.last_progress.stalled_for(now) + AGE_STEP).as_millis() * holder.bytes as u128
         };
-        let mut ranked: Vec<_> =
-            self.by_id.iter().map(|(id, holder)| (cost(holder), *id)).collect();
+        let stalled =
+            self.by_id.iter().filter(|(_, one)| one.last_progress.stalled_for(now) >= stalled_min);
+        let mut ranked = Vec::from_iter(stalled.map(|(id, holder)| (cost(holder), *id)));
         ranked.sort_unstable();
         // Freeing a little more makes these searches rare.
         while self.excess(used, capacity - capacity / 16) > 0
@@ -147,7 +193,7 @@ impl Holders {
             self.closing += holder.bytes;
             evicted.push(holder.waker);
             if !self.by_id.contains_key(&self.largest) {
-                evicted.extend(self.evict(used, capacity, now));
+                evicted.extend(self.evict(used, capacity, now, stalled_min));
                 break;
             }
         }
@@ -205,8 +251,11 @@ impl ConnectionMemory {
         self.shared.is_low.store(used > capacity / 2, Relaxed);
         // A connection that holds more than before has just made progress.
         let has_grown = held.total > self.held.total;
-        let evicted =
-            if has_grown { holders.evict(used, capacity, last_progress.at) } else { Vec::new() };
+        let limit = capacity.saturating_add(self.shared.overdraft);
+        let evicted = match has_grown {
+            true => holders.evict(used, limit, last_progress.at, Duration::ZERO),
+            false => Vec::new(),
+        };
         drop(holders);
         self.shared.cached.fetch_add(held.cached.wrapping_sub(self.held.cached), Relaxed);
         (self.held, self.last_progress) = (held, last_progress);
@@ -228,7 +277,7 @@ mod tests {
     /// Connection `id` made its last progress at second `id`.
     fn hold(shared: &Arc<ResponseMemory>, id: u64, total: usize) -> ConnectionMemory {
         let mut memory = ConnectionMemory::new(shared, id);
-        let at = MonoTime::from_start(Duration::from_secs(id));
+        let at = second(id);
         memory.report(
             HeldBytes { total, cached: total },
             Progress { at, waits_for_client: true },
@@ -237,15 +286,35 @@ mod tests {
         memory
     }
 
+    fn second(number: u64) -> MonoTime {
+        MonoTime::from_start(Duration::from_secs(number))
+    }
+
     #[test]
-    fn the_longest_stalled_connections_are_evicted() {
-        let shared = ResponseMemory::new(&MemoryBudget::new(512 << 20));
+    fn a_connection_is_closed_only_if_it_stalls_while_memory_is_short() {
+        let budget = MemoryBudget::new(100 << 20);
+        let shared = ResponseMemory::new(&budget);
+        let all = Vec::from_iter((1..=60).map(|id| hold(&shared, id, 1 << 20)));
+        let closed = || all.iter().filter(|memory| memory.is_evicted()).count();
+        shared.close_stalled(second(1_000));
+        assert_eq!(closed(), 0, "memory is free");
+        let _requests = budget.pool(Purpose::Requests).charge(60 << 20);
+        shared.close_stalled(second(1));
+        assert_eq!(closed(), 0, "all make progress");
+        shared.close_stalled(second(10).plus(STALLED_AFTER));
+        assert!(closed() == 10 && all[9].is_evicted());
+    }
+
+    #[test]
+    fn far_beyond_the_capacity_the_longest_stalled_connections_are_evicted() {
+        let shared = ResponseMemory::new(&MemoryBudget::new(64 << 20));
         let small = hold(&shared, 0, UNCOUNTED_MAX);
         let mut all: Vec<_> = (1..=1_000).map(|id| hold(&shared, id, 100_000)).collect();
         assert!(!small.is_evicted() && all.is_sorted_by_key(|memory| !memory.is_evicted()));
         all.retain(|memory| !memory.is_evicted());
         let (used, capacity) = shared.usage();
-        assert!((capacity / 8 * 7..=capacity + 100_000).contains(&used), "{used}");
+        let limit = capacity + shared.overdraft;
+        assert!((limit / 8 * 7..=limit + 100_000).contains(&used), "{used}");
         assert!(shared.is_low() && shared.try_reserve_optional(1).is_none());
         assert!(shared.cached_bytes_left() < UNCOUNTED_MAX);
         drop(all);

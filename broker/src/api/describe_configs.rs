@@ -7,13 +7,14 @@
 //! `crate::loggers`. An unset `default.replication.factor` shows what a new topic gets, and an unset
 //! `ottla.balance` the mode in effect.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
+use kafka_protocol::protocol::StrBytes;
 use ottla_config::describe::{self, ConfigSource, DescribedConfig};
 use ottla_config::layers::Values;
 use ottla_config::value::Kind;
@@ -46,12 +47,13 @@ impl ApiHandler for DescribeConfigs {
             synonyms: request.include_synonyms,
             documentation: request.include_documentation,
         };
+        let mut strings = Strings::default();
         let results = request
             .resources
             .iter()
             .map(|resource| {
                 let described = describe(ctx, &image, &configuration.layers, resource);
-                result(resource, described, include)
+                result(resource, described, include, &mut strings)
             })
             .collect();
         Reply::message(DescribeConfigsResponse::default().with_results(results))
@@ -63,6 +65,19 @@ impl ApiHandler for DescribeConfigs {
 struct Include {
     synonyms: bool,
     documentation: bool,
+}
+
+/// The texts of one response. Most topics have the same names and values, which are kept only once.
+#[derive(Default)]
+struct Strings(BTreeMap<String, StrBytes>);
+
+impl Strings {
+    fn get(&mut self, text: &str) -> StrBytes {
+        if let Some(known) = self.0.get(text) {
+            return known.clone();
+        }
+        self.0.entry(text.to_owned()).or_insert_with(|| wire::text(text)).clone()
+    }
 }
 
 fn invalid(message: impl Into<String>) -> Rejection {
@@ -166,6 +181,7 @@ fn result(
     resource: &DescribeConfigsResource,
     described: Result<Vec<DescribedConfig>, Rejection>,
     include: Include,
+    strings: &mut Strings,
 ) -> DescribeConfigsResult {
     let (configs, (code, message)) = match described {
         Ok(configs) => (configs, (ErrorCode::None, String::new())),
@@ -177,11 +193,12 @@ fn result(
         // An empty list means all keys, as null does; loggers need that (KAFKA-13527).
         .filter(|keys| !keys.is_empty())
         .map(|keys| keys.iter().map(|key| &**key).collect());
-    let configs = configs
-        .into_iter()
+    let mut configs: Vec<_> = configs
+        .iter()
         .filter(|config| wanted.as_ref().is_none_or(|keys| keys.contains(config.name.as_str())))
-        .map(|config| entry(config, include))
+        .map(|config| entry(config, include, strings))
         .collect();
+    configs.shrink_to_fit();
     DescribeConfigsResult::default()
         .with_error_code(code.code())
         .with_error_message(Some(wire::text(&message)))
@@ -190,24 +207,27 @@ fn result(
         .with_configs(configs)
 }
 
-fn entry(config: DescribedConfig, include: Include) -> DescribeConfigsResourceResult {
+fn entry(
+    config: &DescribedConfig,
+    include: Include,
+    strings: &mut Strings,
+) -> DescribeConfigsResourceResult {
     let is_logger = config.source == ConfigSource::DynamicBrokerLogger;
-    let synonyms = config
-        .synonyms
+    let synonyms = if include.synonyms { &config.synonyms[..] } else { &[] };
+    let synonyms = synonyms
         .iter()
-        .filter(|_| include.synonyms)
         .map(|synonym| {
             DescribeConfigsSynonym::default()
-                .with_name(wire::text(&synonym.name))
-                .with_value(synonym.value.as_deref().map(wire::text))
+                .with_name(strings.get(&synonym.name))
+                .with_value(synonym.value.as_deref().map(|value| strings.get(value)))
                 .with_source(synonym.source.code())
         })
         .collect();
     let documentation =
-        (include.documentation || is_logger).then(|| wire::text(&config.documentation));
+        (include.documentation || is_logger).then(|| strings.get(&config.documentation));
     DescribeConfigsResourceResult::default()
-        .with_name(wire::text(&config.name))
-        .with_value(config.value.as_deref().map(wire::text))
+        .with_name(strings.get(&config.name))
+        .with_value(config.value.as_deref().map(|value| strings.get(value)))
         .with_read_only(config.read_only)
         .with_config_source(config.source.code())
         .with_is_sensitive(config.sensitive)

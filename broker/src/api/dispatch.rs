@@ -13,7 +13,7 @@ use ottla_replication::workers;
 
 use super::entry::ApiEntry;
 use super::handler::{ConnectionInfo, Dispatched, Outcome, RequestContext, Route};
-use super::{api_versions, fault_injection, routing};
+use super::{api_versions, fault_injection, response_size, routing};
 use crate::net::response::{ResponseFrame, StoredRecords};
 use crate::platform::memory::{Purpose, Reservation};
 use crate::services::Services;
@@ -22,9 +22,11 @@ const API_VERSIONS: i16 = 18;
 /// SaslHandshake and SaslAuthenticate, which re-authenticate a session.
 const SASL_APIS: [i16; 2] = [17, 36];
 
-/// A request that decodes to more than this waits for its memory. The workers bound the number of others.
+/// A request or response that decodes to more than this waits for its memory. The workers bound the number of
+/// others.
 const DECODED_INLINE_MAX: usize = 1 << 20;
-/// A decoded request may take a thirty-second of the broker's memory, or this much.
+/// A request's handler may take this part of the broker's memory, or enough for a decoded request of this size.
+const HANDLER_PERCENT_MAX: usize = 70;
 const DECODED_LIMIT_MIN: usize = 16 << 20;
 /// A handler's peak as a multiple of the decoded request, with its own state and the response.
 const HANDLER_FACTOR: usize = 4;
@@ -149,19 +151,19 @@ fn check_and_run(
     body: Bytes,
     memory: &mut RequestMemory,
 ) -> Dispatched {
-    let run = move |ctx: &RequestContext, body| match &ctx.services.faults {
-        None => routing::route_request(ctx, entry, body),
-        Some(faults) => fault_injection::intercept(faults, ctx, entry, body),
-    };
     let bytes = match guard::check(entry.key, ctx.version, &body) {
         Ok(cost) => cost.decoded_bytes,
         Err(error) => return disconnect(format!("{} v{}: {error}", entry.name, ctx.version)),
     };
     memory.decoded_bytes = bytes;
     if bytes <= DECODED_INLINE_MAX {
-        return run(&ctx, body);
+        return match response_size::estimate(&ctx, entry.key, &body) {
+            ..=DECODED_INLINE_MAX => run(&ctx, entry, body),
+            response => run_for_large_response(ctx, entry, body, response),
+        };
     }
-    if bytes > (ctx.services.replicas.memory().total() / 32).max(DECODED_LIMIT_MIN) {
+    let handler_max = ctx.services.replicas.memory().usage().percent(HANDLER_PERCENT_MAX);
+    if bytes > (handler_max / HANDLER_FACTOR).max(DECODED_LIMIT_MIN) {
         let (name, error) = (entry.name, guard::GuardError::Memory { bytes });
         return disconnect(format!(
             "{name}: {error}; split the request, or raise ottla.memory.bytes"
@@ -171,7 +173,34 @@ fn check_and_run(
         let _memory =
             ctx.services.pool(Purpose::Decompression).reserve(HANDLER_FACTOR * bytes).await;
         ctx.now = ctx.services.clock.now();
-        workers::blocking(|| run(&ctx, body))
+        workers::blocking(|| match response_size::estimate(&ctx, entry.key, &body) {
+            ..=DECODED_INLINE_MAX => run(&ctx, entry, body),
+            response => run_for_large_response(ctx, entry, body, response + HANDLER_FACTOR * bytes),
+        })
+    }))
+}
+
+#[inline]
+fn run(ctx: &RequestContext, entry: &'static ApiEntry, body: Bytes) -> Dispatched {
+    match &ctx.services.faults {
+        None => routing::route_request(ctx, entry, body),
+        Some(faults) => fault_injection::intercept(faults, ctx, entry, body),
+    }
+}
+
+/// The request is held until its response is encoded. A pending one would keep the reservation for as long as
+/// its client does not read the earlier responses.
+fn run_for_large_response(
+    mut ctx: RequestContext,
+    entry: &'static ApiEntry,
+    body: Bytes,
+    bytes: usize,
+) -> Dispatched {
+    Dispatched::Held(Box::pin(async move {
+        let _memory = ctx.services.limits.responses.reserve_to_build(bytes).await;
+        ctx.now = ctx.services.clock.now();
+        let dispatched = workers::blocking(|| run(&ctx, entry, body));
+        Dispatched::Now(dispatched.outcome().await)
     }))
 }
 

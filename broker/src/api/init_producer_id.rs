@@ -71,8 +71,8 @@ impl ApiHandler for InitProducerId {
 
 /// Refusing ids before the pool is full lets running producers still write to further partitions.
 fn admits_new_producer(ctx: &RequestContext) -> bool {
-    const REFUSAL: &str = "refused a new producer, because the memory for producer state is nearly \
-        full: raise ottla.memory.bytes, or lower producer.id.expiration.ms";
+    const REFUSAL: &str = "refused a new producer, because memory is nearly full and no other producer is \
+        idle: raise ottla.memory.bytes, or lower producer.id.expiration.ms";
     let pool = ctx.services.replicas.memory().pool(Purpose::Producers);
     let is_admitted = pool.try_reserve_for_new_client(0).is_some();
     if !is_admitted && let Some(suppressed) = ctx.services.failures.record(REFUSAL, ctx.now.mono) {

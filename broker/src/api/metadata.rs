@@ -71,7 +71,7 @@ impl ApiHandler for Metadata {
     }
 }
 
-fn asks_for_all(ctx: &RequestContext, request: &MetadataRequest) -> bool {
+pub(super) fn asks_for_all(ctx: &RequestContext, request: &MetadataRequest) -> bool {
     request.topics.as_ref().is_none_or(|topics| ctx.version < NULL_IS_ALL_FROM && topics.is_empty())
 }
 

@@ -1,6 +1,6 @@
 //! One client connection: a single task that reads frames, runs handlers and writes responses.
 //!
-//! Limits the requests in flight and enforces the idle and first-frame timeouts. It does not interpret
+//! Limits the requests in flight and enforces the idle timeout. It does not interpret
 //! requests.
 //! Invariants: responses are sent in request order. A request is dispatched only after its frame's bytes are
 //! reserved and its body has passed the guard. A rejected request closes the connection only after all
@@ -22,7 +22,7 @@ use ottla_protocol::model::MonoTime;
 use ottla_replication::{inline_scope, movable, workers};
 use tokio::io::AsyncWrite as _;
 
-use self::memory::{ProgressCheck, RequestSize};
+use self::memory::{ProgressCheck, ReadAhead, RequestSize};
 use crate::api::dispatch::{self, ClientIdCache, RequestMemory, RequestTimer};
 use crate::api::handler::{Dispatched, Outcome};
 use crate::client_session::ConnectionInfo;
@@ -54,12 +54,8 @@ const POLL_REQUESTS_MAX: usize = 128;
 const POLL_TIME_MAX: Duration = Duration::from_millis(10);
 /// A longer frame of any API is decoded and handled outside the runtime's workers.
 const WORKER_FRAME_MAX: usize = 4 << 20;
-/// How long a client may stall in a frame that is not small.
-const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The extra time that a stalled client gets once the socket wakes for every byte.
 const FINAL_READ_GRACE: Duration = Duration::from_secs(1);
-/// How long a new connection may take for its first frame.
-const FIRST_FRAME_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why a connection closed. Logged at debug level, rejections at warn.
 #[derive(Debug)]
@@ -68,7 +64,7 @@ pub(crate) enum CloseReason {
     Idle,
     ShuttingDown,
     Redirected,
-    /// The response pool is exhausted.
+    /// Other clients need the memory that it holds.
     Evicted,
     Rejected(String),
     Io(io::Error),
@@ -114,14 +110,14 @@ pub(crate) struct Connection {
     pending_memory: HeldBytes,
     memory: ConnectionMemory,
     progress_check: Option<ProgressCheck>,
-    /// Whether [`STALL_TIMEOUT`] applies.
+    read_ahead: ReadAhead,
+    /// Whether the rest of a frame that is not small has yet to arrive.
     is_in_frame: bool,
     /// Whether the last pass ended with a frame that waits for memory.
     is_queued: bool,
     last_active: MonoTime,
     /// When the first request of this wake-up was dispatched.
     poll_started: MonoTime,
-    frames_seen: bool,
     idle_timer: Sleep,
     /// Set while the client is throttled for exceeding its quota.
     throttle: Option<(MonoTime, Sleep)>,
@@ -139,7 +135,6 @@ impl Connection {
         buffered: BytesMut,
     ) -> Box<Self> {
         let now = services.clock.now().mono;
-        let first = services.limits.idle_max.min(FIRST_FRAME_TIMEOUT);
         let limits = &services.limits;
         stream.limit_unsent(UNSENT_MAX);
         // Boxed, because each future that it moves through would keep space for it.
@@ -154,12 +149,12 @@ impl Connection {
             pending_memory: HeldBytes::default(),
             memory: ConnectionMemory::new(&limits.responses, info.id),
             progress_check: None,
+            read_ahead: ReadAhead::default(),
             is_in_frame: false,
             is_queued: false,
             last_active: now,
             poll_started: now,
-            frames_seen: false,
-            idle_timer: services.clock.sleep_until(now.plus(first)),
+            idle_timer: services.clock.sleep_until(now.plus(limits.idle_max)),
             throttle: None,
             unpipelined_left: 0,
             peer_closed: false,
@@ -338,7 +333,11 @@ impl Connection {
         requests_left: &mut usize,
     ) -> ControlFlow<CloseReason, bool> {
         let (mut dispatched, mut has_read) = (false, false);
-        while self.rejection.is_none() && self.may_accept() && !self.is_throttled(cx) {
+        while self.rejection.is_none()
+            && self.may_accept()
+            && !self.is_throttled(cx)
+            && self.read_ahead.poll_room(cx).is_ready()
+        {
             match self.inbound.next_frame(cx) {
                 Err(error) => {
                     self.rejection = Some(error.to_string());
@@ -410,15 +409,12 @@ impl Connection {
         }
     }
 
-    /// Counts part of a frame as activity, and starts the stall timeout unless the frame is small.
+    /// Counts part of a frame as activity.
     fn expect_progress(&mut self, has_read: bool) {
         let Ok(Some(size)) = self.inbound.next_size() else { return };
         let begins = size > SMALL_FRAME_MAX && !std::mem::replace(&mut self.is_in_frame, true);
         if has_read || begins {
             self.last_active = self.services.clock.mono();
-        }
-        if begins && self.services.limits.idle_max > STALL_TIMEOUT {
-            self.idle_timer = self.services.clock.sleep_until(self.last_active.plus(STALL_TIMEOUT));
         }
     }
 
@@ -426,9 +422,9 @@ impl Connection {
         (self.is_in_frame, self.progress_check) = (false, None);
         let mut size = RequestSize::of_frame(&frame);
         let mut memory = RequestMemory { frame: Arc::downgrade(&reservation), decoded_bytes: 0 };
+        self.read_ahead.record(&reservation);
         let now = self.services.clock.now();
         self.last_active = now.mono;
-        self.frames_seen = true;
         self.unpipelined_left = self.unpipelined_left.saturating_sub(1);
         self.info.client.record_request(now.mono);
         let timer = RequestTimer::start(&frame, now.mono);
@@ -479,23 +475,18 @@ impl Connection {
         }
     }
 
-    /// Closes a connection that is idle, does not read its responses, or stalls in a large frame; otherwise
-    /// rearms the timer. A client that waits for a response or for memory is not idle.
+    /// Closes a connection that is idle or does not read its responses; otherwise rearms the timer. A client
+    /// that waits for a response or for memory is not idle.
     fn poll_idle(&mut self, cx: &mut Context<'_>) -> ControlFlow<CloseReason> {
         while self.idle_timer.as_mut().poll(cx).is_ready() {
             let now = self.services.clock.now().mono;
-            if !self.frames_seen && !self.is_queued {
-                return ControlFlow::Break(CloseReason::Idle);
-            }
-            let idle_max = self.services.limits.idle_max;
             let stalled = self.is_in_frame && self.may_accept();
-            let silence_max = if stalled { idle_max.min(STALL_TIMEOUT) } else { idle_max };
             // A client that has closed its side can send nothing more, so it is not exempt.
             let waits = (self.is_queued || !self.pending.is_empty() || self.held.is_some())
                 && self.outbound.is_empty();
             let exempt = waits && !stalled && !self.peer_closed;
             let since = if exempt { now } else { self.last_active };
-            let deadline = since.plus(silence_max);
+            let deadline = since.plus(self.services.limits.idle_max);
             if deadline > now {
                 self.idle_timer = self.services.clock.sleep_until(deadline);
             } else if self.inbound.reset_wake_threshold(&self.stream) {

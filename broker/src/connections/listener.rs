@@ -24,8 +24,9 @@ use crate::services::Services;
 /// The delay after `accept` fails for lack of descriptors or memory, so that the loop does not spin.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
-/// How often a connection that waits for a limit is reported to health.
-const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a connection that waits for a limit is reported to health, and looks for memory that other state
+/// has freed.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long an isolated broker lets a new connection wait. A client that connects to several brokers then
 /// gets the majority's metadata before it has requests in flight here.
@@ -93,7 +94,9 @@ struct CurrentLimits {
 impl CurrentLimits {
     fn of(services: &Services) -> Self {
         let configuration = services.configuration();
-        Self { limits: ConnectionLimits::from_config(&configuration.broker), configuration }
+        let limits = ConnectionLimits::from_config(&configuration.broker);
+        services.connections.set_limits(limits.clone());
+        Self { configuration, limits }
     }
 
     fn get(&mut self, services: &Services) -> &ConnectionLimits {
@@ -126,11 +129,13 @@ async fn admit(
                 if !std::mem::replace(&mut has_warned, true) {
                     tracing::warn!("{full}");
                 }
+                services.report_accept_failure(listener, &full);
+                let retry_at = services.clock.mono().plus(RETRY_INTERVAL);
                 tokio::select! {
                     biased;
                     () = freed => {}
                     Ok(()) = changes.changed() => {}
-                    () = report_waiting(services, listener, full) => {}
+                    () = services.clock.sleep_until(retry_at) => {}
                 }
             }
             admitted => {
@@ -167,13 +172,6 @@ async fn reject(
         biased;
         () = stop.stopped() => {}
         () = services.clock.sleep_until(services.clock.now().mono.plus(wait)) => {}
-    }
-}
-
-async fn report_waiting(services: &Services, listener: &str, limit: LimitExceeded) {
-    loop {
-        services.report_accept_failure(listener, &limit);
-        services.clock.sleep_until(services.clock.now().mono.plus(REPORT_INTERVAL)).await;
     }
 }
 

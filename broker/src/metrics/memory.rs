@@ -6,7 +6,7 @@ use crate::platform::memory::{MemoryBudget, PoolUsage};
 type Value = fn(&PoolUsage) -> u64;
 
 const POOL_METRICS: [(&str, MetricType, &str, Value); 4] = [
-    ("capacity_bytes", MetricType::Gauge, "Size of a memory pool", |pool| pool.capacity as u64),
+    ("capacity_bytes", MetricType::Gauge, "What a pool may hold now", |pool| pool.capacity as u64),
     ("used_bytes", MetricType::Gauge, "Memory reserved in a pool", |pool| pool.used as u64),
     ("waiters", MetricType::Gauge, "Tasks that wait for memory", |pool| pool.waiters as u64),
     ("shortages", MetricType::Counter, "Reservations that waited or failed", |pool| pool.shortages),

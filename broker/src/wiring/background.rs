@@ -10,18 +10,20 @@ use ottla_replication::movable::movable;
 use tokio::sync::watch;
 
 use super::layers::Layers;
+use super::memory;
 use crate::cluster::directory_failures::StartupFailures;
-use crate::maintenance;
 use crate::platform::failures::{RoundFailures, Subject, Supervisor, Task, TaskReporter};
-use crate::platform::memory::ShortageDetector;
+use crate::platform::limits;
 use crate::services::Services;
+use crate::{limit_usage, maintenance};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 type ReadFailures = fn(&Services) -> RoundFailures;
 
 /// The tasks whose components keep their last errors themselves.
-const POLLED: [(Task, ReadFailures); 10] = [
+const POLLED: [(Task, ReadFailures); 11] = [
+    (Task::Limit, |services| limits::warnings(&limit_usage::collect(services))),
     (Task::Certificate, expired_certificates),
     (Task::ReplicaStart, |services| {
         services.cluster.iter().flat_map(|cluster| cluster.groups.start_failures()).collect()
@@ -72,7 +74,10 @@ pub(super) fn spawn_all(
     for (task, read) in POLLED {
         tasks.spawn(task, |failures| movable(poll(Arc::clone(services), read, failures)));
     }
-    tasks.spawn(Task::Memory, |failures| watch_memory(Arc::clone(services), failures));
+    tasks.spawn(Task::Memory, |failures| memory::watch(Arc::clone(services), failures));
+    tasks.spawn_self_reporting("memory_reclaim", movable(memory::reclaim(Arc::clone(services))));
+    let expiry = memory::expire_idle_producers(Arc::clone(services));
+    tasks.spawn_self_reporting("early_producer_expiry", expiry);
     if services.access.certificate_expiries().next().is_some() {
         tasks
             .spawn(Task::TlsReload, |failures| reload_certificates(Arc::clone(services), failures));
@@ -111,15 +116,6 @@ async fn poll(services: Arc<Services>, read: ReadFailures, failures: TaskReporte
         if stopping.pause(&services.clock, POLL_INTERVAL).await.is_break() {
             return;
         }
-    }
-}
-
-async fn watch_memory(services: Arc<Services>, failures: TaskReporter) {
-    let (mut stopping, mut detector) = (services.stopping.clone(), ShortageDetector::default());
-    while stopping.pause(&services.clock, POLL_INTERVAL).await.is_continue() {
-        let short = detector.sample(services.replicas.memory(), services.clock.now().mono);
-        services.task_failures.of(Task::StateMemory).record_round(short.state);
-        failures.record_round(short.others);
     }
 }
 

@@ -32,19 +32,17 @@ use crate::cluster::mode::ClusterMode;
 use crate::cluster::request_handler::RequestHandler;
 use crate::cluster::start::{self, JoinParts, JoinedCluster};
 use crate::cluster::{Cluster, groups, unassigned};
+use crate::limit_usage::REPLICAS_MAX;
 use crate::metadata::service::{MetadataParts, MetadataService};
 use crate::platform::clock::flush_options;
 use crate::platform::failures::{Supervisor, Task};
 use crate::platform::host::Host;
 use crate::platform::live_config::Configuration;
-use crate::platform::memory::{self, MemoryBudget, Purpose};
+use crate::platform::memory::{self, MemoryBudget};
 use crate::platform::sockets::BoundListener;
 use crate::platform::stop::StopSignal;
 use crate::services::Services;
 use crate::startup::StartupProgress;
-
-/// Startup writes up to two metadata records per partition, which must fit into one batch.
-const REPLICAS_MAX: u64 = 200_000;
 
 /// Opens the node's logs, standalone or as a cluster member. Also returns the peer listeners that the cluster
 /// layer does not serve.
@@ -175,8 +173,9 @@ pub(super) fn registration(
     host: &Host,
 ) -> RegisterBroker {
     let limits = match (config.node.partitions_max, host) {
-        (None, Host::System) => machine_limits()
-            .with_replica_memory(replicas.memory().pool(Purpose::Replicas).capacity() as u64),
+        (None, Host::System) => {
+            machine_limits().with_replica_memory(replicas.memory().replicas_max() as u64)
+        }
         // A simulation's history must not depend on the machine.
         (replicas, _) => BrokerLimits { replicas, ..BrokerLimits::default() },
     };

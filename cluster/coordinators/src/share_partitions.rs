@@ -27,6 +27,7 @@ use ottla_broker_metadata::topics::Topics;
 use ottla_coordinator::metadata::{ConfigResource, ResourceType};
 use ottla_platform::clock::Clock;
 use ottla_platform::failures::{RoundFailures, Subject};
+use ottla_platform::limits::{Limit, LimitUsage};
 use ottla_platform::live_config::LiveConfig;
 use ottla_platform::log_limiter::LogLimiter;
 use ottla_platform::memory::{Pool, Reservation};
@@ -396,6 +397,18 @@ impl SharePartitionManager {
             }),
         });
         named.collect()
+    }
+
+    /// How close the sessions and the records in backoff are to their limits.
+    pub fn limit_usage(&self) -> impl Iterator<Item = LimitUsage> {
+        let backoffs = self.cache.all().into_iter().map(|handle| {
+            let max = self.group_config(&handle.key().group).limits.locks_max;
+            (handle.in_backoff().unsigned_abs(), max.unsigned_abs())
+        });
+        let sessions = (self.sessions.counts().0 as u64, self.sessions.max() as u64);
+        LimitUsage::fullest(Limit::ShareBackoff, backoffs)
+            .into_iter()
+            .chain(LimitUsage::fullest(Limit::ShareSessions, [sessions]))
     }
 
     /// The partitions for which `cause` finds an error. Groups are not named, since a client that may see

@@ -11,7 +11,7 @@ pub(super) const BROKER_KEYS: &[ConfigKey] = &[
     ),
     broker("ottla.iceberg.memory.bytes", Long).default("268435456").at_least(64 << 20).used(
         "Memory for converting records and merging files, for all tables together. If unset, \
-         at most 6% of `ottla.memory.bytes`.",
+         at most 10% of `ottla.memory.bytes`.",
     ),
     broker("ottla.iceberg.namespace", String)
         .default("kafka")

@@ -37,7 +37,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("log.cleaner.dedupe.buffer.size", Long)
         .default("134217728")
         .cluster_wide()
-        .used("Memory for compaction's key maps. If unset, at most 2% of `ottla.memory.bytes`."),
+        .used("Memory for compaction's key maps. If unset, at most 25% of `ottla.memory.bytes`."),
     broker("log.cleaner.delete.retention.ms", Long)
         .default("86400000")
         .at_least(0)

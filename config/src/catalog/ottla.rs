@@ -117,7 +117,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
          up to 200000.",
     ),
     broker("ottla.memory.bytes", Long).default("-1").at_least(-1).used(
-        "Memory that the broker divides among state, clients, replication and background work; \
+        "Memory that state, clients, replication and background work share; \
          at least 33554432. -1 means 70% of the container's or machine's memory.",
     ),
     broker("ottla.mirror.config.dir", String).default("").used(

@@ -316,6 +316,24 @@ impl GroupShard {
         self.groups.iter().map(|(id, group)| (&**id, group.member_count()))
     }
 
+    #[must_use]
+    pub fn group_count(&self) -> usize {
+        self.groups.len()
+    }
+
+    /// The number of members of each group, and how many it may have.
+    pub fn sizes_and_limits(&self) -> impl Iterator<Item = (usize, usize)> {
+        self.groups.iter().map(|(_, group)| {
+            let max = match group {
+                Group::Classic(_) => self.settings.max_size,
+                Group::Consumer(_) => self.settings.consumer.max_size,
+                Group::Share(_) => self.settings.share.max_size,
+                Group::Streams(_) => self.settings.streams.max_size,
+            };
+            (group.member_count(), max)
+        })
+    }
+
     /// Every committed offset.
     pub fn committed(&self) -> impl Iterator<Item = (&str, &str, i32, &CommittedOffset)> {
         self.offsets.groups().flat_map(|(group, topics)| {

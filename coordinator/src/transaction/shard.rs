@@ -57,6 +57,12 @@ impl TransactionShard {
         self.transactions.values().filter(|transaction| transaction.state == state).count()
     }
 
+    /// The number of transactional ids.
+    #[must_use]
+    pub fn id_count(&self) -> usize {
+        self.transactions.len()
+    }
+
     /// When the oldest commit whose markers are not all written was decided.
     #[must_use]
     pub fn oldest_unmarked_commit(&self) -> Option<Timestamp> {

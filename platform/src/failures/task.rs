@@ -99,7 +99,8 @@ tasks! {
     CoordinatorLoad = "coordinator_load", Error, 0, "load a coordinator",
         "repair the partition, or move its leadership to another replica";
     StateMemory = "state_memory", Error, 30, "accept new producers or groups",
-        "raise ottla.memory.bytes, or free state: see docs/limits.md#producers-groups-and-transactions";
+        "raise ottla.memory.bytes, or free state: see docs/memory.md#when-memory-runs-short";
+    Limit = "limit", Warning, 30, "grow much further", "see docs/limits.md";
     Memory = "memory", Warning, 60, "get enough memory",
         "raise ottla.memory.bytes, or move load to other brokers";
     StoreCheck = "store_check", Error, 0, "take writes",

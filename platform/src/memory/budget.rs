@@ -1,17 +1,20 @@
-//! Divides `ottla.memory.bytes` into shares, and each share into pools.
+//! Lists the pools of `ottla.memory.bytes`, and the share that each belongs to.
 //!
-//! No pool borrows from another, so that clients cannot take the memory that replication needs.
+//! The pools borrow from one budget. Each share has a minimum, so that clients cannot starve replication. Its
+//! pools have equal parts of that, so that work that waits for another system stops no other work.
 
 use std::sync::Arc;
 
 use ottla_config::{BrokerConfig, ByteSize};
-use ottla_memory::Pool;
+use ottla_memory::{Budget, BudgetUsage, Lifetime, Pool, PoolLimits};
 
 const MIB: usize = 1 << 20;
 /// The rest of the machine or container is for the program, the kernel's buffers and the page cache.
 const DEFAULT_PERCENT: u64 = 70;
 /// The budget where the machine's memory is unknown.
 const FALLBACK_BYTES: u64 = 4 << 30;
+/// With the default budget, this is half of the machine or container.
+const REPLICAS_PERCENT: usize = 72;
 
 /// The parts of the budget that operators see.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -32,6 +35,15 @@ impl Share {
             Self::Clients => "clients",
             Self::Replication => "replication",
             Self::Background => "background",
+        }
+    }
+
+    /// The part of the budget that the share can always use.
+    const fn minimum_percent(self) -> usize {
+        match self {
+            Self::State => 3,
+            Self::Clients => 12,
+            Self::Replication | Self::Background => 6,
         }
     }
 }
@@ -75,65 +87,88 @@ pub struct PoolSpec {
     pub share: Share,
     /// The label in metrics and messages.
     pub name: &'static str,
-    /// Of the whole budget.
-    pub percent: usize,
-    /// More would bring nothing, and is left to the page cache.
-    bytes_max: usize,
+    pub lifetime: Lifetime,
+    /// In percent of the budget and in MiB, for a cache or buffer that gains nothing from more.
+    maximum: Option<(usize, usize)>,
 }
 
-const fn pool(purpose: Purpose, share: Share, name: &'static str, percent: usize) -> PoolSpec {
-    PoolSpec { purpose, share, name, percent, bytes_max: usize::MAX }
+const fn pool(purpose: Purpose, share: Share, name: &'static str, lifetime: Lifetime) -> PoolSpec {
+    PoolSpec { purpose, share, name, lifetime, maximum: None }
+}
+
+const fn background(purpose: Purpose, name: &'static str) -> PoolSpec {
+    pool(purpose, Share::Background, name, Lifetime::Reclaimable)
 }
 
 impl PoolSpec {
-    const fn at_most_mib(self, mib: usize) -> Self {
-        Self { bytes_max: mib * MIB, ..self }
+    const fn at_most(self, percent: usize, mib: usize) -> Self {
+        Self { maximum: Some((percent, mib)), ..self }
+    }
+
+    fn limits(&self, total: usize) -> PoolLimits {
+        let pools = POOLS.iter().filter(|other| other.share == self.share).count();
+        let percent = |percent: usize| total / 100 * percent;
+        let maximum = self.maximum.map_or(usize::MAX, |(part, mib)| percent(part).min(mib * MIB));
+        let minimum = maximum.min(percent(self.share.minimum_percent()) / pools);
+        PoolLimits { lifetime: self.lifetime, minimum, maximum }
     }
 }
 
 /// Every pool, in the order of [`Purpose`].
-pub const POOLS: &[PoolSpec] = &[
-    pool(Purpose::Replicas, Share::State, "replicas", 30),
-    pool(Purpose::Producers, Share::State, "producers", 4),
-    pool(Purpose::Coordinators, Share::State, "coordinators", 6),
-    // Clients.
-    pool(Purpose::Connections, Share::Clients, "connections", 9),
-    pool(Purpose::Sessions, Share::Clients, "sessions", 1),
-    pool(Purpose::Requests, Share::Clients, "requests", 5).at_most_mib(512),
-    pool(Purpose::LargeRequests, Share::Clients, "large_requests", 1).at_most_mib(256),
-    pool(Purpose::Responses, Share::Clients, "responses", 5),
-    pool(Purpose::Decompression, Share::Clients, "decompression", 4),
-    // Replication.
-    pool(Purpose::TailCache, Share::Replication, "tail_cache", 7).at_most_mib(64),
-    pool(Purpose::PeerSend, Share::Replication, "peer_send", 4),
-    pool(Purpose::PeerReceive, Share::Replication, "peer_receive", 4),
-    // Background work. Each kind has its own pool, because any of them may wait long for another system.
-    pool(Purpose::Compaction, Share::Background, "compaction", 2).at_most_mib(128),
-    pool(Purpose::Tables, Share::Background, "tables", 6).at_most_mib(256),
-    pool(Purpose::Uploads, Share::Background, "uploads", 2).at_most_mib(256),
-    pool(Purpose::Downloads, Share::Background, "downloads", 2),
-    pool(Purpose::RemoteCache, Share::Background, "remote_cache", 2).at_most_mib(128),
-    pool(Purpose::Recovery, Share::Background, "recovery", 1),
-    pool(Purpose::Mirrors, Share::Background, "mirrors", 2),
-    pool(Purpose::Console, Share::Background, "console", 1).at_most_mib(256),
-    pool(Purpose::HttpBodies, Share::Background, "http_bodies", 1).at_most_mib(128),
-    pool(Purpose::SchemaCache, Share::Background, "schema_cache", 1).at_most_mib(64),
-];
-
-const _: () = {
-    let (mut index, mut percent) = (0, 0);
-    while index < POOLS.len() {
-        assert!(POOLS[index].purpose as usize == index);
-        percent += POOLS[index].percent;
-        index += 1;
-    }
-    assert!(percent == 100);
+pub const POOLS: &[PoolSpec] = {
+    use Lifetime::{Lasting, Reclaimable, Transient};
+    use Share::{Background, Clients, Replication, State};
+    &[
+        pool(Purpose::Replicas, State, "replicas", Lasting),
+        pool(Purpose::Producers, State, "producers", Lasting),
+        pool(Purpose::Coordinators, State, "coordinators", Lasting),
+        pool(Purpose::Connections, Clients, "connections", Lasting),
+        pool(Purpose::Sessions, Clients, "sessions", Transient),
+        pool(Purpose::Requests, Clients, "requests", Transient),
+        pool(Purpose::LargeRequests, Clients, "large_requests", Transient),
+        pool(Purpose::Responses, Clients, "responses", Transient),
+        pool(Purpose::Decompression, Clients, "decompression", Transient),
+        pool(Purpose::TailCache, Replication, "tail_cache", Reclaimable).at_most(7, 64),
+        pool(Purpose::PeerSend, Replication, "peer_send", Transient).at_most(4, 2_048),
+        pool(Purpose::PeerReceive, Replication, "peer_receive", Transient).at_most(4, 2_048),
+        background(Purpose::Compaction, "compaction").at_most(25, 128),
+        background(Purpose::Tables, "tables").at_most(10, 256),
+        background(Purpose::Uploads, "uploads").at_most(10, 256),
+        background(Purpose::Downloads, "downloads").at_most(10, 1_024),
+        background(Purpose::RemoteCache, "remote_cache").at_most(10, 128),
+        background(Purpose::Recovery, "recovery").at_most(10, 512),
+        background(Purpose::Mirrors, "mirrors").at_most(10, 1_024),
+        pool(Purpose::Console, Background, "console", Transient).at_most(25, 256),
+        pool(Purpose::HttpBodies, Background, "http_bodies", Transient).at_most(25, 256),
+        background(Purpose::SchemaCache, "schema_cache").at_most(10, 64),
+    ]
 };
 
-/// One broker's pools. Clones refer to the same pools.
+const _: () = {
+    let mut index = 0;
+    while index < POOLS.len() {
+        assert!(POOLS[index].purpose as usize == index);
+        index += 1;
+    }
+};
+
+/// The keys that give one pool a fixed size, with the sizes that are set.
+pub(super) fn configured_sizes(config: &BrokerConfig) -> Vec<(&'static str, Purpose, usize)> {
+    let sizes = [
+        ("queued.max.request.bytes", Purpose::Requests, config.connections.queued_bytes_max),
+        ("log.cleaner.dedupe.buffer.size", Purpose::Compaction, config.log.cleaner.dedupe_buffer),
+        ("ottla.iceberg.memory.bytes", Purpose::Tables, config.iceberg.memory),
+    ];
+    let set =
+        |(key, purpose, size): (_, _, Option<ByteSize>)| Some((key, purpose, size?.to_usize()));
+    sizes.into_iter().filter_map(set).collect()
+}
+
+/// One broker's budget and pools. Clones refer to the same ones.
 #[derive(Clone, Debug)]
 pub struct MemoryBudget {
     total: usize,
+    budget: Budget,
     pools: Arc<[Pool]>,
 }
 
@@ -146,27 +181,20 @@ impl Default for MemoryBudget {
 impl MemoryBudget {
     #[must_use]
     pub fn new(total: usize) -> Self {
-        let pool = |spec: &PoolSpec| Pool::new((total / 100 * spec.percent).min(spec.bytes_max));
-        Self { total, pools: POOLS.iter().map(pool).collect() }
+        let budget = Budget::new(total);
+        let pools = POOLS.iter().map(|spec| budget.add_pool(spec.limits(total))).collect();
+        Self { total, budget, pools }
     }
 
-    /// The budget of a broker whose machine or container has `usable` bytes. A key for one pool replaces that
-    /// pool's size.
+    /// The budget of a broker whose machine or container has `usable` bytes.
     #[must_use]
     pub fn from_config(config: &BrokerConfig, usable: Option<u64>) -> Self {
         let default = usable.map_or(FALLBACK_BYTES, |bytes| bytes / 100 * DEFAULT_PERCENT);
         let budget = Self::new(config.node.memory.unwrap_or(ByteSize(default)).to_usize());
-        for (purpose, size) in [
-            (Purpose::Requests, config.connections.queued_bytes_max),
-            (Purpose::Compaction, config.log.cleaner.dedupe_buffer),
-            (
-                Purpose::LargeRequests,
-                config.connections.queued_bytes_max.map(|size| ByteSize(size.0 / 5)),
-            ),
-            (Purpose::Tables, config.iceberg.memory),
-        ] {
-            if let Some(size) = size {
-                budget.pool(purpose).set_capacity(size.to_usize());
+        for (_, purpose, size) in configured_sizes(config) {
+            budget.pool(purpose).set_capacity(size);
+            if purpose == Purpose::Requests {
+                budget.pool(Purpose::LargeRequests).set_capacity(size / 5);
             }
         }
         budget
@@ -178,6 +206,17 @@ impl MemoryBudget {
     }
 
     #[must_use]
+    pub fn usage(&self) -> BudgetUsage {
+        self.budget.usage()
+    }
+
+    /// The bytes up to which the controller gives this broker new partitions.
+    #[must_use]
+    pub const fn replicas_max(&self) -> usize {
+        self.total / 100 * REPLICAS_PERCENT
+    }
+
+    #[must_use]
     pub fn pool(&self, purpose: Purpose) -> &Pool {
         &self.pools[purpose as usize]
     }
@@ -185,10 +224,43 @@ impl MemoryBudget {
     /// The part of the process's `resident` bytes that exceeds all reservations.
     #[must_use]
     pub fn unaccounted(&self, resident: u64) -> u64 {
-        resident.saturating_sub(self.pools.iter().map(|pool| pool.usage().used as u64).sum())
+        resident.saturating_sub(self.usage().used as u64)
     }
 
     pub fn pools(&self) -> impl Iterator<Item = (&'static PoolSpec, &Pool)> {
         POOLS.iter().zip(self.pools.iter())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TOTAL: usize = 100 * MIB;
+
+    #[test]
+    fn every_pool_gets_its_minimum_after_one_has_borrowed_everything() {
+        for borrower in POOLS {
+            let budget = MemoryBudget::new(TOTAL);
+            let pool = budget.pool(borrower.purpose);
+            let _borrowed = pool.charge(pool.capacity());
+            let others = budget.pools().filter(|(spec, _)| spec.purpose != borrower.purpose);
+            let minimums = others.map(|(_, pool)| pool.try_reserve(pool.limits().minimum).unwrap());
+            let _minimums = Vec::from_iter(minimums);
+            assert!(budget.usage().used <= TOTAL / 100 * 105, "{}", borrower.name);
+        }
+    }
+
+    #[test]
+    fn no_client_is_refused_below_seventy_percent() {
+        let is_for_clients = |spec: &&PoolSpec| matches!(spec.share, Share::State | Share::Clients);
+        for borrower in POOLS {
+            for newcomer in POOLS.iter().filter(is_for_clients) {
+                let budget = MemoryBudget::new(TOTAL);
+                let _borrowed = budget.pool(borrower.purpose).charge(TOTAL / 100 * 70);
+                let admitted = budget.pool(newcomer.purpose).try_reserve_for_new_client(MIB);
+                assert!(admitted.is_some(), "{} after {}", newcomer.name, borrower.name);
+            }
+        }
     }
 }

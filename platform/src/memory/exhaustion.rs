@@ -46,9 +46,7 @@ impl ShortageDetector {
                 // A cache is meant to be full.
                 (Purpose::TailCache | Purpose::Sessions, _) => continue,
                 (Purpose::Replicas, _) => (&mut found.others, usage.used > usage.capacity),
-                (_, Share::State) => {
-                    (&mut found.state, usage.is_nearly_full() || has_new_shortages)
-                }
+                (_, Share::State) => (&mut found.state, pool.is_nearly_full() || has_new_shortages),
                 (_, Share::Background) => {
                     let is_long = |since| now.since(since) >= BACKGROUND_STALL;
                     (&mut found.others, stalled_since.is_some_and(is_long))

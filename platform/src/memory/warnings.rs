@@ -2,34 +2,29 @@
 
 use ottla_config::BrokerConfig;
 
-use super::budget::{MemoryBudget, Purpose};
+use super::budget::{MemoryBudget, Purpose, configured_sizes};
 
 /// `usable` is the memory of the container or machine, if it is known.
 #[must_use]
 pub fn config_warnings(config: &BrokerConfig, usable: Option<u64>) -> Vec<String> {
-    budget_warnings(&MemoryBudget::from_config(config, usable), usable)
+    let total = MemoryBudget::from_config(config, usable).total();
+    budget_warnings(total as u64, &configured_sizes(config), usable)
 }
 
-fn budget_warnings(budget: &MemoryBudget, usable: Option<u64>) -> Vec<String> {
-    let (total, mut warnings) = (budget.total() as u64, Vec::new());
-    let pools = budget.pools().map(|(_, pool)| pool.capacity() as u64).fold(0, u64::saturating_add);
+fn budget_warnings(
+    total: u64,
+    sizes: &[(&str, Purpose, usize)],
+    usable: Option<u64>,
+) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let pools = sizes.iter().map(|(.., size)| *size as u64).fold(0, u64::saturating_add);
     let mib = |bytes: u64| bytes.div_ceil(1 << 20);
-    if pools > total {
-        let plain = MemoryBudget::new(budget.total());
-        let raised = budget
-            .pools()
-            // It follows the key of `Requests`.
-            .filter(|(spec, _)| spec.purpose != Purpose::LargeRequests)
-            .filter(|(spec, pool)| pool.capacity() > plain.pool(spec.purpose).capacity());
-        let keys = raised.map(|(spec, _)| match spec.purpose {
-            Purpose::Requests => "queued.max.request.bytes",
-            Purpose::Tables => "ottla.iceberg.memory.bytes",
-            Purpose::Compaction => "log.cleaner.dedupe.buffer.size",
-            _ => spec.name,
-        });
+    // A pool of a fixed size gives nothing back, and others may have borrowed the rest.
+    if pools > total / 4 {
         warnings.push(format!(
-            "with {}, the memory pools total {} MiB, more than the {} MiB of ottla.memory.bytes",
-            keys.collect::<Vec<_>>().join(" and "),
+            "with {}, {} MiB of memory are always available to that work, more than a quarter of the \
+             {} MiB of ottla.memory.bytes: the broker may exceed its budget",
+            Vec::from_iter(sizes.iter().map(|(key, ..)| *key)).join(" and "),
             mib(pools),
             mib(total)
         ));
@@ -51,14 +46,13 @@ mod tests {
 
     #[test]
     fn a_budget_or_a_separate_key_beyond_its_limit_is_named() {
-        let budget = MemoryBudget::new(512 << 20);
-        assert!(budget_warnings(&budget, Some(1 << 30)).is_empty());
-        assert!(budget_warnings(&budget, None).is_empty());
-        let small = budget_warnings(&budget, Some(256 << 20));
+        let requests = |bytes| [("queued.max.request.bytes", Purpose::Requests, bytes)];
+        assert!(budget_warnings(512 << 20, &requests(128 << 20), Some(1 << 30)).is_empty());
+        assert!(budget_warnings(512 << 20, &[], None).is_empty());
+        let small = budget_warnings(512 << 20, &[], Some(256 << 20));
         assert!(matches!(&small[..], [one] if one.contains("512 MiB") && one.contains("256 MiB")));
-        budget.pool(Purpose::Requests).set_capacity(1 << 30);
-        let raised = budget_warnings(&budget, None);
+        let raised = budget_warnings(512 << 20, &requests(1 << 30), None);
         assert!(matches!(&raised[..], [one] if one.starts_with("with queued.max.request.bytes,")));
-        assert_eq!(budget_warnings(&budget, Some(1 << 30)).len(), 2);
+        assert_eq!(budget_warnings(512 << 20, &requests(2 << 30), Some(1 << 30)).len(), 2);
     }
 }

@@ -1,86 +1,61 @@
-//! A pool of bytes with a FIFO queue of waiters, and its reservations.
-//!
-//! Invariants: the used bytes are the sum of all reservations and of the grants that waiters have not yet
-//! taken. The first waiter does not fit.
+//! The handles to a budget and its pools, and the reservations. `accounts` makes the decisions.
 
-use std::collections::BTreeMap;
+use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
-/// A number of bytes that several users share. Clones refer to the same pool.
+use crate::accounts::{Accounts, BudgetUsage, Lifetime, PoolLimits, PoolUsage, Request};
+
+/// The bytes that several pools share. Clones refer to the same budget.
 #[derive(Clone, Debug)]
-pub struct Pool(Arc<Mutex<State>>);
+pub struct Budget(Arc<Mutex<Accounts>>);
 
-/// A pool's counters at one moment.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct PoolUsage {
-    pub capacity: usize,
-    /// Can exceed the capacity: see [`Pool::reserve`] and [`Pool::charge`].
-    pub used: usize,
-    pub waiters: usize,
-    /// How many reservations have had to wait or were refused.
-    pub shortages: u64,
-}
-
-impl PoolUsage {
-    /// Whether at most an eighth is free. A pool of state keeps that for the clients that it already has.
+impl Budget {
     #[must_use]
-    pub const fn is_nearly_full(&self) -> bool {
-        self.used >= self.capacity - self.capacity / 8
+    pub fn new(total: usize) -> Self {
+        Self(Arc::new(Mutex::new(Accounts::new(total))))
+    }
+
+    #[must_use]
+    pub fn add_pool(&self, limits: PoolLimits) -> Pool {
+        let index = self.0.lock().add_pool(limits);
+        Pool(Arc::new((self.clone(), index)))
+    }
+
+    #[must_use]
+    pub fn usage(&self) -> BudgetUsage {
+        self.0.lock().budget()
+    }
+
+    /// Whether other work needs the memory that a stalled client holds.
+    #[must_use]
+    pub fn is_short(&self) -> bool {
+        self.0.lock().is_short()
     }
 }
 
-#[derive(Debug, Default)]
-struct State {
-    capacity: usize,
-    used: usize,
-    shortages: u64,
-    granted_waits: u64,
-    next_ticket: u64,
-    /// By ticket. A waiter is removed when its bytes are granted.
-    waiters: BTreeMap<u64, (Request, Waker)>,
-}
+/// One use of a budget, with a FIFO queue of waiters. Clones refer to the same pool.
+#[derive(Clone)]
+pub struct Pool(Arc<(Budget, usize)>);
 
-#[derive(Clone, Copy, Debug)]
-struct Request {
-    bytes: usize,
-    is_strict: bool,
-}
-
-impl State {
-    fn free(&self) -> usize {
-        self.capacity.saturating_sub(self.used)
-    }
-
-    /// A request for more than half of the pool needs only half to be free. A pool that is never empty would
-    /// otherwise never serve it, nor those behind it.
-    fn can_grant(&self, Request { bytes, is_strict }: Request) -> bool {
-        let needed = if is_strict { bytes } else { bytes.min(self.capacity / 2 + 1) };
-        needed <= self.free() || self.used == 0
-    }
-
-    fn grant_waiters(&mut self) -> Vec<Waker> {
-        let mut granted = Vec::new();
-        while self.waiters.first_key_value().is_some_and(|(_, (first, _))| self.can_grant(*first))
-            && let Some((_, (Request { bytes, .. }, waker))) = self.waiters.pop_first()
-        {
-            self.used += bytes;
-            self.granted_waits += 1;
-            granted.push(waker);
-        }
-        granted
+impl fmt::Debug for Pool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Pool").field(&self.index()).finish()
     }
 }
 
 impl Pool {
+    /// A pool of a fixed size that shares nothing.
     #[must_use]
     pub fn new(capacity: usize) -> Self {
-        Self(Arc::new(Mutex::new(State { capacity, ..State::default() })))
+        let limits =
+            PoolLimits { lifetime: Lifetime::Transient, minimum: capacity, maximum: capacity };
+        Budget::new(usize::MAX).add_pool(limits)
     }
 
     /// A pool that only counts, for tools and tests.
@@ -90,30 +65,54 @@ impl Pool {
     }
 
     #[must_use]
-    pub fn usage(&self) -> PoolUsage {
-        let State { capacity, used, shortages, ref waiters, .. } = *self.0.lock();
-        PoolUsage { capacity, used, waiters: waiters.len(), shortages }
+    pub fn budget(&self) -> &Budget {
+        &self.0.0
     }
 
     #[must_use]
+    pub fn limits(&self) -> PoolLimits {
+        self.accounts().pools[self.index()].limits
+    }
+
+    #[must_use]
+    pub fn usage(&self) -> PoolUsage {
+        self.accounts().usage(self.index())
+    }
+
+    /// What the pool may hold now.
+    #[must_use]
     pub fn capacity(&self) -> usize {
-        self.0.lock().capacity
+        self.usage().capacity
     }
 
     #[must_use]
     pub fn free(&self) -> usize {
-        self.0.lock().free()
+        self.accounts().free(self.index())
+    }
+
+    /// Whether only the part is free that a lasting pool keeps for the clients that it already has.
+    #[must_use]
+    pub fn is_nearly_full(&self) -> bool {
+        self.accounts().is_nearly_full(self.index())
     }
 
     /// How many waiters have got their bytes. While this rises, the queue moves.
     #[must_use]
     pub fn granted_waits(&self) -> u64 {
-        self.0.lock().granted_waits
+        self.accounts().pools[self.index()].granted_waits
+    }
+
+    /// Gives the pool a fixed size. Existing reservations stay valid.
+    pub fn set_capacity(&self, capacity: usize) {
+        self.set_range(capacity, capacity);
     }
 
     /// Existing reservations stay valid.
-    pub fn set_capacity(&self, capacity: usize) {
-        self.update(|state| state.capacity = capacity);
+    pub fn set_range(&self, minimum: usize, maximum: usize) {
+        self.update(|accounts, pool| {
+            let limits = &mut accounts.pools[pool].limits;
+            (limits.minimum, limits.maximum) = (minimum, maximum);
+        });
     }
 
     /// Reserves `bytes` if they are free and nothing waits.
@@ -122,11 +121,11 @@ impl Pool {
         self.try_take(bytes).then(|| Reservation { pool: self.clone(), bytes })
     }
 
-    /// As [`Self::try_reserve`], unless the pool [is nearly full](PoolUsage::is_nearly_full).
+    /// As [`Self::try_reserve`], unless the pool [is nearly full](Self::is_nearly_full).
     #[must_use]
     pub fn try_reserve_for_new_client(&self, bytes: usize) -> Option<Reservation> {
-        if self.usage().is_nearly_full() {
-            self.0.lock().shortages += 1;
+        if self.is_nearly_full() {
+            self.accounts().pools[self.index()].shortages += 1;
             return None;
         }
         self.try_reserve(bytes)
@@ -149,27 +148,28 @@ impl Pool {
     /// Counts memory that cannot be refused, such as replayed state, even beyond the capacity.
     #[must_use]
     pub fn charge(&self, bytes: usize) -> Reservation {
-        self.0.lock().used += bytes;
+        self.accounts().resize(self.index(), 0, bytes);
         Reservation { pool: self.clone(), bytes }
     }
 
     fn try_take(&self, bytes: usize) -> bool {
-        let mut state = self.0.lock();
-        let fits = bytes == 0 || (state.waiters.is_empty() && bytes <= state.free());
-        if fits {
-            state.used += bytes;
-        } else {
-            state.shortages += 1;
-        }
-        fits
+        self.accounts().try_take(self.index(), bytes)
+    }
+
+    fn index(&self) -> usize {
+        self.0.1
+    }
+
+    fn accounts(&self) -> MutexGuard<'_, Accounts> {
+        self.budget().0.lock()
     }
 
     /// Wakes without the lock, because a waker may run its task inline.
-    fn update(&self, change: impl FnOnce(&mut State)) {
-        let mut state = self.0.lock();
-        change(&mut state);
-        let granted = state.grant_waiters();
-        drop(state);
+    fn update(&self, change: impl FnOnce(&mut Accounts, usize)) {
+        let mut accounts = self.accounts();
+        change(&mut accounts, self.index());
+        let granted = accounts.grant_waiters();
+        drop(accounts);
         granted.into_iter().for_each(Waker::wake);
     }
 }
@@ -190,21 +190,20 @@ impl Future for Reserve {
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Reservation> {
         let Self { pool, bytes, is_strict, ticket } = self.get_mut();
         let request = Request { bytes: *bytes, is_strict: *is_strict };
-        let mut state = pool.0.lock();
+        let mut accounts = pool.accounts();
         if let Some(ticket) = *ticket {
-            if let Some((_, waker)) = state.waiters.get_mut(&ticket) {
-                waker.clone_from(context.waker());
+            if let Some(waker) = accounts.waker_of(pool.index(), ticket) {
+                // Dropping the old waker may drop its task, and release that task's reservations.
+                let old = std::mem::replace(waker, context.waker().clone());
+                drop(accounts);
+                drop(old);
                 return Poll::Pending;
             }
-        } else if *bytes == 0 || (state.waiters.is_empty() && state.can_grant(request)) {
-            state.used += *bytes;
-        } else {
-            let next = *ticket.insert(state.next_ticket);
-            state.next_ticket += 1;
-            state.shortages += 1;
-            state.waiters.insert(next, (request, context.waker().clone()));
+        } else if let Some(new) = accounts.take_or_wait(pool.index(), request, context.waker()) {
+            *ticket = Some(new);
             return Poll::Pending;
         }
+        drop(accounts);
         *ticket = None;
         Poll::Ready(Reservation { pool: pool.clone(), bytes: *bytes })
     }
@@ -213,11 +212,9 @@ impl Future for Reserve {
 impl Drop for Reserve {
     fn drop(&mut self) {
         let Some(ticket) = self.ticket else { return };
-        self.pool.update(|state| {
-            if state.waiters.remove(&ticket).is_none() {
-                state.used -= self.bytes;
-            }
-        });
+        let mut waker = None;
+        self.pool.update(|accounts, pool| waker = accounts.cancel(pool, ticket, self.bytes));
+        drop(waker);
     }
 }
 
@@ -253,7 +250,7 @@ impl Reservation {
     pub fn resize(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         if before != bytes {
-            self.pool.update(|state| state.used = state.used - before + bytes);
+            self.pool.update(|accounts, pool| accounts.resize(pool, before, bytes));
         }
     }
 

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_platform::failures::{RoundFailures, Subject};
+use ottla_platform::memory::Purpose;
 use ottla_protocol::model::{MonoTime, Now, Offset, TopicPartition};
 use ottla_storage::checkpoint::CheckpointKind;
 use ottla_storage::cleaner::range::{CleanableRange, CompactionSettings};
@@ -241,6 +242,7 @@ impl Replicas {
             (log.dir().to_path_buf(), plan)
         })?;
         let plan = plan?;
+        let _map = self.memory.pool(Purpose::Compaction).charge(memory.bytes_for(&plan));
         let mut run = CleanRun::start(plan, memory, now.wall, budget)?;
         while let Some(group) = run.next_group(budget)? {
             let swapped = partition.maintain(|log, _| match log.dir() == dir {

@@ -69,6 +69,17 @@ impl SchemaCache {
         parsed
     }
 
+    /// Gives back the memory that other pools now need, but keeps the newest entry.
+    pub(crate) fn shrink(&self) {
+        let mut entries = self.entries.write();
+        while entries.order.len() > 1
+            && self.memory.free() == 0
+            && let Some((oldest, _memory)) = entries.order.pop_front()
+        {
+            entries.by_key.remove(&oldest);
+        }
+    }
+
     fn insert(&self, key: CacheKey, parsed: Parsed, bytes: usize) {
         let mut entries = self.entries.write();
         while bytes > self.memory.free() {
@@ -95,6 +106,9 @@ mod tests {
             cache.insert(key(id), Err("invalid".into()), 50);
         }
         assert_eq!(cached(), [1, 2]);
+        pool.set_capacity(60);
+        cache.shrink();
+        assert_eq!(cached(), [2]);
         cache.insert(key(3), Err("invalid".into()), 101);
         assert_eq!(cached(), [3]);
         assert_eq!(pool.usage().used, 101);

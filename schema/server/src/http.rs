@@ -17,6 +17,7 @@ use std::time::Duration;
 use ottla_authentication::Authenticator;
 use ottla_config::http_service::HttpService;
 use ottla_platform::failures::{Subject, Task, TaskFailures};
+use ottla_platform::http_server::HEAD_BYTES_MAX;
 use ottla_platform::log_limiter::LogLimiter;
 use ottla_platform::memory::Purpose;
 use ottla_platform::sockets::BoundListener;
@@ -71,8 +72,10 @@ pub async fn listen(listener: BoundListener, parts: ListenerParts, service: Arc<
         budget: BodyBudget::new(parts.memory.pool(Purpose::HttpBodies)),
     });
     // Logs and Kafka clients need file descriptors too.
-    let connections_max =
-        config.connections_max.min(DescriptorBudget::for_process().connections / 2);
+    let descriptors = DescriptorBudget::for_process().connections / 2;
+    // A head is read before its client has authenticated, and without a reservation.
+    let heads = u32::try_from(parts.memory.total() / 2 / HEAD_BYTES_MAX).unwrap_or(u32::MAX);
+    let connections_max = config.connections_max.min(descriptors).min(heads);
     let (mut tasks, mut stopping) = (JoinSet::new(), parts.stopping.clone());
     let mut open: HashMap<Id, (Arc<Connection>, AbortHandle)> = HashMap::new();
     let log_limiter = LogLimiter::default();

@@ -81,6 +81,11 @@ impl Registry {
         }
     }
 
+    /// Gives back the memory of parsed schemas that other pools now need.
+    pub fn shrink_cache(&self) {
+        self.cache.shrink();
+    }
+
     /// Follows `_schemas` until the broker stops.
     pub async fn run(self: Arc<Self>, failures: TaskReporter) {
         let mut stopping = self.parts.stopping.clone();

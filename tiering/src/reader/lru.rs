@@ -71,19 +71,32 @@ impl<K: Clone + Eq + Hash, V: Clone> LruCache<K, V> {
     pub(super) fn put(&self, key: K, value: V, weight: usize) {
         let state = &mut *self.state.lock();
         state.remove(&key);
-        while state.memory.bytes() + weight > self.capacity() {
-            let Some((_, oldest)) = state.by_last_use.first_key_value() else { break };
-            let oldest = oldest.clone();
-            state.remove(&oldest);
-        }
+        state.evict_above(self.capacity().saturating_sub(weight));
         state.sequence += 1;
         state.by_last_use.insert(state.sequence, key.clone());
         state.memory.resize(state.memory.bytes() + weight);
         state.values.insert(key, Entry { value, weight, last_use: state.sequence });
     }
+
+    /// Gives back the memory that other pools now need.
+    pub(super) fn shrink(&self) {
+        let mut state = self.state.lock();
+        // A reader may be about to use the newest value.
+        let newest = state.by_last_use.values().next_back().and_then(|key| state.values.get(key));
+        let kept = newest.map_or(0, |entry| entry.weight).max(self.capacity());
+        state.evict_above(kept);
+    }
 }
 
-impl<K: Eq + Hash, V> LruState<K, V> {
+impl<K: Clone + Eq + Hash, V> LruState<K, V> {
+    fn evict_above(&mut self, bytes: usize) {
+        while self.memory.bytes() > bytes
+            && let Some(oldest) = self.by_last_use.values().next().cloned()
+        {
+            self.remove(&oldest);
+        }
+    }
+
     fn remove(&mut self, key: &K) {
         if let Some(removed) = self.values.remove(key) {
             self.by_last_use.remove(&removed.last_use);
@@ -113,6 +126,8 @@ mod tests {
         assert_eq!((cache.get(&'d'), cache.get(&'e')), (Some(5), Some(6)));
         assert_eq!(pool.usage().used, 10 << 20);
         pool.set_capacity(0);
+        cache.shrink();
+        assert_eq!((cache.get(&'d'), cache.get(&'e')), (None, Some(6)));
         cache.put('f', 7, 1 << 20);
         assert_eq!(pool.usage().used, 1 << 20);
     }

@@ -74,6 +74,11 @@ impl ListCache {
             page_fetches: SingleFlight::default(),
         }
     }
+
+    pub(super) fn shrink(&self) {
+        self.lists.shrink();
+        self.pages.shrink();
+    }
 }
 
 impl ReaderInner {

@@ -179,6 +179,19 @@ impl FetchSessions {
         usage.used + bytes <= usage.capacity / 4 * 3
     }
 
+    /// Gives back the memory that other pools now need, from the least recently used sessions.
+    pub fn shrink(&self) {
+        let is_exceeded = || self.pool.usage().used > self.pool.capacity();
+        if is_exceeded() {
+            let mut slots = self.slots.lock();
+            let mut by_use = Vec::from_iter(slots.iter().map(|(id, slot)| (slot.last_used, *id)));
+            by_use.sort_unstable();
+            for (_, id) in by_use.into_iter().take_while(|_| is_exceeded()) {
+                slots.remove(&id);
+            }
+        }
+    }
+
     /// Removes a session.
     pub fn remove(&self, id: i32) {
         self.slots.lock().remove(&id);

@@ -16,8 +16,8 @@ use ottla_security::acl::{Operation, ResourceKind};
 
 use crate::api::handler::{Reply, RequestContext};
 
-/// Enough for thousands of topic names.
-const REQUEST_BYTES_MAX: usize = 256 << 10;
+/// Enough for tens of thousands of topic names.
+const REQUEST_BYTES_MAX: usize = 4 << 20;
 
 /// Adds the balancer's response to the usual one.
 pub(super) fn respond(

@@ -15,8 +15,8 @@ use ottla_security::acl::{CLUSTER_NAME, Operation, ResourceKind};
 
 use crate::api::handler::{Reply, RequestContext};
 
-/// Enough for thousands of topic names.
-const REQUEST_BYTES_MAX: usize = 256 << 10;
+/// Enough for tens of thousands of topic names.
+const REQUEST_BYTES_MAX: usize = 4 << 20;
 
 /// `None` if the request is not about mirrors.
 pub(super) fn respond(

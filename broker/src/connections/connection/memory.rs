@@ -1,10 +1,11 @@
 //! Accounts for what a connection holds while its task waits.
 //!
-//! Other clients wait for the request pools, so a request stays there only while it makes progress. All else
-//! counts towards the response pool, for which nothing waits.
+//! While memory is short, a request keeps its reservation only as long as it makes progress. All else counts
+//! towards the response pool, where a stalled connection can be closed.
 
 use std::ops::ControlFlow;
-use std::task::Context;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use kafka_protocol::messages::ApiKey;
@@ -14,12 +15,15 @@ use crate::api::handler::Outcome;
 use crate::net::inbound::{PROGRESS_BYTES, REQUEST_OVERHEAD, SMALL_FRAME_MAX};
 use crate::net::response_memory::{HeldBytes, Progress, UNCOUNTED_MAX};
 use crate::platform::clock::Sleep;
+use crate::platform::memory::Reservation;
 use crate::platform::stream::Stream;
 
-/// While others wait for its pool, a reserved frame must grow by [`PROGRESS_BYTES`] in this time.
-pub(super) const FRAME_CHECK_INTERVAL: Duration = Duration::from_millis(200);
-/// While others wait for its pool, a request must take effect in this time.
-const HELD_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// While memory is short, a reserved frame must grow by [`PROGRESS_BYTES`] in this time, and a complete request
+/// must take effect.
+pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+/// A connection reads between one and two times this many bytes ahead of its appends.
+pub(super) const READ_AHEAD_BYTES: usize = 8 << 20;
+const READ_AHEAD_POLL: Duration = Duration::from_millis(2);
 /// A connection reads no request while its pending ones hold this much.
 const PENDING_BYTES_MAX: usize = 4 << 20;
 /// An empty queue keeps the space for this many requests.
@@ -31,6 +35,36 @@ pub(super) struct ProgressCheck {
     timer: Sleep,
     /// The frame's missing bytes when the timer started.
     missing: usize,
+}
+
+/// Keeps one producer that is faster than the disks from borrowing the whole budget.
+#[derive(Default)]
+pub(super) struct ReadAhead {
+    bytes: usize,
+    /// The frames with which `bytes` last reached [`READ_AHEAD_BYTES`], and the time before.
+    newer: Weak<Reservation>,
+    older: Weak<Reservation>,
+    /// With `acks=0` nothing else wakes the connection after an append.
+    timer: Option<Sleep>,
+}
+
+impl ReadAhead {
+    pub(super) fn record(&mut self, frame: &Arc<Reservation>) {
+        self.bytes += frame.bytes();
+        if self.bytes >= READ_AHEAD_BYTES {
+            self.bytes = 0;
+            self.older = std::mem::replace(&mut self.newer, Arc::downgrade(frame));
+        }
+    }
+
+    pub(super) fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        while self.older.strong_count() > 0 {
+            let start = || Box::pin(tokio::time::sleep(READ_AHEAD_POLL)) as Sleep;
+            std::task::ready!(self.timer.get_or_insert_with(start).as_mut().poll(cx));
+            self.timer = None;
+        }
+        Poll::Ready(())
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -70,7 +104,7 @@ impl Connection {
 
     pub(super) fn check_eviction(&self) -> ControlFlow<CloseReason> {
         const CAUSE: &str =
-            "closing a stalled connection: responses use their whole share of ottla.memory.bytes";
+            "closing a stalled connection: others need its part of ottla.memory.bytes";
         if !self.memory.is_evicted() {
             return ControlFlow::Continue(());
         }
@@ -103,25 +137,27 @@ impl Connection {
         self.memory.report(held, Progress { at: self.last_active, waits_for_client }, cx.waker());
     }
 
-    /// Releases the reservation of a request that makes no progress while others wait for its pool.
+    /// Releases the reservation of a request that makes no progress while memory is short.
     fn check_progress(&mut self, cx: &mut Context<'_>) {
         let held = self.held.as_ref().and_then(|held| held.reservation.as_deref());
-        let (reservation, missing, interval) = match (held, self.inbound.reservation()) {
-            (Some(reservation), _) => (reservation, 0, HELD_CHECK_INTERVAL),
-            (None, Some((reservation, missing))) => (reservation, missing, FRAME_CHECK_INTERVAL),
+        let (reservation, missing) = match (held, self.inbound.reservation()) {
+            (Some(reservation), _) => (reservation, 0),
+            (None, Some(frame)) => frame,
             (None, None) => {
                 self.progress_check = None;
                 return;
             }
         };
         let clock = &self.services.clock;
-        let start =
-            || ProgressCheck { timer: clock.sleep_until(clock.mono().plus(interval)), missing };
+        let start = || ProgressCheck {
+            timer: clock.sleep_until(clock.mono().plus(PROGRESS_INTERVAL)),
+            missing,
+        };
         let check = self.progress_check.get_or_insert_with(start);
         if check.timer.as_mut().poll(cx).is_pending() {
             return;
         }
-        if check.missing < missing + PROGRESS_BYTES && reservation.pool().usage().waiters > 0 {
+        if check.missing < missing + PROGRESS_BYTES && reservation.pool().budget().is_short() {
             match &mut self.held {
                 Some(held) => held.reservation = None,
                 None => self.inbound.release_memory(),

@@ -247,14 +247,13 @@ async fn ready_responses_behind_a_pending_one_stop_reading() {
 }
 
 #[tokio::test]
-async fn a_connection_without_a_first_frame_is_closed() {
+async fn a_silent_connection_stays_open_until_the_idle_timeout() {
     let Fixture { broker: _broker, clock, mut client, connection } = Fixture::new().await;
-    // A partial frame does not count as the first frame.
     client.write_all(&request(API_VERSIONS, 1)[..6]).await.unwrap();
     connection.stream.socket().unwrap().readable().await.unwrap();
     let mut run = Box::pin(connection.run(std::future::pending()));
     assert!(poll_once(&mut run).await.is_pending());
-    clock.advance(FIRST_FRAME_TIMEOUT - Duration::from_millis(1));
+    clock.advance(Duration::from_millis(IDLE_MS - 1));
     assert!(poll_once(&mut run).await.is_pending());
     clock.advance(Duration::from_millis(1));
     assert!(matches!(poll_once(&mut run).await, Poll::Ready(CloseReason::Idle)));
@@ -283,7 +282,6 @@ async fn a_client_that_waits_for_a_response_is_not_idle() {
     let mut fixture = Fixture::new().await;
     let (sender, receiver) = oneshot::channel();
     fixture.push_pending(async { receiver.await.unwrap() });
-    fixture.connection.frames_seen = true;
     let Fixture { broker: _broker, clock, mut client, connection } = fixture;
     let mut run = Box::pin(connection.run(std::future::pending()));
     for _ in 0..5 {
@@ -342,7 +340,6 @@ async fn a_request_is_timed_until_its_response_is_ready() {
 #[tokio::test]
 async fn a_client_that_never_reads_its_responses_is_closed() {
     let mut fixture = Fixture::new().await;
-    fixture.connection.frames_seen = true;
     for id in 0..8 {
         fixture.push_pending(async move { sized_response(id, 240_000) });
     }
@@ -355,8 +352,7 @@ async fn a_client_that_never_reads_its_responses_is_closed() {
 
 #[tokio::test]
 async fn a_client_that_stops_within_a_large_frame_does_not_keep_the_budget() {
-    let mut fixture = Fixture::new().await;
-    fixture.connection.frames_seen = true;
+    let fixture = Fixture::new().await;
     let services = Arc::clone(fixture.broker.services());
     let all_is_free = || services.pool(Purpose::Requests).usage().used == 0;
     assert!(all_is_free());
@@ -366,7 +362,7 @@ async fn a_client_that_stops_within_a_large_frame_does_not_keep_the_budget() {
     let mut run = Box::pin(connection.run(std::future::pending()));
     assert!(poll_once(&mut run).await.is_pending());
     assert!(!all_is_free(), "the frame's 64 KiB are reserved");
-    clock.advance(STALL_TIMEOUT - Duration::from_millis(1));
+    clock.advance(Duration::from_millis(IDLE_MS - 1));
     assert!(poll_once(&mut run).await.is_pending());
     clock.advance(Duration::from_millis(1));
     assert!(matches!(poll_once(&mut run).await, Poll::Ready(CloseReason::Idle)));
@@ -376,14 +372,13 @@ async fn a_client_that_stops_within_a_large_frame_does_not_keep_the_budget() {
 
 #[tokio::test]
 async fn a_slow_client_in_a_large_frame_gets_a_grace_period() {
-    let mut fixture = Fixture::new().await;
-    fixture.connection.frames_seen = true;
+    let fixture = Fixture::new().await;
     let Fixture { broker: _broker, clock, mut client, connection } = fixture;
     client.write_all(&frame_start(512 << 10)).await.unwrap();
     connection.stream.socket().unwrap().readable().await.unwrap();
     let mut run = Box::pin(connection.run(std::future::pending()));
     assert!(poll_once(&mut run).await.is_pending());
-    clock.advance(STALL_TIMEOUT);
+    clock.advance(Duration::from_millis(IDLE_MS));
     assert!(poll_once(&mut run).await.is_pending());
     clock.advance(FINAL_READ_GRACE);
     assert!(matches!(poll_once(&mut run).await, Poll::Ready(CloseReason::Idle)));
@@ -393,7 +388,6 @@ async fn a_slow_client_in_a_large_frame_gets_a_grace_period() {
 async fn a_client_that_has_closed_does_not_wait_for_ever() {
     let mut fixture = Fixture::new().await;
     fixture.push_pending(std::future::pending());
-    fixture.connection.frames_seen = true;
     let Fixture { broker: _broker, clock, mut client, connection } = fixture;
     client.shutdown().await.unwrap();
     connection.stream.socket().unwrap().readable().await.unwrap();

@@ -393,6 +393,10 @@ impl ShareHandle {
         self.state.lock().records.next_due()
     }
 
+    pub(super) fn in_backoff(&self) -> i64 {
+        self.state.lock().records.in_backoff()
+    }
+
     pub(super) fn holds_back_new_records(&self, limits: &Limits) -> bool {
         self.state.lock().records.holds_back_new_records(limits)
     }

@@ -179,6 +179,10 @@ impl ShareSessions {
         closed
     }
 
+    pub(super) const fn max(&self) -> usize {
+        self.sessions_max
+    }
+
     /// How many sessions there are, and how many partitions they have.
     #[must_use]
     pub fn counts(&self) -> (usize, usize) {

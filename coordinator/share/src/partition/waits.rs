@@ -178,8 +178,13 @@ impl SharePartition {
     /// own. Without that limit, an outage would use up the deliveries of the whole backlog.
     #[must_use]
     pub fn holds_back_new_records(&self, limits: &Limits) -> bool {
-        let in_backoff = || self.backoffs().map(|(first, last, ..)| last - first + 1).sum::<i64>();
-        self.has_waits && (self.delayed.is_blocked() || in_backoff() >= limits.locks_max)
+        self.has_waits && (self.delayed.is_blocked() || self.in_backoff() >= limits.locks_max)
+    }
+
+    /// The number of records in backoff.
+    #[must_use]
+    pub fn in_backoff(&self) -> i64 {
+        self.backoffs().map(|(first, last, ..)| last - first + 1).sum()
     }
 
     /// When the next waiting record is due.

@@ -73,7 +73,7 @@ impl Connection {
         let (parts, peer) = (Arc::clone(&self.server.parts), self.peer);
         let handshake = Box::pin(self.server.logins.handshake(stream, peer.ip())).await;
         let Some((stream, certificate)) = handshake else { return };
-        let limits = HeadLimits { timeout: Some(IDLE_TIMEOUT), bytes_max: None };
+        let limits = HeadLimits { timeout: Some(IDLE_TIMEOUT) };
         let respond = |request| Box::pin(self.respond(request, certificate.clone()));
         let (clock, mut stopping) = (Arc::clone(&parts.clock), parts.stopping.clone());
         let result = http_server::serve(stream, clock, limits, stopping.stopped(), respond).await;

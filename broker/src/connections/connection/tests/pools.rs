@@ -1,5 +1,7 @@
 //! Tests that clients stay within the memory pools, and that none stops another.
 
+use kafka_protocol::messages::DescribeConfigsRequest;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -11,7 +13,8 @@ use ottla_protocol::records::{BatchBuilder, Codec, NewRecord};
 use tokio::io::DuplexStream;
 
 use super::*;
-use crate::connections::connection::memory::FRAME_CHECK_INTERVAL;
+use crate::connections::connection::memory::{PROGRESS_INTERVAL, READ_AHEAD_BYTES};
+use crate::net::response_memory::STALLED_AFTER;
 
 const TOPIC: TopicName = TopicName(StrBytes::from_static_str("t"));
 /// All APIs that are used here have it.
@@ -116,7 +119,7 @@ async fn a_half_sent_frame_yields_its_memory_to_a_waiting_one() {
     let producer = fixture.send(&produce(Codec::None, 100_000)).await;
     fixture.send(&produce(Codec::None, 100)).await.expect_produced().await;
     assert_eq!(pool.usage().waiters, 1);
-    fixture.clock.advance(FRAME_CHECK_INTERVAL);
+    fixture.clock.advance(PROGRESS_INTERVAL);
     assert!(poll_once(&mut stalled.run).await.is_pending());
     assert_eq!(pool.usage().waiters, 0);
     producer.expect_produced().await;
@@ -159,6 +162,9 @@ async fn unread_responses_beyond_the_pool_close_their_connections() {
     }
     let reader = fixture.send(&metadata(1_000)).await;
     assert_eq!(reader.response::<MetadataRequest>().await.topics.len(), 1_000);
+    fixture.clock.advance(STALLED_AFTER);
+    let services = fixture.broker.services();
+    services.limits.responses.close_stalled(services.clock.mono());
     for client in &mut stalled {
         assert!(matches!(
             poll_once(&mut client.run).await,
@@ -186,4 +192,58 @@ async fn expensive_work_waits_for_memory_and_completes_in_any_pool() {
     producer.expect_produced().await;
     assert_eq!(many_topics.response::<MetadataRequest>().await.topics.len(), 20_000);
     assert_eq!(pool.usage().used, 0);
+}
+
+#[tokio::test]
+async fn a_slow_sender_keeps_its_reservation_while_others_wait() {
+    let fixture = Fixture::with_topic().await;
+    let pool = fixture.broker.memory().pool(Purpose::Requests);
+    pool.set_capacity(1 << 20);
+    let mut slow = fixture.send_bytes(&frame_start(1 << 20)).await;
+    let _waiting = fixture.send(&produce(Codec::None, 100_000)).await;
+    for _ in 0..5 {
+        // 40 KB/s
+        for _ in 0..20 {
+            slow.stream.write_all(&[0; 4_000]).await.unwrap();
+            assert!(poll_once(&mut slow.run).await.is_pending());
+        }
+        fixture.clock.advance(PROGRESS_INTERVAL);
+        for _ in 0..2 {
+            assert!(poll_once(&mut slow.run).await.is_pending());
+        }
+        assert_eq!((pool.usage().waiters, fixture.used(Purpose::Responses)), (1, 0));
+    }
+}
+
+#[tokio::test]
+async fn a_large_response_is_built_only_with_a_reservation() {
+    let fixture = Fixture::with_topic().await;
+    let pool = fixture.broker.memory().pool(Purpose::Decompression);
+    pool.set_capacity(0);
+    let taken = pool.charge(1);
+    let configs = |topics| {
+        let topic =
+            DescribeConfigsResource::default().with_resource_type(2).with_resource_name(TOPIC.0);
+        DescribeConfigsRequest::default().with_resources(vec![topic; topics])
+    };
+    let many = fixture.send(&configs(200)).await;
+    fixture.send(&configs(1)).await.response::<DescribeConfigsRequest>().await;
+    assert_eq!(pool.usage().waiters, 1);
+    drop(taken);
+    assert_eq!(many.response::<DescribeConfigsRequest>().await.results.len(), 200);
+    assert_eq!(pool.usage().used, 0);
+}
+
+#[tokio::test]
+async fn a_connection_stops_reading_far_ahead_of_its_appends() {
+    let (pool, mut read_ahead) = (crate::platform::memory::Pool::unlimited(), ReadAhead::default());
+    let mut queued = VecDeque::new();
+    let cx = &mut Context::from_waker(std::task::Waker::noop());
+    while read_ahead.poll_room(cx).is_ready() {
+        queued.push_back(Arc::new(pool.charge(1 << 20)));
+        read_ahead.record(&queued[queued.len() - 1]);
+        assert!(pool.usage().used <= 2 * READ_AHEAD_BYTES);
+    }
+    queued.drain(..queued.len() / 2);
+    assert!(read_ahead.poll_room(cx).is_ready());
 }
