@@ -64,7 +64,7 @@ tests! {
     a_share_group_gets_records: Applications => [Counter("taken=")],
     a_secret_is_rotated: Secret => [Line("features=secret")],
     // The ordinary clients alone do not fill a pool.
-    work_waits_for_memory: SmallMemory + Mirror => [Counter("shortages=")],
+    work_waits_for_memory: SmallMemory + Mirror => [Counter("shortages="), Line("fault: BorrowedMemory")],
 }
 
 #[test]

@@ -69,6 +69,8 @@ pub(super) enum FaultKind {
     UnmountStore,
     /// Unlike with [`Self::FullDisk`], space that the broker frees stays free, so it may not exit.
     NoSpace,
+    /// One share borrows the victim's memory budget, and the others must work with their minimums.
+    BorrowedMemory,
     /// It ends before the victim is suspected.
     ShortPowerLoss,
     /// `timed_faults` describes these four.

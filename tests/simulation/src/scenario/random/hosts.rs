@@ -50,6 +50,11 @@ pub(super) fn step(world: &World, sim: &mut Sim<'_>) {
             let is_frozen = world.has_fault(fault.node, |kind| kind == FaultKind::Freeze);
             world.machine(fault.node).timers.set_paused(is_frozen);
         }
+        if fault.kind == FaultKind::BorrowedMemory {
+            let is_borrowed = world.has_fault(fault.node, |kind| kind == FaultKind::BorrowedMemory);
+            let share = is_borrowed.then(|| world.below(4) as usize);
+            world.machine(fault.node).pools.borrow(share);
+        }
         set_up_source(world, sim);
         for node in world.nodes() {
             if let Some(store) = world.bucket.current_client(node) {

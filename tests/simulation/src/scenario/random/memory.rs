@@ -1,10 +1,11 @@
 //! The brokers' memory budgets. None depends on the machine that runs the simulation.
 //!
-//! Simulated records are too small to exhaust even the smallest budget, so its pools are shrunk further.
+//! Simulated records are too small to exhaust even the smallest budget, so its pools are shrunk further, and a
+//! fault borrows the rest.
 
 use std::cell::{Cell, RefCell};
 
-use ottla_platform::memory::{MemoryBudget, Purpose};
+use ottla_platform::memory::{MemoryBudget, Purpose, Reservation};
 
 use crate::random::Random;
 
@@ -20,6 +21,9 @@ const SHRUNK: [Purpose; 9] = [
     Purpose::Recovery,
     Purpose::Mirrors,
 ];
+/// One pool of each share, for [`Pools::borrow`].
+const BORROWERS: [Purpose; 4] =
+    [Purpose::Replicas, Purpose::Sessions, Purpose::PeerSend, Purpose::Console];
 /// From about one batch to a few segments.
 const CAPACITIES: [usize; 4] = [1 << 10, 4 << 10, 16 << 10, 64 << 10];
 
@@ -40,6 +44,7 @@ impl Budget {
 pub(super) struct Pools {
     latest: RefCell<Option<MemoryBudget>>,
     earlier_shortages: Cell<u64>,
+    borrowed: RefCell<Option<Reservation>>,
 }
 
 impl Pools {
@@ -48,9 +53,22 @@ impl Pools {
         self.latest.replace(Some(memory.clone()));
         for purpose in SHRUNK.into_iter().filter(|_| budget == Budget::Small) {
             if let Some(capacity) = random.pick(&CAPACITIES) {
-                memory.pool(purpose).set_capacity(*capacity);
+                let pool = memory.pool(purpose);
+                let maximum = if random.one_in(2) { *capacity } else { pool.limits().maximum };
+                pool.set_range(*capacity, maximum);
             }
         }
+    }
+
+    /// Lets the share with this index borrow all that it can, or ends that.
+    pub(super) fn borrow(&self, share: Option<usize>) {
+        let latest = self.latest.borrow();
+        let borrowed = latest.as_ref().zip(share).map(|(memory, share)| {
+            // A little more state would refuse new clients, which is an outage.
+            let percent = if BORROWERS[share] == Purpose::Replicas { 68 } else { 80 };
+            memory.pool(BORROWERS[share]).charge(memory.usage().percent(percent))
+        });
+        self.borrowed.replace(borrowed);
     }
 
     /// How many reservations had to wait or were refused.

@@ -73,7 +73,8 @@ impl Setup {
             Feature::Mirror => self.add_mirror(random),
             Feature::Tables => self.add_tables(random),
             Feature::Applications => self.add_applications(random),
-            Feature::OldCopyOfOne | Feature::Secret | Feature::SmallMemory => {}
+            Feature::SmallMemory => self.add_events(&[Event::Fault(FaultKind::BorrowedMemory)]),
+            Feature::OldCopyOfOne | Feature::Secret => {}
         }
     }
 
