@@ -110,8 +110,9 @@ impl FrameBuffer {
     pub(crate) fn unfilled(&mut self) -> Limit<&mut Vec<u8>> {
         let missing = self.missing();
         if self.bytes.len() == self.capacity() {
-            // An announced length is trusted only up to the size of a full Produce request.
-            self.bytes.reserve_exact(missing.min(FRAME_MAX.max(self.bytes.len())));
+            // An announced length is trusted only up to the size of a full Produce request. Large steps
+            // keep the copies small.
+            self.bytes.reserve_exact(missing.min(FRAME_MAX.max(7 * self.bytes.len())));
         }
         (&mut self.bytes).limit(missing)
     }

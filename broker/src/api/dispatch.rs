@@ -25,7 +25,7 @@ const SASL_APIS: [i16; 2] = [17, 36];
 /// A request or response that decodes to more than this waits for its memory. The workers bound the number of
 /// others.
 const DECODED_INLINE_MAX: usize = 1 << 20;
-/// A request's handler may take this part of the broker's memory, or enough for a decoded request of this size.
+/// A handler may take this part of the broker's memory, or enough for a decoded request of this size.
 const HANDLER_PERCENT_MAX: usize = 70;
 const DECODED_LIMIT_MIN: usize = 16 << 20;
 /// A handler's peak as a multiple of the decoded request, with its own state and the response.

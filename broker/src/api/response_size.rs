@@ -64,9 +64,13 @@ estimates! {
 
     list_groups::ListGroups => |ctx, _| group_count(ctx) * ENTRY_BYTES,
     describe_groups::DescribeGroups => |ctx, request| groups(ctx, request.groups.len()),
-    consumer_group_describe::ConsumerGroupDescribe => |ctx, request| groups(ctx, request.group_ids.len()),
+    consumer_group_describe::ConsumerGroupDescribe => |ctx, request| {
+        groups(ctx, request.group_ids.len())
+    },
     share_group_describe::ShareGroupDescribe => |ctx, request| groups(ctx, request.group_ids.len()),
-    streams_group_describe::StreamsGroupDescribe => |ctx, request| groups(ctx, request.group_ids.len()),
+    streams_group_describe::StreamsGroupDescribe => |ctx, request| {
+        groups(ctx, request.group_ids.len())
+    },
     describe_share_group_offsets::DescribeShareGroupOffsets => |ctx, request| {
         groups(ctx, request.0.groups.iter().filter(|group| group.topics.is_none()).count())
     },

@@ -1,4 +1,4 @@
-//! Memory accounting: a [`Budget`], the [`Pool`]s that share it, and the [`Reservation`]s that hold its bytes.
+//! Memory accounting: a [`Budget`], the [`Pool`]s that share it, and the [`Reservation`]s of its bytes.
 //!
 //! Code reserves memory before it allocates, and keeps the reservation as long as the allocation. This crate
 //! allocates no buffers, and needs no runtime or clock. `platform` lists a broker's pools.

@@ -240,10 +240,19 @@ impl FrameReader {
     }
 
     fn reserve_buffer(&mut self) -> Result<(), LinkError> {
-        let missing = match self.announced_len()? {
-            Some(len) => (PREFIX + len).saturating_sub(self.buffer.len()),
-            None => READ_MIN,
-        };
+        let whole = self.announced_len()?.map(|len| PREFIX + len);
+        // Doubling would copy most of a large frame, and leave space that keeps it alive with the next one.
+        if let Some(whole) =
+            whole.filter(|whole| (2 * TRUSTED_LEN..=8 * self.buffer.len()).contains(whole))
+            && whole > self.buffer.len()
+        {
+            if whole > self.buffer.capacity() {
+                let received = std::mem::replace(&mut self.buffer, BytesMut::with_capacity(whole));
+                self.buffer.extend_from_slice(&received);
+            }
+            return Ok(());
+        }
+        let missing = whole.map_or(READ_MIN, |whole| whole.saturating_sub(self.buffer.len()));
         // Beyond the trusted length the buffer at most doubles per read.
         let wanted = missing.clamp(READ_MIN, TRUSTED_LEN.max(self.buffer.len()));
         if self.buffer.capacity() - self.buffer.len() < wanted.min(READ_MIN) || wanted > READ_MIN {

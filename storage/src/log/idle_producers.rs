@@ -31,13 +31,13 @@ pub(super) struct WriteTimes {
 
 impl WriteTimes {
     /// What a log has when it is opened may have been written just before.
-    pub(super) const fn new(now: MonoTime, end: Offset) -> Self {
-        Self { marks: [(now, end); MARKS], step_began: now }
+    pub(super) const fn new(now: MonoTime) -> Self {
+        Self { marks: [(now, Offset(i64::MAX)); MARKS], step_began: now }
     }
 
     pub(super) fn record(&mut self, now: MonoTime, first: Offset, end: Offset) {
-        let is_truncated = first < self.marks[MARKS - 1].1;
-        if is_truncated {
+        // At the first write, and after a truncation.
+        if first < self.marks[MARKS - 1].1 {
             self.marks.iter_mut().for_each(|(_, below)| *below = first.min(*below));
         }
         if now.since(self.step_began) >= STEP {
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn an_offset_is_idle_between_fifteen_and_twenty_minutes_after_its_write() {
-        let mut times = WriteTimes::new(minute(0), Offset(0));
+        let mut times = WriteTimes::new(minute(0));
         for now in 0..100 {
             times.record(minute(now), Offset(now), Offset(now + 1));
             let newest_idle = times.idle_below(minute(now)).map_or(-1, |below| below.0 - 1);
@@ -102,7 +102,8 @@ mod tests {
 
     #[test]
     fn offsets_that_are_written_again_after_a_truncation_are_not_idle() {
-        let mut times = WriteTimes::new(minute(0), Offset(10));
+        let mut times = WriteTimes::new(minute(0));
+        times.record(minute(0), Offset(9), Offset(10));
         assert_eq!([14, 15].map(|now| times.idle_below(minute(now))), [None, Some(Offset(10))]);
         times.record(minute(30), Offset(4), Offset(5));
         assert_eq!(times.idle_below(minute(31)), Some(Offset(4)));

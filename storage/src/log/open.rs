@@ -114,7 +114,7 @@ impl PartitionLog {
             epochs: LeaderEpochCache::default(),
             producers: ProducerState::default(),
             verifications: Verifications::default(),
-            write_times: WriteTimes::new(ctx.now.mono, Offset::ZERO),
+            write_times: WriteTimes::new(ctx.now.mono),
             extra_snapshots: listing.snapshots.clone(),
             snapshots: listing.snapshots,
             memory: super::memory::LogMemory::new(&ctx.resources.state),
@@ -144,13 +144,11 @@ impl PartitionLog {
         // An earlier process may have created or renamed files without syncing the directory.
         let renamed = !report.removed.is_empty() || !report.swapped.is_empty();
         if created || adopted || renamed || ctx.shutdown == Shutdown::Unclean {
-            let dir = log.dir.root.to_path_buf();
-            log.durability.add_dir(dir);
+            log.durability.add_dir(log.dir.root.to_path_buf());
         }
         // The page cache was trusted only for a fast start. Later reads must not rely on a snapshot whose
         // sync failed.
         log.dir.cache = PageCacheTrust::Untrusted;
-        log.write_times = WriteTimes::new(ctx.now.mono, log.log_end);
         report.segments = log.segments.len();
         log.finish_change();
         Ok((log, report))

@@ -18,8 +18,8 @@ use crate::platform::clock::Sleep;
 use crate::platform::memory::Reservation;
 use crate::platform::stream::Stream;
 
-/// While memory is short, a reserved frame must grow by [`PROGRESS_BYTES`] in this time, and a complete request
-/// must take effect.
+/// While memory is short, a reserved frame must grow by [`PROGRESS_BYTES`] in this time, and a complete
+/// request must take effect.
 pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// A connection reads between one and two times this many bytes ahead of its appends.
 pub(super) const READ_AHEAD_BYTES: usize = 8 << 20;

@@ -96,3 +96,16 @@ fn an_announced_length_takes_no_memory_before_the_bytes_come() {
         Err(LinkError::FrameSize { bytes: 1_001, max: 1_000 })
     ));
 }
+
+#[test]
+fn a_large_frame_ends_in_a_buffer_of_its_own_size() {
+    const LEN: usize = 20 << 20;
+    let mut reader = FrameReader::new(LEN);
+    feed(&mut reader, &(LEN as u32).to_be_bytes());
+    while reader.buffer.len() < PREFIX + LEN {
+        reader.reserve_buffer().unwrap();
+        let free = reader.buffer.capacity() - reader.buffer.len();
+        reader.buffer.resize(reader.buffer.len() + free.min(1_000_000), 0);
+    }
+    assert_eq!(reader.buffer.capacity(), PREFIX + LEN);
+}

@@ -91,9 +91,9 @@ fn init_producer(client: &mut Client, id: Option<&str>) -> Value {
 }
 
 fn commit(client: &mut Client, group: usize, partitions: i32) -> Value {
-    let metadata = "m".repeat(2_000);
+    let text = "m".repeat(2_000);
     let offset =
-        |index| json!({"PartitionIndex": index, "CommittedOffset": 0, "CommittedMetadata": metadata});
+        |index| json!({"PartitionIndex": index, "CommittedOffset": 0, "CommittedMetadata": text});
     let body = json!({
         "GroupId": format!("g{group}"), "GenerationIdOrMemberEpoch": -1, "MemberId": "",
         "Topics": [{"Name": "t", "Partitions": (0..partitions).map(offset).collect::<Vec<_>>()}],
