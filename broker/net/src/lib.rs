@@ -4,6 +4,7 @@
 //! handlers keep. It does not handle requests or run connection tasks.
 
 pub mod client_state;
+pub mod encoded_items;
 pub mod frame_pool;
 pub mod inbound;
 pub mod limits;

@@ -13,6 +13,7 @@ use ottla_replication::dir_handle::LogDirHandle;
 use ottla_storage::LogSlice;
 use ottla_storage::fs::File;
 
+use super::encoded_items::EncodedItems;
 use super::response_memory::HeldBytes;
 
 /// The size limit of one file read. Linux does not preempt even a low-priority thread while it copies large
@@ -49,6 +50,14 @@ struct PartitionSlices {
 pub struct StoredRecords {
     rope: Rope<PartitionSlices>,
     len: usize,
+    /// In place of records.
+    items: Option<Box<EncodedItems>>,
+}
+
+impl From<EncodedItems> for StoredRecords {
+    fn from(items: EncodedItems) -> Self {
+        Self { items: Some(Box::new(items)), ..Self::default() }
+    }
 }
 
 impl StoredRecords {
@@ -91,7 +100,18 @@ impl ResponseFrame {
         records: StoredRecords,
     ) -> Result<Self, EncodeError> {
         let head = ResponseHead { correlation_id, flexible: R::header_version(version) >= 1 };
-        records.rope.encode(head, response, version).map(Self::from_encoded)
+        let frame = Self::from_encoded(records.rope.encode(head, response, version)?);
+        match records.items {
+            None => Ok(frame),
+            Some(items) => frame.with_items(*items, head),
+        }
+    }
+
+    fn with_items(self, items: EncodedItems, head: ResponseHead) -> Result<Self, EncodeError> {
+        let parts = items.insert_into(self.to_bytes(), head)?;
+        let len = parts.iter().map(Bytes::len).sum();
+        let segments = parts.into_iter().map(Segment::Bytes).collect();
+        Ok(Self { segments, len, memory: HeldBytes { total: len, cached: 0 } })
     }
 
     /// The part of [`Self::encode`] that need not be compiled for each API.

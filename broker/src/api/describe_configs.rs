@@ -7,14 +7,13 @@
 //! `crate::loggers`. An unset `default.replication.factor` shows what a new topic gets, and an unset
 //! `ottla.balance` the mode in effect.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
-use kafka_protocol::protocol::StrBytes;
 use ottla_config::describe::{self, ConfigSource, DescribedConfig};
 use ottla_config::layers::Values;
 use ottla_config::value::Kind;
@@ -22,9 +21,10 @@ use ottla_config::{ConfigError, ConfigLayers};
 use ottla_coordinator::metadata::{ConfigResource, MetadataImage, ResourceType, topic_name};
 use ottla_protocol::error_code::ErrorCode;
 
-use super::handler::{ApiHandler, Reply, RequestContext};
+use super::handler::{ApiHandler, HandlerOutput, Reply, RequestContext};
 use super::wire;
 use crate::loggers;
+use crate::net::encoded_items::EncodedItems;
 
 #[derive(Debug)]
 pub(crate) struct DescribeConfigs;
@@ -47,16 +47,14 @@ impl ApiHandler for DescribeConfigs {
             synonyms: request.include_synonyms,
             documentation: request.include_documentation,
         };
-        let mut strings = Strings::default();
-        let results = request
-            .resources
-            .iter()
-            .map(|resource| {
-                let described = describe(ctx, &image, &configuration.layers, resource);
-                result(resource, described, include, &mut strings)
-            })
-            .collect();
-        Reply::message(DescribeConfigsResponse::default().with_results(results))
+        let mut results = EncodedItems::default();
+        for resource in &request.resources {
+            let described = describe(ctx, &image, &configuration.layers, resource);
+            if let Err(error) = results.push(&result(resource, described, include), ctx.version) {
+                return Reply::Done(HandlerOutput::Disconnect(format!("DescribeConfigs: {error}")));
+            }
+        }
+        Reply::Done(HandlerOutput::WithBulk(DescribeConfigsResponse::default(), results.into()))
     }
 }
 
@@ -65,19 +63,6 @@ impl ApiHandler for DescribeConfigs {
 struct Include {
     synonyms: bool,
     documentation: bool,
-}
-
-/// The texts of one response. Most topics have the same names and values, which are kept only once.
-#[derive(Default)]
-struct Strings(BTreeMap<String, StrBytes>);
-
-impl Strings {
-    fn get(&mut self, text: &str) -> StrBytes {
-        if let Some(known) = self.0.get(text) {
-            return known.clone();
-        }
-        self.0.entry(text.to_owned()).or_insert_with(|| wire::text(text)).clone()
-    }
 }
 
 fn invalid(message: impl Into<String>) -> Rejection {
@@ -181,7 +166,6 @@ fn result(
     resource: &DescribeConfigsResource,
     described: Result<Vec<DescribedConfig>, Rejection>,
     include: Include,
-    strings: &mut Strings,
 ) -> DescribeConfigsResult {
     let (configs, (code, message)) = match described {
         Ok(configs) => (configs, (ErrorCode::None, String::new())),
@@ -193,12 +177,11 @@ fn result(
         // An empty list means all keys, as null does; loggers need that (KAFKA-13527).
         .filter(|keys| !keys.is_empty())
         .map(|keys| keys.iter().map(|key| &**key).collect());
-    let mut configs: Vec<_> = configs
-        .iter()
+    let configs = configs
+        .into_iter()
         .filter(|config| wanted.as_ref().is_none_or(|keys| keys.contains(config.name.as_str())))
-        .map(|config| entry(config, include, strings))
+        .map(|config| entry(config, include))
         .collect();
-    configs.shrink_to_fit();
     DescribeConfigsResult::default()
         .with_error_code(code.code())
         .with_error_message(Some(wire::text(&message)))
@@ -207,27 +190,24 @@ fn result(
         .with_configs(configs)
 }
 
-fn entry(
-    config: &DescribedConfig,
-    include: Include,
-    strings: &mut Strings,
-) -> DescribeConfigsResourceResult {
+fn entry(config: DescribedConfig, include: Include) -> DescribeConfigsResourceResult {
     let is_logger = config.source == ConfigSource::DynamicBrokerLogger;
-    let synonyms = if include.synonyms { &config.synonyms[..] } else { &[] };
-    let synonyms = synonyms
+    let synonyms = config
+        .synonyms
         .iter()
+        .filter(|_| include.synonyms)
         .map(|synonym| {
             DescribeConfigsSynonym::default()
-                .with_name(strings.get(&synonym.name))
-                .with_value(synonym.value.as_deref().map(|value| strings.get(value)))
+                .with_name(wire::text(&synonym.name))
+                .with_value(synonym.value.as_deref().map(wire::text))
                 .with_source(synonym.source.code())
         })
         .collect();
     let documentation =
-        (include.documentation || is_logger).then(|| strings.get(&config.documentation));
+        (include.documentation || is_logger).then(|| wire::text(&config.documentation));
     DescribeConfigsResourceResult::default()
-        .with_name(strings.get(&config.name))
-        .with_value(config.value.as_deref().map(|value| strings.get(value)))
+        .with_name(wire::text(&config.name))
+        .with_value(config.value.as_deref().map(wire::text))
         .with_read_only(config.read_only)
         .with_config_source(config.source.code())
         .with_is_sensitive(config.sensitive)

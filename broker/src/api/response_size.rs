@@ -18,8 +18,10 @@ const PARTITION_BYTES: usize = 256;
 const PRODUCER_BYTES: usize = 160;
 /// An entry with a few names, such as a listed group or an ACL.
 const ENTRY_BYTES: usize = 400;
-/// One config with its synonyms, and the number of a topic's or group's configs, and of a broker's.
-const CONFIG_BYTES: usize = 400;
+/// One config with its synonyms. DescribeConfigs keeps only their encoding.
+const ENCODED_CONFIG_BYTES: usize = 64;
+const CONFIG_BYTES: usize = 256;
+/// The number of a topic's or group's configs, and of a broker's.
 const TOPIC_CONFIGS: usize = 50;
 const BROKER_CONFIGS: usize = 500;
 const DOCUMENTATION_BYTES: usize = 400;
@@ -46,7 +48,7 @@ estimates! {
     metadata::Metadata => metadata,
     describe_configs::DescribeConfigs => |_, request| {
         let documentation = usize::from(request.include_documentation) * DOCUMENTATION_BYTES;
-        request.resources.iter().map(configs).sum::<usize>() * (CONFIG_BYTES + documentation)
+        request.resources.iter().map(configs).sum::<usize>() * (ENCODED_CONFIG_BYTES + documentation)
     },
     create_topics::CreateTopics => |_, request| request.topics.len() * TOPIC_CONFIGS * CONFIG_BYTES,
     list_config_resources::ListConfigResources => |ctx, _| {

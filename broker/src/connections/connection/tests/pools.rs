@@ -68,7 +68,8 @@ impl Client {
         let read = async {
             let mut frame = vec![0; self.stream.read_u32().await.unwrap() as usize];
             self.stream.read_exact(&mut frame).await.unwrap();
-            guard::decode_response::<R>(Bytes::from(frame).slice(4..), VERSION).unwrap()
+            let header = 4 + usize::from(frame::is_response_header_flexible(R::KEY, VERSION));
+            guard::decode_response::<R>(Bytes::from(frame).slice(header..), VERSION).unwrap()
         };
         tokio::select! {
             end = &mut self.run => panic!("{end:?}"),
@@ -211,7 +212,7 @@ async fn a_slow_sender_keeps_its_reservation_while_others_wait() {
         for _ in 0..2 {
             assert!(poll_once(&mut slow.run).await.is_pending());
         }
-        assert_eq!((pool.usage().waiters, fixture.used(Purpose::Responses)), (1, 0));
+        assert!(pool.usage().waiters == 1 && pool.usage().used > 1 << 20);
     }
 }
 
@@ -226,11 +227,11 @@ async fn a_large_response_is_built_only_with_a_reservation() {
             DescribeConfigsResource::default().with_resource_type(2).with_resource_name(TOPIC.0);
         DescribeConfigsRequest::default().with_resources(vec![topic; topics])
     };
-    let many = fixture.send(&configs(200)).await;
+    let many = fixture.send(&configs(400)).await;
     fixture.send(&configs(1)).await.response::<DescribeConfigsRequest>().await;
     assert_eq!(pool.usage().waiters, 1);
     drop(taken);
-    assert_eq!(many.response::<DescribeConfigsRequest>().await.results.len(), 200);
+    assert_eq!(many.response::<DescribeConfigsRequest>().await.results.len(), 400);
     assert_eq!(pool.usage().used, 0);
 }
 
