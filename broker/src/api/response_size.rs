@@ -48,7 +48,8 @@ estimates! {
     metadata::Metadata => metadata,
     describe_configs::DescribeConfigs => |_, request| {
         let documentation = usize::from(request.include_documentation) * DOCUMENTATION_BYTES;
-        request.resources.iter().map(configs).sum::<usize>() * (ENCODED_CONFIG_BYTES + documentation)
+        let configs: usize = request.resources.iter().map(configs).sum();
+        configs * (ENCODED_CONFIG_BYTES + documentation)
     },
     create_topics::CreateTopics => |_, request| request.topics.len() * TOPIC_CONFIGS * CONFIG_BYTES,
     list_config_resources::ListConfigResources => |ctx, _| {
