@@ -19,8 +19,10 @@ const CAPACITY_STEP: usize = 64 * 1024;
 /// The Java producer's default `max.request.size`, plus a margin for other clients.
 const FRAME_MAX: usize = 1024 * 1024 + 16 * 1024;
 const POOLED_MAX: usize = 4;
-/// A frame is large if it exceeds both this and an eighth of the request pool.
-const LARGE_MIN: usize = 2 << 20;
+/// A frame above this size is large.
+const LARGE_MIN: usize = 128 << 10;
+/// With `queued.max.request.bytes`, a large frame exceeds both this and an eighth of that.
+const LARGE_MIN_IF_CONFIGURED: usize = 2 << 20;
 
 /// Clones share their state.
 #[derive(Clone)]
@@ -61,7 +63,11 @@ impl FramePool {
     /// Large frames have a pool of their own, so that no usual request waits for one.
     pub(crate) fn pool_for(&self, size: usize) -> &Pool {
         let usual = self.0.memory.pool(Purpose::Requests);
-        let is_large = size > LARGE_MIN && size > usual.capacity() / 8;
+        let is_large = size > LARGE_MIN && {
+            let limits = usual.limits();
+            limits.minimum < limits.maximum
+                || size > LARGE_MIN_IF_CONFIGURED.max(limits.maximum / 8)
+        };
         if is_large { self.0.memory.pool(Purpose::LargeRequests) } else { usual }
     }
 

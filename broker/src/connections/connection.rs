@@ -22,7 +22,7 @@ use ottla_protocol::model::MonoTime;
 use ottla_replication::{inline_scope, movable, workers};
 use tokio::io::AsyncWrite as _;
 
-use self::memory::{ProgressCheck, ReadAhead, RequestSize};
+use self::memory::{ReadAhead, RequestSize};
 use crate::api::dispatch::{self, ClientIdCache, RequestMemory, RequestTimer};
 use crate::api::handler::{Dispatched, Outcome};
 use crate::client_session::ConnectionInfo;
@@ -109,7 +109,7 @@ pub(crate) struct Connection {
     /// The sum over `pending`.
     pending_memory: HeldBytes,
     memory: ConnectionMemory,
-    progress_check: Option<ProgressCheck>,
+    progress_check: Option<Sleep>,
     read_ahead: ReadAhead,
     /// Whether the rest of a frame that is not small has yet to arrive.
     is_in_frame: bool,

@@ -12,15 +12,14 @@ use kafka_protocol::messages::ApiKey;
 
 use super::{CloseReason, Connection};
 use crate::api::handler::Outcome;
-use crate::net::inbound::{PROGRESS_BYTES, REQUEST_OVERHEAD, SMALL_FRAME_MAX};
-use crate::net::response_memory::{HeldBytes, Progress, UNCOUNTED_MAX};
+use crate::net::inbound::{REQUEST_OVERHEAD, SMALL_FRAME_MAX};
+use crate::net::response_memory::{HeldBytes, Progress, STALLED_AFTER, UNCOUNTED_MAX};
 use crate::platform::clock::Sleep;
 use crate::platform::memory::Reservation;
 use crate::platform::stream::Stream;
 
-/// While memory is short, a reserved frame must grow by [`PROGRESS_BYTES`] in this time, and a complete
-/// request must take effect.
-pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+/// How often a request that holds a reservation is checked for progress.
+pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// A connection reads between one and two times this many bytes ahead of its appends.
 pub(super) const READ_AHEAD_BYTES: usize = 8 << 20;
 const READ_AHEAD_POLL: Duration = Duration::from_millis(2);
@@ -30,12 +29,6 @@ const PENDING_BYTES_MAX: usize = 4 << 20;
 const IDLE_PENDING_MAX: usize = 8;
 /// What TLS has read ahead of a connection that stops reading.
 const TLS_READ_BYTES: usize = 64 * 1024;
-
-pub(super) struct ProgressCheck {
-    timer: Sleep,
-    /// The frame's missing bytes when the timer started.
-    missing: usize,
-}
 
 /// Keeps one producer that is faster than the disks from borrowing the whole budget.
 #[derive(Default)]
@@ -137,30 +130,26 @@ impl Connection {
         self.memory.report(held, Progress { at: self.last_active, waits_for_client }, cx.waker());
     }
 
-    /// Releases the reservation of a request that makes no progress while memory is short.
+    /// Releases the reservation of a request that has stalled while memory is short. One that arrives at all
+    /// keeps it, because the halves of many frames would leave no memory to complete any.
     fn check_progress(&mut self, cx: &mut Context<'_>) {
         let held = self.held.as_ref().and_then(|held| held.reservation.as_deref());
-        let (reservation, missing) = match (held, self.inbound.reservation()) {
-            (Some(reservation), _) => (reservation, 0),
-            (None, Some(frame)) => frame,
-            (None, None) => {
-                self.progress_check = None;
-                return;
-            }
+        let Some(reservation) = held.or_else(|| Some(self.inbound.reservation()?.0)) else {
+            self.progress_check = None;
+            return;
         };
         let clock = &self.services.clock;
-        let start = || ProgressCheck {
-            timer: clock.sleep_until(clock.mono().plus(PROGRESS_INTERVAL)),
-            missing,
-        };
-        let check = self.progress_check.get_or_insert_with(start);
-        if check.timer.as_mut().poll(cx).is_pending() {
+        let start = || clock.sleep_until(clock.mono().plus(PROGRESS_INTERVAL));
+        if self.progress_check.get_or_insert_with(start).as_mut().poll(cx).is_pending() {
             return;
         }
-        if check.missing < missing + PROGRESS_BYTES && reservation.pool().budget().is_short() {
-            match &mut self.held {
-                Some(held) => held.reservation = None,
-                None => self.inbound.release_memory(),
+        let is_stalled = clock.mono().since(self.last_active) >= STALLED_AFTER;
+        if is_stalled && reservation.pool().budget().is_short() {
+            if let Some(held) = &mut self.held {
+                held.reservation = None;
+            } else if !self.inbound.reset_wake_threshold(&self.stream) {
+                // Every byte would have woken this task, so none has arrived.
+                self.inbound.release_memory();
             }
         }
         // The next wake-up starts a new timer, or lowers the socket's wake threshold.

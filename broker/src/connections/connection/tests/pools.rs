@@ -120,8 +120,12 @@ async fn a_half_sent_frame_yields_its_memory_to_a_waiting_one() {
     let producer = fixture.send(&produce(Codec::None, 100_000)).await;
     fixture.send(&produce(Codec::None, 100)).await.expect_produced().await;
     assert_eq!(pool.usage().waiters, 1);
-    fixture.clock.advance(PROGRESS_INTERVAL);
-    assert!(poll_once(&mut stalled.run).await.is_pending());
+    for pause in [STALLED_AFTER, PROGRESS_INTERVAL] {
+        fixture.clock.advance(pause);
+        for _ in 0..2 {
+            assert!(poll_once(&mut stalled.run).await.is_pending());
+        }
+    }
     assert_eq!(pool.usage().waiters, 0);
     producer.expect_produced().await;
     assert_eq!(pool.usage().used, 0);
@@ -202,18 +206,25 @@ async fn a_slow_sender_keeps_its_reservation_while_others_wait() {
     pool.set_capacity(1 << 20);
     let mut slow = fixture.send_bytes(&frame_start(1 << 20)).await;
     let _waiting = fixture.send(&produce(Codec::None, 100_000)).await;
-    for _ in 0..5 {
-        // 40 KB/s
-        for _ in 0..20 {
-            slow.stream.write_all(&[0; 4_000]).await.unwrap();
-            assert!(poll_once(&mut slow.run).await.is_pending());
-        }
+    for _ in 0..20 {
+        slow.stream.write_all(&[0; 100]).await.unwrap();
+        assert!(poll_once(&mut slow.run).await.is_pending());
         fixture.clock.advance(PROGRESS_INTERVAL);
         for _ in 0..2 {
             assert!(poll_once(&mut slow.run).await.is_pending());
         }
         assert!(pool.usage().waiters == 1 && pool.usage().used > 1 << 20);
     }
+}
+
+#[tokio::test]
+async fn a_small_request_does_not_wait_behind_large_frames() {
+    let fixture = Fixture::with_topic().await;
+    let memory = fixture.broker.memory();
+    let _slow_senders = memory.pool(Purpose::LargeRequests).charge(memory.total());
+    let _waiting = fixture.send_bytes(&frame_start(900_000)).await;
+    assert_eq!(memory.pool(Purpose::LargeRequests).usage().waiters, 1);
+    fixture.send(&produce(Codec::None, 100_000)).await.expect_produced().await;
 }
 
 #[tokio::test]
