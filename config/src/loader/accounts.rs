@@ -80,9 +80,9 @@ fn module_name(mechanism: &str) -> Option<&'static str> {
 fn read_jaas_file(loaded: &mut LoadedConfig, sources: &Sources) -> Option<(Vec<Module>, Origin)> {
     let origin = loaded.unknown.get(JAAS_FILE_PROPERTY)?.clone();
     let Origin::Environment { variable: name } = &origin else { return None };
-    let path = jaas_file::path_in(variable(sources, name)?)?;
-    let modules = jaas_file::read(path, sources.lookup);
-    match modules {
+    let options = variable(sources, name)?;
+    let path = jaas_file::path_in(options)?;
+    match jaas_file::read(&path, options, sources.lookup) {
         Ok(modules) => {
             loaded.unknown.remove(JAAS_FILE_PROPERTY);
             Some((modules, origin))
@@ -100,6 +100,12 @@ fn apply_modules(loaded: &mut LoadedConfig, listener: &Listener, all: &[Module],
     let mut sections = [own.as_str(), "KafkaServer"].into_iter();
     let Some(section) = sections.find(|name| all.iter().any(|module| module.section == *name))
     else {
+        let prefix = listener_key(listener, "");
+        if !loaded.values.keys().any(|name| name.starts_with(&prefix) && name.ends_with(JAAS)) {
+            loaded
+                .notes
+                .push(format!("{origin}: the JAAS file has no section KafkaServer or {own}"));
+        }
         return;
     };
     for mechanism in mechanisms(loaded, listener) {

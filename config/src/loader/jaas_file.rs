@@ -1,6 +1,7 @@
 //! Splits a JAAS file into its login modules, each in the form of a `sasl.jaas.config` value.
 //!
-//! It knows comments, quotes and sections. The options of a module are parsed where the value is used.
+//! It knows comments, quotes, sections and `${property}`.
+//! The options of a module are parsed where the value is used.
 //! Invariant: no error quotes the file, because it contains passwords.
 
 use std::iter::Peekable;
@@ -24,15 +25,33 @@ impl Module {
     }
 }
 
-/// The JAAS file that these options of a JVM name.
-pub(super) fn path_in(options: &str) -> Option<&str> {
+/// The JAAS file that these options of a JVM name. Java also takes a `file:` URL.
+pub(super) fn path_in(options: &str) -> Option<String> {
     let (_, rest) = options.rsplit_once(&format!("{JAAS_FILE_PROPERTY}="))?;
-    Some(rest.split_whitespace().next()?.trim_matches(['"', '\'', '=']))
+    let path = rest.split_whitespace().next()?.trim_matches(['"', '\'', '=']);
+    let url =
+        ["file://localhost", "file://", "file:"].iter().find_map(|start| path.strip_prefix(start));
+    Some(url.map_or_else(|| path.to_owned(), |path| path.replace("%20", " ")))
 }
 
-pub(super) fn read(path: &str, lookup: Lookup) -> Result<Vec<Module>, String> {
-    parse(&String::from_utf8_lossy(&(lookup.read)(Path::new(path))?)).map_err(str::to_owned)
+/// `options` are those of the JVM, which set the system properties.
+pub(super) fn read(path: &str, options: &str, lookup: Lookup) -> Result<Vec<Module>, String> {
+    let property = |name: &str| {
+        let mut set = options.split_whitespace().filter_map(|word| word.strip_prefix("-D"));
+        let value = set.rfind(|one| one.split('=').next() == Some(name));
+        let value = value.map(|one| one.split_once('=').unwrap_or_default().1.to_owned());
+        value.or_else(|| match name {
+            "/" | "file.separator" => Some("/".to_owned()),
+            "user.home" => (lookup.variable)("HOME"),
+            _ => None,
+        })
+    };
+    let text = (lookup.read)(Path::new(path))?;
+    parse(&String::from_utf8_lossy(&text), &property).map_err(str::to_owned)
 }
+
+/// Looks up a system property.
+type Properties<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The section `KafkaClient` of the JAAS file in `KAFKA_OPTS`, as a value of `sasl.jaas.config`.
 ///
@@ -41,24 +60,31 @@ pub(super) fn read(path: &str, lookup: Lookup) -> Result<Vec<Module>, String> {
 pub fn client_jaas_config(lookup: Lookup) -> Result<Option<String>, String> {
     let options = (lookup.variable)("KAFKA_OPTS").unwrap_or_default();
     let Some(path) = path_in(&options) else { return Ok(None) };
-    let modules = read(path, lookup)
+    let modules = read(&path, &options, lookup)
         .map_err(|cause| format!("KAFKA_OPTS: cannot use the JAAS file {path}: {cause}"))?;
     Ok(modules.into_iter().find(|module| module.section == "KafkaClient").map(|module| module.text))
 }
 
-pub(super) fn parse(text: &str) -> Result<Vec<Module>, &'static str> {
+fn parse(text: &str, properties: Properties<'_>) -> Result<Vec<Module>, &'static str> {
     let mut modules = Vec::new();
     let mut section: Option<String> = None;
     let mut pending = String::new();
-    let mut rest = text.chars().peekable();
+    let mut rest = text.trim_start_matches('\u{feff}').chars().peekable();
     while let Some(character) = rest.next() {
         match (character, &section) {
+            ('"' | '\'', Some(_)) if pending.trim_end().ends_with('=') => {
+                let mut value = String::new();
+                copy_quoted(character, &mut rest, &mut value)?;
+                pending += &expand(&value, properties)?;
+            }
             ('"' | '\'', _) => copy_quoted(character, &mut rest, &mut pending)?,
+            // Java knows no such comment, but it must not become a part of the section's name.
+            ('#', None) => while rest.next_if(|next| *next != '\n').is_some() {},
             ('/', _) if matches!(rest.peek(), Some('/' | '*')) => {
                 skip_comment(&mut rest)?;
                 pending.push(' ');
             }
-            ('{', None) => section = Some(std::mem::take(&mut pending).trim().to_owned()),
+            ('{', None) => section = Some(std::mem::take(&mut pending).trim().replace('"', "")),
             (';', Some(name)) => {
                 let text = format!("{};", std::mem::take(&mut pending).trim());
                 modules.push(Module { section: name.clone(), text });
@@ -74,6 +100,31 @@ pub(super) fn parse(text: &str) -> Result<Vec<Module>, &'static str> {
         return Err("the last section is not complete");
     }
     Ok(modules)
+}
+
+/// Replaces each `${NAME}` in a quoted value with that system property, as Java's `ConfigFile` does.
+fn expand(quoted: &str, properties: Properties<'_>) -> Result<String, &'static str> {
+    let (mut expanded, mut rest) = (String::new(), quoted);
+    while let Some((before, after)) = rest.split_once("${") {
+        let Some((name, after)) = after.split_once('}') else { break };
+        if name.starts_with('{') {
+            (expanded, rest) = (format!("{expanded}{before}${{{name}}}"), after);
+            continue;
+        }
+        // Java removes the escapes first, so a backslash does not keep a placeholder.
+        let is_escaped = before.chars().rev().take_while(|one| *one == '\\').count() % 2 == 1;
+        expanded += &before[..before.len() - usize::from(is_escaped)];
+        let value =
+            properties(name).ok_or("a ${…} in it names a property that no -D option sets")?;
+        for character in value.chars() {
+            expanded.extend(matches!(character, '\\' | '"' | '\'').then_some('\\'));
+            expanded.push(character);
+        }
+        rest = after;
+    }
+    expanded += rest;
+    let is_emptied = expanded.len() == 2 && quoted.len() > 2;
+    if is_emptied { Err("a ${…} in it stands for an empty value") } else { Ok(expanded) }
 }
 
 fn copy_quoted(
@@ -116,18 +167,60 @@ mod tests {
     fn comments_are_dropped_and_quotes_are_kept() {
         let text = "// it's {\nA { a.B required /* x=\"1\"; **/ y=\"/*;}\\\"//\"; C optional; };\n\
                     b.A {\n D required; // z;\n}";
-        let modules = parse(text).unwrap();
+        let modules = parse(text, &|_| None).unwrap();
         let found: Vec<_> = modules.iter().map(|m| (m.section.as_str(), m.text.as_str())).collect();
         let first = "a.B required   y=\"/*;}\\\"//\";";
         assert_eq!(found, [("A", first), ("A", "C optional;"), ("b.A", "D required;")]);
         assert!(modules[0].is("B") && !modules[1].is("B"));
     }
 
+    /// The results are those of OpenJDK 17's `ConfigFile`.
+    #[test]
+    fn system_properties_are_replaced_as_in_java() {
+        let lookup = |name: &str| match name {
+            "p" => Some(r#"s"c\t"#.to_owned()),
+            "empty" => Some(String::new()),
+            "nested" => Some("${p}".to_owned()),
+            _ => None,
+        };
+        for (option, expected) in [
+            (r#"x="a${p}b${p}""#, Some(r#"x="as\"c\\tbs\"c\\t""#)),
+            (r#"x="\${p}""#, Some(r#"x="s\"c\\t""#)),
+            (r#"x = "a${empty}""#, Some(r#"x = "a""#)),
+            (r#"x="${nested}""#, Some(r#"x="${p}""#)),
+            (r#"x="${p $p""#, Some(r#"x="${p $p""#)),
+            (r#"x="${{p}}""#, Some(r#"x="${{p}}""#)),
+            (r#""${p}"="""#, Some(r#""${p}"="""#)),
+            (r#"x="${missing}""#, None),
+            (r#"x="${empty}""#, None),
+            (r#"x="${}""#, None),
+        ] {
+            let modules = parse(&format!("A {{ B required {option}; }};"), &lookup).ok();
+            let expected = expected.map(|option| format!("B required {option};"));
+            assert_eq!(modules.map(|mut all| all.remove(0).text), expected, "{option}");
+        }
+    }
+
+    #[test]
+    fn a_section_is_found_after_a_byte_order_mark_or_a_shell_comment_and_in_quotes() {
+        for start in ["\u{feff}A", "# it's a comment\nA", "\"A\""] {
+            let modules = parse(&format!("{start} {{ B required; }};"), &|_| None).unwrap();
+            assert_eq!(modules[0].section, "A", "{start}");
+        }
+    }
+
+    #[test]
+    fn the_path_may_be_a_file_url() {
+        for path in ["/a/b", "=/a/b", "file:/a/b", "file:///a/b", "file://localhost/a/b"] {
+            assert_eq!(path_in(&format!("-D{JAAS_FILE_PROPERTY}={path} -Dx=y")).unwrap(), "/a/b");
+        }
+    }
+
     #[test]
     fn an_incomplete_file_is_an_error() {
         for text in ["A { B required };", "A { B required;", "A { B x=\"; };", "/* A", "B x;", "A"]
         {
-            assert!(parse(text).is_err(), "{text}");
+            assert!(parse(text, &|_| None).is_err(), "{text}");
         }
     }
 }
