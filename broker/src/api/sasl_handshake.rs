@@ -5,6 +5,7 @@
 //! Differences from Apache Kafka: none intended.
 
 use kafka_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
+use ottla_protocol::error_code::ErrorCode;
 
 use super::handler::{ApiHandler, Reply, RequestContext};
 
@@ -17,6 +18,16 @@ impl ApiHandler for SaslHandshake {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
 
     fn handle(ctx: &RequestContext, request: SaslHandshakeRequest) -> Reply<SaslHandshakeResponse> {
-        Reply::message(ctx.connection.client.session().handshake(&request.mechanism))
+        let (listener, configuration) = (&ctx.connection.listener, ctx.services.configuration());
+        let security = configuration.broker.security.listener(listener);
+        Reply::message(match ctx.services.access.authenticator(listener).zip(security) {
+            Some((authenticator, security)) => {
+                let session = ctx.connection.client.session();
+                authenticator.begin_reauthentication(security, session, &request.mechanism)
+            }
+            None => {
+                SaslHandshakeResponse::default().with_error_code(ErrorCode::IllegalSaslState.code())
+            }
+        })
     }
 }

@@ -39,6 +39,15 @@ pub(crate) async fn authenticate(
     let context = (&services.clock, &versions as ApiVersionsFn<'_>);
     let admitted =
         authenticator.authenticate(required, security.failure_delay, stream, context).await;
+    // A health check connects and closes, or stays silent. It has not tried to log in.
+    if let Err(reason) = &admitted
+        && !reason.is_rejection()
+    {
+        services.metrics.rejected_connections.inc();
+        let (peer, listener) = (info.peer, &*info.listener);
+        tracing::debug!(%peer, listener, %reason, "connection closed before its login");
+        return None;
+    }
     if let Some(audit_log) = services.access.audit_log() {
         let principal = admitted.as_ref().map(|client| client.session.principal());
         let principal = principal.as_deref();

@@ -72,7 +72,8 @@ pub enum AuthError {
 
 impl AuthError {
     /// Whether one side rejected the other. A TCP health check only disconnects or stays silent.
-    fn is_rejection(&self) -> bool {
+    #[must_use]
+    pub fn is_rejection(&self) -> bool {
         match self {
             Self::Sasl(_) => true,
             Self::Tls(error) => {
@@ -219,6 +220,17 @@ impl Authenticator {
         result
     }
 
+    /// Handles SaslHandshake on an authenticated connection, with the current settings (KIP-368).
+    #[must_use]
+    pub fn begin_reauthentication(
+        &self,
+        security: &ListenerSecurity,
+        session: &AuthSession,
+        mechanism: &str,
+    ) -> kafka_protocol::messages::SaslHandshakeResponse {
+        session.handshake(mechanism, security.sasl.as_ref().and_then(|sasl| self.rules(sasl)))
+    }
+
     async fn handshake(
         &self,
         security: &ListenerSecurity,
@@ -254,7 +266,7 @@ impl Authenticator {
         let mut connection = SaslConnection {
             stream: &mut stream,
             buffer: BytesMut::new(),
-            negotiation: Negotiation::new(Arc::clone(&rules), None),
+            negotiation: Negotiation::new(rules, None),
             versions,
             clock,
         };
@@ -268,7 +280,7 @@ impl Authenticator {
         };
         match result {
             Ok(identity) => {
-                let session = Arc::new(AuthSession::sasl(identity, rules));
+                let session = Arc::new(AuthSession::sasl(identity));
                 Ok(Authenticated { stream, buffered, session })
             }
             Err(SaslFailure { response: reply, error: refused }) => {

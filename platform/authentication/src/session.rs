@@ -32,7 +32,6 @@ pub struct AuthSession {
 
 #[derive(Debug)]
 struct SaslSession {
-    rules: Arc<SaslServer>,
     state: Mutex<State>,
     /// Why re-authentication failed.
     failure: OnceLock<String>,
@@ -64,10 +63,10 @@ impl AuthSession {
         Self::new(Principal::anonymous())
     }
 
-    pub(crate) fn sasl(identity: SaslIdentity, rules: Arc<SaslServer>) -> Self {
+    pub(crate) fn sasl(identity: SaslIdentity) -> Self {
         let principal = Arc::clone(&identity.principal);
         let state = Mutex::new(State { identity, reauth: None });
-        let sasl = Some(SaslSession { rules, state, failure: OnceLock::new() });
+        let sasl = Some(SaslSession { state, failure: OnceLock::new() });
         Self { principal, sasl, may_delegate: true }
     }
 
@@ -120,11 +119,15 @@ impl AuthSession {
         sasl.failure.get().cloned().or(rejection)
     }
 
-    /// Handles SaslHandshake on an authenticated connection.
-    #[must_use]
-    pub fn handshake(&self, mechanism: &str) -> SaslHandshakeResponse {
+    /// Handles SaslHandshake on an authenticated connection. `rules` are the listener's current ones: the
+    /// session keeps none, so that a user who was removed cannot re-authenticate.
+    pub(crate) fn handshake(
+        &self,
+        mechanism: &str,
+        rules: Option<Arc<SaslServer>>,
+    ) -> SaslHandshakeResponse {
         let response = SaslHandshakeResponse::default();
-        let Some(sasl) = &self.sasl else {
+        let (Some(sasl), Some(rules)) = (&self.sasl, rules) else {
             return response.with_error_code(ErrorCode::IllegalSaslState.code());
         };
         let mut state = sasl.state.lock();
@@ -139,8 +142,8 @@ impl AuthSession {
             sasl.fail(reauth.log_reason(error));
             return response.with_error_code(ErrorCode::IllegalSaslState.code());
         }
-        let mut reauth = Negotiation::new(Arc::clone(&sasl.rules), Some(state.identity.clone()));
-        let response = response.with_mechanisms(sasl.rules.mechanism_names());
+        let response = response.with_mechanisms(rules.mechanism_names());
+        let mut reauth = Negotiation::new(rules, Some(state.identity.clone()));
         if !reauth.begin(mechanism) {
             sasl.fail(format!("Unsupported SASL mechanism {}", printable(mechanism)));
             return response.with_error_code(ErrorCode::UnsupportedSaslMechanism.code());

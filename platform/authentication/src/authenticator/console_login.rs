@@ -44,7 +44,7 @@ impl Authenticator {
                 is_delegated: false,
             };
             if let Some(identity) = self.run_exchange(&rules, &login).await {
-                return Ok(Arc::new(AuthSession::sasl(identity, rules)));
+                return Ok(Arc::new(AuthSession::sasl(identity)));
             }
         }
         self.count_failure();

@@ -72,7 +72,19 @@ fn security(session_max: Option<Duration>) -> ListenerSecurity {
 struct Fixture {
     client: DuplexStream,
     clock: Arc<ManualClock>,
+    listener: Arc<Listener>,
     server: tokio::task::JoinHandle<Result<Authenticated, AuthError>>,
+}
+
+struct Listener {
+    authenticator: Authenticator,
+    security: ListenerSecurity,
+}
+
+impl Listener {
+    fn handshake_again(&self, session: &AuthSession, mechanism: &str) -> i16 {
+        self.authenticator.begin_reauthentication(&self.security, session, mechanism).error_code
+    }
 }
 
 fn connect(session_max: Option<Duration>) -> Fixture {
@@ -87,14 +99,17 @@ fn connect_with(security: ListenerSecurity, credentials: Arc<dyn Credentials>) -
     let (client, server) = tokio::io::duplex(4096);
     let clock = Arc::new(ManualClock::default());
     let shared: Clock = clock.clone();
+    let host_env = HostEnv { clock: Arc::clone(&shared), host: Host::System };
+    let authenticator = Authenticator::new("OUT", &security, credentials, host_env).unwrap();
+    let listener = Arc::new(Listener { authenticator, security });
+    let serving = Arc::clone(&listener);
     let admitted = tokio::spawn(async move {
-        let host_env = HostEnv { clock: Arc::clone(&shared), host: Host::System };
-        let authenticator = Authenticator::new("OUT", &security, credentials, host_env).unwrap();
+        let Listener { authenticator, security } = &*serving;
         let versions = |_frame: Bytes| Ok(Bytes::from_static(b"\0\0\0\x01v"));
         let stream = Stream::Custom(Box::new(server));
-        authenticator.authenticate(&security, Duration::ZERO, stream, (&shared, &versions)).await
+        authenticator.authenticate(security, Duration::ZERO, stream, (&shared, &versions)).await
     });
-    Fixture { client, clock, server: admitted }
+    Fixture { client, clock, listener, server: admitted }
 }
 
 impl Fixture {
@@ -147,13 +162,13 @@ async fn a_client_authenticates_and_reauthenticates() {
     fixture.clock.advance(Duration::from_secs(50));
     let clock: Clock = fixture.clock.clone();
     let now = || TimeSource::now(&*fixture.clock);
-    assert_eq!(session.handshake("PLAIN").error_code, 0);
+    assert_eq!(fixture.listener.handshake_again(&session, "PLAIN"), 0);
     let renewed =
         session.authenticate(&Bytes::from_static(b"\0ann\0geheim"), &clock).await.unwrap();
     assert_eq!((renewed.error_code, renewed.session_lifetime_ms), (0, 60_000));
     fixture.clock.advance(Duration::from_secs(59));
     assert!(!session.is_expired(now().mono));
-    assert_eq!(session.handshake("PLAIN").error_code, 0);
+    assert_eq!(fixture.listener.handshake_again(&session, "PLAIN"), 0);
     let other = session
         .authenticate(&Bytes::from_static(b"\0bob\0anders"), &clock)
         .await
@@ -164,6 +179,21 @@ async fn a_client_authenticates_and_reauthenticates() {
     assert!(session.failure_at_close().unwrap().ends_with("(user 'bob')"));
     fixture.clock.advance(Duration::from_secs(1));
     assert!(session.is_expired(now().mono));
+}
+
+#[tokio::test]
+async fn a_user_who_was_removed_cannot_reauthenticate() {
+    let mut fixture = connect(Some(Duration::from_secs(60)));
+    assert_eq!(fixture.handshake(1, "PLAIN").await, 0);
+    assert_eq!(fixture.send(2, &auth_request("\0bob\0anders")).await.error_code, 0);
+    let session = fixture.server.await.unwrap().unwrap().session;
+    let mut changed = security(Some(Duration::from_secs(60)));
+    changed.sasl.as_mut().unwrap().mechanisms[0].jaas =
+        Some(Secret::new("x.PlainLoginModule required user_ann=\"geheim\";"));
+    let begun = fixture.listener.authenticator.begin_reauthentication(&changed, &session, "PLAIN");
+    assert_eq!(begun.error_code, 0);
+    let clock: Clock = fixture.clock.clone();
+    assert!(session.authenticate(&Bytes::from_static(b"\0bob\0anders"), &clock).await.is_err());
 }
 
 #[tokio::test]
@@ -227,7 +257,7 @@ async fn a_token_is_accepted_once_its_key_is_fetched() {
     assert_eq!(*session.principal(), Principal::user("ann"));
     // The client re-authenticates with a token signed by a new key.
     provider.rotate_keys(&["second"]);
-    assert_eq!(session.handshake("OAUTHBEARER").error_code, 0);
+    assert_eq!(fixture.listener.handshake_again(&session, "OAUTHBEARER"), 0);
     let (message, clock): (_, Clock) = (token_request("ann").auth_bytes, fixture.clock.clone());
     let mut waiting = std::pin::pin!(session.authenticate(&message, &clock));
     tokio::select! {
@@ -350,14 +380,14 @@ async fn a_token_rejected_at_reauthentication_is_explained_whatever_the_client_d
         fixture.send(2, &SaslAuthenticateRequest::default().with_auth_bytes(valid.into())).await;
         let clock: Clock = fixture.clock.clone();
         let session = fixture.server.await.unwrap().unwrap().session;
-        assert_eq!(session.handshake("OAUTHBEARER").error_code, 0);
+        assert_eq!(fixture.listener.handshake_again(&session, "OAUTHBEARER"), 0);
         assert_eq!(session.failure_at_close(), None);
         let invalid = Bytes::from(provider.first_message_with(r#""sub":"ann","aud":"wiki""#));
         session.authenticate(&invalid, &clock).await.unwrap();
         assert_eq!(session.failure(), None, "the connection stays open for the acknowledgement");
         match next {
             "disconnect" => {}
-            "handshake" => assert_ne!(session.handshake("OAUTHBEARER").error_code, 0),
+            "handshake" => assert_ne!(fixture.listener.handshake_again(&session, "OAUTHBEARER"), 0),
             message => assert!(session.authenticate(&Bytes::from(message), &clock).await.is_err()),
         }
         assert!(session.failure_at_close().unwrap().contains("another audience"), "{next:?}");
