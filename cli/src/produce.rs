@@ -65,10 +65,19 @@ pub(crate) struct ProduceArgs {
     #[arg(long, short)]
     partition: Option<i32>,
     /// The separator between key and value; without it, the whole line is the value
-    #[arg(long, short = 'k', value_name = "SEPARATOR", allow_hyphen_values = true)]
+    #[arg(
+        long,
+        short = 'K',
+        value_name = "SEPARATOR",
+        allow_hyphen_values = true,
+        group = "separator"
+    )]
     key_separator: Option<String>,
+    /// The same as -K, for a separator without letters or digits
+    #[arg(short = 'k', value_name = "SEPARATOR", allow_hyphen_values = true, group = "separator")]
+    punctuation: Option<String>,
     /// The key of every record
-    #[arg(long, conflicts_with = "key_separator")]
+    #[arg(long, conflicts_with = "separator")]
     key: Option<String>,
     /// A header to add to every record; may be repeated
     #[arg(long = "header", short = 'H', value_name = "NAME=VALUE")]
@@ -77,7 +86,7 @@ pub(crate) struct ProduceArgs {
     #[arg(long, value_name = "TEXT")]
     null: Option<String>,
     /// A key that is this text becomes null; kafka-console-consumer prints `null`
-    #[arg(long, value_name = "TEXT", requires = "key_separator")]
+    #[arg(long, value_name = "TEXT", requires = "separator")]
     null_key: Option<String>,
     /// Compression: none, gzip, snappy, lz4 or zstd, with an optional level as in zstd:9
     #[arg(long, short = 'z', value_name = "CODEC[:LEVEL]")]
@@ -417,7 +426,15 @@ impl LineReader {
             })
             .collect();
         let implied = if format == Format::Json { InputFormat::Json } else { InputFormat::Lines };
-        let separator = args.key_separator.as_deref().map(unescape);
+        let punctuation = args.punctuation.as_deref().map(unescape);
+        if punctuation.iter().flatten().any(u8::is_ascii_alphanumeric) {
+            // In kcat and rpk it is the key.
+            return Err(Failure::usage(
+                "-k is the separator between key and value, not the key: use --key KEY, or \
+                 --key-separator for a separator with letters or digits",
+            ));
+        }
+        let separator = args.key_separator.as_deref().map(unescape).or(punctuation);
         if separator.as_ref().is_some_and(Vec::is_empty) {
             return Err(Failure::usage("--key-separator cannot be empty"));
         }

@@ -141,11 +141,31 @@ async fn plan(
     partitions: &[Partition],
     position: Position,
 ) -> Result<(Vec<Item>, Vec<Failure>), Failure> {
-    let (found, failures) = offset_bounds::fetch(client, partitions, Some(position)).await?;
-    let items = found.into_iter().map(|((topic, partition), bounds)| {
-        let Bounds { start, end, .. } = bounds;
-        let new_start = position.resolve(bounds);
-        Item { topic, partition, start, new_start, end, deleted: new_start - start }
-    });
-    Ok((items.collect(), failures))
+    let (found, mut failures) = offset_bounds::fetch(client, partitions, Some(position)).await?;
+    let mut items = Vec::new();
+    for ((topic, partition), bounds) in found {
+        let (Bounds { start, end, .. }, new_start) = (bounds, position.resolve(bounds));
+        match position {
+            // It is more likely a mistake than a wish to delete everything. Kafka refuses it too.
+            Position::Offset(offset) if offset > end && start < end => failures.push(
+                Failure::item(
+                    format!("{topic}:{partition}"),
+                    "OFFSET_OUT_OF_RANGE",
+                    format!("offset {offset} is beyond the partition's end, {end}"),
+                )
+                .fix(format!(
+                    "give a time as --before @{offset}, or delete all records with --before end"
+                )),
+            ),
+            _ => items.push(Item {
+                topic,
+                partition,
+                start,
+                new_start,
+                end,
+                deleted: new_start - start,
+            }),
+        }
+    }
+    Ok((items, failures))
 }

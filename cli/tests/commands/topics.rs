@@ -43,6 +43,22 @@ fn trim_does_not_advise_retention_for_an_internal_topic() {
 }
 
 #[test]
+fn a_time_without_its_at_sign_and_a_key_in_place_of_the_separator_are_refused() {
+    let cluster = TestCluster::builder().topic("t", 2).start_blocking().unwrap();
+    cluster.produce("t", 0, &[(b"k", b"v")]).unwrap();
+    let (code, text) = run(&cluster, "topic trim t --before 1798779000 --yes");
+    assert!(code == 1 && text.contains("--before @1798779000") && !text.contains("t:1"), "{text}");
+    assert_eq!(cluster.records("t").unwrap().len(), 1);
+    assert_eq!(run(&cluster, "topic trim t --before 1 --yes").0, 0, "the other partition is empty");
+
+    let (code, text) = run(&cluster, "produce t -k ord-7");
+    assert!(code == 2 && text.contains("--key KEY"), "{text}");
+    for flags in ["-k :", r"-k \t", "-K sep", "--key-separator sep", "-k : --null-key null"] {
+        assert_eq!(run(&cluster, &format!("produce t {flags}")).0, 0, "{flags}");
+    }
+}
+
+#[test]
 fn a_repeated_unset_says_that_no_override_was_set() {
     let cluster = TestCluster::builder().topic("t", 1).start_blocking().unwrap();
     assert_eq!(run(&cluster, "topic set t retention.ms=1d").0, 0);
