@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use ottla_client::Client;
 use ottla_client::metadata::{Partition, PartitionView, TopicView};
 use ottla_client::offsets::{self, Isolation, OffsetAt};
 use ottla_mirroring_model::admin::Problem;
 use ottla_mirroring_model::batches::OFFSET_MAX;
 use ottla_mirroring_model::cursor::{Stop, needs_new_copy, source_error};
+use ottla_platform::clock::Clock;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::Uuid;
 
@@ -20,9 +22,17 @@ pub(crate) const SOURCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The start and end offset of each partition that has a leader.
 pub(crate) type Bounds = BTreeMap<Partition, Result<(i64, i64), Problem>>;
 
-pub(crate) fn timed_out<T>() -> Result<T, Problem> {
-    let cause = format!("the source did not respond within {} s", SOURCE_TIMEOUT.as_secs());
-    Err(Problem::new(cause, "check the source cluster and the network to it"))
+/// Waits for the source. That is shorter than a request's timeout, so that a status names a dead source soon.
+pub(crate) async fn within_timeout<T>(
+    clock: &Clock,
+    client: &Client,
+    call: impl Future<Output = Result<T, Problem>>,
+) -> Result<T, Problem> {
+    let timeout = SOURCE_TIMEOUT.max(client.options().request_timeout / 2);
+    clock.timeout(timeout, call).await.unwrap_or_else(|| {
+        let cause = format!("the source did not respond within {} s", timeout.as_secs());
+        Err(Problem::new(cause, "check the source cluster and the network to it"))
+    })
 }
 
 /// The source's topic, if it is still the one with this id.
@@ -77,7 +87,7 @@ async fn bounds_at(view: &SourceView, leader: i32, partitions: Vec<Partition>) -
     };
     let both =
         async { Ok::<_, Problem>([list(offsets::EARLIEST).await?, list(offsets::LATEST).await?]) };
-    let both = view.clock.timeout(SOURCE_TIMEOUT, both).await.unwrap_or_else(timed_out);
+    let both = within_timeout(&view.clock, &view.client, both).await;
     let get = |partition: &Partition, which: usize| {
         let found = both.as_ref().map_err(Clone::clone)?[which].get(partition).copied();
         found

@@ -31,8 +31,8 @@ const SECRET: &str = "sasl.oauthbearer.client.secret";
 const SCOPE: &str = "sasl.oauthbearer.scope";
 const CA: &str = "https.ca.location";
 
-/// Below the default connect timeout, so that the error names the endpoint and not the broker.
-const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// The default of `socket.connection.setup.timeout.ms`, within which a login must get its token.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time between requests while the endpoint fails or a broker rejects its tokens.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Assumed if a response has no `expires_in`.
@@ -61,6 +61,7 @@ pub struct TokenSource {
     tls: Option<TlsClient>,
     authorization: Option<Secret>,
     form: Secret,
+    connect_timeout: Duration,
     /// Locked during a request, so that connections share it.
     cache: Mutex<Option<Cached>>,
 }
@@ -133,7 +134,14 @@ impl TokenSource {
         let tls = server.is_https.then(|| tls_client(&EndpointTls(settings, jaas))).transpose()?;
         let fields = [("scope", value(SCOPE, "scope").unwrap_or_default())];
         let authorization = Some(Secret::new(format!("Basic {}", BASE64.encode(login))));
-        Ok(Self { authorization, ..Self::with_form(host, server, tls, url, &fields) })
+        let millis =
+            settings.get("socket.connection.setup.timeout.ms").and_then(|ms| ms.parse().ok());
+        let connect_timeout = millis.map_or(CONNECT_TIMEOUT, Duration::from_millis);
+        Ok(Self {
+            authorization,
+            connect_timeout,
+            ..Self::with_form(host, server, tls, url, &fields)
+        })
     }
 
     /// Sends the `fields` that are not empty, and no `Authorization` header.
@@ -155,6 +163,7 @@ impl TokenSource {
             url: Secret::new(url),
             authorization: None,
             form: Secret::new(form.finish()),
+            connect_timeout: CONNECT_TIMEOUT,
             cache: Mutex::default(),
         }
     }
@@ -166,7 +175,8 @@ impl TokenSource {
         let token = match cache.clone() {
             Some(cached) if Instant::now() < cached.renew_at => cached.token,
             previous => {
-                let fetched = timeout(FETCH_TIMEOUT, Box::pin(self.fetch())).await;
+                // A little less, so that the error names the endpoint and not the broker.
+                let fetched = timeout(self.connect_timeout / 10 * 9, Box::pin(self.fetch())).await;
                 let fetched = fetched.unwrap_or_else(|_| Err("it does not respond".to_owned()));
                 cache.insert(Cached::after(previous, fetched, Instant::now())).token.clone()
             }
