@@ -6,7 +6,7 @@
 use std::io;
 
 use bytes::Bytes;
-use ottla_object_store::{ObjectStore, SMALL_BYTES_MAX, StoreError};
+use ottla_object_store::{ObjectStore, StoreError};
 use ottla_protocol::model::Timestamp;
 use ottla_registry::{Record, State};
 use serde::{Deserialize, Serialize};
@@ -38,7 +38,7 @@ pub(crate) fn encode(records: &[Record]) -> io::Result<Bytes> {
     }
     let object = compression::compress(&text)?;
     // A larger object could be written, but no restore could read it.
-    if object.len() as u64 > SMALL_BYTES_MAX || text.len() as u64 > compression::TEXT_BYTES_MAX {
+    if object.len().max(text.len()) as u64 > compression::TEXT_BYTES_MAX {
         return Err(io::Error::other("the schema registry is too large: delete unused versions"));
     }
     Ok(object)

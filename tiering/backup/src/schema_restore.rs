@@ -84,7 +84,7 @@ impl SchemaRestorer<'_> {
         let mut backups = schema_backup::list(self.store, self.lineage.0).await?;
         let mut skipped = Vec::new();
         while let Some((_, name)) = backups.pop() {
-            let object = self.store.get_small(&name).await?;
+            let object = crate::compression::download(self.store, &name).await?;
             let decoded = self.host.run_blocking(move || LostSchemas::decode(&object, gap)).await;
             match decoded.unwrap_or_else(|error| Err(io::Error::other(error.to_string()))) {
                 Ok(schemas) => {
