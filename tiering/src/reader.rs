@@ -12,6 +12,7 @@
 mod block_cache;
 mod block_writer;
 mod blocks;
+mod deleted_blocks;
 mod downloader;
 mod error;
 mod layout;
@@ -94,6 +95,7 @@ struct ReaderInner {
     block_fetches: SingleFlight<BlockId, Block>,
     chunk_fetches: SingleFlight<(Uuid, u32), Bytes>,
     decoded_chunks: ChunkCache,
+    origins: deleted_blocks::Origins,
     read_ahead: ReadAhead,
     streams: SegmentStreams,
     searches: Semaphore,
@@ -118,6 +120,7 @@ impl RemoteReader {
             block_fetches: SingleFlight::default(),
             chunk_fetches: SingleFlight::default(),
             decoded_chunks: LruCache::new(caches, lru::CHUNKS),
+            origins: deleted_blocks::Origins::default(),
             read_ahead: ReadAhead::default(),
             streams: SegmentStreams::default(),
             memory,

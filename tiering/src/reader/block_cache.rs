@@ -196,7 +196,16 @@ impl BlockCache {
         self.state.lock().bytes -= id.range.end - id.range.start;
     }
 
-    /// Evicts a block that the disk does not read back correctly.
+    /// The first byte of each cached block.
+    pub(super) fn blocks_by_segment(&self) -> BTreeMap<Uuid, Vec<u64>> {
+        let mut all = BTreeMap::<Uuid, Vec<u64>>::new();
+        for (segment, start) in self.state.lock().blocks.keys() {
+            all.entry(*segment).or_default().push(*start);
+        }
+        all
+    }
+
+    /// Evicts a block that was deleted, or that the disk does not read back correctly. Blocks on disk I/O.
     pub(super) fn evict(&self, segment: Uuid, start: u64) {
         let evicted = self.state.lock().evict((segment, start));
         if let Some(id) = evicted {

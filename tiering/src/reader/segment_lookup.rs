@@ -89,13 +89,14 @@ impl ReaderInner {
         offset: Offset,
     ) -> Result<Option<Segment>, RemoteReadError> {
         let Some(list) = self.list(remote).await? else { return Ok(None) };
-        match list.find(offset) {
-            None => Ok(None),
-            Some(SegmentLocation::Inline(segment)) => Ok(Some(segment.clone())),
+        let found = match list.find(offset) {
+            None => None,
+            Some(SegmentLocation::Inline(segment)) => Some(segment.clone()),
             Some(SegmentLocation::Page(page)) => {
-                Ok(self.page(remote, page).await?.find(offset).cloned())
+                self.page(remote, page).await?.find(offset).cloned()
             }
-        }
+        };
+        Ok(found.inspect(|segment| self.origins.record(remote, segment)))
     }
 
     /// Finds the segment for `offset` using only cached lists and pages.
