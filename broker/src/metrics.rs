@@ -25,6 +25,7 @@ mod requests;
 mod schema_registry;
 mod stream;
 mod tiered_storage;
+mod wal;
 
 use std::io;
 use std::sync::Arc;
@@ -107,6 +108,7 @@ fn encode_state(out: &mut Exposition, services: &Services) {
     requests::encode(out, services);
     partitions::encode(out, services);
     cleaner::encode(out, services);
+    wal::encode(out, services);
     integrity::encode(out, services);
     tiered_storage::encode(out, services);
     schema_registry::encode(out, services);

@@ -190,7 +190,7 @@ pub(crate) enum Command {
     /// delete
     #[command(subcommand, alias = "mirrors")]
     Mirror(MirrorCommand),
-    /// Logs on disk, without a broker: dump, stat, verify, find, export
+    /// Logs on disk, without a broker: dump, stat, verify, find, export, replay
     #[command(subcommand, alias = "logs")]
     Log(LogCommand),
     /// SCRAM users: list, set, delete, import

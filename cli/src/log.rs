@@ -2,13 +2,13 @@
 //!
 //! It works whether or not a broker is running. This file has the arguments, dispatch and streaming to
 //! stdout; `ottla-offline` decodes the files.
-//! Invariants: the commands never write or repair; a command that finds corruption exits with code 3.
+//! Invariants: only `replay` writes, and none repairs; a command that finds corruption exits with code 3.
 
 mod dump;
 mod items;
 pub(crate) mod location;
-mod pending_replay;
 mod records;
+mod replay;
 mod stale_files;
 mod stat;
 mod verify;
@@ -38,6 +38,8 @@ pub(crate) enum LogCommand {
     Find(records::FindArgs),
     /// Write records as JSON Lines that `produce --format json` reads
     Export(records::ExportArgs),
+    /// Write a stopped broker's write-ahead log into its segments; run it before you move or copy them
+    Replay(replay::ReplayArgs),
 }
 
 #[derive(Args, Debug)]
@@ -56,6 +58,7 @@ impl LogCommand {
             Self::Verify(_) => "log verify",
             Self::Find(_) => "log find",
             Self::Export(_) => "log export",
+            Self::Replay(_) => "log replay",
         }
     }
 
@@ -64,6 +67,7 @@ impl LogCommand {
         match self {
             Self::Stat(_) => stat::COLUMNS,
             Self::Verify(_) => verify::COLUMNS,
+            Self::Replay(_) => replay::COLUMNS,
             Self::Dump(_) | Self::Find(_) | Self::Export(_) => &[],
         }
     }
@@ -75,6 +79,7 @@ impl LogCommand {
             Self::Verify(args) => verify::run(args),
             Self::Find(args) => records::find(context, args),
             Self::Export(args) => records::export(context, args),
+            Self::Replay(args) => Ok(replay::run(args)),
         }
     }
 }

@@ -447,20 +447,20 @@ impl TopicLoader {
 
     async fn remove(&self, id: Uuid, now: Now) {
         let Some(entry) = self.topics.remove(id) else { return };
+        let mut partitions = Vec::new();
         for (index, partition) in entry.partitions() {
             if let Some(cluster) = &self.cluster {
                 cluster.groups.remove(&GroupId { topic: id, partition: PartitionId(index) }).await;
             }
-            self.replicas.delete_partition(partition, RemovalKind::TopicDeleted);
+            partitions.push(Arc::clone(partition));
         }
         // A log that is being restored is open, but not served.
         for index in (0..).take(entry.partition_count()).filter(|index| entry.is_waiting(*index)) {
             let name =
                 TopicPartition { topic: Arc::clone(&entry.name), partition: PartitionId(index) };
-            if let Some(partition) = self.replicas.partition(&name) {
-                self.replicas.delete_partition(&partition, RemovalKind::TopicDeleted);
-            }
+            partitions.extend(self.replicas.partition(&name));
         }
+        self.replicas.delete_partitions(&partitions, RemovalKind::TopicDeleted);
         self.metrics.remove_topic(&entry.name);
         let deleted = DeletedTopic { name: Arc::clone(&entry.name), id: entry.id };
         self.coordinators.iter().for_each(|coordinator| coordinator.topic_deleted(&deleted, now));

@@ -7,6 +7,7 @@
 //! partitions offline.
 
 mod compaction;
+mod deletion;
 mod directories;
 mod duplicates;
 mod failures;
@@ -23,12 +24,12 @@ mod scrub;
 mod space;
 mod stalls;
 mod state_files;
+mod wals;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use ottla_config::topic::Durability;
 use ottla_platform::memory::{MemoryBudget, Purpose};
@@ -38,7 +39,7 @@ use ottla_protocol::model::{
 use ottla_storage::activity::DiskCondition;
 use ottla_storage::flush::{FlushOptions, FlushTotals};
 use ottla_storage::fs::{DiskId, FileSystem};
-use ottla_storage::log_dir::{DirStage, LogDirError, PartitionDirName};
+use ottla_storage::log_dir::{DirStage, LogDirError};
 use ottla_storage::wal::WalFileSystem;
 use ottla_storage::{
     LogError, LogResources, LogSettings, OpenContext, PartitionLog, RemoteStateFile, Shutdown,
@@ -53,13 +54,12 @@ use self::moves::Moves;
 pub use self::moves::{AlterDirectoryError, FutureReplica, MoveStep};
 pub use self::ownership::check_ownership;
 use self::recovery_flush::RecoveryFlushes;
-use self::removal::Removal;
 pub use self::scrub::{Scrub, ScrubPass, ScrubState};
 pub use self::stalls::StallMonitor;
 use crate::executor::workers;
 use crate::partition::remote::{RemoteState, load_remote_state};
 use crate::partition::{Partition, PartitionParts, ReplicationMode};
-use crate::raft::journal::{Journal, JournalError, RemovalKind};
+use crate::raft::journal::{Journal, JournalError};
 use crate::raft::{GroupId, reidentify};
 use crate::repair::{Copies, DamageKind, Facts, Role, Step, next_step};
 
@@ -206,7 +206,7 @@ impl Replicas {
         new_id: impl FnMut() -> Uuid,
     ) -> Result<Self, OpenError> {
         let fs = monitored_fs::monitored(fs, paths);
-        let fs = WalFileSystem::wrap(fs, paths, |step| workers::blocking(step));
+        let fs = WalFileSystem::new(fs, paths, |step| workers::blocking(step));
         let directories = Directories::open(&fs, identity, paths, flush, new_id)?;
         let node = identity.node;
         let memory = MemoryBudget::default();
@@ -539,69 +539,6 @@ impl Replicas {
     pub fn journal_of(&self, name: &TopicPartition) -> Option<Result<Arc<Journal>, JournalError>> {
         let directory = Arc::clone(&self.partitions.read().get(name)?.directory);
         Some(directory.journal(&self.fs))
-    }
-
-    /// Stops serving a partition and renames its directory for removal. Its group, if any, must have stopped
-    /// here. `removal` specifies whether the group continues elsewhere.
-    pub fn delete_partition(&self, partition: &Arc<Partition>, removal: RemovalKind) {
-        let delay = match removal {
-            RemovalKind::TopicDeleted => {
-                partition.inspect(|log, _| log.settings().file_delete_delay).ok()
-            }
-            RemovalKind::ReplicaOnly => Some(Duration::ZERO),
-        };
-        self.remove_from_journal(partition, removal);
-        partition.mark_deleted();
-        self.cancel_move(partition.name());
-        let Some(hosted) = self.partitions.write().remove(partition.name()) else { return };
-        hosted.directory.remove_partition(partition.name());
-        match self.rename_to_stage(&hosted.directory, partition.name(), DirStage::Deleting) {
-            Ok(path) => hosted.directory.schedule_removal(Removal::after(path, delay)),
-            Err(error) => tracing::warn!(partition = %partition.name(), %error,
-                "cannot rename the directory of a deleted partition; it stays until the next \
-                 start"),
-        }
-    }
-
-    fn remove_from_journal(&self, partition: &Partition, removal: RemovalKind) {
-        if !partition.is_replicated() {
-            return;
-        }
-        let id = GroupId { topic: partition.topic_id(), partition: partition.name().partition };
-        let last = partition.inspect(|log, _| {
-            let term =
-                log.latest_epoch().map_or(0, |epoch| u64::try_from(epoch.get()).unwrap_or(0));
-            (term, log.log_end())
-        });
-        let (Ok(last), Some(Ok(journal))) = (last, self.journal_of(partition.name())) else {
-            return;
-        };
-        if let Err(error) = journal.remove_replica(id, removal, last) {
-            tracing::warn!(group = %id, %error, "cannot record the removal of a replica in the journal");
-        }
-    }
-
-    /// Renames a partition's directory to free its name, and returns the new path.
-    fn rename_to_stage(
-        &self,
-        directory: &Directory,
-        partition: &TopicPartition,
-        stage: DirStage,
-    ) -> Result<PathBuf, LogError> {
-        let from = directory.log_dir().partition_path(partition);
-        let io = |source| LogError::Io { action: "rename", path: from.clone(), source };
-        let to = loop {
-            let name =
-                PartitionDirName::in_stage(partition.clone(), stage, directory.next_unique_id());
-            let to = directory.log_dir().path().join(name.text());
-            // The previous process used the same counter, and may have left a directory with this name.
-            if !self.fs.exists(&to).map_err(io)? {
-                break to;
-            }
-        };
-        self.fs.rename(&from, &to).map_err(io)?;
-        self.fs.sync_dir(directory.log_dir().path()).map_err(io)?;
-        Ok(to)
     }
 
     #[must_use]

@@ -46,7 +46,7 @@ use std::time::Duration;
 use ottla_protocol::model::Offset;
 
 use crate::fs::{File, FileSystem, FlushScheduler, PendingFlushes};
-use crate::wal::{APPEND_BYTES_MAX, Appended};
+use crate::wal::{APPEND_BYTES_MAX, Appended, Wal};
 
 pub use batch::SyncReport;
 pub use disk_sync::DiskSync;
@@ -208,8 +208,10 @@ impl FlushCoordinator {
 
     /// Flushes when the file system decides to.
     #[must_use]
-    pub fn scheduled(fs: &Arc<dyn FlushScheduler>, disk: PathBuf) -> Self {
-        let coordinator = Self::manual(fs.clone(), disk, SyncPolicy::default());
+    pub fn scheduled(fs: &Arc<dyn FlushScheduler>, disk: PathBuf, wals: Vec<Arc<Wal>>) -> Self {
+        let mut runner = queue::InlineRunner::new(fs.clone(), disk, SyncPolicy::default());
+        runner.wals = wals;
+        let coordinator = Self { mode: Mode::Manual(Arc::new(runner)) };
         fs.schedule(Box::new(coordinator.clone()));
         coordinator
     }

@@ -20,9 +20,10 @@
 //! - A write-back error is reported once to each handle that was open when it happened. A writer keeps its
 //!   handle open until its sync returns.
 //! - A `sync_disk` error may concern any file on the disk, including another program's. The caller then syncs
-//!   its files individually to learn which are intact.
-//! - `sync_disk` may succeed on a failed file system. Call it through [`crate::flush::DiskSync`], which
-//!   checks.
+//!   its files individually to learn which are intact. After any failed write-back on a disk, no `sync_disk`
+//!   of that process succeeds.
+//! - `sync_disk` may succeed on a failed file system, so the sync of a file must confirm it, as in
+//!   [`crate::flush::DiskSync`].
 
 pub mod bad_blocks;
 #[cfg(any(test, feature = "conformance"))]
@@ -33,7 +34,6 @@ pub mod sim;
 #[cfg(test)]
 mod tests;
 
-use std::any::Any;
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -108,6 +108,10 @@ impl DiskSpace {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct DiskId(pub u64);
 
+/// Identifies an open segment among those of all write-ahead logs of one [`FileSystem`].
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct WalHandleId(pub(crate) u64);
+
 /// A file system that decides when its queued flushes run.
 pub trait FlushScheduler: FileSystem {
     fn schedule(&self, queue: Box<dyn PendingFlushes>);
@@ -121,7 +125,7 @@ pub trait PendingFlushes: Send + Sync {
 }
 
 /// Operations on a tree of files and directories.
-pub trait FileSystem: Any + Send + Sync + fmt::Debug {
+pub trait FileSystem: Send + Sync + fmt::Debug {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>>;
     /// Creates a directory and its parents. An existing directory is not an error.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
@@ -138,6 +142,11 @@ pub trait FileSystem: Any + Send + Sync + fmt::Debug {
     /// Makes all data and directory entries on the disk of `path` durable (`syncfs`). `Unsupported` means
     /// that nothing was attempted, and the caller must sync each file.
     fn sync_disk(&self, path: &Path) -> io::Result<()>;
+    /// As [`Self::sync_disk`], when no client waits. It may write thousands of files, so its duration does
+    /// not show that the disk hangs.
+    fn sync_disk_in_background(&self, path: &Path) -> io::Result<()> {
+        self.sync_disk(path)
+    }
     /// Identifies the disk of the existing `path`. Directories that one `sync_disk` covers have the same id,
     /// so that log directories on one disk share a flush thread.
     fn disk_id(&self, path: &Path) -> io::Result<DiskId>;
@@ -184,7 +193,7 @@ pub trait FileSystem: Any + Send + Sync + fmt::Debug {
 pub trait LockGuard: Send + Sync + fmt::Debug {}
 
 /// An open file. Positions are explicit: a handle has no cursor and may be shared.
-pub trait File: Any + Send + Sync + fmt::Debug {
+pub trait File: Send + Sync + fmt::Debug {
     /// Reads at most `buf.len()` bytes at `position`; 0 at or past the end.
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize>;
     /// Writes all of `parts`, in order, from `position` on, or fails; after a failure any prefix
@@ -241,6 +250,16 @@ pub trait File: Any + Send + Sync + fmt::Debug {
     /// The underlying OS file, if any, for `sendfile`. Holding it keeps a file descriptor open.
     fn os_file(&self) -> Option<Arc<std::fs::File>> {
         None
+    }
+
+    /// The id by which a write-ahead log knows this handle, if it can make its appends durable.
+    fn wal_id(&self) -> Option<WalHandleId> {
+        None
+    }
+
+    /// Whether [`Self::sync_data`] would sync the whole disk, because the file's descriptor was closed.
+    fn needs_disk_sync(&self) -> bool {
+        false
     }
 
     /// Whether a read through this handle has returned wrong bytes in place of [`bad_blocks`].

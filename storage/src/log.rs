@@ -460,11 +460,12 @@ impl PartitionLog {
     /// For a change that left the segments before this index alone.
     fn finish_change_from(&mut self, segment: usize) {
         self.charge_memory();
-        if cfg!(debug_assertions)
-            && let Err(invariant) = self.validate_from(segment)
-        {
-            // A violated invariant is a bug in this crate. Only debug builds check.
-            unreachable!("{invariant}");
+        if let Err(invariant) = self.validate_from(segment) {
+            // It is a bug in this crate. The files stay as they are, and the next start recovers them.
+            self.go_offline(invariant.clone());
+            if cfg!(debug_assertions) {
+                unreachable!("{invariant}");
+            }
         }
     }
 

@@ -10,34 +10,42 @@
 //!   entries before it lets anything overwrite, truncate, rename or remove that file.
 //! - An entry is freed or revoked only after its file was synced. If that sync fails, the WAL stops, and the
 //!   next start replays it.
+//! - A freed entry's bytes stay for at most one more checkpoint, because they may be deleted records.
 
+mod checkpoint;
+mod chunks;
 mod file_system;
 mod format;
 mod marker;
+mod reader;
 mod replay;
 mod segment_file;
+mod status;
 #[cfg(test)]
 mod tests;
 mod writer;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use ottla_planted_bugs::PlantedBug;
 use ottla_protocol::model::MonoTime;
 use parking_lot::{Mutex, MutexGuard};
 
+pub use self::checkpoint::Urgency;
 pub use self::file_system::WalFileSystem;
 use self::marker::Marker;
-pub use self::replay::{ReplayError, pending_segments, replay};
-pub(crate) use self::segment_file::SegmentFile;
-use self::writer::Writer;
+pub use self::reader::ReplayError;
+pub use self::replay::{Replayed, pending_segments, replay};
+use self::segment_file::SegmentFile;
+pub use self::status::{FallbackCause, WalStatus};
+use self::writer::{Suspension, Writer};
 use crate::file_name::WAL_FILE;
-use crate::fs::FileSystem;
+use crate::fs::{FileSystem, WalHandleId};
 use crate::log_dir::{DirHealth, SpaceLevel, is_disk_fault};
 
 /// A larger flush syncs its segment, which costs less than writing the bytes twice.
@@ -51,6 +59,11 @@ const SPACED_SEGMENTS_MIN: usize = 32;
 const SPACED_APPENDS_MIN: usize = 3;
 /// A longer wait for a lock is a wait for the disk.
 const LOCK_WAIT_MAX: Duration = Duration::from_millis(10);
+const SYNC_THREADS: usize = 16;
+/// From so many segments on, a checkpoint can be cheaper than revoking each one's entries.
+const REMOVED_SEGMENTS_MIN: usize = 8;
+/// A revocation takes about this many times the disk writes that a checkpoint needs for a segment.
+const REVOCATION_COST: usize = 8;
 
 /// Runs a step that may wait for a disk, so that an async runtime can replace the thread meanwhile.
 pub type Blocking = fn(&mut dyn FnMut());
@@ -93,6 +106,15 @@ pub struct WalSettings {
     pub sync_interval: Duration,
 }
 
+/// An append to one of a WAL's segments.
+#[derive(Debug)]
+pub(crate) struct Append {
+    /// The caller's number for it.
+    pub(crate) number: usize,
+    segment: Arc<SegmentFile>,
+    range: Appended,
+}
+
 /// The outcome of [`Wal::commit`].
 #[derive(Debug, Default)]
 pub(crate) struct Commit {
@@ -107,12 +129,17 @@ pub struct Wal {
     fs: Arc<dyn FileSystem>,
     dir: PathBuf,
     blocking: Blocking,
+    /// The directory's segments that are open for writing.
+    handles: Mutex<BTreeMap<WalHandleId, Weak<SegmentFile>>>,
     active: Mutex<Option<Active>>,
     /// The time of the last periodic checkpoint. Locked during every checkpoint.
     checkpointed: Mutex<MonoTime>,
+    /// How many callers wait for the running checkpoint.
+    waiting: AtomicUsize,
     /// The first live frame. It never decreases, even if the file is created again.
     live_from: AtomicU64,
-    unsynced_segments: AtomicU64,
+    /// Never locked during I/O, so a hanging disk does not block its readers.
+    status: Mutex<WalStatus>,
     is_supported: OnceLock<bool>,
     failure: OnceLock<String>,
 }
@@ -122,7 +149,15 @@ struct Active {
     health: Arc<DirHealth>,
     sync_interval: Duration,
     /// The segments with live entries, by id. Only a handle that stays open learns of write-back errors.
-    segments: BTreeMap<u64, Arc<SegmentFile>>,
+    segments: BTreeMap<u64, Unsynced>,
+}
+
+/// A segment with live entries.
+#[derive(Clone)]
+struct Unsynced {
+    /// No live entry of it is in an earlier frame.
+    first_frame: u64,
+    file: Arc<SegmentFile>,
 }
 
 impl std::fmt::Debug for Wal {
@@ -137,17 +172,19 @@ impl Wal {
             fs,
             dir,
             blocking,
+            handles: Mutex::default(),
             active: Mutex::default(),
             checkpointed: Mutex::default(),
             live_from: AtomicU64::new(1),
-            unsynced_segments: AtomicU64::new(0),
+            waiting: AtomicUsize::new(0),
+            status: Mutex::default(),
             is_supported: OnceLock::new(),
             failure: OnceLock::new(),
         }
     }
 
     /// Creates the file, and checkpoints when that is due. To be called about once a second. `new_salt` must
-    /// be unpredictable, so that no record can pass for a frame.
+    /// be unpredictable, so that no record can pass for a frame. A checkpoint asks `urgency` as it goes.
     ///
     /// # Errors
     /// The disk is full or has failed.
@@ -157,6 +194,7 @@ impl Wal {
         health: &Arc<DirHealth>,
         now: MonoTime,
         new_salt: impl FnOnce() -> io::Result<u64>,
+        urgency: &dyn Fn() -> Urgency,
     ) -> io::Result<()> {
         if !self.is_supported.get_or_init(|| self.fs.overwrites_in_place(&self.dir)) {
             return Ok(());
@@ -172,16 +210,51 @@ impl Wal {
                 let (health, segments) = (Arc::clone(health), BTreeMap::new());
                 (*slot, *checkpointed) =
                     (Some(Active { writer, health, sync_interval, segments }), now);
+                self.publish(slot.as_ref());
             }
             return Ok(());
         };
         active.sync_interval = sync_interval;
         self.write(active, Writer::confirm)?;
-        if !active.writer.needs_checkpoint() && now.since(*checkpointed) < checkpoint_interval {
+        self.publish(Some(active));
+        let is_due = active.writer.suspension().is_some()
+            || self.status().is_filling()
+            || now.since(*checkpointed) >= checkpoint_interval;
+        if !is_due {
             return Ok(());
         }
         *checkpointed = now;
-        self.checkpoint(&checkpointed, &mut slot)
+        let freed_before = self.live_from();
+        self.checkpoint(&checkpointed, &mut slot, urgency)?;
+        // A shutdown removes the file, and a filling WAL needs its next checkpoint first.
+        self.clear_before(&mut slot, freed_before, || urgency() == Urgency::Periodic)
+    }
+
+    /// Removes every copy of the records that were flushed before the call.
+    ///
+    /// # Errors
+    /// The disk has failed.
+    pub fn erase(&self) -> io::Result<()> {
+        let (checkpointed, mut slot) = (self.lock_checkpoints(), self.lock(&self.active));
+        self.checkpoint(&checkpointed, &mut slot, &|| Urgency::Awaited)?;
+        self.clear_before(&mut slot, self.live_from(), || true)
+    }
+
+    /// To be called before the partition folders with these names are renamed or removed. Each one with live
+    /// entries would take three syncs, so for many of them this frees all entries at once.
+    ///
+    /// # Errors
+    /// The disk has failed.
+    pub fn prepare_removal(&self, folders: &BTreeSet<String>) -> io::Result<()> {
+        let is_cheaper = |active: &Active| {
+            let affected = active.segments.values().filter(|one| one.file.is_in(folders)).count();
+            affected >= REMOVED_SEGMENTS_MIN && affected * REVOCATION_COST >= active.segments.len()
+        };
+        let has_many = folders.len() >= REMOVED_SEGMENTS_MIN;
+        if has_many && self.lock(&self.active).as_ref().is_some_and(is_cheaper) {
+            self.checkpoint_now()?;
+        }
+        Ok(())
     }
 
     /// Syncs all segments and removes the file.
@@ -189,43 +262,72 @@ impl Wal {
     /// # Errors
     /// The disk fails. The next start then replays the file.
     pub fn close(&self) -> io::Result<()> {
-        let (checkpointed, mut slot) = (self.lock(&self.checkpointed), self.lock(&self.active));
+        let (checkpointed, mut slot) = (self.lock_checkpoints(), self.lock(&self.active));
         let Some(active) = &mut *slot else { return Ok(()) };
-        active.writer.suspend();
-        self.checkpoint(&checkpointed, &mut slot)?;
+        active.writer.suspend(Suspension::Closing);
+        self.checkpoint(&checkpointed, &mut slot, &|| Urgency::Awaited)?;
         *slot = None;
+        self.publish(None);
         Marker::Closed.write(&*self.fs, &self.dir)?;
         self.fs.remove_file(&self.dir.join(WAL_FILE))
     }
 
-    /// How many segments depend on the WAL. A sync of the whole disk would write all of them.
-    pub fn unsynced_segments(&self) -> u64 {
-        self.unsynced_segments.load(Ordering::Relaxed)
+    /// The log directory.
+    pub fn dir(&self) -> &Path {
+        &self.dir
     }
 
-    /// Makes numbered appends durable with one sync, as far as they fit.
+    pub fn status(&self) -> WalStatus {
+        *self.status.lock()
+    }
+
+    /// Why appends have synced their segments since the previous call, if any have.
+    pub fn take_fallback(&self) -> Option<FallbackCause> {
+        self.status.lock().unreported.take()
+    }
+
+    /// Picks the numbered appends that went to this WAL's segments.
+    pub(crate) fn own_appends(
+        &self,
+        all: impl Iterator<Item = (usize, WalHandleId, Appended)>,
+    ) -> Vec<Append> {
+        let handles = self.handles.lock();
+        let own = |(number, id, range)| {
+            Some(Append { number, segment: handles.get(&id)?.upgrade()?, range })
+        };
+        all.filter_map(own).collect()
+    }
+
+    /// Makes appends durable with one sync, as far as they fit.
     ///
     /// # Errors
     /// The disk has failed.
-    pub(crate) fn commit<'a>(
-        &self,
-        appends: impl Iterator<Item = (usize, &'a SegmentFile, Appended)>,
-    ) -> io::Result<Commit> {
-        let (mut slot, mut commit) = (self.lock(&self.active), Commit::default());
-        let Some(active) = slot.as_mut().filter(|active| !active.writer.is_suspended()) else {
-            return Ok(commit);
+    pub(crate) fn commit(&self, appends: &[Append]) -> io::Result<Commit> {
+        let mut slot = self.lock(&self.active);
+        let Some(active) = &mut *slot else { return Ok(Commit::default()) };
+        let committed = match active.writer.suspension() {
+            None => self.commit_to(active, appends),
+            Some(_) => Ok(Commit::default()),
         };
-        let (mut added, live_from) = (Vec::new(), self.live_from());
+        if let (Ok(_), Some(Suspension::Fallback(cause))) = (&committed, active.writer.suspension())
+        {
+            self.status.lock().count_fallback(cause, appends.len());
+        }
+        committed
+    }
+
+    fn commit_to(&self, active: &mut Active, appends: &[Append]) -> io::Result<Commit> {
+        let (mut commit, mut added, live_from) = (Commit::default(), Vec::new(), self.live_from());
         let written = self.write(active, |writer| {
-            for (number, segment, appended) in appends {
-                if segment.log(appended, live_from, writer, &mut added)? {
-                    commit.durable.push(number);
+            for Append { number, segment, range } in appends {
+                if segment.log(*range, live_from, writer, &mut added)? {
+                    commit.durable.push(*number);
                 }
             }
             writer.commit()
         });
         active.segments.extend(added);
-        self.count_segments(active);
+        self.publish(Some(active));
         if commit.durable.len() >= SPACED_APPENDS_MIN
             && active.segments.len() >= SPACED_SEGMENTS_MIN
         {
@@ -246,32 +348,17 @@ impl Wal {
             || self.write(active, |writer| writer.revoke(name)).is_ok()
         {
             active.segments.remove(&id);
-            self.count_segments(active);
+            self.publish(Some(active));
             return Ok(());
         }
         // A checkpoint needs no free space.
         drop(slot);
-        self.checkpoint(&self.lock(&self.checkpointed), &mut self.lock(&self.active))
+        self.checkpoint_now()
     }
 
-    /// Syncs the segments one at a time, so that the commits in between find the disk's queue empty.
-    fn checkpoint(
-        &self,
-        _one_at_a_time: &MutexGuard<'_, MonoTime>,
-        slot: &mut MutexGuard<'_, Option<Active>>,
-    ) -> io::Result<()> {
-        let Some(active) = &mut **slot else { return Ok(()) };
-        let end = self.write(active, |writer| Ok(writer.next_sequence()))?;
-        let segments = Vec::from_iter(active.segments.values().cloned());
-        if !PlantedBug::WalSkipsSegmentSync.is_active() {
-            MutexGuard::unlocked(slot, || segments.iter().try_for_each(|one| one.sync_for_wal()))?;
-        }
-        let Some(active) = &mut **slot else { return Ok(()) };
-        self.write(active, |writer| writer.free_before(end))?;
-        self.live_from.store(end, Ordering::SeqCst);
-        active.segments.retain(|_, segment| segment.has_entries_from(end));
-        self.count_segments(active);
-        Ok(())
+    fn checkpoint_now(&self) -> io::Result<()> {
+        let (checkpointed, mut slot) = (self.lock_checkpoints(), self.lock(&self.active));
+        self.checkpoint(&checkpointed, &mut slot, &|| Urgency::Awaited)
     }
 
     /// After a disk fault nothing more is written. After another error, frames wait for a checkpoint.
@@ -286,7 +373,7 @@ impl Wal {
             return Err(io::Error::other(format!("the write-ahead log has stopped: {reason}")));
         }
         step(&mut active.writer).inspect_err(|error| {
-            active.writer.suspend();
+            active.writer.suspend_after(error);
             if is_disk_fault(error) {
                 self.fail(error);
             }
@@ -298,8 +385,19 @@ impl Wal {
         io::Error::other(self.failure.get_or_init(|| cause.to_string()).clone())
     }
 
-    fn count_segments(&self, active: &Active) {
-        self.unsynced_segments.store(active.segments.len() as u64, Ordering::Relaxed);
+    fn publish(&self, active: Option<&Active>) {
+        let (mut status, chunks) = (self.status.lock(), active.map(|one| one.writer.chunks()));
+        status.bytes_max = chunks.map_or(0, |chunks| chunks.bytes_max());
+        status.live_bytes = chunks.map_or(0, |chunks| chunks.live_bytes());
+        status.unsynced_segments = active.map_or(0, |one| one.segments.len() as u64);
+    }
+
+    /// Hurries the running checkpoint, and waits for its end.
+    fn lock_checkpoints(&self) -> MutexGuard<'_, MonoTime> {
+        self.waiting.fetch_add(1, Ordering::SeqCst);
+        let guard = self.lock(&self.checkpointed);
+        self.waiting.fetch_sub(1, Ordering::SeqCst);
+        guard
     }
 
     fn live_from(&self) -> u64 {
@@ -313,4 +411,9 @@ impl Wal {
         }
         guard.unwrap_or_else(|| mutex.lock())
     }
+}
+
+/// How many threads sync this many files. A simulation has no threads.
+fn sync_threads(fs: &dyn FileSystem, files: usize) -> usize {
+    if fs.flush_scheduler().is_some() { 1 } else { files.isqrt().min(SYNC_THREADS) }
 }

@@ -90,6 +90,7 @@ pub fn spawn(tasks: &mut Supervisor<'_>, context: Maintenance) {
     spawn_step(tasks, &context, Task::DiskProbe, schedule, probe_directories);
     if !context.replicas.is_volatile() {
         spawn_step(tasks, &context, Task::WalCheckpoint, schedule, wal::maintain);
+        spawn_step(tasks, &context, Task::WalFallback, schedule, wal::report_fallbacks);
     }
     let steps: Vec<(Task, Duration, Step)> = vec![
         (Task::LogStartCheckpoint, log.start_offset_checkpoint_interval, checkpoint_log_starts),

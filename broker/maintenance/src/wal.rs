@@ -10,7 +10,7 @@ use ring::rand::{SystemRandom, generate};
 
 use crate::Maintenance;
 
-/// Below the 30 s after which Linux writes all dirty pages at once, which would delay the commits.
+/// It bounds a replay's work, and how long the file keeps deleted records: two checkpoints.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(20);
 
 pub(crate) fn maintain(context: &Maintenance) -> RoundFailures {
@@ -21,7 +21,17 @@ pub(crate) fn maintain(context: &Maintenance) -> RoundFailures {
         checkpoint_interval: CHECKPOINT_INTERVAL.min(log.recovery_checkpoint_interval),
         sync_interval: log.wal_sync_interval,
     });
-    context.replicas.maintain_wals(settings, context.clock.now(), new_salt)
+    let is_stopping = || context.stopping.is_triggered();
+    context.replicas.maintain_wals(settings, context.clock.now(), new_salt, is_stopping)
+}
+
+/// A step of its own, because the log falls back while a checkpoint is still running.
+pub(crate) fn report_fallbacks(context: &Maintenance) -> RoundFailures {
+    let fallbacks = context.replicas.take_wal_fallbacks();
+    for (directory, cause) in &fallbacks {
+        tracing::warn!(?directory, %cause, "small appends sync their segments instead of the write-ahead log");
+    }
+    fallbacks
 }
 
 fn new_salt() -> io::Result<u64> {

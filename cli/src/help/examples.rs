@@ -114,6 +114,7 @@ const EXAMPLES: &[&str] = &[
     "ottla log verify /var/lib/ottla",
     "ottla log find /var/lib/ottla/orders-0 --key ann",
     "ottla log export /var/lib/ottla --topic orders",
+    "ottla log replay /var/lib/ottla",
     "ottla user list",
     "ottla user set ann --password-file password.txt",
     "ottla user delete ann --dry-run",

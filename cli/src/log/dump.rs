@@ -35,7 +35,7 @@ pub(super) fn run(context: &Context, args: &DumpArgs) -> Result<Report, Failure>
     let mut progress = Progress::new("read", None);
     let (mut failures, mut corrupt) = (Vec::new(), false);
     for path in &args.path.paths {
-        failures.extend(super::pending_replay::check(path));
+        failures.extend(super::replay::check_pending(path));
         let (fs, path) = match location::open(path) {
             Ok(opened) => opened,
             Err(failure) => {

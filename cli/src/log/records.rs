@@ -144,7 +144,7 @@ fn stream(
     let mut corrupt = false;
     let mut uncommitted = UncommittedCounts::default();
     for path in paths.paths.iter().filter(|_| limit != Some(0)) {
-        failures.extend(super::pending_replay::check(path));
+        failures.extend(super::replay::check_pending(path));
         let opened = location::open(path).map_err(|failure| failures.push(failure));
         let Ok((fs, path)) = opened else { continue };
         super::stale_files::print_warnings(command, &*fs, &path);

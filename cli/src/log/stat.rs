@@ -41,7 +41,7 @@ pub(super) fn run(args: &PathArgs) -> Result<Report, Failure> {
             corrupt |= found.findings.iter().any(|finding| finding.severity() >= Severity::BitRot);
             items.push(item(&found));
         };
-        failures.extend(super::pending_replay::check(path));
+        failures.extend(super::replay::check_pending(path));
         let done = location::open(path).and_then(|(fs, path)| {
             stat(&*fs, &path, &mut each, &mut progress_callback(&mut progress))
                 .map_err(|error| read_failure(&error))

@@ -28,7 +28,7 @@ pub(super) fn run(args: &PathArgs) -> Result<Report, Failure> {
     let (mut items, mut rows, mut failures) = (Vec::new(), Vec::new(), Vec::new());
     let (mut notes, mut corrupt) = (Vec::new(), false);
     for path in &args.paths {
-        let pending = super::pending_replay::check(path);
+        let pending = super::replay::check_pending(path);
         let verified = location::open(path).and_then(|(fs, path)| {
             verify(&*fs, &path, &mut progress_callback(&mut progress))
                 .map_err(|error| read_failure(&error))

@@ -1,6 +1,7 @@
 //! Tests of restoring a cluster from the object store after all brokers and their disks are lost.
 
 mod compacted;
+mod erasure;
 mod old_disks;
 mod on_demand;
 mod schemas;

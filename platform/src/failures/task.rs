@@ -70,7 +70,9 @@ impl Task {
         match self {
             Self::Accept => Some(Duration::from_secs(10)),
             Self::LogRead | Self::CoordinatorTopic => Some(Duration::from_secs(30)),
-            Self::ShareStateLoad | Self::CatalogRead => Some(Duration::from_secs(60)),
+            Self::ShareStateLoad | Self::CatalogRead | Self::WalFallback => {
+                Some(Duration::from_secs(60))
+            }
             Self::RemoteCache => Some(Duration::from_secs(120)),
             Self::DroppedDeadLetters => Some(Duration::from_secs(600)),
             _ => None,
@@ -137,6 +139,9 @@ tasks! {
     LogStartCheckpoint = "log_start_checkpoint", Warning, 30, "save its log start offsets", CHECK_DISK;
     Flush = "flush", Warning, 30, "flush its logs", CHECK_DISK;
     WalCheckpoint = "wal_checkpoint", Warning, 30, "checkpoint a write-ahead log", CHECK_DISK;
+    WalFallback = "wal_fallback", Warning, 0, "always use a write-ahead log",
+        "no record is at risk, but small appends are slow: use a faster disk, free space on it, or \
+         move load to other disks";
     DiskProbe = "disk_probe", Warning, 30, "check its disks", SEE_LOG;
     ProducerExpiry = "producer_expiry", Warning, 30, "expire producers", SEE_LOG;
     TransactionCheck = "transaction_check", Warning, 30, "look for late transactions", SEE_LOG;

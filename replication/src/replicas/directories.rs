@@ -20,7 +20,8 @@ use ottla_storage::log_dir::{
     DirIdentity, DirStage, LogDir, LogDirCandidate, LogDirError, PartitionDirEntry,
     PartitionDirName, choose_log_dir,
 };
-use ottla_storage::{LogError, partition_metadata, wal};
+use ottla_storage::wal::{self, Wal, WalFileSystem};
+use ottla_storage::{LogError, partition_metadata};
 use tokio::sync::Notify;
 
 use super::ownership::{check_unique_ids, reject_kafka_directory};
@@ -35,6 +36,8 @@ pub(super) struct Directory {
     log_dir: LogDir,
     dir_handle: LogDirHandle,
     disk: Option<DiskId>,
+    /// `None` in memory.
+    wal: Option<Arc<Wal>>,
     /// Its failure was dealt with.
     failure_handled: AtomicBool,
     /// The contents of the checkpoint files.
@@ -77,6 +80,10 @@ impl Directory {
 
     pub(super) fn disk(&self) -> Option<DiskId> {
         self.disk
+    }
+
+    pub(super) fn wal(&self) -> Option<&Wal> {
+        self.wal.as_deref()
     }
 
     pub(super) fn is_online(&self) -> bool {
@@ -288,12 +295,13 @@ pub(super) struct Directories {
 
 impl Directories {
     pub(super) fn open(
-        fs: &Arc<dyn FileSystem>,
+        wal_fs: &Arc<WalFileSystem>,
         identity: &NodeIdentity,
         paths: &[PathBuf],
         flush: FlushOptions,
         mut new_id: impl FnMut() -> Uuid,
     ) -> Result<Self, OpenError> {
+        let fs = &(Arc::clone(wal_fs) as Arc<dyn FileSystem>);
         let mut opened: Vec<LogDir> = Vec::new();
         let mut failed = Vec::new();
         let mut cluster_id = identity.cluster_id.clone();
@@ -328,7 +336,11 @@ impl Directories {
         };
         check_unique_ids(opened.iter().map(|dir| (dir.directory_id(), dir.path())))?;
         let failure_signal = Arc::new(Notify::new());
-        let mut flushers = Flushers { options: flush, ..Flushers::default() };
+        let mut flushers = Flushers {
+            options: flush,
+            wals: wal_fs.wals().cloned().collect(),
+            ..Flushers::default()
+        };
         let mut all = Vec::with_capacity(opened.len());
         for dir in opened {
             let path = dir.path().to_path_buf();
@@ -393,11 +405,16 @@ impl Directories {
 #[derive(Default)]
 struct Flushers {
     options: FlushOptions,
+    wals: Vec<Arc<Wal>>,
     by_disk: Vec<(DiskId, FlushCoordinator)>,
     threads: Vec<FlushThread>,
 }
 
 impl Flushers {
+    fn wal_of(&self, dir: &LogDir) -> Option<Arc<Wal>> {
+        self.wals.iter().find(|wal| wal.dir() == dir.path()).cloned()
+    }
+
     fn for_directory(
         &mut self,
         fs: &Arc<dyn FileSystem>,
@@ -408,14 +425,20 @@ impl Flushers {
             return Ok(FlushCoordinator::inline(Arc::clone(fs), path));
         }
         if let Some(scheduler) = fs.flush_scheduler() {
-            return Ok(FlushCoordinator::scheduled(&scheduler, path));
+            return Ok(FlushCoordinator::scheduled(
+                &scheduler,
+                path,
+                Vec::from_iter(self.wal_of(dir)),
+            ));
         }
         let io = |error| OpenError::FlushThread { path: path.clone(), error };
         let disk = fs.disk_id(&path).map_err(io)?;
         if let Some((_, flusher)) = self.by_disk.iter().find(|(known, _)| *known == disk) {
             return Ok(flusher.clone());
         }
-        let thread = FlushThread::spawn(Arc::clone(fs), path.clone(), self.options.clone());
+        let here = self.wals.iter().filter(|wal| fs.disk_id(wal.dir()).is_ok_and(|id| id == disk));
+        let options = FlushOptions { wals: here.cloned().collect(), ..self.options.clone() };
+        let thread = FlushThread::spawn(Arc::clone(fs), path.clone(), options);
         let thread = thread.map_err(io)?;
         let flusher = thread.coordinator();
         self.by_disk.push((disk, flusher.clone()));
@@ -424,7 +447,7 @@ impl Flushers {
     }
 }
 
-fn replay_wal(dir: &LogDir, fs: &dyn FileSystem) -> Result<(), wal::ReplayError> {
+fn replay_wal(dir: &LogDir, fs: &dyn FileSystem) -> Result<wal::Replayed, wal::ReplayError> {
     match wal::replay(fs, dir.path()) {
         Err(wal::ReplayError::DiskFull) => {
             dir.health().space().release_reserve()?;
@@ -479,6 +502,7 @@ fn load_directory(
         checkpointing: Mutex::default(),
         uncleanable: Mutex::default(),
         disk: fs.disk_id(dir.path()).ok(),
+        wal: flushers.wal_of(&dir),
         log_dir: dir,
         dir_handle,
         failure_handled: AtomicBool::new(false),
@@ -575,7 +599,8 @@ mod tests {
             NodeIdentity { node: NodeId(1), cluster_id: None, new_cluster_id: Uuid::from_u128(1) };
         let mut ids = ids.into_iter().map(Uuid::from_u128);
         let paths = [PathBuf::from("/d1"), PathBuf::from("/d2")];
-        Directories::open(fs, &identity, &paths, FlushOptions::default(), || ids.next().unwrap())
+        let fs = WalFileSystem::new(Arc::clone(fs), &paths, |step| step());
+        Directories::open(&fs, &identity, &paths, FlushOptions::default(), || ids.next().unwrap())
     }
 
     #[test]

@@ -25,12 +25,18 @@ impl Replicas {
         let is_missing = self.directories.find_by_partition(name).is_none();
         let online = self.directories.all().iter().filter(|directory| directory.is_online());
         for directory in online.filter(|directory| is_missing || directory.holds(name)) {
+            let group = GroupId { topic, partition: name.partition };
             if directory.machine_restarted()
                 && !directory.was_clean()
                 && journal::exists(&*self.fs, directory.log_dir().path())?
             {
-                let journal = directory.journal(&self.fs).map_err(io::Error::other)?;
-                journal.record_possible_loss(GroupId { topic, partition: name.partition })?;
+                directory
+                    .journal(&self.fs)
+                    .map_err(io::Error::other)?
+                    .record_possible_loss(group)?;
+            }
+            if let Some(journal) = directory.journal_if_any(&self.fs) {
+                journal.note_unsynced(group);
             }
         }
         Ok(())

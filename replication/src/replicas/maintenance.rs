@@ -12,9 +12,8 @@ use std::time::Duration;
 use ottla_platform::failures::{RoundFailures, Subject};
 use ottla_protocol::model::{Now, Offset, TopicPartition};
 use ottla_storage::checkpoint::{CheckpointKind, PartitionOffsets};
-use ottla_storage::file_name::WAL_FILE;
-use ottla_storage::log_dir::{SpaceLevel, is_disk_fault};
-use ottla_storage::wal::{Wal, WalFileSystem, WalSettings};
+use ottla_storage::log_dir::SpaceLevel;
+use ottla_storage::wal::Wal;
 use ottla_storage::{CloseStep, LogHealth, PartitionLog};
 
 use super::directories::Directory;
@@ -103,7 +102,7 @@ fn record_first_offsets(journal: &Journal, logs: &[Arc<Partition>]) {
     }
 }
 
-fn directory_subject(directory: &Directory) -> Subject {
+pub(super) fn directory_subject(directory: &Directory) -> Subject {
     Subject::Other(directory.log_dir().path().display().to_string())
 }
 
@@ -160,41 +159,6 @@ impl Replicas {
             }
         }
         failed
-    }
-
-    /// Starts and checkpoints the write-ahead logs, or closes them if there are no `settings`.
-    pub fn maintain_wals(
-        &self,
-        settings: Option<WalSettings>,
-        now: Now,
-        new_salt: fn() -> io::Result<u64>,
-    ) -> RoundFailures {
-        let directories = self.directories.all().iter().filter(|dir| dir.is_responsive());
-        let failed = directories.filter_map(|directory| {
-            let done = self.with_wal(directory, |wal| match settings {
-                Some(settings) => {
-                    wal.maintain(settings, directory.log_dir().health(), now.mono, new_salt)
-                }
-                None => wal.close(),
-            });
-            Some((directory_subject(directory), done.err()?.to_string()))
-        });
-        failed.collect()
-    }
-
-    fn with_wal(
-        &self,
-        directory: &Directory,
-        step: impl FnOnce(&Wal) -> io::Result<()>,
-    ) -> io::Result<()> {
-        let wal = WalFileSystem::wal(&*self.fs, directory.log_dir().path());
-        wal.map_or(Ok(()), |wal| step(wal)).inspect_err(|error| {
-            if is_disk_fault(error) {
-                directory
-                    .dir_handle()
-                    .sync_failed(&format!("a checkpoint of {WAL_FILE} failed: {error}"));
-            }
-        })
     }
 
     /// Removes the segment files that are due for deletion.
@@ -417,14 +381,15 @@ impl Replicas {
             if !self.is_recovered(directory) {
                 unclean.insert(directory.id());
             }
+            // First, because flushes do not sync the whole disk while many segments depend on it.
+            if let Err(error) = directory.with_wal(Wal::close) {
+                tracing::error!(%error, "cannot close the write-ahead log");
+                unclean.insert(directory.id());
+            }
             for logs in open.chunks(CLOSE_BATCH_SIZE) {
                 if !close_together(directory, logs, now) {
                     unclean.insert(directory.id());
                 }
-            }
-            if let Err(error) = self.with_wal(directory, Wal::close) {
-                tracing::error!(%error, "cannot close the write-ahead log");
-                unclean.insert(directory.id());
             }
             if let Some(journal) = directory.journal_if_open() {
                 record_first_offsets(&journal, &open);

@@ -14,7 +14,8 @@ use crate::executor::workers;
 use bytes::Bytes;
 use ottla_storage::activity::DiskActivity;
 use ottla_storage::fs::{
-    DirEntry, DiskId, DiskSpace, File, FileSystem, FlushScheduler, LockGuard, OpenMode, bad_blocks,
+    DirEntry, DiskId, DiskSpace, File, FileSystem, FlushScheduler, LockGuard, OpenMode,
+    WalHandleId, bad_blocks,
 };
 
 /// Wraps `inner`, unless it has no disk.
@@ -146,6 +147,10 @@ impl FileSystem for Monitored {
         run(self.disk(path), Kind::Sync, || self.inner.sync_disk(path))
     }
 
+    fn sync_disk_in_background(&self, path: &Path) -> io::Result<()> {
+        run(self.disk(path), Kind::Bulk, || self.inner.sync_disk_in_background(path))
+    }
+
     fn disk_id(&self, path: &Path) -> io::Result<DiskId> {
         run(self.disk(path), Kind::Access, || self.inner.disk_id(path))
     }
@@ -222,6 +227,14 @@ impl File for MonitoredFile {
     fn read_bytes_at(&self, position: u64, len: usize) -> io::Result<Bytes> {
         run(&self.disk, Kind::Access, || self.inner.read_bytes_at(position, len))
             .or_else(|error| self.read_again(error, position, len))
+    }
+
+    fn wal_id(&self) -> Option<WalHandleId> {
+        self.inner.wal_id()
+    }
+
+    fn needs_disk_sync(&self) -> bool {
+        self.inner.needs_disk_sync()
     }
 
     fn had_bad_blocks(&self) -> bool {

@@ -17,7 +17,7 @@ use super::strategy::SyncMethod;
 use super::{FlushJob, FlushTarget, logged};
 use crate::fs::FileSystem;
 use crate::parallel;
-use crate::wal::WalFileSystem;
+use crate::wal::Wal;
 
 /// Syncing a file by itself takes about this many times the disk writes that `syncfs` needs for it.
 const FILE_SYNC_COST: u64 = 4;
@@ -43,6 +43,7 @@ pub struct SyncReport {
 pub(super) fn run(
     fs: &dyn FileSystem,
     disk: &Path,
+    wals: &[Arc<Wal>],
     choose: impl FnOnce(usize) -> SyncMethod,
     targets: Vec<Arc<dyn FlushTarget>>,
     threads: usize,
@@ -56,7 +57,7 @@ pub(super) fn run(
             Err(_) => tracing::error!(?target, "a log panicked when its flush began"),
         }
     }
-    let logged = logged::commit(started.iter().map(|(_, job)| job));
+    let logged = logged::commit(wals, started.iter().map(|(_, job)| job));
     let mut report =
         SyncReport { logs: started.len(), spacing: logged.spacing, ..SyncReport::default() };
     let mut unlogged = Vec::new();
@@ -73,7 +74,7 @@ pub(super) fn run(
     if unlogged.is_empty() {
         return report;
     }
-    let deferred = WalFileSystem::wal(fs, disk).map_or(0, |wal| wal.unsynced_segments());
+    let deferred: u64 = wals.iter().map(|wal| wal.status().unsynced_segments).sum();
     let choose = |files| match files as u64 * FILE_SYNC_COST < deferred {
         true => SyncMethod::PerFile,
         false => choose(files),

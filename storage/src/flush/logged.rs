@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::FlushJob;
 use super::disk_sync::clone_error;
-use crate::wal::{SegmentFile, Wal};
+use crate::wal::Wal;
 
 /// What the WALs did for a list of jobs.
 #[derive(Debug, Default)]
@@ -16,29 +16,30 @@ pub(super) struct Logged {
     pub(super) spacing: Duration,
 }
 
-pub(super) fn commit<'a>(jobs: impl Iterator<Item = &'a FlushJob> + Clone) -> Logged {
+pub(super) fn commit<'a>(
+    wals: &[Arc<Wal>],
+    jobs: impl Iterator<Item = &'a FlushJob> + Clone,
+) -> Logged {
     let mut logged = Logged { results: jobs.clone().map(|_| None).collect(), ..Logged::default() };
     let appends =
         jobs.enumerate().filter_map(|(number, job)| match (&job.files[..], &job.dirs[..]) {
             // A replay finds a file by its name, so that must be durable already.
-            ([file], []) => Some((number, SegmentFile::of(&**file)?, job.appended?)),
+            ([file], []) => Some((number, file.wal_id()?, job.appended?)),
             _ => None,
         });
-    let mut wals: Vec<Arc<Wal>> = Vec::new();
-    for (_, segment, _) in appends.clone() {
-        if !wals.iter().any(|wal| segment.uses(wal)) {
-            wals.extend(segment.wal());
-        }
-    }
     for wal in wals {
-        let own = appends.clone().filter(|(_, segment, _)| segment.uses(&wal));
-        match wal.commit(own.clone()) {
+        let own = wal.own_appends(appends.clone());
+        if own.is_empty() {
+            continue;
+        }
+        match wal.commit(&own) {
             Ok(commit) => {
                 commit.durable.iter().for_each(|number| logged.results[*number] = Some(Ok(())));
                 logged.spacing = logged.spacing.max(commit.spacing);
             }
             Err(error) => {
-                own.for_each(|(number, ..)| logged.results[number] = Some(Err(clone_error(&error))))
+                own.iter()
+                    .for_each(|one| logged.results[one.number] = Some(Err(clone_error(&error))));
             }
         }
     }

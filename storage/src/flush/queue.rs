@@ -13,6 +13,7 @@ use super::FlushTarget;
 use super::batch;
 use super::strategy::{SyncPolicy, SyncStrategy};
 use crate::fs::FileSystem;
+use crate::wal::Wal;
 
 type Target = Arc<dyn FlushTarget>;
 
@@ -118,12 +119,13 @@ pub(super) struct InlineRunner {
     fs: Arc<dyn FileSystem>,
     disk: PathBuf,
     policy: SyncPolicy,
+    pub(super) wals: Vec<Arc<Wal>>,
     queue: Mutex<FlushQueue>,
 }
 
 impl InlineRunner {
     pub(super) fn new(fs: Arc<dyn FileSystem>, disk: PathBuf, policy: SyncPolicy) -> Self {
-        Self { fs, disk, policy, queue: Mutex::new(FlushQueue::default()) }
+        Self { fs, disk, policy, wals: Vec::new(), queue: Mutex::new(FlushQueue::default()) }
     }
 
     pub(super) fn enqueue(&self, target: Arc<dyn FlushTarget>) {
@@ -146,7 +148,8 @@ impl InlineRunner {
         loop {
             let Some(targets) = self.queue.lock().take_batch() else { return ran };
             let mut strategy = SyncStrategy::new(self.policy);
-            batch::run(&*self.fs, &self.disk, |files| strategy.choose(files), targets, 1);
+            let choose = |files| strategy.choose(files);
+            batch::run(&*self.fs, &self.disk, &self.wals, choose, targets, 1);
             self.queue.lock().finish();
             ran = true;
         }

@@ -21,6 +21,7 @@ use super::queue::FlushQueue;
 use super::strategy::{SyncMethod, SyncPolicy, SyncStrategy};
 use super::{FlushCoordinator, FlushTarget, FlushTotals};
 use crate::fs::FileSystem;
+use crate::wal::Wal;
 
 /// Deferred flushes run inline only if the last sync was faster than this.
 const FAST_SYNC: Duration = Duration::from_millis(1);
@@ -36,6 +37,8 @@ const SYNC_THREADS: usize = 16;
 #[derive(Clone, Default)]
 pub struct FlushOptions {
     pub policy: SyncPolicy,
+    /// The write-ahead logs of the disk's log directories.
+    pub wals: Vec<Arc<Wal>>,
     /// How many times the thread polls for work before it sleeps. Each poll costs about one `spin_loop` hint.
     /// With 0 the thread sleeps at once.
     pub spins: u32,
@@ -268,11 +271,11 @@ impl Shared {
         targets: Vec<Arc<dyn FlushTarget>>,
     ) -> (SyncReport, Option<(MonoTime, Duration)>) {
         let choose = |files| self.strategy.lock().choose(files);
-        let Some(clock) = &self.options.clock else {
-            return (batch::run(&*self.fs, &self.disk, choose, targets, SYNC_THREADS), None);
-        };
+        let run =
+            || batch::run(&*self.fs, &self.disk, &self.options.wals, choose, targets, SYNC_THREADS);
+        let Some(clock) = &self.options.clock else { return (run(), None) };
         let start = clock();
-        let report = batch::run(&*self.fs, &self.disk, choose, targets, SYNC_THREADS);
+        let report = run();
         let method = if report.whole_disk { SyncMethod::WholeDisk } else { SyncMethod::PerFile };
         let done = clock();
         let took = done.since(start);

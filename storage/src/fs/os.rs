@@ -20,6 +20,7 @@ use std::io::{self, IoSlice};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -73,6 +74,17 @@ impl OsFileSystem {
         let disk = Arc::clone(self.devices.lock().entry(device).or_insert(disk));
         self.disks.lock().insert(path.to_owned(), Arc::clone(&disk));
         Ok(disk)
+    }
+
+    /// Stops syncing a log directory's disk as a whole if this segment of it is on another one.
+    fn check_disk_of_segment(&self, path: &Path, segment: &Handle) {
+        let disk = path.ancestors().nth(2).and_then(|dir| self.disks.lock().get(dir).cloned());
+        if let Some(disk) = disk.filter(|disk| !segment.is_on(disk))
+            && !disk.has_foreign_segments.swap(true, Ordering::SeqCst)
+        {
+            tracing::warn!(path = %path.display(),
+                "this segment is on another disk than its log directory; files there are synced one by one");
+        }
     }
 }
 
@@ -130,6 +142,9 @@ impl FileSystem for OsFileSystem {
         let file = self.pool.retrying(|| options.open(path))?;
         let disk_of = |device| self.devices.lock().get(&device).cloned();
         let handle = self.pool.register(file, path, mode != OpenMode::Read, disk_of)?;
+        if handle.writable && path.extension().is_some_and(|extension| extension == "log") {
+            self.check_disk_of_segment(path, &handle);
+        }
         Ok(Arc::new(OsFile { handle }))
     }
 
@@ -185,7 +200,11 @@ impl FileSystem for OsFileSystem {
     }
 
     fn sync_disk(&self, path: &Path) -> io::Result<()> {
-        self.disk(path)?.sync()
+        let disk = self.disk(path)?;
+        match disk.has_foreign_segments.load(Ordering::SeqCst) {
+            true => Err(io::ErrorKind::Unsupported.into()),
+            false => disk.sync(),
+        }
     }
 
     fn disk_id(&self, path: &Path) -> io::Result<DiskId> {
@@ -225,6 +244,15 @@ impl FileSystem for OsFileSystem {
             Err(error) => Err(error.into()),
         }
     }
+}
+
+/// Whether another process holds the lock of [`FileSystem::lock`] at `path`. It takes no lock, so it cannot
+/// keep a broker from starting. The caller must not hold that lock: closing the file would release it.
+#[must_use]
+pub fn is_locked_elsewhere(path: &Path) -> bool {
+    use rustix::process::{Flock, FlockType, fcntl_getlk};
+    let holder = |file| fcntl_getlk(file, &Flock::from(FlockType::WriteLock)).ok().flatten();
+    fs::File::open(path).ok().and_then(holder).is_some()
 }
 
 #[derive(Debug)]
@@ -314,6 +342,10 @@ impl File for OsFile {
         Ok(buf.into())
     }
 
+    fn needs_disk_sync(&self) -> bool {
+        self.handle.needs_disk_sync()
+    }
+
     fn os_file(&self) -> Option<Arc<fs::File>> {
         self.handle.descriptor().ok()
     }
@@ -351,6 +383,23 @@ mod tests {
         let _held = OsFileSystem::new().lock(&path).unwrap();
         let file = fs::File::open(&path).unwrap();
         rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive).unwrap();
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_disk_is_not_synced_as_a_whole_once_a_folder_links_to_another() {
+        let (dir, other) =
+            (tempfile::tempdir().unwrap(), tempfile::tempdir_in("/dev/shm").unwrap());
+        let files = OsFileSystem::new();
+        assert_ne!(files.disk_id(dir.path()).unwrap(), files.disk_id(other.path()).unwrap());
+        fs::create_dir(dir.path().join("t-0")).unwrap();
+        std::os::unix::fs::symlink(other.path(), dir.path().join("t-1")).unwrap();
+        let is_foreign = |folder: &str| {
+            files.open(&dir.path().join(folder).join("0.log"), OpenMode::CreateNew).unwrap();
+            files.disk(dir.path()).unwrap().has_foreign_segments.load(Ordering::SeqCst)
+        };
+        assert_eq!([is_foreign("t-0"), is_foreign("t-1")], [false, true]);
+        assert_eq!(files.sync_disk(dir.path()).unwrap_err().kind(), io::ErrorKind::Unsupported);
     }
 
     /// This happens on autofs, squashfs and directories shared with a virtual machine.

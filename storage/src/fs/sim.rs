@@ -118,6 +118,8 @@ struct State {
     power_off_at: Option<u64>,
     powered_off: bool,
     locks: BTreeSet<PathBuf>,
+    /// The generation in which a write-back last failed.
+    write_back_failed_in: Option<u64>,
 }
 
 /// A simulated disk that a test controls. Clones share the same disk.
@@ -142,6 +144,7 @@ impl SimFileSystem {
             power_off_at: None,
             powered_off: false,
             locks: BTreeSet::new(),
+            write_back_failed_in: None,
             options,
         };
         let sim = Self { state: Arc::new(Mutex::new(state)) };
@@ -483,6 +486,11 @@ impl FileSystem for SimFileSystem {
         self.call(Op::SyncDisk, path, |state, fault| {
             let block = state.disk.block_bytes();
             let failed = injected_error(fault);
+            if failed.is_err() {
+                state.write_back_failed_in = Some(state.generation);
+            } else if state.write_back_failed_in == Some(state.generation) {
+                return Err(io::ErrorKind::Unsupported.into());
+            }
             for file in state.disk.files_mut() {
                 // A failed disk sync has written an unknown subset of the files.
                 match fault {
@@ -664,6 +672,9 @@ impl File for SimFile {
         self.call(Op::SyncData, |state, fault| {
             let block = state.disk.block_bytes();
             let failed = injected_error(fault);
+            if failed.is_err() {
+                state.write_back_failed_in = Some(state.generation);
+            }
             let file = state.disk.file_mut(self.inode)?;
             match fault {
                 // After a power-off the blocks stay dirty, and the crash decides which survive.

@@ -22,7 +22,7 @@ use crate::file_name::LEADER_EPOCH_CHECKPOINT;
 use crate::flush::FlushJob;
 use crate::fs::{File, is_out_of_descriptors};
 use crate::leader_epoch::LeaderEpochCache;
-use crate::wal::{Appended, SegmentFile};
+use crate::wal::Appended;
 
 /// The state of the leader epoch checkpoint file relative to memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -181,7 +181,7 @@ impl PartitionLog {
         job.appended = appended.filter(|range| job.is_empty() && range.end() == size);
         match self.active().pinned().filter(|_| self.durability.flushed < self.log_end).cloned() {
             Some(file) => {
-                self.durability.appended = SegmentFile::of(&*file).map(|_| Appended::at(size));
+                self.durability.appended = file.wal_id().map(|_| Appended::at(size));
                 job.files.push(file);
             }
             None => {

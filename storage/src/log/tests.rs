@@ -306,6 +306,18 @@ fn a_follower_has_the_leaders_bytes() {
 }
 
 #[test]
+fn a_violated_invariant_takes_the_log_offline_in_every_build() {
+    let mut log = Fixture::small_segments().create();
+    fill(&mut log, 3);
+    log.log_start = Offset(4);
+    let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| log.finish_change()));
+    assert_eq!(ended.is_err(), cfg!(debug_assertions));
+    assert!(
+        matches!(log.health(), LogHealth::Offline(why) if why.contains("log start <= log end"))
+    );
+}
+
+#[test]
 fn truncation_removes_whole_batches_up_to_the_end() {
     let fixture = Fixture::small_segments();
     let mut log = fixture.create();

@@ -20,16 +20,20 @@ pub enum SetAsideCause {
     Diverged,
     /// The replica was created again in another log directory while this one was unavailable.
     Duplicate,
+    /// The write-ahead log had them for a segment that was missing or too short.
+    MissingSegment,
 }
 
 impl SetAsideCause {
-    const ALL: [Self; 3] = [Self::UncleanElection, Self::Diverged, Self::Duplicate];
+    const ALL: [Self; 4] =
+        [Self::UncleanElection, Self::Diverged, Self::Duplicate, Self::MissingSegment];
 
     pub(crate) const fn marker(self) -> &'static str {
         match self {
             Self::UncleanElection => "set-aside-after-unclean-election",
             Self::Diverged => "set-aside-after-divergence",
             Self::Duplicate => "set-aside-after-duplication",
+            Self::MissingSegment => "set-aside-after-replay",
         }
     }
 

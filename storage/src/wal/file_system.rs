@@ -5,10 +5,10 @@
 
 #![deny(clippy::missing_trait_methods, reason = "a default would hide the wrapped method")]
 
-use std::any::Any;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -18,7 +18,7 @@ use super::{Blocking, Wal};
 use crate::activity::DiskActivity;
 use crate::file_name::{FileKind, SegmentFileName};
 use crate::fs::{
-    DirEntry, DiskId, DiskSpace, File, FileSystem, FlushScheduler, LockGuard, OpenMode,
+    DirEntry, DiskId, DiskSpace, File, FileSystem, FlushScheduler, LockGuard, OpenMode, WalHandleId,
 };
 
 /// The file system through which all changes to its log directories must go.
@@ -26,6 +26,7 @@ use crate::fs::{
 pub struct WalFileSystem {
     inner: Arc<dyn FileSystem>,
     roots: Vec<Root>,
+    next_handle: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -74,29 +75,21 @@ impl Root {
 }
 
 impl WalFileSystem {
-    /// Wraps `inner`, unless it has no disk.
+    /// Wraps `inner`, and gives each of `dirs` a WAL unless it has no disk.
     #[must_use]
-    pub fn wrap(
-        inner: Arc<dyn FileSystem>,
-        dirs: &[PathBuf],
-        blocking: Blocking,
-    ) -> Arc<dyn FileSystem> {
-        if inner.is_volatile() {
-            return inner;
-        }
+    pub fn new(inner: Arc<dyn FileSystem>, dirs: &[PathBuf], blocking: Blocking) -> Arc<Self> {
         let root = |dir: &PathBuf| Root {
             wal: Arc::new(Wal::new(Arc::clone(&inner), dir.clone(), blocking)),
             inodes: Mutex::default(),
         };
-        let mut roots: Vec<_> = dirs.iter().map(root).collect();
+        let mut roots: Vec<_> = dirs.iter().filter(|_| !inner.is_volatile()).map(root).collect();
         // A directory may be mounted within another.
         roots.sort_by(|a, b| b.wal.dir.cmp(&a.wal.dir));
-        Arc::new(Self { inner, roots })
+        Arc::new(Self { inner, roots, next_handle: AtomicU64::new(0) })
     }
 
-    /// The WAL of the log directory `dir`, if `fs` is such a wrapper.
-    pub fn wal<'a>(fs: &'a dyn FileSystem, dir: &Path) -> Option<&'a Arc<Wal>> {
-        (fs as &dyn Any).downcast_ref::<Self>()?.locate(dir).map(|(root, _)| &root.wal)
+    pub fn wals(&self) -> impl Iterator<Item = &Arc<Wal>> {
+        self.roots.iter().map(|root| &root.wal)
     }
 
     fn locate<'a>(&self, path: &'a Path) -> Option<(&Root, &'a str)> {
@@ -152,7 +145,8 @@ impl FileSystem for WalFileSystem {
         let found = self.locate(path).filter(|_| mode != OpenMode::Read && is_log_file(path));
         let Some((root, name)) = found else { return self.inner.open(path, mode) };
         let inode = root.inodes.lock().open(name);
-        Ok(SegmentFile::new(self.inner.open(path, mode)?, inode, &root.wal))
+        let id = WalHandleId(self.next_handle.fetch_add(1, Ordering::Relaxed));
+        Ok(SegmentFile::new(id, self.inner.open(path, mode)?, inode, &root.wal))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -185,6 +179,10 @@ impl FileSystem for WalFileSystem {
 
     fn sync_disk(&self, path: &Path) -> io::Result<()> {
         self.inner.sync_disk(path)
+    }
+
+    fn sync_disk_in_background(&self, path: &Path) -> io::Result<()> {
+        self.inner.sync_disk_in_background(path)
     }
 
     fn disk_id(&self, path: &Path) -> io::Result<DiskId> {

@@ -30,14 +30,16 @@ pub(super) const fn chunk_position(chunk: usize) -> u64 {
     (2 * PAGE_BYTES + chunk * CHUNK_BYTES) as u64
 }
 
-/// Whether the WAL may hold entries for this path within the log directory.
+/// The parts of a path within the log directory, if the WAL may hold entries for it.
+pub(super) fn parse_segment(name: &str) -> Option<(PartitionDirName, SegmentFileName)> {
+    let (dir, file) = name.split_once('/').filter(|(dir, _)| *dir != METADATA_DIR)?;
+    let dir = PartitionDirName::parse(dir).filter(|dir| dir.stage == DirStage::Live)?;
+    let file = SegmentFileName::parse(file)?;
+    (file.kind == FileKind::Log && file.stage == FileStage::Live).then_some((dir, file))
+}
+
 pub(super) fn is_segment(name: &str) -> bool {
-    name.split_once('/').is_some_and(|(dir, file)| {
-        dir != METADATA_DIR
-            && PartitionDirName::parse(dir).is_some_and(|dir| dir.stage == DirStage::Live)
-            && SegmentFileName::parse(file)
-                .is_some_and(|file| file.kind == FileKind::Log && file.stage == FileStage::Live)
-    })
+    parse_segment(name).is_some()
 }
 
 /// Of two headers of one file, the greater is the newer.

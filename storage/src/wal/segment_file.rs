@@ -5,7 +5,7 @@
 
 #![deny(clippy::missing_trait_methods, reason = "a default would hide the wrapped method")]
 
-use std::any::Any;
+use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -14,8 +14,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::writer::Writer;
-use super::{Appended, Wal, format};
-use crate::fs::{File, is_out_of_descriptors};
+use super::{Appended, Unsynced, Wal, format};
+use crate::fs::{File, WalHandleId, is_out_of_descriptors};
 
 /// What all handles of one file share.
 #[derive(Debug, Default)]
@@ -65,7 +65,8 @@ impl Inode {
 
 /// An open segment whose appends a WAL can make durable.
 #[derive(Debug)]
-pub(crate) struct SegmentFile {
+pub(super) struct SegmentFile {
+    id: WalHandleId,
     inner: Arc<dyn File>,
     inode: Arc<Inode>,
     /// Weak, because the WAL holds its segments.
@@ -74,20 +75,24 @@ pub(crate) struct SegmentFile {
 }
 
 impl SegmentFile {
-    pub(super) fn new(inner: Arc<dyn File>, inode: Arc<Inode>, wal: &Arc<Wal>) -> Arc<Self> {
-        Arc::new_cyclic(|this| Self { inner, inode, wal: Arc::downgrade(wal), this: this.clone() })
+    pub(super) fn new(
+        id: WalHandleId,
+        inner: Arc<dyn File>,
+        inode: Arc<Inode>,
+        wal: &Arc<Wal>,
+    ) -> Arc<Self> {
+        Arc::new_cyclic(|this| {
+            wal.handles.lock().insert(id, this.clone());
+            Self { id, inner, inode, wal: Arc::downgrade(wal), this: this.clone() }
+        })
     }
 
-    pub(crate) fn of(file: &dyn File) -> Option<&Self> {
-        (file as &dyn Any).downcast_ref()
-    }
-
-    pub(crate) fn wal(&self) -> Option<Arc<Wal>> {
-        self.wal.upgrade()
-    }
-
-    pub(crate) fn uses(&self, wal: &Wal) -> bool {
-        std::ptr::eq(self.wal.as_ptr(), wal)
+    /// Whether it is in one of these partition folders. A busy file counts as being elsewhere.
+    pub(super) fn is_in(&self, folders: &BTreeSet<String>) -> bool {
+        self.inode.state.try_lock().is_some_and(|state| {
+            let parts = state.name.as_deref().and_then(|name| name.split_once('/'));
+            parts.is_some_and(|(folder, _)| folders.contains(folder))
+        })
     }
 
     pub(super) fn has_entries_from(&self, sequence: u64) -> bool {
@@ -100,7 +105,7 @@ impl SegmentFile {
         range: Appended,
         live_from: u64,
         writer: &mut Writer,
-        added: &mut Vec<(u64, Arc<Self>)>,
+        added: &mut Vec<(u64, Unsynced)>,
     ) -> io::Result<bool> {
         let Some(mut state) = self.inode.state.try_lock() else { return Ok(false) };
         let is_first = !self.has_entries_from(live_from);
@@ -115,7 +120,8 @@ impl SegmentFile {
         self.inode.last_sequence.store(sequence, Ordering::SeqCst);
         if is_first {
             state.writer = self.this.clone();
-            added.extend(self.this.upgrade().map(|this| (self.inode.id, this)));
+            let unsynced = |file| (self.inode.id, Unsynced { first_frame: sequence, file });
+            added.extend(self.this.upgrade().map(unsynced));
         }
         Ok(true)
     }
@@ -129,7 +135,7 @@ impl SegmentFile {
     }
 
     fn open_wal(&self) -> io::Result<Arc<Wal>> {
-        self.wal().ok_or_else(|| io::Error::other("the log directory is closed"))
+        self.wal.upgrade().ok_or_else(|| io::Error::other("the log directory is closed"))
     }
 
     /// Runs a change to the bytes from `position` on.
@@ -140,6 +146,14 @@ impl SegmentFile {
             inode.revoke(&wal, &state)?;
         }
         change()
+    }
+}
+
+impl Drop for SegmentFile {
+    fn drop(&mut self) {
+        if let Some(wal) = self.wal.upgrade() {
+            wal.handles.lock().remove(&self.id);
+        }
     }
 }
 
@@ -203,6 +217,14 @@ impl File for SegmentFile {
 
     fn preallocate(&self, len: u64) -> io::Result<()> {
         self.inner.preallocate(len)
+    }
+
+    fn wal_id(&self) -> Option<WalHandleId> {
+        Some(self.id)
+    }
+
+    fn needs_disk_sync(&self) -> bool {
+        self.inner.needs_disk_sync()
     }
 
     fn had_bad_blocks(&self) -> bool {

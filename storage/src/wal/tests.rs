@@ -1,7 +1,7 @@
 //! The WAL against a model of its segments, with a power loss or an error at every step, and with damage.
 
-use std::collections::BTreeSet;
-use std::path::Path;
+mod checkpoints;
+mod set_aside;
 
 use super::format::{CHUNK_BYTES, PAGE_BYTES, chunk_position};
 use super::*;
@@ -34,26 +34,53 @@ struct Fixture {
     changing: BTreeSet<usize>,
     random: SimRandom,
     seconds: u64,
+    urgency: Urgency,
     logged: usize,
 }
 
 impl Fixture {
     fn new(seed: u64, options: SimOptions) -> Self {
-        let disk = SimFileSystem::new(seed, SimOptions { trace_lines: 0, ..options });
-        let fs = WalFileSystem::wrap(Arc::new(disk.clone()), &[DIR.into()], |step| step());
-        let wal = Arc::clone(WalFileSystem::wal(&*fs, Path::new(DIR)).unwrap());
+        let disk = SimFileSystem::new(seed, options);
+        let fs = WalFileSystem::new(Arc::new(disk.clone()), &[DIR.into()], |step| step());
+        let wal = Arc::clone(fs.wals().next().unwrap());
         let files = (0..SEGMENTS).map(|segment| create(&*fs, segment).unwrap()).collect();
         disk.sync_disk(Path::new(DIR)).unwrap();
         let (durable, changing) = (vec![Vec::new(); SEGMENTS], BTreeSet::new());
         let random = SimRandom::new(seed);
-        Self { disk, fs, wal, files, durable, changing, random, seconds: 0, logged: 0 }
+        Self {
+            disk,
+            fs,
+            wal,
+            files,
+            durable,
+            changing,
+            random,
+            seconds: 0,
+            urgency: Urgency::Periodic,
+            logged: 0,
+        }
     }
 
     /// A started WAL on a disk that loses everything unsynced.
     fn started(capacity: u64) -> Self {
-        let options = SimOptions { keep_block_per_million: 0, capacity, ..SimOptions::default() };
+        let options = SimOptions {
+            keep_block_per_million: 0,
+            capacity,
+            trace_lines: 2_000,
+            ..SimOptions::default()
+        };
         let mut fixture = Self::new(1, options);
         fixture.tick(0).unwrap();
+        fixture
+    }
+
+    /// The same with `count` segments.
+    fn with_segments(count: usize) -> Self {
+        let mut fixture = Self::started(u64::MAX);
+        fixture
+            .files
+            .extend((SEGMENTS..count).map(|segment| create(&*fixture.fs, segment).unwrap()));
+        fixture.durable.resize(count, Vec::new());
         fixture
     }
 
@@ -64,9 +91,8 @@ impl Fixture {
             sync_interval: Duration::ZERO,
         };
         let now = MonoTime::from_start(Duration::from_secs(self.seconds));
-        self.wal.maintain(settings, &Arc::new(DirHealth::new(DIR.into())), now, || {
-            Ok(self.random.next())
-        })
+        let (health, urgency) = (Arc::new(DirHealth::new(DIR.into())), self.urgency);
+        self.wal.maintain(settings, &health, now, || Ok(self.random.next()), &|| urgency)
     }
 
     fn append(&mut self, segments: std::ops::Range<usize>, len: usize) -> io::Result<()> {
@@ -77,9 +103,9 @@ impl Fixture {
             let (file, end) = (&self.files[segment], self.durable[segment].len() as u64);
             file.write_all_at(&parts, end)?;
             let range = Appended::at(end).extended(&parts);
-            appends.extend(range.map(|range| (segment, SegmentFile::of(&**file).unwrap(), range)));
+            appends.extend(range.map(|range| (segment, file.wal_id().unwrap(), range)));
         }
-        let commit = self.wal.commit(appends.into_iter())?;
+        let commit = self.wal.commit(&self.wal.own_appends(appends.into_iter()))?;
         self.logged += commit.durable.len();
         for segment in segments {
             if !commit.durable.contains(&segment) {
@@ -131,7 +157,8 @@ impl Fixture {
             let segment = self.random.below(SEGMENTS as u64) as usize;
             match self.random.below(24) {
                 kind @ 0..6 => self.change(segment, kind),
-                6 | 7 => self.tick(20),
+                6 => self.tick(20),
+                7 => self.wal.erase(),
                 8 => self.tick(1),
                 9 => self.wal.close().and_then(|()| self.tick(1)),
                 10 => self.append(segment..segment + 1, 40_000),
@@ -173,6 +200,7 @@ fn at_every_step(seeds: std::ops::Range<u64>, run: impl Fn(Fixture, u64, &str)) 
             lost_blocks: [LostBlocks::Zeros, LostBlocks::Garbage][usize::from(seed % 4 == 0)],
             failed_sync_reads: [FailedSyncReads::AsOnDisk, FailedSyncReads::AsWritten]
                 [seed as usize % 2],
+            trace_lines: 0,
             ..SimOptions::default()
         };
         let mut whole = Fixture::new(seed, options);
@@ -317,6 +345,10 @@ fn a_full_wal_leaves_syncs_to_the_segments_and_reuses_its_space() {
     for round in 1..=3 {
         (0..6).for_each(|_| fixture.append(0..SEGMENTS, 30_000).unwrap());
         assert_eq!(fixture.logged, round * 4 * SEGMENTS, "a chunk holds two commits");
+        let fallbacks = fixture.wal.status().fallback_appends(FallbackCause::LogFull);
+        assert_eq!(fallbacks as usize, round * 2 * SEGMENTS);
+        let reported = [(); 2].map(|()| fixture.wal.take_fallback());
+        assert_eq!(reported, [Some(FallbackCause::LogFull), None]);
         if round == 1 { fixture.tick(1) } else { fixture.change(0, 0) }.unwrap();
         let disk = fixture.disk.fork(0);
         disk.crash();

@@ -1,4 +1,4 @@
-//! Writes the frames and headers of the WAL's file, and reuses the chunks whose frames are free.
+//! Writes the frames and headers of the WAL's file, and clears freed frames. `chunks` decides where.
 //!
 //! A chunk is filled with zeros before its first use. Later syncs then change no metadata, so they need no
 //! commit of the file system's journal.
@@ -7,12 +7,15 @@
 //! all earlier ones are free.
 
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
 use super::Appended;
-use super::format::{self, CHUNK_BYTES, Frame, HEADER_POSITIONS, Header, PAGE_BYTES};
+use super::chunks::{Chunks, Stale};
+use super::format::{self, Frame, HEADER_POSITIONS, Header, PAGE_BYTES};
 use super::marker::Marker;
+use super::status::FallbackCause;
 use crate::file_name::WAL_FILE;
 use crate::fs::{File, FileSystem, OpenMode};
 
@@ -20,19 +23,22 @@ use crate::fs::{File, FileSystem, OpenMode};
 const FRAME_BYTES: usize = 96 << 10;
 static ZEROS: [u8; PAGE_BYTES] = [0; PAGE_BYTES];
 
+/// Why no frame is written until all earlier ones are free.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Suspension {
+    Closing,
+    Fallback(FallbackCause),
+}
+
 pub(super) struct Writer {
     file: Arc<dyn File>,
     /// Keeps the descriptor open, so that the WAL works when the process has none left.
     _descriptor: Option<Arc<std::fs::File>>,
     header: Header,
-    chunks_max: usize,
-    /// The number of the last frame in each chunk.
-    chunks: Vec<u64>,
-    /// The chunk that is being filled, and its used bytes.
-    current: (usize, usize),
+    chunks: Chunks,
     next_sequence: u64,
     durable_below: u64,
-    is_suspended: bool,
+    suspension: Option<Suspension>,
     head: Vec<u8>,
     table: Vec<u8>,
     previous_table: Vec<u8>,
@@ -55,12 +61,10 @@ impl Writer {
             _descriptor: file.os_file(),
             file,
             header,
-            chunks_max: bytes_max as usize / CHUNK_BYTES,
-            chunks: Vec::new(),
-            current: (0, CHUNK_BYTES),
+            chunks: Chunks::new(bytes_max),
             next_sequence: first,
             durable_below: first,
-            is_suspended: false,
+            suspension: None,
             head: Vec::new(),
             table: Vec::new(),
             previous_table: Vec::new(),
@@ -72,17 +76,18 @@ impl Writer {
         Marker::Open { salt }.write(fs, dir).map(|()| writer)
     }
 
-    pub(super) const fn next_sequence(&self) -> u64 {
-        self.next_sequence
+    pub(super) const fn chunks(&self) -> &Chunks {
+        &self.chunks
     }
 
-    pub(super) const fn is_suspended(&self) -> bool {
-        self.is_suspended
+    pub(super) const fn suspension(&self) -> Option<Suspension> {
+        self.suspension
     }
 
     /// Drops the unfinished frame, and takes no more until all frames are free.
-    pub(super) fn suspend(&mut self) {
-        if !std::mem::replace(&mut self.is_suspended, true) {
+    pub(super) fn suspend(&mut self, reason: Suspension) {
+        if self.suspension.is_none() {
+            self.suspension = Some(reason);
             self.next_sequence += 1;
         }
         self.table.clear();
@@ -90,10 +95,11 @@ impl Writer {
         self.data.clear();
     }
 
-    /// Half of the space is left for the appends during a checkpoint.
-    pub(super) fn needs_checkpoint(&self) -> bool {
-        let live = self.chunks.iter().filter(|last| **last >= self.header.live_from).count();
-        self.is_suspended || live > self.chunks_max / 2
+    pub(super) fn suspend_after(&mut self, error: &io::Error) {
+        self.suspend(Suspension::Fallback(match error.kind() {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => FallbackCause::DiskFull,
+            _ => FallbackCause::WriteFailed,
+        }));
     }
 
     /// Copies a range of `segment`, and returns its frame's number. `None` if the file no longer has those
@@ -148,21 +154,46 @@ impl Writer {
             return Ok(());
         }
         match self.write_frame() {
-            Err(error) if error.kind() == io::ErrorKind::StorageFull => self.suspend(),
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => self.suspend_after(&error),
             written => written?,
         }
         self.sync_header(Header { durable_below: self.durable_below, ..self.header })
+    }
+
+    /// Returns the number of the first frame that the checkpoint will not free.
+    pub(super) fn begin_checkpoint(&mut self) -> io::Result<u64> {
+        self.leave_chunk().map(|()| self.next_sequence)
     }
 
     /// Frees the frames before `end`, whose segments are synced.
     pub(super) fn free_before(&mut self, end: u64) -> io::Result<()> {
         if end > self.header.live_from {
             self.sync_header(Header { live_from: end, ..self.header })?;
+            self.chunks.on_freed(end);
         }
         if end == self.next_sequence {
-            (self.is_suspended, self.durable_below) = (false, end);
+            (self.suspension, self.durable_below) = (None, end);
         }
         Ok(())
+    }
+
+    /// Durably clears up to `chunks_max` chunks of the free frames before `end`. False if there is none.
+    pub(super) fn clear_before(&mut self, end: u64, chunks_max: usize) -> io::Result<bool> {
+        let (end, mut cleared) = (end.min(self.header.live_from), 0);
+        while cleared < chunks_max
+            && let Some(stale) = self.chunks.stale_before(end)
+        {
+            self.clear(&stale)?;
+            cleared += 1;
+        }
+        if cleared > 0 {
+            self.sync()?;
+        }
+        Ok(cleared > 0)
+    }
+
+    pub(super) fn sync(&self) -> io::Result<()> {
+        self.file.sync_data()
     }
 
     fn sync_header(&mut self, header: Header) -> io::Result<()> {
@@ -176,7 +207,7 @@ impl Writer {
     }
 
     fn write_frame(&mut self) -> io::Result<()> {
-        if self.is_suspended {
+        if self.suspension.is_some() {
             return Err(full());
         }
         let (sequence, durable_below) = (self.next_sequence, self.durable_below);
@@ -185,13 +216,14 @@ impl Writer {
         let len = self.head.len() + self.data.len();
         // The kernel would first read a page that is written in part.
         let padded = len.next_multiple_of(PAGE_BYTES);
-        if self.current.1 + padded > CHUNK_BYTES {
-            self.current = (self.free_chunk()?, 0);
-        }
-        let (chunk, used) = self.current;
-        (self.chunks[chunk], self.current.1) = (sequence, used + padded);
+        let position = loop {
+            match self.chunks.place(sequence, padded) {
+                Some(position) => break position,
+                None => self.next_chunk()?,
+            }
+        };
         let parts = [&self.head[..], &self.data, &ZEROS[..padded - len]].map(IoSlice::new);
-        self.file.write_all_at(&parts, format::chunk_position(chunk) + used as u64)?;
+        self.file.write_all_at(&parts, position)?;
         self.next_sequence += 1;
         std::mem::swap(&mut self.table, &mut self.previous_table);
         self.table.clear();
@@ -199,23 +231,33 @@ impl Writer {
         Ok(())
     }
 
-    fn free_chunk(&mut self) -> io::Result<usize> {
-        if let Some(free) = self.chunks.iter().position(|last| *last < self.header.live_from) {
-            return Ok(free);
-        }
-        let chunk = self.chunks.len();
-        if chunk >= self.chunks_max {
-            return Err(full());
-        }
-        // One large write would get large folios, all of whose blocks each later sync has to look at.
-        let start = format::chunk_position(chunk);
-        for position in (start..start + CHUNK_BYTES as u64).step_by(PAGE_BYTES) {
-            if let Err(error) = self.file.write_all_at(&[IoSlice::new(&ZEROS)], position) {
-                return self.file.set_len(start).and(Err(error));
+    fn next_chunk(&mut self) -> io::Result<()> {
+        self.leave_chunk()?;
+        while !self.chunks.reuse(self.header.live_from) {
+            let Some(added) = self.chunks.next_range() else {
+                self.suspend(Suspension::Fallback(FallbackCause::LogFull));
+                return Err(full());
+            };
+            if let Err(error) = self.write_zeros(added.clone()) {
+                return self.file.set_len(added.start).and(Err(error));
             }
+            self.chunks.grow();
         }
-        self.chunks.push(0);
-        Ok(chunk)
+        Ok(())
+    }
+
+    fn leave_chunk(&mut self) -> io::Result<()> {
+        self.chunks.leave().map_or(Ok(()), |rest| self.clear(&rest))
+    }
+
+    fn clear(&mut self, stale: &Stale) -> io::Result<()> {
+        self.write_zeros(stale.range()).map(|()| self.chunks.on_cleared(stale))
+    }
+
+    /// One large write would get large folios, all of whose blocks each later sync has to look at.
+    fn write_zeros(&self, range: Range<u64>) -> io::Result<()> {
+        let mut pages = range.step_by(PAGE_BYTES);
+        pages.try_for_each(|position| self.file.write_all_at(&[IoSlice::new(&ZEROS)], position))
     }
 }
 

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use ottla_coordinator::metadata::RECORD_VERSION;
 use ottla_harness::blocking::TestCluster;
+use ottla_storage::fs::{FileSystem as _, OsFileSystem};
 
 use super::{await_success, ottla, run_until};
 
@@ -159,6 +160,48 @@ fn a_write_ahead_log_of_format_6_is_replayed() {
     copy_sample("format-6-power-loss", dir.path());
     let cluster = TestCluster::builder().data_dir(dir.path()).start_blocking().unwrap();
     assert_eq!(await_success(&cluster, "consume orders -e").out, "a\nb\nc\n");
+}
+
+/// The exit code of `ottla log`, and all that it printed.
+fn log_command(command: &str, path: &Path) -> (i32, String) {
+    let mut ottla = std::process::Command::new(env!("CARGO_BIN_EXE_ottla"));
+    let output = ottla.args(["log", command]).arg(path).env_clear().output().unwrap();
+    (
+        output.status.code().unwrap(),
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap(),
+    )
+}
+
+#[test]
+fn a_replay_is_pending_until_the_command_has_run_and_never_beside_a_broker() {
+    let dir = tempfile::tempdir().unwrap();
+    let (data, folder) = (dir.path(), dir.path().join("orders-0"));
+    copy_sample("format-6-power-loss", data);
+    assert!(log_command("verify", &folder).1.contains("Run `ottla log replay "));
+    assert!(log_command("replay", &folder).1.contains("it is not a log directory; give "));
+    let lock = OsFileSystem::new().lock(&data.join(".lock")).unwrap();
+    assert!(!log_command("stat", &folder).1.contains("a replay is pending"));
+    assert!(log_command("replay", data).1.contains("a broker is running on it"));
+    drop(lock);
+    assert_eq!(log_command("replay", data).0, 0);
+    let (code, records) = log_command("export", &folder);
+    assert_eq!((code, records.lines().count()), (0, 3), "{records}");
+    assert!(log_command("replay", data).1.contains("nothing to replay"));
+}
+
+#[test]
+fn the_records_of_a_folder_that_was_moved_before_the_replay_are_set_aside() {
+    let dir = tempfile::tempdir().unwrap();
+    copy_sample("format-6-power-loss", dir.path());
+    fs::remove_dir_all(dir.path().join("orders-0")).unwrap();
+    let cluster = TestCluster::builder().data_dir(dir.path()).start_blocking().unwrap();
+    let health =
+        run_until(&cluster, "cluster health", |output| output.out.contains("had no segment"));
+    assert_ne!(health.code, 0);
+    let mut folders = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path());
+    let stray = folders.find(|path| path.to_string_lossy().ends_with("-stray")).unwrap();
+    let (code, records) = log_command("export", &stray);
+    assert!(code == 0 && records.contains(r#""value":"c""#), "{records}");
 }
 
 #[test]

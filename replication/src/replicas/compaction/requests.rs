@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_protocol::model::{MonoTime, Now, Offset, TopicPartition};
+use ottla_storage::PartitionLog;
 use ottla_storage::cleaner::range::CompactionSettings;
 use ottla_storage::cleaner::{CleanError, CleanThrottle, OffsetMapOptions};
 use parking_lot::Mutex;
@@ -34,6 +35,8 @@ struct Request {
     end: Offset,
     progress: CompactionProgress,
     asked_at: MonoTime,
+    /// No write-ahead log has a copy of the records below `end`.
+    is_erased_from_wal: bool,
 }
 
 /// The requests, by the caller's id and the partition.
@@ -47,7 +50,12 @@ impl CompactionRequests {
     /// Requests a compaction of the records below `end`, unless this `id` has requested one.
     pub fn add(&self, id: u64, name: TopicPartition, end: Offset, now: MonoTime) {
         let progress = CompactionProgress::Waiting("the cleaner");
-        self.all.lock().entry((id, name)).or_insert(Request { end, progress, asked_at: now });
+        self.all.lock().entry((id, name)).or_insert(Request {
+            end,
+            progress,
+            asked_at: now,
+            is_erased_from_wal: false,
+        });
         self.added.notify_one();
     }
 
@@ -74,6 +82,13 @@ impl CompactionRequests {
         !self.waiting(now).is_empty()
     }
 
+    fn is_erased_if_waiting(&self, key: &(u64, TopicPartition)) -> Option<bool> {
+        let all = self.all.lock();
+        let request = all.get(key)?;
+        matches!(request.progress, CompactionProgress::Waiting(_))
+            .then_some(request.is_erased_from_wal)
+    }
+
     fn waiting(&self, now: MonoTime) -> Vec<((u64, TopicPartition), Offset)> {
         let mut all = self.all.lock();
         all.retain(|_, request| now.since(request.asked_at) < ABANDONED_AFTER);
@@ -97,14 +112,13 @@ impl Replicas {
         now: Now,
         budget: &mut dyn CleanThrottle,
     ) {
+        self.erase_requested_from_wals(now);
         for (key, end) in self.compaction_requests.waiting(now.mono) {
             let Some(_claim) = self.cleanings.claim(|| Some((key.1.clone(), ()))) else { continue };
             // Another thread may have served it meanwhile.
-            let progress =
-                self.compaction_requests.all.lock().get(&key).map(|one| one.progress.clone());
-            if !matches!(progress, Some(CompactionProgress::Waiting(_))) {
+            let Some(is_erased) = self.compaction_requests.is_erased_if_waiting(&key) else {
                 continue;
-            }
+            };
             let hosted = self.partitions.read().get(&key.1).cloned();
             let result = match (hosted, settings(&key.1)) {
                 (None, _) => {
@@ -115,6 +129,9 @@ impl Replicas {
                 }
                 (Some(hosted), Some(settings)) => {
                     match self.prepare_request(hosted, settings, end, now) {
+                        Ok(Ok(_)) if !is_erased => {
+                            Ok(CompactionProgress::Waiting("the write-ahead log"))
+                        }
                         Ok(Ok(log)) => self.clean_whole(log, end, memory, now, budget),
                         Ok(Err(awaited)) => Ok(CompactionProgress::Waiting(awaited)),
                         Err(error) => Err(error),
@@ -132,6 +149,36 @@ impl Replicas {
                 .lock()
                 .entry(key)
                 .and_modify(|one| one.progress = progress);
+        }
+    }
+
+    /// Erases once for all requests whose records are flushed. No record enters a write-ahead log after that.
+    fn erase_requested_from_wals(&self, now: Now) {
+        let requests = &self.compaction_requests;
+        let mut ready = requests.waiting(now.mono);
+        ready.retain(|(key, end)| {
+            let hosted = self.partitions.read().get(&key.1).cloned();
+            requests.is_erased_if_waiting(key) == Some(false)
+                && hosted.is_some_and(|HostedPartition { partition, directory }| {
+                    let is_flushed =
+                        |log: &PartitionLog| log.flushed().max(log.log_start()) >= *end;
+                    !directory.activity().hangs()
+                        && partition.inspect(|log, _| is_flushed(log)).unwrap_or(false)
+                })
+        });
+        if ready.is_empty() {
+            return;
+        }
+        let erased = self.erase_wals();
+        let mut all = requests.all.lock();
+        for (key, _) in ready {
+            all.entry(key).and_modify(|request| match &erased {
+                Ok(()) => request.is_erased_from_wal = true,
+                Err(error) => {
+                    let cause = format!("cannot clear the write-ahead log: {error}");
+                    request.progress = CompactionProgress::Failed(cause);
+                }
+            });
         }
     }
 

@@ -2,6 +2,7 @@
 
 use ottla_protocol::model::Offset;
 use ottla_storage::fs::sim::{SimFileSystem, SimOptions};
+use ottla_storage::wal::WalSettings;
 
 use super::*;
 use crate::raft::journal::RemovalKind;
@@ -48,6 +49,42 @@ fn logs_share_their_syncs_when_they_are_closed() {
     }
     let again = count_close_syncs(&sim, &replicas);
     assert!(again < first, "{again} instead of {first}: nothing was written since");
+}
+
+/// Opens logs whose last records only the write-ahead logs have made durable.
+fn open_with_unsynced_segments(sim: &SimFileSystem) -> (Replicas, Vec<Arc<Partition>>) {
+    let replicas = open(sim);
+    let settings =
+        WalSettings { checkpoint_interval: Duration::from_secs(20), sync_interval: Duration::ZERO };
+    assert!(replicas.maintain_wals(Some(settings), now(0), || Ok(7), || false).is_empty());
+    let create = |number| replicas.open_partition(numbered(number, History::New), now(0)).unwrap();
+    // More than a flush batch would sync with the whole disk.
+    let logs: Vec<_> = (0..LOGS * 8).map(create).collect();
+    for sequence in 0..4 {
+        for log in &logs {
+            append(log, sequence);
+        }
+        replicas.directories.all().iter().for_each(|dir| dir.dir_handle().flusher.flush_all([]));
+    }
+    let unsynced: u64 = replicas.wal_statuses().map(|(_, status)| status.unsynced_segments).sum();
+    assert_eq!(unsynced as usize, logs.len());
+    drop(sim.take_trace());
+    (replicas, logs)
+}
+
+#[test]
+fn a_stop_or_a_deletion_shares_its_syncs_although_the_segments_depend_on_the_wal() {
+    let options = SimOptions { trace_lines: 100_000, ..SimOptions::default() };
+    let sim = SimFileSystem::new(1, options);
+    let (replicas, logs) = open_with_unsynced_segments(&sim);
+    replicas.delete_partitions(&logs[..LOGS as usize * 4], RemovalKind::TopicDeleted);
+    let syncs = sim.take_trace().iter().filter(|call| call.contains(" Sync")).count();
+    assert!(syncs < 10, "{syncs} syncs for a deletion");
+
+    let sim = SimFileSystem::new(1, options);
+    let (replicas, _logs) = open_with_unsynced_segments(&sim);
+    let syncs = count_close_syncs(&sim, &replicas);
+    assert!(syncs < 50, "{syncs} syncs for a stop");
 }
 
 #[test]

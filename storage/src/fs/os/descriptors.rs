@@ -278,6 +278,16 @@ impl Handle {
         descriptor.sync_data()
     }
 
+    /// Whether [`Self::sync`] would sync the whole disk.
+    pub(super) fn needs_disk_sync(&self) -> bool {
+        let closed = self.disk.as_ref().zip(self.state.lock().closed_unsynced);
+        closed.is_some_and(|(disk, number)| !disk.has_synced(number))
+    }
+
+    pub(super) fn is_on(&self, disk: &Arc<Disk>) -> bool {
+        self.disk.as_ref().is_some_and(|own| Arc::ptr_eq(own, disk))
+    }
+
     /// The number of the disk sync that the last write is still waiting for.
     fn unsynced(&self) -> Option<u64> {
         let written = self.written.load(Ordering::SeqCst);

@@ -10,7 +10,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -29,6 +29,8 @@ pub(super) struct Disk {
     syncing: Mutex<()>,
     /// A sync failed, maybe for a file of another program.
     failed: OnceLock<io::ErrorKind>,
+    /// A folder here is a link to another disk, or a mount point, so `syncfs` misses its segments.
+    pub(super) has_foreign_segments: AtomicBool,
     /// Syncs are numbered from 1.
     next_sync: AtomicU64,
     last_good_sync: AtomicU64,
@@ -46,13 +48,22 @@ impl Disk {
             call,
             syncing: Mutex::new(()),
             failed: OnceLock::new(),
+            has_foreign_segments: AtomicBool::new(false),
             next_sync: AtomicU64::new(1),
             last_good_sync: AtomicU64::new(0),
         }
     }
 
     pub(super) fn sync(&self) -> io::Result<()> {
+        self.sync_unless(|| false)
+    }
+
+    /// `is_done` is asked once the running sync has ended.
+    fn sync_unless(&self, is_done: impl FnOnce() -> bool) -> io::Result<()> {
         let _syncing = self.syncing.lock();
+        if is_done() {
+            return Ok(());
+        }
         let call = self.call.filter(|_| self.reports_errors()).ok_or(io::ErrorKind::Unsupported)?;
         let number = self.next_sync.fetch_add(1, Ordering::SeqCst);
         if let Err(error) = call(&self.handle) {
@@ -82,7 +93,7 @@ impl Disk {
         if self.has_synced(number) {
             return Ok(());
         }
-        self.sync().map_err(|error| match self.failed.get() {
+        self.sync_unless(|| self.has_synced(number)).map_err(|error| match self.failed.get() {
             Some(kind) if error.kind() == io::ErrorKind::Unsupported => {
                 io::Error::new(*kind, "a write-back failed on this disk while the file was closed")
             }

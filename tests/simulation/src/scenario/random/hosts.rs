@@ -162,6 +162,13 @@ fn cut_power(world: &World, sim: &mut Sim<'_>, machine: &Machine) {
     copies::track(world, machine, Loss::Unsynced, || machine.disk.sim().crash());
     machine.had_failed_sync.set(false);
     drop_tasks(world, sim, machine);
+    if world.one_in(4) {
+        // As with `ottla log replay`. The broker's start repeats one that a fault has interrupted.
+        for dir in world.setup.log_dirs {
+            let replayed = ottla_storage::wal::replay(&machine.disk, Path::new(dir));
+            world.note(format!("n{} replays {dir} offline: {}", machine.id, replayed.is_ok()));
+        }
+    }
 }
 
 fn drop_tasks(world: &World, sim: &mut Sim<'_>, machine: &Machine) {
