@@ -26,6 +26,7 @@ pub(crate) fn collect(services: &Services) -> Vec<LimitUsage> {
             [(services.replicas.all().len() as u64, partitions_max)],
         ),
         LimitUsage::fullest(Limit::GroupMembers, groups.into_iter().flatten()),
+        LimitUsage::fullest(Limit::GroupRecord, services.groups.runtime().largest_records()),
     ];
     let others =
         services.connections.usage().into_iter().chain(services.share_partitions.limit_usage());

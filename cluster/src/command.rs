@@ -96,6 +96,9 @@ pub(crate) struct HeartbeatRequest {
     /// The epoch that each log directory has stored. Earlier releases neither send nor read this field.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) disk_epochs: Vec<(u128, u64)>,
+    /// The bytes that its other state leaves for replicas. Earlier releases neither send nor read this field.
+    #[serde(default)]
+    pub(crate) replica_memory: Option<u64>,
 }
 
 /// The broker's shutdown state: the wire form of [`ottla_coordinator::metadata::Intent`].

@@ -385,7 +385,15 @@ impl ControllerService {
         if !self.cluster.as_ref().is_some_and(|cluster| cluster.controller().is_local) {
             return Err(ErrorCode::NotController);
         }
-        let HeartbeatRequest { node, epoch, applied, intent, disk_full, disk_epochs } = request;
+        let HeartbeatRequest {
+            node,
+            epoch,
+            applied,
+            intent,
+            disk_full,
+            disk_epochs,
+            replica_memory,
+        } = request;
         let (id, applied) = (NodeId(node), Offset(applied));
         let intent = match intent {
             HeartbeatIntent::Running => Intent::Stay,
@@ -398,6 +406,7 @@ impl ControllerService {
             Err(error) => return Ok(error_response(&error)),
         };
         self.record_heartbeat(id, epoch);
+        self.metadata.set_replica_memory(id, replica_memory);
         // A hint for placement is not worth a failed write, which would stop this controller.
         if image.has_full_disk(id) != disk_full && self.metadata.partition().ensure_space(0) {
             self.metadata.submit(SetDiskFull { broker: id, is_full: disk_full }).await?;

@@ -287,12 +287,14 @@ impl BrokerLifecycle {
 
     /// Sends a heartbeat. Returns `None` if no controller responded.
     async fn send_heartbeat(&self, intent: HeartbeatIntent) -> Option<CommandResponse> {
+        let replicas = self.parts.cluster.groups.replicas();
         let request = HeartbeatRequest {
             node: self.record.id.0,
             epoch: self.epoch.load(Ordering::Acquire),
             applied: self.parts.metadata.image().end().0,
             intent,
-            disk_full: self.parts.cluster.groups.replicas().is_some_and(|all| all.has_full_disk()),
+            disk_full: replicas.as_ref().is_some_and(|all| all.has_full_disk()),
+            replica_memory: replicas.map(|all| all.memory().replicas_allowed() as u64),
             disk_epochs: self.disk_epochs.reported(),
         };
         let result = self

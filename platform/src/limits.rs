@@ -38,7 +38,8 @@ macro_rules! limits {
 
 limits! {
     StateMemory = "state_memory", "bytes for partitions, producers, groups and connections",
-        "raise ottla.memory.bytes, or lower producer.id.expiration.ms or offsets.retention.minutes";
+        "raise ottla.memory.bytes, move partitions to other brokers, or lower producer.id.expiration.ms or \
+         offsets.retention.minutes";
     Partitions = "partitions", "partitions",
         "raise ottla.max.partitions.per.broker, or add brokers";
     Connections = "connections", "connections", "raise max.connections and `ulimit -n`";
@@ -48,6 +49,8 @@ limits! {
         "raise max.connections.per.ip";
     GroupMembers = "group_members", "members of one group",
         "raise group.max.size, or the same key for consumer, share or streams groups";
+    GroupRecord = "group_record", "bytes of one group's record",
+        "raise max.message.bytes of __consumer_offsets, or split the largest group";
     ShareSessions = "share_sessions", "share sessions", "raise group.share.max.share.sessions";
     ShareBackoff = "share_backoff", "records in backoff of one share partition",
         "fix the failing jobs, or raise the group's share.partition.max.record.locks";

@@ -369,6 +369,12 @@ impl<S: Shard> Runtime<S> {
         self.drivers().iter().filter_map(|driver| driver.try_inspect(&read)).collect()
     }
 
+    /// The size of each shard's largest record since its load, with the limit.
+    #[must_use]
+    pub fn largest_records(&self) -> Vec<(u64, u64)> {
+        self.drivers().iter().filter_map(|driver| driver.largest_record()).collect()
+    }
+
     /// As [`Self::inspect`], but waits for shards that a hanging disk keeps locked instead of skipping them.
     pub(crate) fn inspect_all<T>(&self, read: impl Fn(&S) -> T) -> Vec<(i32, LeaderEpoch, T)> {
         let shards = self.active().into_iter().filter_map(|(index, _)| {

@@ -11,6 +11,7 @@
 
 mod log;
 
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,9 +26,11 @@ use ottla_coordinator::metadata::{
 };
 use ottla_platform::clock::Clock;
 use ottla_platform::failures::{Subject, TaskReporter};
+use ottla_platform::memory::MemoryBudget;
 use ottla_platform::random::RandomSource;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::error_code::ErrorCode;
+use ottla_protocol::model::NodeId;
 use ottla_protocol::model::{MonoTime, Now, Offset, Uuid};
 use ottla_replication::partition::{Partition, PartitionError, ReplicationMode};
 use ottla_replication::raft::Group;
@@ -148,6 +151,9 @@ pub struct MetadataService {
     commits: Mutex<(u64, Duration)>,
     /// Why the last attempt to replace old records by a snapshot failed, if it did.
     snapshot_error: Mutex<Option<String>>,
+    memory: MemoryBudget,
+    /// Each broker's [`MemoryBudget::replicas_allowed`], as of its last heartbeat to this node.
+    replica_memory: Mutex<BTreeMap<NodeId, u64>>,
     /// The Raft group that replicates the log; empty on a standalone node.
     group: OnceLock<Arc<Group>>,
 }
@@ -200,6 +206,8 @@ impl MetadataService {
             before_restart: Mutex::default(),
             commits: Mutex::default(),
             snapshot_error: Mutex::default(),
+            memory: replicas.memory().clone(),
+            replica_memory: Mutex::default(),
             group: OnceLock::new(),
             image: RwLock::new(Arc::new(image)),
             parts,
@@ -450,7 +458,22 @@ impl MetadataService {
 
     fn decide<C: Command>(&self, image: &MetadataImage, command: C) -> Decision<C::Reply> {
         let seed = self.parts.random.next_uuid().as_u128();
-        command.decide(image, &mut DecideContext::new(&self.parts.settings, seed))
+        let own = |node| (node, self.memory.replicas_allowed() as u64);
+        let memory = match self.group.get() {
+            Some(_) => self.replica_memory.lock().clone(),
+            None => image.brokers().map(|broker| own(broker.registration.id)).collect(),
+        };
+        let context = DecideContext::new(&self.parts.settings, seed);
+        command.decide(image, &mut context.with_replica_memory(memory))
+    }
+
+    /// Records a broker's memory for replicas. An earlier release reports none.
+    pub fn set_replica_memory(&self, node: NodeId, bytes: Option<u64>) {
+        let mut all = self.replica_memory.lock();
+        match bytes {
+            Some(bytes) => all.insert(node, bytes),
+            None => all.remove(&node),
+        };
     }
 
     /// Like [`Self::commit`], but retries while this node is the controller and no majority responds.

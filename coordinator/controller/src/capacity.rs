@@ -4,7 +4,8 @@
 //! measure the machine or affect existing replicas.
 //!
 //! The limits are sent in the registration's feature map, the only field in which earlier releases accept
-//! unknown names. A broker that registered without them is not checked.
+//! unknown names. A broker that registered without them is not checked. Its heartbeats lower the limit on
+//! memory as its producers and groups grow.
 
 use std::collections::BTreeMap;
 
@@ -122,6 +123,8 @@ impl BrokerLimits {
 /// The replicas that one command has admitted so far, and those that existed before.
 #[derive(Debug, Default)]
 pub(super) struct CapacityTracker {
+    /// The bytes that the brokers' other state leaves for replicas now, where that is known.
+    pub(super) replica_memory: BTreeMap<NodeId, u64>,
     added: BTreeMap<NodeId, Load>,
     partitions_before: Option<u64>,
     /// Counted only near a limit, because that visits every partition.
@@ -182,6 +185,10 @@ impl CapacityTracker {
             *added = added.plus(self.added.get(&broker));
             let Some(limits) = features_of(broker).map(BrokerLimits::from_features) else {
                 continue;
+            };
+            let limits = match self.replica_memory.get(&broker).zip(limits.memory_mib) {
+                Some((bytes, _)) => limits.with_replica_memory(*bytes),
+                None => limits,
             };
             if limits.exceeded_by(added.plus(Some(&at_most))).is_none() {
                 continue;

@@ -39,6 +39,13 @@ impl<'a> DecideContext<'a> {
         }
     }
 
+    /// Limits new replicas to the bytes that each of these brokers has for all of its replicas.
+    #[must_use]
+    pub fn with_replica_memory(mut self, bytes: BTreeMap<NodeId, u64>) -> Self {
+        self.capacity.replica_memory = bytes;
+        self
+    }
+
     /// Checks that the brokers have capacity for new partitions, in addition to this command's earlier ones.
     pub(super) fn admit(
         &mut self,

@@ -216,6 +216,14 @@ impl MemoryBudget {
         self.total / 100 * REPLICAS_PERCENT
     }
 
+    /// As [`Self::replicas_max`], but only as far as producers, groups and connections leave room.
+    #[must_use]
+    pub fn replicas_allowed(&self) -> usize {
+        let usage = self.usage();
+        let others = usage.lasting.saturating_sub(self.pool(Purpose::Replicas).usage().used);
+        self.replicas_max().min(usage.lasting_max().saturating_sub(others))
+    }
+
     #[must_use]
     pub fn pool(&self, purpose: Purpose) -> &Pool {
         &self.pools[purpose as usize]

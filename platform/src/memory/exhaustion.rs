@@ -45,7 +45,7 @@ impl ShortageDetector {
             let (list, is_short) = match (spec.purpose, spec.share) {
                 // A cache is meant to be full.
                 (Purpose::TailCache | Purpose::Sessions, _) => continue,
-                (Purpose::Replicas, _) => (&mut found.others, usage.used > usage.capacity),
+                (Purpose::Replicas, _) => (&mut found.others, usage.used > budget.replicas_max()),
                 (_, Share::State) => (&mut found.state, pool.is_nearly_full() || has_new_shortages),
                 (_, Share::Background) => {
                     let is_long = |since| now.since(since) >= BACKGROUND_STALL;

@@ -24,7 +24,7 @@ use ottla_storage::log::{LeaderAppend, LeaderBatch};
 use ottla_storage::producer_state::AppendOrigin;
 use tokio::sync::oneshot;
 
-use self::batches::{AppendFailure, batch, chunks, marker_batch};
+use self::batches::{AppendFailure, LargestRecord, batch, chunks, marker_batch};
 use super::actions::{ActionQueue, ActionSink};
 use super::commit_tracker::CommitTracker;
 use super::fencing::{MarkerInfo, ProducerFences};
@@ -58,6 +58,7 @@ pub(super) struct Driver<S: Shard> {
     state: Mutex<State<S>>,
     /// Whether a shard is loaded, readable without the lock.
     alive: AtomicBool,
+    largest_record: Mutex<LargestRecord>,
 }
 
 #[derive(Debug)]
@@ -87,7 +88,20 @@ impl<S: Shard> Driver<S> {
             verifications: PendingVerifications::default(),
         };
         let tracker = CommitTracker::new(context.index, Arc::clone(&context.deadlines));
-        Self { context, tracker, state: Mutex::new(state), alive: AtomicBool::new(false) }
+        Self {
+            context,
+            tracker,
+            state: Mutex::new(state),
+            alive: AtomicBool::new(false),
+            largest_record: Mutex::default(),
+        }
+    }
+
+    /// The size of the largest record that was written since the load, and the partition's limit.
+    pub(super) fn largest_record(&self) -> Option<(u64, u64)> {
+        let bytes = self.largest_record.lock().bytes()?;
+        let max = self.context.partition.try_inspect(|log, _| log.settings().max_message_bytes);
+        Some((bytes as u64, max.ok()?.into()))
     }
 
     /// Starts serving a replayed shard.
@@ -372,6 +386,7 @@ impl<S: Shard> Driver<S> {
         now: Now,
         producer: Option<Producer>,
     ) -> Result<WritePosition, AppendFailure> {
+        self.largest_record.lock().observe(records);
         let batches = chunks(records)
             .map(|chunk| batch(chunk, now, producer))
             .collect::<Result<Vec<LeaderBatch>, AppendFailure>>()?;

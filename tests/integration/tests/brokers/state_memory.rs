@@ -153,6 +153,23 @@ async fn idle_producers_expire_before_new_ones_are_refused_and_recent_ones_stay(
 }
 
 #[tokio::test]
+async fn new_partitions_get_only_the_memory_that_producers_and_groups_leave() {
+    let (cluster, mut client) = start(TestCluster::builder()).await;
+    let create = |client: &mut Client, is_dry_run: bool| {
+        let topic = json!({
+            "Name": "u", "NumPartitions": 1_000, "ReplicationFactor": 1, "Assignments": [], "Configs": [],
+        });
+        let body = json!({"Topics": [topic], "timeoutMs": 20_000, "validateOnly": is_dry_run});
+        client.call(CREATE_TOPICS, 4, &body)["Topics"][0]["ErrorCode"].take()
+    };
+    assert_eq!(create(&mut client, true), 0);
+    commit_offsets(&cluster, &mut client);
+    assert_eq!(create(&mut client, false), POLICY_VIOLATION);
+    let largest = metric(&cluster, "ottla_limit_used{limit=\"group_record\"}");
+    assert!((2_000..2_100).contains(&largest), "{largest}");
+}
+
+#[tokio::test]
 async fn new_groups_and_transactional_ids_are_refused_until_groups_are_deleted() {
     let (mut cluster, mut client) = start(TestCluster::builder()).await;
     wait_until("the coordinators", || {

@@ -21,6 +21,25 @@ use crate::runtime::commit_tracker::to_coordinator_error;
 /// Records of one step go into batches of about this size, well below any topic's limit.
 pub(super) const BATCH_BYTES: usize = 512 << 10;
 
+/// The largest record that a shard has tried to write, until its key gets a smaller one.
+#[derive(Debug, Default)]
+pub(super) struct LargestRecord(Option<(Bytes, usize)>);
+
+impl LargestRecord {
+    pub(super) fn observe(&mut self, records: &[ShardRecord]) {
+        for ShardRecord { key, value } in records {
+            let size = key.len() + value.as_ref().map_or(0, Bytes::len);
+            if self.0.as_ref().is_none_or(|(largest, bytes)| size > *bytes || key == largest) {
+                self.0 = Some((key.clone(), size));
+            }
+        }
+    }
+
+    pub(super) fn bytes(&self) -> Option<usize> {
+        self.0.as_ref().map(|(_, bytes)| *bytes)
+    }
+}
+
 /// A batch of a coordinator's records, in the transaction of `producer` if there is one.
 pub(super) fn batch(
     records: &[ShardRecord],
