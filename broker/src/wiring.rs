@@ -439,6 +439,10 @@ impl Broker {
             let check = ottla_tiering::RestoreCheck::start(tiering, replicas, peers).await;
             Supervisor::new(tasks, &layers.base.failures)
                 .spawn_self_reporting("restore_check", movable(check.run(stopped.clone())));
+            background::spawn_store_waits(
+                &mut Supervisor::new(tasks, &layers.base.failures),
+                services,
+            );
         }
         for bound in ports {
             tasks.spawn(movable(listener::serve(bound, Arc::clone(services), stopped.clone())));

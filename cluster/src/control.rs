@@ -6,15 +6,19 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use ottla_broker_metadata::service::MetadataService;
 use ottla_coordinator::formation::FormationStatus;
+use ottla_coordinator::metadata::Release;
 use ottla_platform::host::Host;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::NodeId;
 use ottla_replication::peer::{ControlError, ControlKind, ControlService};
+use ottla_replication::raft::GroupId;
 use ottla_replication::replicas::Replicas;
 use parking_lot::RwLock;
 
 use crate::controller::ControllerService;
+use crate::groups::METADATA_GROUP;
 use crate::leaders::Leaders;
 use crate::request_handler::{RequestHandler, ResponseFuture, control_error};
 use crate::{
@@ -41,6 +45,8 @@ pub struct ControlRouter {
     handlers: OnceLock<ControlHandlers>,
     /// Set once the log directories are open, so that starting nodes can repair each other's metadata logs.
     pub(crate) logs: OnceLock<(Weak<Replicas>, Host)>,
+    /// Set before this node votes for a controller.
+    pub(crate) metadata: OnceLock<Weak<MetadataService>>,
 }
 
 impl ControlRouter {
@@ -49,6 +55,7 @@ impl ControlRouter {
             node_info: RwLock::new(node_info),
             handlers: OnceLock::new(),
             logs: OnceLock::new(),
+            metadata: OnceLock::new(),
         })
     }
 
@@ -78,6 +85,15 @@ impl ControlService for ControlRouter {
         serde_json::to_vec(&*self.node_info.read()).unwrap_or_default().into()
     }
 
+    /// A dedicated controller of an earlier release replicates the finalized metadata, but cannot read it.
+    fn may_elect(&self, group: GroupId, node_info: &[u8]) -> bool {
+        let metadata =
+            self.metadata.get().filter(|_| group == METADATA_GROUP).and_then(Weak::upgrade);
+        metadata.is_none_or(|metadata| {
+            newest_release(node_info) >= metadata.image().finalized_release()
+        })
+    }
+
     fn handle(
         &self,
         from: NodeId,
@@ -93,6 +109,13 @@ impl ControlService for ControlRouter {
             Box::pin(std::future::ready(Err(error)))
         })
     }
+}
+
+/// The newest release that can have sent this node info.
+fn newest_release(node_info: &[u8]) -> Release {
+    let level =
+        serde_json::from_slice::<FormationStatus>(node_info).ok().and_then(|one| one.release);
+    level.map_or(Release::V0_3, Release::from_level)
 }
 
 impl ControlHandlers {
@@ -122,5 +145,20 @@ impl ControlHandlers {
                 }
             }
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_names_no_release_runs_at_most_0_3() {
+        let earlier = r#"{"node":1,"directory":2,"incarnation":3,"list":[],"formation":null}"#;
+        assert_eq!(newest_release(earlier.as_bytes()), Release::V0_3);
+        let status: FormationStatus = serde_json::from_str(earlier).unwrap();
+        let release = Some(Release::CURRENT.level());
+        let router = ControlRouter::new(FormationStatus { release, ..status });
+        assert_eq!(newest_release(&router.node_info()), Release::CURRENT);
     }
 }

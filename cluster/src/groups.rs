@@ -7,6 +7,7 @@
 
 pub mod lost_entries;
 mod members;
+pub mod store_waits;
 mod transfers;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -112,6 +112,8 @@ pub struct Cluster {
     /// Set once this process is registered and unfenced. Until then the metadata may still describe its
     /// predecessor as running.
     pub(crate) joined: OnceLock<()>,
+    /// Set once startup has marked the replicas that wait for the object store. Until then any of them may.
+    pub(crate) store_waits_known: OnceLock<()>,
     pub(crate) unassigned: unassigned::UnassignedReplicas,
     pub(crate) new_topics: first_leaders::NewTopics,
     pub(crate) outdated: parking_lot::Mutex<disk_epochs::Outdated>,
@@ -161,6 +163,7 @@ impl Cluster {
             metadata,
             addresses,
             groups,
+            store_waits_known: OnceLock::new(),
             lists_only_itself,
             joined: OnceLock::new(),
             unassigned: unassigned::UnassignedReplicas::default(),

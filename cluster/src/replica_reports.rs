@@ -73,6 +73,9 @@ pub(crate) struct ReplicaReport {
     /// `None` from an earlier release, which aborts none, or if its log cannot tell.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) open_transactions: Option<Vec<(i64, i64)>>,
+    /// Whether it is known not to be behind the object store. Earlier releases do not send it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) takes_writes: Option<bool>,
 }
 
 impl ReplicaReport {
@@ -91,7 +94,7 @@ impl ReplicaReport {
         })
     }
 
-    fn of(group: &Group) -> Self {
+    fn of(cluster: &Cluster, group: &Group) -> Self {
         let status = group.candidate_status();
         let voters: BTreeSet<&ReplicaId> = status.voter_sets.iter().flatten().collect();
         let positions = |set: &BTreeSet<ReplicaId>| {
@@ -104,6 +107,12 @@ impl ReplicaReport {
         let open = group.partition().try_inspect(|log, _| log.abortable_transactions()).ok();
         let open = open.filter(|_| uploaded.is_none_or(|uploaded| uploaded <= status.log_end));
         Self {
+            // In this order, because a wait ends after a newer list has been recorded.
+            takes_writes: Some(
+                cluster.store_waits_known.get().is_some()
+                    && group.partition().awaits_store() == Some(false)
+                    && group.partition().newer_list().is_none(),
+            ),
             open_transactions: open
                 .map(|all| all.iter().map(|txn| (txn.producer_id.0, txn.first_offset.0)).collect()),
             last: status.last,
@@ -247,7 +256,7 @@ fn local_report(cluster: &Cluster, image: &MetadataImage, partition: PartitionRe
         damaged_log_end: cluster.groups.damaged_log_end(&id).map(Offset::get),
         is_lost: is_lost() == Some(true),
         awaits_backup: cluster.groups.awaiting_backup(&id).is_some(),
-        replica: group.map(|group| ReplicaReport::of(&group)).or_else(stopped),
+        replica: group.map(|group| ReplicaReport::of(cluster, &group)).or_else(stopped),
     }
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use ottla_broker_metadata::service::{MetadataError, MetadataParts, MetadataService};
 use ottla_config::{BrokerConfig, ReplicaSelector};
 use ottla_coordinator::formation::{Formation, FormationStatus, FormingNode, Recovery};
-use ottla_coordinator::metadata::{ControllerSettings, NO_LEADER, recovery_epoch};
+use ottla_coordinator::metadata::{ControllerSettings, NO_LEADER, Release, recovery_epoch};
 use ottla_platform::clock::{Clock, flush_options};
 use ottla_platform::memory::MemoryBudget;
 use ottla_platform::random::RandomSource;
@@ -134,19 +134,19 @@ pub async fn join_cluster(
         list: args.controllers.clone(),
         formation: identity.formation.clone(),
         address: args.own_address.clone(),
+        release: Some(Release::CURRENT.level()),
     };
     let control = ControlRouter::new(node_info);
     let addresses = Addresses::new(me, &args.config.node.quorum, peer_listeners(args.config));
     let groups = Arc::new(GroupRegistry::default());
     let clock = Arc::clone(&args.clock);
-    let formed = identity.formation.clone();
-    if let Some(formation) = &formed {
+    if let Some(formation) = &identity.formation {
         addresses.set_formation(formation);
     }
     let local = LocalGroups::new(Arc::clone(&groups), Arc::clone(&args.clock), args.config);
     let parts = PeerParts {
         me,
-        cluster: formed.as_ref().map(Formation::link_id),
+        cluster: identity.formation.as_ref().map(Formation::link_id),
         directories,
         incarnation,
         seed: args.random.next_u64(),
@@ -347,6 +347,7 @@ impl Startup {
         }
         // Read before the group hears from its leader, and learns of later commits.
         metadata.read_image_before_restart();
+        let _first = control.metadata.set(Arc::downgrade(&metadata));
         peers.groups().insert(METADATA_GROUP, group.clone());
         // Last, so that the driver already knows the group if it is notified of an early failure.
         notify_driver_of_changes(&group, peers.groups());

@@ -110,6 +110,9 @@ pub struct FormationStatus {
     /// The address at which peers reach the node.
     #[serde(default)]
     pub address: String,
+    /// The level of its release. 0.3.0 and earlier ones do not send it.
+    #[serde(default)]
+    pub release: Option<i16>,
 }
 
 /// The local node, which sends the probes.

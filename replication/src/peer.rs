@@ -346,6 +346,13 @@ impl Peers {
         Some(connection.info.directories.contains(&directory))
     }
 
+    /// Whether a peer is connected, and this node would vote for it in `group`.
+    #[must_use]
+    pub fn may_elect(&self, group: GroupId, node: NodeId) -> bool {
+        let connection = self.links.link(node, PeerChannel::Requests).current();
+        connection.is_ok_and(|one| self.shared.control.may_elect(group, &one.info.node_info))
+    }
+
     /// Whether requests can be sent to a peer now.
     #[must_use]
     pub fn is_connected(&self, node: NodeId) -> bool {

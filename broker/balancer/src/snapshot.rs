@@ -327,8 +327,11 @@ impl<'a> Sources<'a> {
             .replicas
             .iter()
             .filter(|node| self.replica(id, **node).is_some_and(|replica| replica.failed_to_start));
+        let awaits_store =
+            |node: &&NodeId| self.replica(id, **node).is_some_and(|replica| replica.awaits_store);
         let mut partition = Partition {
             index: id.partition.0,
+            awaiting_store: state.replicas.iter().filter(awaits_store).map(|node| node.0).collect(),
             replicas: ids(&state.replicas),
             reassignment,
             leader: view.leader.map(|node| node.0),

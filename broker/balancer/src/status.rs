@@ -98,6 +98,9 @@ pub(crate) struct ReplicaStatus {
     /// The reason is that it downloads the backup after an unclean election.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) awaits_backup: bool,
+    /// It refuses writes until it has read the object store.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) awaits_store: bool,
     /// From the leader: the followers that lack committed records. The ISR keeps them for a while.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) lagging: Vec<i32>,
@@ -171,7 +174,10 @@ impl NodeStatus {
         let set_aside = parts.replicas.set_aside_logs().into_iter().map(|log| SetAsideLog {
             topic: log.partition.topic.to_string(),
             path: log.path.display().to_string(),
-            is_accepted: log.cause != SetAsideCause::Diverged,
+            is_accepted: !matches!(
+                log.cause,
+                SetAsideCause::Diverged | SetAsideCause::MissingSegment
+            ),
         });
         status.set_aside = set_aside.collect();
         // Before the damage, so that a completed pass is reported with all that it found.
@@ -257,6 +263,7 @@ fn replica_status(
         appended,
         problem: disk,
         is_leaderless: partition.leader().is_none(),
+        awaits_store: partition.awaits_store() == Some(true),
         ..ReplicaStatus::default()
     };
     let group = partition.group().filter(|group| group.failure().is_none());

@@ -44,6 +44,19 @@ const POLLED: [(Task, ReadFailures); 11] = [
     (Task::RemoteCache, failed_cache_writes),
 ];
 
+/// To be called once the restore check has marked the replicas that wait.
+pub(super) fn spawn_store_waits(tasks: &mut Supervisor<'_>, services: &Services) {
+    let Some(cluster) = services.cluster.clone() else { return };
+    let (metadata, clock) = (Arc::clone(&services.metadata), Arc::clone(&services.clock));
+    let waits = ottla_broker_cluster::groups::store_waits::run(
+        cluster,
+        metadata,
+        clock,
+        services.stopping.clone(),
+    );
+    tasks.spawn_self_reporting("store_waits", movable(waits));
+}
+
 /// Returns the channel that tells why the broker has halted.
 pub(super) fn spawn_all(
     tasks: &mut Supervisor<'_>,
@@ -63,6 +76,9 @@ pub(super) fn spawn_all(
         tiered.tiering.suspend();
         tasks.spawn_self_reporting("tiering", Arc::clone(&tiered.tiering).run(stopping()));
         tasks.spawn_self_reporting("backup", Arc::clone(backup).run(stopping()));
+        let (topics, clock) = (Arc::clone(&layers.topics), Arc::clone(&services.clock));
+        let eviction = tiered.reader.evict_deleted(topics, clock, stopping());
+        tasks.spawn_self_reporting("cache_eviction", eviction);
         let storage = Arc::clone(&services.tiered_storage);
         tasks.spawn(Task::RemoteRead, |failures| storage.retry_reads(failures, stopping()));
     }

@@ -111,7 +111,7 @@ async fn compare_logs(
                 &reports,
                 state,
                 group.leader_before_loss(),
-                group.acknowledges_unsynced()
+                group.lost_unsynced_entries()
                     || group
                         .acknowledged_at_start()
                         .is_some_and(|last| survives(last, &reports, state)),

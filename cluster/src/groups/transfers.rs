@@ -169,6 +169,7 @@ async fn transfer_away(cluster: &Cluster, metadata: &MetadataService, group: &Ar
         let stays = |node| image.broker(node).is_none_or(|broker| broker.is_active());
         let eligible = |node| {
             cluster.peers.is_connected(node)
+                && cluster.peers.may_elect(group.id(), node)
                 && stays(node)
                 && !is_replica_offline(&image, group.id(), node)
                 && !failed.contains(&node)

@@ -111,6 +111,7 @@ impl SurvivingNode {
             list: Vec::new(),
             formation: None,
             address: String::new(),
+            release: None,
         });
         Peers::start(PeerParts {
             me: self.node,

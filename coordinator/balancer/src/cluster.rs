@@ -241,6 +241,8 @@ pub struct Partition {
     pub failed_to_start: Vec<BrokerId>,
     /// One of those was elected, and downloads the backup first.
     pub awaits_backup: bool,
+    /// The replicas that refuse writes until they have read the object store.
+    pub awaiting_store: Vec<BrokerId>,
     /// The local bytes of one replica, without those only in tiered storage.
     pub size_bytes: Option<u64>,
     /// Averaged over several intervals; 0 if unknown.

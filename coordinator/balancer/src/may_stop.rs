@@ -33,7 +33,7 @@ pub struct StopVerdict {
 pub struct AffectedPartitions {
     pub topic: String,
     pub partitions: Vec<i32>,
-    /// `offline`, `below_min_insync` or `unknown`.
+    /// `offline`, `below_min_insync`, `writes_refused` or `unknown`.
     pub effect: String,
     /// Whether they are a reason not to stop, rather than a warning.
     pub blocks: bool,
@@ -46,6 +46,8 @@ enum Effect {
     NeverMajority,
     UnknownIsr,
     LosesMinInsync,
+    /// Only replicas that wait for the object store remain.
+    LosesWriter,
     LosesMajority,
 }
 
@@ -58,6 +60,7 @@ impl Effect {
         match self {
             Self::NeverMinInsync | Self::LosesMinInsync => "below_min_insync",
             Self::NeverMajority | Self::LosesMajority => "offline",
+            Self::LosesWriter => "writes_refused",
             Self::UnknownIsr => "unknown",
         }
     }
@@ -139,6 +142,17 @@ fn check_voters(cluster: &Cluster, verdict: &mut StopVerdict) {
     let is_ready = |id| cluster.broker(id).is_some_and(Broker::has_current_metadata);
     let quorum = quorum_of(cluster.voters.iter().copied(), is_ready);
     match effect_on_group(&quorum, cluster.voters.len(), 0, verdict.broker) {
+        // Whether it votes or not, a broker cannot start again without a controller.
+        None | Some(Effect::NeverMajority)
+            if !cluster.voters.is_empty() && !quorum.has_majority(Voter::is_ready) =>
+        {
+            let mut awaited = cluster.voters.clone();
+            awaited.retain(|id| !is_ready(*id));
+            verdict.reasons.push(format!(
+                "the metadata voters have no majority; wait for {} to be up and in sync",
+                text::brokers(&awaited)
+            ));
+        }
         Some(Effect::NeverMajority) => verdict.warnings.push(format!(
             "the metadata has only {}, so the cluster will have no controller",
             text::count(cluster.voters.len() as u64, "voter")
@@ -174,6 +188,10 @@ fn effect_on_partition(
 ) -> Option<Effect> {
     let min_insync = topic.min_insync_replicas;
     let now = effect_on_group(quorum, partition.original().count(), min_insync, broker);
+    let takes_writes = |id| is_ready(id) && !partition.awaiting_store.contains(&id);
+    let is_last_writer = !partition.awaiting_store.is_empty()
+        && quorum.voters().all(|voter| takes_writes(voter.broker) == (voter.broker == broker));
+    let now = now.max(is_last_writer.then_some(Effect::LosesWriter));
     // The target replicas can become the voters at any moment, but the new ones only once they have caught
     // up.
     let target =
@@ -234,6 +252,10 @@ fn describe(effect: Effect, affected: Affected<'_>, visible: &dyn Fn(&str) -> bo
         }
         Effect::UnknownIsr => format!("no leader has reported the ISR of {subject} yet"),
         Effect::LosesMinInsync => format!("{subject} would fall below min.insync.replicas; {wait}"),
+        Effect::LosesWriter => format!(
+            "{subject} would refuse writes: the other replicas wait for the object store, as \
+             `ottla cluster health` shows"
+        ),
         Effect::LosesMajority => format!("{subject} would have no majority; {wait}"),
     }
 }

@@ -30,6 +30,7 @@ fn empty(node: i32, nodes: i32) -> FormationStatus {
         list: me.list,
         formation: None,
         address: String::new(),
+        release: None,
     }
 }
 

@@ -29,6 +29,12 @@ impl Partition {
         self.state.lock().awaits_store = awaits_store;
     }
 
+    /// Whether [`Self::set_awaits_store`] is in effect; `None` while the disk hangs.
+    #[must_use]
+    pub fn awaits_store(&self) -> Option<bool> {
+        Some(self.lock_unless_suspended().ok()?.awaits_store)
+    }
+
     /// The list that the remote state has not caught up with; `None` also while the disk hangs.
     #[must_use]
     pub fn newer_list(&self) -> Option<NewerList> {

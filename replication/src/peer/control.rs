@@ -7,6 +7,8 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use ottla_protocol::model::NodeId;
 
+use crate::model::GroupId;
+
 /// The type of a control call. The broker assigns the numbers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ControlKind(pub u16);
@@ -24,6 +26,11 @@ pub struct ControlError {
 pub trait ControlService: Send + Sync {
     /// The node info to send in a handshake. Called for each inbound and outbound connection.
     fn node_info(&self) -> Bytes;
+
+    /// Whether the peer that sent this node info may be elected in `group`.
+    fn may_elect(&self, _group: GroupId, _node_info: &[u8]) -> bool {
+        true
+    }
 
     /// Handles a call, in a separate task. The caller may stop waiting before it ends.
     fn handle(

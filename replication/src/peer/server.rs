@@ -143,6 +143,7 @@ pub(crate) async fn serve(
     let connection = InboundConnection {
         shared: Arc::clone(shared),
         from: hello.from.node,
+        node_info: hello.from.node_info.clone(),
         channel: hello.channel,
         directories: me.directories,
         contact,
@@ -248,6 +249,8 @@ struct CompletedRequest {
 struct InboundConnection {
     shared: Arc<Shared>,
     from: NodeId,
+    /// The peer's own, from the handshake.
+    node_info: Bytes,
     channel: PeerChannel,
     /// The directory ids as sent in the handshake. The peer refers to them by index.
     directories: Vec<Uuid>,
@@ -460,6 +463,11 @@ impl InboundConnection {
     ) -> Result<BoxFuture<'static, Outcome>, CodecError> {
         let mut read = WireReader::new(frame.head);
         let target = self.read_target(&mut read)?;
+        if matches!(frame.kind, FrameKind::Vote | FrameKind::PreVote)
+            && !self.shared.control.may_elect(target.id, &self.node_info)
+        {
+            return Ok(reject(Fault::Stopped("the candidate's release is too old".to_owned())));
+        }
         let group = match target.find(&self.shared.groups) {
             Ok(group) => group,
             Err(Fault::NoSuchGroup) if frame.kind == FrameKind::PreVote => {

@@ -128,6 +128,9 @@ impl GroupLog {
             // After a failed sync, the disk's contents are known only once the process restarts.
             return Err(PartitionError::Offline(partition.name().clone()).into());
         }
+        if partition.needs_syncs() == Some(false) {
+            journal.note_unsynced(*id);
+        }
         if partition.is_full() && partition.is_durable_on_append(false) {
             // Reopening drops what the failed sync did not write, and that was acknowledged.
             journal.record_possible_loss(*id)?;

@@ -17,6 +17,7 @@ mod state;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::ops::RangeInclusive;
@@ -110,6 +111,8 @@ pub struct Journal {
     dir_handle: LogDirHandle,
     ticket: FlushTicket,
     inner: Mutex<Inner>,
+    /// The last term in which a replica acknowledged entries without a sync. It is kept in memory only.
+    unsynced_terms: Mutex<BTreeMap<GroupId, u64>>,
     /// Bounds the lease renewals of the groups on this disk. Per disk, because a paused group keeps its
     /// permit.
     pub(super) renewals: Semaphore,
@@ -140,6 +143,7 @@ impl Journal {
             dir_handle,
             ticket: FlushTicket::new(),
             inner: Mutex::new(inner),
+            unsynced_terms: Mutex::default(),
             renewals: Semaphore::new(RENEWALS_MAX),
         }))
     }
@@ -232,6 +236,7 @@ impl Journal {
         removal: RemovalKind,
         (term, end): (u64, Offset),
     ) -> io::Result<()> {
+        self.unsynced_terms.lock().remove(&group);
         let Some(known) = self.group(group) else { return Ok(()) };
         let record = match removal {
             RemovalKind::TopicDeleted => Record::Forget(group),
@@ -252,6 +257,18 @@ impl Journal {
             return Ok(());
         };
         self.write(&[Record::EntriesLost(group, vote.leader_id.term)]).map(|_| ())
+    }
+
+    /// Notes that the replica has used `page-cache` up to its current term, whatever it uses later.
+    pub fn note_unsynced(&self, group: GroupId) {
+        if let Some(vote) = self.group(group).and_then(|known| known.vote) {
+            self.unsynced_terms.lock().insert(group, vote.leader_id.term);
+        }
+    }
+
+    /// Whether [`Self::note_unsynced`] covers the entries that were lost in `term`.
+    pub(super) fn was_unsynced(&self, group: GroupId, term: u64) -> bool {
+        self.unsynced_terms.lock().get(&group).is_some_and(|last| term <= *last)
     }
 
     /// Writes records atomically and requests a flush. Returns the position to pass to

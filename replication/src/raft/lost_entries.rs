@@ -71,9 +71,11 @@ impl Group {
         start.leader.filter(|_| u64::try_from(start.epoch.get()).ok() >= lost_term)
     }
 
-    /// Whether the topic accepts that a power loss takes records which all of their replicas had not synced.
+    /// Whether the entries that this replica lost were acknowledged without a sync. The topic had then
+    /// accepted that a power loss takes records which no replica had synced. Today's setting does not count.
     #[must_use]
-    pub fn acknowledges_unsynced(&self) -> bool {
-        self.partition().needs_syncs() == Some(false)
+    pub fn lost_unsynced_entries(&self) -> bool {
+        let lost_term = self.log.state.lock().lost_term();
+        lost_term.is_some_and(|term| self.log.journal.was_unsynced(self.log.id, term))
     }
 }

@@ -182,6 +182,8 @@ impl RestoreCheck {
                 .any(|peer| voters.contains(&peer.0) && last.peers.contains(peer))
         });
         is_tiered
+            // It may have caught up with a leader that takes writes.
+            && partition.awaits_store() != Some(false)
             && !has_current_peer
             && self.tiering.context.config.get().broker.remote.checks_restores
     }

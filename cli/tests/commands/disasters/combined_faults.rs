@@ -136,6 +136,25 @@ fn after_a_power_loss_the_longest_unsynced_log_is_elected() {
     assert_eq!(cluster.records(), "first second unsynced ");
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn a_log_is_judged_by_its_durability_at_the_power_loss() {
+    let mut cluster = Cluster::new();
+    cluster.produce_to_all("second");
+    let synced = ALL.map(|id| cluster.first_segment(id).metadata().unwrap().len());
+    cluster.await_success("topic set t ottla.durability=page-cache");
+    cluster.produce_to_all("unsynced");
+    cluster.kill(&ALL);
+    for id in ALL {
+        cluster.cut_power(id, synced[id]);
+    }
+    cluster.start(&[0, 1]);
+    cluster.await_success("topic set t ottla.durability=fsync");
+    cluster.start(&[2]);
+    cluster.await_success("cluster health");
+    assert_eq!(cluster.records(), "first second ");
+}
+
 #[test]
 fn a_follower_with_a_full_disk_does_not_let_another_broker_stop() {
     let cluster = Cluster::new();

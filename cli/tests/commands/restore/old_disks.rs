@@ -45,6 +45,37 @@ fn a_restart_without_the_store_takes_writes_and_a_copy_needs_consent() {
 }
 
 #[test]
+fn a_replica_that_waits_for_the_store_catches_up_with_a_peer_that_takes_writes() {
+    let root = TempDir::new().unwrap();
+    let store = root.path().join("store");
+    fs::create_dir(&store).unwrap();
+    let tiered = |topic: ottla_harness::TopicBuilder| {
+        let topic = topic.replicas(3).config("remote.storage.enable", "true");
+        topic.config("internal.segment.bytes", "3000").config("local.retention.bytes", "1")
+    };
+    let mut cluster =
+        brokers(&store).brokers(3).topic_with("orders", tiered).start_blocking().unwrap();
+    let data = cluster.data_dir().unwrap().to_owned();
+    produce(&cluster, &expected(60));
+    await_uploads_of(&data, 3);
+    fs::rename(&store, root.path().join("hidden")).unwrap();
+    // A rolling restart in which no broker knows its peers, as after 0.2.0.
+    for node in 1..=3 {
+        cluster.stop_node(node);
+        files_with_prefix(&data, "ottla-last-use")
+            .iter()
+            .for_each(|file| fs::remove_file(file).unwrap());
+        cluster.start_node(node).unwrap();
+        let may_stop = format!("broker may-stop {}", node % 3 + 1);
+        wait_until("the broker", || run(cluster.bootstrap(), &may_stop, "").status.success());
+    }
+    for node in 1..=3 {
+        wait_until("the transfer", || cluster.lead("orders", 0, node).is_ok());
+        assert!(run(cluster.bootstrap(), "produce orders", "kept\n").status.success(), "{node}");
+    }
+}
+
+#[test]
 fn a_restored_partition_stops_until_an_election_continues_after_the_uploaded_records() {
     restore_and_continue(3, 3);
 }

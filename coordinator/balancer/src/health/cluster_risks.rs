@@ -219,7 +219,7 @@ fn records_set_aside(context: &Context<'_>, broker: &Broker) -> Option<Risk> {
     let cause = if is_accepted {
         "that an unclean election, a recovery or a rebuilt replica may have lost"
     } else {
-        "that were committed, but that the other replicas have lost"
+        "that were committed, but that the other replicas have lost or that had no segment"
     };
     let partitions = logs.len() as u64;
     let message = format!("it keeps {} with records {cause}", text::count(partitions, "folder"));

@@ -30,6 +30,29 @@ fn a_broker_may_stop_only_if_the_others_are_a_majority_in_sync() {
 }
 
 #[test]
+fn no_broker_may_stop_without_a_majority_of_controllers() {
+    let mut cluster = Cluster { voters: vec![3, 4, 5], ..cluster("------", &[&[0, 1, 2]]) };
+    cluster.brokers[3].liveness = Liveness::Down;
+    assert!(may_stop(&cluster, 0, &|_| true).may_stop);
+    cluster.brokers[4].liveness = Liveness::Down;
+    let expected =
+        "the metadata voters have no majority; wait for brokers 3, 4 to be up and in sync";
+    assert_eq!(may_stop(&cluster, 0, &|_| true).reasons, [expected]);
+}
+
+#[test]
+fn the_last_replica_that_takes_writes_may_not_stop() {
+    let may = |awaiting_store: &[BrokerId]| {
+        let mut cluster = cluster("---", &[&[0, 1, 2]]);
+        first(&mut cluster).awaiting_store = awaiting_store.to_vec();
+        [0, 1, 2].map(|broker| may_stop(&cluster, broker, &|_| true).may_stop)
+    };
+    assert_eq!(may(&[1]), [true; 3]);
+    assert_eq!(may(&[1, 2]), [false, true, true]);
+    assert_eq!(may(&[0, 1, 2]), [true; 3], "the partition takes no writes anyway");
+}
+
+#[test]
 fn groups_that_can_never_spare_a_broker_are_named_and_do_not_block() {
     let mut cluster = Cluster { voters: vec![0], ..cluster("---", &[&[0], &[0, 1], &[0, 1, 2]]) };
     cluster.topics[0].min_insync_replicas = 3;
