@@ -185,7 +185,7 @@ fn choose_empty(state: &PartitionImage, reports: &Reports) -> Option<Choice> {
         || Choice {
             leader,
             log_end: 0,
-            epoch: latest_epoch(state, reports),
+            epoch: epoch_of_lost_logs(state, reports),
             loss: ElectionLoss::After { term: 0, end: 0, committed: 0 },
             replica: Some(0),
             uses_backup: false,
@@ -193,6 +193,20 @@ fn choose_empty(state: &PartitionImage, reports: &Reports) -> Option<Choice> {
             transactions: String::new(),
         },
     )
+}
+
+/// An epoch that the lost logs did not pass. If no node remembers one of their leaders, it leaves a gap:
+/// consumers and tables would take new records with the same offsets and epochs for the lost ones.
+fn epoch_of_lost_logs(state: &PartitionImage, reports: &Reports) -> i32 {
+    /// Far more than a partition's elections, and far less than the gap of a recovery.
+    const GAP: i32 = 10_000;
+    // An empty replica gets to term 1 by itself.
+    let first =
+        state.formation.as_ref().map_or(0, |formation| formation.epoch.get()).saturating_add(1);
+    match latest_epoch(state, reports) {
+        known if known > first || state.replication_factor() == 1 => known,
+        _ => first.saturating_add(GAP),
+    }
 }
 
 fn latest_epoch(state: &PartitionImage, reports: &Reports) -> i32 {
@@ -476,6 +490,14 @@ mod tests {
         let present = answers(&[(1, has(4, 90, 500, 480)), (4, None)]);
         let choice = choose(&state(0), &present, all_fenced).unwrap();
         assert_eq!((choice.leader, choice.epoch), (NodeId(1), 14), "node 4 only knows the epoch");
+    }
+
+    #[test]
+    fn an_empty_start_skips_the_epochs_that_nobody_remembers() {
+        let mut reports = answers(&[(1, None), (2, None)]);
+        assert_eq!(epoch_of_lost_logs(&state(0), &reports), 12);
+        reports.0.values_mut().for_each(|report| report.epoch = 1);
+        assert_eq!(epoch_of_lost_logs(&state(0), &reports), 10_001);
     }
 
     #[test]
