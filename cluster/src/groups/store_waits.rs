@@ -8,19 +8,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt as _};
 use ottla_broker_metadata::service::MetadataService;
+use ottla_coordinator::metadata::Release;
 use ottla_platform::clock::Clock;
+use ottla_platform::failures::Task;
 use ottla_platform::stop::StopSignal;
 use ottla_protocol::model::NodeId;
 use ottla_replication::partition::Partition;
 use ottla_replication::raft::{EntryId, Group, GroupId};
+use serde::Deserialize;
 
-use crate::Cluster;
 use crate::replica_reports::{self, ReplicaReport, group_of, state_of};
+use crate::{Cluster, NODE_STATUS};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 const TRANSFERS_MAX: usize = 16;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -30,6 +35,36 @@ enum Step {
     CatchUp(EntryId),
     EndWait,
     TransferToOneOf(BTreeSet<NodeId>),
+}
+
+/// What the status of a broker of an earlier release says about its waits. Its replicas do not report them.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct EarlierStatus {
+    release: i16,
+    failing_tasks: Vec<FailingTask>,
+}
+
+#[derive(Deserialize)]
+struct FailingTask {
+    task: String,
+}
+
+impl EarlierStatus {
+    fn takes_writes(&self) -> bool {
+        let fails = |task: Task| self.failing_tasks.iter().any(|one| one.task == task.name());
+        // These tasks begin after the restore check, so their failure shows that it has run.
+        let is_checked = fails(Task::MetadataBackup) || fails(Task::RemoteUpload);
+        let never_waits = Release::from_level(self.release) < Release::V0_3;
+        never_waits || (is_checked && !fails(Task::RestoreCheck) && !fails(Task::StoreCheck))
+    }
+}
+
+async fn earlier_release_takes_writes(cluster: &Cluster, node: NodeId) -> bool {
+    let status =
+        cluster.peers.call_unless_down(node, NODE_STATUS, Bytes::new(), STATUS_TIMEOUT).await;
+    let status = status.ok().and_then(|body| serde_json::from_slice::<EarlierStatus>(&body).ok());
+    status.is_some_and(|status| status.takes_writes())
 }
 
 /// A replica that waits.
@@ -46,7 +81,7 @@ impl Waiting<'_> {
     fn next_step(&self) -> Step {
         let Some((leader, term)) = self.leader else { return Step::Wait };
         if leader == self.me {
-            // An earlier release does not say. If it waits too, the transfer does no harm.
+            // That may be unknown for an earlier release. If it waits too, the transfer does no harm.
             let may_write =
                 |one: &ReplicaReport| one.is_complete && one.takes_writes != Some(false);
             let others =
@@ -103,7 +138,20 @@ async fn round(
     let ids = groups.filter_map(|partition| Some(partition.group()?.id()));
     let keys = Vec::from_iter(ids.map(|id| (id.topic.as_u128(), id.partition.get())));
     let (image, mut transfers) = (metadata.image(), Vec::new());
-    for (key, reports) in replica_reports::query(cluster, &image, &keys, BTreeSet::new()).await {
+    let mut found = replica_reports::query(cluster, &image, &keys, BTreeSet::new()).await;
+    let mut earlier = BTreeMap::new();
+    for (node, report) in found.values_mut().flat_map(|reports| &mut reports.0) {
+        let Some(replica) = report.replica.as_mut().filter(|one| one.takes_writes.is_none()) else {
+            continue;
+        };
+        let takes_writes = match earlier.get(node) {
+            Some(known) => *known,
+            None => earlier_release_takes_writes(cluster, *node).await,
+        };
+        earlier.insert(*node, takes_writes);
+        replica.takes_writes = (takes_writes && replica.missing_up_to.is_none()).then_some(true);
+    }
+    for (key, reports) in found {
         let id = group_of(key);
         let Some((group, state)) = cluster.groups.get(&id).zip(state_of(&image, key)) else {
             continue;
@@ -168,6 +216,16 @@ mod tests {
     }
 
     #[test]
+    fn a_broker_of_0_3_takes_writes_if_it_is_past_the_check_and_does_not_wait() {
+        let takes_writes = |release, tasks: &[&str]| {
+            let failing = tasks.iter().map(|task| FailingTask { task: (*task).to_owned() });
+            EarlierStatus { release, failing_tasks: failing.collect() }.takes_writes()
+        };
+        assert!(takes_writes(1, &[]) && takes_writes(2, &["metadata_backup"]));
+        assert!(!takes_writes(2, &[]) && !takes_writes(2, &["metadata_backup", "restore_check"]));
+    }
+
+    #[test]
     fn the_wait_ends_only_after_catching_up_with_a_leader_that_takes_writes() {
         let follow = |own, target, leader| {
             step(1, target, [(own, WAITS), ((5, 20), leader), ((5, 20), WRITES)])
@@ -176,6 +234,6 @@ mod tests {
         assert_eq!(follow((5, 10), Some((5, 10)), WRITES), Step::EndWait);
         assert_eq!(follow((5, 10), Some((4, 8)), WRITES), Step::CatchUp((5, 20)), "an old term");
         assert_eq!(follow((5, 20), None, WAITS), Step::Wait);
-        assert_eq!(follow((5, 20), None, None), Step::Wait, "an earlier release may wait too");
+        assert_eq!(follow((5, 20), None, None), Step::Wait, "it may wait too");
     }
 }
