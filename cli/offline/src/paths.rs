@@ -184,6 +184,7 @@ impl PartitionFiles {
                     QUORUM_STATE | SNAPSHOT_MARKER_FILE | MOVED_REPLICA | REMOTE_STATE_FILE
                     | ACCEPT_DATA_LOSS => continue,
                     name if parse_damage_marker_name(name).is_some() => continue,
+                    name if ottla_storage::log_dir::SetAsideCause::is_marker(name) => continue,
                     name if name.ends_with(QUORUM_SNAPSHOT) => continue,
                     name if name.ends_with(".tmp") => FindingKind::LeftOver,
                     _ => FindingKind::UnknownFile,

@@ -42,7 +42,7 @@ pub enum ExceededLimit {
     #[error("ottla.max.partitions.per.broker is {0}. Raise it")]
     Replicas(u64),
     #[error(
-        "they need about {needed} MiB, where ottla.memory.bytes leaves {} MiB of memory for replicas. Raise it",
+        "they need about {needed} MiB, where ottla.memory.bytes leaves {} MiB of memory for replicas beside the broker's producers and groups. Raise it",
         total / 2
     )]
     Memory { needed: u64, total: u64 },

@@ -86,7 +86,16 @@ fn a_failed_sync_of_the_disk_frees_nothing_that_it_lost() {
     fixture.append(0..20, 100).unwrap();
     fixture.disk.fail_next(OpMatcher::op(Op::SyncDisk), DiskError::Io);
     fixture.wal.erase().unwrap_err();
-    // The segments' errors outlive the process.
+    fixture.disk.crash();
+    fixture.recover(&fixture.disk, "a failed sync");
+}
+
+#[test]
+fn the_first_replay_succeeds_although_nobody_has_read_the_errors_of_a_failed_write_back() {
+    let mut fixture = Fixture::with_segments(20);
+    fixture.append(0..20, 100).unwrap();
+    fixture.disk.fail_next(OpMatcher::op(Op::SyncDisk), DiskError::Io);
+    fixture.disk.sync_disk(Path::new(DIR)).unwrap_err();
     fixture.disk.kill_process();
     fixture.recover(&fixture.disk, "old errors");
 }
