@@ -211,8 +211,8 @@ impl<'a> Sources<'a> {
     fn broker(&self, id: NodeId, history: &mut History) -> Broker {
         let mut broker = Broker { id: id.0, liveness: self.liveness(id), ..Broker::default() };
         let Some(registered) = self.image.broker(id) else {
-            // It has no broker epoch and no partitions, but an absence needs its start.
-            history.observe_broker(&mut broker, -1, None, self.now);
+            // It has no broker epoch and no partitions, but it can be absent, and its disk can fail.
+            history.observe_broker(&mut broker, -1, self.statuses.get(&id), self.now);
             return Broker { controller_only: true, ..broker };
         };
         let (registration, status) = (&registered.registration, self.statuses.get(&id));
