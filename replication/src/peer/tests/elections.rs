@@ -130,6 +130,21 @@ async fn a_pre_vote_reaches_the_remote_replica() {
     assert!(client.vote(request(), option()).await.unwrap().vote_granted);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_node_that_may_not_be_elected_gets_no_vote() {
+    let nodes = three_nodes(&Arc::default());
+    wait_connected(&nodes).await;
+    let _groups = replicas(&nodes, NOT_FOR_NODE_1, &[1, 2, 3]);
+    let option = || RPCOption::new(Duration::from_secs(1));
+    let mut refused = super::appends::client(&nodes[0], NOT_FOR_NODE_1, 2).await;
+    let request = || VoteRequest::new(Vote::new(7, replica(1)), None);
+    assert!(refused.pre_vote(request(), option()).await.is_err());
+    assert!(refused.vote(request(), option()).await.is_err());
+    let mut other = super::appends::client(&nodes[2], NOT_FOR_NODE_1, 2).await;
+    let request = VoteRequest::new(Vote::new(7, replica(3)), None);
+    assert!(other.vote(request, option()).await.unwrap().vote_granted);
+}
+
 /// Brokers create the replicas of a new topic at different times.
 #[tokio::test(start_paused = true)]
 async fn a_pre_vote_waits_for_the_replica_to_start() {

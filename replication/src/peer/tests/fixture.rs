@@ -195,6 +195,10 @@ impl ControlService for FakeControl {
         format!("card of {}", self.0).into()
     }
 
+    fn may_elect(&self, group: GroupId, node_info: &[u8]) -> bool {
+        group != group_id(NOT_FOR_NODE_1) || node_info != b"card of 1"
+    }
+
     fn handle(
         &self,
         from: NodeId,
@@ -249,6 +253,9 @@ pub(super) fn replica(node: i32) -> ReplicaId {
 pub(super) fn group_id(n: i32) -> GroupId {
     GroupId { topic: Uuid::from_u128(7), partition: PartitionId(n) }
 }
+
+/// The group in which node 1 may not be elected.
+pub(super) const NOT_FOR_NODE_1: i32 = 1_000_000;
 
 pub(super) const WALL: i64 = 1_790_000_000_000;
 
