@@ -5,7 +5,7 @@
 use std::cell::Cell;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use ottla_broker::clock::{Sleep, TimeSource};
@@ -30,20 +30,33 @@ pub fn set_elapsed(elapsed: Duration) {
 /// The wall time at the start of a run.
 const WALL_START: i64 = 1_700_000_000_000;
 
-/// The offset of a host's wall clock, in milliseconds. Clones share the value.
+/// The offsets of a host's clocks, in milliseconds. Clones share the values.
 #[derive(Clone, Debug, Default)]
-pub struct WallSkew(Arc<AtomicI64>);
+pub struct ClockSkew {
+    wall: Arc<AtomicI64>,
+    mono: Arc<AtomicU64>,
+}
 
-impl WallSkew {
+impl ClockSkew {
+    /// Moves the wall clock.
     pub fn jump(&self, millis: i64) {
-        self.0.fetch_add(millis, Ordering::Relaxed);
+        self.wall.fetch_add(millis, Ordering::Relaxed);
+    }
+
+    /// Advances the monotonic clock, as after a long pause. Running sleeps keep their duration.
+    pub(crate) fn skip(&self, millis: u64) {
+        self.mono.fetch_add(millis, Ordering::Relaxed);
+    }
+
+    fn skipped(&self) -> Duration {
+        Duration::from_millis(self.mono.load(Ordering::Relaxed))
     }
 }
 
 /// A host's clocks: simulated time, and a wall clock that may jump.
 pub struct HostClock {
     start: tokio::time::Instant,
-    skew: WallSkew,
+    skew: ClockSkew,
 }
 
 impl fmt::Debug for HostClock {
@@ -55,7 +68,7 @@ impl fmt::Debug for HostClock {
 impl HostClock {
     /// Creates the clock of the current host.
     #[must_use]
-    pub fn new(skew: WallSkew) -> Self {
+    pub fn new(skew: ClockSkew) -> Self {
         Self { start: tokio::time::Instant::now(), skew }
     }
 }
@@ -65,15 +78,15 @@ impl TimeSource for HostClock {
         let elapsed = turmoil::sim_elapsed().unwrap_or_else(elapsed);
         let wall = i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX);
         Now {
-            mono: MonoTime::from_start(self.start.elapsed()),
-            wall: Timestamp(WALL_START + wall + self.skew.0.load(Ordering::Relaxed)),
+            mono: MonoTime::from_start(self.start.elapsed() + self.skew.skipped()),
+            wall: Timestamp(WALL_START + wall + self.skew.wall.load(Ordering::Relaxed)),
         }
     }
 
     fn sleep_until(&self, deadline: MonoTime) -> Sleep {
         // Caps the deadline at about a century, because tokio's clock cannot represent every duration.
         let span = deadline.since_start().min(Duration::from_secs(3_000_000_000));
-        Box::pin(tokio::time::sleep_until(self.start + span))
+        Box::pin(tokio::time::sleep_until(self.start + span.saturating_sub(self.skew.skipped())))
     }
 }
 

@@ -16,6 +16,7 @@ mod clones;
 mod combined_damage;
 mod copies;
 mod corruption;
+mod early_expiry;
 mod expiry;
 mod failing_tasks;
 mod faults;
@@ -210,37 +211,43 @@ async fn run_rounds(world: &Rc<World>) {
         corruption::check_repaired(world).await;
         expiry::check(world).await;
         run_disasters(world).await;
-        maintenance::reset_defaults(world).await;
-        mirroring::final_state::check(world).await;
-        tables::checks::check_final_state(world).await;
-        failing_tasks::deny_deletes(world).await;
-        failing_tasks::check_cleared(world).await;
+        check_background_work(world).await;
+        recover_from(world, early_expiry::run(world).await).await;
         restore::run(world).await;
     }
     admin::report(world).await;
     admin::refresh_view(world).await;
 }
 
+async fn check_background_work(world: &Rc<World>) {
+    maintenance::reset_defaults(world).await;
+    mirroring::final_state::check(world).await;
+    tables::checks::check_final_state(world).await;
+    failing_tasks::deny_deletes(world).await;
+    failing_tasks::check_cleared(world).await;
+}
+
 /// Each of these needs a healthy cluster, so they come one after another.
 async fn run_disasters(world: &Rc<World>) {
-    let recover_from = async |disaster: Option<()>| {
-        if disaster.is_some() && recover(world).await {
-            clients::check_final_state(world).await;
-        }
-    };
     let has_corruption = world.setup.has_fault(|kind| kind == faults::FaultKind::BitRot);
     if has_corruption || world.setup.has(Feature::RepairFromBackup) {
-        recover_from(last_copy::run(world).await).await;
+        recover_from(world, last_copy::run(world).await).await;
     }
     if has_corruption {
-        recover_from(accepted_loss::run(world).await).await;
+        recover_from(world, accepted_loss::run(world).await).await;
     }
-    recover_from(clones::run(world).await).await;
-    recover_from(old_copies::restore_one_broker(world).await).await;
-    recover_from(old_copies::restore_all_nodes(world).await).await;
-    recover_from(metadata_loss::lose_majority(world).await).await;
+    recover_from(world, clones::run(world).await).await;
+    recover_from(world, old_copies::restore_one_broker(world).await).await;
+    recover_from(world, old_copies::restore_all_nodes(world).await).await;
+    recover_from(world, metadata_loss::lose_majority(world).await).await;
     if world.one_in(3) {
-        recover_from(metadata_loss::run(world).await).await;
+        recover_from(world, metadata_loss::run(world).await).await;
+    }
+}
+
+async fn recover_from(world: &Rc<World>, disaster: Option<()>) {
+    if disaster.is_some() && recover(world).await {
+        clients::check_final_state(world).await;
     }
 }
 

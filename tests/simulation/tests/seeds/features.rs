@@ -63,6 +63,7 @@ tests! {
     a_table_has_each_record_once: Tables => [Counter("rows=")],
     a_share_group_gets_records: Applications => [Counter("taken=")],
     a_secret_is_rotated: Secret => [Line("features=secret")],
+    only_idle_producers_expire_early: EarlyExpiry => [Line("producers expired early")],
     // The ordinary clients alone do not fill a pool.
     work_waits_for_memory: SmallMemory + Mirror => [Counter("shortages="), Line("fault: BorrowedMemory")],
 }

@@ -67,9 +67,7 @@ tests! {
         Scenario("random", &["safety-duplicate"]),
     ],
     truncation_at_a_bad_checksum: TruncateOnBadChecksum => [Scenario("rot", SAFETY)],
-    // Committed offsets and records that were read are lost.
-    a_wal_checkpoint_that_syncs_no_segment:
-        WalSkipsSegmentSync => [Scenario("single", &["C11", "C13"])],
+    a_wal_checkpoint_that_syncs_no_segment: WalSkipsSegmentSync => [Scenario("single", SAFETY)],
     a_replay_of_stale_wal_entries:
         WalKeepsStaleEntries => [Scenario("random --features interrupted-compactions", &["safety"])],
 

@@ -5,6 +5,7 @@
 use std::io::{self, Error, ErrorKind};
 
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
+use kafka_protocol::messages::describe_producers_response::ProducerState;
 use kafka_protocol::messages::{DescribeProducersRequest, TopicName};
 use ottla_protocol::ErrorCode;
 
@@ -12,7 +13,7 @@ use super::features::Feature;
 use super::topics::Partition;
 use super::world::{World, now, sleep};
 use super::{admin, clients};
-use crate::client::text;
+use crate::client::{Connection, text};
 
 /// The shortest `log.retention.ms`. Other brokers have up to twice as much.
 const RETENTION: u64 = 10_000;
@@ -64,6 +65,21 @@ async fn check_expired(world: &World, partition: &Partition) -> io::Result<()> {
     if partition.spec.has_retention() && start <= last {
         return Err(Error::other(format!("offsets {start} to {last} remain")));
     }
+    // A lost decision leaves its transaction open.
+    match producers(&mut leader, partition)
+        .await?
+        .iter()
+        .find(|one| one.current_txn_start_offset < 0)
+    {
+        Some(producer) => Err(Error::other(format!("{producer:?} remains"))),
+        None => Ok(()),
+    }
+}
+
+pub(super) async fn producers(
+    leader: &mut Connection,
+    partition: &Partition,
+) -> io::Result<Vec<ProducerState>> {
     let topic = TopicRequest::default()
         .with_name(TopicName(text(&partition.spec.name)))
         .with_partition_indexes(vec![partition.index]);
@@ -72,9 +88,5 @@ async fn check_expired(world: &World, partition: &Partition) -> io::Result<()> {
     let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
     let result = results.next().ok_or(ErrorKind::UnexpectedEof)?;
     admin::check_code(ErrorCode::from_code(result.error_code))?;
-    // A lost decision leaves its transaction open.
-    match result.active_producers.iter().find(|one| one.current_txn_start_offset < 0) {
-        Some(producer) => Err(Error::other(format!("{producer:?} remains"))),
-        None => Ok(()),
-    }
+    Ok(result.active_producers.clone())
 }

@@ -73,6 +73,8 @@ features! {
     /// The nodes have a cluster secret that is being rotated.
     Secret = ("secret", 11),
     SmallMemory = ("small-memory", 5),
+    /// At the end, memory is short and the producers have been idle for long.
+    EarlyExpiry = ("early-expiry", 12),
 }
 
 /// The pairs that no run has, each with the reason why its checks could not hold.
@@ -89,6 +91,7 @@ const CONFLICTS: &[(Feature, Feature, &str)] = {
         (Expiry, Applications, "the history's checker excuses no expired record"),
         (Expiry, ConflictingDefaults, "those defaults would keep the records from expiring"),
         (Expiry, Mirror, "the copy is compared with a source that keeps its records"),
+        (Expiry, EarlyExpiry, "recent producers would expire as well"),
         (UnmountedStore, Tables, "the table's reader does not see an unmounted store"),
     ]
 };

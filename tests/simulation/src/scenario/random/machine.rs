@@ -23,7 +23,7 @@ use super::tables::SNAPSHOT_RETENTION;
 use super::world::{World, now, sleep};
 use super::{TICK, expiry};
 use crate::applications::Applications;
-use crate::clock::{HostClock, PausableClock, Timers, WallSkew};
+use crate::clock::{ClockSkew, HostClock, PausableClock, Timers};
 use crate::disk::{HostDisk, UnsyncedBlocks};
 use crate::firewall::Firewall;
 use crate::network::TurmoilNetwork;
@@ -78,7 +78,7 @@ pub(super) struct Machine {
     /// The disk's size during [`FaultKind::NoSpace`].
     pub capacity: Cell<u64>,
     pub pools: Pools,
-    pub skew: WallSkew,
+    pub skew: ClockSkew,
     /// Has an effect only in a run with tables or freezes.
     pub timers: Timers,
     pub firewall: Firewall,
@@ -112,7 +112,7 @@ impl Machine {
             disk,
             capacity: Cell::new(u64::MAX),
             pools: Pools::default(),
-            skew: WallSkew::default(),
+            skew: ClockSkew::default(),
             timers: Timers::default(),
             firewall: Firewall::default(),
             joined: Cell::new(id <= setup.brokers || role == Role::Controller),

@@ -24,6 +24,8 @@ const SHRUNK: [Purpose; 9] = [
 /// One pool of each share, for [`Pools::borrow`].
 const BORROWERS: [Purpose; 4] =
     [Purpose::Replicas, Purpose::Sessions, Purpose::PeerSend, Purpose::Console];
+/// The index of the share whose memory lasts.
+pub(super) const STATE_SHARE: usize = 0;
 /// From about one batch to a few segments.
 const CAPACITIES: [usize; 4] = [1 << 10, 4 << 10, 16 << 10, 64 << 10];
 
@@ -64,8 +66,8 @@ impl Pools {
     pub(super) fn borrow(&self, share: Option<usize>) {
         let latest = self.latest.borrow();
         let borrowed = latest.as_ref().zip(share).map(|(memory, share)| {
-            // A little more state would refuse new clients, which is an outage.
-            let percent = if BORROWERS[share] == Purpose::Replicas { 68 } else { 80 };
+            // So much state lets idle producers expire. A little more would refuse new clients: an outage.
+            let percent = if share == STATE_SHARE { 71 } else { 80 };
             memory.pool(BORROWERS[share]).charge(memory.usage().percent(percent))
         });
         self.borrowed.replace(borrowed);

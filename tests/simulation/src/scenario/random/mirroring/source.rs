@@ -25,7 +25,7 @@ use turmoil::net::{TcpListener, TcpStream};
 
 use super::NAME;
 use crate::client::{Connection, PORT};
-use crate::clock::{HostClock, WallSkew};
+use crate::clock::{ClockSkew, HostClock};
 use crate::disk::{HostDisk, UnsyncedBlocks};
 use crate::network::TurmoilNetwork;
 use crate::random::Random;
@@ -128,7 +128,7 @@ pub(in crate::scenario::random) async fn serve(world: Rc<World>) -> turmoil::Res
         config: loader::load(&Sources { settings, ..Sources::default() })?.layers(),
         storage: Storage::Custom(Arc::new(mirror.source.disk.clone())),
         seed: Some(mirror.source.seed ^ now()),
-        clock: Some(Arc::new(HostClock::new(WallSkew::default()))),
+        clock: Some(Arc::new(HostClock::new(ClockSkew::default()))),
         host: Host::Simulated(Arc::new(TurmoilNetwork::default())),
         log_filter: None,
     })

@@ -74,7 +74,7 @@ impl Setup {
             Feature::Tables => self.add_tables(random),
             Feature::Applications => self.add_applications(random),
             Feature::SmallMemory => self.add_events(&[Event::Fault(FaultKind::BorrowedMemory)]),
-            Feature::OldCopyOfOne | Feature::Secret => {}
+            Feature::OldCopyOfOne | Feature::Secret | Feature::EarlyExpiry => {}
         }
     }
 
