@@ -99,6 +99,9 @@ pub(crate) struct HeartbeatRequest {
     /// The bytes that its other state leaves for replicas. Earlier releases neither send nor read this field.
     #[serde(default)]
     pub(crate) replica_memory: Option<u64>,
+    /// The static values that topics inherit. Earlier releases neither send nor read this field.
+    #[serde(default)]
+    pub(crate) topic_defaults: Option<ottla_config::layers::Values>,
 }
 
 /// The broker's shutdown state: the wire form of [`ottla_coordinator::metadata::Intent`].

@@ -17,9 +17,9 @@ use ottla_broker_metadata::service::MetadataService;
 use ottla_coordinator::metadata::{
     AllocateProducerIds, AssignDirectories, BrokerRecord, BrokerSessions, BrokerState,
     ChangeBrokerState, CompleteReassignment, CompleteRemoteDeletion, ControllerError, CreateTopics,
-    DirectoryAssignment, FormCluster, Heartbeat, Intent, NewTopic, RecordDiskEpochs,
-    RecoverCluster, RecoverFrom, RegisterBroker, SetDiskFull, SetStoreMarker, StartFormation,
-    TakeDirectoriesOffline, Validation,
+    DirectoryAssignment, FormCluster, Heartbeat, Intent, NewTopic, RecordBrokerDefaults,
+    RecordDiskEpochs, RecoverCluster, RecoverFrom, RegisterBroker, SetDiskFull, SetStoreMarker,
+    StartFormation, TakeDirectoriesOffline, Validation,
 };
 use ottla_platform::clock::Clock;
 use ottla_platform::failures::{Subject, TaskReporter};
@@ -393,6 +393,7 @@ impl ControllerService {
             disk_full,
             disk_epochs,
             replica_memory,
+            topic_defaults,
         } = request;
         let (id, applied) = (NodeId(node), Offset(applied));
         let intent = match intent {
@@ -415,6 +416,10 @@ impl ControllerService {
         let epochs = RecordDiskEpochs { broker: id, epochs: epochs.collect() };
         if !epochs.records(&image).is_empty() && self.metadata.partition().ensure_space(0) {
             self.metadata.submit(epochs).await?;
+        }
+        let defaults = RecordBrokerDefaults { broker: id, values: topic_defaults };
+        if !defaults.is_recorded(&image) && self.metadata.partition().ensure_space(0) {
+            self.metadata.submit(defaults).await?;
         }
         let Some(change) = change else {
             let fenced = image.broker(id).is_none_or(|broker| broker.fenced);

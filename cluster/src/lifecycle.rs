@@ -296,6 +296,7 @@ impl BrokerLifecycle {
             disk_full: replicas.as_ref().is_some_and(|all| all.has_full_disk()),
             replica_memory: replicas.map(|all| all.memory().replicas_allowed() as u64),
             disk_epochs: self.disk_epochs.reported(),
+            topic_defaults: Some(self.parts.metadata.topic_defaults()),
         };
         let result = self
             .parts

@@ -345,6 +345,9 @@ impl Startup {
         if !voter {
             metadata.defer_loading();
         }
+        if was_damaged || !group.may_vote() {
+            metadata.defer_loading_until_complete();
+        }
         // Read before the group hears from its leader, and learns of later commits.
         metadata.read_image_before_restart();
         let _first = control.metadata.set(Arc::downgrade(&metadata));

@@ -145,6 +145,7 @@ pub struct MetadataService {
     applied: watch::Sender<Offset>,
     /// How much must be committed before the first image is loaded; `None` until that is known.
     first_image: watch::Sender<Option<Offset>>,
+    has_lost_entries: AtomicBool,
     /// [`ImageChange::before_restart`], until the first image is loaded.
     before_restart: Mutex<Option<Arc<MetadataImage>>>,
     /// The number and total duration of this node's commits.
@@ -203,6 +204,7 @@ impl MetadataService {
             log,
             applied: watch::channel(image.end()).0,
             first_image: watch::channel(Some(Offset::ZERO)).0,
+            has_lost_entries: AtomicBool::new(false),
             before_restart: Mutex::default(),
             commits: Mutex::default(),
             snapshot_error: Mutex::default(),
@@ -284,7 +286,32 @@ impl MetadataService {
         self.first_image.send_modify(|first| *first = first.or(Some(end)));
     }
 
+    /// Loads no image before the log has what it lost. Its commit point went back with it, so the image would
+    /// be older than the replicas on disk.
+    pub fn defer_loading_until_complete(&self) {
+        self.has_lost_entries.store(true, Ordering::Release);
+    }
+
+    async fn await_lost_entries(&self) {
+        const POLL_INTERVAL: Duration = Duration::from_millis(50);
+        let (log, clock) = (self.partition(), &self.parts.clock);
+        let mut target = None;
+        loop {
+            if self.group.get().is_none_or(|group| group.may_vote()) {
+                // A new leader may truncate the uncommitted end.
+                let end = log.log_end().min(*target.get_or_insert_with(|| log.log_end()));
+                if log.high_watermark() >= end {
+                    return;
+                }
+            }
+            clock.sleep_until(clock.mono().plus(POLL_INTERVAL)).await;
+        }
+    }
+
     async fn await_loadable(&self) {
+        if self.has_lost_entries.load(Ordering::Acquire) {
+            self.await_lost_entries().await;
+        }
         let mut first = self.first_image.subscribe();
         let end = first.wait_for(Option::is_some).await.ok().and_then(|end| *end);
         loop {
@@ -578,8 +605,7 @@ impl MetadataService {
     }
 
     /// After a crash, the first image must not be older than the replicas on disk. The node would otherwise
-    /// take a recreated topic's log for a stray one, create replicas that have moved away, and forget that a
-    /// topic's records were acknowledged without a sync.
+    /// take a recreated topic's log for a stray one, and create replicas that have moved away.
     async fn persist_commit(&self) {
         /// A full disk must not hold up the deletion that frees it.
         const TIMEOUT: Duration = Duration::from_secs(1);
@@ -611,6 +637,14 @@ impl MetadataService {
         let change =
             ImageChange { image: &image, delta: &delta, unseen, before_restart: None, now };
         self.prepare(change).await;
+    }
+
+    /// The static values of this node that topics inherit.
+    #[must_use]
+    pub fn topic_defaults(&self) -> ottla_config::layers::Values {
+        ottla_coordinator::metadata::RecordBrokerDefaults::select(
+            self.parts.settings.static_values(),
+        )
     }
 
     /// What this node sends along with topics that it wants auto-created.
