@@ -76,7 +76,6 @@ impl MetadataListener for TopicLoader {
 /// The parts of an [`ImageChange`] from which topics are loaded.
 struct Source {
     image: Arc<MetadataImage>,
-    before_restart: Option<Arc<MetadataImage>>,
     unseen: History,
     now: Now,
 }
@@ -118,12 +117,7 @@ impl TopicLoader {
         if changed.is_empty() {
             return;
         }
-        let source = Source {
-            image: Arc::clone(image),
-            before_restart: before_restart.cloned(),
-            unseen,
-            now,
-        };
+        let source = Source { image: Arc::clone(image), unseen, now };
         let loaded = if self.replicas.is_volatile() {
             self.load(&source, &changed)
         } else {
@@ -231,6 +225,10 @@ impl TopicLoader {
                     tracing::error!(topic = %topic.name, %error, "topic is not served: bad settings");
                 }
             }
+        }
+        if self.cluster.is_some() {
+            let unsynced = topics.iter().filter(|one| one.1.durability == Durability::PageCache);
+            self.replicas.add_unsynced_topics(unsynced.map(|(topic, _)| topic.id));
         }
         let mut recovered = self.recover(source, &topics);
         let load = |(topic, config)| self.load_topic(source, topic, config, &mut recovered);
@@ -382,11 +380,8 @@ impl TopicLoader {
     ) -> PartitionSlot {
         let (name, topic, metadata, now) =
             (new.name.clone(), new.topic_id, &source.image, source.now);
-        let was_unsynced = new.durability == Durability::PageCache
-            || source
-                .before_restart
-                .as_ref()
-                .is_some_and(|before| used_page_cache(before, &name.topic, self.me));
+        let was_unsynced =
+            new.durability == Durability::PageCache || self.replicas.is_unsynced_topic(topic);
         if was_unsynced && let Err(error) = self.replicas.check_unsynced_records(&name, topic) {
             tracing::error!(partition = %name, %error, "partition is not served yet: cannot write to the replica journal");
             self.load_failures().fail(&Subject::partition(&name), &error);
@@ -465,19 +460,6 @@ impl TopicLoader {
         let deleted = DeletedTopic { name: Arc::clone(&entry.name), id: entry.id };
         self.coordinators.iter().for_each(|coordinator| coordinator.topic_deleted(&deleted, now));
     }
-}
-
-/// Whether a dynamic config in this image let the topic's records be acknowledged without a sync.
-fn used_page_cache(image: &MetadataImage, topic: &str, me: NodeId) -> bool {
-    let levels = [
-        ConfigResource::topic(topic),
-        ConfigResource::broker(me),
-        ConfigResource::cluster_default(),
-    ];
-    levels
-        .iter()
-        .find_map(|level| image.config(level, "ottla.durability"))
-        .is_some_and(|value| value.trim() != "fsync")
 }
 
 fn changed_topics(image: &MetadataImage, delta: &MetadataDelta, me: NodeId) -> BTreeSet<Uuid> {

@@ -24,6 +24,7 @@ mod scrub;
 mod space;
 mod stalls;
 mod state_files;
+mod unsynced_topics;
 mod wals;
 
 use std::collections::BTreeMap;
@@ -56,6 +57,7 @@ pub use self::ownership::check_ownership;
 use self::recovery_flush::RecoveryFlushes;
 pub use self::scrub::{Scrub, ScrubPass, ScrubState};
 pub use self::stalls::StallMonitor;
+use self::unsynced_topics::UnsyncedTopics;
 use crate::executor::workers;
 use crate::partition::remote::{RemoteState, load_remote_state};
 use crate::partition::{Partition, PartitionParts, ReplicationMode};
@@ -175,6 +177,7 @@ pub struct Replicas {
     cleanings: compaction::Cleanings,
     compaction_requests: CompactionRequests,
     scrub: Scrub,
+    unsynced_topics: UnsyncedTopics,
 }
 
 /// An open log and its remote state, before the partition is constructed.
@@ -211,7 +214,7 @@ impl Replicas {
         let node = identity.node;
         let memory = MemoryBudget::default();
         let resources = log_resources(&memory);
-        Ok(Self {
+        let replicas = Self {
             memory,
             fs,
             node,
@@ -224,7 +227,10 @@ impl Replicas {
             cleanings: compaction::Cleanings::default(),
             compaction_requests: CompactionRequests::default(),
             scrub: Scrub::default(),
-        })
+            unsynced_topics: UnsyncedTopics::default(),
+        };
+        replicas.read_unsynced_topics();
+        Ok(replicas)
     }
 
     /// Sets the broker's memory budget. To be called before the first log is opened.

@@ -500,9 +500,10 @@ impl PartitionLog {
                 dir: self.dir.root.to_path_buf(),
                 reason: Arc::clone(reason),
             }),
-            LogHealth::Full => Err(LogError::io("write to", &self.dir.root)(
-                std::io::ErrorKind::StorageFull.into(),
-            )),
+            LogHealth::Full => Err(LogError::io("write to", &self.dir.root)(std::io::Error::new(
+                std::io::ErrorKind::StorageFull,
+                "disk space or file descriptors ran out",
+            ))),
         }
     }
 

@@ -161,6 +161,21 @@ impl Partition {
         Ok(())
     }
 
+    /// Stops the group of a log that must be reopened, which its restart does. Raft notices only its own
+    /// failed writes, and not those of retention or compaction.
+    pub(crate) fn stop_group_if_full(&self) {
+        let state = self.state.lock();
+        // Checked under the lock, so that it is not the group of a log that was just reopened.
+        let group = match &state.commit_rule {
+            CommitRule::Group(events) if *state.log.health() == LogHealth::Full => events.upgrade(),
+            _ => None,
+        };
+        drop(state);
+        if let Some(events) = group {
+            events.on_flush_failed();
+        }
+    }
+
     /// Continues with a log that was opened again from the same directory, and flushed.
     pub(super) fn install_reopened(
         self: &Arc<Self>,

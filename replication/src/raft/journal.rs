@@ -111,7 +111,7 @@ pub struct Journal {
     dir_handle: LogDirHandle,
     ticket: FlushTicket,
     inner: Mutex<Inner>,
-    /// The last term in which a replica acknowledged entries without a sync. It is kept in memory only.
+    /// The last term in which a replica acknowledged entries without a sync. A start notes it again.
     unsynced_terms: Mutex<BTreeMap<GroupId, u64>>,
     /// Bounds the lease renewals of the groups on this disk. Per disk, because a paused group keeps its
     /// permit.
@@ -269,6 +269,16 @@ impl Journal {
     /// Whether [`Self::note_unsynced`] covers the entries that were lost in `term`.
     pub(super) fn was_unsynced(&self, group: GroupId, term: u64) -> bool {
         self.unsynced_terms.lock().get(&group).is_some_and(|last| term <= *last)
+    }
+
+    /// Whether the replica has yet to recover entries that it had acknowledged without a sync.
+    pub fn lacks_unsynced_entries(&self, group: GroupId) -> bool {
+        let lost_term = self.inner.lock().state.group(group).and_then(|known| {
+            known
+                .lost_term
+                .filter(|lost| known.applied().is_none_or(|applied| applied.term <= *lost))
+        });
+        lost_term.is_some_and(|term| self.was_unsynced(group, term))
     }
 
     /// Writes records atomically and requests a flush. Returns the position to pass to

@@ -143,11 +143,9 @@ impl Replicas {
     pub fn flush_due(&self, now: Now) -> RoundFailures {
         let mut failed = Vec::new();
         for partition in self.responsive_partitions() {
-            // A Raft replica reopens its log when it is restarted.
-            if partition.is_full()
-                && !partition.is_replicated()
-                && let Err(error) = partition.reopen_if_full(now)
-            {
+            if partition.is_full() && partition.is_replicated() {
+                partition.stop_group_if_full();
+            } else if let Err(error) = partition.reopen_if_full(now) {
                 tracing::debug!(partition = %partition.name(), %error, "cannot reopen the log after a full disk yet");
                 failed.push((Subject::partition(partition.name()), error.to_string()));
             }
@@ -222,6 +220,7 @@ impl Replicas {
             }
         }
         failed.extend(self.write_recovery_points(wanted));
+        self.prune_unsynced_topics();
         failed.extend(self.checkpoint(CheckpointKind::Replication, wanted, |hosted| {
             Some(hosted.partition.high_watermark())
         }));
@@ -243,7 +242,7 @@ impl Replicas {
             || self.partitions_in(directory).len() >= directory.partition_dir_count()
     }
 
-    fn partitions_in(&self, directory: &Directory) -> Vec<Arc<Partition>> {
+    pub(super) fn partitions_in(&self, directory: &Directory) -> Vec<Arc<Partition>> {
         let all = self.partitions.read();
         let here = all.values().filter(|replica| replica.directory.id() == directory.id());
         here.map(|replica| Arc::clone(&replica.partition)).collect()
@@ -285,8 +284,10 @@ impl Replicas {
             self.ensure_space_to_delete();
             self.write_log_starts(|other| other.id() == directory.id() && other.is_responsive());
         }
-        // A disk without room for the checkpoint needs this deletion to get any.
-        is_saved() || directory.log_dir().health().space().level() == SpaceLevel::Full
+        // A disk without room for the checkpoint needs this deletion to get any. One that has failed or hangs
+        // would not delete anything.
+        let is_full = directory.log_dir().health().space().level() == SpaceLevel::Full;
+        is_saved() || is_full && directory.is_responsive()
     }
 
     pub(super) fn write_log_starts(&self, wanted: impl Fn(&Directory) -> bool) -> RoundFailures {

@@ -150,6 +150,12 @@ fn a_log_is_judged_by_its_durability_at_the_power_loss() {
     }
     cluster.start(&[0, 1]);
     cluster.await_success("topic set t ottla.durability=fsync");
+    // No metadata that these two read from now on has the old setting.
+    for id in [0, 1] {
+        cluster.stop(id);
+        cluster.start(&[id]);
+        cluster.await_success("topic set t retention.ms=-1");
+    }
     cluster.start(&[2]);
     cluster.await_success("cluster health");
     assert_eq!(cluster.records(), "first second ");
