@@ -5,9 +5,12 @@
 //!
 //! Invariant: every sensitive value has the type `Secret`.
 
+mod initial_users;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub use self::initial_users::InitialUser;
 use crate::audit::AuditConfig;
 use crate::error::ConfigError;
 use crate::http_service;
@@ -54,6 +57,8 @@ pub struct SecurityConfig {
     /// The delay before the response to a failed authentication.
     pub failure_delay: Duration,
     pub peers: PeerConfig,
+    /// The SCRAM users that a new cluster starts with.
+    pub initial_users: Vec<InitialUser>,
     /// `None` disables the audit log.
     pub audit: Option<AuditConfig>,
     /// The number and length of the sample windows for quotas.
@@ -252,6 +257,7 @@ impl SecurityConfig {
                 },
                 allows_unauthenticated: typed.boolean("ottla.cluster.allow.unauthenticated")?,
             },
+            initial_users: initial_users::parse(typed.raw(initial_users::KEY).unwrap_or_default())?,
             audit: AuditConfig::from_typed(typed)?,
             quota_windows: (
                 typed.int("quota.window.num")?.unsigned_abs(),

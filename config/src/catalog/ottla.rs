@@ -3,7 +3,7 @@
 //! A setting that Kafka already has a key for never gets a second key here.
 
 use crate::key::{ConfigKey, broker, topic};
-use crate::value::Kind::{Boolean, Int, List, Long, String};
+use crate::value::Kind::{Boolean, Int, List, Long, Password, String};
 
 /// The config values of [`crate::topic::Durability`].
 const DURABILITY: &[&str] = &["fsync", "page-cache"];
@@ -60,6 +60,11 @@ pub(super) const KEYS: &[ConfigKey] = &[
     broker("ottla.cluster.id", String).default("").used(
         "Cluster id to use if this node forms a new cluster; empty generates a random one. A \
          node that already belongs to a cluster keeps that cluster's id.",
+    ),
+    broker("ottla.cluster.scram.users", Password).used(
+        "SCRAM users to create if this node forms a new cluster, one per line, as for \
+         `kafka-storage format --add-scram`: `SCRAM-SHA-256=[name=NAME,password=PASSWORD]`. Set \
+         it on every controller. It has no effect on an existing cluster.",
     ),
     broker("ottla.cluster.secret.file", String).default("").used(
         "File with the shared secret for inter-broker authentication, created by `ottla cluster \

@@ -115,7 +115,9 @@ impl Command for DeleteAcls {
                 image.security().acls().iter().filter(|acl| filter.matches(acl)).collect();
             let more = found.iter().filter(|acl| !removed.contains(*acl)).count();
             if removed.len() + more > RECORDS_PER_COMMAND_MAX {
-                reply.push(Err(ControllerError::UnexpectedlyLarge));
+                reply.push(Err(ControllerError::InvalidRequest(format!(
+                    "Cannot remove more than {RECORDS_PER_COMMAND_MAX} acls in a single delete operation."
+                ))));
                 continue;
             }
             removed.extend(found.iter().copied());

@@ -10,10 +10,10 @@ use ottla_protocol::model::{NodeId, PartitionId, Uuid};
 
 use super::decide::{DecideContext, default_directory};
 use super::error::ControllerError;
-use super::image::{MetadataImage, NO_LEADER};
-use super::placement::{self, PlacementError, UsableBroker};
-use super::random::Random;
+use super::image::{MetadataImage, NO_LEADER, TopicImage};
+use super::placement::{self, PlacementError, ReplicaCounts, UsableBroker};
 use super::record::MetadataRecord;
+use super::topic_name;
 
 /// Validates a manual assignment. `factor` is the replication factor of the topic's earlier partitions.
 pub(super) fn check(
@@ -59,9 +59,9 @@ pub(super) fn require_active(
 /// Chooses replicas for new partitions among the registered brokers.
 pub(super) fn place(
     image: &MetadataImage,
-    partitions: usize,
-    factor: i16,
-    random: &mut Random,
+    context: &mut DecideContext<'_>,
+    topic: &str,
+    (partitions, factor): (usize, i16),
 ) -> Result<Vec<Vec<NodeId>>, PlacementError> {
     let is_stopping =
         |id| image.broker(id).is_some_and(|broker| !broker.fenced && broker.in_controlled_shutdown);
@@ -85,7 +85,29 @@ pub(super) fn place(
     if brokers.iter().any(|broker| !broker.fenced && !image.has_full_disk(broker.id)) {
         brokers.iter_mut().for_each(|broker| broker.fenced |= image.has_full_disk(broker.id));
     }
-    placement::place(brokers, partitions, factor, random)
+    // The balancer evens out the coordinators' topics among themselves.
+    let is_internal = topic_name::is_internal(topic);
+    let total = context.replica_counts.entry(is_internal).or_insert_with(|| {
+        let topics = image.topics().filter(|_| brokers.len() > 1);
+        count(
+            topics
+                .filter(|one| topic_name::is_internal(&one.name) == is_internal)
+                .map(|one| &**one),
+        )
+    });
+    let earlier = count(image.topic(topic).into_iter().map(|one| &**one));
+    let placed =
+        placement::place(brokers, (partitions, factor), (&earlier, total), &mut context.random)?;
+    placed.iter().for_each(|replicas| placement::count_partition(total, replicas));
+    Ok(placed)
+}
+
+fn count<'a>(topics: impl Iterator<Item = &'a TopicImage>) -> ReplicaCounts {
+    let mut counts = ReplicaCounts::new();
+    for state in topics.flat_map(|topic| &topic.partitions) {
+        placement::count_partition(&mut counts, &state.replicas);
+    }
+    counts
 }
 
 /// The record of a new partition: the active replicas form the ISR, and the first of them leads. The broker

@@ -61,6 +61,7 @@ impl Command for FormCluster {
         records.push(identity_records::record(INCARNATION, context.random.next_u64()));
         records.push(identity_records::record(BACKUP_DEFAULT, 1));
         records.extend(context.settings.forms_balanced_cluster.then(balanced_defaults_record));
+        records.extend(super::scram::initial_records(context));
         Decision { records, reply: id }
     }
 }
@@ -265,6 +266,7 @@ impl Command for UnregisterBroker {
         }));
         records.extend(image.forget_broker_records(self.id));
         records.extend(image.forget_disk_epochs(self.id));
+        records.extend(image.forget_broker_defaults(self.id));
         records.push(MetadataRecord::BrokerRemoved { id: self.id });
         Decision { records, reply: Ok(()) }
     }

@@ -10,6 +10,7 @@ use ottla_protocol::model::{NodeId, Uuid};
 
 use super::capacity::{BrokerFull, CapacityTracker};
 use super::image::MetadataImage;
+use super::placement::ReplicaCounts;
 use super::random::Random;
 use super::record::MetadataRecord;
 use super::settings::ControllerSettings;
@@ -25,6 +26,9 @@ pub struct DecideContext<'a> {
     pub random: Random,
     /// Replica counts by node and log directory, computed at the first placement.
     load: Option<BTreeMap<(NodeId, Uuid), usize>>,
+    /// The brokers' partitions, with those that this command has placed, by whether their topics are
+    /// internal.
+    pub(super) replica_counts: BTreeMap<bool, ReplicaCounts>,
     capacity: CapacityTracker,
 }
 
@@ -35,6 +39,7 @@ impl<'a> DecideContext<'a> {
             settings,
             random: Random::new(seed),
             load: None,
+            replica_counts: BTreeMap::new(),
             capacity: CapacityTracker::default(),
         }
     }

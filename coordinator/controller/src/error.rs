@@ -96,9 +96,8 @@ pub enum ControllerError {
         "Attempted to add {additional} additional partition(s), but only {assignments} assignment(s) were specified."
     )]
     AssignmentCount { additional: usize, assignments: usize },
-    /// Kafka hits its own record limit here and sends no message.
-    #[error("")]
-    UnexpectedlyLarge,
+    #[error("Excessively large number of additional partitions per request.")]
+    TooManyAddedPartitions,
     #[error(transparent)]
     Placement(PlacementError),
 
@@ -207,6 +206,7 @@ impl ControllerError {
             | Self::PartitionsUnchanged(_)
             | Self::PartitionsNotIncreased { .. } => ErrorCode::InvalidPartitions,
             Self::TooManyPartitions
+            | Self::TooManyAddedPartitions
             | Self::BatchTooLarge
             | Self::BrokerFull(_)
             | Self::Policy(_)
@@ -233,7 +233,7 @@ impl ControllerError {
             Self::EligibleLeadersNotAvailable => ErrorCode::EligibleLeadersNotAvailable,
             Self::NoReassignmentInProgress => ErrorCode::NoReassignmentInProgress,
             Self::InvalidConfig(_) => ErrorCode::InvalidConfig,
-            Self::UnexpectedlyLarge | Self::Unexpected => ErrorCode::UnknownServerError,
+            Self::Unexpected => ErrorCode::UnknownServerError,
             Self::InvalidUpdateVersion { .. } | Self::InvalidMetadataVersion(_) => {
                 ErrorCode::InvalidUpdateVersion
             }

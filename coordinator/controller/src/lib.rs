@@ -19,6 +19,7 @@ mod assignment;
 mod backup;
 mod balance_commands;
 mod balance_state;
+mod broker_defaults;
 mod brokers;
 mod capacity;
 mod config_rules;
@@ -74,6 +75,7 @@ pub use balance_commands::{
     ApplyPlan, CompleteRemoval, KeepAsObserver, PlannedChange, SetAdminState, UnpinPartitions,
 };
 pub use balance_state::{AdminState, BalancerMove};
+pub use broker_defaults::RecordBrokerDefaults;
 pub use brokers::{BrokerState, ChangeBrokerState, FormCluster, RegisterBroker, UnregisterBroker};
 pub use capacity::{BrokerFull, BrokerLimits, ExceededLimit};
 pub use config_rules::{EffectiveConfig, is_rejected_for_one_broker};
@@ -108,7 +110,7 @@ pub use mirrors::{
 };
 pub use new_topic::NewTopic;
 pub use partitions::{CreatePartitions, CreatePartitionsReply, NewPartitions};
-pub use placement::{PlacementError, UsableBroker, place};
+pub use placement::{PlacementError, ReplicaCount, ReplicaCounts, UsableBroker, place};
 pub use producer_ids::{AllocateProducerIds, PRODUCER_ID_BLOCK_SIZE, ProducerIdBlock};
 pub use quotas::{
     AlterClientQuotas, AlterClientQuotasReply, QuotaAlteration, QuotaFilter, QuotaMatch,

@@ -67,7 +67,7 @@ impl Command for CreatePartitions {
             });
             let result = allowed.and_then(|()| grow(image, context, topic)).and_then(|new| {
                 if records.len() + new.len() > RECORDS_PER_COMMAND_MAX {
-                    return Err(ControllerError::UnexpectedlyLarge);
+                    return Err(ControllerError::TooManyAddedPartitions);
                 }
                 records.extend(new);
                 Ok(())
@@ -100,11 +100,11 @@ pub(super) fn grow(
     let replicas = match &request.assignments {
         Some(assignments) => manual_assignments(image, topic, assignments, additional)?,
         None if additional > RECORDS_PER_COMMAND_MAX => {
-            return Err(ControllerError::UnexpectedlyLarge);
+            return Err(ControllerError::TooManyAddedPartitions);
         }
         None => {
             let factor = i16::try_from(topic.replication_factor()).unwrap_or(i16::MAX);
-            let placed = assignment::place(image, additional, factor, &mut context.random)
+            let placed = assignment::place(image, context, &request.name, (additional, factor))
                 .map_err(ControllerError::Placement)?;
             if placed.iter().any(|nodes| !nodes.iter().any(|node| image.is_active(*node))) {
                 return Err(ControllerError::ReplicasFenced(factor));

@@ -1,21 +1,20 @@
 //! Rack-aware replica placement for new partitions.
 //!
-//! [`place`] has the goals of Kafka's `StripedReplicaPlacer`: leaders spread evenly over brokers and racks, a
-//! partition's replicas spread over racks, and fenced brokers come last and never lead. It does not read the
-//! image or keep state between topics. The caller's randomness keeps two topics from piling up on the same
-//! brokers.
-//!
-//! ```text
-//!   racks   a: 0 1   b: 2 3   c: 4          each list starts at a random position; a partition
-//!   p0      0 2 4    p1  3 4 1   p2 ...     takes one broker of each rack in turn, and the next
-//!                                           partition starts one rack further
-//! ```
+//! [`place`] has the goals of Kafka's `StripedReplicaPlacer`: a partition's replicas spread over racks, and
+//! fenced brokers come last and never lead. It also has the balancer's, so that nothing moves afterwards:
+//! each broker gets its share of the topic's leaders and replicas, and the remainder goes to those that have
+//! the fewest in all. Ties are broken at random. It does not read the image.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use ottla_protocol::model::NodeId;
 
 use super::random::Random;
+
+/// A choice can leave the later partitions no even one. Small topics are placed again then.
+const ATTEMPTS: usize = 16;
+const REPEATED_PARTITIONS_MAX: usize = 256;
 
 /// A broker that replicas can be put on.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,164 +37,147 @@ pub enum PlacementError {
     TooFewBrokers { factor: i16, brokers: usize },
 }
 
-/// Places `partitions` new partitions with `factor` replicas each. The first of each list is the
-/// preferred leader and never fenced.
+/// The partitions that a broker has, of one topic or of all.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReplicaCount {
+    pub replicas: usize,
+    /// Those for which it is the preferred leader.
+    pub leaders: usize,
+}
+
+/// Counts by broker. A missing broker has none.
+pub type ReplicaCounts = BTreeMap<NodeId, ReplicaCount>;
+
+pub(super) fn count_partition(counts: &mut ReplicaCounts, replicas: &[NodeId]) {
+    for (index, node) in replicas.iter().enumerate() {
+        let count = counts.entry(*node).or_default();
+        count.replicas += 1;
+        count.leaders += usize::from(index == 0);
+    }
+}
+
+/// Places `partitions` new partitions with `factor` replicas each. The first of each list is the preferred
+/// leader and never fenced. `topic` counts the topic's earlier partitions, and `total` includes them.
 ///
 /// # Errors
 /// When the brokers can't hold that many replicas.
 pub fn place(
     brokers: impl IntoIterator<Item = UsableBroker>,
-    partitions: usize,
-    factor: i16,
+    (partitions, factor): (usize, i16),
+    (topic, total): (&ReplicaCounts, &ReplicaCounts),
     random: &mut Random,
 ) -> Result<Vec<Vec<NodeId>>, PlacementError> {
-    let mut racks = Racks::new(brokers, random);
+    let mut racks = BTreeMap::new();
+    let candidates =
+        Vec::from_iter(brokers.into_iter().map(|UsableBroker { id, rack, fenced }| {
+            let (next, count) =
+                (racks.len(), |all: &ReplicaCounts| all.get(&id).copied().unwrap_or_default());
+            let rack = *racks.entry(rack).or_insert(next);
+            Candidate { id, rack, fenced, topic: count(topic), total: count(total) }
+        }));
     let replicas = match usize::try_from(factor) {
         Ok(replicas) if replicas > 0 => replicas,
         _ => return Err(PlacementError::FactorNotPositive(factor)),
     };
-    if racks.unfenced == 0 {
+    if candidates.iter().all(|one| one.fenced) {
         return Err(PlacementError::AllFenced);
     }
-    if replicas > racks.brokers {
-        return Err(PlacementError::TooFewBrokers { factor, brokers: racks.brokers });
+    if replicas > candidates.len() {
+        return Err(PlacementError::TooFewBrokers { factor, brokers: candidates.len() });
     }
-    Ok((0..partitions).map(|_| racks.next(replicas, random)).collect())
-}
-
-/// The fenced or unfenced brokers of one rack, taken round-robin from a start that advances with every
-/// partition. Leaders have their own cursor: with as many racks as brokers per rack, a shared one would
-/// always pick the same leaders.
-#[derive(Debug, Default)]
-struct Ring {
-    brokers: Vec<NodeId>,
-    start: usize,
-    taken: usize,
-    next_leader: usize,
-    leader: Option<usize>,
-}
-
-impl Ring {
-    fn take_leader(&mut self) -> Option<NodeId> {
-        let at = self.next_leader.checked_rem(self.brokers.len())?;
-        self.next_leader = at + 1;
-        self.leader = Some(at);
-        Some(self.brokers[at])
-    }
-
-    fn take(&mut self) -> Option<NodeId> {
-        while self.taken < self.brokers.len() {
-            let at = (self.start + self.taken) % self.brokers.len();
-            self.taken += 1;
-            if self.leader != Some(at) {
-                return Some(self.brokers[at]);
-            }
+    let attempts = if partitions <= REPEATED_PARTITIONS_MAX { ATTEMPTS } else { 1 };
+    let mut best = None;
+    for _ in 0..attempts {
+        let mut placer = Placer::new(candidates.clone(), replicas);
+        let placed = Vec::from_iter((0..partitions).map(|_| placer.next(random)));
+        let imbalance = placer.imbalance();
+        if imbalance == [0; 4] {
+            return Ok(placed);
         }
-        None
+        if best.as_ref().is_none_or(|(least, _)| imbalance < *least) {
+            best = Some((imbalance, placed));
+        }
     }
-
-    fn rotate(&mut self) {
-        self.start = (self.start + 1).checked_rem(self.brokers.len()).unwrap_or(0);
-        self.taken = 0;
-        self.leader = None;
-    }
+    Ok(best.map(|(_, placed)| placed).unwrap_or_default())
 }
 
-#[derive(Debug, Default)]
-struct Rack {
-    unfenced: Ring,
-    fenced: Ring,
+#[derive(Clone, Copy, Debug)]
+struct Candidate {
+    id: NodeId,
+    rack: usize,
+    fenced: bool,
+    topic: ReplicaCount,
+    total: ReplicaCount,
 }
 
-impl Rack {
-    fn rings(&mut self) -> [&mut Ring; 2] {
-        [&mut self.unfenced, &mut self.fenced]
-    }
+struct Placer {
+    candidates: Vec<Candidate>,
+    replicas: usize,
+    /// How many of a partition's replicas may be on fenced brokers.
+    fenced_max: usize,
 }
 
-#[derive(Debug)]
-struct Racks {
-    racks: Vec<Rack>,
-    first: usize,
-    brokers: usize,
-    unfenced: usize,
-    placed: usize,
-}
-
-impl Racks {
-    fn new(brokers: impl IntoIterator<Item = UsableBroker>, random: &mut Random) -> Self {
-        let mut by_name: BTreeMap<Option<String>, Rack> = BTreeMap::new();
-        let (mut all, mut unfenced) = (0, 0);
-        for broker in brokers {
-            let rack = by_name.entry(broker.rack).or_default();
-            let ring = if broker.fenced { &mut rack.fenced } else { &mut rack.unfenced };
-            ring.brokers.push(broker.id);
-            all += 1;
-            unfenced += usize::from(!broker.fenced);
-        }
-        let mut racks: Vec<Rack> = by_name.into_values().collect();
-        for ring in racks.iter_mut().flat_map(Rack::rings) {
-            ring.brokers.sort_unstable();
-            ring.start = random.below(ring.brokers.len());
-            ring.next_leader = ring.start;
-        }
-        let first = random.below(racks.len());
-        Self { racks, first, brokers: all, unfenced, placed: 0 }
-    }
-
-    /// The replicas of the next partition. The loops terminate because there is an unfenced broker, and at
-    /// least `replicas` brokers.
-    fn next(&mut self, replicas: usize, random: &mut Random) -> Vec<NodeId> {
-        if self.placed == self.unfenced && self.unfenced > 1 {
-            // Every unfenced broker has led once. Shuffle, so that the pattern does not repeat.
-            random.shuffle(&mut self.racks);
-            for ring in self.racks.iter_mut().flat_map(Rack::rings) {
-                random.shuffle(&mut ring.brokers);
-            }
-            self.placed = 0;
-        }
-        self.first %= self.racks.len();
-        let count = self.racks.len();
-        let mut chosen = Vec::with_capacity(replicas);
-        let mut leader_rack = self.first;
-        for step in 0..count {
-            leader_rack = (self.first + step) % count;
-            if let Some(leader) = self.racks[leader_rack].unfenced.take_leader() {
-                chosen.push(leader);
-                break;
-            }
-        }
-        // Followers start at the first rack; the leader's is left out in the first round only.
-        let mut rack = self.first;
-        let mut skip = Some(leader_rack);
+impl Placer {
+    fn new(candidates: Vec<Candidate>, replicas: usize) -> Self {
+        let mut live_racks =
+            Vec::from_iter(candidates.iter().filter(|one| !one.fenced).map(|one| one.rack));
         // A fenced broker may stand in for its rack, but the partition needs a live majority to work at all.
-        let mut fenced_left = replicas - (replicas / 2 + 1).min(self.unfenced);
-        let live_racks = self.racks.iter().filter(|rack| !rack.unfenced.brokers.is_empty());
-        if live_racks.count() >= replicas {
-            fenced_left = 0;
+        let fenced_max = replicas - (replicas / 2 + 1).min(live_racks.len());
+        live_racks.sort_unstable();
+        live_racks.dedup();
+        let fenced_max = if live_racks.len() >= replicas { 0 } else { fenced_max };
+        Self { candidates, replicas, fenced_max }
+    }
+
+    /// The replicas of the next partition.
+    fn next(&mut self, random: &mut Random) -> Vec<NodeId> {
+        random.shuffle(&mut self.candidates);
+        let live = self.candidates.iter().filter(|one| !one.fenced);
+        let leader = live.min_by_key(|Candidate { topic, total, .. }| {
+            // A sole replica is the leader, and replicas cost more to move than leaders.
+            let sole = if self.replicas == 1 { total.replicas } else { 0 };
+            (topic.leaders, sole, total.leaders, topic.replicas, total.replicas)
+        });
+        let mut chosen = Vec::from_iter(leader.copied());
+        while let Some(follower) = self.follower(&chosen).filter(|_| chosen.len() < self.replicas) {
+            chosen.push(follower);
         }
-        while chosen.len() < replicas {
-            if skip == Some(rack) {
-                skip = None;
-            } else {
-                let [unfenced, fenced] = self.racks[rack].rings();
-                if let Some(broker) = unfenced.take() {
-                    chosen.push(broker);
-                } else if fenced_left > 0
-                    && let Some(broker) = fenced.take()
-                {
-                    chosen.push(broker);
-                    fenced_left -= 1;
-                }
+        let nodes = Vec::from_iter(chosen.iter().map(|one| one.id));
+        for one in self.candidates.iter_mut().filter(|one| nodes.contains(&one.id)) {
+            for count in [&mut one.topic, &mut one.total] {
+                count.replicas += 1;
+                count.leaders += usize::from(nodes[0] == one.id);
             }
-            rack = (rack + 1) % count;
         }
-        for ring in self.racks.iter_mut().flat_map(Rack::rings) {
-            ring.rotate();
-        }
-        self.first += 1;
-        self.placed += 1;
-        chosen
+        nodes
+    }
+
+    fn follower(&self, chosen: &[Candidate]) -> Option<Candidate> {
+        let may_be_fenced = chosen.iter().filter(|one| one.fenced).count() < self.fenced_max;
+        let free = self.candidates.iter().filter(|one| {
+            (may_be_fenced || !one.fenced) && chosen.iter().all(|other| other.id != one.id)
+        });
+        let best = free.min_by_key(|Candidate { rack, fenced, topic, total, .. }| {
+            let in_rack = chosen.iter().filter(|other| other.rack == *rack).count();
+            // Those with few leaders are left for the next partitions, which they will lead.
+            let leaders = Reverse((topic.leaders, total.leaders));
+            (in_rack, *fenced, topic.replicas, total.replicas, leaders)
+        });
+        best.copied()
+    }
+
+    /// By how much the live brokers' counts differ beyond one, with those that cost most to correct first.
+    fn imbalance(&self) -> [usize; 4] {
+        let counts: [fn(&Candidate) -> usize; 4] = [
+            |one| one.topic.replicas,
+            |one| one.total.replicas,
+            |one| one.topic.leaders,
+            |one| one.total.leaders,
+        ];
+        counts.map(|count| {
+            let live = self.candidates.iter().filter(|one| !one.fenced).map(count);
+            (live.clone().max().unwrap_or(0) - live.min().unwrap_or(0)).saturating_sub(1)
+        })
     }
 }
 

@@ -166,7 +166,7 @@ fn create(
     let brokers = image.brokers().filter(|broker| broker.is_active()).count();
     let factor = wanted.min(i16::try_from(brokers.max(1)).unwrap_or(i16::MAX));
     let count = topic.partitions.len();
-    let placed = assignment::place(image, count, factor, &mut context.random)
+    let placed = assignment::place(image, context, &topic.name, (count, factor))
         .map_err(|cause| ControllerError::CannotReplicate { factor, cause })?;
     let id = topic.id.unwrap_or_else(|| context.random.id());
     let mut records = vec![MetadataRecord::Topic { name: topic.name.clone(), id }];

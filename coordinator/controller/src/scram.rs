@@ -1,10 +1,11 @@
 //! Alters the users' SCRAM credentials (KIP-554).
 //!
-//! [`AlterScramCredentials`] follows Kafka's `ScramControlManager`. The controller never sees a password:
-//! clients send it salted and hashed, and only the data that verifies it is stored.
+//! [`AlterScramCredentials`] follows Kafka's `ScramControlManager`. The controller never sees a client's
+//! password: it is sent salted and hashed, and only the data that verifies it is stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::num::NonZeroU32;
 
 use ottla_security::sasl::scram::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramHash};
 
@@ -118,6 +119,22 @@ impl ScramUpsertion {
             ScramCredential::from_salted_password(mechanism, salted, salt, self.iterations);
         Ok(MetadataRecord::ScramCredential { user: self.user, mechanism, credential })
     }
+}
+
+/// The credentials that a new cluster starts with.
+pub(super) fn initial_records(context: &mut DecideContext<'_>) -> Vec<MetadataRecord> {
+    let settings = context.settings;
+    let records = settings.initial_users.iter().filter_map(|user| {
+        let mechanism =
+            ScramHash::ALL.into_iter().find(|hash| hash.mechanism() == user.mechanism)?;
+        let rounds = NonZeroU32::new(user.iterations.unsigned_abs())?;
+        let salt = user.salt.clone().unwrap_or_else(|| context.random.id().as_bytes().to_vec());
+        let salted = user.salted_password(|plain| mechanism.salted_password(plain, &salt, rounds));
+        let credential =
+            ScramCredential::from_salted_password(mechanism, &salted, salt, user.iterations);
+        Some(MetadataRecord::ScramCredential { user: user.name.clone(), mechanism, credential })
+    });
+    records.collect()
 }
 
 /// Sets a credential that another cluster has derived from the password.

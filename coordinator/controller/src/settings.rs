@@ -4,7 +4,7 @@
 
 use ottla_config::balance::BalanceMode;
 use ottla_config::layers::Values;
-use ottla_config::security::DelegationConfig;
+use ottla_config::security::{DelegationConfig, InitialUser};
 use ottla_config::{BrokerConfig, ConfigError, ConfigLayers};
 use ottla_protocol::model::NodeId;
 
@@ -37,6 +37,8 @@ pub struct ControllerSettings {
     pub delegation: Option<DelegationConfig>,
     /// False if the node was started with `ottla.balance=off`.
     pub(super) forms_balanced_cluster: bool,
+    /// `ottla.cluster.scram.users`
+    pub(super) initial_users: Vec<InitialUser>,
     offsets: InternalTopic,
     transactions: InternalTopic,
     /// `transaction.state.log.min.isr`
@@ -66,6 +68,7 @@ impl ControllerSettings {
             delete_topic_enable: config.topics.delete_enabled,
             delegation: config.security.delegation.clone(),
             forms_balanced_cluster: config.balance.mode != Some(BalanceMode::Off),
+            initial_users: config.security.initial_users.clone(),
             offsets: InternalTopic {
                 partitions: config.offsets.topic_partitions,
                 replication_factor: config.offsets.topic_replication_factor,

@@ -6,6 +6,7 @@
 use ottla_config::describe;
 use ottla_config::layers::{ConfigLayers, Values};
 use ottla_config::topic_policy::{KEY, TopicFacts, TopicPolicy};
+use ottla_protocol::model::NodeId;
 
 use super::error::ControllerError;
 use super::image::{ConfigResource, MetadataImage};
@@ -16,7 +17,10 @@ use super::settings::ControllerSettings;
 #[derive(Default)]
 pub(super) struct Policy {
     rules: TopicPolicy,
-    layers: ConfigLayers,
+    /// The controller's own configuration, which has the rules.
+    own: ConfigLayers,
+    /// The configuration of the running brokers, as far as topics inherit it. Equal ones are listed together.
+    brokers: Vec<(Vec<NodeId>, ConfigLayers)>,
 }
 
 impl Policy {
@@ -26,12 +30,23 @@ impl Policy {
         {
             return Self::default();
         }
-        Self::from_layers(settings.layers(image, settings.node_id))
-    }
-
-    fn from_layers(layers: ConfigLayers) -> Self {
-        // Effective values have passed their key's validation.
-        Self { rules: TopicPolicy::from_settings(&layers.effective()).unwrap_or_default(), layers }
+        let own = settings.layers(image, settings.node_id);
+        let mut brokers: Vec<(Vec<NodeId>, ConfigLayers)> = Vec::new();
+        for id in image.brokers().filter(|one| !one.fenced).map(|one| one.registration.id) {
+            let mut layers = settings.layers(image, id);
+            // A standalone node, or an earlier release, reports none.
+            if let Some(defaults) = image.broker_defaults(id) {
+                layers.static_values = defaults;
+            }
+            match brokers.iter_mut().find(|(_, known)| *known == layers) {
+                Some((ids, _)) => ids.push(id),
+                None => brokers.push((vec![id], layers)),
+            }
+        }
+        if brokers.is_empty() {
+            brokers.push((vec![settings.node_id], own.clone()));
+        }
+        Self { rules: rules_of(&own), own, brokers }
     }
 
     pub(super) fn check(&self, topic: &str, facts: &TopicFacts<'_>) -> Result<(), ControllerError> {
@@ -49,10 +64,12 @@ impl Policy {
         if self.rules.is_empty() {
             return Ok(());
         }
-        self.check(
-            topic,
-            &TopicFacts::whole(partitions, replicas, &effective(&self.layers, overrides)),
-        )
+        self.brokers.iter().try_for_each(|(_, layers)| {
+            self.check(
+                topic,
+                &TopicFacts::whole(partitions, replicas, &effective(layers, overrides)),
+            )
+        })
     }
 
     /// Checks a change of a topic's overrides, or of the broker defaults that topics inherit.
@@ -64,32 +81,47 @@ impl Policy {
     ) -> Result<(), ControllerError> {
         match resource.kind {
             _ if self.rules.is_empty() => Ok(()),
-            ResourceType::Topic => self.check_change(
-                &resource.name,
-                &effective(&self.layers, before),
-                &effective(&self.layers, after),
-            ),
+            ResourceType::Topic => self.brokers.iter().try_for_each(|(_, layers)| {
+                self.check_change(
+                    &resource.name,
+                    &effective(layers, before),
+                    &effective(layers, after),
+                )
+            }),
             ResourceType::Broker => {
-                let with = |values: &Values| match resource.name.is_empty() {
-                    true => ConfigLayers {
-                        dynamic_default: values.clone(),
-                        dynamic_broker: Values::new(),
-                        ..self.layers.clone()
-                    },
-                    false => ConfigLayers { dynamic_broker: values.clone(), ..self.layers.clone() },
-                };
-                Self::from_layers(with(after)).check_defaults(image, &with(before))
+                self.check_broker_configs(image, &resource.name, [before, after])
             }
             _ => Ok(()),
         }
     }
 
+    /// An empty `name` stands for all brokers. The same change may alter the rules.
+    fn check_broker_configs(
+        &self,
+        image: &MetadataImage,
+        name: &str,
+        values: [&Values; 2],
+    ) -> Result<(), ControllerError> {
+        let with = |layers: &ConfigLayers, values: &Values| match name {
+            "" => ConfigLayers { dynamic_default: values.clone(), ..layers.clone() },
+            _ => ConfigLayers { dynamic_broker: values.clone(), ..layers.clone() },
+        };
+        let changed = Self { rules: rules_of(&with(&self.own, values[1])), ..Self::default() };
+        let is_named = |ids: &[NodeId]| ids.iter().any(|id| id.to_string() == name);
+        let named = self.brokers.iter().find(|(ids, _)| is_named(ids));
+        // A broker that is down may have the defaults of any other.
+        let affected = named.map_or(&self.brokers[..], std::slice::from_ref);
+        affected.iter().try_for_each(|(_, layers)| {
+            changed.check_defaults(image, values.map(|values| with(layers, values)))
+        })
+    }
+
     fn check_defaults(
         &self,
         image: &MetadataImage,
-        previous: &ConfigLayers,
+        before_and_after: [ConfigLayers; 2],
     ) -> Result<(), ControllerError> {
-        let defaults = [previous, &self.layers].map(|layers| effective(layers, &Values::new()));
+        let defaults = before_and_after.map(|layers| effective(&layers, &Values::new()));
         if defaults[0] == defaults[1] {
             return Ok(());
         }
@@ -118,6 +150,11 @@ impl Policy {
             },
         )
     }
+}
+
+fn rules_of(layers: &ConfigLayers) -> TopicPolicy {
+    // Effective values have passed their key's validation.
+    TopicPolicy::from_settings(&layers.effective()).unwrap_or_default()
 }
 
 fn effective(layers: &ConfigLayers, overrides: &Values) -> Values {

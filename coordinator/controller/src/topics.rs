@@ -326,7 +326,7 @@ fn place_replicas(
         _ => return Err(ControllerError::PartitionsNotPositive),
     };
     let partitions = usize::try_from(partitions).unwrap_or(0);
-    let placed = assignment::place(image, partitions, factor, &mut context.random)
+    let placed = assignment::place(image, context, &topic.name, (partitions, factor))
         .map_err(|cause| ControllerError::CannotReplicate { factor, cause })?;
     if placed.iter().any(|nodes| !nodes.iter().any(|node| image.is_active(*node))) {
         return Err(ControllerError::ReplicasFenced(factor));

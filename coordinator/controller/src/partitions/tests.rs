@@ -34,7 +34,7 @@ fn check(wanted: NewPartitions, code: ErrorCode, message: &str) {
 
 #[test]
 fn topics_only_grow() {
-    use ErrorCode::{InvalidPartitions, UnknownServerError, UnknownTopicOrPartition};
+    use ErrorCode::{InvalidPartitions, PolicyViolation, UnknownTopicOrPartition};
     check(grown("t", 3, None), ErrorCode::None, "");
     check(grown("t", 1, None), InvalidPartitions, "Topic already has 1 partition(s).");
     for count in [0, -1] {
@@ -43,8 +43,9 @@ fn topics_only_grow() {
         check(grown("t", count, None), InvalidPartitions, &message);
     }
     check(grown("nope", 2, None), UnknownTopicOrPartition, "");
-    check(grown("t", 20_000, None), UnknownServerError, "");
-    check(grown("t", i32::MAX, None), UnknownServerError, "");
+    let too_many = "Excessively large number of additional partitions per request.";
+    check(grown("t", 20_000, None), PolicyViolation, too_many);
+    check(grown("t", i32::MAX, None), PolicyViolation, too_many);
 }
 
 #[test]

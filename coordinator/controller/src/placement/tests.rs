@@ -6,6 +6,17 @@ use proptest::prelude::*;
 
 use super::*;
 
+/// Places a topic in an empty cluster.
+fn place(
+    brokers: impl IntoIterator<Item = UsableBroker>,
+    partitions: usize,
+    factor: i16,
+    random: &mut Random,
+) -> Result<Vec<Vec<NodeId>>, PlacementError> {
+    let none = ReplicaCounts::new();
+    super::place(brokers, (partitions, factor), (&none, &none), random)
+}
+
 fn broker(id: i32, rack: Option<&str>) -> UsableBroker {
     UsableBroker { id: NodeId(id), rack: rack.map(str::to_owned), fenced: false }
 }
@@ -96,6 +107,47 @@ fn a_new_partition_has_a_live_majority_and_prefers_live_racks() {
         for replicas in place((0..5).map(broker), 30, factor, &mut Random::new(7)).unwrap() {
             let running = replicas.iter().filter(|node| node.0 < live).count();
             assert_eq!(running, live_min, "{replicas:?} with {live} live brokers in {racks} racks");
+        }
+    }
+}
+
+#[test]
+fn a_series_of_topics_leaves_the_balancer_nothing_to_move() {
+    for (brokers, racks, factor) in
+        [(3, 1, 1), (3, 1, 3), (4, 1, 3), (5, 1, 3), (6, 3, 3), (7, 1, 3)]
+    {
+        let mut cluster = crate::testing::Cluster::new(0);
+        (0..brokers).for_each(|id| cluster.add_broker(id, Some(&format!("r{}", id % racks))));
+        let mut total = ReplicaCounts::new();
+        for (index, partitions) in
+            [1, 1, 1, 4, 1, 2, 10, 1, 3, 1, 6].repeat(3).into_iter().enumerate()
+        {
+            let name = format!("t{index}");
+            let topic = crate::NewTopic {
+                name: name.clone(),
+                partitions,
+                replication_factor: factor,
+                assignments: Vec::new(),
+                configs: Vec::new(),
+            };
+            cluster.run(crate::CreateTopics { topics: vec![topic], ..Default::default() });
+            let mut own = ReplicaCounts::new();
+            for state in &cluster.image.topic(&name).unwrap().partitions {
+                count_partition(&mut own, &state.replicas);
+                count_partition(&mut total, &state.replicas);
+            }
+            for counts in [&own, &total] {
+                let all = Vec::from_iter(
+                    (0..brokers).map(|id| counts.get(&NodeId(id)).copied().unwrap_or_default()),
+                );
+                let is_even = |a: &ReplicaCount| {
+                    all.iter().all(|b| a.replicas <= b.replicas + 1 && a.leaders <= b.leaders + 1)
+                };
+                assert!(
+                    all.iter().all(is_even),
+                    "{name} on {brokers} brokers, factor {factor}: {all:?}"
+                );
+            }
         }
     }
 }

@@ -114,6 +114,25 @@ fn no_command_takes_a_topic_past_a_limit() {
 }
 
 #[test]
+fn the_defaults_of_every_broker_count_and_not_the_controllers() {
+    let cluster = &mut Cluster::with_settings(3, &[(KEY, RULES), ("log.retention.hours", "9")]);
+    let report = |cluster: &mut Cluster, broker, (name, value): (&str, &str)| {
+        let file =
+            [(name, value), ("ssl.key.password", "secret")].map(|(a, b)| (a.into(), b.into()));
+        let values = Some(crate::RecordBrokerDefaults::select(&file.into()));
+        cluster.run(crate::RecordBrokerDefaults { broker: NodeId(broker), values });
+    };
+    (0..3).for_each(|broker| report(cluster, broker, ("log.retention.ms", "900")));
+    create(cluster, "prod-a", 3, None).unwrap();
+    create(cluster, "prod-b", 3, Some("5")).unwrap();
+    report(cluster, 2, ("log.retention.minutes", "1"));
+    assert_violates(create(cluster, "prod-c", 3, None), "retention.ms is 60000");
+    assert_violates(set(cluster, (ResourceType::Topic, "prod-b"), "retention.ms", None), "60000");
+    assert!(!format!("{:?}", cluster.log).contains("secret"));
+    cluster.check_replay();
+}
+
+#[test]
 fn a_topic_from_before_the_rules_stays_editable() {
     let cluster = &mut Cluster::new(3);
     create(cluster, "prod-a", 1, None).unwrap();
