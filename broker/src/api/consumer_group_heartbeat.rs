@@ -45,14 +45,17 @@ impl ApiHandler for ConsumerGroupHeartbeat {
             return Reply::message(error_response(ErrorCode::UnsupportedVersion, None));
         }
         let request = convert_request(ctx, request);
-        let group_id = Arc::clone(&request.group_id);
+        let (group_id, is_join) = (Arc::clone(&request.group_id), request.member_epoch == 0);
         let pending = ctx
             .services
             .groups
             .submit(&group_id, ctx.now, |token| Input::ConsumerHeartbeat(token, request));
-        wire::coordinator_reply(pending, |result| match result {
+        wire::coordinator_reply(pending, move |result| match result {
             Ok(GroupReply::ConsumerHeartbeat(Ok(heartbeat))) => respond(heartbeat),
             Ok(GroupReply::ConsumerHeartbeat(Err(GroupRejection { error, message }))) => {
+                if is_join && error == GroupError::UnknownMemberId {
+                    tracing::info!(group = ?group_id, reason = %message, "asked a member to repeat its incomplete join");
+                }
                 error_response(error.code(), Some(message))
             }
             Ok(_) => error_response(ErrorCode::CoordinatorNotAvailable, None),

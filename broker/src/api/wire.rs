@@ -6,7 +6,7 @@ use std::time::Duration;
 use kafka_protocol::messages::{BrokerId, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use ottla_authorization::Completion;
-use ottla_coordinator::metadata::{ControllerError, RECORDS_PER_COMMAND_MAX};
+use ottla_coordinator::metadata::ControllerError;
 use ottla_coordinator::shard::CoordinatorError;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::NodeId;
@@ -80,18 +80,9 @@ pub(crate) fn message(message: Option<String>) -> Option<StrBytes> {
 
 /// A controller's result as code and message.
 pub(crate) fn outcome(result: Result<(), ControllerError>) -> (i16, Option<StrBytes>) {
-    // As in Kafka, these responses are UNKNOWN_SERVER_ERROR without a message.
-    match &result {
-        Err(ControllerError::UnexpectedlyLarge) => tracing::warn!(
-            limit = RECORDS_PER_COMMAND_MAX,
-            "rejected a request that changes too many partitions or ACLs: split it"
-        ),
-        Err(ControllerError::Unexpected) => {
-            tracing::warn!(
-                "rejected a config change with an unsupported operation or resource type"
-            );
-        }
-        _ => {}
+    // As in Kafka, this response is UNKNOWN_SERVER_ERROR without a message.
+    if matches!(result, Err(ControllerError::Unexpected)) {
+        tracing::warn!("rejected a config change with an unsupported operation or resource type");
     }
     match result {
         Ok(()) => (ErrorCode::None.code(), None),

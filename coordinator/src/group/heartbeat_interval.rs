@@ -10,8 +10,17 @@ const FAST_PERIOD: Duration = Duration::from_secs(10);
 const INTERVAL_MIN: Duration = Duration::from_millis(500);
 const INTERVAL_PER_MEMBER: Duration = Duration::from_millis(2);
 
+/// The time that a consumer gets to find its position in new partitions. That lookup can wait behind a fetch
+/// of 0.5 s, and librdkafka reads a partition twice if its assignment changes again meanwhile.
+const STARTUP_INTERVAL: Duration = Duration::from_millis(1_500);
+
+/// Lengthens the interval of a consumer whose assignment has just changed.
+pub(crate) fn after_assignment(interval: Duration, regular: Duration) -> Duration {
+    interval.max(STARTUP_INTERVAL.min(regular))
+}
+
 /// Members learn from heartbeats which partitions to revoke and which were released. Heartbeats are faster
-/// while a group changes, so that a rebalance takes one second instead of ten.
+/// while a group changes, so that a rebalance takes two seconds instead of ten.
 pub(crate) fn next_interval(
     changed_at: Option<MonoTime>,
     now: Now,

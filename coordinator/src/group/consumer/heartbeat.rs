@@ -12,7 +12,7 @@ use super::record::ConsumerChange;
 use super::regex::compile_regex;
 use super::{Assignor, ConsumerGroup};
 use crate::group::classic::StepContext;
-use crate::group::heartbeat_interval::next_interval;
+use crate::group::heartbeat_interval::{after_assignment, next_interval};
 use crate::group::join::NAME_MAX;
 use crate::group::model::consumer_member::{
     ConsumerMember, CurrentAssignment, MemberMetadata, MemberState,
@@ -103,21 +103,19 @@ impl ConsumerHeartbeat {
         Err(GroupRejection::new(GroupError::UnsupportedAssignor, message))
     }
 
+    /// librdkafka sends an ordinary heartbeat with the epoch of a join if it subscribes just after it left.
+    /// Kafka's INVALID_REQUEST ends that client. With this error it joins again, with all fields.
     fn check_join(&self) -> Result<(), GroupRejection> {
-        if self.rebalance_timeout_ms == -1 {
-            return Err(invalid("RebalanceTimeoutMs must be provided in first request."));
-        }
-        // librdkafka sends null, not an empty list, when it rejoins just after leaving.
-        if self.owned.as_ref().is_some_and(|owned| !owned.is_empty()) {
-            return Err(invalid("TopicPartitions must be empty when (re-)joining."));
-        }
-        if self.topics.is_none() && self.regex.is_none() {
-            return Err(invalid(
-                "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when \
-                 (re-)joining.",
-            ));
-        }
-        Ok(())
+        let message = if self.rebalance_timeout_ms == -1 {
+            "RebalanceTimeoutMs must be provided in first request."
+        } else if self.owned.as_ref().is_some_and(|owned| !owned.is_empty()) {
+            "TopicPartitions must be empty when (re-)joining."
+        } else if self.topics.is_none() && self.regex.is_none() {
+            "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining."
+        } else {
+            return Ok(());
+        };
+        Err(GroupRejection::new(GroupError::UnknownMemberId, message))
     }
 
     /// The member's new metadata. Omitted fields are unchanged, except in a join, because a returning static
@@ -186,6 +184,7 @@ impl ConsumerGroup {
             resubscribed: resubscribed || regex_changed,
         };
         let reassigned = self.reconcile(ctx, &id, &report);
+        let was_acknowledged = self.acknowledged.contains(&id);
         let is_acknowledged = self.track_acknowledgement(&id, report.owned);
         let timings = ctx.settings.consumer.for_group(&self.id, ctx.image);
         let deadline = ctx.now.mono.plus(timings.session_timeout);
@@ -194,15 +193,16 @@ impl ConsumerGroup {
         // A response may be lost, so repeat the assignment until the member acknowledges it.
         let assignment = (request.is_full() || reassigned || !is_acknowledged)
             .then(|| member.current.assigned.keys().copied().collect());
+        let regular = timings.heartbeat_interval;
+        let mut heartbeat_interval =
+            next_interval(self.changed_at, ctx.now, self.members.len(), regular);
+        if !was_acknowledged && !member.current.assigned.is_empty() {
+            heartbeat_interval = after_assignment(heartbeat_interval, regular);
+        }
         Ok(ConsumerReply {
             member_epoch: member.current.epoch,
             member_id: id,
-            heartbeat_interval: next_interval(
-                self.changed_at,
-                ctx.now,
-                self.members.len(),
-                timings.heartbeat_interval,
-            ),
+            heartbeat_interval,
             assignment,
         })
     }

@@ -49,10 +49,15 @@ impl ShareHeartbeat {
         if self.member_epoch < LEAVE_EPOCH {
             return Err(invalid("MemberEpoch is invalid."));
         }
-        if self.is_join() && self.topics.as_ref().is_none_or(|topics| topics.is_empty()) {
-            return Err(invalid("SubscribedTopicNames must be set in first request."));
+        let no_topics = "SubscribedTopicNames must be set in first request.";
+        match &self.topics {
+            // librdkafka can leave them out if it subscribes just after it left, and then joins again.
+            None if self.is_join() => {
+                Err(GroupRejection::new(GroupError::UnknownMemberId, no_topics))
+            }
+            Some(topics) if self.is_join() && topics.is_empty() => Err(invalid(no_topics)),
+            _ => Ok(()),
         }
-        Ok(())
     }
 
     fn merged_metadata(&self, before: &ShareMemberMetadata) -> ShareMemberMetadata {

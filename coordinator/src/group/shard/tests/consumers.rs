@@ -264,7 +264,13 @@ fn heartbeats_are_faster_while_the_group_changes() {
     let interval = |reply: Result<ConsumerReply, GroupRejection>| {
         reply.unwrap().heartbeat_interval.as_millis()
     };
-    assert_eq!(interval(fixture.send(joining("a", &["t"]))), 500);
+    let joined = fixture.send(joining("a", &["t"])).unwrap();
+    // It first gets time to start on its partitions, also from when it acknowledges them.
+    assert_eq!(joined.heartbeat_interval.as_millis(), 1_500);
+    assert_eq!(
+        interval(fixture.send(ConsumerHeartbeat { owned: joined.assignment, ..minimal("a", 2) })),
+        1_500
+    );
     fixture.advance_ms(9_999);
     assert_eq!(interval(fixture.send(minimal("a", 2))), 500);
     fixture.advance_ms(1);
@@ -370,9 +376,9 @@ fn invalid_requests_are_rejected() {
         (ConsumerHeartbeat { member_id: "".into(), ..join() }, invalid),
         (ConsumerHeartbeat { instance_id: empty(), ..join() }, invalid),
         (ConsumerHeartbeat { rack_id: empty(), ..join() }, invalid),
-        (ConsumerHeartbeat { rebalance_timeout_ms: -1, ..join() }, invalid),
-        (ConsumerHeartbeat { owned: Some(t), ..join() }, invalid),
-        (ConsumerHeartbeat { topics: None, ..join() }, invalid),
+        (ConsumerHeartbeat { rebalance_timeout_ms: -1, ..join() }, GroupError::UnknownMemberId),
+        (ConsumerHeartbeat { owned: Some(t), ..join() }, GroupError::UnknownMemberId),
+        (ConsumerHeartbeat { topics: None, ..join() }, GroupError::UnknownMemberId),
         (minimal("a", -3), invalid),
         (minimal("a", -2), invalid),
         (
