@@ -9,6 +9,8 @@ use std::net::IpAddr;
 use asn1_rs::{Any, BerSequence, FromBer as _, Oid, SetOf, Tagged as _, ToDer as _};
 use x509_parser::prelude::{GeneralName, X509Name, parse_x509_certificate};
 
+pub mod properties;
+
 /// The attribute types that have RFC 2253 keywords.
 const KEYWORDS: [(&str, &str); 9] = [
     ("2.5.4.3", "CN"),

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_authentication::Authenticator;
+use ottla_config::listener::Listener;
+use ottla_config::listener::SecurityProtocol::{SaslPlaintext, SaslSsl};
 use ottla_replication::movable::movable;
 use tokio::sync::watch;
 
@@ -95,8 +97,13 @@ pub(super) fn spawn_all(
     let expiry = memory::expire_idle_producers(Arc::clone(services));
     tasks.spawn_self_reporting("early_producer_expiry", expiry);
     if services.access.certificate_expiries().next().is_some() {
-        tasks
-            .spawn(Task::TlsReload, |failures| reload_certificates(Arc::clone(services), failures));
+        let reload: ReadFailures = |own| own.access.refresh_certificates(&own.config.get().broker);
+        tasks.spawn(Task::TlsReload, |failures| poll_files(Arc::clone(services), reload, failures));
+    }
+    let has_sasl = |listener: &Listener| matches!(listener.protocol, SaslPlaintext | SaslSsl);
+    if services.config.get().broker.listeners.listeners.iter().any(has_sasl) {
+        let check: ReadFailures = |own| failed_listeners(own, Authenticator::keytab_error);
+        tasks.spawn(Task::Keytab, |failures| poll_files(Arc::clone(services), check, failures));
     }
     maintenance::spawn(tasks, layers.maintenance(services.tables.clone()));
     let (halt, halted) = watch::channel(None);
@@ -135,17 +142,17 @@ async fn poll(services: Arc<Services>, read: ReadFailures, failures: TaskReporte
     }
 }
 
-/// A listener without new connections would not notice a changed file.
-async fn reload_certificates(services: Arc<Services>, failures: TaskReporter) {
+/// Like [`poll`], for a check that may wait for a disk. A listener without new connections would not notice a
+/// changed file.
+async fn poll_files(services: Arc<Services>, read: ReadFailures, failures: TaskReporter) {
     let mut stopping = services.stopping.clone();
     while stopping.pause(&services.clock, POLL_INTERVAL).await.is_continue() {
         let own = Arc::clone(&services);
-        let reload = move || own.access.refresh_certificates(&own.config.get().broker);
-        let panicked = |_| vec![(Subject::Broker, "the reload has panicked".to_owned())];
+        let panicked = |_| vec![(Subject::Broker, "the check has panicked".to_owned())];
         tokio::select! {
             biased;
             () = stopping.stopped() => return,
-            failed = services.host.run_blocking(reload) => {
+            failed = services.host.run_blocking(move || read(&own)) => {
                 failures.record_round(failed.unwrap_or_else(panicked));
             }
         }

@@ -6,7 +6,9 @@
 use std::io;
 use std::time::Duration;
 
-use ottla_authentication::{ClientSecurity, SecurityProblem, Stream, probe_mechanisms, tls};
+use ottla_authentication::{
+    ClientLogin, ClientSecurity, SecurityProblem, Stream, probe_mechanisms, tls,
+};
 use ottla_security::calendar::format_utc_seconds;
 use ottla_security::certificate::Certificate;
 use tokio::net::TcpStream;
@@ -28,6 +30,11 @@ pub(super) async fn check(
 ) -> Option<()> {
     let mut stream = Stream::Tcp(socket);
     if let Some(tls) = &security.tls {
+        if let Some(tls::UnsupportedCertificate { cause, fix }) = tls.certificate_problem() {
+            let step = StepTimer::start("client certificate", address);
+            let detail = format!("Ottla's brokers refuse it, because {cause}");
+            steps.push(step.finish(Outcome::Warning, detail).fix(fix));
+        }
         let timer = StepTimer::start("tls", address);
         match with_timeout(time_limit, tls.connect_with_certificate(host_of(address), stream)).await
         {
@@ -54,8 +61,18 @@ pub(super) async fn check(
     if let Some(login) = &security.login {
         let timer = StepTimer::start("login", address);
         let name = login.mechanism().name();
+        let is_waiting_for_kdc =
+            || matches!(login, ClientLogin::Kerberos(one) if one.is_waiting_for_kdc());
         match with_timeout(time_limit, security.log_in(host_of(address), &mut stream)).await {
             Ok(()) => steps.push(timer.finish(Outcome::Ok, format!("{name} {}", login.user()))),
+            Err(error) if error.kind() == io::ErrorKind::TimedOut && is_waiting_for_kdc() => {
+                steps.push(failed_step(
+                    timer,
+                    &io::Error::other(SecurityProblem::silent_kdc()),
+                    "",
+                ));
+                return None;
+            }
             Err(error) => {
                 steps.push(failed_step(timer, &error, ""));
                 return None;

@@ -28,13 +28,14 @@ use ottla_security::sasl::Mechanism;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+use crate::HostEnv;
 use crate::sasl::accounts::Credentials;
 use crate::sasl::failed_login::printable;
 use crate::sasl::negotiation::{Negotiation, SaslIdentity};
 use crate::sasl::{SaslServer, SaslSetupError};
 use crate::session::AuthSession;
-use crate::tls::{TlsError, TlsServer};
-use crate::{HostEnv, diagnosis};
+use crate::tls::unsupported::KEY_TYPES;
+use crate::tls::{TlsError, TlsServer, UnsupportedCertificate};
 
 mod console_login;
 
@@ -183,6 +184,13 @@ impl Authenticator {
     #[must_use]
     pub fn signing_key_error(&self) -> Option<String> {
         self.sasl.try_lock()?.as_ref()?.1.signing_key_error()
+    }
+
+    /// Why Kerberos logins cannot work with the keytab as it is now, if so. It may wait for a disk.
+    #[must_use]
+    pub fn keytab_error(&self) -> Option<String> {
+        let rules = Arc::clone(&self.sasl.lock().as_ref()?.1);
+        rules.keytab_error()
     }
 
     /// Why a mechanism keeps its previous settings, if one does.
@@ -347,11 +355,13 @@ pub(crate) fn explain_tls_error(error: io::Error) -> io::Error {
         Some(rustls::Error::InvalidMessage(_)) => io::Error::other(
             "the client does not use TLS: set security.protocol=SSL or SASL_SSL in the client",
         ),
-        Some(rustls::Error::InvalidCertificate(reason)) if diagnosis::is_version_1(reason) => {
-            let hint = diagnosis::REISSUE_HINT;
-            io::Error::other(format!("the client's certificate is X.509 version 1: {hint}"))
-        }
-        _ => error,
+        Some(rustls::Error::NoCertificatesPresented) => io::Error::other(format!(
+            "the client sent no certificate: it needs one from a trusted CA, whose key is {KEY_TYPES}"
+        )),
+        _ => match inner.and_then(UnsupportedCertificate::in_error) {
+            Some(problem) => io::Error::other(problem.to_string()),
+            None => error,
+        },
     }
 }
 
@@ -503,7 +513,7 @@ impl SaslConnection<'_> {
                 };
                 Ok((encode(&response, version, head.correlation_id)?, reply.identity))
             }
-            Err(reason) if self.negotiation.is_replay() => Err(reject(reason)),
+            Err(reason) if self.negotiation.is_retriable() => Err(reject(reason)),
             Err(reason) => {
                 let response = response
                     .with_error_code(ErrorCode::SaslAuthenticationFailed.code())

@@ -10,20 +10,14 @@ use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, Error};
 
 use crate::kerberos::{KerberosError, KerberosLogin, TicketSource};
+use crate::tls::UnsupportedCertificate;
 
 /// The first two bytes of a TLS alert, which arrive in place of a frame's length.
 const TLS_ALERT_PREFIX: u32 = 0x1503;
 const PLAINTEXT_HINT: &str =
     "set security.protocol to PLAINTEXT, or to SASL_PLAINTEXT if the listener requires a password";
 
-/// The fix for a certificate created as Kafka's documentation described until 2.5.
-pub(crate) const REISSUE_HINT: &str = "sign it again with extensions to get version 3: openssl x509 -req … -extfile FILE, where \
-     FILE has the line subjectAltName=DNS:HOST";
-
-/// Whether the error is about an X.509 version 1 certificate, which has no extensions.
-pub(crate) fn is_version_1(reason: &CertificateError) -> bool {
-    matches!(reason, CertificateError::Other(other) if format!("{other:?}").contains("UnsupportedCertVersion"))
-}
+const KDC_HINT: &str = "check the KDC that krb5.conf (or KRB5_CONFIG) names, and the network to it";
 
 /// Why a client cannot complete TLS or SASL with a listener.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -68,6 +62,10 @@ impl SecurityProblem {
     }
 
     fn from_tls_error(host: &str, error: &Error) -> Self {
+        if let Some(UnsupportedCertificate { cause, fix }) = UnsupportedCertificate::in_error(error)
+        {
+            return Self::new(cause, fix);
+        }
         match error {
             Error::InvalidCertificate(reason) => Self::from_certificate_error(host, reason),
             Error::InvalidMessage(_) => {
@@ -119,9 +117,6 @@ impl SecurityProblem {
                 ),
                 format!("wait, {CLOCK_HINT}"),
             ),
-            other if is_version_1(other) => {
-                Self::new("its certificate is X.509 version 1", REISSUE_HINT)
-            }
             other => Self::new(
                 format!("its certificate was rejected: {other}"),
                 "reissue it on the broker; `ottla cert dev` creates an example",
@@ -204,14 +199,26 @@ impl SecurityProblem {
 
     /// The client has no Kerberos ticket for the broker, and cannot get one.
     pub(crate) fn no_ticket(login: &KerberosLogin, host: &str, error: &KerberosError) -> Self {
-        let first = match login.tickets {
+        let hint = match login.tickets {
+            _ if error.is_unknown_service() => {
+                "connect by the host name in the broker's principal, or set \
+                 client.dns.lookup=resolve_canonical_bootstrap_servers_only; check \
+                 sasl.kerberos.service.name"
+            }
+            _ if error.is_kdc_unreachable() => KDC_HINT,
             TicketSource::Cache(_) => "run `kinit`, or set sasl.kerberos.keytab",
             TicketSource::Keytab(_) => "check the keytab and its principal with `kinit -kt`",
         };
         Self::new(
             format!("cannot get a Kerberos ticket for {}/{host}: {error}", login.service),
-            format!("{first}; the KDC in krb5.conf (or KRB5_CONFIG) must know this service"),
+            hint,
         )
+    }
+
+    /// A login has timed out while it waited for a ticket.
+    #[must_use]
+    pub fn silent_kdc() -> Self {
+        Self::new("cannot get a Kerberos ticket: the KDC does not respond", KDC_HINT)
     }
 
     /// Explains an implausible frame length, which may be the start of a TLS alert.

@@ -40,7 +40,7 @@ pub enum SaslSetupError {
     WrongModule { key: String, mechanism: &'static str, found: String, wanted: &'static str },
     #[error(
         "{key} has no username=\"NAME\" password=\"PASSWORD\": brokers need them to \
-         authenticate to each other"
+         authenticate to each other, unless ottla.cluster.secret.file is set"
     )]
     NoLogin { key: String },
     #[error(
@@ -88,6 +88,10 @@ impl std::fmt::Debug for SaslServer {
 impl SaslServer {
     pub(crate) fn signing_key_error(&self) -> Option<String> {
         self.tokens.error()
+    }
+
+    pub(crate) fn keytab_error(&self) -> Option<String> {
+        self.kerberos.as_ref()?.check_keytab().err().map(|error| error.to_string())
     }
 
     /// # Errors

@@ -186,7 +186,7 @@ impl AuthSession {
                 let response = response
                     .with_error_code(ErrorCode::SaslAuthenticationFailed.code())
                     .with_error_message(text(reason));
-                Err((!reauth.is_replay()).then_some(response))
+                Err((!reauth.is_retriable()).then_some(response))
             }
         }
     }

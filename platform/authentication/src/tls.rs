@@ -15,6 +15,7 @@ use ottla_platform::stream::Stream;
 use ottla_protocol::model::MonoTime;
 use ottla_security::Principal;
 use ottla_security::certificate::Certificate;
+use ottla_security::certificate::properties::Properties;
 use ottla_security::principal_mapping::MappingRules;
 use ottla_security::stores::{KeyEntry, KeyFormat, KeyStore, Passwords, PrivateKey, StoreError};
 use parking_lot::Mutex;
@@ -31,14 +32,18 @@ use rustls::{ClientConfig, Error, InconsistentKeys, ServerConfig};
 use crate::diagnosis::SecurityProblem;
 use crate::file_stamps::FileStamps;
 
+mod algorithms;
 mod probe;
 mod protocols;
 mod stream;
 mod trust;
+pub(crate) mod unsupported;
 
 pub use probe::probe_certificate;
 use stream::TlsStream;
 use trust::TrustStore;
+use unsupported::Position;
+pub use unsupported::UnsupportedCertificate;
 
 /// The minimum interval between checks of the files that new connections trigger.
 const RELOAD_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -67,6 +72,8 @@ pub enum TlsError {
     Unsupported { setting: &'static str, values: String, served: String },
     #[error("ssl.principal.mapping.rules: {0}")]
     Mapping(#[from] ottla_security::principal_mapping::MappingError),
+    #[error("the key store cannot be used, because {0}")]
+    UnsupportedKey(UnsupportedCertificate),
     #[error("the certificate or its key was rejected: {0}")]
     Rejected(#[from] rustls::Error),
 }
@@ -237,12 +244,23 @@ impl Acceptor {
             mode => {
                 let chain = if config.trusts_chain { ChainTrust::Whole } else { ChainTrust::Leaf };
                 let trusted = load_trust_store(config, chain)?.ok_or(TlsError::NoTrust)?;
+                for problem in trusted.unsupported() {
+                    tracing::warn!(
+                        "the clients of a trusted CA will be refused, because {problem}"
+                    );
+                }
                 let verifier = trusted
                     .into_client_verifier(mode == ClientAuth::Required, Arc::clone(&provider))?;
                 builder.with_client_cert_verifier(verifier)
             }
         };
+        let problem = UnsupportedCertificate::in_own_chain(&identity.chain);
         let key = Arc::new(certified_key(identity, &provider)?);
+        if let Some(problem) = problem {
+            tracing::warn!(
+                "Ottla's nodes and commands will refuse this listener, because {problem}"
+            );
+        }
         let server = Arc::new(builder.with_cert_resolver(key));
         Ok(Self { server, mapping, not_after: first.map_or(0, |first| first.not_after) })
     }
@@ -250,7 +268,10 @@ impl Acceptor {
 
 /// The client side of TLS.
 #[derive(Clone)]
-pub struct TlsClient(Arc<ClientConfig>);
+pub struct TlsClient {
+    config: Arc<ClientConfig>,
+    certificate_problem: Option<Arc<UnsupportedCertificate>>,
+}
 
 impl std::fmt::Debug for TlsClient {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -283,13 +304,22 @@ impl TlsClient {
             .with_custom_certificate_verifier(
                 trusted.into_server_verifier(host, Arc::clone(&provider))?,
             );
-        let client = match load_identity(config)? {
+        let identity = load_identity(config)?;
+        let problem =
+            identity.as_ref().and_then(|own| UnsupportedCertificate::in_own_chain(&own.chain));
+        let client = match identity {
             None => builder.with_no_client_auth(),
             Some(identity) => {
                 builder.with_client_cert_resolver(Arc::new(certified_key(identity, &provider)?))
             }
         };
-        Ok(Self(Arc::new(client)))
+        Ok(Self { config: Arc::new(client), certificate_problem: problem.map(Arc::new) })
+    }
+
+    /// Why an Ottla broker would refuse the client's own certificate, unless it trusts it directly.
+    #[must_use]
+    pub fn certificate_problem(&self) -> Option<&UnsupportedCertificate> {
+        self.certificate_problem.as_deref()
     }
 
     /// Runs the handshake with the server named `host`.
@@ -310,7 +340,7 @@ impl TlsClient {
         stream: Stream,
     ) -> io::Result<(Stream, Option<Certificate>)> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let connection = UnbufferedClientConnection::new(Arc::clone(&self.0), name);
+        let connection = UnbufferedClientConnection::new(Arc::clone(&self.config), name);
         let stream = TlsStream::handshake(connection.map_err(io::Error::other)?, stream).await;
         let stream = stream.map_err(|error| SecurityProblem::wrap_handshake_error(host, error))?;
         let presented = stream.state().peer_certificates().and_then(<[_]>::first);
@@ -321,9 +351,17 @@ impl TlsClient {
 
 /// Pairs a key with certificates of any X.509 version. `openssl x509 -req` without extensions creates version
 /// 1 certificates, and Java clients accept them.
-fn certified_key(identity: KeyEntry, provider: &CryptoProvider) -> Result<SingleCertAndKey, Error> {
+fn certified_key(
+    identity: KeyEntry,
+    provider: &CryptoProvider,
+) -> Result<SingleCertAndKey, TlsError> {
     let (chain, key) = for_rustls(KeyEntry { key: identity.key.with_public_point(), ..identity });
-    let certified = CertifiedKey::new(chain, provider.key_provider.load_private_key(key)?);
+    let key = provider.key_provider.load_private_key(key).map_err(|error| {
+        let leaf = chain.first().and_then(|der| Properties::parse(der));
+        let problem = leaf.and_then(|leaf| UnsupportedCertificate::find(&leaf, Position::Leaf));
+        problem.map_or(TlsError::Rejected(error), TlsError::UnsupportedKey)
+    })?;
+    let certified = CertifiedKey::new(chain, key);
     match certified.keys_match() {
         Ok(()) | Err(Error::InconsistentKeys(InconsistentKeys::Unknown)) => {}
         Err(Error::InvalidCertificate(_)) => {
@@ -333,10 +371,10 @@ fn certified_key(identity: KeyEntry, provider: &CryptoProvider) -> Result<Single
             if public_key.is_some_and(|public_key| {
                 !der.windows(public_key.len()).any(|part| part == public_key.as_ref())
             }) {
-                return Err(InconsistentKeys::KeyMismatch.into());
+                return Err(Error::from(InconsistentKeys::KeyMismatch).into());
             }
         }
-        Err(error) => return Err(error),
+        Err(error) => return Err(error.into()),
     }
     Ok(SingleCertAndKey::from(certified))
 }

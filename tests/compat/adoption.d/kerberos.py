@@ -1,6 +1,7 @@
 """Logins with the tickets of a real KDC."""
 import contextlib
 import os
+import signal
 import socket
 import subprocess
 import time
@@ -139,3 +140,57 @@ def mirror_of_kafka(run):
     until(lambda: "Kerberos ticket" in run.cli("mirror", "status", "old", fails=None), "the mirror to report the KDC")
     realm.__enter__()
     copy_one()
+
+
+@case(quick=True)
+def files_as_java_reads_them(run):
+    realm = start_realm(run)
+    for principal in ("other/localhost", SERVICE):
+        realm.admin("addprinc" if principal != SERVICE else "cpw", "-pw", principal, principal)
+        realm.admin("cpw", "-pw", "second", principal)
+    # As for an Active Directory account: the right keys, under another version number.
+    realm.keytab(SERVICE).unlink()
+    entries = "".join(f"addent -password -p {name}@EXAMPLE.COM -k 1 -e {ENCRYPTION_TYPES[0]}\nsecond\n" for name in ("other/localhost", SERVICE))
+    command("ktutil", stdin=f"{entries}wkt {realm.keytab(SERVICE)}\n")
+    # Only Java's property names the realm's file.
+    del os.environ["KRB5_CONFIG"]
+    broker = start_broker(run)
+    run.cli("topic", "create", "orders")
+    as_other = options(CLIENT | {"sasl.kerberos.service.name": "other"})
+    assert "AUTHENTICATION_FAILED" in command(run.binary, "topic", "list", "-b", run.bootstrap, *as_other, fails=True)
+
+    by_address = [run.binary, "topic", "list", "-b", f"127.0.0.1:{broker.port}", *options(CLIENT)]
+    assert "client.dns.lookup" in command(*by_address, fails=True)
+    assert "orders" in command(*by_address, "-X", "client.dns.lookup=resolve_canonical_bootstrap_servers_only")
+
+
+@case(quick=True)
+def outages_name_their_cause(run):
+    realm = start_realm(run)
+    port, run.login = free_port(), {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "a", "sasl.password": "a"}
+    run.single(LISTENER | {"advertised.listeners": f"PLAINTEXT://localhost:{port}", "connections.max.reauth.ms": 1000,
+                           "sasl.enabled.mechanisms": "GSSAPI,PLAIN",
+                           "listener.name.plaintext.plain.sasl.jaas.config": 'PlainLoginModule required user_a="a";'}, port=port)
+    run.cli("produce", "orders", stdin="first\n")
+    output = run.folder / "consume.txt"
+    with output.open("w") as file:
+        consumer = subprocess.Popen([run.binary, "consume", "orders", "-o", "start", "-b", run.bootstrap, *options(CLIENT)], stdout=file, stderr=file)
+    run.callback(consumer.wait)
+    run.callback(consumer.kill)
+    until(lambda: "first" in output.read_text(), "the first record")
+    command("kdestroy")
+    until(lambda: "run `kinit`" in output.read_text(), "the consumer to report its ticket")
+    realm.log_in("ann")
+    run.cli("produce", "orders", stdin="second\n")
+    until(lambda: "second" in output.read_text(), "the consumer to resume")
+
+    realm.keytab(SERVICE).rename(run.folder / "moved")
+    until(lambda: "read its Kerberos keytab" in run.cli("cluster", "health", fails=None), "health to report the keytab")
+    (run.folder / "moved").rename(realm.keytab(SERVICE))
+    until(lambda: "keytab" not in run.cli("cluster", "health"), "health to recover")
+
+    realm.log_in("ann")
+    realm.kdc.send_signal(signal.SIGSTOP)
+    run.callback(realm.kdc.send_signal, signal.SIGCONT)
+    for words in (["topic", "list"], ["doctor"]):
+        assert "the KDC does not respond" in command(run.binary, *words, "-b", run.bootstrap, "--timeout", "2s", *options(CLIENT), fails=True)

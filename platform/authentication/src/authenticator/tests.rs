@@ -366,7 +366,7 @@ async fn our_own_client_suggests_what_to_check_in_a_rejected_token() {
     let client = crate::ClientSecurity { tls: None, login: Some(login.into()) };
     let mut stream = Stream::Custom(Box::new(fixture.client));
     let error = client.log_in("localhost", &mut stream).await.unwrap_err();
-    let problem = diagnosis::SecurityProblem::from_io_error(&error).unwrap();
+    let problem = crate::SecurityProblem::from_io_error(&error).unwrap();
     assert!(problem.hint.contains("expiry, audience and issuer"), "{problem:?}");
 }
 

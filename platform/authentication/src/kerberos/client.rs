@@ -67,6 +67,12 @@ impl KerberosClient {
         &self.login
     }
 
+    /// Whether a login waits for the KDC now.
+    #[must_use]
+    pub fn is_waiting_for_kdc(&self) -> bool {
+        self.requesting.try_lock().is_err()
+    }
+
     pub(crate) fn discard_tickets(&self) {
         self.is_stale.store(true, Ordering::Relaxed);
     }

@@ -27,7 +27,12 @@ const ANONYMOUS_FLAG: u32 = 64;
 const MAJOR_CODE: c_int = 1;
 const MINOR_CODE: c_int = 2;
 const TICKET_EXPIRED: i32 = -1_765_328_352;
-const REPLAY: i32 = -1_765_328_350;
+const UNKNOWN_SERVICE: i32 = -1_765_328_377;
+const KDC_UNREACHABLE: i32 = -1_765_328_228;
+/// A client or ticket that is not valid yet, and a replay.
+const RETRIABLE: [i32; 3] = [-1_765_328_363, -1_765_328_351, -1_765_328_350];
+/// The keytab lacks the ticket's key version, or that version with the ticket's encryption type.
+const MISSING_KEY: [i32; 2] = [-1_765_328_340, -1_765_328_339];
 
 /// Why a Kerberos operation failed. It contains no key, but may name principals and files.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -43,8 +48,21 @@ impl KerberosError {
         Self { message: message.into(), major: 0, minor: 0 }
     }
 
-    pub(crate) const fn is_replay(&self) -> bool {
-        self.minor == REPLAY
+    /// For these, Kafka closes the connection without a response, so that the client tries again.
+    pub(crate) fn is_retriable(&self) -> bool {
+        RETRIABLE.contains(&self.minor)
+    }
+
+    pub(super) fn is_missing_key(&self) -> bool {
+        MISSING_KEY.contains(&self.minor)
+    }
+
+    pub(crate) const fn is_unknown_service(&self) -> bool {
+        self.minor == UNKNOWN_SERVICE
+    }
+
+    pub(crate) const fn is_kdc_unreachable(&self) -> bool {
+        self.minor == KDC_UNREACHABLE
     }
 
     pub(super) const fn is_expiry(&self) -> bool {
@@ -111,6 +129,8 @@ functions! {
     gss_init_sec_context(
         &mut u32, Raw, &mut Raw, Raw, &Oid, u32, u32, Raw, &Buffer, Raw, &mut Buffer, Raw, Raw
     ) -> u32;
+    gss_inquire_context(&mut u32, Raw, Raw, &mut Raw, Raw, Raw, Raw, Raw, Raw) -> u32;
+    gss_compare_name(&mut u32, Raw, Raw, &mut c_int) -> u32;
     gss_wrap(&mut u32, Raw, c_int, u32, &Buffer, Raw, &mut Buffer) -> u32;
     gss_unwrap(&mut u32, Raw, &Buffer, &mut Buffer, Raw, Raw) -> u32;
     gss_release_buffer(&mut u32, &mut Buffer) -> u32;
@@ -358,6 +378,33 @@ impl SecurityContext {
             return Err(KerberosError::new("the ticket is anonymous"));
         }
         Ok(Accepted { context, principal, reply })
+    }
+
+    /// Whether the key that opened an accepted ticket belongs to this principal.
+    pub(super) fn is_for_service(&self, principal: &str) -> Result<bool> {
+        let library = self.0;
+        let (wanted, mut target, mut is_equal) =
+            (library.name(principal)?, Name(library, null_mut()), 0);
+        let none = null_mut();
+        // SAFETY: the context is valid, and all outputs but one are optional.
+        library.call(COMPLETE, |minor, _| unsafe {
+            (library.gss_inquire_context)(
+                minor,
+                self.1,
+                none,
+                &mut target.1,
+                none,
+                none,
+                none,
+                none,
+                none,
+            )
+        })?;
+        // SAFETY: both names are null or valid.
+        library.call(COMPLETE, |minor, _| unsafe {
+            (library.gss_compare_name)(minor, target.1, wanted.1, &mut is_equal)
+        })?;
+        Ok(is_equal != 0)
     }
 
     /// Gets a ticket for the service, and returns the first token. It requests mutual authentication.

@@ -66,16 +66,33 @@ impl KerberosServer {
             host: host.clone(),
             threads: Arc::new(Semaphore::new(THREADS_MAX)),
         };
-        server.credential()?;
+        server.check_keytab()?;
         Ok(server)
     }
 
-    fn credential(&self) -> Result<Credential, KerberosError> {
-        let Self { library, principal, keytab, .. } = self;
-        let credential =
-            library.credential(Usage::Accept, principal.as_deref(), &[(c"keytab", keytab)]);
+    /// Fails if the keytab has no key of the configured principal.
+    pub(crate) fn check_keytab(&self) -> Result<(), KerberosError> {
+        self.credential(self.principal.as_deref()).map(drop)
+    }
+
+    fn credential(&self, principal: Option<&str>) -> Result<Credential, KerberosError> {
+        let keytab = &self.keytab;
+        let credential = self.library.credential(Usage::Accept, principal, &[(c"keytab", keytab)]);
         credential
             .map_err(|error| KerberosError::new(format!("cannot use the keytab {keytab}: {error}")))
+    }
+
+    /// Java ignores a key's version number if no key has the ticket's, and keytabs for Active Directory rely
+    /// on that. MIT's library tries the other versions only if it may use every principal.
+    fn accept(&self, token: &[u8]) -> Result<Accepted, KerberosError> {
+        let principal = self.principal.as_deref();
+        match (SecurityContext::accept(&self.credential(principal)?, token), principal) {
+            (Err(error), Some(principal)) if error.is_missing_key() => {
+                let accepted = SecurityContext::accept(&self.credential(None)?, token)?;
+                accepted.context.is_for_service(principal)?.then_some(accepted).ok_or(error)
+            }
+            (result, _) => result,
+        }
     }
 
     /// Processes the client's next message.
@@ -107,7 +124,7 @@ impl KerberosServer {
         let (server, token) = (Arc::clone(self), token.to_vec());
         let accepting = self.host.run_blocking(move || {
             let _permit = permit;
-            SecurityContext::accept(&server.credential()?, &token)
+            server.accept(&token)
         });
         let Accepted { context, principal, reply } = accepting.await??;
         let user = self.rules.apply(&principal, &self.default_realm).map_err(|error| {

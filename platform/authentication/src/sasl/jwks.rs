@@ -28,9 +28,15 @@ use endpoint::JwksEndpoint;
 /// The minimum interval between checks of the file. Only authenticating clients trigger a check.
 const RELOAD_CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
 
+const NO_KEYS: &str =
+    "every OAUTHBEARER login fails, because sasl.oauthbearer.jwks.endpoint.url is not set";
+
 /// The source of the keys.
 pub(super) enum JwksSource {
+    /// OAUTHBEARER is not enabled.
     Unconfigured,
+    /// It is enabled, but no setting names the keys.
+    Missing,
     File(PathBuf, Mutex<FileKeys>),
     Server(JwksEndpoint),
 }
@@ -50,7 +56,17 @@ impl JwksSource {
         module: Option<&LoginModule>,
         host_env: &HostEnv,
     ) -> Result<Self, SaslSetupError> {
-        let Some(url) = config.jwks_url.as_deref() else { return Ok(Self::Unconfigured) };
+        let Some(url) = config.jwks_url.as_deref() else {
+            let options =
+                module.iter().flat_map(|module| module.options.keys().map(String::as_str));
+            let strimzi: Vec<&str> = options.filter(|name| name.starts_with("oauth.")).collect();
+            if strimzi.is_empty() {
+                tracing::warn!("{NO_KEYS}");
+            } else {
+                tracing::warn!("{NO_KEYS}; the JAAS options {} have no effect", strimzi.join(", "));
+            }
+            return Ok(Self::Missing);
+        };
         config_warnings(config).for_each(|note| tracing::warn!("{note}"));
         let rules = TokenRules {
             keys: Keys::default(),
@@ -78,6 +94,7 @@ impl JwksSource {
     pub(super) fn error(&self) -> Option<String> {
         match self {
             Self::Unconfigured => None,
+            Self::Missing => Some(NO_KEYS.to_owned()),
             Self::Server(keys) => keys.fetch_error(),
             // The lock is taken while the file is read.
             Self::File(_, cached) => cached.try_lock()?.error.clone(),
@@ -87,7 +104,7 @@ impl JwksSource {
     /// The current keys and validation rules for tokens.
     pub(super) fn current(&self, now: MonoTime) -> Option<Arc<TokenRules>> {
         let (path, cached) = match self {
-            Self::Unconfigured => return None,
+            Self::Unconfigured | Self::Missing => return None,
             Self::Server(keys) => return keys.current(),
             Self::File(path, cached) => (path, cached),
         };

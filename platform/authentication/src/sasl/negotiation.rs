@@ -48,7 +48,7 @@ pub(crate) struct Negotiation {
     login: Option<(Mechanism, LoginName)>,
     kerberos: ServerExchange,
     token_rejection: Option<String>,
-    is_replay: bool,
+    is_retriable: bool,
 }
 
 impl Negotiation {
@@ -60,7 +60,7 @@ impl Negotiation {
             login: None,
             kerberos: ServerExchange::default(),
             token_rejection: None,
-            is_replay: false,
+            is_retriable: false,
         }
     }
 
@@ -76,10 +76,10 @@ impl Negotiation {
         true
     }
 
-    /// Whether the exchange failed on a Kerberos token that was seen before. A client's concurrent logins can
-    /// look alike. It retries after a closed connection, but not after an error response.
-    pub(crate) const fn is_replay(&self) -> bool {
-        self.is_replay
+    /// Whether the exchange failed on a Kerberos token that is not valid yet, or looks like a replay, as a
+    /// client's concurrent logins can. It retries after a closed connection, but not after an error response.
+    pub(crate) const fn is_retriable(&self) -> bool {
+        self.is_retriable
     }
 
     /// Why the client's OAuth token or Kerberos ticket was rejected, if it was.
@@ -130,7 +130,7 @@ impl Negotiation {
             Some(server) => {
                 Box::pin(server.step(&mut self.kerberos, message)).await.map_err(|error| {
                     self.token_rejection = Some(format!("Kerberos: {error}"));
-                    self.is_replay = error.is_replay();
+                    self.is_retriable = error.is_retriable();
                     SaslError::Proof(mechanism.name())
                 })
             }

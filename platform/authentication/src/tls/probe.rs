@@ -11,7 +11,7 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
-use super::protocols::ring_provider;
+use super::algorithms;
 use super::stream::TlsStream;
 
 #[derive(Debug)]
@@ -22,7 +22,7 @@ struct CapturingVerifier {
 
 /// The certificate that a server presents; `None` if the server does not use TLS.
 pub async fn probe_certificate(host: &str, stream: Stream) -> Option<Certificate> {
-    let provider = Arc::new(ring_provider());
+    let provider = Arc::new(algorithms::provider());
     let schemes = provider.signature_verification_algorithms.supported_schemes();
     let verifier = Arc::new(CapturingVerifier { captured: OnceLock::new(), schemes });
     let config = ClientConfig::builder_with_provider(provider)

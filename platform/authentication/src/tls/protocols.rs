@@ -4,11 +4,11 @@
 //! its own.
 
 use ottla_config::security::TlsConfig;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::version::{TLS12, TLS13};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 
-use super::TlsError;
+use super::{TlsError, algorithms};
 
 const PROTOCOLS: [(&str, &SupportedProtocolVersion); 2] =
     [("TLSv1.3", &TLS13), ("TLSv1.2", &TLS12)];
@@ -29,13 +29,8 @@ pub(super) fn versions(
     Ok(found)
 }
 
-#[allow(deprecated, reason = "the replacement adds post-quantum key exchange, which ring lacks")]
-pub(super) fn ring_provider() -> CryptoProvider {
-    ring::default_provider()
-}
-
 pub(super) fn provider(config: &TlsConfig) -> Result<CryptoProvider, TlsError> {
-    let mut provider = ring_provider();
+    let mut provider = algorithms::provider();
     if config.cipher_suites.is_empty() {
         return Ok(provider);
     }
@@ -57,7 +52,7 @@ fn java_name(suite: &SupportedCipherSuite) -> String {
 
 /// A warning for each configured protocol or cipher suite that is not supported.
 pub(super) fn config_warnings(config: &TlsConfig) -> Vec<String> {
-    let suites: Vec<String> = ring_provider().cipher_suites.iter().map(java_name).collect();
+    let suites: Vec<String> = algorithms::provider().cipher_suites.iter().map(java_name).collect();
     let protocols = config
         .protocols
         .iter()

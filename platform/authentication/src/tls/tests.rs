@@ -178,6 +178,91 @@ async fn a_version_1_certificate_is_rejected_with_a_hint() {
     assert!(problem.hint.contains("-extfile"), "{problem:?}");
 }
 
+/// A certificate for localhost from one of the CAs in `cas.pem`. `openssl` made them, valid for 100 years. Kafka
+/// 4.4's `DefaultSslEngineFactory` accepts all on both sides, except `common-name-and-other` as a server, and
+/// the EdDSA and PSS keys in PEM files.
+fn private(name: &str) -> TlsConfig {
+    let path =
+        |name: &str| format!("{}/src/tls/files/{name}.pem", env!("CARGO_MANIFEST_DIR")).into();
+    let (key_store, trust_store) = (store(path(name), None), store(path("cas"), None));
+    let mapping_rules = "DEFAULT".to_owned();
+    TlsConfig {
+        key_store,
+        trust_store,
+        client_auth: ClientAuth::Required,
+        mapping_rules,
+        ..config()
+    }
+}
+
+#[tokio::test]
+async fn the_keys_and_signatures_of_private_cas_work_on_both_sides() {
+    let names = "p521-key p521-ca-sha256 p521-ca-sha384 p521-ca-sha512 p384-ca-sha512 p256-ca-sha512 \
+                 ed25519 pss-signature pss-ca common-name";
+    for name in names.split(' ') {
+        for version in ["TLSv1.2", "TLSv1.3"] {
+            let both = TlsConfig { protocols: vec![version.to_owned()], ..private(name) };
+            let principal = handshake(&both, &both, ("localhost", HostCheck::Strict)).await;
+            assert!(matches!(principal, Ok(Some(_))), "{name} with {version}: {principal:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_added_algorithm_refuses_a_changed_signature() {
+    for name in ["p521-ca-sha512", "p384-ca-sha512", "p256-ca-sha512", "pss-ca"] {
+        let config = private(name);
+        let trusted = load_trust_store(&config, ChainTrust::Whole).unwrap().unwrap();
+        let verifier =
+            trusted.into_client_verifier(true, Arc::new(algorithms::provider())).unwrap();
+        let mut der = load_identity(&config).unwrap().unwrap().chain.remove(0);
+        for is_intact in [true, false] {
+            let now = rustls::pki_types::UnixTime::now();
+            let verified = verifier.verify_client_cert(&der.clone().into(), &[], now);
+            assert_eq!(verified.is_ok(), is_intact, "{name}");
+            *der.last_mut().unwrap() ^= 1;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_common_name_counts_only_without_a_dns_name() {
+    let client = private("ed25519");
+    for (name, host) in [("common-name", "elsewhere"), ("common-name-and-other", "localhost")] {
+        let error =
+            handshake(&private(name), &client, (host, HostCheck::Strict)).await.unwrap_err();
+        assert!(error.to_string().contains(&format!("not for {host}")), "{name}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn a_refused_certificate_is_explained_by_its_property_on_both_sides() {
+    let (usual, here) = (private("ed25519"), ("localhost", HostCheck::Strict));
+    for (name, property) in [
+        ("ca-true", "CN=ca-true is a CA's certificate (CA:TRUE)"),
+        ("sha1", "CN=sha1 is signed with SHA-1"),
+        ("rsa1024-ca", "CN=ca-rsa1024 has a key of the type RSA with 1024 bits"),
+        ("ed448-ca", "CN=ca-ed448 has a key of the type Ed448"),
+        ("pss-long-salt", "is signed with RSASSA-PSS, with a salt"),
+        ("critical-policy", "marks its extension certificatePolicies as critical"),
+        ("any-usage", "has only anyExtendedKeyUsage"),
+    ] {
+        let (at_server, _) = handshake_results(&usual, &private(name), here).await;
+        let logged = crate::authenticator::explain_tls_error(at_server.unwrap_err()).to_string();
+        assert!(logged.contains(property), "{name}: {logged}");
+        let (_, at_client) = handshake_results(&private(name), &usual, here).await;
+        let problem = SecurityProblem::from_io_error(&at_client.unwrap_err()).unwrap();
+        assert!(problem.cause.contains(property), "{name}: {problem:?}");
+    }
+    for (name, kind) in [("ed448-key", "Ed448"), ("pss-key", "RSASSA-PSS")] {
+        let error = TlsServer::new(&private(name), MonoTime::default()).unwrap_err().to_string();
+        assert!(error.contains(&format!("has a key of the type {kind}")), "{error}");
+    }
+    let has_problem =
+        |name| TlsClient::new(&private(name), here.1).unwrap().certificate_problem().is_some();
+    assert_eq!(["ca-true", "p521-ca-sha512", "pss-ca"].map(has_problem), [true, false, false]);
+}
+
 #[tokio::test]
 async fn the_server_host_name_is_verified() {
     assert!(

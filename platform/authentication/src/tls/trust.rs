@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use ottla_security::certificate::Certificate;
+use ottla_security::certificate::properties::Properties;
 use ottla_security::stores::{KeyStore, Passwords};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -17,10 +18,11 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore,
     SignatureScheme,
 };
 
+use super::unsupported::{Position, UnsupportedCertificate};
 use super::{HostCheck, TlsError};
 
 /// The paths of the CA bundle on common systems.
@@ -73,6 +75,65 @@ impl TrustStore {
         Ok(Arc::new(ServerVerifier { webpki, store: self, host }))
     }
 
+    fn properties(&self) -> impl Iterator<Item = Properties> {
+        self.0.iter().filter_map(|der| Properties::parse(der))
+    }
+
+    /// The CAs whose signatures cannot be verified.
+    pub(super) fn unsupported(&self) -> impl Iterator<Item = UnsupportedCertificate> {
+        self.properties().filter_map(|one| UnsupportedCertificate::find(&one, Position::Anchor))
+    }
+
+    /// Replaces a cryptic error with the property of the chain that has caused it.
+    fn explain(
+        &self,
+        error: Error,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+    ) -> Error {
+        use CertificateError as Cause;
+        if !matches!(
+            error,
+            Error::InvalidCertificate(
+                Cause::Other(_)
+                    | Cause::BadSignature
+                    | Cause::InvalidPurposeContext { .. }
+                    | Cause::UnsupportedSignatureAlgorithmContext { .. }
+                    | Cause::UnsupportedSignatureAlgorithmForPublicKeyContext { .. }
+            )
+        ) {
+            return error;
+        }
+        let mut chain = Vec::from_iter(Properties::parse(leaf).map(|leaf| (leaf, Position::Leaf)));
+        let sent = intermediates.iter().filter(|der| !self.0.contains(der));
+        chain
+            .extend(sent.filter_map(|der| Some((Properties::parse(der)?, Position::Intermediate))));
+        let is_issuer = |ca: &Properties| chain.iter().any(|(one, _)| one.issuer == ca.subject);
+        // The issuer comes first, because a new signature would not help against its key.
+        let anchors = self.properties().filter(is_issuer).map(|ca| (ca, Position::Anchor));
+        let mut all = Vec::from_iter(anchors).into_iter().chain(chain);
+        match all.find_map(|(one, position)| UnsupportedCertificate::find(&one, position)) {
+            Some(cause) => Cause::Other(OtherError(Arc::new(cause))).into(),
+            None => error,
+        }
+    }
+
+    /// Whether the leaf names the host in its subject. Name constraints are not applied to that, so no CA of
+    /// the chain may have any.
+    fn accepts_common_name(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        host: &ServerName<'_>,
+    ) -> bool {
+        let is_unconstrained = |der: &CertificateDer<'_>| {
+            Properties::parse(der).is_some_and(|ca| !ca.has_name_constraints)
+        };
+        Properties::parse(leaf).is_some_and(|leaf| leaf.has_host_in_subject(&host.to_str()))
+            && intermediates.iter().all(is_unconstrained)
+            && self.0.iter().all(is_unconstrained)
+    }
+
     /// Whether the certificate itself is in the store and is currently valid.
     fn trusts_directly(&self, certificate: &CertificateDer<'_>, now: UnixTime) -> bool {
         let seconds = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
@@ -107,7 +168,8 @@ impl ClientCertVerifier for ClientVerifier {
         if self.store.trusts_directly(end_entity, now) {
             return Ok(ClientCertVerified::assertion());
         }
-        self.webpki.verify_client_cert(end_entity, intermediates, now)
+        let verified = self.webpki.verify_client_cert(end_entity, intermediates, now);
+        verified.map_err(|error| self.store.explain(error, end_entity, intermediates))
     }
 
     fn verify_tls12_signature(
@@ -116,7 +178,8 @@ impl ClientCertVerifier for ClientVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.webpki.verify_tls12_signature(message, cert, dss)
+        let verified = self.webpki.verify_tls12_signature(message, cert, dss);
+        verified.map_err(|error| self.store.explain(error, cert, &[]))
     }
 
     fn verify_tls13_signature(
@@ -125,7 +188,8 @@ impl ClientCertVerifier for ClientVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.webpki.verify_tls13_signature(message, cert, dss)
+        let verified = self.webpki.verify_tls13_signature(message, cert, dss);
+        verified.map_err(|error| self.store.explain(error, cert, &[]))
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -149,25 +213,33 @@ impl ServerCertVerifier for ServerVerifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if self.store.trusts_directly(end_entity, now) {
-            if self.host == HostCheck::Strict {
-                verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
-            }
-            return Ok(ServerCertVerified::assertion());
-        }
-        let verified = self.webpki.verify_server_cert(
-            end_entity,
-            intermediates,
-            server_name,
-            ocsp_response,
-            now,
-        );
+        let verified = if !self.store.trusts_directly(end_entity, now) {
+            self.webpki.verify_server_cert(
+                end_entity,
+                intermediates,
+                server_name,
+                ocsp_response,
+                now,
+            )
+        } else if self.host == HostCheck::Strict {
+            ParsedCertificate::try_from(end_entity)
+                .and_then(|parsed| verify_server_name(&parsed, server_name))
+                .map(|()| ServerCertVerified::assertion())
+        } else {
+            Ok(ServerCertVerified::assertion())
+        };
         match verified {
             // The host name is checked last, so all other checks have passed.
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) if self.host == HostCheck::Off => Ok(ServerCertVerified::assertion()),
-            verified => verified,
+            )) if self.host == HostCheck::Off
+                || self.store.accepts_common_name(end_entity, intermediates, server_name) =>
+            {
+                Ok(ServerCertVerified::assertion())
+            }
+            verified => {
+                verified.map_err(|error| self.store.explain(error, end_entity, intermediates))
+            }
         }
     }
 
@@ -177,7 +249,8 @@ impl ServerCertVerifier for ServerVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.webpki.verify_tls12_signature(message, cert, dss)
+        let verified = self.webpki.verify_tls12_signature(message, cert, dss);
+        verified.map_err(|error| self.store.explain(error, cert, &[]))
     }
 
     fn verify_tls13_signature(
@@ -186,7 +259,8 @@ impl ServerCertVerifier for ServerVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.webpki.verify_tls13_signature(message, cert, dss)
+        let verified = self.webpki.verify_tls13_signature(message, cert, dss);
+        verified.map_err(|error| self.store.explain(error, cert, &[]))
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

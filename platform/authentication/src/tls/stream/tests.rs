@@ -25,7 +25,7 @@ fn connections(protocol: &str) -> (UnbufferedServerConnection, UnbufferedClientC
         mapping_rules: "DEFAULT".to_owned(),
     };
     let server = Acceptor::new(&config).unwrap().server;
-    let client = TlsClient::new(&config, HostCheck::Off).unwrap().0;
+    let client = TlsClient::new(&config, HostCheck::Off).unwrap().config;
     let name = ServerName::try_from("localhost").unwrap();
     (
         UnbufferedServerConnection::new(server).unwrap(),
