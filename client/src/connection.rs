@@ -72,7 +72,13 @@ impl Connection {
                 return opened;
             }
             let limit = span(options.connect_timeout);
-            report(&format!("the broker at {address} does not respond; waiting up to {limit}"));
+            let other =
+                options.handshake.as_ref().and_then(|handshake| handshake.explain_timeout());
+            let cause = other.map_or_else(
+                || format!("the broker at {address} does not respond"),
+                |one| one.cause,
+            );
+            report(&format!("{cause}; waiting up to {limit}"));
         }
         opening.await
     }
@@ -448,8 +454,17 @@ async fn open_session(
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let opened = timeout(time_limit, handshake.open_session(host, socket)).await.map_err(|_| {
-        let cause = format!("did not complete the handshake within {}", span(time_limit));
-        unreachable(address, cause, None)
+        let limit = span(time_limit);
+        match handshake.explain_timeout() {
+            Some(Diagnosis { cause, hint }) => unreachable(
+                address,
+                format!("handshake failed: {cause} within {limit}"),
+                Some(hint),
+            ),
+            None => {
+                unreachable(address, format!("did not complete the handshake within {limit}"), None)
+            }
+        }
     })?;
     opened.map_err(|error| {
         let (cause, hint) = explain(Some(handshake), &error);

@@ -67,6 +67,11 @@ pub trait Handshake: Send + Sync + fmt::Debug {
         None
     }
 
+    /// Explains a handshake that has just timed out, if it was not the broker that kept it waiting.
+    fn explain_timeout(&self) -> Option<Diagnosis> {
+        None
+    }
+
     /// Whether the handshake is TLS without a SASL login.
     fn is_tls_only(&self) -> bool {
         false

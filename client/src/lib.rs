@@ -62,6 +62,7 @@ pub mod transport;
 pub mod users;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -102,7 +103,8 @@ pub struct ClientOptions {
     pub dialer: Option<Arc<dyn Dial>>,
     /// The TLS and SASL handshake that the listeners require; `None` for plaintext.
     pub handshake: Option<Arc<dyn Handshake>>,
-    /// Called with a message for the user when an attempt to connect is slow. The attempt continues.
+    /// Called with a message for the user when an attempt to connect is slow, or when logins that worked
+    /// begin to fail. The client keeps trying.
     pub on_slow_connect: Option<fn(&str)>,
 }
 
@@ -169,6 +171,7 @@ pub struct Client {
     /// The connection for requests that any broker can handle, and its address.
     any_connection: Mutex<Option<(String, SharedConnection)>>,
     retries: std::sync::Mutex<RetryTracker>,
+    is_handshake_reported: AtomicBool,
 }
 
 impl Client {
@@ -180,6 +183,7 @@ impl Client {
             pool: Mutex::default(),
             any_connection: Mutex::default(),
             retries: std::sync::Mutex::default(),
+            is_handshake_reported: AtomicBool::new(false),
         });
         client.metadata(Some(&[])).await?;
         Ok(client)
@@ -423,7 +427,24 @@ impl Client {
         if opened.is_err() && started.elapsed() >= full {
             self.directory.record_timeout(address, Instant::now());
         }
+        self.report_handshake(&opened);
         opened
+    }
+
+    /// Says once why handshakes have begun to fail, as after a ticket has expired. Retries can take minutes.
+    fn report_handshake(&self, opened: &Result<Connection, ClientError>) {
+        match opened {
+            Ok(_) => self.is_handshake_reported.store(false, Ordering::Relaxed),
+            Err(error @ ClientError::Unreachable(_)) => {
+                if let Some((report, hint)) = self.options.on_slow_connect.zip(error.hint())
+                    && self.directory.has_brokers()
+                    && !self.is_handshake_reported.swap(true, Ordering::Relaxed)
+                {
+                    report(&format!("{error}; retrying. To fix it: {hint}"));
+                }
+            }
+            Err(_) => {}
+        }
     }
 
     /// Finds the coordinator, retrying until there is one.
@@ -499,7 +520,9 @@ impl Client {
     }
 
     pub async fn open(&self, address: &str) -> Result<Connection, ClientError> {
-        Connection::open(address, &self.options).await
+        let opened = Connection::open(address, &self.options).await;
+        self.report_handshake(&opened);
+        opened
     }
 
     async fn any_connection(&self) -> Result<(String, SharedConnection), ClientError> {

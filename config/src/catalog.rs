@@ -40,7 +40,8 @@ mod transactions;
 pub(crate) use group_defaults::ottla_group_default;
 pub use schema_validation::is_schema_validation_key;
 pub use synonyms::{
-    broker_default_of_group_key, broker_default_of_topic_key, synonym_unit_ms, synonyms,
+    broker_default_of_group_key, broker_default_of_topic_key, is_topic_default, synonym_unit_ms,
+    synonyms,
 };
 
 /// The prefix of Ottla-specific keys.
@@ -48,6 +49,7 @@ pub const OTTLA_PREFIX: &str = "ottla.";
 
 /// The JVM property by which `KAFKA_OPTS` names a JAAS file.
 pub(crate) const JAAS_FILE_PROPERTY: &str = "java.security.auth.login.config";
+pub(crate) const KERBEROS_FILE_PROPERTY: &str = "java.security.krb5.conf";
 
 /// The key tables, in the order of the configuration reference.
 const AREAS: &[(&str, &[ConfigKey])] = &[

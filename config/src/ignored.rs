@@ -6,6 +6,7 @@
 //! Invariant: an ignored setting that affects security or data is a [`Warning`], never only a note.
 
 use std::fmt;
+use std::path::Path;
 
 use crate::catalog::{self, reason};
 use crate::key::{ConfigKey, Effect, Impact, Scope};
@@ -21,6 +22,9 @@ mod unknown;
 
 pub use combinations::warning_for_dynamic;
 pub use unknown::intended_key;
+pub(crate) use unknown::java_property;
+
+const METADATA_DIR: &str = "metadata.log.dir";
 
 /// An ignored setting that affects security or data.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -122,10 +126,20 @@ pub fn topic_keys() -> impl Iterator<Item = &'static ConfigKey> {
     )
 }
 
+/// Whether `metadata.log.dir` asks for what Ottla does anyway.
+fn has_metadata_in_first_log_dir(values: &Values) -> bool {
+    let dirs = values.get("log.dirs").or_else(|| values.get("log.dir"));
+    let first = dirs.and_then(|dirs| dirs.split(',').next()).map(|dir| Path::new(dir.trim()));
+    first.is_some() && first == values.get(METADATA_DIR).map(Path::new)
+}
+
 /// The warning that one broker setting gets regardless of the listeners.
 pub(crate) fn warning_for_name(name: &str, values: &Values) -> Option<Warning> {
     let warning =
         |impact, reason: &str| Warning { name: name.to_owned(), impact, reason: reason.to_owned() };
+    if name == METADATA_DIR && has_metadata_in_first_log_dir(values) {
+        return None;
+    }
     if let Some(key) = catalog::broker_key(name) {
         let found = warning_for_key(key, values.get(name).map_or("", String::as_str))?;
         return Some(warning(found.impact, &found.reason));

@@ -25,10 +25,12 @@ use crate::{ignored, listener, units};
 mod accounts;
 mod environment;
 mod jaas_file;
+mod java_options;
 mod toml;
 mod unknown_keys;
 
 pub use jaas_file::client_jaas_config;
+pub use java_options::kerberos_file;
 
 /// The sources of a broker's static configuration.
 #[derive(Clone, Default)]
@@ -314,7 +316,9 @@ pub fn load(sources: &Sources) -> Result<LoadedConfig, LoadError> {
     loader.resolve_placeholders(sources.lookup);
     let mut loaded = loader.finish()?;
     if sources.environment_kind == EnvironmentKind::Broker {
-        accounts::derive(&mut loaded, sources);
+        let java = java_options::JavaOptions::of_broker(sources);
+        accounts::derive(&mut loaded, sources, &java);
+        java.report_ignored(&mut loaded, sources.lookup);
     }
     Ok(loaded)
 }

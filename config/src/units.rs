@@ -8,7 +8,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::key::ConfigKey;
+use crate::catalog;
+use crate::key::{ConfigKey, Scope};
 use crate::value::Kind;
 
 /// A number of bytes.
@@ -101,6 +102,22 @@ pub fn to_plain_number(key: &ConfigKey, text: &str) -> Result<String, String> {
         return Err(format!("{trimmed} is not a whole number of {unit:?}").to_lowercase());
     }
     Ok((amount / unit.scale()).to_string())
+}
+
+/// As [`to_plain_number`], for a setting that a tool is about to send to the cluster. Unknown keys and text
+/// that is no amount are passed on, so that the cluster rejects them with its own message.
+///
+/// # Errors
+/// As [`to_plain_number`]; the message names the setting.
+pub fn expand_setting(scope: Scope, key: &str, value: String) -> Result<String, String> {
+    let known =
+        if scope == Scope::Broker { catalog::broker_key(key) } else { catalog::lookup(scope, key) };
+    match known.filter(|_| value.trim().starts_with(|first: char| first.is_ascii_digit())) {
+        Some(known) => {
+            to_plain_number(known, &value).map_err(|message| format!("{key}={value}: {message}"))
+        }
+        None => Ok(value),
+    }
 }
 
 /// Whether the suffix is the exponent of a Java double, as in `1E308`, and so not a unit.

@@ -103,7 +103,7 @@ struct Tokenizer<'a> {
 
 impl Tokenizer<'_> {
     fn next(&mut self) -> Result<Option<Token>, JaasError> {
-        while self.rest.next_if(|c| c.is_whitespace()).is_some() {}
+        while self.rest.next_if(|c| c.is_whitespace()).is_some() || self.skip_comment() {}
         let Some(first) = self.rest.next() else { return Ok(None) };
         if first == '"' || first == '\'' {
             return self.quoted(first).map(Some);
@@ -113,10 +113,38 @@ impl Tokenizer<'_> {
         }
         let mut word = String::from(first);
         let ends = |c: &char| c.is_whitespace() || matches!(c, ';' | '=' | '"' | '\'');
-        while let Some(next) = self.rest.next_if(|c| !ends(c)) {
+        // Java refuses other words, such as a URL. Earlier releases took them whole.
+        let is_javas = |word: &str| word.chars().all(|c| c.is_alphanumeric() || "._-$".contains(c));
+        while !(self.rest.peek() == Some(&'/') && is_javas(&word) && self.skip_comment())
+            && let Some(next) = self.rest.next_if(|c| !ends(c))
+        {
             word.push(next);
         }
         Ok(Some(Token::Text(word)))
+    }
+
+    /// Returns false if no comment begins here.
+    fn skip_comment(&mut self) -> bool {
+        let mut after = self.rest.clone();
+        match (after.next(), after.next()) {
+            (Some('/'), Some('/')) => while after.next_if(|c| *c != '\n').is_some() {},
+            (Some('/'), Some('*')) => {
+                while after.next().is_some_and(|c| c != '*' || after.next_if_eq(&'/').is_none()) {}
+            }
+            _ => return false,
+        }
+        self.rest = after;
+        true
+    }
+
+    /// Reads the rest of an escape of up to three octal digits, whose value fits in a byte.
+    fn octal(&mut self, first: u8) -> char {
+        let mut value = first;
+        for _ in 0..if first <= 3 { 2 } else { 1 } {
+            let Some(digit) = self.rest.next_if(|c| c.is_digit(8)) else { break };
+            value = 8 * value + (digit as u8 - b'0');
+        }
+        char::from(value)
     }
 
     /// Reads a quoted string with Java's escape sequences.
@@ -130,6 +158,9 @@ impl Tokenizer<'_> {
                     'r' => '\r',
                     'b' => '\u{8}',
                     'f' => '\u{c}',
+                    'a' => '\u{7}',
+                    'v' => '\u{b}',
+                    digit @ '0'..='7' => self.octal(digit as u8 - b'0'),
                     other => other,
                 }),
                 end if end == quote => return Ok(Token::Text(text)),

@@ -10,6 +10,7 @@ mod certificates;
 mod configuration;
 mod disasters;
 mod doctor;
+mod generated;
 mod group_consumers;
 mod kafka_tools;
 mod mirror_sources;

@@ -101,6 +101,13 @@ impl Handshake for Connector {
         Some(Diagnosis { cause, hint })
     }
 
+    fn explain_timeout(&self) -> Option<Diagnosis> {
+        let Some(Credentials::Kerberos(client)) = &self.credentials else { return None };
+        let SecurityProblem { cause, hint } =
+            client.is_waiting_for_kdc().then(SecurityProblem::silent_kdc)?;
+        Some(Diagnosis { cause, hint })
+    }
+
     fn is_tls_only(&self) -> bool {
         self.credentials.is_none()
     }

@@ -13,7 +13,6 @@ const TUNING_KEYS: &[&str] = &[
     "broker.address.",
     "broker.version.fallback",
     "check.crcs",
-    "client.dns.lookup",
     "client.rack",
     "client.software.",
     "connections.max.idle.ms",

@@ -15,6 +15,11 @@ const fn key(name: &'static str, aliases: &'static [&'static str], doc: &'static
 /// Keys with an effect.
 pub const KEYS: &[Key] = &[
     key("bootstrap.servers", &["metadata.broker.list"], "bootstrap brokers, host:port,..."),
+    key(
+        "client.dns.lookup",
+        &[],
+        "resolve_canonical_bootstrap_servers_only: use their canonical names",
+    ),
     key("client.id", &[], "the client's name in broker logs and quotas"),
     key(
         "security.protocol",

@@ -13,4 +13,4 @@ mod values;
 
 pub use connector::Connector;
 pub use oauth::TokenSource;
-pub use values::{SYSTEM_LOOKUP, SettingsError, Values, parse_bootstrap};
+pub use values::{SYSTEM_LOOKUP, SettingsError, Values, canonical_addresses, parse_bootstrap};

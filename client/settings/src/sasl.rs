@@ -143,6 +143,46 @@ fn bearer(token: &str, extensions: &Secret) -> Login {
 mod tests {
     use super::*;
 
+    thread_local! {
+        static FILE: std::cell::RefCell<String> = std::cell::RefCell::default();
+    }
+
+    fn read_as_file(line: &str) -> String {
+        FILE.set(format!("KafkaClient {{ {line} }};"));
+        let lookup = ottla_config::providers::Lookup {
+            variable: |_| Some("-Djava.security.auth.login.config=/jaas.conf".to_owned()),
+            read: |_| Ok(FILE.take().into_bytes()),
+            ..Default::default()
+        };
+        ottla_config::loader::client_jaas_config(lookup).unwrap().unwrap()
+    }
+
+    #[test]
+    fn every_jaas_option_that_java_takes_has_javas_value() {
+        let shown = |line: &str| {
+            let escape =
+                |c: char| if c < ' ' { format!("%{:02x}", c as u8) } else { c.to_string() };
+            let options = LoginModule::parse(line).unwrap().options.into_iter();
+            let options = options.map(|(key, value)| {
+                format!("{key}=<{}>", value.chars().map(escape).collect::<String>())
+            });
+            Vec::from_iter(options).join(" ")
+        };
+        for row in include_str!("jaas_answers.txt").lines().filter(|row| !row.starts_with('#')) {
+            let [options, in_line, in_file] = Vec::from_iter(row.split('\t'))[..] else {
+                panic!("{row}")
+            };
+            let line = format!("a.B required {};", options.replace('␤', "\n"));
+            if in_line != "refused" {
+                assert_eq!(shown(&line), in_line, "{options}");
+            }
+            if in_file != "refused" {
+                assert_eq!(shown(&read_as_file(&line)), in_file, "{options} in a file");
+            }
+        }
+        assert_eq!(shown("a.B required x=https://a//b;"), "x=<https://a//b>");
+    }
+
     #[tokio::test]
     async fn extensions_of_both_dialects_follow_the_token() {
         let settings = vec![

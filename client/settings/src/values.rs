@@ -1,5 +1,6 @@
 //! Access to the values of client settings, and the syntax of addresses.
 
+use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::Path;
 
 use ottla_config::providers::Lookup;
@@ -49,6 +50,32 @@ pub fn parse_bootstrap(list: &str) -> Result<Vec<String>, SettingsError> {
         return Err(SettingsError::new("the list of bootstrap servers is empty"));
     }
     Ok(addresses)
+}
+
+/// Applies `client.dns.lookup` to the bootstrap servers. Kerberos needs the name that is in the broker's
+/// principal, and not an alias. It may wait for DNS.
+pub fn canonical_addresses(settings: &dyn Values, addresses: Vec<String>) -> Vec<String> {
+    let lookup = settings.get("client.dns.lookup").unwrap_or_default();
+    if !lookup.eq_ignore_ascii_case("resolve_canonical_bootstrap_servers_only") {
+        return addresses;
+    }
+    let mut all = Vec::new();
+    for address in addresses {
+        let resolved = address.to_socket_addrs().into_iter().flatten();
+        let names = Vec::from_iter(resolved.filter_map(canonical_address));
+        for name in if names.is_empty() { vec![address] } else { names } {
+            if !all.contains(&name) {
+                all.push(name);
+            }
+        }
+    }
+    all
+}
+
+/// As in Java, the name must lead back to the address.
+fn canonical_address(address: SocketAddr) -> Option<String> {
+    let name = format!("{}:{}", dns_lookup::lookup_addr(&address.ip()).ok()?, address.port());
+    name.to_socket_addrs().ok()?.any(|found| found == address).then_some(name)
 }
 
 /// Parses `host`, `host:port` or `[::1]:port`, and adds the default port if it is missing.

@@ -77,6 +77,13 @@ pub fn broker_default_of_topic_key(name: &str) -> Option<&'static str> {
         .or_else(|| TOPIC_DEFAULTS_SAME_NAME.iter().copied().find(|same| *same == name))
 }
 
+/// Whether this broker key gives a topic key its default, in any unit.
+pub fn is_topic_default(name: &str) -> bool {
+    let first = synonyms(name)[0];
+    TOPIC_DEFAULTS.iter().any(|(_, broker)| *broker == first)
+        || TOPIC_DEFAULTS_SAME_NAME.contains(&name)
+}
+
 /// The broker key that supplies a group key's default; Kafka prefixes the name with `group.`. If only the
 /// broker key is a list, its first item is the default.
 pub fn broker_default_of_group_key(name: &str) -> String {

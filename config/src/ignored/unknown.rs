@@ -15,6 +15,7 @@ const SECURITY: &[&str] = &[
     "cert",
     "credential",
     "encrypt",
+    "fips",
     "jaas",
     "kerberos",
     "keystore",
@@ -23,6 +24,7 @@ const SECURITY: &[&str] = &[
     "oauth",
     "password",
     "principal",
+    "quota",
     "rbac",
     "sasl",
     "secret",
@@ -73,6 +75,21 @@ const REPLACED: &[(&str, Impact, &str)] = &[
          controller.listener.names names.",
     ),
 ];
+
+/// The beginnings of the Java properties that guard something, with what to do instead.
+const JAVA_PROPERTIES: &[(&str, &str)] = &[
+    (catalog::KERBEROS_FILE_PROPERTY, "its file cannot be read, or KRB5_CONFIG names another one."),
+    ("java.security.krb5.", "put the realm and its KDC in krb5.conf."),
+    ("javax.net.ssl.", "set the ssl.* keys; HTTPS requests trust the system's CA certificates."),
+    ("java.security.properties", JAVA_TLS),
+    ("jdk.tls.", JAVA_TLS),
+    ("jdk.certpath.", JAVA_TLS),
+    ("com.sun.net.ssl.checkRevocation", NO_REVOCATION),
+    ("com.sun.security.enableCRLDP", NO_REVOCATION),
+    ("org.apache.kafka.sasl.oauthbearer.allowed.", "the broker uses the address that it is given."),
+];
+const JAVA_TLS: &str = "only ssl.enabled.protocols and ssl.cipher.suites restrict TLS.";
+const NO_REVOCATION: &str = "Ottla checks neither CRLs nor OCSP; revoke the user's ACLs instead.";
 
 pub(super) const ZOOKEEPER: &str = "zookeeper.connect";
 const UNUSED_ACCOUNT: &str = "Bitnami's variables for accounts need a password for each user, and a SASL \
@@ -148,7 +165,16 @@ fn similar_key(name: &str) -> Option<&'static str> {
     candidates.min_by_key(|key| words(key).len()).filter(|_| typed.len() > 1)
 }
 
+/// Why a Java system property that guards something has no effect. `None` for any other name.
+pub(crate) fn java_property(name: &str) -> Option<&'static str> {
+    JAVA_PROPERTIES.iter().find(|(start, _)| name.starts_with(start)).map(|(_, reason)| *reason)
+}
+
 pub(super) fn warning(name: &str) -> Option<Warning> {
+    if let Some(reason) = java_property(name) {
+        let (name, reason) = (name.to_owned(), reason.to_owned());
+        return Some(Warning { name, impact: Impact::Security, reason });
+    }
     if let Some(&(_, impact, reason)) = REPLACED.iter().find(|(known, ..)| *known == name) {
         return Some(Warning { name: name.to_owned(), impact, reason: reason.to_owned() });
     }

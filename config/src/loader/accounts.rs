@@ -5,6 +5,7 @@
 //! stays among the unknown settings, which cause a warning.
 
 use super::jaas_file::{self, Module};
+use super::java_options::JavaOptions;
 use super::{LoadedConfig, Origin, Sources};
 use crate::catalog::JAAS_FILE_PROPERTY;
 use crate::key::Scope;
@@ -19,7 +20,7 @@ const PLAIN_MODULE: &str = "PlainLoginModule";
 const SCRAM_MODULE: &str = "ScramLoginModule";
 const BITNAMI_MECHANISMS: &str = "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512";
 
-pub(super) fn derive(loaded: &mut LoadedConfig, sources: &Sources) {
+pub(super) fn derive(loaded: &mut LoadedConfig, sources: &Sources, java: &JavaOptions) {
     // Invalid listeners are rejected later.
     let Ok(all) = Listeners::from_typed(TypedValues::new(Scope::Broker, &loaded.values)) else {
         return;
@@ -34,7 +35,7 @@ pub(super) fn derive(loaded: &mut LoadedConfig, sources: &Sources) {
     for listener in &listeners {
         apply_variables(loaded, sources, listener, listener.name == all.inter_broker);
     }
-    if let Some((modules, origin)) = read_jaas_file(loaded, sources) {
+    if let Some((modules, origin)) = read_jaas_file(loaded, sources, java) {
         for listener in &listeners {
             apply_modules(loaded, listener, &modules, &origin);
         }
@@ -77,18 +78,21 @@ fn module_name(mechanism: &str) -> Option<&'static str> {
 }
 
 /// The modules of the JAAS file, and the variable that names it.
-fn read_jaas_file(loaded: &mut LoadedConfig, sources: &Sources) -> Option<(Vec<Module>, Origin)> {
-    let origin = loaded.unknown.get(JAAS_FILE_PROPERTY)?.clone();
-    let Origin::Environment { variable: name } = &origin else { return None };
-    let options = variable(sources, name)?;
-    let path = jaas_file::path_in(options)?;
-    match jaas_file::read(&path, options, sources.lookup) {
+fn read_jaas_file(
+    loaded: &mut LoadedConfig,
+    sources: &Sources,
+    java: &JavaOptions,
+) -> Option<(Vec<Module>, Origin)> {
+    let file = java.get(JAAS_FILE_PROPERTY)?;
+    let (path, origin) = (file.path(), file.origin());
+    match jaas_file::read(&path, java, sources.lookup) {
         Ok(modules) => {
             loaded.unknown.remove(JAAS_FILE_PROPERTY);
             Some((modules, origin))
         }
         Err(cause) => {
             loaded.notes.push(format!("{origin}: cannot use the JAAS file {path}: {cause}"));
+            loaded.unknown.insert(JAAS_FILE_PROPERTY.to_owned(), origin);
             None
         }
     }
@@ -114,8 +118,12 @@ fn apply_modules(loaded: &mut LoadedConfig, listener: &Listener, all: &[Module],
         let is_used_by_nodes = ["sasl.mechanism.inter.broker.protocol", CONTROLLER_MECHANISM]
             .iter()
             .any(|key| value(loaded, key) == Some(mechanism.as_str()));
-        let text = match all.iter().find(|module| module.section == section && module.is(name)) {
+        let mut modules = all.iter().filter(|module| module.section == section && module.is(name));
+        let text = match modules.next() {
             Some(_) if name == SCRAM_MODULE && !is_used_by_nodes => continue,
+            Some(module) if name == PLAIN_MODULE => {
+                modules.fold(module.text.clone(), Module::merge)
+            }
             Some(module) => module.text.clone(),
             // Kafka starts, and rejects every PLAIN login.
             None if name == PLAIN_MODULE => format!("{PLAIN_MODULE} required;"),

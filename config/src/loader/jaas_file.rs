@@ -8,6 +8,7 @@ use std::iter::Peekable;
 use std::path::Path;
 use std::str::Chars;
 
+use super::java_options::JavaOptions;
 use crate::catalog::JAAS_FILE_PROPERTY;
 use crate::providers::Lookup;
 
@@ -23,24 +24,20 @@ impl Module {
         let class = self.text.split_whitespace().next().unwrap_or_default();
         class.rsplit('.').next() == Some(name)
     }
+
+    /// One module with the options of both. Kafka takes an option from the first module that has it.
+    pub(super) fn merge(first: String, second: &Self) -> String {
+        let mut words = first.trim_start();
+        for _class_and_flag in 0..2 {
+            words = words.trim_start_matches(|c: char| !c.is_whitespace() && c != ';').trim_start();
+        }
+        format!("{} {words}", second.text.trim_end_matches(';'))
+    }
 }
 
-/// The JAAS file that these options of a JVM name. Java also takes a `file:` URL.
-pub(super) fn path_in(options: &str) -> Option<String> {
-    let (_, rest) = options.rsplit_once(&format!("{JAAS_FILE_PROPERTY}="))?;
-    let path = rest.split_whitespace().next()?.trim_matches(['"', '\'', '=']);
-    let url =
-        ["file://localhost", "file://", "file:"].iter().find_map(|start| path.strip_prefix(start));
-    Some(url.map_or_else(|| path.to_owned(), |path| path.replace("%20", " ")))
-}
-
-/// `options` are those of the JVM, which set the system properties.
-pub(super) fn read(path: &str, options: &str, lookup: Lookup) -> Result<Vec<Module>, String> {
+pub(super) fn read(path: &str, java: &JavaOptions, lookup: Lookup) -> Result<Vec<Module>, String> {
     let property = |name: &str| {
-        let mut set = options.split_whitespace().filter_map(|word| word.strip_prefix("-D"));
-        let value = set.rfind(|one| one.split('=').next() == Some(name));
-        let value = value.map(|one| one.split_once('=').unwrap_or_default().1.to_owned());
-        value.or_else(|| match name {
+        java.get(name).map(|property| property.value.clone()).or_else(|| match name {
             "/" | "file.separator" => Some("/".to_owned()),
             "user.home" => (lookup.variable)("HOME"),
             _ => None,
@@ -58,10 +55,11 @@ type Properties<'a> = &'a dyn Fn(&str) -> Option<String>;
 /// # Errors
 /// The file cannot be read or parsed.
 pub fn client_jaas_config(lookup: Lookup) -> Result<Option<String>, String> {
-    let options = (lookup.variable)("KAFKA_OPTS").unwrap_or_default();
-    let Some(path) = path_in(&options) else { return Ok(None) };
-    let modules = read(&path, &options, lookup)
-        .map_err(|cause| format!("KAFKA_OPTS: cannot use the JAAS file {path}: {cause}"))?;
+    let java = JavaOptions::of_process(lookup);
+    let Some(file) = java.get(JAAS_FILE_PROPERTY) else { return Ok(None) };
+    let path = file.path();
+    let modules = read(&path, &java, lookup)
+        .map_err(|cause| format!("{}: cannot use the JAAS file {path}: {cause}", file.variable))?;
     Ok(modules.into_iter().find(|module| module.section == "KafkaClient").map(|module| module.text))
 }
 
@@ -206,13 +204,6 @@ mod tests {
         for start in ["\u{feff}A", "# it's a comment\nA", "\"A\""] {
             let modules = parse(&format!("{start} {{ B required; }};"), &|_| None).unwrap();
             assert_eq!(modules[0].section, "A", "{start}");
-        }
-    }
-
-    #[test]
-    fn the_path_may_be_a_file_url() {
-        for path in ["/a/b", "=/a/b", "file:/a/b", "file:///a/b", "file://localhost/a/b"] {
-            assert_eq!(path_in(&format!("-D{JAAS_FILE_PROPERTY}={path} -Dx=y")).unwrap(), "/a/b");
         }
     }
 

@@ -41,7 +41,8 @@ pub(super) fn rejection_reason(name: &str, origin: &Origin) -> Option<String> {
              controller.quorum.bootstrap.servers; remove the setting"
                 .to_owned(),
         ),
-        Origin::File { .. } if is_removed(name) => None,
+        // Bitnami's chart writes `logs.dir`, for Java's own log.
+        Origin::File { .. } if is_removed(name) || name == "logs.dir" => None,
         Origin::File { .. } => {
             let is_for_ottla = name.starts_with(OTTLA_PREFIX)
                 || catalog::broker_default_of_topic_key(name).is_some()

@@ -190,7 +190,7 @@ impl ClientFile {
             connect_timeout: self.timeout("socket.connection.setup.timeout.ms", DEFAULT_TIMEOUT)?,
             dialer: Some(Arc::new(HostDialer(host))),
             handshake: connector.map(|connector| Arc::new(connector) as Arc<dyn Handshake>),
-            ..ClientOptions::to(bootstrap)
+            ..ClientOptions::to(ottla_client_settings::canonical_addresses(self, bootstrap))
         })
     }
 

@@ -24,6 +24,10 @@ fn loaded(variables: &str) -> LoadedConfig {
              KafkaServer {{ {SCRAM} {PLAIN} }};\nout.KafkaServer {{ {SCRAM} }};"
         )
         .into_bytes()),
+        Some("/two.conf") => {
+            let second = "a.PlainLoginModule optional user_ann=\"2\" user_bob=\"3\";";
+            Ok(format!("KafkaServer {{ {PLAIN} {second} }};").into_bytes())
+        }
         _ => Err("no such file".to_owned()),
     };
     let lookup = Lookup { read, ..Lookup::default() };
@@ -42,6 +46,16 @@ fn a_listener_gets_the_modules_of_its_section() {
     assert_eq!(line(&config, "controller.plain"), Some(PLAIN));
     assert_eq!(line(&config, "out.plain"), Some("PlainLoginModule required;"));
     assert!(!format!("{config:?}").contains("user_ann"));
+}
+
+/// The last value of an option counts within a module, as in Java.
+#[test]
+fn the_users_of_all_plain_modules_count_and_the_first_password_wins() {
+    let config = loaded(
+        "JAVA_TOOL_OPTIONS=-Djava.security.auth.login.config=/two.conf KAFKA_SASL_ENABLED_MECHANISMS=PLAIN",
+    );
+    let both = r#"a.PlainLoginModule optional user_ann="2" user_bob="3" user_ann="1";"#;
+    assert_eq!(line(&config, "in.plain"), Some(both));
 }
 
 #[test]
