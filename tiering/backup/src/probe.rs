@@ -1,5 +1,5 @@
-//! Probes the object store by writing, reading, listing and deleting one object, and reads the store's clock
-//! from it.
+//! Probes the object store with every kind of request that a restore sends, and reads the store's clock from
+//! the object that it writes.
 //!
 //! Each probe touches only its own object, so any number can run concurrently. Invariant: the store's time is
 //! never overestimated, so a heartbeat is at least as old as it is measured to be.
@@ -14,6 +14,9 @@ use ottla_protocol::model::{MonoTime, Timestamp};
 
 use crate::error::RestoreError;
 use crate::paths::{self, BackupObject};
+
+const USE_CONDITIONAL_WRITES: &str =
+    "copy the objects to a store that supports If-None-Match, and change ottla.remote.store";
 
 /// One reading of the store's clock. The brokers' clocks may be off by hours.
 #[derive(Clone, Copy, Debug)]
@@ -35,35 +38,48 @@ impl StoreTime {
         Self::probe(store, sources, cluster).await.map(|(time, _)| time)
     }
 
-    /// As [`Self::read`], and also returns the error if the store rejects the delete: a restore deletes
-    /// nothing.
+    /// As [`Self::read`], and also returns a fault of the store that does not prevent a restore.
     pub(crate) async fn probe(
         store: &dyn ObjectStore,
         (clock, random): (&Clock, &RandomSource),
         cluster: &str,
-    ) -> Result<(Self, Option<StoreError>), RestoreError> {
+    ) -> Result<(Self, Option<RestoreError>), RestoreError> {
         let name = paths::name(cluster, BackupObject::Probe(random.next_u64()));
         let text = Bytes::from(format!("{{\"at\":{}}}\n", clock.now().wall));
-        store.put_small(&name, text.clone()).await?;
+        let refusal = match store.create(&name, text.clone()).await {
+            // If a plain write works, it was the condition that the store rejected.
+            Err(error) if error.is_rejected() => {
+                store.put_small(&name, text.clone()).await?;
+                Some(error)
+            }
+            created => created.map(|_| None)?,
+        };
         let at = clock.now().mono;
-        let read = store.get_small(&name).await;
-        let found = store.list(&name, None).await;
+        let written = read_back(store, &name, &text).await;
+        let replaced = store.create(&name, Bytes::from_static(b"{}\n")).await;
         // Delete the probe object whatever the results are.
         let delete_error = match store.delete(&name).await {
             Err(error) if !error.is_rejected() => return Err(error.into()),
             deleted => deleted.err(),
         };
-        let found = found?.into_iter().find(|found| found.name == name);
-        match found {
-            Some(found) if read? == text => Ok((Self { read: found.written, at }, delete_error)),
-            _ => {
-                let hint = "use a store with read-after-write consistency";
-                Err(RestoreError::new(
-                    "the object store does not return an object that was just written",
-                    hint,
-                ))
-            }
+        if let Some(StoreError { cause, .. }) = refusal {
+            let cause = format!(
+                "the store has no conditional writes, so its backup cannot be restored: {cause}"
+            );
+            return Err(RestoreError::new(cause, USE_CONDITIONAL_WRITES));
         }
+        let fault = if replaced == Ok(true) {
+            let cause = "the store ignores the condition of a write, so two clusters could restore \
+                         one backup, and Iceberg commits could overwrite each other";
+            Some(RestoreError::new(cause, USE_CONDITIONAL_WRITES))
+        } else {
+            delete_error.map(|StoreError { cause, hint, .. }| {
+                let cause =
+                    format!("uploads and restores work, but retention frees no space: {cause}");
+                RestoreError::new(cause, hint)
+            })
+        };
+        Ok((Self { read: written?, at }, fault))
     }
 
     /// The age at `now` of an object with the store timestamp `written`.
@@ -75,11 +91,34 @@ impl StoreTime {
     }
 }
 
+/// Reads an object in every way, and returns when the store says that it was written.
+async fn read_back(
+    store: &dyn ObjectStore,
+    name: &str,
+    text: &Bytes,
+) -> Result<Timestamp, RestoreError> {
+    let listed = store.list(name, None).await?.into_iter().find(|found| found.name == name);
+    let bytes = text.len() as u64;
+    match listed {
+        Some(found)
+            if store.size(name).await? == Some(bytes)
+                && store.get_small(name).await? == text
+                && store.get(name, 1..bytes).await? == text[1..] =>
+        {
+            Ok(found.written)
+        }
+        _ => Err(RestoreError::new(
+            "the object store does not return an object that was just written",
+            "use a store with read-after-write consistency",
+        )),
+    }
+}
+
 #[cfg(test)]
 pub(crate) mod tests {
     use std::sync::Arc;
 
-    use ottla_object_store::memory::{Faults, MemoryStore};
+    use ottla_object_store::memory::{ConditionalWrites, Faults, MemoryStore};
     use ottla_platform::clock::ManualClock;
 
     use super::*;
@@ -112,5 +151,20 @@ pub(crate) mod tests {
         store.set_faults(Faults { visibility_delay: Duration::from_secs(1), ..Faults::default() });
         let refused = StoreTime::read(&store, (&clock, &random), "me").await.unwrap_err();
         assert!(refused.cause.contains("does not return"), "{}", refused.cause);
+    }
+
+    #[tokio::test]
+    async fn a_store_needs_conditional_writes() {
+        let ((store, clock), random) = (store_with_clock_ahead(), RandomSource::seeded(1));
+        let probe = async |conditional_writes| {
+            store.set_faults(Faults { conditional_writes, ..Faults::default() });
+            StoreTime::probe(&store, (&clock, &random), "me").await.map(|(_, fault)| fault)
+        };
+        assert!(probe(ConditionalWrites::Supported).await.unwrap().is_none());
+        let warning = probe(ConditionalWrites::Ignored).await.unwrap().unwrap();
+        assert!(warning.cause.contains("ignores the condition"), "{}", warning.cause);
+        let refused = probe(ConditionalWrites::Refused).await.unwrap_err();
+        assert!(refused.cause.contains("cannot be restored"), "{}", refused.cause);
+        assert!(store.names().is_empty(), "{:?}", store.names());
     }
 }

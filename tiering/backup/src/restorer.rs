@@ -138,12 +138,8 @@ impl Restorer {
         let image = metadata.image();
         store_marker::check(&**store, &image).await?;
         let me = paths::backup_name(&image);
-        let Some(rejection) = StoreTime::probe(&**store, (clock, random), &me).await?.1 else {
-            return Ok(());
-        };
-        let cause =
-            format!("uploads and restores work, but retention frees no space: {}", rejection.cause);
-        Err(RestoreError::new(cause, rejection.hint))
+        let (_, fault) = StoreTime::probe(&**store, (clock, random), &me).await?;
+        fault.map_or(Ok(()), Err)
     }
 
     /// Runs expensive work on a disk thread, so that it does not block other tasks.

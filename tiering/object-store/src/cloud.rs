@@ -5,6 +5,7 @@
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -19,7 +20,7 @@ use ottla_protocol::model::Timestamp;
 use tokio::sync::Semaphore;
 
 use crate::address::Location;
-use crate::error_mapping::{map_io_error, map_store_error};
+use crate::error_mapping::{asks_for_checksum, map_io_error, map_store_error};
 use crate::multipart::{
     PARTS_IN_FLIGHT_MAX, PartSplitter, Upload, UploadError, acquire_permit, part_bytes,
 };
@@ -54,6 +55,10 @@ impl std::fmt::Debug for Paginated {
 #[derive(Debug)]
 pub(crate) struct CloudStore {
     objects: Arc<dyn object_store::ObjectStore>,
+    /// A client that sends a checksum header with each upload. A bucket with Object Lock requires one, and
+    /// some S3-compatible servers reject it, so it writes only after the store has asked for that.
+    checksum_client: Option<Arc<dyn object_store::ObjectStore>>,
+    needs_checksums: AtomicBool,
     backend: Backend,
     location: Location,
     /// The prefix of all object names.
@@ -71,7 +76,44 @@ impl CloudStore {
         keys: Arc<KeyRing>,
     ) -> Self {
         let part_permits = Arc::new(Semaphore::new(PARTS_IN_FLIGHT_MAX));
-        Self { objects, backend, location, prefix, keys, part_permits }
+        let (checksum_client, needs_checksums) = (None, AtomicBool::new(false));
+        Self {
+            objects,
+            checksum_client,
+            needs_checksums,
+            backend,
+            location,
+            prefix,
+            keys,
+            part_permits,
+        }
+    }
+
+    pub(crate) fn with_checksum_client(self, client: Arc<dyn object_store::ObjectStore>) -> Self {
+        Self { checksum_client: Some(client), ..self }
+    }
+
+    /// The client for uploads.
+    fn writer(&self) -> &dyn object_store::ObjectStore {
+        let client = self.checksum_client.as_ref();
+        &**client.filter(|_| self.needs_checksums.load(Ordering::Relaxed)).unwrap_or(&self.objects)
+    }
+
+    /// Switches to uploads with checksums if `error` asks for them. Returns whether it does.
+    fn learn_from(&self, error: &Error) -> bool {
+        let is_asked = self.checksum_client.is_some() && asks_for_checksum(error);
+        self.needs_checksums.fetch_or(is_asked, Ordering::Relaxed);
+        is_asked
+    }
+
+    /// Writes an object with one request.
+    async fn write(&self, path: &Path, whole: PutPayload, mode: PutMode) -> Result<(), Error> {
+        match self.writer().put_opts(path, whole.clone(), mode.clone().into()).await {
+            Err(error) if self.learn_from(&error) => {
+                self.writer().put_opts(path, whole, mode.into()).await.map(drop)
+            }
+            written => written.map(drop),
+        }
     }
 
     fn path(&self, name: &str) -> Result<Path, StoreError> {
@@ -97,7 +139,8 @@ impl CloudStore {
     }
 
     async fn put_whole(&self, name: &str, whole: PutPayload) -> Result<(), StoreError> {
-        let put = self.objects.put(&self.path_for_write(name).await?, whole.clone()).await;
+        let path = self.path_for_write(name).await?;
+        let put = self.write(&path, whole.clone(), PutMode::Overwrite).await;
         let Err(error) = put.map_err(self.error_mapper(name)) else { return Ok(()) };
         // A write-once bucket rejects the retry of a write whose response was lost.
         let checksum = || whole.iter().fold(0, |sum, part| crc32c::crc32c_append(sum, part));
@@ -170,11 +213,16 @@ impl ObjectStore for CloudStore {
             return self.put_whole(name, whole).await;
         }
         let path = self.path_for_write(name).await?;
-        let multipart = self.objects.put_multipart(&path).await.map_err(self.error_mapper(name))?;
+        let multipart = self.writer().put_multipart(&path).await;
+        let multipart = multipart.map_err(self.error_mapper(name))?;
         match Upload::new(multipart, &self.part_permits).run(&mut splitter, part_bytes).await {
             Ok(()) => Ok(()),
             Err(UploadError::Local(error)) => Err(error),
-            Err(UploadError::Remote(error)) => Err(self.error_mapper(name)(error)),
+            Err(UploadError::Remote(error)) => {
+                // The source is partly consumed, so it is the caller who retries.
+                self.learn_from(&error);
+                Err(self.error_mapper(name)(error))
+            }
             Err(UploadError::UnknownOutcome(_))
                 if self.has_content(name, bytes, splitter.checksum()).await =>
             {
@@ -190,9 +238,8 @@ impl ObjectStore for CloudStore {
 
     async fn create(&self, name: &str, bytes: Bytes) -> Result<bool, StoreError> {
         let path = self.path_for_write(name).await?;
-        let mode = PutMode::Create.into();
-        match self.objects.put_opts(&path, bytes.clone().into(), mode).await {
-            Ok(_) => Ok(true),
+        match self.write(&path, bytes.clone().into(), PutMode::Create).await {
+            Ok(()) => Ok(true),
             // A retry after a lost response finds its own object.
             Err(Error::AlreadyExists { .. }) => Ok(self.get_small(name).await? == bytes),
             Err(error) => match self.error_mapper(name)(error) {

@@ -26,6 +26,14 @@ pub(crate) struct CredentialsFile {
     cached: Mutex<Option<(SystemTime, Arc<AwsCredential>)>>,
 }
 
+/// Why a [`CredentialsFile`] has no key.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot take credentials from {}: {reason}", path.display())]
+pub(crate) struct UnreadableCredentials {
+    path: PathBuf,
+    reason: String,
+}
+
 /// The format of the file.
 #[derive(Debug)]
 enum FileFormat {
@@ -57,6 +65,11 @@ impl CredentialsFile {
         })
     }
 
+    /// Whether the file has a key now.
+    pub(crate) fn has_key(&self) -> bool {
+        self.read().is_ok()
+    }
+
     pub(crate) const fn from_properties(path: PathBuf) -> Self {
         Self { path, form: FileFormat::Properties, cached: Mutex::new(None) }
     }
@@ -85,9 +98,9 @@ impl CredentialProvider for CredentialsFile {
     type Credential = AwsCredential;
 
     async fn get_credential(&self) -> Result<Arc<AwsCredential>> {
-        self.read().map_err(|error| Error::Generic {
+        self.read().map_err(|reason| Error::Generic {
             store: "S3",
-            source: format!("{}: {error}", self.path.display()).into(),
+            source: Box::new(UnreadableCredentials { path: self.path.clone(), reason }),
         })
     }
 }

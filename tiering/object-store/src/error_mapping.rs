@@ -9,6 +9,8 @@ use ottla_authentication::SecurityProblem;
 use ottla_authentication::http_client::ConnectError;
 
 use crate::address::{Location, Provider};
+#[cfg(feature = "cloud-stores")]
+use crate::credentials::UnreadableCredentials;
 use crate::error_response::ErrorResponse;
 #[cfg(feature = "cloud-stores")]
 use crate::http::TransportError;
@@ -28,6 +30,11 @@ pub(crate) fn map_store_error(
         }
         if let Some(connect_error) = inner.downcast_ref::<ConnectError>() {
             return map_connect_error(connect_error);
+        }
+        #[cfg(feature = "cloud-stores")]
+        if let Some(unreadable) = inner.downcast_ref::<UnreadableCredentials>() {
+            let hint = location.provider.credentials_hint();
+            return StoreError::new(StoreErrorKind::Credentials, unreadable.to_string(), hint);
         }
         #[cfg(feature = "cloud-stores")]
         if let Some(transport_error) = inner.downcast_ref::<TransportError>() {
@@ -55,6 +62,14 @@ pub(crate) fn map_store_error(
              configured type",
         ),
     }
+}
+
+/// Whether the store refused an upload for its lack of a checksum header.
+pub(crate) fn asks_for_checksum(error: &object_store::Error) -> bool {
+    let first: &(dyn Error + 'static) = error;
+    std::iter::successors(Some(first), |&inner| inner.source())
+        .filter_map(|inner| inner.downcast_ref::<ErrorResponse>())
+        .any(ErrorResponse::asks_for_checksum)
 }
 
 /// Converts an I/O error of a directory store.

@@ -34,6 +34,8 @@ pub(crate) struct ErrorResponse {
     region: Option<String>,
     /// How far this machine's clock is ahead of the server's.
     skew_ms: i64,
+    /// The response is from AWS's token service, which was asked for a role's credentials.
+    is_from_sts: bool,
 }
 
 impl ErrorResponse {
@@ -84,6 +86,7 @@ impl ErrorResponse {
             message: message.chars().take(MESSAGE_CHARS_MAX).collect(),
             region,
             skew_ms: date.unwrap_or(0),
+            is_from_sts: text.contains("<ErrorResponse"),
         })
     }
 
@@ -95,10 +98,36 @@ impl ErrorResponse {
             || matches!(&*self.code, "RequestTimeout" | "SlowDown" | "OperationAborted")
     }
 
+    /// Whether an upload needs a checksum header, as in a bucket with Object Lock.
+    pub(crate) fn asks_for_checksum(&self) -> bool {
+        let message = self.message.to_ascii_lowercase();
+        self.status == StatusCode::BAD_REQUEST
+            && (message.contains("content-md5") || message.contains("x-amz-checksum"))
+    }
+
     /// Converts the response to an error with a cause and a hint.
     pub(crate) fn to_store_error(&self, location: &Location) -> StoreError {
-        let bucket = &location.bucket;
         match self.kind(location) {
+            StoreErrorKind::AccessDenied | StoreErrorKind::Credentials | StoreErrorKind::Other
+                if self.is_from_sts =>
+            {
+                StoreError::new(
+                    StoreErrorKind::Credentials,
+                    format!(
+                        "AWS STS does not let this broker assume its role ({})",
+                        self.summary()
+                    ),
+                    "check AWS_ROLE_ARN, and that the role's trust policy names the identity provider \
+                     and this pod's service account",
+                )
+            }
+            kind => self.explain(kind, location),
+        }
+    }
+
+    fn explain(&self, kind: StoreErrorKind, location: &Location) -> StoreError {
+        let bucket = &location.bucket;
+        match kind {
             StoreErrorKind::Busy => StoreError::new(
                 StoreErrorKind::Busy,
                 format!("the store is busy ({})", self.summary()),
@@ -315,6 +344,17 @@ mod tests {
             );
             assert!(response.expect(code).to_store_error(&location()).is_rejected(), "{code}");
         }
+    }
+
+    #[test]
+    fn a_refused_role_is_no_missing_permission_on_the_bucket() {
+        let body =
+            b"<ErrorResponse xmlns=\"x\"><Error><Code>AccessDenied</Code></Error></ErrorResponse>";
+        let (status, headers) = (StatusCode::FORBIDDEN, HeaderMap::new());
+        let response = ErrorResponse::parse(&Method::POST, status, &headers, body, Timestamp(0));
+        let error = response.unwrap().to_store_error(&location());
+        assert_eq!(error.kind, StoreErrorKind::Credentials);
+        assert!(error.hint.contains("trust policy") && !error.hint.contains("s3:"), "{error}");
     }
 
     #[test]

@@ -50,6 +50,18 @@ pub struct Faults {
     pub write_once: bool,
     /// The credentials lack the permission to delete.
     pub denies_deletes: bool,
+    pub conditional_writes: ConditionalWrites,
+}
+
+/// What a store does with a write that must not replace an object.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ConditionalWrites {
+    #[default]
+    Supported,
+    /// It answers 501, as Backblaze B2 and Alibaba OSS do.
+    Refused,
+    /// It replaces the object.
+    Ignored,
 }
 
 /// The request counters of one client.
@@ -435,7 +447,15 @@ impl ObjectStore for MemoryStore {
 
     async fn create(&self, name: &str, bytes: Bytes) -> Result<bool, StoreError> {
         self.begin_request(|client| client.request_counts.puts += 1).await?;
-        let is_new = self.peek(name).is_none();
+        let conditional_writes = self.client.lock().faults.conditional_writes;
+        let is_new = match conditional_writes {
+            ConditionalWrites::Supported => self.peek(name).is_none(),
+            ConditionalWrites::Ignored => true,
+            ConditionalWrites::Refused => {
+                let cause = "the store rejected a request (501 NotImplemented)";
+                return Err(StoreError::new(StoreErrorKind::Other, cause, "use another store"));
+            }
+        };
         if is_new {
             self.write(name, bytes)?;
         }

@@ -28,8 +28,7 @@ fn faults(random: &RandomSource) -> Faults {
         visibility_delay: Duration::from_millis(u64::from(random.next_u32() % 3_000)),
         unavailable: random.next_u32().is_multiple_of(8),
         full: random.next_u32().is_multiple_of(8),
-        write_once: false,
-        denies_deletes: false,
+        ..Faults::default()
     }
 }
 

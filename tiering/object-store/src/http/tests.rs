@@ -24,7 +24,11 @@ const OBJECT: &str = "HTTP/1.1 206 Partial Content\r\nLast-Modified: Tue, 22 Dec
 struct MockServer {
     store: Arc<dyn ObjectStore>,
     connections: Arc<AtomicUsize>,
+    requests: Requests,
 }
+
+/// The start of each request, in lower case.
+type Requests = Arc<parking_lot::Mutex<Vec<String>>>;
 
 impl MockServer {
     async fn start(responses: &[String]) -> Self {
@@ -35,12 +39,13 @@ impl MockServer {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = listener.local_addr().unwrap();
         let connections = Arc::new(AtomicUsize::new(0));
-        let (counted, requests) = (Arc::clone(&connections), Arc::new(AtomicUsize::new(0)));
+        let (counted, requests) = (Arc::clone(&connections), Requests::default());
+        let received = Arc::clone(&requests);
         let responses: Arc<[String]> = responses.into();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 counted.fetch_add(1, Ordering::Relaxed);
-                tokio::spawn(serve(stream, Arc::clone(&responses), Arc::clone(&requests)));
+                tokio::spawn(serve(stream, Arc::clone(&responses), Arc::clone(&received)));
             }
         });
         let address = format!("s3://logs?endpoint=http://{endpoint}");
@@ -55,11 +60,11 @@ impl MockServer {
             ..StoreOptions::new(&address)
         };
         let host_env = HostEnv { clock, host: Host::System };
-        Self { store: open(access, &host_env).unwrap(), connections }
+        Self { store: open(access, &host_env).unwrap(), connections, requests }
     }
 }
 
-async fn serve(mut stream: TcpStream, responses: Arc<[String]>, requests: Arc<AtomicUsize>) {
+async fn serve(mut stream: TcpStream, responses: Arc<[String]>, requests: Requests) {
     loop {
         let mut request = Vec::new();
         while !is_complete(&request) {
@@ -67,7 +72,12 @@ async fn serve(mut stream: TcpStream, responses: Arc<[String]>, requests: Arc<At
                 return;
             }
         }
-        let number = requests.fetch_add(1, Ordering::Relaxed);
+        let number = {
+            let mut requests = requests.lock();
+            requests
+                .push(String::from_utf8_lossy(&request[..request.len().min(4_096)]).to_lowercase());
+            requests.len() - 1
+        };
         let response = &responses[number.min(responses.len() - 1)];
         if response.is_empty() || stream.write_all(response.as_bytes()).await.is_err() {
             return;
@@ -216,6 +226,32 @@ async fn error_responses_have_hints() {
     assert_eq!(error_for("SSH-2.0\r\n\r\n").await.kind, StoreErrorKind::BadResponse);
     let long = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", u32::MAX);
     assert_eq!(error_for(&long).await.kind, StoreErrorKind::InvalidConfig);
+}
+
+#[tokio::test]
+async fn checksums_are_sent_once_a_bucket_with_object_lock_asks_for_them() {
+    let body = "<Error><Code>InvalidRequest</Code><Message>Content-MD5 OR x-amz-checksum- HTTP header \
+                is required for Put Object requests with Object Lock parameters</Message></Error>";
+    let stored = "HTTP/1.1 200 OK\r\nETag: \"1\"\r\nContent-Length: 0\r\n\r\n".to_owned();
+    let refused = format!("HTTP/1.1 400 No\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    let server = MockServer::start(&[stored.clone(), refused, stored]).await;
+    server.store.put_small("a", "1".into()).await.unwrap();
+    assert_eq!(server.store.create("b", "2".into()).await, Ok(true));
+    server.store.put_small("c", "3".into()).await.unwrap();
+    let requests = server.requests.lock();
+    let has_checksum = requests.iter().map(|request| request.contains("x-amz-checksum-sha256:"));
+    assert_eq!(has_checksum.collect::<Vec<_>>(), [false, false, true, true]);
+}
+
+#[tokio::test]
+async fn an_unreadable_credentials_file_is_not_blamed_on_the_endpoint() {
+    let host_env = HostEnv { clock: SystemClock::shared(), host: Host::System };
+    let credentials = [(ottla_config::tiered_storage::AWS_KEY_FILE, Secret::new("/nowhere"))];
+    let address = "s3://logs?endpoint=http://127.0.0.1:1";
+    let access = StoreOptions { credentials: &credentials, ..StoreOptions::new(address) };
+    let error = open(access, &host_env).unwrap().size("a").await.unwrap_err();
+    assert_eq!(error.kind, StoreErrorKind::Credentials, "{error}");
+    assert!(error.cause.starts_with("cannot take credentials from /nowhere"), "{error}");
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::{BackoffConfig, ClientOptions, RetryConfig};
@@ -69,7 +69,9 @@ impl StoreBuilder<'_> {
         let file = match named {
             Some((_, path)) => Some(CredentialsFile::from_properties(path.expose().into())),
             None if has_key => None,
-            None => CredentialsFile::find(env_var),
+            // As in the AWS tools, a key in the file comes before the machine's role.
+            None => CredentialsFile::find(env_var)
+                .filter(|file| !self.address.uses_machine_role || file.has_key()),
         };
         if let Some(file) = file {
             builder = builder.with_credentials(Arc::new(file));
@@ -79,7 +81,9 @@ impl StoreBuilder<'_> {
             // The environment sets a custom endpoint.
             None if has_endpoint => builder,
             // A bucket name with dots gives a host name that the certificate does not cover.
-            None => builder.with_virtual_hosted_style_request(!bucket.contains('.')),
+            None => builder
+                .with_virtual_hosted_style_request(!bucket.contains('.'))
+                .with_checksum_algorithm(Checksum::SHA256),
         };
         let builder = builder
             .with_bucket_name(bucket)
@@ -88,9 +92,12 @@ impl StoreBuilder<'_> {
             .with_client_options(ClientOptions::new())
             .with_retry(self.retry_config())
             .with_http_connector(transport.clone());
-        let store = Arc::new(builder.build().map_err(|error| self.config_error(&error))?);
+        let store = Arc::new(builder.clone().build().map_err(|error| self.config_error(&error))?);
+        let builder = builder.with_credentials(Arc::clone(store.credentials()));
+        let with_checksums = builder.with_checksum_algorithm(Checksum::SHA256).build();
+        let with_checksums = Arc::new(with_checksums.map_err(|error| self.config_error(&error))?);
         let backend = Backend::S3(Arc::clone(&store), transport);
-        Ok(self.into_store(store, backend))
+        Ok(self.into_store(store, backend).with_checksum_client(with_checksums))
     }
 
     pub(super) fn google(self, host_env: &HostEnv) -> Result<CloudStore, StoreError> {
