@@ -78,13 +78,33 @@ impl RestCatalog {
         Ok(())
     }
 
+    /// The directory of `location`, which is unique, below the namespace's. Polaris would choose one by the
+    /// table's name, where the table of a deleted topic may still be.
+    async fn location_in_namespace(&self, location: &str) -> Result<Option<String>, Problem> {
+        let reply = self.client.get(&format!("namespaces/{}", self.namespace)).await?;
+        let namespace = reply.success("load the namespace").unwrap_or_default();
+        let parent = namespace["properties"]["location"].as_str();
+        let directory = location.trim_end_matches('/').rsplit('/').next();
+        Ok(parent
+            .zip(directory)
+            .map(|(parent, name)| format!("{}/{name}", parent.trim_end_matches('/'))))
+    }
+
     async fn create(&self, name: &str, empty: &TableMetadata) -> Result<Value, Problem> {
         let path = format!("namespaces/{}/tables", self.namespace);
-        let mut reply =
-            self.client.post(&path, &requests::create(name, empty, Some(&empty.location))).await?;
-        // Some catalogs choose every location themselves, and they have no common error for that.
-        if matches!(reply.status, 400 | 403 | 406 | 422) {
-            reply = self.client.post(&path, &requests::create(name, empty, None)).await?;
+        let create_at = async |location: Option<&str>| {
+            self.client.post(&path, &requests::create(name, empty, location)).await
+        };
+        // Some catalogs restrict locations or choose them, and they have no common error for that.
+        let is_refused = |status| matches!(status, 400 | 403 | 406 | 422);
+        let mut reply = create_at(Some(&empty.location)).await?;
+        if is_refused(reply.status)
+            && let Some(location) = self.location_in_namespace(&empty.location).await?
+        {
+            reply = create_at(Some(&location)).await?;
+        }
+        if is_refused(reply.status) {
+            reply = create_at(None).await?;
         }
         if reply.status == 409
             && let Some(found) = self.load(name).await?

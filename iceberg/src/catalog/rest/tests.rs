@@ -119,14 +119,25 @@ async fn commit(script: Vec<(u16, Value)>) -> (Result<Version, Problem>, Vec<Val
 
 #[tokio::test]
 async fn a_refused_location_is_left_to_the_catalog() {
+    let missing = [status(404), status(404), status(404), status(409)];
     let (result, seen) =
-        open(&[status(404), status(404), status(404), status(409), status(400), found("c", OURS)])
-            .await;
+        open(&[&missing[..], &[status(400), status(200), found("c", OURS)]].concat()).await;
     assert_eq!(result.unwrap().metadata, metadata("c", OURS));
     assert_eq!(seen[3]["line"], "POST /v1/p/a%20b/namespaces");
     assert_eq!(seen[4]["body"]["location"], "file:///t");
-    assert_eq!(seen[5]["body"].get("location"), None);
-    assert_eq!(seen[5]["body"]["properties"]["format-version"], "2");
+    assert_eq!(seen[6]["body"].get("location"), None);
+    assert_eq!(seen[6]["body"]["properties"]["format-version"], "2");
+}
+
+/// By default, Polaris allows only locations below the namespace's, and none that another table has.
+#[tokio::test]
+async fn a_refused_location_moves_below_the_namespace() {
+    let namespace = (200, json!({"properties": {"location": "s3://lake/kafka/"}}));
+    let renamed = [found("c", OTHER), status(404), status(200)];
+    let (result, seen) =
+        open(&[&renamed[..], &[status(403), namespace, found("c", OURS)]].concat()).await;
+    assert!(result.is_ok());
+    assert_eq!(seen[5]["body"]["location"], "s3://lake/kafka/t");
 }
 
 #[tokio::test]
