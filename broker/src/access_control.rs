@@ -226,6 +226,13 @@ impl AccessControl {
         self.authenticators.clone()
     }
 
+    /// Lets the controls of a test broker do everything.
+    pub(crate) fn trust_test_controls(&mut self) {
+        if let Some(authorizer) = &mut self.authorizer {
+            Arc::make_mut(authorizer).super_users.insert(ottla_faults::control_principal());
+        }
+    }
+
     pub(crate) const fn authorizer(&self) -> Option<&Arc<Authorizer>> {
         self.authorizer.as_ref()
     }

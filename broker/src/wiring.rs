@@ -131,8 +131,8 @@ pub enum StartError {
     #[error("cannot listen on {listener} {address}: {error}. {hint}")]
     Bind { listener: String, address: String, error: io::Error, hint: &'static str },
     #[error(
-        "brokers and clients share listener {0}, which requires TLS or SASL: add a listener for \
-         brokers, and name it in controller.listener.names"
+        "brokers and clients share listener {0}, which requires TLS or SASL: add one for brokers, \
+         such as CONTROLLER://:9093, to listeners, and name it in controller.listener.names"
     )]
     SharedPeerListener(String),
     #[error(
@@ -274,7 +274,7 @@ impl Broker {
         let (node_id, host) = (NodeId(configuration.broker.node.node_id), options.host);
         let host_env = HostEnv { clock: Arc::clone(&clock), host: host.clone() };
         let Preflight { access, tier, table_store } =
-            Preflight::run(settings, &host_env, (&fs, &dirs), store)?;
+            Preflight::run(settings, &host_env, (&fs, &dirs), store)?.for_tests(faults.is_some());
         let listeners = bind_all(&host, settings).await?;
         let http_port = bind_http(&host, settings).await?;
         let [registry_port, catalog_port] = bind_services(&host, settings).await?;

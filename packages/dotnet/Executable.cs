@@ -20,7 +20,7 @@ internal static class Executable
         var packed = folders.Select(folder => new FileInfo(Path.Join(folder, "ottla"))).FirstOrDefault(file => file.Exists);
         if (packed is null || OperatingSystem.IsWindows())
         {
-            throw new OttlaException($"no package of Ottla has brought a program for {system}; OTTLA_PROGRAM names another one");
+            throw new OttlaException($"no package of Ottla has brought a program for {system}; OTTLA_PROGRAM names another one. On Windows, use the Docker image or WSL");
         }
         var folder = Path.Join(Caches(), "ottla", File.ReadAllText($"{packed.FullName}.sha256"));
         var program = new FileInfo(Path.Join(folder, "ottla"));

@@ -19,6 +19,7 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -45,6 +46,9 @@ type Broker struct {
 
 	control string
 	t       testing.TB
+	// nextFault is above the number of every fault so far. Those below firstFault belong to a parent test.
+	nextFault  *atomic.Int64
+	firstFault int64
 }
 
 // An Option changes what Start starts.
@@ -116,17 +120,17 @@ func Start(t testing.TB, options ...Option) *Broker {
 		Brokers: strings.Split(addresses.Bootstrap, ","), Bootstrap: addresses.Bootstrap, HTTP: addresses.HTTP,
 		SchemaRegistry: addresses.Registry, SchemaRegistries: addresses.Registries,
 		IcebergCatalog: addresses.Catalog, IcebergCatalogs: addresses.Catalogs,
-		control: addresses.Control,
+		control: addresses.Control, nextFault: new(atomic.Int64),
 	}
 	return broker.For(t)
 }
 
 // For gives the same brokers to a subtest: failures are reported to t, and EndTest runs when t ends.
-// Subtests that share faults and Seen cannot run in parallel.
+// The parent's faults stay. Subtests that share faults and Seen cannot run in parallel.
 func (b *Broker) For(t testing.TB) *Broker {
 	t.Helper()
 	bound := *b
-	bound.t = t
+	bound.t, bound.firstFault = t, b.nextFault.Load()
 	t.Cleanup(bound.EndTest)
 	return &bound
 }
@@ -203,6 +207,7 @@ func (b *Broker) Fault(fault Fault) *FaultHandle {
 	}
 	var made struct{ Fault int }
 	b.ask("fault", asked, &made)
+	b.nextFault.Store(int64(made.Fault) + 1)
 	return &FaultHandle{b, made.Fault}
 }
 
@@ -501,14 +506,14 @@ func (b *Broker) TopicWith(name string, options TopicOptions) string {
 	return name
 }
 
-// EndTest removes all faults, starts Seen anew, and fails the test if a fault was never hit.
+// EndTest removes this test's faults, starts Seen anew, and fails the test if a fault was never hit.
 // It runs when the test ends, and when a subtest that called For ends.
 func (b *Broker) EndTest() {
 	b.t.Helper()
 	var answer struct {
 		NeverHit []string `json:"never_hit"`
 	}
-	b.ask("end", parameters{}, &answer)
+	b.ask("end", parameters{"first_fault": b.firstFault}, &answer)
 	if len(answer.NeverHit) > 0 {
 		b.t.Errorf("never hit: %s", strings.Join(answer.NeverHit, "; "))
 	}

@@ -20,7 +20,7 @@ var program = sync.OnceValues(func() (string, error) {
 		return named, nil
 	}
 	if embedded == nil {
-		return "", fmt.Errorf("this module of ottla has no program for %s on %s", runtime.GOOS, runtime.GOARCH)
+		return "", fmt.Errorf("this module of ottla has no program for %s on %s: use its Docker image, or WSL on Windows", runtime.GOOS, runtime.GOARCH)
 	}
 	cache, err := os.UserCacheDir()
 	if err != nil {

@@ -7,12 +7,19 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use futures_util::future::BoxFuture;
 use ottla_client::admin::{self, ApplyMode, NewTopic};
 use ottla_client::error::ClientError;
+use ottla_client::handshake::{Dial, Socket};
 use ottla_client::offsets::Partition;
 use ottla_client::replicas::{self, ElectionType};
 use ottla_client::{Client, ClientOptions, transactions};
-use ottla_faults::{FaultHandle, Faults, InvalidFault, RequestFilter, Seen, TESTKIT_CLIENT_ID};
+use ottla_config::key::Scope;
+use ottla_config::units;
+use ottla_faults::{
+    ControlSocket, FaultHandle, Faults, InvalidFault, Privilege, RequestFilter, Seen,
+    TESTKIT_CLIENT_ID,
+};
 use ottla_protocol::error_code::ErrorCode;
 
 /// The default timeout of a control.
@@ -33,10 +40,24 @@ pub(crate) fn rejected(reason: impl Into<String>) -> ControlError {
     ControlError::Refused(reason.into())
 }
 
+/// Connects without a login, whatever the listener requires of clients.
+#[derive(Debug)]
+struct ControlDialer;
+
+impl Dial for ControlDialer {
+    fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, std::io::Result<Socket>> {
+        Box::pin(async move {
+            let socket = ControlSocket::connect(address, Privilege::Everywhere).await?;
+            Ok(Socket::Custom(Box::new(socket)))
+        })
+    }
+}
+
 pub(crate) async fn connect(bootstrap: &str) -> Result<Arc<Client>, ControlError> {
     let mut options = ClientOptions::to(bootstrap.split(','));
     TESTKIT_CLIENT_ID.clone_into(&mut options.client_id);
     options.api_timeout = CONTROL_TIMEOUT;
+    options.dialer = Some(Arc::new(ControlDialer));
     Ok(Client::connect(options).await?)
 }
 
@@ -78,9 +99,13 @@ pub async fn wait_for_requests(
 /// The broker's error.
 pub async fn create_topic(
     bootstrap: &str,
-    topic: NewTopic,
+    mut topic: NewTopic,
     keep: bool,
 ) -> Result<usize, ControlError> {
+    for (key, value) in &mut topic.configs {
+        *value =
+            units::expand_setting(Scope::Topic, key, std::mem::take(value)).map_err(rejected)?;
+    }
     let client = connect(bootstrap).await?;
     let name = topic.name.clone();
     let response = admin::create_topics(&client, &[topic], ApplyMode::Apply).await?;

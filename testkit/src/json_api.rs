@@ -99,9 +99,8 @@ pub async fn run(
         "load" => cluster.load(&parse_params::<NameParams>(params)?.name).await.map(empty_response),
         "topic" => topic(bootstrap, parse_params(params)?).await,
         "end" => {
-            let never_hit = cluster.faults().never_hit();
-            cluster.faults().end_test();
-            Ok(json!({ "never_hit": never_hit }))
+            let EndParams { first_fault } = parse_params(params)?;
+            Ok(json!({ "never_hit": cluster.faults().end_subtest(first_fault) }))
         }
         _ => Err(rejected(format!("unknown control {name}; expected one of {}", NAMES.join(", ")))),
     }
@@ -171,6 +170,14 @@ struct DiskParams {
 
 const fn first() -> i32 {
     1
+}
+
+/// Only Go's helper has subtests, so this parameter has a test there instead of a shared case.
+#[derive(Deserialize)]
+struct EndParams {
+    /// Earlier faults belong to a parent test, and stay.
+    #[serde(default)]
+    first_fault: u64,
 }
 
 #[derive(Deserialize)]

@@ -10,6 +10,7 @@
 //! Invariants: a rejected request has no effect, because no handler sees it. A broker that is not under test
 //! uses none of this.
 
+mod control_socket;
 mod error_fields;
 mod fault;
 mod fetch;
@@ -25,6 +26,7 @@ mod readers;
 mod registry;
 mod responses;
 
+pub use control_socket::{ControlSocket, Privilege, control_principal, privilege_of};
 pub use error_fields::supported_api_keys;
 pub use fault::{End, Fault, InvalidFault, RequestFilter, on};
 pub use fetch::without_session;

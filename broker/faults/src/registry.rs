@@ -188,22 +188,34 @@ impl Faults {
     /// whose hits it has read: that is how a test asserts that no such request is sent.
     #[must_use]
     pub fn never_hit(&self) -> Vec<String> {
+        self.never_hit_from(0)
+    }
+
+    fn never_hit_from(&self, first: u64) -> Vec<String> {
         let state = self.state.lock();
-        let mut unhit: Vec<_> = state.faults.values().filter(|entry| entry.is_untested()).collect();
+        let own = state.faults.range(first..).map(|(_, entry)| entry);
+        let mut unhit: Vec<_> = own.filter(|entry| entry.is_untested()).collect();
         unhit.sort_by_key(|entry| entry.is_removed);
         unhit.iter().map(|entry| entry.fault.to_string()).collect()
     }
 
     /// Removes all faults and resets [`Self::seen`], for the next test on the same brokers.
     pub fn end_test(&self) {
+        self.end_subtest(0);
+    }
+
+    /// As [`Self::end_test`], but the faults with an id below `first` belong to a parent test, and stay.
+    /// Returns the others that were never hit.
+    pub fn end_subtest(&self, first: u64) -> Vec<String> {
+        let never_hit = self.never_hit_from(first);
         let mut state = self.state.lock();
-        state
-            .faults
-            .values_mut()
-            .for_each(|entry| (entry.is_removed, entry.is_ended) = (true, true));
+        for (_, entry) in state.faults.range_mut(first..) {
+            (entry.is_removed, entry.is_ended) = (true, true);
+        }
         state.history.end_test();
         drop(state);
         self.changed.send_replace(());
+        never_hit
     }
 
     /// Records a request and decides whether it hits a fault. The broker reports the response later.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use ottla_authentication::{ApiVersionsFn, Authenticated};
+use ottla_faults::{Privilege, control_principal, privilege_of};
 
 use crate::api::dispatch::{self, ClientIdCache};
 use crate::api::handler::{Dispatched, Outcome};
@@ -29,9 +30,13 @@ pub(crate) async fn authenticate(
     let security = &configuration.broker.security;
     let authenticator = services.access.authenticator(&unauthenticated.listener);
     let required = security.listener(&unauthenticated.listener);
-    let (Some(authenticator), Some(required)) =
-        (authenticator, required.filter(|required| !required.is_plaintext()))
-    else {
+    let required = required.filter(|required| !required.is_plaintext());
+    let privilege = services.faults.as_ref().and_then(|_| privilege_of(unauthenticated.peer));
+    if privilege.is_some_and(|given| given == Privilege::Everywhere || required.is_some()) {
+        let client = ClientSession::forwarded(control_principal(), false);
+        return Some((Arc::new(ConnectionInfo { client, ..unauthenticated }), stream, buffered));
+    }
+    let (Some(authenticator), Some(required)) = (authenticator, required) else {
         return Some((Arc::new(unauthenticated), stream, buffered));
     };
     let info = Arc::new(unauthenticated);

@@ -38,6 +38,13 @@ pub(super) struct Preflight {
 }
 
 impl Preflight {
+    pub(super) fn for_tests(mut self, has_controls: bool) -> Self {
+        if has_controls {
+            self.access.trust_test_controls();
+        }
+        self
+    }
+
     pub(super) fn run(
         config: &BrokerConfig,
         host_env: &HostEnv,

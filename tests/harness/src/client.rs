@@ -2,7 +2,7 @@
 //! library.
 //!
 //! It sends one request per connection and does no batching. It retries only to find or reach a leader or the
-//! controller. It has no access to broker internals, so it sees what any client sees.
+//! controller. It needs no login, but has no access to broker internals.
 
 use std::io::{Error, ErrorKind};
 use std::time::{Duration, Instant};
@@ -13,16 +13,15 @@ use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
-    BrokerId, FetchRequest, ListOffsetsRequest, MetadataRequest, ProduceRequest, RequestHeader,
-    ResponseHeader, TopicName,
+    ApiKey, BrokerId, FetchRequest, ListOffsetsRequest, MetadataRequest, ProduceRequest,
+    RequestHeader, ResponseHeader, TopicName,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
-use ottla_faults::TESTKIT_CLIENT_ID;
+use ottla_faults::{ControlSocket, Privilege, TESTKIT_CLIENT_ID};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::model::Timestamp;
 use ottla_protocol::records::{Batch, BatchBuilder, Compression, NewRecord};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use crate::error::HarnessError;
 
@@ -60,7 +59,12 @@ pub(crate) async fn send_request<R: Request>(
     header.encode(&mut frame, R::header_version(version)).map_err(invalid_data)?;
     request.encode(&mut frame, version).map_err(invalid_data)?;
 
-    let mut stream = TcpStream::connect(bootstrap).await?;
+    // Where an anonymous client can connect, the ACLs for its records apply to these too.
+    let privilege = match ApiKey::try_from(R::KEY) {
+        Ok(ApiKey::Produce | ApiKey::Fetch) => Privilege::OnSecuredListeners,
+        _ => Privilege::Everywhere,
+    };
+    let mut stream = ControlSocket::connect(bootstrap, privilege).await?;
     let length = u32::try_from(frame.len()).map_err(|_| ErrorKind::InvalidInput)?;
     stream.write_all(&length.to_be_bytes()).await?;
     stream.write_all(&frame).await?;

@@ -2,6 +2,8 @@
 
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
+use ottla_config::key::Scope;
+use ottla_config::units;
 use ottla_protocol::ErrorCode;
 
 use crate::builder::TopicBuilder;
@@ -34,6 +36,9 @@ pub(crate) async fn create(bootstrap: &str, topics: &[TopicBuilder]) -> Result<(
 
 fn creatable(topic: &TopicBuilder) -> CreatableTopic {
     let config = |(key, value): &(String, String)| {
+        // The broker names the value if its unit is wrong.
+        let plain = units::expand_setting(Scope::Topic, key, value.clone());
+        let value = plain.as_deref().unwrap_or(value);
         CreatableTopicConfig::default().with_name(text(key)).with_value(Some(text(value)))
     };
     CreatableTopic::default()

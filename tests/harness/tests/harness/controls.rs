@@ -5,6 +5,7 @@
 
 mod cases;
 mod documented;
+mod secured;
 mod settled;
 
 use std::cell::Cell;

@@ -54,6 +54,21 @@ func TestSubtestsThatShareABrokerHaveTheirOwnFailures(t *testing.T) {
 	}
 }
 
+func TestASubtestLeavesItsParentsFaults(t *testing.T) {
+	parent := &recorder{TB: t}
+	shared := ottla.Start(parent)
+	shared.Fault(ottla.Fault{API: "Produce", Times: ottla.Always, Disconnect: true})
+	var child recorder
+	t.Run("has no fault of its own", func(t *testing.T) {
+		child.TB = t
+		shared.For(&child)
+	})
+	got := []string{child.failures, parent.capture(shared.EndTest)}
+	if !slices.Equal(got, []string{"", "never hit: Produce: disconnect"}) {
+		t.Errorf("the failures are %q", got)
+	}
+}
+
 func TestUntested(t *testing.T) {
 	cases := map[string]func(*ottla.Broker){
 		"never hit: Produce, topic tpyo": func(b *ottla.Broker) {
