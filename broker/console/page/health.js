@@ -58,9 +58,15 @@ export const RiskItem = ({ risk }) => html`<li>
   <${State} kind=${kindOf(risk)}>${capitalized(risk.subject)}: ${risk.message}</${State}>
   ${risk.advice && html`<p>${withCode(capitalized(risk.advice))}.</p>`}${risk.command && html`<${Command} text=${risk.command} />`}</li>`;
 
+/** One cause often affects many topics, and its advice is shown once. @param {Risk} risk @param {number} index @param {Risk[]} all @returns {Risk} */
+function withoutRepeats(risk, index, all) {
+  const isRepeated = all.slice(0, index).some((earlier) => earlier.advice === risk.advice && earlier.command === risk.command);
+  return isRepeated ? { ...risk, advice: '', command: '' } : risk;
+}
+
 /** @param {{report: Report}} props */
 export const Risks = ({ report }) => html`<section aria-label="Risks"><h2>Risks</h2>
-  ${report.risks.length ? html`<ul class="why">${report.risks.map((risk) => html`<${RiskItem} risk=${risk} />`)}</ul>`
+  ${report.risks.length ? html`<ul class="why">${report.risks.map(withoutRepeats).map((risk) => html`<${RiskItem} risk=${risk} />`)}</ul>`
     : html`<p><${State} kind="good">None found</${State}></p>`}
   ${report.table_notes?.map((note) => html`<p class="dim">Note: ${note}</p>`)}</section>`;
 

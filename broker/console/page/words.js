@@ -79,6 +79,14 @@ export function time(ms, utc, now = Date.now()) {
   return day === shift(now).toISOString().slice(0, 10) ? clock : `${day} ${clock}`;
 }
 
+/** Shows `\u00e9` as `é`. The escapes of quotes and of invisible characters stay. @param {string} quoted @returns {string} */
+function withLetters(quoted) {
+  return quoted.replace(/\\ud[89ab][\da-f]{2}\\ud[c-f][\da-f]{2}|\\u[\da-f]{4}|\\./gi, (escape) => {
+    const character = escape[1] === 'u' && escape.length > 2 ? String.fromCharCode(...escape.split(/\\u/i).slice(1).map((hex) => parseInt(hex, 16))) : '';
+    return /^[^\p{C}\p{Z}"\\]$/u.test(character) ? character : escape;
+  });
+}
+
 /**
  * Lays JSON out without reading its numbers: 9007199254740993 stays what it is. What is no JSON comes back as it is.
  * @param {string} text @param {boolean} cut whether only its beginning is there
@@ -110,7 +118,7 @@ export function layout(text, cut = false) {
       if (space) pieces.push({ kind: '', text: space });
       const kind = piece[0] === '"' ? (begins && within.at(-1) === '{' ? 'name' : 'text')
         : /^[\d-]/.test(piece) ? 'number' : /^[a-z]/.test(piece) ? 'word' : '';
-      pieces.push({ kind, text: piece });
+      pieces.push({ kind, text: piece[0] === '"' ? withLetters(piece) : piece });
       if (piece === '{' || piece === '[') within.push(piece);
     }
     before = piece;

@@ -4,10 +4,13 @@
 
 use std::time::Duration;
 
+use kafka_protocol::messages::DescribeClusterRequest;
+use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use ottla_client::metadata::host_and_port;
 use ottla_client::{quorum, replicas};
 use serde_json::{Value, json};
 
+use crate::client::KafkaClient;
 use crate::context::QueryContext;
 use crate::error::ConsoleError;
 use crate::sample::{Broker, Sample};
@@ -55,10 +58,11 @@ pub(crate) async fn list(context: &QueryContext) -> Result<Value, ConsoleError> 
     let rows: Vec<_> = sample.brokers.iter().map(with_memory).collect();
     let user = &context.user;
     // These two need permission to describe the cluster. Every viewer gets the rest.
-    let responses =
-        async { tokio::join!(quorum::describe(user), replicas::list_reassignments(user)) };
+    let responses = async {
+        tokio::join!(quorum::describe(user), replicas::list_reassignments(user), fenced(user))
+    };
     let clock = context.user.clock();
-    let (quorum, moves) = tokio::select! {
+    let (quorum, moves, fenced) = tokio::select! {
         biased;
         responses = responses => responses,
         () = clock.sleep_until(clock.now().mono.plus(CONTROLLER_TIMEOUT)) => {
@@ -81,7 +85,15 @@ pub(crate) async fn list(context: &QueryContext) -> Result<Value, ConsoleError> 
         });
         all.collect::<Vec<_>>()
     });
-    Ok(json!({ "rows": rows, "quorum": quorum, "moves": moves }))
+    Ok(json!({ "rows": rows, "quorum": quorum, "moves": moves, "fenced": fenced }))
+}
+
+/// The last addresses of the brokers that Metadata omits because they are down.
+async fn fenced(user: &KafkaClient) -> Vec<Value> {
+    let request = DescribeClusterRequest::default().with_include_fenced_brokers(true);
+    let brokers = user.call(None, request).await.map(|all| all.brokers).unwrap_or_default();
+    let row = |broker: DescribeClusterBroker| json!({ "id": broker.broker_id.0, "address": host_and_port(&broker.host, broker.port) });
+    brokers.into_iter().filter(|broker| broker.is_fenced).map(row).collect()
 }
 
 #[cfg(test)]

@@ -189,7 +189,7 @@ fn version_of(api_key: i16) -> i16 {
         Ok(DescribeGroups | ListGroups) => 5,
         Ok(DescribeConfigs | DescribeLogDirs | FindCoordinator | InitProducerId) => 4,
         Ok(CreateAcls | CreatePartitions | DeleteAcls | DescribeAcls) => 3,
-        Ok(DeleteGroups | DeleteRecords | DescribeQuorum) => 2,
+        Ok(DeleteGroups | DeleteRecords | DescribeCluster | DescribeQuorum) => 2,
         Ok(AlterClientQuotas | DescribeClientQuotas | IncrementalAlterConfigs) => 1,
         Ok(DescribeShareGroupOffsets | ListTransactions | ShareGroupDescribe) => 1,
         _ => 0,

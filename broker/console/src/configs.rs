@@ -4,6 +4,8 @@
 
 use ottla_client::admin::ApplyMode;
 use ottla_client::configs::{self, Change};
+use ottla_config::key::Scope;
+use ottla_config::units;
 use ottla_coordinator::metadata::is_rejected_for_one_broker;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -68,7 +70,13 @@ pub(crate) async fn set(
     context: &QueryContext,
     args: SetConfigArgs,
 ) -> Result<Value, ConsoleError> {
-    let changes = [(args.key, args.value.map_or(Change::Delete, Change::Set))];
+    let scope = match args.resource {
+        Resource::Topic(_) => Scope::Topic,
+        Resource::Broker(_) => Scope::Broker,
+    };
+    let value = args.value.map(|value| units::expand_setting(scope, &args.key, value));
+    let value = value.transpose().map_err(ConsoleError::invalid)?;
+    let changes = [(args.key, value.map_or(Change::Delete, Change::Set))];
     let resource = args.resource.into();
     configs::alter_once(&context.user, &resource, &changes, ApplyMode::Apply).await?.check()?;
     Ok(json!({}))

@@ -168,6 +168,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         CONSOLE,
         &[
             PROTOCOL,
+            CONFIG,
             CLIENT,
             BALANCER,
             SECURITY,
