@@ -22,7 +22,7 @@ RUN useradd --uid 1000 --gid 0 --home-dir /var/lib/ottla ottla \
         /var/lib/ottla /var/lib/kafka/data /bitnami/kafka/data \
  && mkdir -m 777 /tmp/kraft-combined-logs /tmp/kafka-logs \
  && for script in acls broker-api-versions cluster configs console-consumer console-producer consumer-groups \
-        get-offsets metadata-quorum server-start storage topics; do \
+        get-offsets log-dirs metadata-quorum server-start storage topics; do \
         ln -s /usr/local/bin/kafka-script /usr/local/bin/kafka-$script; \
         ln -s /usr/local/bin/kafka-script /usr/local/bin/kafka-$script.sh; \
         ln -s /usr/local/bin/kafka-script /usr/bin/kafka-$script; \
@@ -36,7 +36,9 @@ RUN useradd --uid 1000 --gid 0 --home-dir /var/lib/ottla ottla \
  && ln -s /etc/ottla/image.properties /opt/kafka/config/server.properties \
  && ln -s /etc/ottla/image.properties /etc/kafka/kafka.properties \
  && owned="/opt/kafka /mnt/shared/config /etc/kafka /etc/confluent /var/lib/ottla /var/lib/kafka /bitnami" \
- && chown -R 1000:0 $owned && chmod -R g=u $owned
+ && chown -R 1000:0 $owned && chmod -R g=u $owned \
+ && ln -s /opt /etc /usr /opt/kafka/
+# Scripts for Ottla start here, and those for other images in /. The links above serve both.
 WORKDIR /opt/kafka
 USER 1000:0
 VOLUME /var/lib/ottla

@@ -2,9 +2,7 @@
 # `docker compose -f docker/compose.cluster.yaml up --build`, then `ottla -b localhost:19092 cluster health`.
 x-node: &node
   image: ottla
-  build:
-    context: ..
-    dockerfile: docker/Dockerfile
+  pull_policy: never
   stop_grace_period: 35s
 
 x-settings: &settings
@@ -19,6 +17,10 @@ x-settings: &settings
 services:
   node1:
     <<: *node
+    # Only one service builds, because several that export the same tag at once can fail.
+    build:
+      context: ..
+      dockerfile: docker/Dockerfile
     environment:
       <<: *settings
       KAFKA_NODE_ID: 1

@@ -58,7 +58,11 @@ spec:
       containers:
         - name: ottla
           image: ottla
+          # The default for an image without a tag would ignore one that was loaded into the nodes.
+          imagePullPolicy: IfNotPresent
           env:
+            - name: NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             # Kubernetes 1.28 and later.
@@ -68,7 +72,7 @@ spec:
             - name: KAFKA_CONTROLLER_QUORUM_VOTERS
               value: 0@ottla-0.ottla-nodes:9093,1@ottla-1.ottla-nodes:9093,2@ottla-2.ottla-nodes:9093
             - {name: KAFKA_LISTENERS, value: "PLAINTEXT://:9092,CONTROLLER://:9093"}
-            - {name: KAFKA_ADVERTISED_LISTENERS, value: "PLAINTEXT://$(POD).ottla-nodes:9092"}
+            - {name: KAFKA_ADVERTISED_LISTENERS, value: "PLAINTEXT://$(POD).ottla-nodes.$(NAMESPACE).svc:9092"}
             - {name: KAFKA_DEFAULT_REPLICATION_FACTOR, value: "3"}
             - {name: KAFKA_MIN_INSYNC_REPLICAS, value: "2"}
           ports:

@@ -11,6 +11,7 @@ mod configs;
 mod consumer;
 mod error;
 mod groups;
+mod log_dirs;
 mod offsets;
 mod options;
 mod output;
@@ -95,6 +96,12 @@ const TOOLS: &[Tool] = &[
         example: "--bootstrap-server localhost:9092 --topic orders",
         spec: offsets::SPEC,
         run: |o| Box::pin(until_signal(offsets::run(o))),
+    },
+    Tool {
+        name: "kafka-log-dirs",
+        example: "--bootstrap-server localhost:9092 --describe --topic-list orders",
+        spec: log_dirs::SPEC,
+        run: |o| Box::pin(until_signal(log_dirs::run(o))),
     },
     Tool {
         name: "kafka-metadata-quorum",

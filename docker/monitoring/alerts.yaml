@@ -7,6 +7,11 @@ groups:
         for: 2m
         labels: {severity: page}
         annotations: {summary: "{{ $labels.instance }} does not answer"}
+      - alert: OttlaNoBrokers
+        expr: absent(up{job="ottla"})
+        for: 2m
+        labels: {severity: page}
+        annotations: {summary: "Prometheus finds no broker to scrape"}
       - alert: OttlaNoController
         expr: sum(kafka_controller_kafkacontroller_activecontrollercount) != 1
         for: 1m

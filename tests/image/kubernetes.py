@@ -40,20 +40,22 @@ def check(image, client, serves):
     assert image.user == f"{user['runAsUser']}:{user['runAsGroup']}"
     pods = []
     for index in range(wish["replicas"]):
-        fields = {"metadata.name": f"ottla-{index}", "metadata.labels['apps.kubernetes.io/pod-index']": str(index)}
+        fields = {"metadata.namespace": "shop", "metadata.name": f"ottla-{index}", "metadata.labels['apps.kubernetes.io/pod-index']": str(index)}
         volumes = [mount["mountPath"] for mount in inner["volumeMounts"]]
         pods.append(Container(image, texts(inner["env"], fields), hostname=f"ottla-{index}", volumes=volumes))
     known = {f"{pod.hostname}.{wish['serviceName']}": pod.address for pod in pods}
+    # Only these resolve in other namespaces, where the client is.
+    qualified = {f"{name}.shop.svc": address for name, address in known.items()}
     try:
         for container in pods:
-            container.knows(known)
+            container.knows(known | qualified)
             container.start()
         deadline = time.monotonic() + PATIENCE
         for container in pods:
             while not all(probe(container, inner[f"{kind}Probe"]) for kind in ("liveness", "readiness")):
                 assert time.monotonic() < deadline, f"{container.hostname} is not ready: {container.said()[-3000:]}"
                 time.sleep(0.1)
-        name_hosts(known)
+        name_hosts(qualified)
         serves(client, f"{pods[0].address}:9092")
     finally:
         for container in pods:

@@ -7,7 +7,8 @@ from container import Container
 AT = "--bootstrap-server=localhost:9092"
 VALUE = payload.value("t", 0, 0).decode()
 # A pod learns its number only when it starts.
-START = """kafka-storage format -t 4L6g3nShT-eMCtK--X86sw -c /opt/kafka/config/server.properties && exec kafka-server-start.sh /opt/kafka/config/server.properties \
+START = """kafka-storage format -t 4L6g3nShT-eMCtK--X86sw -c /opt/kafka/config/server.properties \
+--add-scram 'SCRAM-SHA-512=[name=app,password="a b"]' && exec kafka-server-start.sh /opt/kafka/config/server.properties \
 --override node.id=${HOSTNAME##*-} --override=log.dirs=/var/lib/kafka/data"""
 
 # Words, input, exit code and a part of what is said.
@@ -33,7 +34,9 @@ CALLS = [
     (["nc", "-z", "localhost", "9092", "-w", "5"], None, 0, ""),
     (["nc", "-zw5", "localhost", "9091"], None, 1, ""),
     (["kafka-storage", "format", "-t", "x", "-c", "x"], None, 0, ""),
-    (["kafka-storage", "format", "-t", "x", "-c", "x", "--add-scram", "SCRAM-SHA-256=[name=app,password=x]"], None, 1, "ottla user set"),
+    (["kafka-configs", AT, "--describe", "--user", "app"], None, 0, "SCRAM-SHA-512=iterations=4096"),
+    (["kafka-log-dirs.sh", AT, "--describe", "--topic-list", "t"], None, 0, '{"brokers":[{"broker":3,"logDirs":[{"partitions":[{"partition":"t-0","size":'),
+    (["sh", "-c", f"./opt/kafka/bin/kafka-topics.sh {AT} --list && opt/bitnami/kafka/bin/kafka-topics.sh {AT} --list && bin/kafka-topics.sh {AT} --list"], None, 0, "t\n"),
 ]
 
 
