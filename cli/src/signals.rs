@@ -136,18 +136,16 @@ pub(crate) async fn recv_signal(signal: &mut Option<Signal>) {
     }
 }
 
-/// SIGHUP, unless the process was started with it ignored, because a handler would override that. Also `None`
-/// if the disposition cannot be determined.
+/// SIGHUP, unless the process was started with it ignored, because a handler would override that.
+#[allow(unsafe_code, reason = "no dependency can read a signal's disposition")]
 pub(crate) fn hangup_signal() -> Option<SignalKind> {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let is_enabled = ignored_signals(&status).is_some_and(|ignored| ignored & 1 == 0);
-    is_enabled.then(SignalKind::hangup)
-}
-
-/// Parses the mask of ignored signals. Bit 0 is signal 1, SIGHUP.
-fn ignored_signals(status: &str) -> Option<u64> {
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"))?;
-    u64::from_str_radix(mask.trim(), 16).ok()
+    // SAFETY: all zeros are a valid `sigaction`, and with a null action the call only fills it in.
+    let is_ignored = unsafe {
+        let mut current: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(libc::SIGHUP, std::ptr::null(), &raw mut current) != 0
+            || current.sa_sigaction == libc::SIG_IGN
+    };
+    (!is_ignored).then(SignalKind::hangup)
 }
 
 /// A lock that lets either the command or the Ctrl-C handler write the final output.
@@ -188,16 +186,4 @@ pub(crate) fn exit_on_ctrl_c(
         std::process::exit(Exit::Interrupted.code().into());
     });
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ignored_signals_are_read() {
-        let status = "SigBlk:\t0000000000000000\nSigIgn:\t0000000000001001\n";
-        assert_eq!(ignored_signals(status), Some(0x1001));
-        assert_eq!(ignored_signals(""), None);
-    }
 }

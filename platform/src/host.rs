@@ -32,15 +32,11 @@ pub enum Host {
     Simulated(Arc<dyn SimulatedNetwork>),
 }
 
-/// The files with the host name: the kernel's current one (in a container, the container's), then the one set
-/// at boot.
-const HOSTNAME_FILES: [&str; 2] = ["/proc/sys/kernel/hostname", "/etc/hostname"];
-
-/// This machine's host name; `None` if no file has it.
+/// This machine's host name, or in a container the container's; `None` if it has none.
 #[must_use]
 pub fn read_hostname() -> Option<String> {
-    let names = HOSTNAME_FILES.iter().filter_map(|path| std::fs::read_to_string(path).ok());
-    names.map(|name| name.trim().to_owned()).find(|name| !name.is_empty())
+    let system = rustix::system::uname();
+    system.nodename().to_str().ok().filter(|name| !name.is_empty()).map(str::to_owned)
 }
 
 /// A network in place of the operating system's.

@@ -10,6 +10,8 @@ mod warnings;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use ottla_storage::fs::macos;
+
 pub use budget::{MemoryBudget, POOLS, PoolSpec, Purpose, Share};
 pub use exhaustion::{ShortageDetector, Shortages};
 pub use ottla_memory::{BudgetUsage, Lifetime, Pool, PoolUsage, Reservation, Reserve};
@@ -22,6 +24,7 @@ const NO_LIMIT: u64 = 1 << 60;
 #[must_use]
 pub fn usable_memory() -> Option<u64> {
     let installed = number_in("/proc/meminfo", "MemTotal:").map(|kib| kib << 10);
+    let installed = installed.or_else(|| macos::sysctl("hw.memsize")?.parse().ok());
     installed.into_iter().chain(process_limit(Path::new("/"))).min()
 }
 

@@ -28,6 +28,7 @@
 pub mod bad_blocks;
 #[cfg(any(test, feature = "conformance"))]
 pub mod conformance;
+pub mod macos;
 pub mod memory;
 pub mod os;
 pub mod sim;

@@ -19,8 +19,8 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -103,8 +103,12 @@ impl FileSystem for OsFileSystem {
     }
 
     fn boot_id(&self) -> Option<String> {
-        let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-        Some(text.trim().to_owned())
+        static MACOS: LazyLock<Option<String>> =
+            LazyLock::new(|| super::macos::sysctl("kern.bootsessionuuid"));
+        match std::fs::read_to_string("/proc/sys/kernel/random/boot_id") {
+            Ok(text) => Some(text.trim().to_owned()),
+            Err(_) => MACOS.clone(),
+        }
     }
 
     #[cfg(target_os = "linux")]
