@@ -291,6 +291,11 @@ impl RuleArgs {
 
 async fn grant(context: &Context, args: &RuleArgs) -> Result<Report, Failure> {
     let acls = args.acls()?;
+    if args.user.is_empty() {
+        return Err(Failure::usage("the user's name is empty"));
+    }
+    let warnings: BTreeSet<String> = acls.iter().filter_map(unmatchable_warning).collect();
+    warnings.iter().for_each(|warning| warn(warning));
     if args.dry_run.dry_run {
         let report = Report::table("acl grant", COLUMNS, acls.iter().map(row).collect());
         return Ok(Report { dry_run: true, ..report });
@@ -313,6 +318,21 @@ async fn grant(context: &Context, args: &RuleArgs) -> Result<Report, Failure> {
         Failure::rejected(resource_text(acl), result.code, result.message.as_deref())
     });
     Ok(with_summary(report, "added", &args.user).with_errors(errors.collect()))
+}
+
+/// Kafka stores such an ACL too, but it applies to nothing, which is dangerous if it denies.
+fn unmatchable_warning(acl: &Acl) -> Option<String> {
+    let is_wildcard = acl.name == WILDCARD && acl.pattern == PatternKind::Literal;
+    match acl.principal.split_once(':') {
+        Some((kind, name)) if kind != "User" && kind.eq_ignore_ascii_case("user") => {
+            Some(format!("{} matches nobody: write User:{name}", acl.principal))
+        }
+        _ if acl.name.contains(['*', '?']) && !is_wildcard => Some(format!(
+            "{} is no pattern: only a * at the end is, and other characters stand for themselves",
+            resource_text(acl)
+        )),
+        _ => None,
+    }
 }
 
 /// Says what happened to the report's ACLs, because the table alone looks like that of `acl list`.

@@ -149,18 +149,8 @@ pub(crate) fn parse_topic_setting(text: &str) -> Result<(String, String), Failur
     Ok((key, value))
 }
 
-/// Converts a value such as `7d` or `1GiB` to the plain number that the cluster expects. Values of unknown
-/// keys are unchanged.
 fn expand_unit(scope: Scope, key: &str, value: String) -> Result<String, Failure> {
-    let known =
-        if scope == Scope::Broker { catalog::broker_key(key) } else { catalog::lookup(scope, key) };
-    let Some(known) = known else { return Ok(value) };
-    // Pass non-numeric text on, so that the cluster rejects it with its own message.
-    if !value.trim().starts_with(|first: char| first.is_ascii_digit()) {
-        return Ok(value);
-    }
-    units::to_plain_number(known, &value)
-        .map_err(|message| Failure::usage(format!("{key}={value}: {message}")))
+    units::expand_setting(scope, key, value).map_err(Failure::usage)
 }
 
 /// Parses `KEY=VALUE`, `KEY+=VALUE` and `KEY-=VALUE`.

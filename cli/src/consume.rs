@@ -11,6 +11,7 @@ mod sink;
 mod spans;
 
 use std::collections::BTreeMap;
+use std::io::IsTerminal as _;
 use std::sync::Arc;
 
 use clap::Args;
@@ -18,7 +19,7 @@ use ottla_client::Client;
 use ottla_client::fetcher::{FetchPosition, FetchRange, FetchSettings, Fetcher, OutOfRange};
 use ottla_client::offsets::{Isolation, Partition};
 
-use crate::context::Context;
+use crate::context::{Context, warn};
 use crate::failure::Failure;
 use crate::glob::Glob;
 use crate::output::{Column, Report};
@@ -127,6 +128,7 @@ async fn consume(
         return Err(failure);
     }
     let group = args.group.as_deref().or_else(|| context.settings.get("group.id"));
+    explain_silence(args, &plan, group.is_some());
     let mut skipped = UnavailablePartitions::default();
     let mut reached = BTreeMap::new();
     let (sink, outcome) = if let Some(group) = group {
@@ -175,6 +177,16 @@ async fn consume(
         report.errors.push(Failure::interrupted());
     }
     Ok(report)
+}
+
+/// Says why the existing records are not going to be printed, where users expect them.
+fn explain_silence(args: &ConsumeArgs, plan: &ConsumePlan, has_group: bool) {
+    let is_interactive = std::io::stdout().is_terminal() && std::io::stderr().is_terminal();
+    if args.num == Some(0) {
+        warn("--num 0 prints no record; omit it to read without a limit");
+    } else if is_interactive && !has_group && plan.span.from.is_none() && !plan.is_bounded() {
+        warn("waiting for new records; --offset start reads the existing ones");
+    }
 }
 
 /// The offset at which reading begins in each partition. `--last` reads backwards from the end.

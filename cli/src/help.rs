@@ -5,6 +5,7 @@
 
 mod common_options;
 mod examples;
+pub(crate) mod other_tools;
 #[cfg(test)]
 mod suggested_commands;
 

@@ -67,6 +67,7 @@ use signals::OutputLock;
 
 fn main() -> ExitCode {
     let started = std::time::Instant::now();
+    use_javas_kerberos_file();
     if let Some(exit) = kafka_tools::main() {
         return exit;
     }
@@ -96,6 +97,15 @@ fn main() -> ExitCode {
         print_report(&report.with_errors(failures), format, style)
     });
     exit.into()
+}
+
+/// MIT's library takes the path of its configuration only from the environment.
+#[allow(unsafe_code, reason = "sets a variable before any thread exists")]
+fn use_javas_kerberos_file() {
+    if let Some(path) = ottla_config::loader::kerberos_file(ottla_client_settings::SYSTEM_LOOKUP) {
+        // SAFETY: `main` calls this first, so no other thread reads the environment.
+        unsafe { std::env::set_var("KRB5_CONFIG", path) };
+    }
 }
 
 fn run_client_command(cli: &Cli, format: Format, style: TableStyle) -> Exit {
@@ -267,8 +277,13 @@ fn report_parse_error(error: &clap::Error) -> Exit {
     if !error.use_stderr() {
         return print(&error.render().to_string());
     }
-    let text = error.render().to_string();
-    if is_json_requested() {
+    let arguments: Vec<String> =
+        std::env::args_os().filter_map(|argument| argument.into_string().ok()).collect();
+    let text = match help::other_tools::explain(error, &arguments) {
+        Some(message) => format!("error: {message}\n"),
+        None => error.render().to_string(),
+    };
+    if is_json_requested(&arguments) {
         let message = text.lines().next().unwrap_or_default();
         let message = message.strip_prefix("error: ").unwrap_or(message);
         let report = Report::failed("", Failure::usage(message));
@@ -278,9 +293,7 @@ fn report_parse_error(error: &clap::Error) -> Exit {
     Exit::Usage
 }
 
-fn is_json_requested() -> bool {
-    let arguments: Vec<String> =
-        std::env::args_os().filter_map(|argument| argument.into_string().ok()).collect();
+fn is_json_requested(arguments: &[String]) -> bool {
     arguments.iter().any(|argument| argument == "--format=json")
         || arguments.windows(2).any(|pair| pair[0] == "--format" && pair[1] == "json")
         || std::env::var_os("OTTLA_FORMAT").is_some_and(|format| format == "json")

@@ -442,7 +442,23 @@ async fn move_to(context: &Context, args: &MoveArgs) -> Result<Report, Failure> 
     let view = client.metadata(None).await?;
     let sizes = admin::replica_sizes(&client, &view).await.partition_sizes(&view);
     let mut report = plan_report("partition move", &steps, &sizes);
+    let reduced = steps.iter().filter(|step| step.to.len() < step.from.len()).count();
+    if reduced > 0 {
+        let (count, factor) = (units::count(reduced, "partition"), args.to.len());
+        warn(&format!(
+            "--to names all replicas: this lowers the replication factor of {count} to {factor}"
+        ));
+    }
     if args.dry_run.dry_run {
+        // The controller cannot validate a reassignment without starting it.
+        for (index, id) in args.to.iter().enumerate() {
+            if args.to[..index].contains(id) {
+                let message = format!("broker {id} is named twice");
+                failures.push(Failure::item(&args.topic, "INVALID_REPLICA_ASSIGNMENT", message));
+            } else if view.brokers.iter().all(|broker| broker.id != *id) {
+                warn(&format!("broker {id} is down or does not exist"));
+            }
+        }
         report.dry_run = true;
         return Ok(report.with_errors(failures));
     }

@@ -92,7 +92,7 @@ pub(crate) struct ProduceArgs {
     #[arg(long, short = 'z', value_name = "CODEC[:LEVEL]")]
     compression: Option<String>,
     /// Required acknowledgements: 0, 1 or all
-    #[arg(long)]
+    #[arg(long, allow_negative_numbers = true)]
     acks: Option<String>,
     /// The input format; --format json implies json
     #[arg(long, value_enum)]
@@ -422,6 +422,10 @@ impl LineReader {
                 let split = text.split_once('=');
                 let (name, value) = split
                     .ok_or_else(|| Failure::usage(format!("--header {text}: write NAME=VALUE")))?;
+                // rpk separates with a colon, and base64 may end in `=`.
+                if name.contains(':') {
+                    warn(&format!("the header's name is \"{name}\": only = ends a name"));
+                }
                 Ok((name.to_owned(), value.to_owned()))
             })
             .collect();
@@ -587,7 +591,7 @@ fn check_first_line(line: &[u8]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Expands `\t`, `\n`, `\0` and `\\` in a separator. Any other backslash is kept.
+/// Expands `\t`, `\n`, `\0`, `\xNN` and `\\` in a separator. Any other backslash is kept.
 fn unescape(text: &str) -> Vec<u8> {
     let mut expanded = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
@@ -598,6 +602,12 @@ fn unescape(text: &str) -> Vec<u8> {
             [b'\\', b'n', tail @ ..] => (b'\n', tail),
             [b'\\', b'0', tail @ ..] => (0, tail),
             [b'\\', b'\\', tail @ ..] => (b'\\', tail),
+            [b'\\', b'x', high, low, tail @ ..]
+                if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() =>
+            {
+                let digit = |byte: &u8| char::from(*byte).to_digit(16).unwrap_or(0) as u8;
+                (digit(high) << 4 | digit(low), tail)
+            }
             [byte, tail @ ..] => (*byte, tail),
         };
         expanded.push(byte);

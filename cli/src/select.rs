@@ -16,6 +16,8 @@ use crate::failure::{Failure, denial};
 use crate::glob::Glob;
 use crate::{suggest, units};
 
+pub(crate) const SCHEMAS_TOPIC: &str = "_schemas";
+
 /// Topics that were found, and failures for those that were not.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Selection {
@@ -38,7 +40,7 @@ impl Selection {
 }
 
 fn is_system_topic(topic: &TopicView) -> bool {
-    topic.internal || topic.name == "_schemas"
+    topic.internal || topic.name == SCHEMAS_TOPIC
 }
 
 /// Finds topics by name or glob; no name at all means every topic.
@@ -148,9 +150,15 @@ pub(crate) fn partitions_of(
     wanted: &[PartitionSelector],
 ) -> Result<Vec<Partition>, Failure> {
     let everything = PartitionSelector { topic: topic.name.clone(), partitions: Vec::new() };
-    let requested =
-        wanted.iter().find(|wanted| wanted.matches_topic(&topic.name)).unwrap_or(&everything);
-    let indexes = requested.resolve(topic)?;
+    let mut requested: Vec<_> =
+        wanted.iter().filter(|one| one.matches_topic(&topic.name)).collect();
+    if requested.is_empty() {
+        requested.push(&everything);
+    }
+    let mut indexes = BTreeSet::new();
+    for selector in requested {
+        indexes.extend(selector.resolve(topic)?);
+    }
     Ok(indexes.into_iter().map(|index| (topic.name.clone(), index)).collect())
 }
 
@@ -273,6 +281,8 @@ mod tests {
         };
         let found = chosen(&["a*:1", "b:0,2"]).expect("all exist");
         assert_eq!(found, ["a1-1", "a2-1", "b-0", "b-2"]);
+        let found = chosen(&["a*:0", "a2:2", "b:2", "b:1"]).expect("all exist");
+        assert_eq!(found, ["a1-0", "a2-0", "a2-2", "b-1", "b-2"]);
         let failure = chosen(&["b:3"]).expect_err("no such partition");
         assert_eq!(failure.target, "b-3");
         let parsed = PartitionSelector::parse("t:1").expect("parsed");

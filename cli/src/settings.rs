@@ -269,7 +269,7 @@ impl Settings {
 
     pub(crate) fn client_options(&self) -> Result<ClientOptions, Failure> {
         let list = self.get("bootstrap.servers").unwrap_or(DEFAULT_BOOTSTRAP);
-        let bootstrap = parse_bootstrap(list)?;
+        let bootstrap = ottla_client_settings::canonical_addresses(self, parse_bootstrap(list)?);
         let request_timeout = self.millis("request.timeout.ms", 30_000)?;
         let api_timeout = match (self.timeout, self.get("default.api.timeout.ms")) {
             (Some(timeout), _) => timeout,
@@ -299,6 +299,8 @@ fn unknown_option(name: &str) -> Failure {
     let names =
         KEYS.iter().flat_map(|key| std::iter::once(key.name).chain(key.aliases.iter().copied()));
     let failure = Failure::usage(format!("-X {name}: there is no such client setting"));
+    // rpk's name.
+    let name = if name == "brokers" { "bootstrap.servers" } else { name };
     let fix = suggest::did_you_mean(name, names)
         .unwrap_or_else(|| "`ottla help settings` lists them".to_owned());
     failure.fix(fix)

@@ -16,11 +16,11 @@ use ottla_protocol::error_code::ErrorCode;
 use serde::Serialize;
 
 use super::{fetch_positions, find_group};
-use crate::context::{ConfirmArgs, Confirmation, Context};
+use crate::context::{ConfirmArgs, Confirmation, Context, warn};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{Column, Report};
-use crate::position::{Bounds, Position, parse_position};
+use crate::position::{Bounds, Position, may_be_time, parse_position};
 use crate::select::PartitionSelector;
 use crate::{offset_bounds, rows, select};
 
@@ -183,6 +183,24 @@ async fn plan(
         SeekTarget::By(_) => None,
     };
     let (found, failures) = offset_bounds::fetch(client, partitions, position).await?;
+    let last_end = found.iter().map(|(_, bounds)| bounds.end).max().unwrap_or(i64::MAX);
+    match goal {
+        SeekTarget::To(Position::Offset(offset)) if offset > last_end && may_be_time(offset) => {
+            let message = format!("offset {offset} is beyond the end of every partition");
+            let fix = format!("give a time as --to @{offset}, or skip all records with --to end");
+            return Err(Failure::item(&args.group, "OFFSET_OUT_OF_RANGE", message).fix(fix));
+        }
+        // Kafka's tool moves to the end too, with a warning.
+        SeekTarget::To(Position::Offset(offset)) if offset > last_end => {
+            warn(&format!(
+                "offset {offset} is beyond the end of every partition, so the end is used"
+            ));
+        }
+        SeekTarget::By(_) if found.iter().any(|(one, _)| !committed.contains_key(one)) => {
+            warn("--by counts from the start of a partition that has no committed offset");
+        }
+        _ => {}
+    }
     let items = found.into_iter().map(|(partition, bounds)| {
         let before = committed.get(&partition).map(|committed| committed.offset);
         let after = target_offset(goal, bounds, before);

@@ -5,7 +5,9 @@
 use std::collections::BTreeSet;
 
 use ottla_balancer::admin::{Rebalance, Request, Response};
-use ottla_balancer::{Action, Blocker, BlockerKind, Liveness, Mode, Plan, Step};
+use ottla_balancer::{
+    Action, Blocker, BlockerKind, Liveness, Mode, Plan, Report as ClusterReport, Step,
+};
 use ottla_client::{Client, replicas};
 use serde_json::{Value, json};
 
@@ -36,6 +38,7 @@ pub(super) async fn run(
         balancer::require_alter(client).await?;
     }
     let Some(cluster) = balancer::report_for_planning(client).await? else { return Ok(None) };
+    require_known(&cluster, &args.exclude_broker)?;
     let drained = balancer::in_maintenance(&cluster);
     let mut scope = Rebalance {
         include_pinned: !args.skip_pinned,
@@ -95,6 +98,15 @@ pub(super) async fn run(
         }));
     }
     Ok(Some(report))
+}
+
+/// With a mistyped id, the plan would fill the broker that was to be emptied.
+fn require_known(cluster: &ClusterReport, excluded: &[i32]) -> Result<(), Failure> {
+    let is_known = |id: &&i32| cluster.brokers.iter().any(|broker| broker.id == **id);
+    excluded.iter().find(|id| !is_known(id)).map_or(Ok(()), |id| {
+        let failure = Failure::usage(format!("--exclude-broker {id}: there is no such broker"));
+        Err(failure.fix("`ottla broker list` shows the brokers"))
+    })
 }
 
 /// Returns the plan and the number of its hidden steps.

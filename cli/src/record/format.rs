@@ -9,15 +9,18 @@ use ottla_client::records::RecordView;
 
 use super::number::NumberType;
 use super::{base64, json};
+use crate::context::warn;
 use crate::{escape, units};
 
 /// The list of tokens for help and error texts. In the help, each `; ` becomes a line break.
 const TOKENS: &str = "%t topic, %p partition, %o offset, %d time, %k key, %v value, %h headers; \
-    %K key size, %s value size, %H number of headers, %% a percent sign; \
+    %K key size, %V value size, %H number of headers, %% a percent sign; \
     {hex}, {base64} or {json} after %k %v %h, {iso} after %d; \
     {int16}, {int32}, {int64}, {float32} or {float64} after %k %v %h for big-endian numbers; \
     %h{FORMAT} writes each header, with its own %k and %v: %h{%k=%v }; \
     \\n \\t \\r \\0 \\\\ \\xNN";
+
+const RPK_MODIFIERS: [&str; 6] = ["ascii", "hex", "big", "little", "byte", "bool"];
 
 /// The text after the help of a command that has `-f`.
 pub(crate) fn help() -> String {
@@ -51,6 +54,11 @@ enum Token {
     EpochMillis,
     IsoTime,
     ValueSize,
+    /// `%s`, which is the value's size here, and the value in kcat.
+    SizeOrValue,
+    /// kcat's `%S` and `%T`, which make `%s` the value.
+    KcatSize,
+    KcatTime,
     KeySize,
     HeaderCount,
 }
@@ -59,7 +67,28 @@ enum Token {
 pub(crate) struct RecordFormat(Vec<Token>);
 
 impl RecordFormat {
+    /// Parses a user's format, and warns if it may be meant for kcat.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        if text == "json" {
+            return Err("-f takes a format string; for JSON, use --format json".to_owned());
+        }
+        let Self(tokens) = Self::parse_tokens(text)?;
+        let is_kcat = tokens.contains(&Token::KcatSize) || tokens.contains(&Token::KcatTime);
+        let has_value = tokens.iter().any(|token| matches!(token, Token::Value(_)));
+        if tokens.contains(&Token::SizeOrValue) && !is_kcat && !has_value {
+            warn(
+                "%s is the value's size, unlike in kcat: write %v for the value, or %V for its size",
+            );
+        }
+        let resolved = tokens.into_iter().map(|token| match token {
+            Token::SizeOrValue if is_kcat => Token::Value(Encoding::Plain),
+            Token::SizeOrValue | Token::KcatSize => Token::ValueSize,
+            other => other,
+        });
+        Ok(Self(resolved.collect()))
+    }
+
+    fn parse_tokens(text: &str) -> Result<Self, String> {
         let mut tokens = Vec::new();
         let mut literal = Vec::new();
         let mut rest = text;
@@ -143,9 +172,11 @@ impl RecordFormat {
                         format.write(&header, out)?;
                     }
                 }
-                Token::EpochMillis => write!(out, "{}", record.timestamp)?,
+                Token::EpochMillis | Token::KcatTime => write!(out, "{}", record.timestamp)?,
                 Token::IsoTime => out.write_all(units::time(record.timestamp).as_bytes())?,
-                Token::ValueSize => write_size(record.value, out)?,
+                Token::ValueSize | Token::SizeOrValue | Token::KcatSize => {
+                    write_size(record.value, out)?
+                }
                 Token::KeySize => write_size(record.key, out)?,
                 Token::HeaderCount => write!(out, "{}", record.headers.len())?,
             }
@@ -166,6 +197,10 @@ fn parse_token(rest: &mut &str) -> Result<Token, String> {
         Some((modifier, after)) if "kvhd".contains(letter) => {
             *rest = after;
             Some(modifier)
+        }
+        // rpk can write numbers in binary.
+        Some((modifier, _)) if RPK_MODIFIERS.iter().any(|start| modifier.starts_with(start)) => {
+            return Err(format!("{{{modifier}}} is not a modifier of %{letter}: {TOKENS}"));
         }
         _ => None,
     };
@@ -193,7 +228,10 @@ fn parse_token(rest: &mut &str) -> Result<Token, String> {
             Some("iso") => Token::IsoTime,
             Some(other) => return Err(format!("{{{other}}} is not a modifier of %d: {TOKENS}")),
         },
-        's' | 'V' => Token::ValueSize,
+        'V' => Token::ValueSize,
+        's' => Token::SizeOrValue,
+        'S' => Token::KcatSize,
+        'T' => Token::KcatTime,
         'K' => Token::KeySize,
         'H' => Token::HeaderCount,
         _ => return Err(unknown()),
@@ -308,6 +346,8 @@ mod tests {
         assert_eq!(written("%k{json} %v{json}"), "{\"base64\":\"a/8=\"} null");
         assert_eq!(written("%k{int16} %k{int64} [%v{int64}]"), "27647 0x6bff []");
         assert_eq!(written("[%v] %s %K %H"), "[] -1 2 2");
+        assert_eq!(written("[%s] %S"), "[] -1", "kcat's tokens");
+        assert!(RecordFormat::parse("json").is_err() && RecordFormat::parse("%V{big32}").is_err());
         assert_eq!(written("%h"), "a=1,b=");
         assert_eq!(written("%h{%k=%v }|%H"), "a=1 b= |2", "the same output as rpk");
         assert_eq!(written("%h{[%o %k: %v{hex}]\\n}"), "[42 a: 31]\n[42 b: ]\n");

@@ -20,6 +20,7 @@ const RPK_NO_VALUE: &str = "rpk writes no value for empty and null values alike;
 const CONSOLE_TRUNCATED: &str = "the web console that saved this file may have truncated headers; \
                            `ottla consume --format json` exports them whole";
 const REPEATED_FIELD: &str = "a field is given twice; the last one counts";
+const NO_VALUE: &str = "a record without \"value\" is stored as null (a tombstone); write \"value\": null to mean that";
 const ONLY_DECODED: &str =
     "\"decoded\" is ignored, so a record without \"value\" is stored as null (a tombstone)";
 
@@ -157,6 +158,8 @@ impl Reader {
             self.warning = Some(ONLY_DECODED);
         } else if BTreeSet::from_iter(&names).len() < names.len() {
             self.warning = Some(REPEATED_FIELD);
+        } else if self.dialect == Dialect::Ottla && !names.contains(&value) {
+            self.warning = Some(NO_VALUE);
         }
         let is_exported = fields.take("offset").is_some();
         let mut record = JsonRecord { is_exported, ..JsonRecord::default() };

@@ -185,7 +185,26 @@ fn item(result: &CreatableTopicResult, effect: ApplyMode) -> Item {
     }
 }
 
+/// Refuses `orders 3`, which would create a topic called 3.
+fn check_names(topics: &[String]) -> Result<(), Failure> {
+    let is_count = |text: &String| text.len() <= 4 && text.parse::<u16>().is_ok();
+    match topics {
+        [name, counts @ ..]
+            if !is_count(name) && matches!(counts.len(), 1 | 2) && counts.iter().all(is_count) =>
+        {
+            let failure =
+                Failure::usage(format!("{} would be the name of another topic", counts[0]));
+            Err(failure.fix(format!(
+                "give the partitions as {name}:{}, or create that topic with a command of its own",
+                counts.join(":")
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
 fn plan(args: &CreateArgs) -> Result<Vec<NewTopic>, Failure> {
+    check_names(&args.topics)?;
     let configs: Result<Vec<_>, _> =
         args.configs.iter().map(|text| parse_topic_setting(text)).collect();
     let configs = configs?;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use ottla_client::admin::ApplyMode;
 use ottla_client::configs::{self, Resource};
 use ottla_client::metadata::ClusterView;
 use ottla_client::offsets::{self, EARLIEST, Isolation, LATEST};
@@ -18,7 +19,7 @@ use crate::context::{ConfirmArgs, Confirmation, Context};
 use crate::failure::Failure;
 use crate::output::{CellKind, Column, Report};
 use crate::rows;
-use crate::select::{self, Selection};
+use crate::select::{self, SCHEMAS_TOPIC, Selection};
 
 /// How long the controller has to report a setting before the other brokers are asked too.
 const CONTROLLER_HEAD_START: Duration = Duration::from_millis(500);
@@ -71,6 +72,13 @@ pub(super) async fn run(context: &Context, args: &DeleteArgs) -> Result<Report, 
             .extend(items.iter().map(|item| Failure::rejected(&item.name, code, None)));
         return Ok(Report { dry_run: true, ..report(&[]) }.with_errors(selection.failures));
     }
+    if args.danger.dry_run
+        && let Some(index) = items.iter().position(|item| item.name == SCHEMAS_TOPIC)
+        && let Some(refusal) = schemas_refusal(&client).await
+    {
+        items.remove(index);
+        selection.failures.push(refusal);
+    }
     let count = items.len();
     let prompt = format!("Delete {count} {}", if count == 1 { "topic" } else { "topics" });
     let mut preview = report(&items);
@@ -115,6 +123,14 @@ async fn table_notes(client: &Client, items: &[Item]) -> Vec<String> {
         )
     });
     notes.collect()
+}
+
+/// The schema registry forbids deleting and growing its topic alike, and only the latter can be validated.
+async fn schemas_refusal(client: &Client) -> Option<Failure> {
+    let wanted = [(SCHEMAS_TOPIC.to_owned(), 1)];
+    let results = admin::create_partitions(client, &wanted, ApplyMode::ValidateOnly).await.ok()?;
+    let refused = results.into_iter().find(|result| result.code == ErrorCode::PolicyViolation)?;
+    Some(Failure::rejected(refused.name, refused.code, refused.message.as_deref()))
 }
 
 /// Reads `delete.topic.enable`, because DeleteTopics has no validate-only mode. False if it cannot be read.

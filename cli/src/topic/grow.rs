@@ -36,7 +36,8 @@ struct Item {
 
 pub(super) async fn run(context: &Context, args: &GrowArgs) -> Result<Report, Failure> {
     let client = context.client().await?;
-    let selection = select::topics(&client, std::slice::from_ref(&args.topic)).await?;
+    let mut selection = select::topics(&client, std::slice::from_ref(&args.topic)).await?;
+    selection.skip_system_topics(std::slice::from_ref(&args.topic));
     let mut items = Vec::new();
     for topic in &selection.topics {
         let before = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);

@@ -15,7 +15,10 @@ use crate::failure::Failure;
 use crate::output::{Column, Report};
 use crate::position::{Bounds, Position, parse_position};
 use crate::select::PartitionSelector;
-use crate::{offset_bounds, rows, select};
+use crate::{offset_bounds, rows, select, units};
+
+/// A later time is a mistake. An earlier one may be the end of today, or now in another time zone.
+const FUTURE_TOLERANCE_MS: i64 = 48 * 3_600_000;
 
 pub(super) const COLUMNS: &[Column] = &[
     Column::text("TOPIC", "topic"),
@@ -143,6 +146,7 @@ async fn plan(
 ) -> Result<(Vec<Item>, Vec<Failure>), Failure> {
     let (found, mut failures) = offset_bounds::fetch(client, partitions, Some(position)).await?;
     let mut items = Vec::new();
+    let latest = Context::clock().now_ms + FUTURE_TOLERANCE_MS;
     for ((topic, partition), bounds) in found {
         let (Bounds { start, end, .. }, new_start) = (bounds, position.resolve(bounds));
         match position {
@@ -157,6 +161,13 @@ async fn plan(
                     "give a time as --before @{offset}, or delete all records with --before end"
                 )),
             ),
+            Position::Time(time) if time > latest && bounds.at_time.is_none() && start < end => {
+                let message = format!("{} is in the future", units::time(time));
+                let failure =
+                    Failure::item(format!("{topic}:{partition}"), "INVALID_TIMESTAMP", message);
+                failures
+                    .push(failure.fix("correct the time, or delete all records with --before end"));
+            }
             _ => items.push(Item {
                 topic,
                 partition,

@@ -36,6 +36,7 @@ impl Clock {
 /// # Errors
 /// Returns a message that lists the accepted formats.
 pub(crate) fn parse_timestamp(text: &str, clock: &Clock) -> Result<i64, String> {
+    check_epoch_number(text)?;
     parse_time(text, clock.now_ms, &clock.zone).ok_or_else(|| {
         if parse_time(text, clock.now_ms, &TimeZone::UTC).is_some() {
             return format!(
@@ -48,6 +49,28 @@ pub(crate) fn parse_timestamp(text: &str, clock: &Clock) -> Result<i64, String> 
              milliseconds, or a relative time such as -1h"
         )
     })
+}
+
+/// Refuses a number that would be read as a time decades away from the one that it plainly means.
+fn check_epoch_number(text: &str) -> Result<(), String> {
+    if !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Ok(());
+    }
+    let date = text.get(..8).and_then(|digits| digits.parse::<jiff::civil::Date>().ok());
+    match (text.len(), date.filter(|date| (2000..2100).contains(&date.year()))) {
+        (8 | 12 | 14, Some(date)) => Err(format!(
+            "\"{text}\" would count from 1970: write a date with hyphens, as in {date}"
+        )),
+        (16 | 19, _) if text.starts_with('1') => {
+            Err(format!("\"{text}\" is too large for milliseconds: write {}", &text[..13]))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether a number is more likely an epoch time than an offset that a partition has not reached.
+pub(crate) const fn may_be_time(number: i64) -> bool {
+    matches!(number, 1_000_000_000..=4_000_000_000 | 1_000_000_000_000..=4_000_000_000_000)
 }
 
 /// Parses a position.
@@ -69,6 +92,12 @@ pub(crate) fn parse_position(text: &str, clock: &Clock) -> Result<Position, Stri
     }
     if let Some(time) = text.strip_prefix('@') {
         return parse_timestamp(time, clock).map(Position::Time);
+    }
+    match text.split_at_checked(2) {
+        Some(("s@", time)) => return Err(format!("write kcat's {text} as @{time}")),
+        Some(("e@", time)) => return Err(format!("write kcat's {text} as ..@{time}")),
+        _ if text == "stored" => return Err("for the stored offsets, use --group".to_owned()),
+        _ => {}
     }
     let position = if let Some(digits) = text.strip_prefix('+') {
         number(digits).map(Position::AfterStart)
@@ -94,6 +123,19 @@ impl PositionRange {
     /// # Errors
     /// Returns a message that lists the accepted formats.
     pub(crate) fn parse(text: &str, clock: &Clock) -> Result<Self, String> {
+        let range = Self::parse_sides(text, clock)?;
+        match (range.from, range.to) {
+            (Some(Position::Offset(from)), Some(Position::Offset(to)))
+            | (Some(Position::Time(from)), Some(Position::Time(to)))
+                if to < from =>
+            {
+                Err(format!("the range \"{text}\" ends before it starts"))
+            }
+            _ => Ok(range),
+        }
+    }
+
+    fn parse_sides(text: &str, clock: &Clock) -> Result<Self, String> {
         let side = |part: &str| match part {
             "" => Ok(None),
             part => parse_position(part, clock).map(Some),
@@ -107,7 +149,16 @@ impl PositionRange {
         };
         // Times contain colons too, so use the first split that gives two valid positions.
         let splits = text.match_indices(':').filter_map(|(at, _)| {
-            let (from, to) = (side(&text[..at]).ok()?, side(&text[at + 1..]).ok()?);
+            let (from, end) = (side(&text[..at]).ok()?, &text[at + 1..]);
+            let as_time = || Some(Position::Time(parse_timestamp(end, clock).ok()?));
+            // In rpk's `@A:B`, both are times.
+            let to = match (from, side(end)) {
+                (Some(Position::Time(_)), Err(_)) => Some(as_time()?),
+                (Some(Position::Time(_)), Ok(Some(Position::Offset(to)))) if may_be_time(to) => {
+                    as_time()
+                }
+                (_, to) => to.ok()?,
+            };
             (from.is_some() || to.is_some()).then_some(Self { from, to })
         });
         splits.into_iter().next().ok_or(error)
@@ -137,7 +188,9 @@ mod tests {
         ] {
             assert_eq!(parse_position(text, &clock()), Ok(expected));
         }
-        for invalid in ["", "x", "--1", "+-1", "@tomorrow", "1.5"] {
+        for invalid in
+            ["", "x", "--1", "+-1", "@tomorrow", "1.5", "@20270101", "@1700000000000000000"]
+        {
             assert!(parse_position(invalid, &clock()).is_err(), "{invalid}");
         }
     }
@@ -154,6 +207,15 @@ mod tests {
             parse("@2023-11-14T22:13:20Z:end"),
             range(Some(Position::Time(NOW)), Some(Position::End))
         );
+        let times = |from, to| range(Some(Position::Time(from)), Some(Position::Time(to)));
+        assert_eq!(parse("@1700000000:1700000060"), times(NOW, NOW + 60_000));
+        assert_eq!(parse("@-2m:-1m"), times(NOW - 120_000, NOW - 60_000));
+        assert_eq!(parse("@2023-11-14T22:13:20Z:2023-11-14T22:14:20Z"), times(NOW, NOW + 60_000));
+        assert_eq!(
+            parse("@now:500"),
+            range(Some(Position::Time(NOW)), Some(Position::Offset(500)))
+        );
+        assert!(parse("9..5").is_err() && parse("@now..@-1h").is_err());
         assert!(parse("a..b").is_err());
         assert!(parse(":").is_err());
     }

@@ -59,6 +59,52 @@ fn a_time_without_its_at_sign_and_a_key_in_place_of_the_separator_are_refused() 
 }
 
 #[test]
+fn doubtful_input_is_refused_or_gets_a_warning() {
+    let cluster = TestCluster::builder().topic("t", 2).start_blocking().unwrap();
+    cluster.produce("t", 0, &[(b"k", b"v")]).unwrap();
+    for (line, code, part) in [
+        ("topic trim t --before @2999-01-01 --yes", 1, "is in the future"),
+        ("topic trim t --before @1798779000000000000 --yes", 2, "write 1798779000000"),
+        ("topic create orders 3", 2, "orders:3"),
+        ("group seek g --topic t --to 1798779000 --yes", 1, "--to @1798779000"),
+        ("group seek g --topic t --to @20270101 --yes", 2, "2027-01-01"),
+        ("group seek g --topic t --by -1 --yes", 0, "no committed offset"),
+        ("group seek g --topic t --to 99 --yes", 0, "the end is used"),
+        ("partition move t --to 1,1 --dry-run", 1, "named twice"),
+        ("partition move t --to 9 --dry-run", 0, "broker 9 is down or does not exist"),
+        ("partition rebalance --exclude-broker 9 --apply", 2, "no such broker"),
+        ("acl grant user:ann read t --deny --dry-run", 0, "write User:ann"),
+        ("acl grant ann read *-eu --deny --dry-run", 0, "is no pattern"),
+        ("consume t -e -f %s", 0, "unlike in kcat"),
+        ("consume t --from-beginning", 2, "--offset start"),
+        ("produce t --acks -1 -H auth:YQ==", 0, "\"auth:YQ\""),
+    ] {
+        let (found, text) = run(&cluster, line);
+        assert!(found == code && text.contains(part), "{line}: {found}, {text}");
+    }
+    assert_eq!(cluster.records("t").unwrap().len(), 1);
+    for line in ["topic grow * +1", "topic set * cleanup.policy=delete"] {
+        let (code, text) = run(&cluster, line);
+        assert!(code == 0 && !text.contains("__consumer_offsets"), "{line}: {text}");
+    }
+    assert!(run(&cluster, "topic set * segment.ms=1d").1.contains("__consumer_offsets"));
+}
+
+#[test]
+fn a_dry_run_fails_like_the_deletion_of_the_registrys_topic() {
+    let builder = TestCluster::builder().config("ottla.schema.registry.listener", "127.0.0.1:0");
+    let cluster =
+        builder.topic_with("_schemas", |topic| topic.compacted().keep()).start_blocking().unwrap();
+    for flag in ["--yes", "--dry-run"] {
+        let (code, text) = run(&cluster, &format!("topic delete _schemas {flag}"));
+        assert!(
+            code == 1 && text.contains("POLICY_VIOLATION") && !text.contains("would be"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
 fn a_repeated_unset_says_that_no_override_was_set() {
     let cluster = TestCluster::builder().topic("t", 1).start_blocking().unwrap();
     assert_eq!(run(&cluster, "topic set t retention.ms=1d").0, 0);
