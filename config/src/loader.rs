@@ -185,6 +185,10 @@ impl LoadedConfig {
     pub fn misspelt(&self) -> impl Iterator<Item = (&str, LoadProblem)> {
         let in_file =
             self.unknown.iter().filter(|(_, origin)| matches!(origin, Origin::File { .. }));
+        // Bitnami's chart writes `logs.dir` beside it, for Java's own log.
+        let has_log_dir =
+            self.values.contains_key("log.dir") || self.values.contains_key("log.dirs");
+        let in_file = in_file.filter(move |(name, _)| !has_log_dir || *name != "logs.dir");
         in_file.filter_map(|(name, origin)| {
             let sentence = unknown_keys::did_you_mean(name, &ignored::intended_key(name)?);
             Some((name.as_str(), LoadProblem { origin: origin.clone(), sentence }))

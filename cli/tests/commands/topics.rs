@@ -93,6 +93,7 @@ fn doubtful_input_is_refused_or_gets_a_warning() {
 #[test]
 fn a_dry_run_fails_like_the_deletion_of_the_registrys_topic() {
     let builder = TestCluster::builder().config("ottla.schema.registry.listener", "127.0.0.1:0");
+    let builder = builder.config("ottla.schema.registry.takeover", "start");
     let cluster =
         builder.topic_with("_schemas", |topic| topic.compacted().keep()).start_blocking().unwrap();
     for flag in ["--yes", "--dry-run"] {

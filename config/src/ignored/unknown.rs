@@ -24,7 +24,6 @@ const SECURITY: &[&str] = &[
     "oauth",
     "password",
     "principal",
-    "quota",
     "rbac",
     "sasl",
     "secret",

@@ -10,7 +10,6 @@ use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, Error};
 
 use crate::kerberos::{KerberosError, KerberosLogin, TicketSource};
-use crate::tls::UnsupportedCertificate;
 
 /// The first two bytes of a TLS alert, which arrive in place of a frame's length.
 const TLS_ALERT_PREFIX: u32 = 0x1503;
@@ -18,6 +17,22 @@ const PLAINTEXT_HINT: &str =
     "set security.protocol to PLAINTEXT, or to SASL_PLAINTEXT if the listener requires a password";
 
 const KDC_HINT: &str = "check the KDC that krb5.conf (or KRB5_CONFIG) names, and the network to it";
+
+/// Why Ottla does not accept a certificate.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{cause}: {fix}")]
+pub struct UnsupportedCertificate {
+    pub cause: String,
+    pub fix: String,
+}
+
+impl UnsupportedCertificate {
+    /// The explanation that a verifier has put into this error, if any.
+    pub(crate) fn in_error(error: &Error) -> Option<&Self> {
+        let Error::InvalidCertificate(CertificateError::Other(other)) = error else { return None };
+        other.0.downcast_ref()
+    }
+}
 
 /// Why a client cannot complete TLS or SASL with a listener.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -30,6 +30,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, Error, InconsistentKeys, ServerConfig};
 
 use crate::diagnosis::SecurityProblem;
+pub use crate::diagnosis::UnsupportedCertificate;
 use crate::file_stamps::FileStamps;
 
 mod algorithms;
@@ -43,7 +44,6 @@ pub use probe::probe_certificate;
 use stream::TlsStream;
 use trust::TrustStore;
 use unsupported::Position;
-pub use unsupported::UnsupportedCertificate;
 
 /// The minimum interval between checks of the files that new connections trigger.
 const RELOAD_CHECK_INTERVAL: Duration = Duration::from_secs(1);

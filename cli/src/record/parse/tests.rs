@@ -64,7 +64,9 @@ fn hand_written_lines_are_read() {
     assert_eq!(read.value.as_deref(), Some(document.as_bytes()), "as it stands");
     assert_eq!(read.key.as_deref(), Some(&b"1.50"[..]));
     assert_eq!(read.headers, [header("h", Some(b"1.0"))]);
-    assert_eq!(parse(b"{\"key\":null}\r"), Ok(JsonRecord::default()));
+    let without_value = JsonRecord { warning: Some(NO_VALUE), ..JsonRecord::default() };
+    assert_eq!(parse(b"{\"key\":null}\r"), Ok(without_value));
+    assert_eq!(parse(br#"{"value":null}"#), Ok(JsonRecord::default()));
 }
 
 #[test]

@@ -269,6 +269,23 @@ fn a_cluster_continues_after_it_accepts_the_loss_of_metadata() {
 }
 
 #[test]
+fn nodes_that_start_before_the_recovered_one_keep_their_sole_replicas() {
+    let mut cluster = Cluster::new();
+    cluster.await_success("topic create moved --assignment 0");
+    cluster.await_success("partition move moved --to 1 --wait");
+    assert!(cluster.run("produce moved", "record").0);
+    cluster.await_success("topic create late:1:3");
+    cluster.lose_metadata(&ALL);
+    cluster.await_success("cluster recover -c 0.properties --yes");
+    cluster.spawn(&[1, 2]);
+    cluster.await_text("1.log", "truncating a damaged log");
+    cluster.start(&[0]);
+    cluster.await_output("consume moved -e", "record");
+    let log = fs::read_to_string(cluster.path("1.log")).unwrap();
+    assert!(!log.contains("unassigned replica"), "{log}");
+}
+
+#[test]
 fn a_single_broker_continues_after_it_accepts_the_loss_of_metadata() {
     for is_standalone in [true, false] {
         let mut cluster = Cluster::single(is_standalone);

@@ -22,7 +22,8 @@ use rustls::{
     SignatureScheme,
 };
 
-use super::unsupported::{Position, UnsupportedCertificate};
+use super::UnsupportedCertificate;
+use super::unsupported::Position;
 use super::{HostCheck, TlsError};
 
 /// The paths of the CA bundle on common systems.

@@ -3,9 +3,9 @@
 //! It only explains and warns: whether a certificate is accepted is decided in `trust`.
 
 use ottla_security::certificate::properties::{KeyType, Properties};
-use rustls::{CertificateError, Error};
 
 use super::algorithms;
+use crate::diagnosis::UnsupportedCertificate;
 
 const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
 /// P-256, P-384 and P-521.
@@ -35,14 +35,6 @@ pub(crate) const KEY_TYPES: &str =
 /// Kafka's documentation described version 1 until 2.5.
 const ADD_EXTENSIONS: &str = "sign it again with extensions to get version 3: openssl x509 -req … -extfile \
     FILE, where FILE has the line subjectAltName=DNS:HOST";
-
-/// Why Ottla does not accept a certificate.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{cause}: {fix}")]
-pub struct UnsupportedCertificate {
-    pub cause: String,
-    pub fix: String,
-}
 
 /// Where a certificate stands in its chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,12 +71,6 @@ impl UnsupportedCertificate {
             };
             Self::find(&certificate, position)
         })
-    }
-
-    /// The explanation that a verifier has put into this error, if any.
-    pub(crate) fn in_error(error: &Error) -> Option<&Self> {
-        let Error::InvalidCertificate(CertificateError::Other(other)) = error else { return None };
-        other.0.downcast_ref()
     }
 }
 

@@ -32,6 +32,23 @@ fn a_journal_failure_with_a_pending_entry_is_reported() {
     });
 }
 
+/// Raft writes nothing to an idle log, so it would never notice.
+#[test]
+fn a_log_that_fails_outside_raft_stops_its_instance() {
+    simulate(async {
+        let cluster = Cluster::formed(33).await;
+        let (group, partition) = (cluster.group(0), cluster.partition(0));
+        cluster.converge().await;
+        partition.stop_group_if_full();
+        assert_eq!(group.failure(), None);
+        partition
+            .maintain(|log, _| log.fail_flush(&std::io::ErrorKind::StorageFull.into()))
+            .unwrap();
+        partition.stop_group_if_full();
+        assert!(group.failure().is_some(), "only a failed group is restarted");
+    });
+}
+
 #[test]
 fn a_snapshot_that_cannot_be_installed_ends_the_instance_and_another_can_be_started() {
     simulate(async {

@@ -254,9 +254,10 @@ async fn an_unknown_server_error_has_its_cause_in_the_log() {
     capture_logs();
     let cluster = TestCluster::builder().topic("unexplained", 1).start().await.unwrap();
     let mut client = Client::open(cluster.bootstrap());
-    let topic = json!({"Name": "unexplained", "Count": 20_000, "Assignments": null});
-    let response = client.call(37, 1, &json!({"Topics": [topic], "TimeoutMs": 10_000}));
-    assert_eq!(response["Results"][0]["ErrorCode"], -1, "{response}");
+    let change = json!({"Name": "retention.ms", "ConfigOperation": 9, "Value": "1"});
+    let topic = json!({"ResourceType": 2, "ResourceName": "unexplained", "Configs": [change]});
+    let response = client.call(44, 0, &json!({"Resources": [topic], "ValidateOnly": false}));
+    assert_eq!(response["Responses"][0]["ErrorCode"], -1, "{response}");
     let batch = Batch::new(1).with(|batch| batch.attributes = 5);
     let topic =
         json!({"Name": "unexplained", "PartitionData": [{"Index": 0, "Records": batch.hex()}]});
@@ -265,7 +266,7 @@ async fn an_unknown_server_error_has_its_cause_in_the_log() {
     assert_eq!(response["Responses"][0]["PartitionResponses"][0]["ErrorCode"], -1, "{response}");
     assert_contains_all(
         &log_capture::text(),
-        &["too many partitions or ACLs", "error=\"UNKNOWN_SERVER_ERROR\""],
+        &["unsupported operation or resource type", "error=\"UNKNOWN_SERVER_ERROR\""],
     );
 }
 

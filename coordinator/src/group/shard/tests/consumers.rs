@@ -276,10 +276,10 @@ fn heartbeats_are_faster_while_the_group_changes() {
     fixture.advance_ms(1);
     assert_eq!(interval(fixture.send(minimal("a", 2))), 5_000);
     // The interval grows with the number of members.
-    for member in 0..399 {
+    for member in 0..398 {
         fixture.send(joining(&format!("m{member}"), &["t"])).unwrap();
     }
-    assert_eq!(interval(fixture.send(minimal("a", 2))), 800);
+    assert_eq!(interval(fixture.send(joining("last", &["t"]))), 800);
 }
 
 #[test]
