@@ -15,6 +15,7 @@ use ottla_security::acl::{
     AccessDecision, AccessRequest, Acl, AclSet, Authorizer, CLUSTER_NAME, Operation, PatternKind,
     Permission, ResourceKind, Rule, WILDCARD, misspelled_group_warning, unmatched_groups_warning,
 };
+use ottla_security::address::{self, Network};
 use serde_json::{Value, json};
 
 use crate::context::{Context, DryRun, warn};
@@ -291,8 +292,8 @@ impl RuleArgs {
 
 async fn grant(context: &Context, args: &RuleArgs) -> Result<Report, Failure> {
     let acls = args.acls()?;
-    if args.user.is_empty() {
-        return Err(Failure::usage("the user's name is empty"));
+    if args.user.is_empty() || acls.iter().any(|acl| acl.name.is_empty()) {
+        return Err(Failure::usage("the name of the user or of a resource is empty"));
     }
     let warnings: BTreeSet<String> = acls.iter().filter_map(unmatchable_warning).collect();
     warnings.iter().for_each(|warning| warn(warning));
@@ -322,17 +323,27 @@ async fn grant(context: &Context, args: &RuleArgs) -> Result<Report, Failure> {
 
 /// Kafka stores such an ACL too, but it applies to nothing, which is dangerous if it denies.
 fn unmatchable_warning(acl: &Acl) -> Option<String> {
+    let (kind, user) = acl.principal.split_once(':').unwrap_or_default();
     let is_wildcard = acl.name == WILDCARD && acl.pattern == PatternKind::Literal;
-    match acl.principal.split_once(':') {
-        Some((kind, name)) if kind != "User" && kind.eq_ignore_ascii_case("user") => {
-            Some(format!("{} matches nobody: write User:{name}", acl.principal))
-        }
-        _ if acl.name.contains(['*', '?']) && !is_wildcard => Some(format!(
-            "{} is no pattern: only a * at the end is, and other characters stand for themselves",
-            resource_text(acl)
-        )),
-        _ => None,
-    }
+    let is_topic_character = |next: char| next.is_ascii_alphanumeric() || "._-".contains(next);
+    let is_address = Network::parse(&acl.host).is_ok() || address::parse(&acl.host).is_some();
+    Some(if kind != "User" && kind.eq_ignore_ascii_case("user") {
+        format!("{} matches nobody: write User:{user}", acl.principal)
+    } else if user != WILDCARD && (user.contains('*') || user.contains(',') && !user.contains('='))
+    {
+        format!("{user} is one name, and no pattern or list")
+    } else if acl.name.contains(['*', '?']) && !is_wildcard {
+        format!("{} is no pattern: only a * at the end is", resource_text(acl))
+    } else if acl.resource == ResourceKind::Topic
+        && !is_wildcard
+        && !acl.name.chars().all(is_topic_character)
+    {
+        format!("no topic can be named {}", acl.name)
+    } else if acl.host != WILDCARD && !is_address {
+        format!("--host {} matches nobody: write an IP address or a network", acl.host)
+    } else {
+        return None;
+    })
 }
 
 /// Says what happened to the report's ACLs, because the table alone looks like that of `acl list`.

@@ -20,9 +20,9 @@ use crate::context::{ConfirmArgs, Confirmation, Context, warn};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{Column, Report};
-use crate::position::{Bounds, Position, may_be_time, parse_position};
+use crate::position::{Bounds, Position, is_far_ahead, may_be_time, parse_position};
 use crate::select::PartitionSelector;
-use crate::{offset_bounds, rows, select};
+use crate::{offset_bounds, rows, select, units};
 
 pub(super) const COLUMNS: &[Column] = &[
     Column::text("GROUP", "group"),
@@ -194,6 +194,12 @@ async fn plan(
         SeekTarget::To(Position::Offset(offset)) if offset > last_end => {
             warn(&format!(
                 "offset {offset} is beyond the end of every partition, so the end is used"
+            ));
+        }
+        SeekTarget::To(Position::Time(time)) if is_far_ahead(time, Context::clock().now_ms) => {
+            warn(&format!(
+                "{} is in the future, so all older records are skipped",
+                units::time(time)
             ));
         }
         SeekTarget::By(_) if found.iter().any(|(one, _)| !committed.contains_key(one)) => {

@@ -33,6 +33,7 @@ const SPELLINGS: &[(&str, &str, &str)] = &[
     ("consume", "-F", "--command-config FILE"),
     ("produce", "--topic", "the topic without an option"),
     ("produce", "-t", "the topic without an option"),
+    ("produce", "-1", "no -p, to use the partitioner"),
     ("produce", "-Z", "--null ''"),
     ("produce", "-l", "< FILE"),
     ("produce", "-f", "--key-separator SEPARATOR, or --input json"),

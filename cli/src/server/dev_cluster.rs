@@ -102,10 +102,12 @@ pub(super) fn broker_configs(
 fn check_conflicts(base: &ServerConfig, args: &DevArgs, brokers: u16) -> Result<(), Failure> {
     let is_set = |key: &str| base.loaded.origins.contains_key(key);
     if let Some(key) = PER_BROKER_KEYS.into_iter().find(|key| is_set(key)) {
-        return Err(Failure::usage(format!(
+        let failure = Failure::usage(format!(
             "--brokers {brokers} gives every broker a {key} of its own: leave {key} out, or run \
              `ottla serve` once for each broker"
-        )));
+        ));
+        let secure = "to secure it, set listener.security.protocol.map=PLAINTEXT:SASL_SSL,CONTROLLER:PLAINTEXT";
+        return Err(if key == "listeners" { failure.fix(secure) } else { failure });
     }
     if args.data.is_none() && (is_set("log.dirs") || is_set("log.dir")) {
         return Err(Failure::usage(format!(

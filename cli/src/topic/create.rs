@@ -188,10 +188,9 @@ fn item(result: &CreatableTopicResult, effect: ApplyMode) -> Item {
 /// Refuses `orders 3`, which would create a topic called 3.
 fn check_names(topics: &[String]) -> Result<(), Failure> {
     let is_count = |text: &String| text.len() <= 4 && text.parse::<u16>().is_ok();
-    match topics {
-        [name, counts @ ..]
-            if !is_count(name) && matches!(counts.len(), 1 | 2) && counts.iter().all(is_count) =>
-        {
+    let names = topics.len() - topics.iter().rev().take_while(|text| is_count(text)).count();
+    match topics.split_at(names) {
+        ([.., name], counts @ ([_] | [_, _])) => {
             let failure =
                 Failure::usage(format!("{} would be the name of another topic", counts[0]));
             Err(failure.fix(format!(

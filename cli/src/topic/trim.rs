@@ -13,12 +13,9 @@ use serde::Serialize;
 use crate::context::{ConfirmArgs, Confirmation, Context};
 use crate::failure::Failure;
 use crate::output::{Column, Report};
-use crate::position::{Bounds, Position, parse_position};
+use crate::position::{Bounds, Position, is_far_ahead, may_be_time, parse_position};
 use crate::select::PartitionSelector;
 use crate::{offset_bounds, rows, select, units};
-
-/// A later time is a mistake. An earlier one may be the end of today, or now in another time zone.
-const FUTURE_TOLERANCE_MS: i64 = 48 * 3_600_000;
 
 pub(super) const COLUMNS: &[Column] = &[
     Column::text("TOPIC", "topic"),
@@ -145,38 +142,55 @@ async fn plan(
     position: Position,
 ) -> Result<(Vec<Item>, Vec<Failure>), Failure> {
     let (found, mut failures) = offset_bounds::fetch(client, partitions, Some(position)).await?;
-    let mut items = Vec::new();
-    let latest = Context::clock().now_ms + FUTURE_TOLERANCE_MS;
-    for ((topic, partition), bounds) in found {
-        let (Bounds { start, end, .. }, new_start) = (bounds, position.resolve(bounds));
-        match position {
-            // It is more likely a mistake than a wish to delete everything. Kafka refuses it too.
-            Position::Offset(offset) if offset > end && start < end => failures.push(
-                Failure::item(
-                    format!("{topic}:{partition}"),
-                    "OFFSET_OUT_OF_RANGE",
-                    format!("offset {offset} is beyond the partition's end, {end}"),
-                )
-                .fix(format!(
-                    "give a time as --before @{offset}, or delete all records with --before end"
-                )),
-            ),
-            Position::Time(time) if time > latest && bounds.at_time.is_none() && start < end => {
-                let message = format!("{} is in the future", units::time(time));
-                let failure =
-                    Failure::item(format!("{topic}:{partition}"), "INVALID_TIMESTAMP", message);
-                failures
-                    .push(failure.fix("correct the time, or delete all records with --before end"));
-            }
-            _ => items.push(Item {
-                topic,
-                partition,
-                start,
-                new_start,
-                end,
-                deleted: new_start - start,
-            }),
-        }
+    let longest = found.iter().map(|(_, bounds)| bounds.end - bounds.start).max().unwrap_or(0);
+    let now_ms = Context::clock().now_ms;
+    let with_records = found.iter().filter(|(_, bounds)| bounds.start < bounds.end);
+    let refused = Vec::from_iter(with_records.filter_map(|((topic, partition), bounds)| {
+        let (code, message, fix) = beyond_end(position, *bounds, longest, now_ms)?;
+        let fix = format!("nothing was deleted; {fix}, or delete all records with --before end");
+        Some(Failure::item(format!("{topic}:{partition}"), code, message).fix(fix))
+    }));
+    // A position that is a mistake in one partition is probably one in the others too.
+    if !refused.is_empty() {
+        failures.extend(refused);
+        return Ok((Vec::new(), failures));
     }
-    Ok((items, failures))
+    let items = found.into_iter().map(|((topic, partition), bounds)| {
+        let (Bounds { start, end, .. }, new_start) = (bounds, position.resolve(bounds));
+        Item { topic, partition, start, new_start, end, deleted: new_start - start }
+    });
+    Ok((items.collect(), failures))
+}
+
+/// The code, message and fix for a position that is more likely a mistake than a wish to delete everything.
+/// `longest` is the most records that a selected partition has.
+fn beyond_end(
+    position: Position,
+    Bounds { end, at_time, .. }: Bounds,
+    longest: i64,
+    now_ms: i64,
+) -> Option<(&'static str, String, String)> {
+    let fix = |number, otherwise: &str| match may_be_time(number) {
+        true => format!("give a time as --before @{number}"),
+        false => otherwise.to_owned(),
+    };
+    match position {
+        // Kafka refuses it too.
+        Position::Offset(offset) if offset > end => Some((
+            "OFFSET_OUT_OF_RANGE",
+            format!("offset {offset} is beyond the partition's end, {end}"),
+            fix(offset, "select partitions as TOPIC:PARTITIONS"),
+        )),
+        Position::AfterStart(count) if count > longest => Some((
+            "OFFSET_OUT_OF_RANGE",
+            format!("no selected partition has {count} records"),
+            fix(count, "correct the number"),
+        )),
+        Position::Time(time) if at_time.is_none() && is_far_ahead(time, now_ms) => Some((
+            "INVALID_TIMESTAMP",
+            format!("{} is in the future", units::time(time)),
+            "correct the time".to_owned(),
+        )),
+        _ => None,
+    }
 }

@@ -73,6 +73,11 @@ pub(crate) const fn may_be_time(number: i64) -> bool {
     matches!(number, 1_000_000_000..=4_000_000_000 | 1_000_000_000_000..=4_000_000_000_000)
 }
 
+/// Whether a time is too late to mean the end of today, or now in another time zone.
+pub(crate) const fn is_far_ahead(time: i64, now_ms: i64) -> bool {
+    time > now_ms + 48 * 3_600_000
+}
+
 /// Parses a position.
 ///
 /// # Errors

@@ -65,7 +65,14 @@ fn doubtful_input_is_refused_or_gets_a_warning() {
     for (line, code, part) in [
         ("topic trim t --before @2999-01-01 --yes", 1, "is in the future"),
         ("topic trim t --before @1798779000000000000 --yes", 2, "write 1798779000000"),
+        ("topic trim t --before +2 --yes", 1, "no selected partition has 2 records"),
+        ("topic trim t --before 2 --yes", 1, "nothing was deleted"),
         ("topic create orders 3", 2, "orders:3"),
+        ("topic create a b 3 1", 2, "b:3:1"),
+        ("group seek h --topic t --to @2999-01-01 --yes", 0, "is in the future"),
+        ("acl grant ann read a,b --deny --dry-run", 0, "no topic can be named a,b"),
+        ("acl grant an* read t --deny --dry-run", 0, "no pattern or list"),
+        ("acl grant ann read t --host localhost --dry-run", 0, "matches nobody"),
         ("group seek g --topic t --to 1798779000 --yes", 1, "--to @1798779000"),
         ("group seek g --topic t --to @20270101 --yes", 2, "2027-01-01"),
         ("group seek g --topic t --by -1 --yes", 0, "no committed offset"),
@@ -82,7 +89,9 @@ fn doubtful_input_is_refused_or_gets_a_warning() {
         let (found, text) = run(&cluster, line);
         assert!(found == code && text.contains(part), "{line}: {found}, {text}");
     }
-    assert_eq!(cluster.records("t").unwrap().len(), 1);
+    cluster.produce("t", 1, &[(b"k", b"1"), (b"k", b"2"), (b"k", b"3")]).unwrap();
+    assert_eq!(run(&cluster, "topic trim t --before 2 --yes").0, 1);
+    assert_eq!(cluster.records("t").unwrap().len(), 4, "the longer partition is refused too");
     for line in ["topic grow * +1", "topic set * cleanup.policy=delete"] {
         let (code, text) = run(&cluster, line);
         assert!(code == 0 && !text.contains("__consumer_offsets"), "{line}: {text}");

@@ -13,7 +13,7 @@ use ottla_protocol::model::NodeId;
 use super::random::Random;
 
 /// A choice can leave the later partitions no even one. Small topics are placed again then.
-const ATTEMPTS: usize = 16;
+const ATTEMPTS: usize = 32;
 const REPEATED_PARTITIONS_MAX: usize = 256;
 
 /// A broker that replicas can be put on.
@@ -87,11 +87,11 @@ pub fn place(
     }
     let attempts = if partitions <= REPEATED_PARTITIONS_MAX { ATTEMPTS } else { 1 };
     let mut best = None;
-    for _ in 0..attempts {
-        let mut placer = Placer::new(candidates.clone(), replicas);
+    for attempt in 0..attempts {
+        let mut placer = Placer::new(candidates.clone(), replicas, attempt % 2 == 0);
         let placed = Vec::from_iter((0..partitions).map(|_| placer.next(random)));
         let imbalance = placer.imbalance();
-        if imbalance == [0; 4] {
+        if imbalance == [0; 5] {
             return Ok(placed);
         }
         if best.as_ref().is_none_or(|(least, _)| imbalance < *least) {
@@ -115,10 +115,13 @@ struct Placer {
     replicas: usize,
     /// How many of a partition's replicas may be on fenced brokers.
     fenced_max: usize,
+    /// Whether ties are broken for the sake of the next partition. That is usually best, but it excludes some
+    /// even placements.
+    looks_ahead: bool,
 }
 
 impl Placer {
-    fn new(candidates: Vec<Candidate>, replicas: usize) -> Self {
+    fn new(candidates: Vec<Candidate>, replicas: usize, looks_ahead: bool) -> Self {
         let mut live_racks =
             Vec::from_iter(candidates.iter().filter(|one| !one.fenced).map(|one| one.rack));
         // A fenced broker may stand in for its rack, but the partition needs a live majority to work at all.
@@ -126,7 +129,7 @@ impl Placer {
         live_racks.sort_unstable();
         live_racks.dedup();
         let fenced_max = if live_racks.len() >= replicas { 0 } else { fenced_max };
-        Self { candidates, replicas, fenced_max }
+        Self { candidates, replicas, fenced_max, looks_ahead }
     }
 
     /// The replicas of the next partition.
@@ -136,7 +139,8 @@ impl Placer {
         let leader = live.min_by_key(|Candidate { topic, total, .. }| {
             // A sole replica is the leader, and replicas cost more to move than leaders.
             let sole = if self.replicas == 1 { total.replicas } else { 0 };
-            (topic.leaders, sole, total.leaders, topic.replicas, total.replicas)
+            let replicas = self.looks_ahead.then_some((topic.replicas, total.replicas));
+            (topic.leaders, sole, total.leaders, replicas)
         });
         let mut chosen = Vec::from_iter(leader.copied());
         while let Some(follower) = self.follower(&chosen).filter(|_| chosen.len() < self.replicas) {
@@ -160,19 +164,21 @@ impl Placer {
         let best = free.min_by_key(|Candidate { rack, fenced, topic, total, .. }| {
             let in_rack = chosen.iter().filter(|other| other.rack == *rack).count();
             // Those with few leaders are left for the next partitions, which they will lead.
-            let leaders = Reverse((topic.leaders, total.leaders));
+            let leaders = self.looks_ahead.then_some(Reverse((topic.leaders, total.leaders)));
             (in_rack, *fenced, topic.replicas, total.replicas, leaders)
         });
         best.copied()
     }
 
     /// By how much the live brokers' counts differ beyond one, with those that cost most to correct first.
-    fn imbalance(&self) -> [usize; 4] {
-        let counts: [fn(&Candidate) -> usize; 4] = [
+    fn imbalance(&self) -> [usize; 5] {
+        let counts: [fn(&Candidate) -> usize; 5] = [
             |one| one.topic.replicas,
             |one| one.total.replicas,
             |one| one.topic.leaders,
             |one| one.total.leaders,
+            // With even followers, a later partition with one replica can keep both totals even.
+            |one| one.total.replicas - one.total.leaders,
         ];
         counts.map(|count| {
             let live = self.candidates.iter().filter(|one| !one.fenced).map(count);

@@ -26,10 +26,7 @@ pub(crate) struct StoreTime {
 }
 
 impl StoreTime {
-    /// Probes the store, and takes the time from the probe object.
-    ///
-    /// # Errors
-    /// A store request fails, or the store does not return the written object.
+    #[cfg(test)]
     pub(crate) async fn read(
         store: &dyn ObjectStore,
         sources: (&Clock, &RandomSource),
@@ -38,7 +35,11 @@ impl StoreTime {
         Self::probe(store, sources, cluster).await.map(|(time, _)| time)
     }
 
-    /// As [`Self::read`], and also returns a fault of the store that does not prevent a restore.
+    /// Probes the store, and takes the time from the probe object. Also returns a fault of the store that
+    /// does not prevent a restore.
+    ///
+    /// # Errors
+    /// A store request fails, or the store lacks something that a restore needs.
     pub(crate) async fn probe(
         store: &dyn ObjectStore,
         (clock, random): (&Clock, &RandomSource),

@@ -126,20 +126,16 @@ impl Restorer {
         self.jobs.begin_step(step, all);
     }
 
-    async fn store_time(&self) -> Result<StoreTime, RestoreError> {
+    /// Returns the store's time, and a fault that does not prevent a restore.
+    async fn probe_store(&self) -> Result<(StoreTime, Option<RestoreError>), RestoreError> {
         let RestorerParts { store, clock, random, metadata, .. } = &self.parts;
         let image = metadata.image();
         store_marker::check(&**store, &image).await?;
-        StoreTime::read(&**store, (clock, random), &paths::backup_name(&image)).await
+        StoreTime::probe(&**store, (clock, random), &paths::backup_name(&image)).await
     }
 
     async fn check_store(&self) -> Result<(), RestoreError> {
-        let RestorerParts { store, clock, random, metadata, .. } = &self.parts;
-        let image = metadata.image();
-        store_marker::check(&**store, &image).await?;
-        let me = paths::backup_name(&image);
-        let (_, fault) = StoreTime::probe(&**store, (clock, random), &me).await?;
-        fault.map_or(Ok(()), Err)
+        self.probe_store().await?.1.map_or(Ok(()), Err)
     }
 
     /// Runs expensive work on a disk thread, so that it does not block other tasks.
@@ -156,7 +152,7 @@ impl Restorer {
         let image = metadata.image();
         let (me, as_of) = (&*paths::backup_name(&image), request.as_of.map(Timestamp));
         self.begin_step("looking for backups", 0);
-        let time = self.store_time().await?;
+        let (time, fault) = self.probe_store().await?;
         let clusters = discovery::list_clusters(&**store).await?;
         self.check_id(&image, clusters.get(me)).await?;
         let chosen = match discovery::choose(&clusters, me, request.cluster.as_deref(), as_of) {
@@ -173,6 +169,7 @@ impl Restorer {
                 LostCluster { image, notes, ..LostCluster::default() }
             }
         };
+        lost.notes.extend(fault.map(|fault| fault.cause));
         let lineage = (chosen.as_deref().unwrap_or(kafka::ID), me);
         lost.schema_losses = assumed_losses(clusters.keys().filter(|name| *name != me).count());
         let schema_restorer = SchemaRestorer { store: &**store, registry, host, lineage };

@@ -151,3 +151,18 @@ fn a_series_of_topics_leaves_the_balancer_nothing_to_move() {
         }
     }
 }
+
+#[test]
+fn topics_with_different_factors_keep_the_totals_even() {
+    for seed in 0..50 {
+        let (mut random, mut total) = (Random::new(seed), ReplicaCounts::new());
+        for factor in [3, 2, 1] {
+            let (brokers, earlier) = ([1, 2, 3].map(|id| broker(id, None)), ReplicaCounts::new());
+            let placed =
+                super::place(brokers, (2, factor), (&earlier, &total), &mut random).unwrap();
+            placed.iter().for_each(|replicas| count_partition(&mut total, replicas));
+        }
+        let even = ReplicaCount { replicas: 4, leaders: 2 };
+        assert!(total.values().all(|count| *count == even), "seed {seed}: {total:?}");
+    }
+}
