@@ -79,10 +79,12 @@ pub(crate) struct ConsumerGroup {
     regex_scans: BTreeMap<Arc<str>, RegexScan>,
     /// The time of the last epoch bump, if there was one since the group was loaded.
     changed_at: Option<MonoTime>,
+    /// When a member left while the target assignment was current.
+    left_at: Option<MonoTime>,
 }
 
 heap_size!(ConsumerGroup: id, targets, members, static_members, subscriptions, regexes, owners,
-    acknowledged, regex_scans; epoch, metadata_hash, target, topics_seen, changed_at);
+    acknowledged, regex_scans; epoch, metadata_hash, target, topics_seen, changed_at, left_at);
 
 impl ConsumerGroup {
     pub(crate) fn new(id: Arc<str>) -> Self {
@@ -101,6 +103,7 @@ impl ConsumerGroup {
             topics_seen: None,
             regex_scans: BTreeMap::new(),
             changed_at: None,
+            left_at: None,
         }
     }
 

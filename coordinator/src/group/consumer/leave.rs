@@ -4,6 +4,8 @@
 
 use std::sync::Arc;
 
+use ottla_protocol::model::MonoTime;
+
 use super::ConsumerGroup;
 use super::heartbeat::{STATIC_LEAVE_EPOCH, fenced, unknown_instance};
 use super::record::{ConsumerChange, GroupEpoch, TargetEpoch};
@@ -43,6 +45,13 @@ impl ConsumerGroup {
             ..member.current.clone()
         };
         self.write_change(ctx, ConsumerChange::Current(Arc::clone(id), Some(current)));
+    }
+
+    /// Notes that a member is about to leave. Later leaves do not postpone the same assignment further.
+    pub(crate) const fn note_leave(&mut self, now: MonoTime) {
+        if self.epoch <= self.target.epoch {
+            self.left_at = Some(now);
+        }
     }
 
     /// Removes members and bumps the group epoch, so that their partitions are reassigned.

@@ -54,6 +54,11 @@ impl ConsumerGroup {
         }
         let settings = ctx.settings.consumer.for_group(&self.id, ctx.image);
         let is_first = self.targets.is_empty();
+        // Members often stop together, and librdkafka hangs if it is destroyed with an unseen assignment.
+        let pause = settings.assignment_interval / 2;
+        if !is_first && self.left_at.is_some_and(|at| ctx.now.mono.since(at) < pause) {
+            return;
+        }
         if is_first || has_elapsed(self.target.computed_at, settings.assignment_interval, ctx.now) {
             self.update_target_now(ctx);
         }

@@ -130,6 +130,7 @@ impl GroupShard {
         if request.member_epoch == STATIC_LEAVE_EPOCH {
             group.leave_temporarily(&mut ctx, &member_id);
         } else {
+            group.note_leave(now.mono);
             self.fence_members(now, id, &[Arc::clone(&member_id)], effects);
         }
         Ok(ConsumerReply {

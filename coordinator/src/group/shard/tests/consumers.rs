@@ -283,6 +283,21 @@ fn heartbeats_are_faster_while_the_group_changes() {
 }
 
 #[test]
+fn the_partitions_of_a_member_that_left_are_assigned_after_a_pause() {
+    let mut fixture = Fixture::new();
+    let t = fixture.topic("t", 1);
+    fixture.send(joining("a", &["t"])).unwrap();
+    fixture.advance_ms(1_000);
+    let epoch = assigned(fixture.send(joining("b", &["t"]))).0;
+    fixture.advance_ms(1_000);
+    fixture.send(minimal("a", -1)).unwrap();
+    fixture.advance_ms(499);
+    assert_eq!(assigned(fixture.send(owning("b", epoch, Partitions::new()))), (epoch, None));
+    fixture.advance_ms(1);
+    assert_eq!(assigned(fixture.send(minimal("b", epoch))), (epoch + 1, Some(parts(t, 0..1))));
+}
+
+#[test]
 fn new_topics_and_partitions_are_detected() {
     let mut fixture = Fixture::new();
     assert_eq!(assigned(fixture.send(joining("a", &["t"]))), (2, Some(Partitions::new())));

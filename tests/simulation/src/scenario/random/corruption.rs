@@ -139,6 +139,16 @@ fn has_copy(
     })
 }
 
+/// While a broker is lost, the other copy may be on a new replica, which a cancelled move removes.
+async fn may_lose_last_copy(world: &World, folder: &str) -> bool {
+    if !world.members().into_iter().any(|node| world.is_lost(node)) {
+        return false;
+    }
+    admin::report(world).await.is_none_or(|report| {
+        report.moves.iter().any(|one| format!("{}-{}", one.topic, one.partition) == folder)
+    })
+}
+
 /// Whether all remaining damage has an intact copy on another node than this.
 pub(super) fn is_repairable_without(world: &World, node: i32) -> bool {
     let corruptions = world.corruptions.borrow();
@@ -230,8 +240,9 @@ pub(super) async fn inject(world: &World) -> Option<()> {
     let mut needed = Bytes::new();
     if wants_log {
         needed = bytes.slice(batches.first()?.start..batches.last()?.end.max(lost.end));
-        has_copy(world, &folder, isr.into_iter().filter(|other| *other != node), &needed)
-            .then_some(())?;
+        let others = isr.into_iter().filter(|other| *other != node && !world.is_lost(*other));
+        has_copy(world, &folder, others, &needed).then_some(())?;
+        (!may_lose_last_copy(world, &folder).await).then_some(())?;
     }
     copies::read(machine, &path).filter(|current| current.starts_with(&bytes))?;
     let changed = damaged(world, &bytes[range.clone()], kind);
