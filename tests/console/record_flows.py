@@ -139,10 +139,26 @@ def offline_partition(stage: Stage) -> None:
     page = stage.page(f"{broker.link}#/topics/single?tab=partitions")
     expect(page.get_by_text("not counting 1 unavailable partition")).to_be_visible()
     page.get_by_role("link", name="Brokers").click()
-    expect(page.get_by_role("row", name="3 down")).to_be_visible()
+    expect(page.get_by_role("row", name=re.compile(r"^3 \S+:\d+ down$"))).to_be_visible()
     for path, counts in (("topics", 1), ("", 2)):
         page.goto(f"{broker.link}#/{path}")
         expect(page.get_by_title("Not counting 1 unavailable partition")).to_have_count(counts)
+
+
+def phone_and_escapes(stage: Stage) -> None:
+    """A phone has room for a record's value, JSON shows its letters, and a setting takes a unit."""
+    broker = stage.broker()
+    client = LabelledProducer(broker.bootstrap)
+    client.client.produce("people", json.dumps({"name": "José 😀", "hidden": "\u202e"}))
+    client.flush()
+    page = stage.page(f"{broker.link}#/topics/people", viewport={"width": 390, "height": 800})
+    row = page.locator(".records tbody tr").first
+    value = row.locator("td").last.bounding_box()
+    assert value and 300 < value["width"] <= 390, value
+    row.locator("button").click()
+    expect(page.get_by_label("value", exact=True)).to_contain_text(re.compile(r'"José 😀",\s+"hidden": "\\u202e"'))
+    assert broker.ask("change/set", {"topic": "people", "key": "retention.ms", "value": "3d"})[0] == 200
+    assert "259200000" in json.dumps(broker.ask("configs", {"topic": "people"})[1])
 
 
 def whole_records(stage: Stage) -> None:
@@ -309,6 +325,7 @@ def compressed_copies(stage: Stage) -> None:
 
 
 RECORD_FLOWS: list[Callable[[Stage], None]] = [
+    phone_and_escapes,
     complete_lists, live_transactions, added_partition, interrupted_list, offline_partition, whole_records, share_group,
     compressed_copies,
 ]
