@@ -29,6 +29,7 @@ KAFKA_SCRIPTS = {
     "kafka-leader-election": f"{TOOLS}.LeaderElectionCommand",
     "kafka-log-dirs": f"{TOOLS}.LogDirsCommand",
     "kafka-metadata-quorum": f"{TOOLS}.MetadataQuorumCommand",
+    "kafka-metadata-shell": "org.apache.kafka.shell.MetadataShell",
     "kafka-producer-perf-test": f"{TOOLS}.ProducerPerformance",
     "kafka-reassign-partitions": f"{TOOLS}.reassign.ReassignPartitionsCommand",
     "kafka-server-start": "kafka.Kafka",
