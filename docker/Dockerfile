@@ -22,7 +22,7 @@ RUN useradd --uid 1000 --gid 0 --home-dir /var/lib/ottla ottla \
         /var/lib/ottla /var/lib/kafka/data /bitnami/kafka/data \
  && mkdir -m 777 /tmp/kraft-combined-logs /tmp/kafka-logs \
  && for script in acls broker-api-versions cluster configs console-consumer console-producer consumer-groups \
-        get-offsets log-dirs metadata-quorum server-start storage topics; do \
+        get-offsets log-dirs metadata-quorum metadata-shell server-start storage topics; do \
         ln -s /usr/local/bin/kafka-script /usr/local/bin/kafka-$script; \
         ln -s /usr/local/bin/kafka-script /usr/local/bin/kafka-$script.sh; \
         ln -s /usr/local/bin/kafka-script /usr/bin/kafka-$script; \
