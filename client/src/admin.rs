@@ -310,8 +310,9 @@ impl ReplicaSizes {
 /// while, and must not prevent reassigning its replicas.
 pub async fn replica_sizes(client: &Client, view: &ClusterView) -> ReplicaSizes {
     let mut sizes = ReplicaSizes::default();
-    for broker in &view.brokers {
-        let response = match log_dirs(client, broker.id).await {
+    let asked = Vec::from_iter(view.brokers.iter().map(|broker| log_dirs(client, broker.id)));
+    for (broker, response) in view.brokers.iter().zip(futures_util::future::join_all(asked).await) {
+        let response = match response {
             Ok(response) => response,
             Err(error) => {
                 sizes.errors.push(error);

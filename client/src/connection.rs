@@ -1,14 +1,16 @@
-//! One TCP connection to one broker, with one request at a time.
+//! One TCP connection to one broker. Concurrent requests are pipelined, so they share a round trip.
 //!
-//! Handles connecting, framing, correlation ids, and version negotiation with ApiVersions. It does not retry
-//! and knows nothing about the cluster.
+//! Handles connecting, encoding, and version negotiation with ApiVersions. It does not retry and knows
+//! nothing about the cluster.
 //!
 //! Invariants: a connection whose request was interrupted (by an error, a timeout or a dropped future) is
-//! broken and never reused. A throttled connection sends nothing until the throttle time has passed.
-//! The guard checks every response before it is decoded.
+//! broken, and a pool gives it no further request. The guard checks every response before it is decoded.
+
+mod pipeline;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -16,18 +18,16 @@ use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse, 
 use kafka_protocol::protocol::{Encodable, HeaderVersion, Message, Request, StrBytes};
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::guard;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, timeout};
 
+use self::pipeline::{Failure, Pipeline, Turn};
 use crate::error::{ClientError, ConnectFailure, span};
 use crate::handshake::{Diagnosis, Handshake, Session, Socket};
-use crate::response_buffers::{LARGE_BYTES_MIN, ResponseBuffers};
+use crate::response_buffers::ResponseBuffers;
 use crate::{ClientOptions, Throttled};
 
 /// The largest response that is read. Fetch responses are bounded by the requested size.
 pub const MAX_RESPONSE_BYTES: usize = 512 << 20;
-/// A response up to this size gets its whole buffer at once. Pages that no data reaches cost no memory.
-const RESERVED_BYTES_MAX: usize = 32 << 20;
 /// When an attempt to connect is reported as slow. Longer than the wait for a broker that is not needed.
 const SLOW_CONNECT_AFTER: Duration = Duration::from_secs(3);
 /// The first bytes of a TLS alert.
@@ -43,21 +43,17 @@ pub struct Versions {
 /// An open connection with known API versions.
 #[derive(Debug)]
 pub struct Connection {
-    stream: Socket,
+    pipeline: Pipeline,
     address: String,
     client_id: StrBytes,
-    next_correlation: i32,
     api_versions: ApiVersionsResponse,
     versions: BTreeMap<i16, Versions>,
-    is_broken: bool,
+    round_trip: Duration,
     /// Shortly before the SASL session expires.
     replace_at: Option<Instant>,
-    /// The end of the throttle time from the last response.
-    throttled_until: Option<Instant>,
     handshake: Option<Arc<dyn Handshake>>,
     /// Whether the broker has responded to a request other than ApiVersions.
-    has_served: bool,
-    buffers: Option<ResponseBuffers>,
+    has_served: AtomicBool,
 }
 
 impl Connection {
@@ -97,18 +93,15 @@ impl Connection {
             replace_at = session.lifetime.and_then(|all| Instant::now().checked_add(all - all / 5));
         }
         let mut connection = Self {
-            stream,
+            pipeline: Pipeline::new(stream),
             address: address.to_owned(),
             client_id: StrBytes::from_string(options.client_id.clone()),
-            next_correlation: 0,
             api_versions: ApiVersionsResponse::default(),
             versions: BTreeMap::new(),
-            is_broken: false,
+            round_trip: Duration::ZERO,
             replace_at,
-            throttled_until: None,
             handshake: options.handshake.clone(),
-            has_served: false,
-            buffers: None,
+            has_served: AtomicBool::new(false),
         };
         connection.negotiate_versions(time_limit).await?;
         Ok(connection)
@@ -116,8 +109,9 @@ impl Connection {
 
     /// Reads large responses into these buffers.
     #[must_use]
-    pub fn with_buffers(self, buffers: ResponseBuffers) -> Self {
-        Self { buffers: Some(buffers), ..self }
+    pub fn with_buffers(mut self, buffers: ResponseBuffers) -> Self {
+        self.pipeline.buffers = Some(buffers);
+        self
     }
 
     /// The address with which the connection was opened.
@@ -127,13 +121,13 @@ impl Connection {
 
     /// Whether the next request needs a new connection: one was interrupted, or the session expires soon.
     pub fn is_broken(&self) -> bool {
-        let is_due = |at| Instant::now() >= at || self.throttled_until >= Some(at);
-        self.is_broken || self.replace_at.is_some_and(is_due)
+        let is_due = |at| Instant::now() >= at || self.pipeline.throttled_until() >= Some(at);
+        self.pipeline.is_interrupted() || self.replace_at.is_some_and(is_due)
     }
 
-    /// Stops using a working connection whose session expires soon. Returns true if it did.
-    pub(crate) fn close_if_expiring(&mut self) -> bool {
-        self.is_broken() && !std::mem::replace(&mut self.is_broken, true)
+    /// How long the broker took for ApiVersions, which is close to the network's round trip.
+    pub const fn round_trip(&self) -> Duration {
+        self.round_trip
     }
 
     /// The broker's ApiVersions response.
@@ -166,54 +160,51 @@ impl Connection {
         Ok(version)
     }
 
-    /// Sends a request and waits for its response.
+    /// Sends a request and waits for its response. The time that earlier requests take does not count.
     pub async fn call<R: Throttled>(
-        &mut self,
+        &self,
         version: i16,
         request: &R,
         time_limit: Duration,
     ) -> Result<R::Response, ClientError> {
         let frame = self.frame(version, request)?;
         let header_version = R::Response::header_version(version);
-        let body = self.round_trip((R::KEY, header_version), frame, time_limit).await?;
+        let (body, turn) = self.exchange((R::KEY, header_version), frame, time_limit).await?;
         let response = guard::decode_response::<R>(body, version)
             .map_err(|error| self.malformed(R::KEY, &error))?;
-        (self.is_broken, self.has_served) = (false, true);
-        let throttle = R::throttle(&response);
-        self.throttled_until = (!throttle.is_zero()).then(|| Instant::now() + throttle);
+        self.has_served.store(true, Ordering::Relaxed);
+        turn.finish(R::throttle(&response));
         Ok(response)
     }
 
     /// Sends a frame and returns the body of its response. Not generic, so that it is compiled once.
-    async fn round_trip(
-        &mut self,
+    async fn exchange(
+        &self,
         (key, header_version): (i16, i16),
-        frame: Bytes,
+        frame: BytesMut,
         time_limit: Duration,
-    ) -> Result<Bytes, ClientError> {
-        // Callers that share a connection may have queued behind the interrupted request.
-        if self.is_broken {
-            let (address, api) = (self.address.clone(), api_name(key));
-            let cause = "an earlier request got no response".to_owned();
-            return Err(ClientError::Closed { address, api, cause, hint: None });
-        }
-        self.wait_for_throttle().await;
-        self.is_broken = true;
-        let mut response = match timeout(time_limit, self.exchange(&frame)).await {
-            Ok(response) => response.map_err(|error| self.connection_error(key, error))?,
-            Err(_) => {
-                return Err(ClientError::TimedOut {
-                    what: self.describe_request(key),
-                    after: time_limit,
-                });
-            }
-        };
-        let correlation_id = guard::take_response_header(&mut response, header_version)
+    ) -> Result<(Bytes, Turn<'_>), ClientError> {
+        let exchanged = self.pipeline.exchange(frame, time_limit).await;
+        let (mut response, turn) = exchanged.map_err(|failure| match failure {
+            Failure::WrongId => self.malformed(key, &"the correlation id does not match"),
+            other => self.request_error(key, other, time_limit),
+        })?;
+        guard::take_response_header(&mut response, header_version)
             .map_err(|error| self.malformed(key, &error))?;
-        if correlation_id != self.next_correlation {
-            return Err(self.malformed(key, &"the correlation id does not match"));
+        Ok((response, turn))
+    }
+
+    fn request_error(&self, key: i16, failure: Failure, after: Duration) -> ClientError {
+        match failure {
+            Failure::Io(error) => self.connection_error(key, error),
+            Failure::TimedOut => ClientError::TimedOut { what: self.describe_request(key), after },
+            Failure::WrongId => self.not_kafka("its first response has the wrong correlation id"),
+            Failure::Earlier => {
+                let (address, api) = (self.address.clone(), api_name(key));
+                let cause = "an earlier request got no response".to_owned();
+                ClientError::Closed { address, api, cause, hint: None }
+            }
         }
-        Ok(response)
     }
 
     fn malformed(&self, key: i16, cause: &dyn std::fmt::Display) -> ClientError {
@@ -221,42 +212,29 @@ impl Connection {
         ClientError::Malformed { address, api, cause: cause.to_string() }
     }
 
-    /// Waits for the throttle time of the last response. The broker would not read a request sooner, and the
-    /// wait would count towards the request timeout.
-    async fn wait_for_throttle(&mut self) {
-        if let Some(until) = self.throttled_until.take() {
-            sleep_until(until).await;
-        }
-    }
-
     /// Sends a request that has no response (Produce with `acks=0`).
-    pub async fn send<R: Request>(&mut self, version: i16, request: &R) -> Result<(), ClientError> {
-        self.wait_for_throttle().await;
-        let frame = self.frame(version, request)?;
-        self.is_broken = true;
-        let sent = async {
-            self.stream.write_all(&frame).await?;
-            self.stream.flush().await
-        };
-        sent.await.map_err(|error| self.connection_error(R::KEY, error))?;
-        self.is_broken = false;
-        Ok(())
+    pub async fn send<R: Request>(
+        &self,
+        version: i16,
+        request: &R,
+        time_limit: Duration,
+    ) -> Result<(), ClientError> {
+        let sent = self.pipeline.send(self.frame(version, request)?, time_limit).await;
+        sent.map_err(|failure| self.request_error(R::KEY, failure, time_limit))
     }
 
-    fn frame<R: Request>(&mut self, version: i16, request: &R) -> Result<Bytes, ClientError> {
-        self.next_correlation = self.next_correlation.wrapping_add(1);
-        encode_frame(&self.client_id, self.next_correlation, version, request).map_err(|cause| {
-            ClientError::Malformed {
-                address: self.address.clone(),
-                api: format!("{} (the request)", api_name(R::KEY)),
-                cause,
-            }
+    /// The pipeline sets the correlation id.
+    fn frame<R: Request>(&self, version: i16, request: &R) -> Result<BytesMut, ClientError> {
+        encode(&self.client_id, 0, version, request).map_err(|cause| ClientError::Malformed {
+            address: self.address.clone(),
+            api: format!("{} (the request)", api_name(R::KEY)),
+            cause,
         })
     }
 
     /// Returns the bare socket, for a caller that uses blocking I/O and keeps many requests in flight.
     pub fn into_std(self) -> std::io::Result<std::net::TcpStream> {
-        let Socket::Tcp(stream) = self.stream else {
+        let Socket::Tcp(stream) = self.pipeline.into_socket() else {
             let reason = "this command supports only plaintext connections";
             return Err(std::io::Error::new(std::io::ErrorKind::Unsupported, reason));
         };
@@ -265,38 +243,15 @@ impl Connection {
         Ok(stream)
     }
 
-    async fn exchange(&mut self, frame: &[u8]) -> std::io::Result<Bytes> {
-        self.stream.write_all(frame).await?;
-        self.stream.flush().await?;
-        let mut prefix = [0; 4];
-        self.stream.read_exact(&mut prefix).await?;
-        let length = u32::from_be_bytes(prefix) as usize;
-        if !(4..=MAX_RESPONSE_BYTES).contains(&length) {
-            let text = String::from_utf8_lossy(&prefix).into_owned();
-            return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, text));
-        }
-        if let Some(buffers) = self.buffers.as_ref().filter(|_| length >= LARGE_BYTES_MIN) {
-            let mut response = buffers.acquire(length)?;
-            self.stream.read_exact(response.as_mut()).await?;
-            return Ok(Bytes::from_owner(response));
-        }
-        let mut response = BytesMut::with_capacity(length.min(RESERVED_BYTES_MAX));
-        let mut rest = (&mut self.stream).take(length as u64);
-        while response.len() < length {
-            if rest.read_buf(&mut response).await? == 0 {
-                return Err(std::io::ErrorKind::UnexpectedEof.into());
-            }
-        }
-        Ok(response.freeze())
-    }
-
     /// Sends ApiVersions in the newest version, and falls back to one that the broker supports. A broker
     /// responds to an unknown version in version 0, listing only the versions of this API (KIP-511), or none
     /// before Kafka 2.4.
     async fn negotiate_versions(&mut self, time_limit: Duration) -> Result<(), ClientError> {
         let mut version = ApiVersionsRequest::VERSIONS.max;
         let response = loop {
+            let began = Instant::now();
             let response = self.request_api_versions(version, time_limit).await?;
+            self.round_trip = began.elapsed();
             if version == 0 || response.error_code != ErrorCode::UnsupportedVersion.code() {
                 break response;
             }
@@ -315,28 +270,18 @@ impl Connection {
     }
 
     async fn request_api_versions(
-        &mut self,
+        &self,
         version: i16,
         time_limit: Duration,
     ) -> Result<ApiVersionsResponse, ClientError> {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(StrBytes::from_static_str("ottla-cli"))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
-        let frame = self.frame(version, &request)?;
-        let mut response = match timeout(time_limit, self.exchange(&frame)).await {
-            Ok(response) => {
-                response.map_err(|error| self.connection_error(ApiVersionsRequest::KEY, error))?
-            }
-            Err(_) => {
-                return Err(ClientError::TimedOut {
-                    what: self.describe_request(ApiVersionsRequest::KEY),
-                    after: time_limit,
-                });
-            }
-        };
-        if response.get_i32() != self.next_correlation {
-            return Err(self.not_kafka("its first response has the wrong correlation id"));
-        }
+        let exchanged = self.pipeline.exchange(self.frame(version, &request)?, time_limit).await;
+        let (mut response, turn) = exchanged
+            .map_err(|failure| self.request_error(ApiVersionsRequest::KEY, failure, time_limit))?;
+        turn.finish(Duration::ZERO);
+        response.advance(size_of::<i32>());
         let is_unsupported = response.len() >= 2
             && i16::from_be_bytes([response[0], response[1]])
                 == ErrorCode::UnsupportedVersion.code();
@@ -374,7 +319,7 @@ impl Connection {
 
     /// The likely fix when a connection without SASL closes before any request was served.
     fn security_hint(&self, api: i16) -> Option<String> {
-        if self.has_served {
+        if self.has_served.load(Ordering::Relaxed) {
             return None;
         }
         if let Some(handshake) = &self.handshake {
@@ -415,6 +360,15 @@ pub fn encode_frame<R: Request>(
     version: i16,
     request: &R,
 ) -> Result<Bytes, String> {
+    encode(client_id, correlation, version, request).map(BytesMut::freeze)
+}
+
+fn encode<R: Request>(
+    client_id: &str,
+    correlation: i32,
+    version: i16,
+    request: &R,
+) -> Result<BytesMut, String> {
     let header = RequestHeader::default()
         .with_request_api_key(R::KEY)
         .with_request_api_version(version)
@@ -428,7 +382,7 @@ pub fn encode_frame<R: Request>(
         .map_err(|error| error.to_string())?;
     let length = u32::try_from(frame.len() - 4).unwrap_or(u32::MAX);
     frame[..4].copy_from_slice(&length.to_be_bytes());
-    Ok(frame.freeze())
+    Ok(frame)
 }
 
 async fn dial(address: &str, options: &ClientOptions) -> Result<Socket, ClientError> {

@@ -22,7 +22,7 @@ pub struct ConnectFailure {
     pub broker: Option<i32>,
 }
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum ClientError {
     #[error("{}", attempts_text(.0))]
     Unreachable(Vec<ConnectFailure>),

@@ -45,6 +45,7 @@ pub mod metadata;
 pub mod offsets;
 pub mod outage;
 pub mod partitioner;
+mod pool;
 pub mod position;
 pub mod producer;
 pub mod quorum;
@@ -61,15 +62,13 @@ pub mod transactions;
 pub mod transport;
 pub mod users;
 
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use kafka_protocol::messages::{FindCoordinatorRequest, MetadataRequest};
+use kafka_protocol::messages::{ApiKey, FindCoordinatorRequest, MetadataRequest};
 use kafka_protocol::protocol::StrBytes;
 use ottla_protocol::error_code::ErrorCode;
-use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 
 use backoff::Deadline;
@@ -79,6 +78,7 @@ use error::ClientError;
 use handshake::{Dial, Handshake};
 use metadata::ClusterView;
 use outage::{Outage, RetryTracker};
+use pool::Pool;
 pub use throttle::Throttled;
 use transport::{Route, Transport};
 
@@ -129,14 +129,14 @@ impl ClientOptions {
 /// broker that shuts down closes connections in the same way.
 const SUSPECT_CLOSES_MAX: u32 = 3;
 
-type SharedConnection = Arc<Mutex<Connection>>;
-
 /// The purpose of a pooled connection. A long poll must not block other kinds of requests.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ConnectionKind {
     Requests,
     Fetch,
     Group,
+    /// One of several for records, which other requests should not queue behind.
+    Write(u8),
 }
 
 /// The group or transaction whose coordinator is needed.
@@ -167,9 +167,9 @@ impl CoordinatorKey<'_> {
 pub struct Client {
     options: ClientOptions,
     directory: BrokerCache,
-    pool: Mutex<BTreeMap<(ConnectionKind, i32), SharedConnection>>,
-    /// The connection for requests that any broker can handle, and its address.
-    any_connection: Mutex<Option<(String, SharedConnection)>>,
+    /// The key `None` is for the requests that any broker can handle.
+    pool: Pool<Option<(ConnectionKind, i32)>>,
+    latency_micros: AtomicU64,
     retries: std::sync::Mutex<RetryTracker>,
     is_handshake_reported: AtomicBool,
 }
@@ -180,8 +180,8 @@ impl Client {
         let client = Arc::new(Self {
             options,
             directory: BrokerCache::default(),
-            pool: Mutex::default(),
-            any_connection: Mutex::default(),
+            pool: Pool::default(),
+            latency_micros: AtomicU64::new(0),
             retries: std::sync::Mutex::default(),
             is_handshake_reported: AtomicBool::new(false),
         });
@@ -191,6 +191,11 @@ impl Client {
 
     pub fn options(&self) -> &ClientOptions {
         &self.options
+    }
+
+    /// How long the last Metadata request took on an open connection.
+    pub fn latency(&self) -> Duration {
+        Duration::from_micros(self.latency_micros.load(Ordering::Relaxed))
     }
 
     pub fn deadline(&self) -> Deadline {
@@ -325,17 +330,15 @@ impl Client {
         let mut suspect_closes = 0;
         loop {
             let attempt = async {
-                let (address, shared) = self.any_connection().await?;
+                let connection = self.any_connection().await?;
                 let timeout = deadline.remaining().min(self.options.request_timeout);
-                let response =
-                    async { call(Arc::clone(&shared).lock_owned().await, &build, timeout).await };
                 let result = tokio::select! {
                     biased;
-                    result = response => result,
+                    result = self.call(&connection, &build, timeout) => result,
                     lost = quorum::wait_for_majority_loss(self) => Err(lost),
                 };
                 if result.as_ref().is_err_and(ClientError::is_connection_error) {
-                    self.directory.record_failure(&address);
+                    self.directory.record_failure(connection.address());
                 }
                 result
             };
@@ -375,7 +378,7 @@ impl Client {
         timeout: Duration,
     ) -> Result<R::Response, ClientError> {
         let connection = self.connection(kind, id).await?;
-        let result = call(connection, &build, timeout).await;
+        let result = self.call(&connection, &build, timeout).await;
         if let Err(ClientError::TimedOut { .. }) = &result
             && let Some(address) = self.directory.address(id)
         {
@@ -389,33 +392,27 @@ impl Client {
         &self,
         kind: ConnectionKind,
         id: i32,
-    ) -> Result<OwnedMutexGuard<Connection>, ClientError> {
+    ) -> Result<Arc<Connection>, ClientError> {
         let address = self.address(id)?;
-        let open = || {
-            Box::pin(async {
-                self.open_or_probe(&address).await.map_err(|error| error.at_broker(id))
-            })
-        };
-        let known = self.pool.lock().await.get(&(kind, id)).cloned();
-        if let Some(shared) = known {
-            // The caller keeps the lock, because a session can expire while it waits for it again.
-            let mut connection = shared.lock_owned().await;
-            // A broker may have come back at another address.
-            if connection.address() == address {
-                if connection.close_if_expiring() {
-                    // Those who wait share this login. If it fails, each tries for itself.
-                    *connection = open().await?;
-                    return Ok(connection);
-                }
-                if !connection.is_broken() {
-                    return Ok(connection);
-                }
-            }
+        let open =
+            async { self.open_or_probe(&address).await.map_err(|error| error.at_broker(id)) };
+        // A broker may have come back at another address.
+        self.pool.get(Some((kind, id)), Some(&address), Box::pin(open)).await
+    }
+
+    async fn call<R: Throttled>(
+        &self,
+        connection: &Connection,
+        build: &impl Fn(i16) -> R,
+        timeout: Duration,
+    ) -> Result<R::Response, ClientError> {
+        let (version, began) = (connection.version_of::<R>()?, Instant::now());
+        let response = connection.call(version, &build(version), timeout).await?;
+        if R::KEY == ApiKey::Metadata as i16 {
+            let micros = began.elapsed().as_micros().try_into().unwrap_or(u64::MAX);
+            self.latency_micros.store(micros, Ordering::Relaxed);
         }
-        let shared = Arc::new(Mutex::new(open().await?));
-        let connection = Arc::clone(&shared).lock_owned().await;
-        self.pool.lock().await.insert((kind, id), shared);
-        Ok(connection)
+        Ok(response)
     }
 
     /// Opens a connection, without waiting out a second timeout for a frozen broker.
@@ -499,8 +496,7 @@ impl Client {
 
     /// The level of a feature that the cluster has finalized; 0 where it has none.
     pub async fn finalized_level(&self, feature: &str) -> Result<i16, ClientError> {
-        let (_, shared) = self.any_connection().await?;
-        let connection = shared.lock().await;
+        let connection = self.any_connection().await?;
         let finalized = &connection.api_versions().finalized_features;
         let found = finalized.iter().find(|found| &*found.name == feature);
         Ok(found.map_or(0, |found| found.max_version_level))
@@ -525,17 +521,8 @@ impl Client {
         opened
     }
 
-    async fn any_connection(&self) -> Result<(String, SharedConnection), ClientError> {
-        let mut slot = self.any_connection.lock().await;
-        if let Some((address, shared)) = slot.as_ref()
-            && !shared.lock().await.is_broken()
-        {
-            return Ok((address.clone(), Arc::clone(shared)));
-        }
-        let connection = self.connect_any().await?;
-        let found = (connection.address().to_owned(), Arc::new(Mutex::new(connection)));
-        *slot = Some(found.clone());
-        Ok(found)
+    async fn any_connection(&self) -> Result<Arc<Connection>, ClientError> {
+        self.pool.get(None, None, Box::pin(self.connect_any())).await
     }
 }
 
@@ -561,15 +548,6 @@ pub async fn find_coordinator<T: Transport>(
     };
     let code = ErrorCode::from_code(code);
     Ok(if code.is_none() { Ok(node) } else { Err(code) })
-}
-
-async fn call<R: Throttled>(
-    mut connection: OwnedMutexGuard<Connection>,
-    build: &impl Fn(i16) -> R,
-    timeout: Duration,
-) -> Result<R::Response, ClientError> {
-    let version = connection.version_of::<R>()?;
-    connection.call(version, &build(version), timeout).await
 }
 
 /// Returns the error that makes [`Client::with_coordinator`] look up the coordinator again; `None` for any

@@ -139,7 +139,7 @@ pub(crate) async fn wait_for_majority_loss(client: &Client) -> ClientError {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let check = async {
-            let mut connection = client.connect_any().await?;
+            let connection = client.connect_any().await?;
             let version = connection.version_of::<DescribeQuorumRequest>()?;
             parse_response(
                 connection.call(version, &request(), client.options().api_timeout).await?,

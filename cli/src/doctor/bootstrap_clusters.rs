@@ -44,7 +44,7 @@ pub(super) async fn check(connections: Vec<Connection>, timeout: Duration) -> Op
     Some(timer.finish(Outcome::Failed, detail).fix(FIX))
 }
 
-async fn identify(mut connection: Connection, timeout: Duration) -> Option<Cluster> {
+async fn identify(connection: Connection, timeout: Duration) -> Option<Cluster> {
     let request = MetadataRequest::default().with_topics(Some(Vec::new()));
     let version = connection.version_of::<MetadataRequest>().ok()?;
     let response = connection.call(version, &request, timeout).await.ok()?;

@@ -33,14 +33,14 @@ pub(super) async fn check(
     step: Step,
     view: &ClusterView,
     broker: &BrokerView,
-    mut connection: Connection,
+    connection: Connection,
     timeout: Duration,
 ) -> Step {
     let apis = connection.api_versions().api_keys.len();
     let cluster = view.cluster_id.as_deref().unwrap_or("?");
     let reachable = format!("reachable, {apis} APIs, cluster {cluster}");
     let sharing: Vec<String> = view.brokers_at(broker).iter().map(i32::to_string).collect();
-    let detail = match identify(&mut connection, view, broker.id, timeout).await {
+    let detail = match identify(&connection, view, broker.id, timeout).await {
         // A load balancer may have picked the right broker by chance.
         _ if sharing.len() > 1 => {
             format!("brokers {} advertise the same address", sharing.join(", "))
@@ -64,7 +64,7 @@ pub(super) async fn check(
 }
 
 async fn identify(
-    connection: &mut Connection,
+    connection: &Connection,
     view: &ClusterView,
     expected: i32,
     timeout: Duration,

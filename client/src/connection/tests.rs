@@ -5,6 +5,8 @@ use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::Decodable as _;
 
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
 use super::*;
 use crate::handshake::Dial;
 
@@ -41,7 +43,7 @@ async fn connect(bodies: Vec<Vec<u8>>) -> Connection {
     Connection::open("mock:1", &options).await.unwrap()
 }
 
-async fn list_groups(connection: &mut Connection) -> Result<(), &'static str> {
+async fn list_groups(connection: &Connection) -> Result<(), &'static str> {
     let response = connection.call(1, &ListGroupsRequest::default(), Duration::from_secs(1)).await;
     response.map(drop).map_err(|error| error.code())
 }
@@ -55,9 +57,9 @@ fn every_api_of_kafka_has_its_name() {
 
 #[tokio::test(start_paused = true)]
 async fn a_huge_count_breaks_the_connection() {
-    let mut connection = connect(vec![vec![0, 0, 0, 0, 0, 0, 0x7f, 0xff, 0xff, 0xff]]).await;
-    assert_eq!(list_groups(&mut connection).await, Err("MALFORMED_ANSWER"));
-    assert_eq!(list_groups(&mut connection).await, Err("CONNECTION_CLOSED"));
+    let connection = connect(vec![vec![0, 0, 0, 0, 0, 0, 0x7f, 0xff, 0xff, 0xff]]).await;
+    assert_eq!(list_groups(&connection).await, Err("MALFORMED_ANSWER"));
+    assert_eq!(list_groups(&connection).await, Err("CONNECTION_CLOSED"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -66,9 +68,90 @@ async fn a_throttle_is_capped_and_counts_towards_the_session() {
     let (mut connection, start) = (connect(vec![body; 2]).await, Instant::now());
     connection.replace_at = Some(start + Duration::from_secs(90));
     for (seconds, is_broken) in [(0, false), (60, true)] {
-        list_groups(&mut connection).await.unwrap();
+        list_groups(&connection).await.unwrap();
         assert_eq!((start.elapsed().as_secs(), connection.is_broken()), (seconds, is_broken));
     }
+}
+
+/// Responds to each request after a delay, and returns its correlation id as the error code.
+#[derive(Debug)]
+struct DistantBroker(Duration);
+
+impl Dial for DistantBroker {
+    fn dial<'a>(&'a self, _: &'a str) -> BoxFuture<'a, std::io::Result<Socket>> {
+        let (near, far) = tokio::io::duplex(1 << 20);
+        let ((mut read, mut write), delay) = (tokio::io::split(far), self.0);
+        let (arrived, mut requests) = tokio::sync::mpsc::unbounded_channel();
+        tokio::spawn(async move {
+            while let Ok(length) = read.read_u32().await {
+                let mut frame = vec![0; length as usize];
+                read.read_exact(&mut frame).await.unwrap();
+                arrived.send((Instant::now() + delay, (&frame[4..]).get_i32())).unwrap();
+            }
+        });
+        tokio::spawn(async move {
+            while let Some((due, id)) = requests.recv().await {
+                tokio::time::sleep_until(due).await;
+                let versions =
+                    ApiVersionsResponse::default().with_api_keys(vec![ApiVersion::default()]);
+                let body = match id {
+                    1 => encoded(&versions, ApiVersionsRequest::VERSIONS.max),
+                    _ => encoded(&ListGroupsResponse::default().with_error_code(id as i16), 1),
+                };
+                let length = body.len() as u32 + 4;
+                drop(
+                    write
+                        .write_all(&[&length.to_be_bytes()[..], &id.to_be_bytes(), &body].concat())
+                        .await,
+                );
+            }
+        });
+        Box::pin(async move { Ok(Socket::Custom(Box::new(near))) })
+    }
+}
+
+async fn connect_distant(delay: Duration) -> Connection {
+    let mut options = ClientOptions::to(["mock:1"]);
+    options.dialer = Some(Arc::new(DistantBroker(delay)));
+    Connection::open("mock:1", &options).await.unwrap()
+}
+
+async fn correlation_id(connection: &Connection) -> i16 {
+    let request = ListGroupsRequest::default();
+    connection.call(1, &request, Duration::from_secs(1)).await.unwrap().error_code
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_requests_share_one_round_trip() {
+    let delay = Duration::from_millis(150);
+    let (connection, start) = (connect_distant(delay).await, Instant::now());
+    let calls = (0..1_000).map(|_| correlation_id(&connection));
+    let mut ids = futures_util::future::join_all(calls).await;
+    ids.sort_unstable();
+    assert_eq!(ids, Vec::from_iter(2..1_002));
+    assert_eq!(
+        (start.elapsed(), connection.round_trip(), connection.is_broken()),
+        (delay, delay, false)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_that_gives_up_leaves_the_later_ones_their_responses() {
+    let connection = connect_distant(Duration::from_millis(150)).await;
+    let impatient = || timeout(Duration::from_millis(10), correlation_id(&connection));
+    let (first, second, third) =
+        futures_util::join!(impatient(), impatient(), correlation_id(&connection));
+    assert_eq!((first.ok(), second.ok(), third, connection.is_broken()), (None, None, 4, true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_behind_one_that_timed_out_fail_at_once() {
+    let (connection, start) = (connect(Vec::new()).await, Instant::now());
+    let results = futures_util::join!(list_groups(&connection), list_groups(&connection));
+    assert_eq!(
+        (results, start.elapsed().as_secs()),
+        ((Err("TIMED_OUT"), Err("CONNECTION_CLOSED")), 1)
+    );
 }
 
 /// The guard protects the decoder only if both read the same layout.

@@ -263,13 +263,13 @@ impl Sender {
     ) -> Result<Vec<BatchResponse>, ClientError> {
         let timeout = self.client.options().request_timeout;
         let request = self.build_request(batches, timeout);
-        let mut connection = self.client.connection(ConnectionKind::Requests, leader).await?;
+        let connection = self.client.connection(ConnectionKind::Requests, leader).await?;
         let mut version = connection.version_of::<ProduceRequest>()?;
         if let Some(params) = &self.transaction {
             version = version.min(params.max_version);
         }
         if self.acks == Acks::None {
-            connection.send(version, &request).await?;
+            connection.send(version, &request, timeout).await?;
             let unknown = |batch: &Batch| BatchResponse {
                 partition: batch.partition.clone(),
                 code: ErrorCode::None,

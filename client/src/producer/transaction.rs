@@ -204,7 +204,7 @@ impl Transaction {
             .with_producer_id(identity.id.0.into())
             .with_producer_epoch(identity.epoch.0)
             .with_committed(committed);
-        let mut connection = client.connection(ConnectionKind::Requests, node).await?;
+        let connection = client.connection(ConnectionKind::Requests, node).await?;
         let version =
             connection.version_of::<EndTxnRequest>()?.min(self.protocol.max_end_txn_version());
         let response = connection.call(version, &request, client.options().request_timeout).await?;
