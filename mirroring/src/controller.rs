@@ -18,7 +18,7 @@ use ottla_mirroring_model::operations::{self, Selected, UpdateTopics};
 use ottla_mirroring_model::progress::{
     Observed, Report, SourceOffsets, TopicProgress, WRITTEN_BACK_INTERVAL,
 };
-use ottla_mirroring_model::{throttle, write_back};
+use ottla_mirroring_model::{link_report, throttle, write_back};
 use ottla_protocol::model::{MonoTime, Uuid};
 use parking_lot::Mutex;
 use tokio::sync::Mutex as AsyncMutex;
@@ -90,6 +90,7 @@ struct State {
     waiting_for: BTreeMap<Uuid, String>,
     source_problem: Option<Problem>,
     source_bootstrap: Option<String>,
+    source_latency: Duration,
     share: Option<f64>,
     /// When reversals' progress is next stored.
     written_back_due: MonoTime,
@@ -158,14 +159,17 @@ impl Controller {
             let mut state = self.state.lock();
             let mut known = std::mem::take(&mut state.partitions);
             state.source_problem = source.as_ref().err().cloned();
-            let stores_written_back =
-                image.stores_mirror_progress() && now.mono >= state.written_back_due;
+            // A verification after a failback needs to know that there was a reversal.
+            let is_failback = selected.iter().any(|(_, own)| own.phase == Phase::FailingBack);
+            let stores_written_back = image.stores_mirror_progress()
+                && (is_failback || now.mono >= state.written_back_due);
             if stores_written_back {
                 state.written_back_due = now.mono.plus(WRITTEN_BACK_INTERVAL);
             }
             let source = source.as_ref().ok();
             if let Some((view, _)) = source {
                 state.source_bootstrap = Some(view.client.options().bootstrap.join(","));
+                state.source_latency = view.client.latency();
             }
             for &(topic, old) in &selected {
                 let mut partitions = known.remove(&topic.id).unwrap_or_default();
@@ -344,6 +348,7 @@ impl Controller {
             findings.problems = vec![problem.clone()];
         }
         findings.notes.extend(topics.iter().flat_map(write_back::skipped_notes));
+        findings.notes.extend(link_report::reversal_note(&topics, state.source_latency));
         findings.notes.extend(state.warnings(&image, &self.name));
         let fenced = image
             .mirrors()

@@ -31,37 +31,44 @@ pub(crate) struct Target {
     pub(crate) epoch: i32,
 }
 
+/// One partition of a request.
+#[derive(Clone, Debug)]
+pub(crate) struct Wanted {
+    pub(crate) target: Target,
+    pub(crate) from: Offset,
+    pub(crate) bytes: i32,
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub(crate) bytes: i32,
-    /// One partition gets at most `bytes / parts`.
-    pub(crate) parts: i32,
     pub(crate) wait_ms: i32,
     pub(crate) isolation: Isolation,
 }
 
 impl Limits {
     pub(crate) const COMMITTED: Self =
-        Self { bytes: 1 << 20, parts: 1, wait_ms: 200, isolation: Isolation::ReadCommitted };
+        Self { bytes: 1 << 20, wait_ms: 200, isolation: Isolation::ReadCommitted };
     pub(crate) const ONE_BATCH: Self =
         Self { bytes: 1, isolation: Isolation::ReadUncommitted, ..Self::COMMITTED };
 }
 
 /// Keeps the order, because the broker fills its response from the first partition on.
-fn request(wanted: &[(Target, Offset)], limits: Limits) -> FetchRequest {
-    let partition = |(target, offset): &(Target, Offset)| {
+fn request(wanted: &[Wanted], limits: Limits) -> FetchRequest {
+    let partition = |Wanted { target, from, bytes }: &Wanted| {
         FetchPartition::default()
             .with_partition(target.partition)
             .with_current_leader_epoch(target.epoch)
-            .with_fetch_offset(offset.0)
-            .with_partition_max_bytes(limits.bytes / limits.parts)
+            .with_fetch_offset(from.0)
+            .with_partition_max_bytes(*bytes)
     };
-    let topics = wanted.chunk_by(|left, right| left.0.topic == right.0.topic).map(|run| {
-        FetchTopic::default()
-            .with_topic(TopicName(run[0].0.topic.clone()))
-            .with_topic_id(run[0].0.id)
-            .with_partitions(run.iter().map(partition).collect())
-    });
+    let topics =
+        wanted.chunk_by(|left, right| left.target.topic == right.target.topic).map(|run| {
+            FetchTopic::default()
+                .with_topic(TopicName(run[0].target.topic.clone()))
+                .with_topic_id(run[0].target.id)
+                .with_partitions(run.iter().map(partition).collect())
+        });
     FetchRequest::default()
         .with_max_wait_ms(limits.wait_ms)
         .with_min_bytes(1)
@@ -71,11 +78,7 @@ fn request(wanted: &[(Target, Offset)], limits: Limits) -> FetchRequest {
 }
 
 /// One result for each wanted partition. It is `None` if the response lacks it, as under a quota.
-fn split(
-    wanted: &[(Target, Offset)],
-    response: FetchResponse,
-    version: i16,
-) -> Vec<Option<Fetched>> {
+fn split(wanted: &[Wanted], response: FetchResponse, version: i16) -> Vec<Option<Fetched>> {
     let error = ErrorCode::from_code(response.error_code);
     let mut found = BTreeMap::new();
     for topic in response.responses {
@@ -84,7 +87,7 @@ fn split(
         }
     }
     let mut is_unrestricted = response.throttle_time_ms == 0;
-    let result = |(target, _): &(Target, Offset)| {
+    let result = |Wanted { target, .. }: &Wanted| {
         if !error.is_none() {
             return Some(Fetched { error, ..Fetched::default() });
         }
@@ -110,15 +113,15 @@ fn split(
 
 /// The client file's `request_timeout` can only extend the wait, which a large batch on a slow link needs.
 pub(crate) async fn from_source(
-    connection: &mut Connection,
-    wanted: &[(Target, Offset)],
+    connection: &Connection,
+    wanted: &[Wanted],
     limits: Limits,
     request_timeout: Duration,
 ) -> Result<Vec<Option<Fetched>>, Problem> {
     let mut offered = connection.api_versions().api_keys.iter();
     let has_ids = offered
         .any(|api| api.api_key == FetchRequest::KEY && api.max_version >= IDS_FROM)
-        && wanted.iter().all(|(target, _)| !target.id.is_nil());
+        && wanted.iter().all(|one| !one.target.id.is_nil());
     let version = if has_ids { Ok(IDS_FROM) } else { connection.version_of::<FetchRequest>() };
     let version = version.map_err(|error| source::problem(&error))?;
     let timeout = request_timeout.max(TIMEOUT);
@@ -133,7 +136,7 @@ pub(crate) async fn from_self(
     from: Offset,
     limits: Limits,
 ) -> Result<Fetched, Problem> {
-    let wanted = [(target, from)];
+    let wanted = [Wanted { target, from, bytes: limits.bytes }];
     let response =
         parts.requests.send(parts.me, IDS_FROM, &request(&wanted, limits), TIMEOUT).await;
     let fetched = split(&wanted, response.map_err(local_problem)?, IDS_FROM).pop().flatten();

@@ -14,7 +14,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{StreamExt as _, stream};
 use ottla_client::Client;
 use ottla_client::groups::{ListedGroup, PendingOffsets};
 use ottla_client::leaders::Responses;
@@ -35,10 +34,6 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 /// The offsets of this many groups are in memory at once.
 const GROUPS_PER_STEP: usize = 1_000;
-/// Concurrent commits share their fsyncs.
-const LOCAL_WRITES: usize = 256;
-/// The client has one connection to each broker.
-const SOURCE_WRITES: usize = 8;
 
 /// The result of [`copy`].
 #[derive(Debug, Default)]
@@ -105,7 +100,14 @@ pub(crate) async fn copy(
             findings.extend(Box::pin(transfer.run(parts, &filter)).await);
         }
     }
-    if !forward.is_empty() && findings.problems.is_empty() {
+    // Until the leaders have reported there is nothing to copy, but hidden groups are a problem already.
+    let is_early = forward.is_empty()
+        && image.mirrors().topics_of(mirror).any(|(_, topic)| topic.phase == Phase::Mirroring);
+    let mut is_listed = !forward.is_empty();
+    if is_early && let (listed, None) = there.list().await {
+        (on_source, is_listed) = (listed, true);
+    }
+    if is_listed && findings.problems.is_empty() {
         findings.problems.extend(access::check_visible(source, definition, &on_source).await.err());
     }
     result.count = result.count.filter(|_| findings.problems.is_empty());
@@ -243,6 +245,7 @@ impl Transfer<'_> {
     }
 
     async fn note_members(&mut self, origin: &BTreeMap<String, Positions>) {
+        let mut checks = Vec::new();
         for (id, offsets) in origin {
             let is_moving = offsets.keys().any(|key| {
                 matches!(
@@ -251,10 +254,41 @@ impl Transfer<'_> {
                 )
             });
             let Some(listed) = self.on_source.get(id).filter(|_| is_moving) else { continue };
-            if access::is_active(self.from, listed).await {
-                self.report.note(id, "groups that still have members on the source");
+            let from = self.from;
+            checks.push(async move { access::is_active(from, listed).await.then_some(id) });
+        }
+        for id in self.from.at_once(checks).await.into_iter().flatten() {
+            self.report.note(id, "groups that still have members on the source");
+        }
+    }
+
+    /// The groups with their coordinators at the destination.
+    async fn locate<'g>(&mut self, groups: Vec<&'g Group>) -> Vec<Group> {
+        let (to, listed) = (self.to, Some(&*self.on_source).filter(|_| self.writes_back()));
+        let lookup = |group: &'g Group| {
+            let known = listed.and_then(|listed| Some(listed.get(&group.id)?.coordinator));
+            async move {
+                match known {
+                    Some(coordinator) => Ok(coordinator),
+                    None => to.coordinator(&group.id).await,
+                }
+            }
+        };
+        let Some((first, others)) = groups.split_first() else { return Vec::new() };
+        let mut found = vec![lookup(first).await];
+        match found[0] {
+            // Each further lookup would wait for its own timeout.
+            outage @ Err(ErrorCode::NetworkException) => found.resize(groups.len(), outage),
+            _ => found.extend(to.at_once(others.iter().map(|group| lookup(group)).collect()).await),
+        }
+        let mut targets = Vec::new();
+        for (group, found) in groups.into_iter().zip(found) {
+            match found {
+                Ok(coordinator) => targets.push(Group { coordinator, ..group.clone() }),
+                Err(code) => self.report.failed(to, Access::Write, &group.id, code),
             }
         }
+        targets
     }
 
     async fn compare(
@@ -262,26 +296,10 @@ impl Transfer<'_> {
         groups: &[Group],
         origin: &BTreeMap<String, Positions>,
     ) -> Vec<Change> {
-        let (mut targets, mut changes) = (Vec::new(), Vec::new());
-        let mut outage = None;
-        for group in groups {
-            if !origin.contains_key(&group.id) {
-                continue;
-            }
-            let found = match (self.on_source.get(&group.id), outage) {
-                (Some(listed), _) if self.writes_back() => Ok(listed.coordinator),
-                (_, Some(code)) => Err(code),
-                _ => self.to.coordinator(&group.id).await,
-            };
-            match found {
-                Ok(coordinator) => targets.push(Group { coordinator, ..group.clone() }),
-                Err(code) => {
-                    // Each further lookup would wait for its own timeout.
-                    outage = Some(code).filter(|code| *code == ErrorCode::NetworkException);
-                    self.report.failed(self.to, Access::Write, &group.id, code);
-                }
-            }
-        }
+        let targets = self
+            .locate(groups.iter().filter(|group| origin.contains_key(&group.id)).collect())
+            .await;
+        let mut changes = Vec::new();
         let mut fetched = self.to.fetch(&targets, PendingOffsets::Ignore).await;
         for group in targets {
             let current = fetched.remove(&group.id).unwrap_or(Err(ErrorCode::UnknownServerError));
@@ -316,14 +334,10 @@ impl Transfer<'_> {
 
     async fn write(&mut self, changes: &[Change]) {
         let (to, scope) = (self.to, self.scope);
-        let writes = stream::iter(0..changes.len()).map(|at| async move {
-            let Change { group, offsets, .. } = &changes[at];
-            (at, to.write(group, offsets, scope).await)
-        });
-        let mut writes =
-            writes.buffer_unordered(if self.writes_back() { SOURCE_WRITES } else { LOCAL_WRITES });
-        while let Some((at, code)) = writes.next().await {
-            let change @ Change { group, current, .. } = &changes[at];
+        let writes =
+            changes.iter().map(|Change { group, offsets, .. }| to.write(group, offsets, scope));
+        let writes = to.at_once(writes.collect()).await;
+        for (change @ Change { group, current, .. }, code) in changes.iter().zip(writes) {
             let advanced = Vec::from_iter(change.topics(Ordering::Greater, current));
             // The source has these offsets, so undoing a promotion needs no permission to commit.
             if code.is_none() || self.writes_back() && advanced.is_empty() {

@@ -7,7 +7,9 @@
 //!
 //! `ottla_mirroring_model` makes the decisions. Without a mirror, one task waits for the metadata to change.
 
+mod budget;
 mod calls;
+mod combiner;
 mod context;
 mod controller;
 mod fetch;
@@ -15,6 +17,7 @@ mod groups;
 mod leader;
 mod link;
 mod memory;
+mod offsets;
 mod parts;
 mod pool;
 mod preview;
@@ -22,11 +25,13 @@ mod requests;
 mod security;
 mod source;
 mod survey;
+mod survey_link;
 mod survey_rules;
 mod topic_sync;
 mod topics;
 mod worker;
 mod write_limits;
+mod writes;
 
 use std::sync::Arc;
 use std::time::Duration;

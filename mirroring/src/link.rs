@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ottla_client::offsets::{self, Isolation};
 use ottla_mirroring_model::admin::Problem;
 use ottla_mirroring_model::cursor::{Stop, source_error};
 use ottla_protocol::error_code::ErrorCode;
@@ -12,20 +11,28 @@ use ottla_protocol::model::{MonoTime, Offset, TopicPartition, Uuid};
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, Semaphore};
 
+use crate::budget::Budget;
 use crate::context::{Context, SourceView, TopicScope};
 use crate::fetch::Target;
-use crate::pool::{Budget, Pool};
-use crate::{source, topics};
+use crate::offsets::{Bound, OffsetQuery};
+use crate::pool::{Delivery, Pool, Position, Queue};
+use crate::topics;
 
 const METADATA_AGE_MAX: Duration = Duration::from_millis(500);
+const WAITING_BYTES: usize = 16 << 20;
+/// A first guess for the size of one batch.
+const PEEK_BYTES: usize = 16 << 10;
 
 type CachedView = (MonoTime, Result<Arc<SourceView>, Problem>);
 
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) budget: Arc<Budget>,
-    /// These bound the memory and connections of the work that does not use a pool.
+    /// The bytes that partitions keep while they wait for the source. Counting partitions instead would make
+    /// many small ones wait for each other's round trips.
     pub(crate) comparisons: Semaphore,
+    pub(crate) planned_writes: Semaphore,
+    /// Bounds the memory if many partitions read at once. It is never held during a request to the source.
     pub(crate) local_reads: Semaphore,
     view: AsyncMutex<Option<CachedView>>,
     pools: Mutex<BTreeMap<i32, Weak<Pool>>>,
@@ -42,7 +49,8 @@ impl Link {
     pub(crate) fn new(context: &Arc<Context>, mirror: &str) -> Self {
         Self {
             budget: Arc::new(Budget::new(Arc::clone(context), mirror.to_owned())),
-            comparisons: Semaphore::new(4),
+            comparisons: Semaphore::new(WAITING_BYTES),
+            planned_writes: Semaphore::new(WAITING_BYTES),
             local_reads: Semaphore::new(8),
             view: AsyncMutex::default(),
             pools: Mutex::default(),
@@ -91,18 +99,28 @@ impl Link {
 }
 
 impl Located {
-    /// ListOffsets for one of its special timestamps.
-    pub(crate) async fn offset(&self, which: i64, isolation: Isolation) -> Result<Offset, Problem> {
-        let key = (self.target.topic.to_string(), self.target.partition);
-        let query = BTreeMap::from([(key.clone(), which)]);
-        let listed =
-            offsets::list_at(&**self.pool.client(), self.target.leader, query, isolation).await;
-        let found = listed.map_err(|error| source::problem(&error))?.remove(&key);
-        let found = found.unwrap_or(Err(ErrorCode::UnknownTopicOrPartition));
-        found.and_then(topics::valid_offset).map(Offset).map_err(source_error)
+    pub(crate) async fn offset(&self, bound: Bound) -> Result<Offset, Problem> {
+        let partition = (self.target.topic.to_string(), self.target.partition);
+        self.pool.offsets.call(OffsetQuery { partition, bound }).await
     }
 
-    pub(crate) async fn log_start(&self) -> Result<Offset, Problem> {
-        self.offset(offsets::EARLIEST, Isolation::ReadUncommitted).await
+    /// The result has no error but OFFSET_OUT_OF_RANGE.
+    pub(crate) async fn read(
+        &self,
+        queue: Queue,
+        from: Offset,
+        bytes: usize,
+    ) -> Result<Delivery, Problem> {
+        let delivery =
+            self.pool.fetch(queue, self.target.clone(), Position::at(from, bytes)).wait().await?;
+        match delivery.fetched.error {
+            ErrorCode::None | ErrorCode::OffsetOutOfRange => Ok(delivery),
+            code => Err(source_error(code)),
+        }
+    }
+
+    /// Fetches at least one batch, committed or not.
+    pub(crate) async fn peek(&self, at: Offset) -> Result<Delivery, Problem> {
+        self.read(Queue::Backlog, at, PEEK_BYTES).await
     }
 }

@@ -30,7 +30,7 @@ impl MirrorMemory {
 }
 
 impl SourceShare {
-    /// The share covers a request on each of the three connections, and a response that awaits its commit.
+    /// The share covers a poll, two requests of a backlog, and a response that awaits its commit.
     pub(crate) fn fetch_bytes_max(&self) -> usize {
         let sources = Arc::strong_count(&self.0) - 1;
         self.0.capacity() / sources.max(SHARES_MIN) / 4

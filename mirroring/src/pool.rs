@@ -1,88 +1,44 @@
-//! Combines the fetches of many partitions into requests on a few connections to one source broker.
+//! Combines the requests of many partitions on the connections to one source broker.
 //!
-//! Partitions that lag have their own connections, so that they do not delay those that are caught up.
+//! Partitions that lag have their own connections, so that they do not delay those that are caught up. So do
+//! a reversal's writes, and ListOffsets waits behind none of them.
 //! Invariant: a response holds its permit and its memory until every partition has dropped its part.
+
+mod fetcher;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::atomic::AtomicU64;
 
 use ottla_client::Client;
-use ottla_client::connection::Connection;
-use ottla_client::offsets::Isolation;
-use ottla_client::response_buffers::ResponseBuffers;
 use ottla_mirroring_model::admin::Problem;
 use ottla_mirroring_model::batches::Fetched;
-use ottla_mirroring_model::throttle::{Demand, RateLimit};
+use ottla_mirroring_model::long_link::{CONNECTIONS_MAX, CONNECTIONS_MIN, Connections};
 use ottla_platform::memory::Reservation;
-use ottla_protocol::model::Offset;
+use ottla_protocol::model::{Offset, Timestamp};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot, watch};
 use tokio::task::JoinSet;
 
-use crate::context::{Context, spawn};
-use crate::fetch::{self, Limits, Target};
+use self::fetcher::Fetcher;
+use crate::budget::Budget;
+use crate::context::spawn;
+use crate::fetch::{self, Target};
 use crate::memory::SourceShare;
-use crate::source;
+use crate::offsets::Offsets;
+use crate::writes::Writes;
 
-const BACKLOG_BYTES: f64 = (4 << 20) as f64;
-const BACKLOG_PARTITIONS: usize = 128;
-/// Uncommitted responses: for a mirror's backlog, and for the polls of each source broker.
-const RESPONSES: usize = 8;
-/// Each poll names all idle partitions, so polls are rarer where there are many.
-const POLL_SPACING_PER_PARTITION: Duration = Duration::from_micros(100);
-/// How soon a changed throttle applies.
-const THROTTLE_STEP: Duration = Duration::from_millis(200);
-
-/// A mirror's limits on this broker.
-#[derive(Debug)]
-pub(crate) struct Budget {
-    pub(crate) context: Arc<Context>,
-    pub(crate) mirror: String,
-    share: Mutex<Option<f64>>,
-    limit: Mutex<RateLimit>,
-    responses: Arc<Semaphore>,
-    pub(crate) buffers: ResponseBuffers,
-}
-
-impl Budget {
-    pub(crate) fn new(context: Arc<Context>, mirror: String) -> Self {
-        let responses = Arc::new(Semaphore::new(RESPONSES));
-        let (share, limit, buffers) = Default::default();
-        Self { context, mirror, share, limit, responses, buffers }
-    }
-
-    pub(crate) fn exchange(&self, share: Option<f64>) -> Demand {
-        *self.share.lock() = share;
-        self.limit.lock().demand(self.context.parts.clock.now().mono)
-    }
-
-    fn rate(&self) -> Option<f64> {
-        let image = self.context.parts.metadata.image();
-        let rate = image.mirrors().definitions().get(&self.mirror)?.bytes_per_second?;
-        let even = || 1.0 / image.brokers().count().max(1) as f64;
-        Some(rate as f64 * self.share.lock().unwrap_or_else(even))
-    }
-
-    /// Charges `bytes`, and waits until the throttle is overdrawn by no more than `allowance`.
-    pub(crate) async fn throttle(&self, bytes: usize, allowance: Duration) {
-        let parts = &self.context.parts;
-        self.limit.lock().charge(bytes as f64);
-        loop {
-            let delay = self.limit.lock().delay(self.rate(), allowance, parts.clock.now().mono);
-            if delay.is_zero() {
-                return;
-            }
-            parts.sleep(delay.min(THROTTLE_STEP)).await;
-        }
-    }
-}
+/// For the requests of all connections of a backlog.
+const BACKLOG_BYTES_MAX: usize = CONNECTIONS_MAX << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Queue {
     CaughtUp,
     Backlog,
+    /// A backlog's later offsets, one partition in each request.
+    Ahead,
+    /// With `read_committed`, for comparisons.
+    Committed,
 }
 
 /// A partition's part of a response.
@@ -92,6 +48,8 @@ pub(crate) struct Delivery {
     /// Changes with every new connection, because the source may have restarted.
     pub(crate) session: u64,
     pub(crate) queue: Queue,
+    /// A time before the request was sent.
+    pub(crate) asked: Timestamp,
     _permit: Arc<(Option<OwnedSemaphorePermit>, Reservation)>,
 }
 
@@ -104,22 +62,41 @@ pub(crate) struct Position {
     pub(crate) recheck: Offset,
     /// The partition has spent its last turn on a recheck.
     pub(crate) keeps_turn: bool,
+    /// How much the partition needs, if that is known. It is raised until a batch fits.
+    pub(crate) bytes: Option<usize>,
 }
 
-/// What a connection's last response suggests for its next request.
-#[derive(Debug, Default)]
-struct Tuning {
-    was_busy: bool,
-    /// Kafka counts a read from tiered storage as the partition's whole limit, however little it returns.
-    splits_bytes: bool,
+impl Position {
+    /// The same in every session.
+    pub(crate) const fn at(offset: Offset, bytes: usize) -> Self {
+        Self { session: None, next: offset, recheck: offset, keeps_turn: false, bytes: Some(bytes) }
+    }
 }
 
-type Reply = oneshot::Sender<Result<Delivery, Problem>>;
+/// A fetch that was queued. Dropping it withdraws it.
+#[derive(Debug)]
+pub(crate) struct Pending(oneshot::Receiver<Result<Delivery, Problem>>);
+
+impl Pending {
+    /// Can be cancelled and called again.
+    pub(crate) async fn wait(&mut self) -> Result<Delivery, Problem> {
+        (&mut self.0).await.map_err(fetch::local_problem)?
+    }
+}
+
+#[derive(Debug)]
+struct Waiter {
+    target: Target,
+    from: Position,
+    reply: oneshot::Sender<Result<Delivery, Problem>>,
+}
 
 #[derive(Debug, Default)]
 struct Waiters {
-    queue: Mutex<VecDeque<(Target, Position, Reply)>>,
-    added: Notify,
+    queue: VecDeque<Waiter>,
+    in_flight: usize,
+    /// The last response had no space for more records.
+    was_full: bool,
 }
 
 #[derive(Debug)]
@@ -128,182 +105,103 @@ struct Shared {
     client: Arc<Client>,
     broker: i32,
     memory: SourceShare,
-    waiters: [Waiters; 2],
+    /// By [`Queue`].
+    waiters: [Mutex<Waiters>; 4],
+    poll_added: Notify,
+    backlog_added: Notify,
+    connections: watch::Sender<Connections>,
     session: AtomicU64,
 }
 
 #[derive(Debug)]
 pub(crate) struct Pool {
     shared: Arc<Shared>,
-    _tasks: [JoinSet<()>; 3],
+    pub(crate) offsets: Offsets,
+    pub(crate) writes: Writes,
+    lagging: Arc<()>,
+    _tasks: [JoinSet<()>; 2],
+}
+
+/// Counts a partition as lagging while it exists.
+#[derive(Debug)]
+pub(crate) struct Lagging {
+    _count: Arc<()>,
 }
 
 impl Pool {
     pub(crate) fn new(budget: Arc<Budget>, client: Arc<Client>, broker: i32) -> Self {
-        let (waiters, session) = Default::default();
-        let memory = budget.context.parts.memory.add_source();
-        let shared = Arc::new(Shared { budget, client, broker, memory, waiters, session });
-        let queues = [Queue::CaughtUp, Queue::Backlog, Queue::Backlog];
-        Self { _tasks: queues.map(|queue| spawn(Arc::clone(&shared).serve(queue))), shared }
+        let (waiters, poll_added, backlog_added, connections, session) = Default::default();
+        let parts = &budget.context.parts;
+        let memory = parts.memory.add_source();
+        let offsets = Offsets::new(&parts.clock, &client, broker);
+        let writes = Writes::new(&parts.clock, &client, broker);
+        let shared = Arc::new(Shared {
+            budget,
+            client,
+            broker,
+            memory,
+            waiters,
+            poll_added,
+            backlog_added,
+            connections,
+            session,
+        });
+        let poll = spawn(Fetcher::new(Arc::clone(&shared), None).run());
+        let _tasks = [poll, spawn(Arc::clone(&shared).run_backlog())];
+        Self { shared, offsets, writes, lagging: Arc::default(), _tasks }
     }
 
     pub(crate) fn client(&self) -> &Arc<Client> {
         &self.shared.client
     }
 
-    /// A connection outside the pool.
-    pub(crate) async fn open(&self) -> Result<Connection, Problem> {
-        self.shared.open().await
+    pub(crate) fn fetch(&self, queue: Queue, target: Target, from: Position) -> Pending {
+        let (reply, response) = oneshot::channel();
+        let push = if from.keeps_turn { VecDeque::push_front } else { VecDeque::push_back };
+        push(&mut self.shared.waiters[queue as usize].lock().queue, Waiter { target, from, reply });
+        self.shared.added(queue).notify_one();
+        Pending(response)
     }
 
-    pub(crate) async fn fetch(
-        &self,
-        queue: Queue,
-        target: Target,
-        from: Position,
-    ) -> Result<Delivery, Problem> {
-        let (waiters, (reply, response)) =
-            (&self.shared.waiters[queue as usize], oneshot::channel());
-        let push = if from.keeps_turn { VecDeque::push_front } else { VecDeque::push_back };
-        push(&mut waiters.queue.lock(), (target, from, reply));
-        waiters.added.notify_one();
-        response.await.map_err(fetch::local_problem)?
+    pub(crate) fn add_lagging(&self) -> Lagging {
+        Lagging { _count: Arc::clone(&self.lagging) }
+    }
+
+    /// How many fetches a lagging partition may have in [`Queue::Ahead`].
+    pub(crate) fn fetches_ahead(&self) -> usize {
+        self.shared.connections.borrow().fetches_ahead(Arc::strong_count(&self.lagging) - 1)
+    }
+
+    pub(crate) fn request_bytes(&self) -> usize {
+        let budget = self.shared.backlog_bytes();
+        self.shared.connections.borrow().request_bytes(budget)
     }
 }
 
 impl Shared {
-    async fn open(&self) -> Result<Connection, Problem> {
-        let address = self.client.address(self.broker).map_err(|error| source::problem(&error))?;
-        let open = Box::pin(self.client.open(&address)).await;
-        Ok(open.map_err(|error| source::problem(&error))?.with_buffers(self.budget.buffers.clone()))
+    const fn added(&self, queue: Queue) -> &Notify {
+        if matches!(queue, Queue::CaughtUp) { &self.poll_added } else { &self.backlog_added }
     }
 
-    async fn serve(self: Arc<Self>, queue: Queue) {
-        let waiters = &self.waiters[queue as usize];
-        let responses = match queue {
-            Queue::CaughtUp => Arc::new(Semaphore::new(RESPONSES)),
-            Queue::Backlog => Arc::clone(&self.budget.responses),
-        };
-        // A later start would make every partition recheck.
-        let (mut connection, mut tuning) = (self.connect(None).await.ok(), Tuning::default());
-        loop {
-            while waiters.queue.lock().is_empty() {
-                waiters.added.notified().await;
-            }
-            // Before connecting, because a SASL session may end during this wait.
-            let allowance = Duration::from_secs((queue == Queue::CaughtUp).into());
-            self.budget.throttle(0, allowance).await;
-            match self.connect(connection.take()).await {
-                Ok(open) => {
-                    let permit = Arc::clone(&responses).acquire_owned().await.ok();
-                    self.request(connection.insert(open), queue, &mut tuning, permit).await;
-                }
-                Err(problem) => fail(std::mem::take(&mut *waiters.queue.lock()), &problem),
-            }
-        }
+    /// Under a throttle, the requests are for two thirds of a second.
+    fn backlog_bytes(&self) -> usize {
+        let by_rate = self.budget.rate().map_or(usize::MAX, |rate| (rate / 1.5) as usize);
+        by_rate.min(CONNECTIONS_MIN * self.memory.fetch_bytes_max()).min(BACKLOG_BYTES_MAX)
     }
 
-    async fn connect(&self, last: Option<Connection>) -> Result<Connection, Problem> {
-        let Budget { context, mirror, .. } = &*self.budget;
-        if !Arc::ptr_eq(&context.sources.client(mirror).await?, &self.client) {
-            return Err(Problem::new("the client file has changed", "the mirror reconnects"));
-        }
-        if let Some(open) = last.filter(|open| !open.is_broken()) {
-            return Ok(open);
-        }
-        let open = self.open().await?;
-        self.session.fetch_add(1, Ordering::Relaxed);
-        Ok(open)
+    fn update_connections(&self, update: impl FnOnce(&mut Connections)) {
+        self.connections.send_if_modified(|connections| {
+            let before = connections.count();
+            update(connections);
+            connections.count() != before
+        });
     }
 
-    fn limits(&self, queue: Queue, tuning: &Tuning) -> Limits {
-        let by_rate = self.budget.rate().map_or(BACKLOG_BYTES, |rate| rate / 3.0);
-        let full =
-            by_rate.min(self.memory.fetch_bytes_max() as f64).clamp(4_096.0, BACKLOG_BYTES) as i32;
-        let (bytes, wait_ms, parts) = match queue {
-            // A partition that is still appending cannot join a poll, so a long one would delay it.
-            Queue::CaughtUp => (full / 4, if tuning.was_busy { 20 } else { 250 }, 1),
-            Queue::Backlog => (full, 20, if tuning.splits_bytes { 16 } else { 1 }),
-        };
-        Limits { bytes, parts, wait_ms, isolation: Isolation::ReadUncommitted }
-    }
-
-    async fn request(
-        &self,
-        connection: &mut Connection,
-        queue: Queue,
-        tuning: &mut Tuning,
-        permit: Option<OwnedSemaphorePermit>,
-    ) {
-        let (budget, waiters) = (&self.budget, &self.waiters[queue as usize]);
-        let (is_poll, limits) = (queue == Queue::CaughtUp, self.limits(queue, tuning));
-        let mut memory = self.memory.reserve(limits.bytes as usize).await;
-        budget.buffers.keep_at_most(3 * self.memory.fetch_bytes_max());
-        let (prepaid, count) =
-            if is_poll { (0.0, usize::MAX) } else { (limits.bytes.into(), BACKLOG_PARTITIONS) };
-        let taken: Vec<_> = {
-            let mut waiting = waiters.queue.lock();
-            let count = count.min(waiting.len());
-            waiting.drain(..count).filter(|(.., reply)| !reply.is_closed()).collect()
-        };
-        if taken.is_empty() {
-            return;
-        }
-        let session = self.session.load(Ordering::Relaxed);
-        let offset =
-            |from: &Position| if from.session == Some(session) { from.next } else { from.recheck };
-        let wanted =
-            Vec::from_iter(taken.iter().map(|(target, from, _)| (target.clone(), offset(from))));
-        budget.limit.lock().charge(prepaid);
-        let timeout = self.client.options().request_timeout;
-        let results = fetch::from_source(connection, &wanted, limits, timeout).await;
-        let response_bytes: usize =
-            results.iter().flatten().flatten().map(Fetched::complete_bytes).sum();
-        budget.limit.lock().charge(response_bytes as f64 - prepaid);
-        let results = match results {
-            Ok(results) => results,
-            Err(problem) => return fail(taken, &problem),
-        };
-        // The first batch may exceed the limit.
-        memory.resize(results.iter().flatten().map(|fetched| fetched.records.len()).sum());
-        let (permit, mut served) = (Arc::new((permit, memory)), 0);
-        for ((target, from, reply), fetched) in taken.into_iter().zip(results).rev() {
-            match fetched.filter(|fetched| is_poll || is_served(fetched, offset(&from))) {
-                Some(fetched) => {
-                    let _permit = Arc::clone(&permit);
-                    drop(reply.send(Ok(Delivery { fetched, session, queue, _permit })));
-                    served += 1;
-                }
-                None => waiters.queue.lock().push_front((target, from, reply)),
-            }
-        }
-        drop(permit);
-        waiters.added.notify_one();
-        tuning.was_busy = response_bytes > 0;
-        tuning.splits_bytes = served < wanted.len()
-            && if tuning.splits_bytes {
-                served > 1
-            } else {
-                (response_bytes as f64) < prepaid / 4.0
-            };
-        if is_poll || !tuning.was_busy {
-            budget
-                .context
-                .parts
-                .sleep(POLL_SPACING_PER_PARTITION * (wanted.len() as u32 + 20))
-                .await;
+    /// Starts a fetcher for each connection that is ever wanted.
+    async fn run_backlog(self: Arc<Self>) {
+        let (mut wanted, mut fetchers) = (self.connections.subscribe(), Vec::new());
+        while wanted.wait_for(|wanted| wanted.count() > fetchers.len()).await.is_ok() {
+            fetchers.push(spawn(Fetcher::new(Arc::clone(&self), Some(fetchers.len())).run()));
         }
     }
-}
-
-fn fail(waiters: impl IntoIterator<Item = (Target, Position, Reply)>, problem: &Problem) {
-    waiters.into_iter().for_each(|(.., reply)| drop(reply.send(Err(problem.clone()))));
-}
-
-/// False if earlier partitions have filled the response. The partition then keeps its place in the queue.
-fn is_served(fetched: &Fetched, from: Offset) -> bool {
-    fetched.is_unrestricted
-        || fetched.high_watermark <= from
-        || !fetched.error.is_none()
-        || fetched.complete_bytes() > 0
 }

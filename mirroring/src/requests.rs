@@ -20,7 +20,7 @@ use ottla_protocol::model::Offset;
 use crate::context::{Context, SourceView, TopicScope};
 use crate::controller::Controllers;
 use crate::topic_sync::{TopicSync, TopicsSynced};
-use crate::{calls, preview, security, survey, topics};
+use crate::{calls, preview, security, survey, survey_link, topics};
 
 const TIMEOUT: Duration = Duration::from_secs(25);
 
@@ -182,6 +182,10 @@ async fn define(
         findings,
     });
     Box::pin(survey::complete(&sync, &mut plan)).await;
+    if is_preview {
+        let link = Box::pin(survey_link::check(context, &sync, &plan.topics, &bounds)).await;
+        plan.findings.extend(link);
+    }
     Ok(Response::Plan(plan))
 }
 

@@ -76,6 +76,12 @@ impl Sources {
         attempt.await.map_err(|_| interrupted())?
     }
 
+    /// The name with which a mirror logs in, if its client file has one.
+    pub(crate) async fn user(&self, mirror: &str) -> Option<String> {
+        let source = Arc::clone(self.by_mirror.lock().get(mirror)?);
+        source.lock().await.loaded.as_ref()?.0.user()
+    }
+
     /// Drops the clients of all other mirrors.
     pub(crate) fn retain(&self, keep: impl Fn(&str) -> bool) {
         self.by_mirror.lock().retain(|mirror, _| keep(mirror));

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::{BoxFuture, join_all, try_join_all};
 use kafka_protocol::messages::DescribeDelegationTokenRequest;
 use ottla_client::error::ClientError;
 use ottla_client::groups::PendingOffsets;
@@ -326,8 +326,11 @@ type Producers = Vec<(Partition, ActiveProducer)>;
 
 async fn producers(side: Side<'_>, partitions: ByLeader) -> Result<Producers, ClientError> {
     let mut all = Vec::new();
-    for (leader, partitions) in partitions {
-        for (key, result) in transactions::describe_producers_at(&side, leader, partitions).await? {
+    let requests = partitions
+        .into_iter()
+        .map(|(leader, own)| transactions::describe_producers_at(&side, leader, own));
+    for results in try_join_all(Vec::from_iter(requests)).await? {
+        for (key, result) in results {
             let found =
                 result.map_err(|code| ClientError::rejected(format!("topic {}", key.0), code))?;
             all.extend(found.into_iter().map(|state| (key.clone(), state)));

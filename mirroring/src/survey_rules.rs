@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use futures_util::future::try_join_all;
 use ottla_client::configs::{self, Resource};
 use ottla_client::error::ClientError;
 use ottla_config::describe::ConfigSource;
@@ -16,9 +17,11 @@ use crate::topic_sync::TopicSync;
 /// Asks every broker, because each can have its own plugins.
 pub(crate) async fn ignored_settings(sync: &TopicSync<'_>) -> Result<Findings, ClientError> {
     let (own, mut warnings) = (sync.parts.config.get(), BTreeSet::new());
-    for broker in &sync.view.cluster.brokers {
-        let entries =
-            configs::describe(&*sync.view.client, &Resource::Broker(Some(broker.id))).await?;
+    let brokers =
+        Vec::from_iter(sync.view.cluster.brokers.iter().map(|one| Resource::Broker(Some(one.id))));
+    let requests =
+        Vec::from_iter(brokers.iter().map(|broker| configs::describe(&*sync.view.client, broker)));
+    for entries in try_join_all(requests).await? {
         let set = entries.into_iter().filter(|entry| entry.source != ConfigSource::Default.name());
         let values: Values = set.filter_map(|entry| Some((entry.name, entry.value?))).collect();
         warnings.extend(ignored::lost_in_migration(&values, own.broker.effective()));

@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::try_join_all;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResult;
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeConfigsRequest};
+use ottla_client::Client;
 use ottla_client::configs::Resource;
 use ottla_client::metadata::TopicView;
 use ottla_client::offsets::{self, Isolation};
@@ -214,19 +216,7 @@ impl<'a> TopicSync<'a> {
         // Ottla also backs up topics that are not tiered.
         let may_share_backup =
             self.parts.has_object_store && !growing.is_empty() && is_ottla(self.view).await;
-        let mut configs = BTreeMap::new();
-        for chunk in topics.chunks(500) {
-            let resources = chunk.iter().map(|topic| {
-                DescribeConfigsResource::default()
-                    .with_resource_type(Resource::Topic(String::new()).code())
-                    .with_resource_name(ottla_client::text(&topic.name))
-                    .with_configuration_keys(None)
-            });
-            let request = DescribeConfigsRequest::default().with_resources(resources.collect());
-            let response = self.view.client.send_any(|_| request.clone()).await;
-            let results = response.map_err(|error| source::problem(&error))?.results;
-            configs.extend(results.into_iter().map(|one| (one.resource_name.to_string(), one)));
-        }
+        let mut configs = read_configs(&self.view.client, topics).await?;
         let (mut described, mut ids) = (Vec::new(), BTreeSet::new());
         for topic in topics {
             // A topic that the source lists twice would be created twice.
@@ -286,6 +276,25 @@ impl<'a> TopicSync<'a> {
             adopt: self.adopt,
         })
     }
+}
+
+async fn read_configs(
+    source: &Client,
+    topics: &[&TopicView],
+) -> Result<BTreeMap<String, DescribeConfigsResult>, Problem> {
+    let requests = Vec::from_iter(topics.chunks(500).map(|chunk| {
+        let resources = chunk.iter().map(|topic| {
+            DescribeConfigsResource::default()
+                .with_resource_type(Resource::Topic(String::new()).code())
+                .with_resource_name(ottla_client::text(&topic.name))
+                .with_configuration_keys(None)
+        });
+        let request = DescribeConfigsRequest::default().with_resources(resources.collect());
+        source.send_any(move |_| request.clone())
+    }));
+    let responses = try_join_all(requests).await.map_err(|error| source::problem(&error))?;
+    let results = responses.into_iter().flat_map(|response| response.results);
+    Ok(results.map(|one| (one.resource_name.to_string(), one)).collect())
 }
 
 /// Every release responds to the balancer's tag, if only to refuse it. In doubt the answer is yes.

@@ -28,10 +28,14 @@ pub(crate) async fn within_timeout<T>(
     client: &Client,
     call: impl Future<Output = Result<T, Problem>>,
 ) -> Result<T, Problem> {
-    let timeout = SOURCE_TIMEOUT.max(client.options().request_timeout / 2);
+    // A new connection takes up to eight round trips with TLS and SASL.
+    let timeout =
+        SOURCE_TIMEOUT.max(client.options().request_timeout / 2).max(10 * client.latency());
     clock.timeout(timeout, call).await.unwrap_or_else(|| {
         let cause = format!("the source did not respond within {} s", timeout.as_secs());
-        Err(Problem::new(cause, "check the source cluster and the network to it"))
+        let fix = "check the source cluster and the network to it; if it is only slow, raise \
+                   request.timeout.ms in the client file";
+        Err(Problem::new(cause, fix))
     })
 }
 
@@ -85,8 +89,10 @@ async fn bounds_at(view: &SourceView, leader: i32, partitions: Vec<Partition>) -
         let listed = offsets::list_at(&*view.client, leader, query, Isolation::ReadUncommitted);
         async { listed.await.map_err(|error| source::problem(&error)) }
     };
-    let both =
-        async { Ok::<_, Problem>([list(offsets::EARLIEST).await?, list(offsets::LATEST).await?]) };
+    // They share a round trip, and the source handles them in this order.
+    let both = async {
+        futures_util::try_join!(list(offsets::EARLIEST), list(offsets::LATEST)).map(<[_; 2]>::from)
+    };
     let both = within_timeout(&view.clock, &view.client, both).await;
     let get = |partition: &Partition, which: usize| {
         let found = both.as_ref().map_err(Clone::clone)?[which].get(partition).copied();

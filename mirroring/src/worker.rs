@@ -5,6 +5,7 @@
 mod append;
 mod copy;
 mod preview;
+mod read_ahead;
 mod retention;
 mod verify;
 mod write_back;

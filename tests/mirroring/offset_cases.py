@@ -70,6 +70,7 @@ def hidden_groups(run: Run, kafka: Kafka) -> None:
     contains(notes, "not checked: the source's SCRAM users")
     assert "no problems" not in notes and "no result within" not in notes, notes
     ottla.mirror("create", *options, codes=(CONDITION_NOT_MET,))
+    contains(ottla.notes("status", "--wait", "--timeout", "3s", codes=(CONDITION_NOT_MET,)), "hides the groups")
     until("the dry run to fail", lambda: contains(ottla.notes("promote", "--dry-run", codes=(CONDITION_NOT_MET,)), "hides the groups"))
     ottla.mirror("promote", "--no-wait")
     until("the last step", lambda: "last copy" in (ottla.status()[topic, 0]["waiting_for"] or ""))

@@ -1,5 +1,6 @@
 """A TCP proxy on loopback: an address that can be slow, lose responses, go down, or switch to another cluster."""
 
+import collections
 import contextlib
 import queue
 import socket
@@ -23,6 +24,8 @@ class Proxy:
             for connection in self.sockets:
                 shut(connection)
             self.latency, self.drops_responses = 0.0, False
+            #: The plaintext requests by API key.
+            self.requests: collections.Counter[int] = collections.Counter()
 
     def close(self) -> None:
         self.switch(None)
@@ -47,13 +50,22 @@ class Proxy:
             for thread in threads:
                 thread.start()
             with contextlib.suppress(OSError):
+                unread = b""
                 while data := client.recv(1 << 18):
                     requests.put((time.monotonic() + self.latency, data))
+                    unread = self.count(unread + data)
             requests.put((0, b""))
             for thread in threads:
                 thread.join()
             with self.lock:
                 self.sockets -= {client, server}
+
+    def count(self, data: bytes) -> bytes:
+        """Returns what follows the whole frames."""
+        while len(data) >= (end := 4 + int.from_bytes(data[:4], "big")):
+            self.requests[int.from_bytes(data[4:6], "big")] += 1
+            data = data[end:]
+        return data
 
     def respond(self, server: socket.socket, client: socket.socket) -> None:
         with contextlib.suppress(OSError):

@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 import check_cases
 import cutover_cases
+import distance_cases
 import fault_cases
 import kit
 import metadata_cases
@@ -74,6 +75,10 @@ CASES = [
     Case(progress_cases.purged),
     Case(progress_cases.emptied_source),
     Case(progress_cases.deleted_promoted, replicas=(1,)),
+    Case(distance_cases.far_partitions),
+    Case(distance_cases.far_backlog),
+    Case(distance_cases.slow_source, replicas=(1,)),
+    Case(distance_cases.purged_failback, replicas=(1,)),
     Case(share_cases.share_group),
     Case(share_cases.share_backlog, replicas=(1,)),
     # The application's id is fixed, so it runs once on a Kafka.

@@ -55,7 +55,8 @@ class Kafka(Client):
     """One node, or several brokers with a separate controller, so that any broker can fail. `stack` stops them."""
 
     def __init__(self, stack: contextlib.ExitStack, folder: Path, brokers: int = 1, settings: Settings | None = None,
-                 version: str = KAFKA_VERSION, measured: bool = False) -> None:
+                 version: str = KAFKA_VERSION, measured: bool = False, far: tuple[str, str] | None = None) -> None:
+        """`far` replaces the proxy with two hosts: the one to listen on, and the one that leads to it."""
         self.nodes = {node: Broker([], folder / str(node)) for node in ([0] if brokers == 1 else [CONTROLLER, *range(brokers)])}
         self.proxies = [stack.enter_context(contextlib.closing(Proxy(free_port()))) for _ in range(brokers)]
         self.secure = [f"127.0.0.1:{free_port()}" for _ in range(brokers)]
@@ -68,7 +69,8 @@ class Kafka(Client):
             own, listeners = {"node.id": number, "log.dirs": node.directory / "data"}, {}
             if number != CONTROLLER:
                 plain, secure = self.proxies[number], self.secure[number]
-                listeners["broker"] = f"PLAINTEXT://{node.bootstrap},PROXIED://127.0.0.1:{plain.home},SECURE://{secure}"
+                plain.address = f"{far[1]}:{plain.home}" if far else plain.address
+                listeners["broker"] = f"PLAINTEXT://{node.bootstrap},PROXIED://{far[0] if far else '127.0.0.1'}:{plain.home},SECURE://{secure}"
                 own["advertised.listeners"] = f"PLAINTEXT://{node.bootstrap},PROXIED://{plain.address},SECURE://{secure}"
             if number == voter:
                 listeners["controller"] = f"CONTROLLER://127.0.0.1:{port}"

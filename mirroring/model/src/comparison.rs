@@ -193,6 +193,8 @@ pub struct Omitted {
     pub unstable: Range<Offset>,
     /// After the cutover.
     pub late: Range<Offset>,
+    /// Clients deleted the missing offsets in this cluster, while it took the topic's writes.
+    pub were_deleted_here: bool,
 }
 
 impl Omitted {
@@ -210,7 +212,7 @@ impl Omitted {
         let text =
             |range: &Range<Offset>| format!("offsets {} to {}", range.start, range.end.plus(-1));
         match compared {
-            Verdict::Same if !self.missing.is_empty() => {
+            Verdict::Same if !self.missing.is_empty() && !self.were_deleted_here => {
                 Verdict::Differs(format!("only the source has {}", text(&self.missing)))
             }
             Verdict::Same if !self.unstable.is_empty() => Verdict::Unknown(format!(
@@ -257,6 +259,19 @@ mod tests {
         assert_eq!(compare("0:a=1 4:a=2", "0:a=1 4:a=2 5:b=1", false), Verdict::Same);
         assert_eq!(compare("4:a=2", "0:a=1 4:a=2", false), only_on(Offset(0), Side::Source));
         assert!(matches!(compare("4:a=2", "4:a=3", false), Verdict::Differs(_)));
+    }
+
+    #[test]
+    fn records_that_were_deleted_here_before_a_failback_are_no_difference() {
+        let none = Offset(9)..Offset(9);
+        let omitted = |were_deleted_here| Omitted {
+            missing: Offset(0)..Offset(4),
+            unstable: none.clone(),
+            late: none.clone(),
+            were_deleted_here,
+        };
+        assert!(matches!(omitted(false).apply(Verdict::Same), Verdict::Differs(_)));
+        assert_eq!((omitted(true).apply(Verdict::Same), omitted(true).count()), (Verdict::Same, 4));
     }
 
     #[test]

@@ -7,6 +7,8 @@ pub mod cursor;
 pub mod cutover;
 pub mod entries;
 pub mod health;
+pub mod link_report;
+pub mod long_link;
 pub mod operations;
 pub mod patterns;
 pub mod progress;

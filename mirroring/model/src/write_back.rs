@@ -17,11 +17,13 @@ use crate::entries::name_some;
 const BATCH_BYTES: usize = 512 << 10;
 /// The most that a record takes besides its key, value and headers.
 const RECORD_OVERHEAD: usize = 40;
+/// Each takes a round trip, and a plan keeps its memory until the last one.
+const WRITES_MAX: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Write {
     Batch { offset: Offset, bytes: Bytes },
-    Markers { count: i64, producer: ProducerId, coordinator_epoch: i32 },
+    Markers { offset: Offset, count: i64, producer: ProducerId, coordinator_epoch: i32 },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +65,7 @@ impl WriteBack {
         Some(Self { producer, sequence, next: last.header.next_offset() })
     }
 
-    /// The requests for a local `read_committed` fetch at [`Self::next`].
+    /// The first requests for a local `read_committed` fetch at [`Self::next`].
     pub fn plan(&mut self, fetched: &Fetched, bytes_max: usize) -> Result<Vec<Write>, String> {
         let (batches, end) = fetched.committed(self.next)?;
         let (mut writes, mut open) = (Vec::new(), None::<BatchBuilder>);
@@ -87,6 +89,9 @@ impl WriteBack {
                 });
                 if !continues {
                     self.close(open.take(), record.offset, &mut writes)?;
+                    if writes.len() >= WRITES_MAX {
+                        return Ok(writes);
+                    }
                 }
                 let builder = open.get_or_insert_with(|| {
                     BatchBuilder::new(compression).with_producer(
@@ -126,7 +131,12 @@ impl WriteBack {
         }
         if next > self.next {
             let (count, producer) = (next.since(self.next), ProducerId(self.producer.0 + 1));
-            writes.push(Write::Markers { count, producer, coordinator_epoch: self.sequence });
+            writes.push(Write::Markers {
+                offset: self.next,
+                count,
+                producer,
+                coordinator_epoch: self.sequence,
+            });
             self.next = next;
         }
         Ok(())
@@ -193,5 +203,16 @@ mod tests {
         let mut resumed = start.after(&source.batches(Offset(1)).unwrap()[0]).unwrap();
         assert_eq!(resumed.plan(&local, 1 << 20).unwrap(), writes[1..]);
         assert_eq!(start.after(&local.batches(Offset(0)).unwrap()[0]), None, "another producer");
+    }
+
+    #[test]
+    fn a_long_plan_is_cut_and_continues_at_the_same_offset() {
+        let records = String::from_iter((0..40).map(|at| format!("{}:a=1 ", 2 * at)));
+        let (mut position, local) = (WriteBack::new(Offset(0)), fetched(&records, 79));
+        let plans = [(); 2].map(|()| position.plan(&local, 1 << 20).unwrap());
+        let offset =
+            |(Write::Batch { offset, .. } | Write::Markers { offset, .. }): &Write| offset.0;
+        assert_eq!(plans[0].len(), WRITES_MAX);
+        assert!(plans.iter().flatten().map(offset).eq(0..79));
     }
 }

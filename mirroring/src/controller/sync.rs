@@ -26,6 +26,8 @@ pub(super) struct Synced {
     pub(super) groups: Option<usize>,
     /// Concerns promoted topics, so it keeps no other topic from its cutover.
     pub(super) missing_offsets: Option<Problem>,
+    /// Some leaders had not reported yet, so group offsets were left out.
+    is_partial: bool,
     began: Option<MonoTime>,
     definition: Option<Mirror>,
     /// What keeps every topic from its cutover.
@@ -50,7 +52,8 @@ impl Synced {
         if let Some(own) = settings.as_mut().filter(|_| definition.state != MirrorState::Active) {
             own.state = definition.state;
         }
-        let is_healthy = self.findings.problems.is_empty() && self.missing_offsets.is_none();
+        let is_healthy =
+            self.findings.problems.is_empty() && self.missing_offsets.is_none() && !self.is_partial;
         self.began >= Some(asked) || is_healthy && settings.as_ref() == Some(definition)
     }
 
@@ -218,7 +221,10 @@ impl Controller {
         shared.extend(copied.findings);
         let obstacles = shared.problems.clone();
         findings.extend(shared);
+        let mut copying = topics.iter().filter(|(_, own)| own.phase == Phase::Mirroring);
         Ok(Synced {
+            is_partial: copying
+                .any(|(topic, _)| synced[&topic.id].limits.iter().all(Option::is_none)),
             findings,
             groups,
             missing_offsets,

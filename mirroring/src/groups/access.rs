@@ -85,7 +85,7 @@ pub(crate) async fn check_commits(
         (there.list().await.0, Report::default(), Vec::new());
     let known =
         Vec::from_iter(groups.iter().filter_map(|group| on_source.get(&group.id)).map(Group::from));
-    let mut active = Vec::new();
+    let (mut active, mut checks) = (Vec::new(), Vec::new());
     let mut theirs = there.fetch(&known, PendingOffsets::Ignore).await;
     for (id, own) in here.fetch(&groups, PendingOffsets::Ignore).await {
         let theirs = theirs.remove(&id).and_then(Result::ok).unwrap_or_default();
@@ -95,13 +95,18 @@ pub(crate) async fn check_commits(
         if own.is_ok_and(|own| !own.keys().any(|key| is_ahead(&own, key))) {
             continue;
         }
-        if finish
-            && let Some(listed) = on_source.get(&id)
-            && is_active(there, listed).await
-        {
-            active.push(id.clone());
-        }
-        match may_read(source, on_source.get(&id)).await {
+        let listed = on_source.get(&id);
+        checks.push(async move {
+            let has_members = match listed {
+                Some(listed) if finish => is_active(there, listed).await,
+                _ => false,
+            };
+            (id, has_members, may_read(source, listed).await)
+        });
+    }
+    for (id, has_members, may_read) in there.at_once(checks).await {
+        active.extend(has_members.then(|| id.clone()));
+        match may_read {
             Some(true) => {}
             Some(false) => {
                 report.failed(there, Access::Write, &id, ErrorCode::GroupAuthorizationFailed)

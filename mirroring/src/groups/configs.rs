@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::try_join_all;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::{DescribeConfigsRequest, ListConfigResourcesRequest};
 use ottla_client::error::ClientError;
@@ -35,10 +36,9 @@ pub(crate) async fn read(
     }
     let names: Vec<&String> =
         names.union(&configured).filter(|name| filter.matches(name)).collect();
-    let mut configs = GroupConfigs::new();
-    for names in names.chunks(GROUPS_PER_REQUEST) {
-        configs.extend(describe(source, names).await?);
-    }
+    let requests =
+        Vec::from_iter(names.chunks(GROUPS_PER_REQUEST).map(|names| describe(source, names)));
+    let configs = GroupConfigs::from_iter(try_join_all(requests).await?.into_iter().flatten());
     let missing: Vec<_> = names.into_iter().filter(|name| !configs.contains_key(*name)).collect();
     let cause = format!("cannot read the configs of groups on the source: {}", name_some(&missing));
     let fix = "allow the mirror's principal DescribeConfigs on them";

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
+use futures_util::{StreamExt as _, stream};
 use ottla_broker_cluster::broker_client::BrokerRequestError;
 use ottla_broker_coordinators::group_client::{GroupClient, add_offset, commit_request};
 use ottla_broker_coordinators::groups::OFFSETS_TOPIC;
@@ -23,6 +24,9 @@ use crate::security::error_code;
 
 const TIMEOUT_MS: u16 = 10_000;
 const GROUPS_PER_REQUEST: usize = 250;
+/// Concurrent requests share their round trips, and commits here their fsyncs.
+const SOURCE_REQUESTS: usize = 1_000;
+const LOCAL_REQUESTS: usize = 256;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Side<'a> {
@@ -85,6 +89,12 @@ impl Side<'_> {
             Self::Source(_) => "the source",
             Self::Local(_) => "this cluster",
         }
+    }
+
+    /// Runs requests that each concern one group, and returns their results in order.
+    pub(super) async fn at_once<F: Future>(self, requests: Vec<F>) -> Vec<F::Output> {
+        let limit = if matches!(self, Self::Source(_)) { SOURCE_REQUESTS } else { LOCAL_REQUESTS };
+        stream::iter(requests).buffered(limit).collect().await
     }
 
     /// The groups of the brokers that respond, and an error if some may be missing.
@@ -154,29 +164,34 @@ impl Side<'_> {
         fetched
     }
 
-    async fn fetch_at(
+    async fn fetch_at<'g>(
         self,
         (node, is_share): (i32, bool),
-        ids: &[&str],
+        ids: &'g [&'g str],
         pending: PendingOffsets,
     ) -> Fetched {
-        let (mut received, mut fetched, mut failure) = (Fetched::new(), Fetched::new(), None);
-        for (at, id) in ids.iter().enumerate() {
-            // Before Kafka 3.0, a response has only the first group of a batch.
-            if !received.contains_key(*id) && failure.is_none() {
-                let batch = &ids[at..ids.len().min(at + GROUPS_PER_REQUEST)];
-                let response = match is_share {
-                    true => {
-                        self.fetch_share(id, node).await.map(|one| [((*id).to_owned(), one)].into())
-                    }
-                    false => self.fetch_commits(batch, node, pending).await,
-                };
-                failure = response.map(|groups| received.extend(groups)).map_err(code).err();
-            }
-            let missing = Err(failure.unwrap_or(ErrorCode::UnknownServerError));
-            fetched.insert((*id).to_owned(), received.remove(*id).unwrap_or(missing));
-        }
-        fetched
+        let fetch = |batch: &'g [&'g str]| async move {
+            let response = match is_share {
+                true => self
+                    .fetch_share(batch[0], node)
+                    .await
+                    .map(|one| [(batch[0].to_owned(), one)].into()),
+                false => self.fetch_commits(batch, node, pending).await,
+            };
+            response.map_err(code).unwrap_or_else(|code| {
+                batch.iter().map(|id| ((*id).to_owned(), Err(code))).collect()
+            })
+        };
+        let batches = ids.chunks(if is_share { 1 } else { GROUPS_PER_REQUEST });
+        let mut received = Fetched::from_iter(
+            self.at_once(batches.map(fetch).collect()).await.into_iter().flatten(),
+        );
+        // Before Kafka 3.0, a response has only the first group of a batch.
+        let others =
+            Vec::from_iter(ids.chunks(1).filter(|one| !received.contains_key(one[0])).map(fetch));
+        received.extend(self.at_once(others).await.into_iter().flatten());
+        let result = |id: &&str| received.remove(*id).unwrap_or(Err(ErrorCode::UnknownServerError));
+        ids.iter().map(|id| (*id).to_owned()).zip(ids.iter().map(result)).collect()
     }
 
     async fn fetch_commits(

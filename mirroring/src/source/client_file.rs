@@ -172,6 +172,17 @@ impl ClientFile {
             .collect()
     }
 
+    pub(super) fn user(&self) -> Option<String> {
+        self.get("sasl.username").map(str::to_owned).or_else(|| {
+            let module = LoginModule::parse(self.get("sasl.jaas.config")?).ok()?;
+            module
+                .options
+                .iter()
+                .find(|(key, _)| key.as_str() == "username")
+                .map(|(_, name)| name.as_str().to_owned())
+        })
+    }
+
     /// Loads the key stores.
     pub(super) fn options(&self, host: Host) -> Result<ClientOptions, Problem> {
         let Some(Ok(bootstrap)) = self.get("bootstrap.servers").map(parse_bootstrap) else {

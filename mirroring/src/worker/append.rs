@@ -76,7 +76,7 @@ impl Worker {
         let records = batches.iter().map(|one| u64::from(one.header.records_count.unsigned_abs()));
         self.current().entry.metrics.count_appended(records.sum(), bytes);
         let (commits, now) = (Countdown::held(), self.parts().clock.now());
-        let is_backlog = delivery.as_ref().is_some_and(|one| one.queue == Queue::Backlog);
+        let is_backlog = delivery.as_ref().is_some_and(|one| one.queue != Queue::CaughtUp);
         let backlog = is_backlog.then(|| CachedBacklog(Arc::clone(&self.partition)));
         // The tail cache must copy the batches that it keeps, or they would keep the response alive.
         let frame_bytes = if is_backlog { 0 } else { usize::MAX };

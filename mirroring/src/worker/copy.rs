@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::ops::Range;
 
 use ottla_mirroring_model::admin::{Problem, Verdict};
-use ottla_mirroring_model::batches::Fetched;
+use ottla_mirroring_model::batches::{Fetched, RawBatch};
 use ottla_mirroring_model::cursor::{Cursor, LocalLog, Stop, needs_new_copy};
 use ottla_mirroring_model::tombstones::TombstoneCheck;
 use ottla_mirroring_model::write_back::add_skipped;
@@ -12,9 +12,11 @@ use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::Offset;
 
 use super::append::InFlight;
+use super::read_ahead::ReadAhead;
 use super::{RETRY_BACKOFF, Worker, open_transactions};
 use crate::fetch::{Limits, local_problem};
 use crate::link::Located;
+use crate::offsets::Bound;
 use crate::pool::{Delivery, Position, Queue};
 
 /// What outlasts a retry or a new phase.
@@ -30,6 +32,31 @@ struct Reader {
     queue: Queue,
     session: Option<u64>,
     keeps_turn: bool,
+    ahead: ReadAhead,
+}
+
+impl Reader {
+    fn new(source: Located) -> Self {
+        Self {
+            source,
+            queue: Queue::Backlog,
+            session: None,
+            keeps_turn: false,
+            ahead: ReadAhead::default(),
+        }
+    }
+
+    /// Chooses the queue of the next fetch, and returns whether the partition has caught up.
+    fn advance(&mut self, cursor: &Cursor, batches: &[RawBatch], source: Range<Offset>) -> bool {
+        let is_caught_up = cursor.is_checked() && cursor.end() >= source.end;
+        self.queue = if is_caught_up { Queue::CaughtUp } else { Queue::Backlog };
+        if is_caught_up || !cursor.is_checked() {
+            self.ahead = ReadAhead::default();
+        } else {
+            self.ahead.observe(&self.source, batches, source);
+        }
+        is_caught_up
+    }
 }
 
 impl Worker {
@@ -82,7 +109,7 @@ impl Worker {
         CopyState { cursor, tombstones }: &mut CopyState,
     ) -> Result<Range<Offset>, Stop> {
         let source = self.locate().await?;
-        let mut reader = Reader { source, queue: Queue::Backlog, session: None, keeps_turn: false };
+        let mut reader = Reader::new(source);
         let known = cursor
             .take()
             .filter(|(from, old)| *from == start && old.end() == self.partition.log_end());
@@ -92,13 +119,12 @@ impl Worker {
         });
         let (first_end, mut log_start) = (cursor.end(), Offset::ZERO);
         loop {
-            let asked = self.parts().clock.now().wall;
             let commit = async { Ok(in_flight.wait().await?) };
             let (delivery, ()) = futures_util::try_join!(self.fetch(&mut reader, cursor), commit)?;
             if let Some(deleted) = self.check_log_start(cursor, &delivery.fetched)? {
                 return Ok(deleted);
             }
-            let was_checked = cursor.is_checked();
+            let (was_checked, asked) = (cursor.is_checked(), delivery.asked);
             let (source_start, source_end) =
                 (delivery.fetched.log_start, delivery.fetched.high_watermark);
             let (topic, now, before) = (self.current(), self.parts().clock.now(), cursor.end());
@@ -111,9 +137,8 @@ impl Worker {
             self.report.lock().is_checked &= source_end >= before && !tombstones.needs_comparison;
             *in_flight = self.append(before, &step.batches, Some(delivery))?;
             let last_timestamp = step.batches.last().map(|last| last.header.max_timestamp.0);
+            let is_caught_up = reader.advance(cursor, &step.batches, source_start..source_end);
             drop(step);
-            let is_caught_up = cursor.is_checked() && cursor.end() >= source_end;
-            reader.queue = if is_caught_up { Queue::CaughtUp } else { Queue::Backlog };
             reader.keeps_turn = !was_checked && cursor.is_checked() && cursor.end() == before;
             if !cursor.is_checked() {
                 self.parts().sleep(RETRY_BACKOFF).await;
@@ -144,14 +169,20 @@ impl Worker {
 
     /// Returns the response for the cursor's position, which a new session moves back to the last batch.
     async fn fetch(&self, reader: &mut Reader, cursor: &mut Cursor) -> Result<Delivery, Stop> {
-        let Reader { ref source, queue, session, keeps_turn } = *reader;
+        let Reader { ref source, queue, session, keeps_turn, ref mut ahead } = *reader;
+        let on = (source, &self.parts().clock);
+        if let Some(delivery) = ahead.take(on, cursor.position(), session).await {
+            return Ok(delivery);
+        }
         let from = Position {
             session,
             next: cursor.position(),
             recheck: cursor.recheck_position(),
             keeps_turn,
+            bytes: None,
         };
-        let mut delivery = source.pool.fetch(queue, source.target.clone(), from).await?;
+        let fetch = source.pool.fetch(queue, source.target.clone(), from);
+        let mut delivery = ahead.wait(on, from.next, fetch).await?;
         if reader.session.replace(delivery.session) != Some(delivery.session) {
             cursor.recheck();
             // Without a topic id in the request, only the metadata shows that another cluster has answered.
@@ -160,7 +191,7 @@ impl Worker {
             }
         }
         if delivery.fetched.error == ErrorCode::OffsetOutOfRange {
-            delivery.fetched.log_start = source.log_start().await?;
+            delivery.fetched.log_start = source.offset(Bound::LogStart).await?;
         }
         Ok(delivery)
     }

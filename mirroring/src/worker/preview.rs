@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use ottla_client::offsets::{Isolation, LATEST};
 use ottla_mirroring_model::admin::{Findings, Phase};
 use ottla_mirroring_model::cursor::Stop;
 use ottla_mirroring_model::write_limits::WriteLimits;
@@ -13,6 +12,7 @@ use super::verify::{TRANSACTION_WAIT, unreadable};
 use super::{RETRY_BACKOFF, Worker};
 use crate::calls::Intent;
 use crate::fetch::{Limits, local_problem};
+use crate::offsets::Bound;
 
 const TIMEOUT: Duration = Duration::from_secs(12);
 
@@ -53,8 +53,7 @@ impl Worker {
         while let Some(open) = oldest()?.filter(|open| Some(open.first_offset) == first) {
             // A copy that lags may lack only the marker.
             if !is_local
-                && self.locate().await?.offset(LATEST, Isolation::ReadCommitted).await?.0
-                    > open.first_offset
+                && self.locate().await?.offset(Bound::LastStable).await?.0 > open.first_offset
             {
                 break;
             }

@@ -5,8 +5,8 @@ use ottla_mirroring_model::cursor::Stop;
 use ottla_mirroring_model::retention::first_kept;
 
 use super::Worker;
-use super::verify::SourceReader;
 use crate::fetch::local_problem;
+use crate::offsets::Bound;
 
 impl Worker {
     /// Fails if the copy is larger than the source's log. Otherwise the source keeps the records only until
@@ -29,12 +29,12 @@ impl Worker {
         else {
             return Ok(None);
         };
-        let (source, _permit) = (self.locate().await?, self.link.local_reads.acquire().await);
-        let start = start.max(source.log_start().await?);
+        let source = self.locate().await?;
+        let start = start.max(source.offset(Bound::LogStart).await?);
         if start >= kept {
             return Ok(None);
         }
-        if !SourceReader::new(&source).peek(start).await?.has_old_format() {
+        if !source.peek(start).await?.fetched.has_old_format() {
             return Ok(Some("retention.bytes deletes the oldest records after the promotion"));
         }
         let cause = format!(

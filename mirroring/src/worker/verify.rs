@@ -3,58 +3,29 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use ottla_client::connection::Connection;
-use ottla_client::offsets::{Isolation, LATEST};
 use ottla_mirroring_model::admin::{Problem, Verdict, Verification};
-use ottla_mirroring_model::batches::Fetched;
 use ottla_mirroring_model::comparison::{Comparison, Omitted, Side};
-use ottla_mirroring_model::cursor::{Stop, source_error};
+use ottla_mirroring_model::cursor::Stop;
 use ottla_protocol::error_code::ErrorCode;
 use ottla_protocol::model::Offset;
+use tokio::sync::SemaphorePermit;
 
 use super::{RETRY_BACKOFF, Worker};
-use crate::fetch::{self, Limits, local_problem};
+use crate::fetch::{Limits, local_problem};
 use crate::link::Located;
+use crate::offsets::Bound;
+use crate::pool::Queue;
 
 /// After so many empty responses, the rest of a compacted log is a gap. Any other log is unreadable later.
 const EMPTY_UNTIL_GAP: u32 = 5;
 const EMPTY_MAX: u32 = 100;
+const FETCH_BYTES_MAX: usize = 512 << 10;
+/// A comparison of a large compacted log also remembers keys, so only a few run at once.
+const COMPACTED_BYTES_MAX: usize = 4 << 20;
+/// What a comparison keeps of a record.
+const DIGEST_BYTES: usize = 64;
 /// How long a check waits for a transaction that was open when it began.
 pub(super) const TRANSACTION_WAIT: Duration = Duration::from_secs(10);
-
-/// Reads one source partition on a connection of its own.
-pub(super) struct SourceReader<'a> {
-    source: &'a Located,
-    connection: Option<Connection>,
-}
-
-impl<'a> SourceReader<'a> {
-    pub(super) const fn new(source: &'a Located) -> Self {
-        Self { source, connection: None }
-    }
-
-    /// The result has no error but OFFSET_OUT_OF_RANGE.
-    async fn fetch(&mut self, from: Offset, limits: Limits) -> Result<Fetched, Problem> {
-        let open = match self.connection.take().filter(|open| !open.is_broken()) {
-            Some(open) => open,
-            None => self.source.pool.open().await?,
-        };
-        let wanted = [(self.source.target.clone(), from)];
-        let timeout = self.source.pool.client().options().request_timeout;
-        let mut results =
-            fetch::from_source(self.connection.insert(open), &wanted, limits, timeout).await?;
-        let fetched = results.pop().flatten().unwrap_or_default();
-        match fetched.error {
-            ErrorCode::None | ErrorCode::OffsetOutOfRange => Ok(fetched),
-            code => Err(source_error(code)),
-        }
-    }
-
-    /// Fetches at most one batch, committed or not.
-    pub(super) async fn peek(&mut self, at: Offset) -> Result<Fetched, Problem> {
-        self.fetch(at, Limits::ONE_BATCH).await
-    }
-}
 
 pub(super) fn unreadable(cause: impl std::fmt::Display) -> Problem {
     Problem::new(format!("cannot read the partition: {cause}"), "check its logs in both clusters")
@@ -104,11 +75,11 @@ impl Worker {
     ) -> Result<(Verdict, Omitted), Stop> {
         let (source, clock) = (self.locate().await?, &self.parts().clock);
         let copied = end.min(self.partition.high_watermark());
-        let source_end = source.offset(LATEST, Isolation::ReadUncommitted).await?;
+        let source_end = source.offset(Bound::HighWatermark).await?;
         let copied = copied.min(source_end);
         let deadline = clock.mono().plus(TRANSACTION_WAIT);
         let stable = loop {
-            let theirs = source.offset(LATEST, Isolation::ReadCommitted).await?;
+            let theirs = source.offset(Bound::LastStable).await?;
             let stable = theirs.min(self.partition.watermarks().last_stable);
             if stable >= copied || clock.mono() >= deadline {
                 break stable;
@@ -118,15 +89,24 @@ impl Worker {
         let verdict = self.compare(Offset::ZERO..end, on_progress).await?;
         // In this order, because the copy's log start follows the source's.
         let start = self.first_comparable().min(copied);
-        let source_start = self.locate().await?.log_start().await?;
+        let source_start = self.locate().await?.offset(Bound::LogStart).await?;
         Ok((
             verdict,
             Omitted {
                 missing: source_start..start,
                 unstable: stable.max(start).max(source_start)..copied,
                 late: end.min(source_end)..source_end,
+                were_deleted_here: self.has_deleted_before(start),
             },
         ))
+    }
+
+    /// Whether this cluster's log start offset is from the time in which it took the writes of a reversal.
+    fn has_deleted_before(&self, start: Offset) -> bool {
+        let state = self.current().state;
+        let own = self.own(&state);
+        let skipped = own.not_written_back.map(|skipped| Offset(skipped.last).next());
+        state.phase.writes_back() || own.written_back.max(skipped) >= Some(start)
     }
 
     /// A crash or a new leader can bring back deleted records that a reversal has left out.
@@ -144,21 +124,53 @@ impl Worker {
     ) -> Result<Verdict, Stop> {
         let marks = self.partition.watermarks();
         on_progress(0, marks.last_stable.min(wanted.end).since(marks.log_start).max(0));
-        let _permit = self.link.comparisons.acquire().await;
         let (source, topic) = (self.locate().await?, self.current());
-        let source_end = source.offset(LATEST, Isolation::ReadUncommitted).await?;
+        let (source_start, stable, source_end) = futures_util::try_join!(
+            source.offset(Bound::LogStart),
+            source.offset(Bound::LastStable),
+            source.offset(Bound::HighWatermark)
+        )?;
         let own = self.own(&topic.state);
         if own.failover.is_none() && source_end < own.cutover.unwrap_or(marks.high_watermark) {
             return Ok(Verdict::Differs(format!(
                 "the source ends at offset {source_end}, before this copy"
             )));
         }
-        let start = wanted.start.max(self.first_comparable()).max(source.log_start().await?);
-        let stable = source.offset(LATEST, Isolation::ReadCommitted).await?;
+        let start = wanted.start.max(self.first_comparable()).max(source_start);
         let end = wanted.end.min(marks.last_stable).min(stable).max(start);
-        let compacts = topic.entry.config.cleanup_policy.compact;
-        let mut comparison = Comparison::new(start..end, compacts);
-        let (mut reader, mut empty) = (SourceReader::new(&source), 0);
+        self.compare_range(&source, start..end, on_progress).await
+    }
+
+    /// Waits for as much memory as the range needs, judging by its first batch.
+    async fn reserve_comparison(
+        &self,
+        range: &Range<Offset>,
+        compacts: bool,
+    ) -> Result<SemaphorePermit<'_>, Problem> {
+        let mut bytes = 0;
+        if !range.is_empty() {
+            let _permit = self.link.local_reads.acquire().await;
+            let first = self.read_local(range.start, Limits::ONE_BATCH).await?;
+            let batch = first.batches(range.start).ok().and_then(|all| Some(all.first()?.header));
+            let (size, offsets) =
+                batch.map_or((0, 1), |one| (one.size(), one.last_offset_delta as usize + 1));
+            let records = (range.end.since(range.start) as usize).saturating_add(offsets);
+            bytes = records.saturating_mul(DIGEST_BYTES.max(size / offsets));
+        }
+        let bytes =
+            bytes.clamp(4_096, if compacts { COMPACTED_BYTES_MAX } else { FETCH_BYTES_MAX });
+        self.link.comparisons.acquire_many(bytes as u32).await.map_err(local_problem)
+    }
+
+    async fn compare_range(
+        &self,
+        source: &Located,
+        Range { start, end }: Range<Offset>,
+        on_progress: impl Fn(i64, i64),
+    ) -> Result<Verdict, Stop> {
+        let compacts = self.current().entry.config.cleanup_policy.compact;
+        let permit = self.reserve_comparison(&(start..end), compacts).await?;
+        let (mut comparison, mut empty) = (Comparison::new(start..end, compacts), 0);
         loop {
             let next = comparison.next_fetch();
             on_progress(
@@ -169,16 +181,32 @@ impl Worker {
                 Ok(next) => next,
                 Err(verdict) => return Ok(verdict),
             };
-            let fetched = match side {
-                Side::Local => self.read_local(from, Limits::COMMITTED).await?,
+            // Beyond the range, a compacted log is read until later records explain the differences.
+            let bytes = if from < end {
+                permit.num_permits().min(FETCH_BYTES_MAX)
+            } else {
+                FETCH_BYTES_MAX
+            };
+            let (fetched, delivery) = match side {
+                Side::Local => {
+                    let _permit = self.link.local_reads.acquire().await;
+                    (
+                        self.read_local(from, Limits { bytes: bytes as i32, ..Limits::COMMITTED })
+                            .await?,
+                        None,
+                    )
+                }
                 Side::Source => {
-                    let fetched = reader.fetch(from, Limits::COMMITTED).await?;
-                    self.link.budget.throttle(fetched.records.len(), Duration::ZERO).await;
-                    fetched
+                    let delivery = source.read(Queue::Committed, from, bytes).await?;
+                    (delivery.fetched.clone(), Some(delivery))
                 }
             };
             if fetched.error == ErrorCode::OffsetOutOfRange {
-                let start = source.log_start().await?.max(self.partition.watermarks().log_start);
+                drop(delivery);
+                let start = source
+                    .offset(Bound::LogStart)
+                    .await?
+                    .max(self.partition.watermarks().log_start);
                 comparison.skip_to(
                     Some(start)
                         .filter(|start| *start > from)
@@ -193,6 +221,7 @@ impl Worker {
                 .run_blocking(move || (comparison.add(side, &fetched), comparison));
             let has_batch;
             (has_batch, comparison) = added.await.map_err(local_problem)?;
+            drop(delivery);
             empty = if has_batch.map_err(unreadable)? { 0 } else { empty + 1 };
             match empty {
                 0 => {}
@@ -213,8 +242,7 @@ impl Worker {
             return Ok(None);
         }
         let source = self.locate().await?;
-        let batches =
-            SourceReader::new(&source).peek(first).await?.batches(first).map_err(unreadable)?;
+        let batches = source.peek(first).await?.fetched.batches(first).map_err(unreadable)?;
         let is_removed = batches.first().is_some_and(|batch| batch.header.base_offset > first);
         Ok(is_removed.then_some(first))
     }

@@ -1,4 +1,6 @@
-//! Writes a promoted partition's new records back to the source, one request at a time.
+//! Writes a promoted partition's new records back to the source, one write at a time.
+//!
+//! A marker cannot depend on the batch before it, so sending both at once could give the source wrong offsets.
 //!
 //! Invariant: after an unknown outcome nothing is sent again before the source's log end is known.
 
@@ -6,32 +8,25 @@ use std::convert::Infallible;
 use std::ops::Range;
 use std::time::Duration;
 
-use bytes::Bytes;
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::write_txn_markers_request::{
-    WritableTxnMarker, WritableTxnMarkerTopic,
-};
-use kafka_protocol::messages::{ProduceRequest, TopicName, WriteTxnMarkersRequest};
-use ottla_client::offsets::{Isolation, LATEST};
 use ottla_mirroring_model::admin::{Phase, Problem, Verdict};
 use ottla_mirroring_model::batches::Fetched;
-use ottla_mirroring_model::cursor::{END_REVERSAL, Stop, source_error};
+use ottla_mirroring_model::cursor::{END_REVERSAL, Stop};
 use ottla_mirroring_model::write_back::{Write, WriteBack, add_skipped};
 use ottla_protocol::error_code::ErrorCode;
-use ottla_protocol::model::{Offset, ProducerId};
+use ottla_protocol::model::Offset;
 
 use super::Worker;
-use super::verify::{SourceReader, unreadable};
+use super::verify::unreadable;
 use crate::fetch::{Limits, local_problem};
 use crate::link::Located;
-use crate::source;
+use crate::offsets::Bound;
+use crate::writes::{Batch, MARKERS_PER_CALL, Markers};
 
 const IDLE_BACKOFF: Duration = Duration::from_millis(100);
 /// Time for a request of an earlier attempt to arrive. The source does not recognize a repeated marker.
 const START_DELAY: Duration = Duration::from_secs(1);
 /// Enough to reach a record before the last markers.
 const OFFSETS_COMPARED: i64 = 100;
-const MARKERS_PER_REQUEST: i64 = 1_000;
 
 fn diverged(cause: impl std::fmt::Display) -> Stop {
     Stop::Fail(Problem::new(
@@ -136,10 +131,8 @@ impl Worker {
         source: &Located,
         cutover: Offset,
     ) -> Result<WriteBack, Stop> {
-        let _permit = self.link.local_reads.acquire().await;
-        let mut reader = SourceReader::new(source);
-        let end = source.offset(LATEST, Isolation::ReadUncommitted).await?;
-        if reader.peek(end.next()).await?.error != ErrorCode::OffsetOutOfRange {
+        let end = source.offset(Bound::HighWatermark).await?;
+        if source.peek(end.next()).await?.fetched.error != ErrorCode::OffsetOutOfRange {
             return Err(
                 Problem::new("the source has writes in progress", "stop its producers").into()
             );
@@ -164,10 +157,11 @@ impl Worker {
         if end == cutover {
             return Ok(start);
         }
-        if source.log_start().await? >= end {
+        if source.offset(Bound::LogStart).await? >= end {
             return self.position_in_empty_log(end);
         }
-        let batches = reader.peek(end.plus(-1)).await?.batches(end.plus(-1)).map_err(unreadable)?;
+        let batches =
+            source.peek(end.plus(-1)).await?.fetched.batches(end.plus(-1)).map_err(unreadable)?;
         let last = batches
             .first()
             .ok_or_else(|| unreadable("the source does not return its last batch"))?;
@@ -185,43 +179,54 @@ impl Worker {
     }
 
     async fn write_some(&self, source: &Located, position: &mut WriteBack) -> Result<(), Stop> {
-        let permit = self.link.local_reads.acquire().await;
+        let most = Limits::COMMITTED.bytes.unsigned_abs();
+        let mut permit =
+            self.link.planned_writes.acquire_many(most).await.map_err(local_problem)?;
         let fetched = self.read_local(position.next, Limits::COMMITTED).await?;
-        let writes = if fetched.error == ErrorCode::OffsetOutOfRange {
+        let is_deleted = fetched.error == ErrorCode::OffsetOutOfRange;
+        let mut writes = if is_deleted { Vec::new() } else { self.plan(position, fetched).await? };
+        let size =
+            |write: &Write| if let Write::Batch { bytes, .. } = write { bytes.len() } else { 0 };
+        drop(permit.split((most as usize).saturating_sub(writes.iter().map(size).sum())));
+        if is_deleted {
             // This cluster has deleted the records, as Kafka Streams does in its repartition topics.
             let (from, to) = (position.next, self.partition.watermarks().log_start);
-            drop(permit);
             self.record_skip(from.0..to.0).await;
             tracing::warn!(partition = %self.partition.name(), %from, %to, "deleted records are not written back");
-            position.skip_to(to).map_err(unreadable)?
-        } else {
-            self.plan(position, fetched).await?
-        };
+            writes = position.skip_to(to).map_err(unreadable)?;
+        }
         // Before the requests, because one without a response may have been written.
         self.record_progress(*position);
         for write in writes {
-            match write {
-                Write::Batch { offset, bytes } => {
-                    self.link.budget.throttle(bytes.len(), Duration::ZERO).await;
-                    self.confirm_leadership().await?;
-                    let written = produce(source, bytes).await?;
-                    if written != offset {
-                        return Err(diverged(format!(
-                            "the source stored offset {offset} at {written}"
-                        )));
-                    }
+            self.write(source, write).await?;
+        }
+        Ok(())
+    }
+
+    async fn write(&self, source: &Located, write: Write) -> Result<(), Stop> {
+        let (writes, target) = (&source.pool.writes, || source.target.clone());
+        match write {
+            Write::Batch { offset, bytes } => {
+                self.link.budget.throttle(bytes.len(), Duration::ZERO).await;
+                self.confirm_leadership().await?;
+                let written = writes.batches.call(Batch { target: target(), bytes }).await?;
+                if written != offset {
+                    return Err(diverged(format!(
+                        "the source stored offset {offset} at {written}"
+                    )));
                 }
-                Write::Markers { mut count, producer, coordinator_epoch } => {
-                    while count > 0 {
-                        self.confirm_leadership().await?;
-                        write_markers(
-                            source,
-                            count.min(MARKERS_PER_REQUEST),
-                            producer,
-                            coordinator_epoch,
-                        )
+            }
+            Write::Markers { offset, count: all, producer, coordinator_epoch } => {
+                for done in (0..all).step_by(MARKERS_PER_CALL as usize) {
+                    let count = (all - done).min(MARKERS_PER_CALL);
+                    self.confirm_leadership().await?;
+                    writes
+                        .markers
+                        .call(Markers { target: target(), count, producer, coordinator_epoch })
                         .await?;
-                        count -= MARKERS_PER_REQUEST;
+                    // One result for several markers can hide a failure.
+                    if count > 1 {
+                        check_markers(source, offset.plus(done), count).await?;
                     }
                 }
             }
@@ -230,54 +235,8 @@ impl Worker {
     }
 }
 
-async fn produce(source: &Located, batch: Bytes) -> Result<Offset, Problem> {
-    let Located { target, pool } = source;
-    let partition =
-        PartitionProduceData::default().with_index(target.partition).with_records(Some(batch));
-    let topic = TopicProduceData::default()
-        .with_name(TopicName(target.topic.clone()))
-        .with_partition_data(vec![partition]);
-    let request =
-        ProduceRequest::default().with_acks(-1).with_timeout_ms(8_000).with_topic_data(vec![topic]);
-    let response = pool.client().send_to(target.leader, |_| request.clone()).await;
-    let response = response.map_err(|error| source::problem(&error))?;
-    let result = response.responses.first().and_then(|topic| topic.partition_responses.first());
-    let result = result.ok_or_else(|| source_error(ErrorCode::UnknownServerError))?;
-    check(result.error_code).map(|()| Offset(result.base_offset))
-}
-
-async fn write_markers(
-    source: &Located,
-    count: i64,
-    producer: ProducerId,
-    coordinator_epoch: i32,
-) -> Result<(), Problem> {
-    let Located { target, pool } = source;
-    let before = source.offset(LATEST, Isolation::ReadUncommitted).await?;
-    let topic = WritableTxnMarkerTopic::default()
-        .with_name(TopicName(target.topic.clone()))
-        .with_partition_indexes(vec![target.partition]);
-    let marker = WritableTxnMarker::default()
-        .with_producer_id(producer.0.into())
-        .with_coordinator_epoch(coordinator_epoch)
-        .with_topics(vec![topic]);
-    let request = WriteTxnMarkersRequest::default().with_markers(vec![marker; count as usize]);
-    let response = pool.client().send_to(target.leader, |_| request.clone()).await;
-    for topic in response
-        .map_err(|error| source::problem(&error))?
-        .markers
-        .iter()
-        .flat_map(|one| &one.topics)
-    {
-        topic.partitions.iter().try_for_each(|partition| check(partition.error_code))?;
-    }
-    // Kafka returns one result for all markers of a producer.
-    let written = source.offset(LATEST, Isolation::ReadUncommitted).await?.since(before);
+async fn check_markers(source: &Located, first: Offset, count: i64) -> Result<(), Problem> {
+    let written = source.offset(Bound::HighWatermark).await?.since(first);
     let cause = format!("the source stored {written} of {count} markers");
     (written == count).then_some(()).ok_or_else(|| Problem::new(cause, "check the source cluster"))
-}
-
-fn check(code: i16) -> Result<(), Problem> {
-    let code = ErrorCode::from_code(code);
-    code.is_none().then_some(()).ok_or_else(|| source_error(code))
 }

@@ -121,8 +121,7 @@ fn simulate(plan: &RunOptions, setup: Setup, random: Random, course: Course) -> 
         sim.host(Workload::host(id), move || machine::serve(Rc::clone(&world), id));
     }
     if world.mirror.is_some() {
-        let world = Rc::clone(&world);
-        sim.host(source::HOST, move || source::serve(Rc::clone(&world)));
+        source::add(&mut sim, &world);
     }
     let (shared, options) = (Rc::clone(&world), plan.clone());
     sim.client(CLIENTS, async move {

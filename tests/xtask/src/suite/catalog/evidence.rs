@@ -165,6 +165,12 @@ pub(super) const STEPS: &[Step] = &[
         action: Action::Script("tests/evidence/mirroring --binary {release}"),
     },
     Step {
+        name: "bench-long-link",
+        about: "a mirror's first copy and commands at a round trip of 150 ms; needs root",
+        tools: &[PYTHON, JDK, MAVEN],
+        action: Action::Script("tests/mirroring/long_link --binary {release}"),
+    },
+    Step {
         name: "bench-iceberg",
         about: "Iceberg conversion against a bare Parquet writer; takes part names",
         tools: &[PYTHON],

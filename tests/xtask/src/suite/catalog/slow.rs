@@ -99,7 +99,7 @@ pub(super) const STEPS: &[Step] = &[
         about: "a mirror of Apache Kafka: the copy, a promotion and a failback",
         tools: &[PYTHON, JDK, MAVEN, OPENSSL],
         action: Action::Script(
-            "tests/mirroring/run --default records:1,reverse:1,busy-group:1,hidden-groups --binary {debug}",
+            "tests/mirroring/run --default records:1,reverse:1,busy-group:1,hidden-groups,far-partitions:1,far-backlog:1 --binary {debug}",
         ),
     },
     Step {

@@ -33,6 +33,7 @@ use crate::scenario::random::TICK;
 use crate::scenario::random::machine::config_dir;
 use crate::scenario::random::memory::Budget;
 use crate::scenario::random::world::{World, now};
+use crate::workload::Workload;
 
 pub(crate) const HOST: &str = "source";
 /// A batch's base offset, length and leader epoch come before this position.
@@ -116,8 +117,20 @@ pub(super) async fn connect() -> io::Result<Connection> {
     Connection::open(HOST, Duration::from_millis(500)).await
 }
 
+/// Adds the source's host. In half of the runs, it is in another region than the brokers.
+pub(in crate::scenario::random) fn add(sim: &mut Sim<'_>, world: &Rc<World>) {
+    let shared = Rc::clone(world);
+    sim.host(HOST, move || serve(Rc::clone(&shared)));
+    let seed = world.mirror.as_ref().map_or(0, |mirror| mirror.source.seed);
+    if let Some(millis) = [None, None, Some(30), Some(75)][seed as usize % 4] {
+        for machine in &world.machines {
+            sim.set_link_latency(&*Workload::host(machine.id), HOST, Duration::from_millis(millis));
+        }
+    }
+}
+
 /// The software of the source's host.
-pub(in crate::scenario::random) async fn serve(world: Rc<World>) -> turmoil::Result {
+async fn serve(world: Rc<World>) -> turmoil::Result {
     let Some(mirror) = &world.mirror else { return Ok(()) };
     std::fs::create_dir_all(config_dir())?;
     let client_file = config_dir().join(format!("{NAME}.properties"));
